@@ -24,7 +24,7 @@ pub struct Accounts {
 
 impl Accounts {
     /// Takes the token claims from a client that is signed in as root.
-    pub fn of(root: &Client) -> Result<Self, Failure> {
+    pub fn from_root(root: &Client) -> Result<Self, Failure> {
         let payload = root.authorization().split('.').nth(1);
         let payload = BASE64_URL_SAFE_NO_PAD.decode(payload.ok_or("not a token")?)?;
         Ok(Self {

@@ -6,11 +6,11 @@ use serde::Serialize;
 use crate::peer::{PAGE, conversations, spread};
 
 /// Number of rows inserted per statement while filling a table.
-const FILLED_AT_ONCE: u64 = 50_000;
+const ROWS_PER_INSERT: u64 = 50_000;
 
 /// A benchmark query, with the SQL that creates and fills its tables.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub struct Everyday {
+pub struct AppQuery {
     pub scenario: &'static str,
     pub name: &'static str,
     /// The query. Its first column is `id`.
@@ -40,8 +40,8 @@ const FILL_POSTS: &str = "INSERT INTO posts SELECT n, n % {groups}, (n % {groups
     'Message ' || n || ': shall we meet at the station at half past six, or is that too early?', \
     to_timestamp(1767225600 + n) FROM generate_series({first}, {last}) AS s(n)";
 
-pub const ALL: &[Everyday] = &[
-    Everyday {
+pub const ALL: &[AppQuery] = &[
+    AppQuery {
         scenario: "R4",
         name: "200 rows",
         sql: "SELECT * FROM posts LIMIT 200",
@@ -50,7 +50,7 @@ pub const ALL: &[Everyday] = &[
         tables: POSTS,
         fill: FILL_POSTS,
     },
-    Everyday {
+    AppQuery {
         scenario: "R5",
         name: "10 open to-dos of a user's 50",
         sql: "SELECT * FROM todos WHERE user_id = $1 AND NOT done ORDER BY id",
@@ -64,7 +64,7 @@ pub const ALL: &[Everyday] = &[
         fill: "INSERT INTO todos SELECT n, n % {groups}, n / {groups} % 5 > 0, 'Answer the letter number ' || n \
             FROM generate_series({first}, {last}) AS s(n)",
     },
-    Everyday {
+    AppQuery {
         scenario: "R6",
         name: "newest 50 by an index",
         sql: "SELECT * FROM posts WHERE room_id = $1 ORDER BY created_at DESC LIMIT 50",
@@ -73,7 +73,7 @@ pub const ALL: &[Everyday] = &[
         tables: POSTS,
         fill: FILL_POSTS,
     },
-    Everyday {
+    AppQuery {
         scenario: "R7",
         name: "newest 50 with their authors",
         sql: "SELECT p.id, p.body, p.created_at, a.name FROM posts p JOIN authors a ON a.id = p.author_id \
@@ -85,7 +85,7 @@ pub const ALL: &[Everyday] = &[
     },
 ];
 
-impl Everyday {
+impl AppQuery {
     /// Returns the number of users or rooms in a table of about `rows` rows. Each has one page of rows.
     pub fn groups(&self, rows: u64) -> u64 {
         if self.has_parameter() {
@@ -99,7 +99,7 @@ impl Everyday {
     pub fn setup(&self, rows: u64) -> Vec<String> {
         let groups = self.groups(rows);
         let fill = |first: u64| {
-            let last = (first + FILLED_AT_ONCE).min(groups * PAGE) - 1;
+            let last = (first + ROWS_PER_INSERT).min(groups * PAGE) - 1;
             self.fill
                 .replace("{first}", &first.to_string())
                 .replace("{last}", &last.to_string())
@@ -110,7 +110,7 @@ impl Everyday {
             .map(|sql| (*sql).to_owned())
             .chain(
                 (0..groups * PAGE)
-                    .step_by(FILLED_AT_ONCE as usize)
+                    .step_by(ROWS_PER_INSERT as usize)
                     .map(fill),
             )
             .collect()

@@ -17,16 +17,16 @@ use axum::routing::{get, post};
 use crate::Failure;
 
 /// The subcommand that runs this binary as the bare HTTP endpoint.
-pub const MODE: &str = "floor-server";
+pub const SUBCOMMAND: &str = "floor-server";
 
 /// The response to an INSERT, exactly as the real server sends it.
-const ANSWER: &str = r#"{"status":"success","results":[{"row_count":1,"message":"Inserted 1 row(s)","as_user":"root","truncated":false}],"took":0.100}"#;
+const INSERT_RESPONSE: &str = r#"{"status":"success","results":[{"row_count":1,"message":"Inserted 1 row(s)","as_user":"root","truncated":false}],"took":0.100}"#;
 
 /// Serves the SQL route with a fixed response. It reads the whole request body and does no other work.
 pub async fn serve(port: u16) -> Result<(), Failure> {
-    let answer = |_body: Bytes| async { ([(CONTENT_TYPE, "application/json")], ANSWER) };
+    let respond = |_body: Bytes| async { ([(CONTENT_TYPE, "application/json")], INSERT_RESPONSE) };
     let router = Router::new()
-        .route("/v1/api/sql", post(answer))
+        .route("/v1/api/sql", post(respond))
         .route("/health", get(|| async { "{}" }));
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", port)).await?;
     axum::serve(
@@ -40,12 +40,12 @@ pub async fn serve(port: u16) -> Result<(), Failure> {
 }
 
 /// Measures 256-byte appends with `fdatasync` for `duration`, and returns the median and the 99th percentile.
-pub fn fdatasync(folder: &Path, duration: Duration) -> Result<(Duration, Duration), Failure> {
-    let path = folder.join("fdatasync-probe");
+pub fn fdatasync(directory: &Path, duration: Duration) -> Result<(Duration, Duration), Failure> {
+    let path = directory.join("fdatasync-probe");
     let mut file = std::fs::File::create(&path)?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut times = Vec::new();
-    while begun.elapsed() < duration {
+    while started.elapsed() < duration {
         let one = Instant::now();
         file.write_all(&[7; 256])?;
         // SAFETY: the descriptor belongs to `file`, which is open.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::report::{Measurement, Report, Side, short};
+use crate::report::{Measurement, Report, Side, format_number};
 
 /// Relative difference that is treated as noise. Repeated runs of the same server differ by this much.
 const NOISE: f64 = 0.1;
@@ -18,7 +18,7 @@ enum Better {
 
 impl Better {
     /// Determines the direction from the prefix of the metric's name.
-    fn of(figure: &str) -> Self {
+    fn for_metric(figure: &str) -> Self {
         const MORE: [&str; 3] = ["per s", "rate ", "rows/s"];
         // A ratio of two rates, and disk usage that grows with the number of rows inserted. Neither shows a regression.
         const NEITHER: [&str; 2] = ["rows/s / ", "disk [MiB]"];
@@ -103,17 +103,17 @@ pub fn compare(before: &Report, after: &Report) -> (String, usize) {
         let Some(old) = known.get(&key) else {
             continue;
         };
-        let says_nothing =
-            measurement.side == Side::Beside || old.is_void() || measurement.is_void();
+        let has_no_verdict =
+            measurement.side == Side::Beside || old.is_invalid() || measurement.is_invalid();
         let old = figures(old);
         for (name, value) in figures(measurement) {
             let Some(&before) = old.get(name) else {
                 continue;
             };
-            let better = if says_nothing {
+            let better = if has_no_verdict {
                 Better::Neither
             } else {
-                Better::of(name)
+                Better::for_metric(name)
             };
             let verdict = verdict(before, value, better);
             worse += usize::from(verdict == "worse");
@@ -123,8 +123,8 @@ pub fn compare(before: &Report, after: &Report) -> (String, usize) {
                 measurement.scenario.as_str(),
                 measurement.name.as_str(),
                 name,
-                &short(before),
-                &short(value),
+                &format_number(before),
+                &format_number(value),
                 &format!("{ratio:.2}"),
                 verdict,
             ]);
@@ -154,10 +154,10 @@ fn verdict(before: f64, after: f64, better: Better) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::{Better, compare, numbered, verdict};
-    use crate::report::{FDATASYNC, Measurement, Quiet, Report};
+    use crate::report::{FDATASYNC, MachineLoad, Measurement, Report};
 
     #[test]
-    fn more_is_better_or_worse() {
+    fn verdict_depends_on_direction_and_noise_threshold() {
         assert_eq!(verdict(1.0, 2.0, Better::More), "better");
         assert_eq!(verdict(1.0, 2.0, Better::Less), "worse");
         assert_eq!(verdict(2.0, 1.0, Better::More), "worse");
@@ -171,14 +171,19 @@ mod tests {
 
     fn worse(before: Measurement, after: Measurement) -> usize {
         let report = |measurement| {
-            Report::new(Quiet::default(), Quiet::default(), vec![measurement]).unwrap()
+            Report::new(
+                MachineLoad::default(),
+                MachineLoad::default(),
+                vec![measurement],
+            )
+            .unwrap()
         };
         compare(&report(before), &report(after)).1
     }
 
     #[test]
-    fn only_what_the_server_answers_for_can_be_worse() {
-        let measured = |figure: &str, value| Measurement::new("W3", "INSERT").figure(figure, value);
+    fn only_server_metrics_count_as_regressions() {
+        let measured = |figure: &str, value| Measurement::new("W3", "INSERT").metric(figure, value);
         assert_eq!(
             worse(measured("RSS [MiB]", 1.0), measured("RSS [MiB]", 2.0)),
             1
@@ -190,14 +195,14 @@ mod tests {
                 "{figure}"
             );
         }
-        let beside = |value| measured("RSS [MiB]", value).beside();
+        let beside = |value| measured("RSS [MiB]", value).into_reference();
         assert_eq!(worse(beside(1.0), beside(2.0)), 0);
-        let busy = measured("RSS [MiB]", 2.0).figure(FDATASYNC, 4_000.0);
+        let busy = measured("RSS [MiB]", 2.0).metric(FDATASYNC, 4_000.0);
         assert_eq!(worse(measured("RSS [MiB]", 1.0), busy), 0);
     }
 
     #[test]
-    fn what_was_measured_twice_is_compared_in_turn() {
+    fn repeated_measurements_are_matched_in_order() {
         let twice = ["S2", "S2", "S3"].map(|scenario| Measurement::new(scenario, "20 subscribers"));
         let keys = numbered(&twice).map(|(key, _)| (key.0, key.2));
         assert_eq!(keys.collect::<Vec<_>>(), [("S2", 1), ("S2", 2), ("S3", 1)]);

@@ -8,13 +8,13 @@ use std::path::Path;
 use crate::Failure;
 
 /// Returns the total size of all files under a directory.
-pub fn bytes_in(folder: &Path) -> Result<u64, Failure> {
+pub fn bytes_in(directory: &Path) -> Result<u64, Failure> {
     let mut bytes = 0;
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         bytes += match entry.metadata() {
-            Ok(about) if about.is_dir() => bytes_in(&entry.path())?,
-            Ok(about) => about.len(),
+            Ok(metadata) if metadata.is_dir() => bytes_in(&entry.path())?,
+            Ok(metadata) => metadata.len(),
             // The server may have deleted the file after a compaction.
             Err(error) if error.kind() == ErrorKind::NotFound => 0,
             Err(error) => return Err(error.into()),
@@ -24,15 +24,15 @@ pub fn bytes_in(folder: &Path) -> Result<u64, Failure> {
 }
 
 /// Returns whether a directory is on tmpfs, where acknowledged writes are not durable.
-pub fn is_in_memory(folder: &Path) -> Result<bool, Failure> {
-    let name = folder.display();
-    let folder = std::fs::File::open(folder).map_err(|error| format!("{name}: {error}"))?;
-    let mut about = MaybeUninit::<libc::statfs>::uninit();
+pub fn is_in_memory(directory: &Path) -> Result<bool, Failure> {
+    let name = directory.display();
+    let directory = std::fs::File::open(directory).map_err(|error| format!("{name}: {error}"))?;
+    let mut metadata = MaybeUninit::<libc::statfs>::uninit();
     // SAFETY: the descriptor is open, and the pointer is valid for writing a `statfs`.
-    if unsafe { libc::fstatfs(folder.as_raw_fd(), about.as_mut_ptr()) } != 0 {
+    if unsafe { libc::fstatfs(directory.as_raw_fd(), metadata.as_mut_ptr()) } != 0 {
         return Err(std::io::Error::last_os_error().into());
     }
     // SAFETY: the call succeeded, so it initialised the whole structure.
-    let about = unsafe { about.assume_init() };
-    Ok(about.f_type == libc::TMPFS_MAGIC)
+    let metadata = unsafe { metadata.assume_init() };
+    Ok(metadata.f_type == libc::TMPFS_MAGIC)
 }

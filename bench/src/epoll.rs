@@ -16,7 +16,7 @@ pub struct Event {
     pub readable: bool,
     pub writable: bool,
     /// Whether the peer closed the connection. Data that it sent earlier can still be read.
-    pub ended: bool,
+    pub closed: bool,
 }
 
 /// A buffer for the events of one wait.
@@ -33,7 +33,7 @@ impl Events {
             token: event.u64,
             readable: event.events & (libc::EPOLLIN | ENDED) as u32 != 0,
             writable: event.events & (libc::EPOLLOUT | ENDED) as u32 != 0,
-            ended: event.events & ENDED as u32 != 0,
+            closed: event.events & ENDED as u32 != 0,
         })
     }
 }
@@ -66,11 +66,11 @@ impl Epoll {
 
     /// Waits for at least one event.
     pub fn wait(&self, events: &mut Events) -> io::Result<()> {
-        let room = i32::try_from(events.0.capacity()).unwrap_or(i32::MAX);
+        let capacity = i32::try_from(events.0.capacity()).unwrap_or(i32::MAX);
         events.0.clear();
         // SAFETY: the buffer has capacity for that many events.
         let result =
-            unsafe { libc::epoll_wait(self.0.as_raw_fd(), events.0.as_mut_ptr(), room, -1) };
+            unsafe { libc::epoll_wait(self.0.as_raw_fd(), events.0.as_mut_ptr(), capacity, -1) };
         match check(result) {
             Ok(count) => {
                 // SAFETY: the kernel wrote that many events, which is at most the capacity.

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::report::{Latency, Measurement, Report, short};
+use crate::report::{Latency, Measurement, Report, format_number};
 
 const WIDTH: f64 = 640.0;
 const HEIGHT: f64 = 220.0;
@@ -59,11 +59,14 @@ fn table(measurements: &[Measurement], html: &mut String) {
             "<tr><td>{}<td>{}<td class=n>{}<td class=n>{}<td class=n>{}<td class=n>{}<td>{}</tr>",
             escaped(&measurement.scenario),
             escaped(&measurement.name),
-            measurement.per_second.map(short).unwrap_or_default(),
+            measurement
+                .per_second
+                .map(format_number)
+                .unwrap_or_default(),
             latency(|latency| latency.p50),
             latency(|latency| latency.p99),
-            measurement.cpu_us.map(short).unwrap_or_default(),
-            escaped(&measurement.figures_text()),
+            measurement.cpu_us.map(format_number).unwrap_or_default(),
+            escaped(&measurement.metrics_text()),
         );
     }
     html.push_str("</table>\n");
@@ -96,7 +99,7 @@ fn bars(measurements: &[Measurement], html: &mut String) {
             escaped(name),
             206.0 + width,
             y + 16.0,
-            short(*rate),
+            format_number(*rate),
         );
     }
     html.push_str("</svg>\n");

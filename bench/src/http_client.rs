@@ -38,19 +38,19 @@ impl Client {
         let mut client = Self::connect(port).await?;
         let body = serde_json::json!({"user": "root", "password": crate::server_process::PASSWORD})
             .to_string();
-        let (_, answer) = client
+        let (_, response) = client
             .send("POST", "/v1/api/auth/login", body.into())
             .await?;
-        let answer: Json = serde_json::from_slice(&answer)?;
-        let token = answer["access_token"]
+        let response: Json = serde_json::from_slice(&response)?;
+        let token = response["access_token"]
             .as_str()
-            .ok_or_else(|| format!("login failed: {answer}"))?;
+            .ok_or_else(|| format!("login failed: {response}"))?;
         client.authorization = format!("Bearer {token}");
         Ok(client)
     }
 
     /// Opens another connection with the same token.
-    pub async fn another(&self, port: u16) -> Result<Self, Failure> {
+    pub async fn connect_again(&self, port: u16) -> Result<Self, Failure> {
         let mut client = Self::connect(port).await?;
         client.authorization.clone_from(&self.authorization);
         Ok(client)
@@ -91,17 +91,17 @@ impl Client {
 
     /// Runs a statement and returns the response. Fails unless the statement succeeds.
     pub async fn sql(&mut self, sql: &str, params: Json) -> Result<Json, Failure> {
-        let answer = self.sql_body(body(sql, params)).await?;
-        Ok(serde_json::from_slice(&answer)?)
+        let response = self.sql_body(body(sql, params)).await?;
+        Ok(serde_json::from_slice(&response)?)
     }
 
     /// Sends a pre-serialized body and returns the response. Fails unless the statement succeeds.
     pub async fn sql_body(&mut self, body: Bytes) -> Result<Bytes, Failure> {
-        let (status, answer) = self.send("POST", "/v1/api/sql", body).await?;
+        let (status, response) = self.send("POST", "/v1/api/sql", body).await?;
         if status == StatusCode::OK {
-            Ok(answer)
+            Ok(response)
         } else {
-            Err(format!("{status}: {}", String::from_utf8_lossy(&answer)).into())
+            Err(format!("{status}: {}", String::from_utf8_lossy(&response)).into())
         }
     }
 }

@@ -35,13 +35,13 @@ use std::time::Duration;
 
 use clap::Parser;
 use kalam_cli_common::bench_args::{Action, Args, Run};
-use kalam_cli_common::color::{Color, paint};
+use kalam_cli_common::color::{Color, color_mode};
 use kalam_cli_common::find_binary::find_binary;
-use kalam_cli_common::text::{harmless, with_causes};
+use kalam_cli_common::text::{escape_for_terminal, with_causes};
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::report::{Quiet, Recorder, Report};
-use self::run_plan::Plan;
+use self::report::{MachineLoad, Recorder, Report};
+use self::run_plan::RunPlan;
 use self::scenarios::{binaries, bulk_writes, live, reads, single_inserts, startup, stream_tables};
 
 /// Any error that aborts a measurement. It is only displayed, never matched on.
@@ -79,8 +79,12 @@ pub fn main() -> ExitCode {
         .and_then(|runtime| runtime.block_on(dispatch(args.bench.action, args.shell)));
     outcome.unwrap_or_else(|failure| {
         let mut stderr = std::io::stderr().lock();
-        let label = paint(args.color, stderr.is_terminal()).error_label();
-        let _ = writeln!(stderr, "{label} {}", harmless(with_causes(&*failure)));
+        let label = color_mode(args.color, stderr.is_terminal()).error_label();
+        let _ = writeln!(
+            stderr,
+            "{label} {}",
+            escape_for_terminal(with_causes(&*failure))
+        );
         ExitCode::FAILURE
     })
 }
@@ -120,7 +124,7 @@ fn list() -> String {
     table.load_preset(comfy_table::presets::NOTHING);
     table.set_header(["scenario", "workload", "target"]);
     for entry in scenario_catalog::ALL {
-        table.add_row([entry.name, entry.work, entry.figure]);
+        table.add_row([entry.name, entry.workload, entry.target]);
     }
     format!("{table}\n")
 }
@@ -136,12 +140,12 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
         )
         .into());
     }
-    let mut plan = Plan {
+    let mut plan = RunPlan {
         server: server(run.server, shell.as_deref())?,
         shell: shell.or_else(|| find_binary("kalam")),
-        folder: run.data_dir.unwrap_or_else(std::env::temp_dir),
+        directory: run.data_dir.unwrap_or_else(std::env::temp_dir),
         duration: Duration::from_secs(run.seconds.into()),
-        wanted: run.scenarios,
+        selected: run.scenarios,
         sockets: run.sockets.map(|sockets| sockets as usize),
         subscriptions: run.subscriptions as usize,
         writers: run.writers as usize,
@@ -152,13 +156,13 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
         recorder: Recorder::default(),
     };
     // These scenarios run last, so fail now instead of after all the others.
-    if plan.wants_any(&["L1", "I3"]) {
+    if plan.includes_any(&["L1", "I3"]) {
         plan.shell()?;
     }
-    if plan.is_durable() && disk::is_in_memory(&plan.folder)? {
-        let folder = plan.folder.display();
+    if plan.is_durable() && disk::is_in_memory(&plan.directory)? {
+        let directory = plan.directory.display();
         let message = "is in memory, so writes there are not durable; set --data-dir to a directory on a disk";
-        return Err(format!("{folder} {message}").into());
+        return Err(format!("{directory} {message}").into());
     }
     for address in &run.peer {
         let peer = peer::Peer::open(address, plan.rows).await?;
@@ -166,13 +170,13 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
     }
     epoll::raise_descriptor_limit()?;
     let interrupted = listen_for_signals()?;
-    let before = Quiet::probe(&plan.folder)?;
+    let before = MachineLoad::probe(&plan.directory)?;
     let outcome = tokio::select! {
         biased;
         () = interrupted => Ok(ExitCode::from(EXIT_INTERRUPTED)),
         outcome = scenarios(&plan) => outcome.map(|()| ExitCode::SUCCESS),
     };
-    let after = Quiet::probe(&plan.folder)?;
+    let after = MachineLoad::probe(&plan.directory)?;
     // Report partial results even after a failure or Ctrl-C.
     let report = Report::new(before, after, plan.recorder.take())?;
     if let Some(path) = &run.json {
@@ -203,13 +207,13 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     std::fs::write(path, bytes).map_err(|error| format!("{}: {error}", path.display()).into())
 }
 
-async fn scenarios(plan: &Plan) -> Result<(), Failure> {
+async fn scenarios(plan: &RunPlan) -> Result<(), Failure> {
     startup::run(plan).await?;
     single_inserts::run(plan).await?;
     reads::run(plan).await?;
-    reads::everyday(plan).await?;
+    reads::run_app_queries(plan).await?;
     bulk_writes::run(plan).await?;
-    if plan.wants("W7") {
+    if plan.includes("W7") {
         stream_tables::run(plan).await?;
     }
     live::run(plan).await?;

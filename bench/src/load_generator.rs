@@ -14,7 +14,7 @@ use crate::Failure;
 use crate::http_client::Client;
 use crate::report::{Measurement, micros};
 use crate::row_marker::{find, leading_number};
-use crate::run_plan::Plan;
+use crate::run_plan::RunPlan;
 
 /// The longest that an open-loop operation may be delayed before the run fails because the server cannot keep up.
 const LATE_MAX: Duration = Duration::from_secs(10);
@@ -24,14 +24,14 @@ pub type MakeBody = Arc<dyn Fn(u64) -> Bytes + Send + Sync>;
 
 /// The expected response. Every response is checked, so that a fast but wrong result cannot count.
 #[derive(Clone, Copy, Debug)]
-pub enum Answer {
+pub enum ExpectedResponse {
     /// A JSON response with this many returned or affected rows.
     Rows(u64),
     /// An Arrow stream with this many rows.
     ArrowRows(u64),
 }
 
-impl Answer {
+impl ExpectedResponse {
     fn check(self, answer: &[u8]) -> Result<(), Failure> {
         let (expected, found) = match self {
             Self::Rows(rows) => (rows, row_count(answer)?),
@@ -72,52 +72,52 @@ fn arrow_rows(answer: &[u8]) -> Result<u64, Failure> {
 pub type Cpu<'a> = &'a (dyn Fn() -> Result<Duration, Failure> + Sync);
 
 /// A client that performs one operation at a time.
-pub trait Operator: Send + 'static {
+pub trait LoadClient: Send + 'static {
     /// Performs operation `n` and waits for its response. Operations are numbered across all clients.
     fn operate(&mut self, n: u64) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
 /// A client that sends SQL statements to the server under test.
-pub struct Statements {
+pub struct SqlLoadClient {
     client: Client,
     make: MakeBody,
-    answer: Answer,
+    expected: ExpectedResponse,
 }
 
-impl Statements {
+impl SqlLoadClient {
     /// Opens `clients` connections with the same credentials as `like`.
     pub async fn connect(
         port: u16,
         like: &Client,
         clients: usize,
         make: &MakeBody,
-        answer: Answer,
+        expected: ExpectedResponse,
     ) -> Result<Vec<Self>, Failure> {
         let mut all = Vec::with_capacity(clients);
         for _ in 0..clients {
-            let mut client = like.another(port).await?;
-            if let Answer::ArrowRows(_) = answer {
+            let mut client = like.connect_again(port).await?;
+            if let ExpectedResponse::ArrowRows(_) = expected {
                 client.accept = "application/vnd.apache.arrow.stream";
             }
             all.push(Self {
                 client,
                 make: Arc::clone(make),
-                answer,
+                expected,
             });
         }
         Ok(all)
     }
 }
 
-impl Operator for Statements {
+impl LoadClient for SqlLoadClient {
     async fn operate(&mut self, n: u64) -> Result<(), Failure> {
         let answer = self.client.sql_body((self.make)(n)).await?;
-        self.answer.check(&answer)
+        self.expected.check(&answer)
     }
 }
 
 /// The accumulated results of one or more load runs.
-pub struct Measured {
+pub struct LoadResult {
     pub histogram: Histogram<u64>,
     elapsed: Duration,
     cpu: Duration,
@@ -125,7 +125,7 @@ pub struct Measured {
     rates: Vec<f64>,
 }
 
-impl Measured {
+impl LoadResult {
     pub fn new() -> Result<Self, Failure> {
         Ok(Self {
             histogram: Histogram::new(3)?,
@@ -156,7 +156,7 @@ impl Measured {
     }
 
     /// Returns the CPU time per operation, in µs.
-    pub fn cpu_each(&self) -> f64 {
+    pub fn cpu_per_operation(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.histogram.len().max(1) as f64
     }
 
@@ -169,7 +169,7 @@ impl Measured {
         let fastest = self.rates.iter().copied().fold(0.0, f64::max);
         let slowest = self.rates.iter().copied().fold(f64::MAX, f64::min);
         if self.rates.len() > 1 {
-            measurement = measurement.figure("spread [%]", (fastest / slowest - 1.0) * 100.0);
+            measurement = measurement.metric("spread [%]", (fastest / slowest - 1.0) * 100.0);
         }
         measurement
     }
@@ -186,24 +186,24 @@ enum Pace {
 
 /// Runs the clients for the plan's duration, in a closed loop or at the plan's combined rate. Operations are numbered
 /// from `first`.
-pub async fn drive<O: Operator>(
-    plan: &Plan,
+pub async fn generate_load<O: LoadClient>(
+    plan: &RunPlan,
     operators: Vec<O>,
     first: u64,
     cpu: Cpu<'_>,
-) -> Result<Measured, Failure> {
+) -> Result<LoadResult, Failure> {
     let pace = match plan.rate {
         None => Pace::Closed,
         Some(rate) => Pace::Open(Duration::from_secs_f64(1.0 / rate)),
     };
     let counter = Arc::new(AtomicU64::new(0));
-    let (begun, cpu_before) = (Instant::now(), cpu()?);
+    let (started, cpu_before) = (Instant::now(), cpu()?);
     let tasks: Vec<_> = operators
         .into_iter()
         .map(|operator| {
-            let turns = Turns {
+            let turns = ClientLoop {
                 pace,
-                begun,
+                begun: started,
                 duration: plan.duration,
                 first,
                 counter: Arc::clone(&counter),
@@ -215,8 +215,8 @@ pub async fn drive<O: Operator>(
     for task in tasks {
         histogram.add(task.await??)?;
     }
-    let elapsed = begun.elapsed();
-    Ok(Measured {
+    let elapsed = started.elapsed();
+    Ok(LoadResult {
         rates: vec![histogram.len() as f64 / elapsed.as_secs_f64()],
         histogram,
         elapsed,
@@ -225,7 +225,7 @@ pub async fn drive<O: Operator>(
 }
 
 /// The request loop of one client.
-struct Turns {
+struct ClientLoop {
     pace: Pace,
     begun: Instant,
     duration: Duration,
@@ -234,8 +234,8 @@ struct Turns {
     counter: Arc<AtomicU64>,
 }
 
-impl Turns {
-    async fn run<O: Operator>(self, mut operator: O) -> Result<Histogram<u64>, Failure> {
+impl ClientLoop {
+    async fn run<O: LoadClient>(self, mut operator: O) -> Result<Histogram<u64>, Failure> {
         let mut histogram = Histogram::<u64>::new(3)?;
         while self.begun.elapsed() < self.duration {
             let number = self.counter.fetch_add(1, Ordering::Relaxed);

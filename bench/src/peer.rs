@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use self::node_stack::StackWorker;
 pub use self::node_stack::{Stack, row as feed_row, script};
-use kalam_cli_common::bench_args::Address;
+use kalam_cli_common::bench_args::PeerAddress;
 
 use self::postgres::{Postgres, PostgresWorker};
 pub use self::redis::Redis;
 use crate::Failure;
-use crate::app_queries::Everyday;
-use crate::load_generator::Operator;
+use crate::app_queries::AppQuery;
+use crate::load_generator::LoadClient;
 use crate::server_process::{STAT_TICKS, cpu_of, duration_of, stat_of, ticks_of};
 
 /// Multiplier for Fibonacci hashing, which spreads operations over a table (Knuth, The Art of Computer Programming,
@@ -46,32 +46,32 @@ pub enum Durability {
 
 /// A workload that both KalamDB and the peers can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum Workload {
     Insert(Durability),
     Get,
     /// Reads the latest rows of a conversation.
     Page,
-    Everyday(&'static Everyday),
+    AppQuery(&'static AppQuery),
     Update,
     /// Alternates between inserting a new row and deleting the oldest row.
-    ComeAndGo,
+    InsertAndDelete,
     UpdateRange,
 }
 
 /// One operation of the insert-and-delete workload, with the id of its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    Come(u64),
-    Go(u64),
+    Insert(u64),
+    Delete(u64),
 }
 
 /// Returns the n-th operation of the insert-and-delete workload. A row is deleted only after `rows` more inserts, so
 /// concurrent clients never touch the same row.
-pub const fn come_or_go(n: u64, rows: u64) -> Change {
+pub const fn insert_or_delete(n: u64, rows: u64) -> Change {
     if n.is_multiple_of(2) {
-        Change::Come(rows + n / 2)
+        Change::Insert(rows + n / 2)
     } else {
-        Change::Go(n / 2)
+        Change::Delete(n / 2)
     }
 }
 
@@ -92,24 +92,24 @@ pub enum Peer {
     Redis(Redis),
 }
 
-impl Work {
+impl Workload {
     /// Returns the number of rows that one operation changes.
     const fn changes(self) -> u64 {
         match self {
             Self::UpdateRange => RANGE,
-            Self::Insert(_) | Self::Update | Self::ComeAndGo => 1,
-            Self::Get | Self::Page | Self::Everyday(_) => 0,
+            Self::Insert(_) | Self::Update | Self::InsertAndDelete => 1,
+            Self::Get | Self::Page | Self::AppQuery(_) => 0,
         }
     }
 }
 
 impl Peer {
     /// Connects to a peer, empties its schema and fills its large tables with `rows` rows.
-    pub async fn open(address: &Address, rows: u64) -> Result<Self, Failure> {
+    pub async fn open(address: &PeerAddress, rows: u64) -> Result<Self, Failure> {
         let opened = match address {
-            Address::Postgres(config) => Postgres::open(config, rows).await.map(Self::Postgres),
-            Address::Stack(port) => Stack::open(*port, rows).await.map(Self::Stack),
-            Address::Redis(port) => Redis::open(*port).await.map(Self::Redis),
+            PeerAddress::Postgres(config) => Postgres::open(config, rows).await.map(Self::Postgres),
+            PeerAddress::Stack(port) => Stack::open(*port, rows).await.map(Self::Stack),
+            PeerAddress::Redis(port) => Redis::open(*port).await.map(Self::Redis),
         };
         opened.map_err(|failure| format!("{address}: {failure}").into())
     }
@@ -123,7 +123,7 @@ impl Peer {
     }
 
     /// Returns PostgreSQL's connection string, which `psql` also accepts.
-    pub fn place(&self) -> Option<&str> {
+    pub fn connection_string(&self) -> Option<&str> {
         match self {
             Self::Postgres(postgres) => Some(&postgres.config),
             Self::Stack(_) | Self::Redis(_) => None,
@@ -136,7 +136,7 @@ impl Peer {
     }
 
     /// Returns whether the peer can deliver a row to this many subscribers.
-    pub const fn reaches(&self, subscribers: usize) -> bool {
+    pub const fn supports_subscribers(&self, subscribers: usize) -> bool {
         match self {
             Self::Postgres(_) => false,
             Self::Stack(_) => true,
@@ -146,7 +146,7 @@ impl Peer {
 
     pub async fn workers(
         &self,
-        work: Work,
+        work: Workload,
         clients: usize,
         rows: u64,
     ) -> Result<Vec<Worker>, Failure> {
@@ -191,7 +191,7 @@ impl Peer {
     /// tables.
     pub async fn set_up(
         &self,
-        query: &'static Everyday,
+        query: &'static AppQuery,
         rows: u64,
     ) -> Result<Option<Vec<String>>, Failure> {
         match self {
@@ -204,8 +204,8 @@ impl Peer {
     /// Returns the total CPU time of the peer's processes.
     pub fn cpu(&self) -> Result<Duration, Failure> {
         match self {
-            Self::Postgres(postgres) => cpu_of_family(postgres.postmaster),
-            Self::Stack(stack) => Ok(cpu_of(stack.node)? + cpu_of_family(stack.postmaster)?),
+            Self::Postgres(postgres) => cpu_with_children(postgres.postmaster),
+            Self::Stack(stack) => Ok(cpu_of(stack.node)? + cpu_with_children(stack.postmaster)?),
             Self::Redis(redis) => cpu_of(redis.process),
         }
     }
@@ -217,7 +217,7 @@ pub enum Worker {
     Stack(StackWorker),
 }
 
-impl Operator for Worker {
+impl LoadClient for Worker {
     async fn operate(&mut self, n: u64) -> Result<(), Failure> {
         match self {
             Self::Postgres(worker) => worker.operate(n).await,
@@ -240,7 +240,7 @@ const STAT_TICKS_OF_CHILDREN: [usize; 2] = [13, 14];
 
 /// Returns the CPU time of a process and its running and exited children. A child that exits during the reading may be
 /// missed, so a later reading can be slightly smaller.
-fn cpu_of_family(parent: u32) -> Result<Duration, Failure> {
+fn cpu_with_children(parent: u32) -> Result<Duration, Failure> {
     let stat = stat_of(parent)?;
     let mut sum = ticks_of(&stat, &STAT_TICKS)? + ticks_of(&stat, &STAT_TICKS_OF_CHILDREN)?;
     for entry in std::fs::read_dir("/proc")? {
@@ -259,13 +259,13 @@ fn cpu_of_family(parent: u32) -> Result<Duration, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Change, come_or_go};
+    use super::{Change, insert_or_delete};
 
     #[test]
-    fn a_row_goes_long_after_it_came() {
+    fn row_is_deleted_long_after_its_insert() {
         let rows = 1_000;
-        let came = (0..).find(|n| come_or_go(*n, rows) == Change::Come(rows + 7));
-        let went = (0..).find(|n| come_or_go(*n, rows) == Change::Go(rows + 7));
-        assert_eq!((came, went), (Some(14), Some(2_015)));
+        let inserted = (0..).find(|n| insert_or_delete(*n, rows) == Change::Insert(rows + 7));
+        let deleted = (0..).find(|n| insert_or_delete(*n, rows) == Change::Delete(rows + 7));
+        assert_eq!((inserted, deleted), (Some(14), Some(2_015)));
     }
 }

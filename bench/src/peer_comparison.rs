@@ -4,17 +4,17 @@
 
 use crate::Failure;
 use crate::http_client::Client;
-use crate::load_generator::{Answer, MakeBody, Measured, Statements, drive};
-use crate::peer::Work;
+use crate::load_generator::{ExpectedResponse, LoadResult, MakeBody, SqlLoadClient, generate_load};
+use crate::peer::Workload;
 use crate::report::Measurement;
-use crate::run_plan::Plan;
+use crate::run_plan::RunPlan;
 use crate::server_process::ServerProcess;
 
 /// Number of runs per system when there is a peer to alternate with.
 pub const TURNS: u32 = 3;
 
 /// One workload to measure on KalamDB and on every peer that supports it.
-pub struct Contest<'a> {
+pub struct Comparison<'a> {
     pub scenario: &'a str,
     pub name: &'a str,
     pub clients: usize,
@@ -23,17 +23,17 @@ pub struct Contest<'a> {
     /// Number of rows that one operation reads or writes.
     pub rows: u64,
     /// The equivalent workload for peers, or `None` if they have none.
-    pub work: Option<Work>,
+    pub work: Option<Workload>,
     /// Builds the requests for KalamDB.
     pub make: MakeBody,
-    pub answer: Answer,
+    pub expected: ExpectedResponse,
 }
 
-impl Contest<'_> {
+impl Comparison<'_> {
     /// Measures every system and records the results with their ratios.
     pub async fn run(
         self,
-        plan: &Plan,
+        plan: &RunPlan,
         server: &ServerProcess,
         root: &Client,
     ) -> Result<(), Failure> {
@@ -43,69 +43,74 @@ impl Contest<'_> {
             .filter_map(|peer| Some((peer, self.work.filter(|_| peer.has_rows())?)))
             .collect();
         let turns = if peers.is_empty() { 1 } else { TURNS };
-        let mut ours = Measured::new()?;
+        let mut ours = LoadResult::new()?;
         let mut theirs = Vec::new();
         for _ in &peers {
-            theirs.push(Measured::new()?);
+            theirs.push(LoadResult::new()?);
         }
         for _ in 0..turns {
-            let (make, answer) = (&self.make, self.answer);
+            let (make, answer) = (&self.make, self.expected);
             let clients =
-                Statements::connect(server.port, root, self.clients, make, answer).await?;
+                SqlLoadClient::connect(server.port, root, self.clients, make, answer).await?;
             // Each system continues from the operation at which its last run stopped.
             let first = self.first + ours.operations();
-            ours.add(&drive(plan, clients, first, &|| server.cpu()).await?)?;
+            ours.add(&generate_load(plan, clients, first, &|| server.cpu()).await?)?;
             if !peers.is_empty() {
                 // Wait for compaction to finish, so that it does not take CPU time from a peer.
-                server.settle().await?;
+                server.wait_until_idle().await?;
             }
             for ((peer, work), theirs) in peers.iter().zip(&mut theirs) {
                 let workers = peer.workers(*work, self.clients, plan.rows).await?;
                 let first = self.first + theirs.operations();
-                theirs.add(&drive(plan, workers, first, &|| peer.cpu()).await?)?;
+                theirs.add(&generate_load(plan, workers, first, &|| peer.cpu()).await?)?;
             }
         }
         let mut measurement = self
             .measurement(&ours, self.name)
-            .figure("RSS [MiB]", server.memory_mib()?);
+            .metric("RSS [MiB]", server.memory_mib()?);
         for ((peer, _), theirs) in peers.iter().zip(&theirs) {
-            measurement = versus(measurement, peer.name(), &ours, theirs);
+            measurement = with_peer_ratios(measurement, peer.name(), &ours, theirs);
         }
         plan.record(measurement);
         for ((peer, _), theirs) in peers.iter().zip(&theirs) {
             let name = format!("{}: {}", peer.name(), self.name);
-            plan.record(self.measurement(theirs, &name).beside());
+            plan.record(self.measurement(theirs, &name).into_reference());
         }
         Ok(())
     }
 
-    fn measurement(&self, measured: &Measured, name: &str) -> Measurement {
+    fn measurement(&self, measured: &LoadResult, name: &str) -> Measurement {
         let measurement = measured.measurement(self.scenario, name);
         if self.rows == 1 {
             return measurement;
         }
         let rows = self.rows as f64;
-        let unit = match self.answer {
-            Answer::Rows(_) => "rows/s",
-            Answer::ArrowRows(_) => "rows/s as Arrow",
+        let unit = match self.expected {
+            ExpectedResponse::Rows(_) => "rows/s",
+            ExpectedResponse::ArrowRows(_) => "rows/s as Arrow",
         };
         measurement
-            .figure(unit, measured.per_second() * rows)
-            .figure("CPU a row [µs]", measured.cpu_each() / rows)
+            .metric(unit, measured.per_second() * rows)
+            .metric("CPU a row [µs]", measured.cpu_per_operation() / rows)
     }
 }
 
 /// Adds the ratios of KalamDB's results to a peer's results.
-fn versus(measurement: Measurement, peer: &str, ours: &Measured, theirs: &Measured) -> Measurement {
-    let median = |measured: &Measured| measured.histogram.value_at_quantile(0.5).max(1) as f64;
+fn with_peer_ratios(
+    measurement: Measurement,
+    peer: &str,
+    ours: &LoadResult,
+    theirs: &LoadResult,
+) -> Measurement {
+    let median = |measured: &LoadResult| measured.histogram.value_at_quantile(0.5).max(1) as f64;
     measurement
-        .figure(
+        .metric(
             &format!("rate / {peer}"),
             ours.per_second() / theirs.per_second(),
         )
-        .figure(
+        .metric(
             &format!("CPU / {peer}"),
-            ours.cpu_each() / theirs.cpu_each(),
+            ours.cpu_per_operation() / theirs.cpu_per_operation(),
         )
-        .figure(&format!("p50 / {peer}"), median(ours) / median(theirs))
+        .metric(&format!("p50 / {peer}"), median(ours) / median(theirs))
 }

@@ -43,13 +43,13 @@ pub struct Report {
 pub struct Machine {
     pub processors: usize,
     pub kernel: String,
-    pub before: Quiet,
-    pub after: Quiet,
+    pub before: MachineLoad,
+    pub after: MachineLoad,
 }
 
 /// A sample of how busy the machine is.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Quiet {
+pub struct MachineLoad {
     /// The one-minute load average.
     pub load_average: f64,
     /// Latency of a 256-byte append with `fdatasync`, in µs.
@@ -57,12 +57,12 @@ pub struct Quiet {
     pub fdatasync_p99_us: u64,
 }
 
-impl Quiet {
+impl MachineLoad {
     /// Samples the load average and the latency of the disk that holds the given directory.
-    pub fn probe(folder: &Path) -> Result<Self, Failure> {
-        let folder = tempfile::tempdir_in(folder)?;
+    pub fn probe(directory: &Path) -> Result<Self, Failure> {
+        let directory = tempfile::tempdir_in(directory)?;
         let load = std::fs::read_to_string("/proc/loadavg")?;
-        let (p50, p99) = baseline::fdatasync(folder.path(), PROBE)?;
+        let (p50, p99) = baseline::fdatasync(directory.path(), PROBE)?;
         Ok(Self {
             load_average: load.split(' ').next().unwrap_or_default().parse()?,
             fdatasync_p50_us: micros(p50),
@@ -113,7 +113,7 @@ pub struct Latency {
 }
 
 impl Latency {
-    fn of(histogram: &Histogram<u64>) -> Self {
+    fn from_histogram(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| histogram.value_at_quantile(quantile);
         let curve = histogram.iter_quantiles(CURVE_STEPS).map(|step| {
             let percent = step.quantile_iterated_to() * 100.0;
@@ -145,7 +145,7 @@ impl Measurement {
     }
 
     /// Marks the measurement as that of a baseline or a peer.
-    pub fn beside(self) -> Self {
+    pub fn into_reference(self) -> Self {
         Self {
             side: Side::Beside,
             ..self
@@ -166,11 +166,11 @@ impl Measurement {
 
     pub fn latency(mut self, histogram: &Histogram<u64>) -> Self {
         self.operations = self.operations.max(histogram.len());
-        self.latency = Some(Latency::of(histogram));
+        self.latency = Some(Latency::from_histogram(histogram));
         self
     }
 
-    pub fn figure(mut self, name: &str, value: f64) -> Self {
+    pub fn metric(mut self, name: &str, value: f64) -> Self {
         self.operations = self.operations.max(1);
         self.add(name, value);
         self
@@ -181,25 +181,25 @@ impl Measurement {
     }
 
     /// Adds the ratios of KalamDB's median and 99th percentile to those of the baseline.
-    pub fn ratios(self, what: &str, ours: &Histogram<u64>, floor: &Histogram<u64>) -> Self {
+    pub fn ratios(self, what: &str, ours: &Histogram<u64>, baseline: &Histogram<u64>) -> Self {
         let ratio = |quantile| {
-            let floor = floor.value_at_quantile(quantile).max(1);
-            ours.value_at_quantile(quantile) as f64 / floor as f64
+            let baseline = baseline.value_at_quantile(quantile).max(1);
+            ours.value_at_quantile(quantile) as f64 / baseline as f64
         };
-        self.figure(&format!("{what}p50 ratio"), ratio(0.5))
-            .figure(&format!("{what}p99 ratio"), ratio(0.99))
+        self.metric(&format!("{what}p50 ratio"), ratio(0.5))
+            .metric(&format!("{what}p99 ratio"), ratio(0.99))
     }
 
     /// Returns whether this is a durable measurement taken on a busy disk, which says nothing about the server.
-    pub fn is_void(&self) -> bool {
+    pub fn is_invalid(&self) -> bool {
         self.figures
             .get(FDATASYNC)
             .is_some_and(|micros| *micros > FDATASYNC_MAX_US)
     }
 
     /// Formats the metrics and marks whether each meets its target.
-    pub fn figures_text(&self) -> String {
-        let void = if self.is_void() {
+    pub fn metrics_text(&self) -> String {
+        let void = if self.is_invalid() {
             "invalid, the disk is busy: "
         } else {
             ""
@@ -207,19 +207,19 @@ impl Measurement {
         let figures = self.figures.iter().map(|(name, value)| {
             let goal = scenario_catalog::goal(&self.scenario, name);
             let mark = match goal.map(|goal| goal.is_reached(*value)) {
-                _ if self.is_void() => "",
+                _ if self.is_invalid() => "",
                 Some(true) => " ✓",
                 Some(false) => " ✗",
                 None => "",
             };
-            format!("{name} {}{mark}", short(*value))
+            format!("{name} {}{mark}", format_number(*value))
         });
         format!("{void}{}", figures.collect::<Vec<_>>().join(", "))
     }
 }
 
 /// Formats a number with about three significant digits.
-pub fn short(value: f64) -> String {
+pub fn format_number(value: f64) -> String {
     match value.abs() {
         1_000.0.. => format!("{value:.0}"),
         100.0.. => format!("{value:.0}"),
@@ -261,7 +261,7 @@ impl Recorder {
         use std::io::Write as _;
         let rate = measurement
             .per_second
-            .map(|rate| format!(", {}/s", short(rate)));
+            .map(|rate| format!(", {}/s", format_number(rate)));
         let latency = measurement
             .latency
             .as_ref()
@@ -282,8 +282,8 @@ impl Recorder {
 
 impl Report {
     pub fn new(
-        before: Quiet,
-        after: Quiet,
+        before: MachineLoad,
+        after: MachineLoad,
         measurements: Vec<Measurement>,
     ) -> Result<Self, Failure> {
         let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease")?;
@@ -328,7 +328,7 @@ impl Report {
         ]);
         for measurement in &self.measurements {
             let latency = measurement.latency.as_ref();
-            let number = |value: Option<f64>| value.map(short).unwrap_or_default();
+            let number = |value: Option<f64>| value.map(format_number).unwrap_or_default();
             let micros = |value: Option<u64>| value.map(|v| v.to_string()).unwrap_or_default();
             table.add_row([
                 measurement.scenario.clone(),
@@ -338,7 +338,7 @@ impl Report {
                 micros(latency.map(|latency| latency.p99)),
                 micros(latency.map(|latency| latency.max)),
                 number(measurement.cpu_us),
-                measurement.figures_text(),
+                measurement.metrics_text(),
             ]);
         }
         format!("{}\n{table}\n", self.machine_text())
@@ -372,18 +372,18 @@ mod tests {
     use super::{FDATASYNC, Measurement};
 
     #[test]
-    fn a_durable_figure_from_a_busy_disk_is_void() {
+    fn durable_measurement_on_a_busy_disk_is_invalid() {
         let measured = |micros| {
             Measurement::new("W3", "INSERT")
-                .figure("p50 / stack", 0.5)
-                .figure(FDATASYNC, micros)
+                .metric("p50 / stack", 0.5)
+                .metric(FDATASYNC, micros)
         };
         assert_eq!(
-            measured(150.0).figures_text(),
+            measured(150.0).metrics_text(),
             "fdatasync [µs] 150, p50 / stack 0.50 ✓"
         );
         assert_eq!(
-            measured(4_000.0).figures_text(),
+            measured(4_000.0).metrics_text(),
             "invalid, the disk is busy: fdatasync [µs] 4000, p50 / stack 0.50"
         );
     }

@@ -56,8 +56,8 @@ pub fn stamp(message: &mut [u8], sent_ns: u64) {
 }
 
 /// Counts the occurrences of `needle`.
-pub fn count(hay: &[u8], needle: &[u8]) -> usize {
-    let mut rest = hay;
+pub fn count(haystack: &[u8], needle: &[u8]) -> usize {
+    let mut rest = haystack;
     let mut count = 0;
     while let Some(at) = find(rest, needle) {
         count += 1;
@@ -67,17 +67,17 @@ pub fn count(hay: &[u8], needle: &[u8]) -> usize {
 }
 
 /// Returns the offset of the first occurrence of `needle`.
-pub fn find(hay: &[u8], needle: &[u8]) -> Option<usize> {
+pub fn find(haystack: &[u8], needle: &[u8]) -> Option<usize> {
     // SAFETY: both pointers are valid for the given lengths.
     let found = unsafe {
         libc::memmem(
-            hay.as_ptr().cast(),
-            hay.len(),
+            haystack.as_ptr().cast(),
+            haystack.len(),
             needle.as_ptr().cast(),
             needle.len(),
         )
     };
-    (!found.is_null()).then(|| found as usize - hay.as_ptr() as usize)
+    (!found.is_null()).then(|| found as usize - haystack.as_ptr() as usize)
 }
 
 /// Returns the offset of the send time's digits.

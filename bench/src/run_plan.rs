@@ -7,19 +7,19 @@ use tempfile::TempDir;
 
 use crate::Failure;
 use crate::peer::Peer;
-use crate::report::{FDATASYNC, Measurement, Quiet, Recorder};
+use crate::report::{FDATASYNC, MachineLoad, Measurement, Recorder};
 
 /// The scenarios and settings of a run, and the recorder for its results.
-pub struct Plan {
+pub struct RunPlan {
     pub server: PathBuf,
     /// The `kalam` binary, if it was found.
     pub shell: Option<PathBuf>,
     /// The directory in which the servers store their data.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// The duration of each measurement.
     pub duration: Duration,
     /// Names of the selected scenarios. An empty list selects all.
-    pub wanted: Vec<String>,
+    pub selected: Vec<String>,
     pub sockets: Option<usize>,
     pub subscriptions: usize,
     pub writers: usize,
@@ -34,7 +34,7 @@ pub struct Plan {
     pub recorder: Recorder,
 }
 
-impl Plan {
+impl RunPlan {
     /// Returns the `kalam` binary, which only L1 and I3 need.
     pub fn shell(&self) -> Result<&Path, Failure> {
         let missing =
@@ -42,14 +42,14 @@ impl Plan {
         self.shell.as_deref().ok_or_else(|| missing.into())
     }
 
-    pub fn wants(&self, name: &str) -> bool {
+    pub fn includes(&self, name: &str) -> bool {
         let is_it = |wanted: &String| wanted.eq_ignore_ascii_case(name);
-        self.wanted.is_empty() || self.wanted.iter().any(is_it)
+        self.selected.is_empty() || self.selected.iter().any(is_it)
     }
 
     /// Returns whether the run includes writes that are fsynced before they are acknowledged.
     pub fn is_durable(&self) -> bool {
-        self.wants_any(&["W3", "W4"]) || self.live_are_durable()
+        self.includes_any(&["W3", "W4"]) || self.live_are_durable()
     }
 
     /// Returns whether the live query scenarios fsync their writes.
@@ -57,18 +57,18 @@ impl Plan {
         self.durability == "sync"
     }
 
-    pub fn wants_any(&self, names: &[&str]) -> bool {
-        names.iter().any(|name| self.wants(name))
+    pub fn includes_any(&self, names: &[&str]) -> bool {
+        names.iter().any(|name| self.includes(name))
     }
 
     /// Creates an empty data directory for one server.
-    pub fn data_folder(&self) -> Result<TempDir, Failure> {
-        Ok(tempfile::tempdir_in(&self.folder)?)
+    pub fn data_directory(&self) -> Result<TempDir, Failure> {
+        Ok(tempfile::tempdir_in(&self.directory)?)
     }
 
     /// Returns the value of `--sockets`, or the scenario's default.
-    pub fn sockets(&self, usual: usize) -> usize {
-        self.sockets.unwrap_or(usual)
+    pub fn sockets(&self, default: usize) -> usize {
+        self.sockets.unwrap_or(default)
     }
 
     pub fn record(&self, measurement: Measurement) {
@@ -81,10 +81,10 @@ impl Plan {
         &self,
         work: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Failure> {
-        let before = Quiet::probe(&self.folder)?;
+        let before = MachineLoad::probe(&self.directory)?;
         let first = self.recorder.count();
         let outcome = work.await;
-        let after = Quiet::probe(&self.folder)?;
+        let after = MachineLoad::probe(&self.directory)?;
         let slower = before.fdatasync_p50_us.max(after.fdatasync_p50_us);
         self.recorder.amend(first, |measurement| {
             measurement.add(FDATASYNC, slower as f64);

@@ -3,15 +3,15 @@
 /// One scenario, as shown by `kalam bench list`.
 pub struct Entry {
     pub name: &'static str,
-    pub work: &'static str,
+    pub workload: &'static str,
     /// A description of the targets. A target relative to another system can be checked only if that peer takes part.
-    pub figure: &'static str,
+    pub target: &'static str,
     goals: &'static [Goal],
 }
 
 /// A target that a run checks automatically.
 pub struct Goal {
-    figure: &'static str,
+    metric: &'static str,
     bound: Bound,
 }
 
@@ -22,16 +22,16 @@ enum Bound {
 }
 
 impl Goal {
-    const fn at_most(figure: &'static str, bound: f64) -> Self {
+    const fn at_most(metric: &'static str, bound: f64) -> Self {
         Self {
-            figure,
+            metric,
             bound: Bound::AtMost(bound),
         }
     }
 
-    const fn at_least(figure: &'static str, bound: f64) -> Self {
+    const fn at_least(metric: &'static str, bound: f64) -> Self {
         Self {
-            figure,
+            metric,
             bound: Bound::AtLeast(bound),
         }
     }
@@ -44,11 +44,11 @@ impl Goal {
     }
 }
 
-const fn entry(name: &'static str, work: &'static str, figure: &'static str) -> Entry {
+const fn entry(name: &'static str, workload: &'static str, target: &'static str) -> Entry {
     Entry {
         name,
-        work,
-        figure,
+        workload,
+        target,
         goals: &[],
     }
 }
@@ -60,7 +60,7 @@ const fn with_goals(entry: Entry, goals: &'static [Goal]) -> Entry {
 const AS_FAST_AS_POSTGRES: Goal = Goal::at_least("rate / postgres", 1.0);
 const FIVE_TIMES_THE_STACK: Goal = Goal::at_least("rate / stack", 5.0);
 
-const fn everyday(name: &'static str, work: &'static str) -> Entry {
+const fn app_query(name: &'static str, work: &'static str) -> Entry {
     with_goals(
         entry(name, work, "≥ PostgreSQL, ≥ 5 × stack"),
         &[AS_FAST_AS_POSTGRES, FIVE_TIMES_THE_STACK],
@@ -183,15 +183,15 @@ pub const ALL: &[Entry] = &[
             FIVE_TIMES_THE_STACK,
         ],
     ),
-    everyday(
+    app_query(
         "R5",
         "open to-dos for one of 20,000 users through an index, 32 clients",
     ),
-    everyday(
+    app_query(
         "R6",
         "newest 50 messages of one of 20,000 rooms by time through an index, 32 clients",
     ),
-    everyday("R7", "the same, joined with their authors"),
+    app_query("R7", "the same, joined with their authors"),
     entry("G1", "GROUP BY over 10,000 hot rows", "≤ 5 ms"),
     with_goals(
         entry(
@@ -347,7 +347,7 @@ pub const ALL: &[Entry] = &[
 /// Returns the target for a metric, if it has one.
 pub fn goal(scenario: &str, figure: &str) -> Option<&'static Goal> {
     let entry = ALL.iter().find(|entry| entry.name == scenario)?;
-    entry.goals.iter().find(|goal| goal.figure == figure)
+    entry.goals.iter().find(|goal| goal.metric == figure)
 }
 
 pub fn exists(name: &str) -> bool {

@@ -37,7 +37,7 @@ impl Process {
         cpu_of(self.0.id())
     }
 
-    fn ended(&mut self) -> io::Result<Option<ExitStatus>> {
+    fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
         self.0.try_wait()
     }
 }
@@ -59,14 +59,14 @@ pub struct ServerProcess {
 
 impl ServerProcess {
     /// Starts the server on a free port with the given data directory.
-    pub async fn start(server: &Path, folder: &Path, durability: &str) -> Result<Self, Failure> {
-        Self::start_with(server, folder, durability, &[]).await
+    pub async fn start(server: &Path, directory: &Path, durability: &str) -> Result<Self, Failure> {
+        Self::start_with(server, directory, durability, &[]).await
     }
 
     /// Starts the server with additional settings, given as environment variables.
     pub async fn start_with(
         server: &Path,
-        folder: &Path,
+        directory: &Path,
         durability: &str,
         settings: &[(&str, &str)],
     ) -> Result<Self, Failure> {
@@ -81,9 +81,9 @@ impl ServerProcess {
                 &port.to_string(),
                 "--data-dir",
             ])
-            .arg(folder)
+            .arg(directory)
             // The server writes its discovery file here, where the user's own `kalam` does not find it.
-            .env("XDG_CONFIG_HOME", folder)
+            .env("XDG_CONFIG_HOME", directory)
             .env("KALAMDB_ROOT_PASSWORD", PASSWORD)
             .env("KALAMDB_JWT_SECRET", JWT_SECRET)
             .env("KALAMDB_DURABILITY", durability)
@@ -96,17 +96,17 @@ impl ServerProcess {
             port,
             start_time: Duration::ZERO,
         };
-        server.wait_until_it_answers(begun).await?;
+        server.wait_until_ready(begun).await?;
         server.start_time = begun.elapsed();
         Ok(server)
     }
 
-    async fn wait_until_it_answers(&mut self, begun: Instant) -> Result<(), Failure> {
+    async fn wait_until_ready(&mut self, begun: Instant) -> Result<(), Failure> {
         while begun.elapsed() < Duration::from_secs(60) {
             if crate::http_client::Client::connect(self.port).await.is_ok() {
                 return Ok(());
             }
-            if let Some(status) = self.process.ended()? {
+            if let Some(status) = self.process.try_wait()? {
                 return Err(format!("the server exited: {status}").into());
             }
             tokio::time::sleep(Duration::from_micros(500)).await;
@@ -140,20 +140,24 @@ impl ServerProcess {
     }
 
     /// Waits until the server is idle and has had time to release memory.
-    pub async fn settle(&self) -> Result<(), Failure> {
-        const LOOKS_MAX: usize = 120;
-        const LOOK_EVERY: Duration = Duration::from_millis(500);
-        const QUIET_LOOKS: usize = 3;
+    pub async fn wait_until_idle(&self) -> Result<(), Failure> {
+        const POLLS_MAX: usize = 120;
+        const POLL_INTERVAL: Duration = Duration::from_millis(500);
+        const IDLE_POLLS: usize = 3;
         // Two ticks of the kernel's CPU accounting clock.
-        const QUIET: Duration = Duration::from_millis(20);
+        const IDLE_CPU_MAX: Duration = Duration::from_millis(20);
         let mut quiet = 0;
         let mut before = self.cpu()?;
-        for _ in 0..LOOKS_MAX {
-            tokio::time::sleep(LOOK_EVERY).await;
+        for _ in 0..POLLS_MAX {
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = self.cpu()?;
-            quiet = if now - before <= QUIET { quiet + 1 } else { 0 };
+            quiet = if now - before <= IDLE_CPU_MAX {
+                quiet + 1
+            } else {
+                0
+            };
             before = now;
-            if quiet == QUIET_LOOKS {
+            if quiet == IDLE_POLLS {
                 return Ok(());
             }
         }

@@ -20,14 +20,14 @@ use tokio::sync::{Notify, oneshot};
 use crate::Failure;
 
 /// Timeout for one step, generous enough for any machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Builds a subscribe message from the socket's index and the subscription's index on that socket.
 pub type MakeMessage = Arc<dyn Fn(usize, usize) -> String + Send + Sync>;
 
 /// The server, credentials and subscriptions for a set of sockets.
 #[derive(Clone)]
-pub struct Script {
+pub struct SubscriberScript {
     pub port: u16,
     /// `Authorization` values for the upgrade requests, used round-robin.
     pub authorizations: Arc<[String]>,
@@ -57,7 +57,7 @@ pub fn subscribe(id: &str, sql: &str, start: Start) -> String {
 }
 
 /// The result of opening sockets or of adding subscriptions to them.
-pub struct Opened {
+pub struct OpenResult {
     pub elapsed: Duration,
     /// Time from each socket's first step until its last initial row, in µs.
     pub each: Histogram<u64>,
@@ -66,11 +66,11 @@ pub struct Opened {
     /// The lowest sequence number that any subscription has reached.
     pub last_seq: u64,
     /// The bytes that the server sent to the first socket: the handshake, and the response to its subscription.
-    pub answers: [Vec<u8>; 2],
+    pub responses: [Vec<u8>; 2],
 }
 
 /// The messages received since the last call to `take`.
-pub struct Received {
+pub struct ReceivedChanges {
     /// Number of changes per socket.
     pub changes: Vec<u32>,
     /// Time from the marker's send time until arrival, in µs.
@@ -80,7 +80,7 @@ pub struct Received {
     pub sample: Vec<u8>,
 }
 
-impl Received {
+impl ReceivedChanges {
     pub fn total(&self) -> u64 {
         self.changes.iter().map(|changes| u64::from(*changes)).sum()
     }
@@ -103,18 +103,18 @@ impl Received {
 enum Command {
     /// Open additional sockets.
     Open {
-        script: Script,
+        script: SubscriberScript,
         sockets: usize,
         pending_max: usize,
-        reply: Reply<Opened>,
+        reply: Reply<OpenResult>,
     },
     /// Add subscriptions to every open socket.
     Subscribe {
-        script: Script,
+        script: SubscriberScript,
         pending_max: usize,
-        reply: Reply<Opened>,
+        reply: Reply<OpenResult>,
     },
-    Take(Reply<Received>),
+    Take(Reply<ReceivedChanges>),
     Close(Reply<()>),
 }
 
@@ -154,7 +154,7 @@ impl Progress {
 }
 
 /// A handle to the subscriber thread and its sockets.
-pub struct Swarm {
+pub struct SubscriberPool {
     /// The command channel, which is `None` during shutdown.
     commands: Option<mpsc::Sender<Command>>,
     wake: UnixStream,
@@ -162,7 +162,7 @@ pub struct Swarm {
     thread: Option<JoinHandle<()>>,
 }
 
-impl Swarm {
+impl SubscriberPool {
     pub fn start() -> Result<Self, Failure> {
         let (wake, woken) = UnixStream::pair()?;
         let (commands, receiver) = mpsc::channel();
@@ -173,7 +173,7 @@ impl Swarm {
             failure: Mutex::new(None),
             notify: Notify::new(),
         });
-        let mut thread = event_loop::Thread::new(woken, receiver, Arc::clone(&progress))?;
+        let mut thread = event_loop::EventLoop::new(woken, receiver, Arc::clone(&progress))?;
         let failed = Arc::clone(&progress);
         let thread = std::thread::Builder::new()
             .name("swarm".to_owned())
@@ -193,10 +193,10 @@ impl Swarm {
     /// Opens sockets, at most `pending_max` concurrently, and waits until all are live.
     pub async fn open(
         &self,
-        script: &Script,
+        script: &SubscriberScript,
         sockets: usize,
         pending_max: usize,
-    ) -> Result<Opened, Failure> {
+    ) -> Result<OpenResult, Failure> {
         let script = script.clone();
         self.command(|reply| Command::Open {
             script,
@@ -208,7 +208,11 @@ impl Swarm {
     }
 
     /// Starts the script's subscriptions on every socket, on at most `pending_max` sockets concurrently.
-    pub async fn subscribe(&self, script: &Script, pending_max: usize) -> Result<Opened, Failure> {
+    pub async fn subscribe(
+        &self,
+        script: &SubscriberScript,
+        pending_max: usize,
+    ) -> Result<OpenResult, Failure> {
         let script = script.clone();
         self.command(|reply| Command::Subscribe {
             script,
@@ -219,7 +223,7 @@ impl Swarm {
     }
 
     /// Returns the messages received since the last call.
-    pub async fn take(&self) -> Result<Received, Failure> {
+    pub async fn take(&self) -> Result<ReceivedChanges, Failure> {
         self.command(Command::Take).await
     }
 
@@ -244,7 +248,7 @@ impl Swarm {
     }
 
     /// Waits until the expected changes have arrived, and returns the arrival time of the last one.
-    pub async fn reached(&self) -> Result<u64, Failure> {
+    pub async fn wait_for_expected(&self) -> Result<u64, Failure> {
         loop {
             self.progress.check()?;
             let (arrived, awaited) = (
@@ -254,7 +258,7 @@ impl Swarm {
             if arrived >= awaited {
                 return Ok(self.progress.last_ns.load(Ordering::SeqCst));
             }
-            tokio::time::timeout(PATIENCE, self.progress.notify.notified())
+            tokio::time::timeout(STEP_TIMEOUT, self.progress.notify.notified())
                 .await
                 .map_err(|_| format!("timed out after receiving {arrived} of {awaited} changes"))?;
         }
@@ -266,7 +270,7 @@ impl Swarm {
         let commands = self.commands.as_ref().ok_or("the subscribers stopped")?;
         commands.send(make(reply))?;
         (&self.wake).write_all(&[1])?;
-        match tokio::time::timeout(PATIENCE, answer).await {
+        match tokio::time::timeout(STEP_TIMEOUT, answer).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => self
                 .progress
@@ -277,7 +281,7 @@ impl Swarm {
     }
 }
 
-impl Drop for Swarm {
+impl Drop for SubscriberPool {
     fn drop(&mut self) {
         drop(self.commands.take());
         let _ = (&self.wake).write_all(&[1]);

@@ -11,20 +11,20 @@ use crate::Failure;
 use crate::row_marker::find;
 
 /// The cursor position query. The line editor sends it and blocks until it gets a reply.
-const WHERE_IS_THE_CURSOR: &[u8] = b"\x1b[6n";
-const AT_THE_TOP: &[u8] = b"\x1b[1;1R";
+const CURSOR_POSITION_QUERY: &[u8] = b"\x1b[6n";
+const CURSOR_POSITION_REPLY: &[u8] = b"\x1b[1;1R";
 
 /// Timeout for the prompt, generous enough for any machine.
-const PATIENCE_MS: libc::c_int = 60_000;
+const TIMEOUT_MS: libc::c_int = 60_000;
 
 /// Returns the time from starting the process until it has written `prompt`.
 pub fn time_to(prompt: &str, mut command: Command) -> Result<Duration, Failure> {
-    let (mut terminal, inside) = terminal()?;
+    let (mut terminal, slave) = terminal()?;
     command
         .env("TERM", "xterm-256color")
-        .stdin(inside.try_clone()?)
-        .stdout(inside.try_clone()?)
-        .stderr(inside);
+        .stdin(slave.try_clone()?)
+        .stdout(slave.try_clone()?)
+        .stderr(slave);
     // SAFETY: both calls are safe between fork and exec. They start a new session with this terminal as its controlling
     // terminal.
     unsafe {
@@ -56,7 +56,7 @@ fn wait_for(prompt: &str, terminal: &mut File) -> Result<(), Failure> {
             revents: 0,
         };
         // SAFETY: the pointer refers to exactly one valid `pollfd`.
-        let readable = unsafe { libc::poll(&raw mut ready, 1, PATIENCE_MS) } == 1;
+        let readable = unsafe { libc::poll(&raw mut ready, 1, TIMEOUT_MS) } == 1;
         // A read error also means that the process has closed the terminal.
         let bytes = if readable {
             terminal.read(&mut buffer).unwrap_or_default()
@@ -67,8 +67,8 @@ fn wait_for(prompt: &str, terminal: &mut File) -> Result<(), Failure> {
             let text = String::from_utf8_lossy(&screen);
             return Err(format!("no prompt appeared: {text}").into());
         }
-        if find(&buffer[..bytes], WHERE_IS_THE_CURSOR).is_some() {
-            terminal.write_all(AT_THE_TOP)?;
+        if find(&buffer[..bytes], CURSOR_POSITION_QUERY).is_some() {
+            terminal.write_all(CURSOR_POSITION_REPLY)?;
         }
         screen.extend_from_slice(&buffer[..bytes]);
     }
@@ -77,7 +77,7 @@ fn wait_for(prompt: &str, terminal: &mut File) -> Result<(), Failure> {
 
 /// Opens a pseudoterminal and returns its master and slave sides.
 fn terminal() -> Result<(File, OwnedFd), Failure> {
-    let (mut outside, mut inside) = (0, 0);
+    let (mut master, mut slave) = (0, 0);
     let size = libc::winsize {
         ws_row: 24,
         ws_col: 80,
@@ -85,18 +85,18 @@ fn terminal() -> Result<(File, OwnedFd), Failure> {
         ws_ypixel: 0,
     };
     // SAFETY: the output pointers are valid, and the name and the settings may be null.
-    let made = unsafe {
+    let status = unsafe {
         libc::openpty(
-            &raw mut outside,
-            &raw mut inside,
+            &raw mut master,
+            &raw mut slave,
             std::ptr::null_mut(),
             std::ptr::null(),
             &raw const size,
         )
     };
-    if made != 0 {
+    if status != 0 {
         return Err(std::io::Error::last_os_error().into());
     }
     // SAFETY: the call just created both descriptors, and they have no other owner.
-    Ok(unsafe { (File::from_raw_fd(outside), OwnedFd::from_raw_fd(inside)) })
+    Ok(unsafe { (File::from_raw_fd(master), OwnedFd::from_raw_fd(slave)) })
 }

@@ -8,10 +8,10 @@ use crate::row_marker::{find, leading_number};
 use crate::websocket_frame::{self, Side};
 
 /// The prefix of a response, up to the digits of its id.
-pub const ANSWER: &str = r#"{"type":"query_result","id":""#;
+pub const RESPONSE_PREFIX: &str = r#"{"type":"query_result","id":""#;
 
 /// The prefix of a request, up to the digits of its id.
-pub const QUESTION: &str = r#"{"type":"query","id":""#;
+pub const REQUEST_PREFIX: &str = r#"{"type":"query","id":""#;
 
 /// Number of digits in an id.
 pub const ID_DIGITS: usize = 4;
@@ -57,8 +57,8 @@ impl Socket {
     }
 
     /// Buffers a statement. `tail` is the part of the message after the id: the SQL and its parameters.
-    pub fn ask(&mut self, id: usize, tail: &str) {
-        let message = format!("{QUESTION}{id:0ID_DIGITS$}\",{tail}}}");
+    pub fn enqueue(&mut self, id: usize, tail: &str) {
+        let message = format!("{REQUEST_PREFIX}{id:0ID_DIGITS$}\",{tail}}}");
         websocket_frame::append(
             &mut self.out,
             Side::Client,
@@ -75,12 +75,12 @@ impl Socket {
     }
 
     /// Waits for at least one response and collects the ids of all that have arrived. Fails if a statement failed.
-    pub async fn answers(&mut self, ids: &mut Vec<usize>) -> Result<(), Failure> {
+    pub async fn read_responses(&mut self, ids: &mut Vec<usize>) -> Result<(), Failure> {
         ids.clear();
         loop {
             while let Some(message) = self.next()? {
                 let id = message
-                    .strip_prefix(ANSWER.as_bytes())
+                    .strip_prefix(RESPONSE_PREFIX.as_bytes())
                     .and_then(leading_number)
                     .filter(|_| find(message, br#""status":"success""#).is_some())
                     .ok_or_else(|| {
@@ -97,9 +97,9 @@ impl Socket {
 
     /// Runs one statement.
     pub async fn run(&mut self, tail: &str) -> Result<(), Failure> {
-        self.ask(0, tail);
+        self.enqueue(0, tail);
         self.flush().await?;
-        self.answers(&mut Vec::new()).await
+        self.read_responses(&mut Vec::new()).await
     }
 
     /// Returns the next message if it is fully buffered. Pongs are sent with the next flush.

@@ -67,7 +67,7 @@ pub fn append(out: &mut Vec<u8>, side: Side, opcode: u8, payload: &[u8]) {
 
 /// A frame parsed from the start of a buffer.
 #[derive(Clone, Copy, Debug)]
-pub struct Received<'a> {
+pub struct ParsedFrame<'a> {
     pub opcode: u8,
     pub payload: &'a [u8],
     /// Total size of the frame, including its header.
@@ -75,7 +75,7 @@ pub struct Received<'a> {
 }
 
 /// Parses the first frame, once it is complete. A client's frame must have an all-zero mask.
-pub fn first(received: &[u8]) -> Result<Option<Received<'_>>, Failure> {
+pub fn first(received: &[u8]) -> Result<Option<ParsedFrame<'_>>, Failure> {
     let [first, second, rest @ ..] = received else {
         return Ok(None);
     };
@@ -101,7 +101,7 @@ pub fn first(received: &[u8]) -> Result<Option<Received<'_>>, Failure> {
     let Some(payload) = received.get(begin..begin + length) else {
         return Ok(None);
     };
-    Ok(Some(Received {
+    Ok(Some(ParsedFrame {
         opcode: first & 0x0f,
         payload,
         bytes: begin + length,

@@ -5,8 +5,8 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::connection::Connection;
-use crate::run_sql::{Script, Source};
+use crate::connection::ConnectionArgs;
+use crate::run_sql::{Source, SqlArgs};
 use crate::{codegen, doctor, login, manual, transfer};
 
 const EXAMPLES: &str = "\
@@ -24,9 +24,9 @@ In the interactive shell, type \\? to list the commands.";
 #[command(name = "kalam", version, after_help = EXAMPLES, max_term_width = 100, subcommand_negates_reqs = true)]
 pub struct Args {
     #[command(flatten)]
-    pub connection: Connection,
+    pub connection: ConnectionArgs,
     #[command(flatten)]
-    pub script: Script,
+    pub script: SqlArgs,
     #[command(subcommand)]
     pub subcommand: Option<Command>,
 }
@@ -54,16 +54,16 @@ impl Args {
     #[must_use]
     pub fn read() -> (Self, Vec<Source>) {
         let matches = Self::command().get_matches();
-        Self::of(&matches).unwrap_or_else(|error| error.exit())
+        Self::from_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 
-    fn of(matches: &ArgMatches) -> Result<(Self, Vec<Source>), clap::Error> {
+    fn from_matches(matches: &ArgMatches) -> Result<(Self, Vec<Source>), clap::Error> {
         let mut args = Self::from_arg_matches(matches)?;
         if let Some(command) = &args.subcommand {
-            command.refuse_unused(matches)?;
+            command.reject_unused_options(matches)?;
         }
         args.connection
-            .put_before_environment(matches)
+            .override_environment(matches)
             .map_err(|problem| Self::command().error(ErrorKind::ArgumentConflict, problem))?;
         let sources = args.script.sources(matches);
         Ok((args, sources))
@@ -73,12 +73,12 @@ impl Args {
 impl Command {
     /// Rejects top-level options that would have no effect on this subcommand. Values from environment variables are
     /// allowed.
-    fn refuse_unused(&self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        let script = Script::augment_args(clap::Command::new("kalam"));
+    fn reject_unused_options(&self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        let script = SqlArgs::augment_args(clap::Command::new("kalam"));
         let mut unused: Vec<_> = script.get_arguments().collect();
         // `--color` also applies to the error messages of every subcommand.
         unused.retain(|argument| argument.get_id() != "color");
-        let connection = Connection::augment_args(clap::Command::new("kalam"));
+        let connection = ConnectionArgs::augment_args(clap::Command::new("kalam"));
         if !self.connects() {
             unused.extend(connection.get_arguments());
         }
@@ -113,18 +113,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_grammar_is_sound() {
+    fn clap_definition_is_valid() {
         Args::command().debug_assert();
     }
 
     #[test]
-    fn options_that_would_do_nothing_are_refused() {
+    fn options_without_effect_are_rejected() {
         let check = |line: &str, problem: Option<&str>| {
             let matches = Args::command().get_matches_from(line.split(' '));
-            let refused = Args::of(&matches).err().map(|error| error.to_string());
+            let rejected = Args::from_matches(&matches)
+                .err()
+                .map(|error| error.to_string());
             match problem {
-                Some(part) => assert!(refused.unwrap().contains(part), "{line}"),
-                None => assert_eq!(refused, None, "{line}"),
+                Some(part) => assert!(rejected.unwrap().contains(part), "{line}"),
+                None => assert_eq!(rejected, None, "{line}"),
             }
         };
         check("kalam -n chat import m.csv --into m", Some("--namespace"));
@@ -135,10 +137,10 @@ mod tests {
     }
 
     #[test]
-    fn texts_and_files_run_in_the_order_given() {
+    fn commands_and_files_run_in_the_order_given() {
         let line = ["kalam", "-c", "a", "-f", "b", "-c", "c"];
         let matches = Args::command().get_matches_from(line);
-        let (_, sources) = Args::of(&matches).unwrap();
+        let (_, sources) = Args::from_matches(&matches).unwrap();
         assert_eq!(
             sources,
             [

@@ -77,18 +77,22 @@ pub struct Column {
 pub type Tables = BTreeMap<String, Vec<Column>>;
 
 pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
-    let Language::Ts(wanted) = args.language;
-    let tables = tables(client, &wanted.namespace).await?;
-    let code = typescript::code(&wanted.namespace, &tables, wanted.timestamps)?;
-    write(&code, wanted.out.as_deref())?;
+    let Language::Ts(options) = args.language;
+    let tables = tables(client, &options.namespace).await?;
+    let code = typescript::code(&options.namespace, &tables, options.timestamps)?;
+    write(&code, options.out.as_deref())?;
     Ok(ExitCode::SUCCESS)
 }
 
 async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
     let sql = "SELECT table_name, column_name, data_type, is_nullable FROM information_schema.columns \
         WHERE table_schema = $1 ORDER BY table_name, ordinal_position";
-    let answer = client.query(sql, &[json!(namespace)]).await?;
-    let result = answer.results.into_iter().next().ok_or(Error::Unexpected)?;
+    let response = client.query(sql, &[json!(namespace)]).await?;
+    let result = response
+        .results
+        .into_iter()
+        .next()
+        .ok_or(Error::Unexpected)?;
     let mut tables = Tables::new();
     for row in result.rows.unwrap_or_default() {
         let [
@@ -124,7 +128,7 @@ fn write(code: &str, out: Option<&Path>) -> Result<(), Error> {
         let name = "standard output".to_owned();
         return written.map_err(|source| Error::Write { name, source });
     };
-    if std::fs::read(path).is_ok_and(|there| there == code.as_bytes()) {
+    if std::fs::read(path).is_ok_and(|existing| existing == code.as_bytes()) {
         return Ok(());
     }
     std::fs::write(path, code).map_err(|source| Error::Write {

@@ -14,10 +14,10 @@ use kalam_link::{Auth, Client};
 
 use crate::error::Error;
 
-pub use args::Connection;
-pub use directories::{Folders, touch_private};
+pub use args::ConnectionArgs;
+pub use directories::{UserDirectories, touch_private};
 pub use local_servers::LocalServer;
-pub use saved_logins::{Login, Logins, Tokens};
+pub use saved_logins::{Login, Logins, TokenCache};
 
 use password_prompt::ask_password;
 
@@ -43,7 +43,7 @@ pub enum Identity {
         source: PasswordSource,
     },
     /// The password is unknown, so the user must be prompted for it.
-    Ask {
+    Prompt {
         user: String,
     },
 }
@@ -63,7 +63,7 @@ impl std::fmt::Debug for Identity {
         match self {
             Self::Token(_) => f.write_str("Token"),
             Self::Password { user, .. } => write!(f, "Password({user})"),
-            Self::Ask { user } => write!(f, "Ask({user})"),
+            Self::Prompt { user } => write!(f, "Ask({user})"),
         }
     }
 }
@@ -74,28 +74,28 @@ impl Identity {
     pub fn user(&self) -> Option<&str> {
         match self {
             Self::Token(_) => None,
-            Self::Password { user, .. } | Self::Ask { user } => Some(user),
+            Self::Password { user, .. } | Self::Prompt { user } => Some(user),
         }
     }
 }
 
 /// The saved logins and the local servers, which supply defaults for the connection options.
 #[derive(Clone, Debug, Default)]
-pub struct Known {
+pub struct ConnectionDefaults {
     pub logins: Logins,
     pub servers: Vec<LocalServer>,
 }
 
-impl Known {
+impl ConnectionDefaults {
     /// Loads the saved logins and discovers the local servers.
     ///
     /// # Errors
     ///
     /// Fails if the logins file is unreadable or malformed.
-    pub fn load(folders: &Folders) -> Result<Self, Error> {
+    pub fn load(directories: &UserDirectories) -> Result<Self, Error> {
         Ok(Self {
-            logins: Logins::load(folders)?,
-            servers: local_servers::running(folders),
+            logins: Logins::load(directories)?,
+            servers: local_servers::running(directories),
         })
     }
 }
@@ -105,8 +105,11 @@ impl Known {
 /// # Errors
 ///
 /// [`Error::UnknownInstance`] or [`Error::SeveralServers`].
-pub fn resolve(connection: &Connection, known: &Known) -> Result<Target, Error> {
-    let login = chosen_login(connection, known)?;
+pub fn resolve(
+    connection: &ConnectionArgs,
+    defaults: &ConnectionDefaults,
+) -> Result<Target, Error> {
+    let login = chosen_login(connection, defaults)?;
     let url = match (
         &connection.url,
         connection.host.is_some() || connection.port.is_some(),
@@ -115,32 +118,35 @@ pub fn resolve(connection: &Connection, known: &Known) -> Result<Target, Error> 
         (None, true) => address(connection),
         (None, false) => match &login {
             Some(login) => login.url.clone(),
-            None => local_servers::only(&known.servers)?
+            None => local_servers::default_server(&defaults.servers)?
                 .map_or_else(|| address(connection), |server| server.url.clone()),
         },
     };
-    let identity = identity(connection, known, &url);
+    let identity = identity(connection, defaults, &url);
     Ok(Target { url, identity })
 }
 
 /// Returns the login named by `--instance`, or the default login if no option selects a server.
-fn chosen_login(connection: &Connection, known: &Known) -> Result<Option<Login>, Error> {
+fn chosen_login(
+    connection: &ConnectionArgs,
+    defaults: &ConnectionDefaults,
+) -> Result<Option<Login>, Error> {
     if let Some(name) = &connection.instance {
-        let login = known.logins.get(name).cloned();
+        let login = defaults.logins.get(name).cloned();
         return login
             .map(Some)
             .ok_or_else(|| Error::UnknownInstance { name: name.clone() });
     }
     let elsewhere =
         connection.url.is_some() || connection.host.is_some() || connection.port.is_some();
-    Ok(known
+    Ok(defaults
         .logins
         .get(DEFAULT_INSTANCE)
         .filter(|_| !elsewhere)
         .cloned())
 }
 
-fn address(connection: &Connection) -> String {
+fn address(connection: &ConnectionArgs) -> String {
     let host = connection.host.as_deref().unwrap_or(DEFAULT_HOST);
     let port = connection.port.unwrap_or(DEFAULT_PORT);
     if host.contains(':') && !host.starts_with('[') {
@@ -149,7 +155,7 @@ fn address(connection: &Connection) -> String {
     format!("http://{host}:{port}")
 }
 
-fn identity(connection: &Connection, known: &Known, url: &str) -> Identity {
+fn identity(connection: &ConnectionArgs, defaults: &ConnectionDefaults, url: &str) -> Identity {
     if let Some(token) = &connection.token {
         return Identity::Token(token.clone());
     }
@@ -162,11 +168,11 @@ fn identity(connection: &Connection, known: &Known, url: &str) -> Identity {
     let named = connection
         .instance
         .as_deref()
-        .and_then(|name| known.logins.get(name));
+        .and_then(|name| defaults.logins.get(name));
     let saved = named
         .filter(|login| login.url == url && fits(&login.user))
-        .or_else(|| known.logins.find(url, fits));
-    let here = known.servers.iter().find(|server| server.is_at(url));
+        .or_else(|| defaults.logins.find(url, fits));
+    let local_server = defaults.servers.iter().find(|server| server.is_at(url));
     let user = connection.user.clone();
     let user = user.or_else(|| saved.map(|login| login.user.clone()));
     let user = user.unwrap_or_else(|| DEFAULT_USER.to_owned());
@@ -177,16 +183,18 @@ fn identity(connection: &Connection, known: &Known, url: &str) -> Identity {
             source: PasswordSource::Given,
         };
     }
-    let password = saved
-        .map(|login| login.password.clone())
-        .or_else(|| here.filter(|_| user == DEFAULT_USER)?.root_password());
+    let password = saved.map(|login| login.password.clone()).or_else(|| {
+        local_server
+            .filter(|_| user == DEFAULT_USER)?
+            .root_password()
+    });
     match password {
         Some(password) => Identity::Password {
             user,
             password,
             source: PasswordSource::Stored,
         },
-        None => Identity::Ask { user },
+        None => Identity::Prompt { user },
     }
 }
 
@@ -195,10 +203,10 @@ fn identity(connection: &Connection, known: &Known, url: &str) -> Identity {
 /// # Errors
 ///
 /// Fails if the options cannot be resolved, the server is unreachable or it rejects the credentials.
-pub async fn connect(connection: &Connection) -> Result<Client, Error> {
-    let folders = Folders::of_user();
-    let target = resolve(connection, &Known::load(&folders)?)?;
-    Ok(open(target, &folders).await?.0)
+pub async fn connect(connection: &ConnectionArgs) -> Result<Client, Error> {
+    let directories = UserDirectories::from_environment();
+    let target = resolve(connection, &ConnectionDefaults::load(&directories)?)?;
+    Ok(open(target, &directories).await?.0)
 }
 
 /// Builds a client without sending a request, so the URL and the credentials are not verified yet.
@@ -206,10 +214,10 @@ pub async fn connect(connection: &Connection) -> Result<Client, Error> {
 /// # Errors
 ///
 /// Fails if the options cannot be resolved or the logins file is unreadable.
-pub fn prepare(connection: &Connection) -> Result<Client, Error> {
-    let folders = Folders::of_user();
-    let target = resolve(connection, &Known::load(&folders)?)?;
-    Ok(build(target, &folders)?.0)
+pub fn prepare(connection: &ConnectionArgs) -> Result<Client, Error> {
+    let directories = UserDirectories::from_environment();
+    let target = resolve(connection, &ConnectionDefaults::load(&directories)?)?;
+    Ok(build(target, &directories)?.0)
 }
 
 /// Signs in and returns the client, together with the target and any password that was prompted for. On a terminal, it
@@ -218,23 +226,29 @@ pub fn prepare(connection: &Connection) -> Result<Client, Error> {
 /// # Errors
 ///
 /// Fails if the server is unreachable or rejects the credentials.
-pub async fn open(target: Target, folders: &Folders) -> Result<(Client, Target), Error> {
-    let (mut client, mut target) = build(target, folders)?;
-    if let Some(user) = user_with_old_password(&client, &target).await? {
+pub async fn open(
+    target: Target,
+    directories: &UserDirectories,
+) -> Result<(Client, Target), Error> {
+    let (mut client, mut target) = build(target, directories)?;
+    if let Some(user) = user_with_rejected_password(&client, &target).await? {
         let _ = writeln!(
             std::io::stderr(),
             "The stored password for {user} was rejected. Run `kalam login` to save a new one."
         );
-        let identity = Identity::Ask { user };
-        (client, target) = build(Target { identity, ..target }, folders)?;
+        let identity = Identity::Prompt { user };
+        (client, target) = build(Target { identity, ..target }, directories)?;
     }
-    remember(&client, &target, folders).await?;
+    sign_in_and_cache_token(&client, &target, directories).await?;
     Ok((client, target))
 }
 
 /// Returns the user's name if the server rejects their stored password and a terminal is available to prompt for a new
 /// one.
-async fn user_with_old_password(client: &Client, target: &Target) -> Result<Option<String>, Error> {
+async fn user_with_rejected_password(
+    client: &Client,
+    target: &Target,
+) -> Result<Option<String>, Error> {
     const UNAUTHORIZED: u16 = 401;
     let Identity::Password {
         user,
@@ -259,9 +273,9 @@ async fn user_with_old_password(client: &Client, target: &Target) -> Result<Opti
     }
 }
 
-fn build(target: Target, folders: &Folders) -> Result<(Client, Target), Error> {
+fn build(target: Target, directories: &UserDirectories) -> Result<(Client, Target), Error> {
     let identity = match target.identity {
-        Identity::Ask { user } => {
+        Identity::Prompt { user } => {
             let password = ask_password(&user, &target.url)?;
             let source = PasswordSource::Given;
             Identity::Password {
@@ -270,29 +284,33 @@ fn build(target: Target, folders: &Folders) -> Result<(Client, Target), Error> {
                 source,
             }
         }
-        known => known,
+        defaults => defaults,
     };
     let auth = match &identity {
         Identity::Token(token) => Auth::jwt(token),
         Identity::Password { user, password, .. } => {
             let auth = Auth::basic(user, password);
             // A cached token is tied to its password, so that a wrong password is still detected.
-            match Tokens::load(folders).get(&target.url, user, password) {
+            match TokenCache::load(directories).get(&target.url, user, password) {
                 Some(token) => auth.with_token(token),
                 None => auth,
             }
         }
-        Identity::Ask { .. } => Auth::none(),
+        Identity::Prompt { .. } => Auth::none(),
     };
     let client = Client::builder(&target.url).auth(auth).build()?;
     Ok((client, Target { identity, ..target }))
 }
 
 /// Signs in and caches the token, so that the next run can skip password verification.
-async fn remember(client: &Client, target: &Target, folders: &Folders) -> Result<(), Error> {
+async fn sign_in_and_cache_token(
+    client: &Client,
+    target: &Target,
+    directories: &UserDirectories,
+) -> Result<(), Error> {
     let token = client.sign_in().await?;
     if let (Some(token), Identity::Password { user, password, .. }) = (token, &target.identity) {
-        Tokens::load(folders).put(&target.url, user, password, &token, folders);
+        TokenCache::load(directories).put(&target.url, user, password, &token, directories);
     }
     Ok(())
 }

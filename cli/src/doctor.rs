@@ -11,7 +11,7 @@ use kalam_link::{Client, Json, Link};
 use serde::Serialize;
 
 use self::checks::{Clock, Settings};
-use crate::connection::Connection;
+use crate::connection::ConnectionArgs;
 
 const PROBES: u32 = 5;
 
@@ -89,9 +89,9 @@ impl Finding {
     }
 }
 
-pub async fn run(args: Args, connection: &Connection) -> Result<ExitCode, crate::error::Error> {
+pub async fn run(args: Args, connection: &ConnectionArgs) -> Result<ExitCode, crate::error::Error> {
     let findings = match crate::connection::prepare(connection) {
-        Ok(client) => examine(&client).await,
+        Ok(client) => run_checks(&client).await,
         Err(error) => {
             let hint = error.hint().unwrap_or_default();
             vec![Finding::fail("connection", error.to_string(), hint)]
@@ -102,10 +102,10 @@ pub async fn run(args: Args, connection: &Connection) -> Result<ExitCode, crate:
     Ok(ExitCode::from(u8::from(worst == Some(Status::Fail))))
 }
 
-async fn examine(client: &Client) -> Vec<Finding> {
+async fn run_checks(client: &Client) -> Vec<Finding> {
     let address = client.address().to_owned();
     let mut findings = Vec::new();
-    let Some(version) = reach(client, &address, &mut findings).await else {
+    let Some(version) = check_reachable(client, &address, &mut findings).await else {
         return findings;
     };
     findings.push(checks::versions(
@@ -124,7 +124,7 @@ async fn examine(client: &Client) -> Vec<Finding> {
 }
 
 /// Checks that the server is reachable, and returns its version and API version if it is.
-async fn reach(
+async fn check_reachable(
     client: &Client,
     address: &str,
     findings: &mut Vec<Finding>,
@@ -132,16 +132,16 @@ async fn reach(
     let mut fastest = Duration::MAX;
     let mut health = None;
     for _ in 0..PROBES {
-        let begun = Instant::now();
+        let started = Instant::now();
         match client.health().await {
-            Ok(answer) => health = Some(answer),
+            Ok(response) => health = Some(response),
             Err(error) => {
                 let hint = "check that the server is running and that the URL is correct";
                 findings.push(Finding::fail("reachable", chain(&error), hint));
                 return None;
             }
         }
-        fastest = fastest.min(begun.elapsed());
+        fastest = fastest.min(started.elapsed());
     }
     let health = health?;
     let millis = fastest.as_secs_f64() * 1e3;
@@ -164,10 +164,10 @@ async fn reach(
 async fn clock(client: &Client, findings: &mut Vec<Finding>) -> Option<Clock> {
     // Use the second attempt, because the first includes the sign-in.
     for attempt in 1..=2 {
-        let begun = Instant::now();
+        let started = Instant::now();
         let sent = micros();
-        let answer = match client.query("SELECT NOW()", &[]).await {
-            Ok(answer) => answer,
+        let response = match client.query("SELECT NOW()", &[]).await {
+            Ok(response) => response,
             Err(error) => {
                 let hint = error
                     .hint()
@@ -176,8 +176,8 @@ async fn clock(client: &Client, findings: &mut Vec<Finding>) -> Option<Clock> {
                 return None;
             }
         };
-        let round_trip = begun.elapsed();
-        let cell = first_row(&answer).and_then(|row| row.first()?.as_i64());
+        let round_trip = started.elapsed();
+        let cell = first_row(&response).and_then(|row| row.first()?.as_i64());
         if let (2, Some(server)) = (attempt, cell) {
             return Some(Clock {
                 sent,
@@ -195,8 +195,8 @@ async fn clock(client: &Client, findings: &mut Vec<Finding>) -> Option<Clock> {
     None
 }
 
-fn first_row(answer: &kalam_link::SqlResponse) -> Option<&Vec<Json>> {
-    answer.results.first()?.rows.as_ref()?.first()
+fn first_row(response: &kalam_link::SqlResponse) -> Option<&Vec<Json>> {
+    response.results.first()?.rows.as_ref()?.first()
 }
 
 fn micros() -> i64 {
@@ -220,12 +220,12 @@ async fn socket(client: &Client, address: &str, findings: &mut Vec<Finding>) {
 
 /// Runs the checks that need administrator permissions.
 async fn settings(client: &Client, address: &str) -> Vec<Finding> {
-    let answer = client
+    let response = client
         .query("SELECT name, value FROM system.settings", &[])
         .await;
-    let rows = answer
+    let rows = response
         .ok()
-        .and_then(|answer| answer.results.into_iter().next()?.rows);
+        .and_then(|response| response.results.into_iter().next()?.rows);
     let Some(rows) = rows else {
         let message = "not checked: this role cannot read the settings";
         return vec![Finding::warn(
@@ -251,7 +251,7 @@ async fn impersonation(client: &Client) -> Option<Finding> {
     let sql =
         "SELECT * FROM system.users WHERE role = 'service' AND deleted_at IS NULL ORDER BY user_id";
     match client.query(sql, &[]).await {
-        Ok(answer) => checks::impersonation(answer.results.first()?),
+        Ok(response) => checks::impersonation(response.results.first()?),
         Err(error) => {
             let message = format!("not checked: {}", chain(&error));
             let hint = "read the column `impersonation` of system.users";

@@ -48,9 +48,9 @@ pub enum Error {
     #[error("variable `{name}` is not set")]
     UnknownVariable { name: String },
     #[error("{rows} rows were rejected")]
-    RowsRefused { rows: u64 },
+    RowsRejected { rows: u64 },
     #[error("`\\{command}` follows an unterminated statement: `;` or `\\g` is missing")]
-    NoEnd { command: String },
+    UnterminatedStatement { command: String },
     #[error("there is no statement to run")]
     NothingToRun,
     #[error("the transaction is not closed: COMMIT or ROLLBACK is missing")]
@@ -124,7 +124,7 @@ impl Error {
 
     #[must_use]
     pub fn exit_code(&self) -> ExitCode {
-        if self.link().is_some_and(is_about_the_connection) {
+        if self.link().is_some_and(is_connection_error) {
             return ExitCode::from(NO_CONNECTION);
         }
         ExitCode::from(match self {
@@ -153,7 +153,7 @@ impl Error {
 
 /// Returns whether an error concerns the connection or the credentials, so that any other statement would fail too.
 #[must_use]
-pub fn is_about_the_connection(error: &kalam_link::Error) -> bool {
+pub fn is_connection_error(error: &kalam_link::Error) -> bool {
     use kalam_link::Error as E;
     match error {
         E::Server { error, .. } => error.code.http_status() == 401,

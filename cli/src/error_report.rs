@@ -8,7 +8,7 @@ use nu_ansi_term::{Color, Style as Ansi};
 use unicode_width::UnicodeWidthStr as _;
 
 use crate::error::Error;
-use crate::output::{Paint, harmless};
+use crate::output::{ColorMode, escape_for_terminal};
 
 /// The source location of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Origin<'a> {
 
 /// Renders an error, ending with a newline. `sql` is the statement that positions in the message refer to.
 #[must_use]
-pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, paint: Paint) -> String {
+pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, colors: ColorMode) -> String {
     let mut out = String::new();
     let code = error.link().and_then(kalam_link::Error::code);
     let message = with_causes(error);
@@ -31,31 +31,31 @@ pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, paint: Paint
         None => message,
     };
     // The message may quote row data.
-    let message = harmless(message);
-    let place = sql.and_then(|sql| place(&message).map(|place| (sql, place)));
+    let message = escape_for_terminal(message);
+    let position = sql.and_then(|sql| error_position(&message).map(|position| (sql, position)));
     if let Some(file) = origin.file {
-        let line = origin.line + place.map_or(0, |(_, (line, _))| line - 1);
+        let line = origin.line + position.map_or(0, |(_, (line, _))| line - 1);
         let _ = write!(out, "{file}:{line}: ");
     }
-    let label = paint.error_label();
+    let label = colors.error_label();
     let _ = write!(out, "{label} {message}");
     if let Some(code) = code {
-        let code = paint.apply(Ansi::new().dimmed(), &format!("[{code}]"));
+        let code = colors.apply(Ansi::new().dimmed(), &format!("[{code}]"));
         let _ = write!(out, " {code}");
     }
     out.push('\n');
-    if let Some((sql, (line, column))) = place {
-        out.push_str(&excerpt(sql, line, column, paint));
+    if let Some((sql, (line, column))) = position {
+        out.push_str(&excerpt(sql, line, column, colors));
     }
     if let Some(hint) = error.hint() {
-        let label = paint.apply(Ansi::new().fg(Color::Cyan), "hint:");
-        let _ = writeln!(out, "{label} {}", harmless(hint));
+        let label = colors.apply(Ansi::new().fg(Color::Cyan), "hint:");
+        let _ = writeln!(out, "{label} {}", escape_for_terminal(hint));
     }
     out
 }
 
 /// Extracts the position from a message that contains text such as `line 1, column 15`.
-fn place(message: &str) -> Option<(u64, u64)> {
+fn error_position(message: &str) -> Option<(u64, u64)> {
     const LINE: &str = "line ";
     const COLUMN: &str = ", column ";
     let number = |text: &str| -> Option<(u64, usize)> {
@@ -73,7 +73,7 @@ fn place(message: &str) -> Option<(u64, u64)> {
 }
 
 /// Returns a line of the statement with a caret under the given column.
-fn excerpt(sql: &str, line: u64, column: u64, paint: Paint) -> String {
+fn excerpt(sql: &str, line: u64, column: u64, colors: ColorMode) -> String {
     let index = |number: u64| usize::try_from(number - 1).unwrap_or(usize::MAX);
     let Some(text) = sql.lines().nth(index(line)) else {
         return String::new();
@@ -85,7 +85,7 @@ fn excerpt(sql: &str, line: u64, column: u64, paint: Paint) -> String {
         .collect();
     let number = line.to_string();
     let gutter = " ".repeat(number.width());
-    let mark = paint.apply(Ansi::new().fg(Color::Red).bold(), "^");
+    let mark = colors.apply(Ansi::new().fg(Color::Red).bold(), "^");
     let text = text.replace('\t', " ");
     format!(
         "{number} │ {text}\n{gutter} │ {}{mark}\n",
@@ -109,12 +109,12 @@ mod tests {
 
     fn check(message: &str, sql: &str, file: Option<&str>, expected: &str) {
         let origin = Origin { file, line: 10 };
-        let text = render(&server(message), Some(sql), origin, Paint::Plain);
+        let text = render(&server(message), Some(sql), origin, ColorMode::Plain);
         assert_eq!(text, expected);
     }
 
     #[test]
-    fn the_place_is_marked_under_the_statement() {
+    fn error_position_is_marked_under_the_statement() {
         check(
             "expected an expression at line 2, column 4",
             "SELECT 1,\n日 x",
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_without_a_place_stands_alone() {
+    fn message_without_a_position_has_no_excerpt() {
         check(
             "table not found: `t`",
             "SELECT 1",

@@ -3,7 +3,9 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use crate::connection::{self, Connection, Folders, Identity, Known, Login, PasswordSource};
+use crate::connection::{
+    self, ConnectionArgs, ConnectionDefaults, Identity, Login, PasswordSource, UserDirectories,
+};
 use crate::error::Error;
 
 #[derive(clap::Args, Debug)]
@@ -25,19 +27,19 @@ pub struct LogoutArgs {
 /// # Errors
 ///
 /// Fails if the server is unreachable, it rejects the credentials, or the file cannot be written.
-pub async fn save(connection: &Connection, name: &str) -> Result<ExitCode, Error> {
-    let folders = Folders::of_user();
-    let mut known = Known::load(&folders)?;
-    let mut target = connection::resolve(connection, &known)?;
+pub async fn save(connection: &ConnectionArgs, name: &str) -> Result<ExitCode, Error> {
+    let directories = UserDirectories::from_environment();
+    let mut defaults = ConnectionDefaults::load(&directories)?;
+    let mut target = connection::resolve(connection, &defaults)?;
     if let Identity::Password {
         user,
         source: PasswordSource::Stored,
         ..
     } = target.identity
     {
-        target.identity = Identity::Ask { user };
+        target.identity = Identity::Prompt { user };
     }
-    let (_, target) = connection::open(target, &folders).await?;
+    let (_, target) = connection::open(target, &directories).await?;
     let Identity::Password { user, password, .. } = target.identity else {
         return Err(Error::Command {
             message:
@@ -54,8 +56,8 @@ pub async fn save(connection: &Connection, name: &str) -> Result<ExitCode, Error
         "saved the login for {} at {} as `{name}`",
         login.user, login.url
     );
-    known.logins.insert(name, login);
-    let path = known.logins.save(&folders)?;
+    defaults.logins.insert(name, login);
+    let path = defaults.logins.save(&directories)?;
     let _ = writeln!(std::io::stderr(), "{said} in {}", path.display());
     Ok(ExitCode::SUCCESS)
 }
@@ -65,15 +67,15 @@ pub async fn save(connection: &Connection, name: &str) -> Result<ExitCode, Error
 /// # Errors
 ///
 /// Fails if the login does not exist or the file cannot be written.
-pub fn forget(name: &str) -> Result<ExitCode, Error> {
-    let folders = Folders::of_user();
-    let mut known = Known::load(&folders)?;
-    if known.logins.remove(name).is_none() {
+pub fn remove(name: &str) -> Result<ExitCode, Error> {
+    let directories = UserDirectories::from_environment();
+    let mut defaults = ConnectionDefaults::load(&directories)?;
+    if defaults.logins.remove(name).is_none() {
         return Err(Error::UnknownInstance {
             name: name.to_owned(),
         });
     }
-    known.logins.save(&folders)?;
+    defaults.logins.save(&directories)?;
     let _ = writeln!(std::io::stderr(), "removed the login `{name}`");
     Ok(ExitCode::SUCCESS)
 }

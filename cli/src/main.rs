@@ -24,7 +24,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use clap::CommandFactory as _;
-use kalam_cli_common::color::{Color, paint};
+use kalam_cli_common::color::{Color, color_mode};
 
 use crate::args::{Args, Command};
 use crate::connection::connect;
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
         // The reader closed the pipe, as `head` does. That is not a failure.
         Err(error) if error.is_broken_pipe() => ExitCode::SUCCESS,
         Err(error) => {
-            tell(&error, color);
+            print_error(&error, color);
             error.exit_code()
         }
     }
@@ -73,7 +73,7 @@ async fn dispatch(args: Args, sources: Vec<run_sql::Source>) -> Result<ExitCode,
         Some(Command::Doctor(doctor)) => doctor::run(doctor, connection).await?,
         Some(Command::Gen(generate)) => codegen::run(generate, &connect(connection).await?).await?,
         Some(Command::Login(login)) => login::save(connection, &login.name).await?,
-        Some(Command::Logout(login)) => login::forget(&login.name)?,
+        Some(Command::Logout(login)) => login::remove(&login.name)?,
         Some(Command::Completions(completions)) => {
             manual::completions(&completions, Args::command())?
         }
@@ -81,14 +81,14 @@ async fn dispatch(args: Args, sources: Vec<run_sql::Source>) -> Result<ExitCode,
     })
 }
 
-fn tell(error: &Error, color: Color) {
+fn print_error(error: &Error, color: Color) {
     if matches!(
         error,
         Error::Reported | Error::ConnectionLost | Error::Interrupted
     ) {
         return;
     }
-    let paint = paint(color, io::stderr().is_terminal());
+    let paint = color_mode(color, io::stderr().is_terminal());
     let origin = Origin {
         file: None,
         line: 1,

@@ -11,9 +11,9 @@ use std::io::{self, Write};
 use clap::ValueEnum;
 use kalam_link::{Field, Json, QueryResult};
 
-pub use cell::{shown, text};
-pub use kalam_cli_common::color::Paint;
-pub use kalam_cli_common::text::{counted, harmless};
+pub use cell::{display_text, text};
+pub use kalam_cli_common::color::ColorMode;
+pub use kalam_cli_common::text::{escape_for_terminal, pluralize};
 
 /// The output format of query results.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct Style {
     /// The text shown for NULL in formats that cannot represent it.
     pub null: String,
     pub header: Header,
-    pub paint: Paint,
+    pub paint: ColorMode,
 }
 
 /// Whether tables and CSV start with the column names.
@@ -59,7 +59,7 @@ pub struct Rows<'a> {
 impl<'a> Rows<'a> {
     /// Returns the rows of a result, or `None` if the statement returns no rows.
     #[must_use]
-    pub fn of(result: &'a QueryResult) -> Option<Self> {
+    pub fn from_result(result: &'a QueryResult) -> Option<Self> {
         let rows = result.rows.as_deref()?;
         Some(Self {
             schema: &result.schema,

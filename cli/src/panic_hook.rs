@@ -7,11 +7,11 @@ use std::io::Write as _;
 use std::mem::MaybeUninit;
 
 /// Escape sequences that show the cursor and turn off bracketed paste.
-const AS_USUAL: &[u8] = b"\x1b[?25h\x1b[?2004l";
+const RESET_TERMINAL: &[u8] = b"\x1b[?25h\x1b[?2004l";
 
 /// Saves the terminal's settings and installs a panic hook that restores them. Does nothing without a terminal.
 pub fn restore_terminal_on_panic() {
-    let Some(settings) = settings_of_input() else {
+    let Some(settings) = terminal_settings() else {
         return;
     };
     let report = std::panic::take_hook();
@@ -20,15 +20,15 @@ pub fn restore_terminal_on_panic() {
         unsafe { libc::tcsetattr(libc::STDIN_FILENO, libc::TCSANOW, &raw const settings) };
         // Leave the alternate screen first, or the panic message would disappear with it.
         crate::shell::live::leave_screen();
-        let _ = std::io::stderr().write_all(AS_USUAL);
+        let _ = std::io::stderr().write_all(RESET_TERMINAL);
         report(panic);
     }));
 }
 
-fn settings_of_input() -> Option<libc::termios> {
+fn terminal_settings() -> Option<libc::termios> {
     let mut settings = MaybeUninit::uninit();
     // SAFETY: the pointer is valid for writing a `termios`.
-    let answer = unsafe { libc::tcgetattr(libc::STDIN_FILENO, settings.as_mut_ptr()) };
+    let status = unsafe { libc::tcgetattr(libc::STDIN_FILENO, settings.as_mut_ptr()) };
     // SAFETY: the structure is initialised if the call succeeded.
-    (answer == 0).then(|| unsafe { settings.assume_init() })
+    (status == 0).then(|| unsafe { settings.assume_init() })
 }

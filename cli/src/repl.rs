@@ -20,9 +20,9 @@ use reedline::{
 
 use crate::error::Error;
 use crate::error_report::Origin;
-use crate::output::Paint;
+use crate::output::ColorMode;
 use crate::script_parser;
-use crate::shell::{Flow, Shell, Text};
+use crate::shell::{Flow, ScriptInput, Shell};
 
 const MENU: &str = "completion";
 
@@ -32,17 +32,17 @@ const MENU: &str = "completion";
 ///
 /// Fails only on terminal errors. A failed statement is printed, and the prompt reappears.
 pub async fn run(shell: &mut Shell) -> Result<(), Error> {
-    shell.say(&format!(
+    shell.print_message(&format!(
         "kalam {}, connected to {} as {}. Type \\? for help, \\q to quit.",
         env!("CARGO_PKG_VERSION"),
         shell.target.url,
         shell.target.identity.user().unwrap_or("a token user"),
     ));
-    let schema = schema_cache::Shared::default();
+    let schema = schema_cache::SchemaCache::default();
     let mut editor = editor(shell, &schema)?;
     schema.load(&shell.client);
     loop {
-        let prompt = Line::of(shell);
+        let prompt = PromptText::for_shell(shell);
         if let Some(text) = shell.unfinished.take() {
             editor.run_edit_commands(&[EditCommand::InsertString(text + "\n")]);
         }
@@ -52,7 +52,7 @@ pub async fn run(shell: &mut Shell) -> Result<(), Error> {
         let _ = editor.sync_history();
         match signal.map_err(Error::Terminal)? {
             Signal::Success(text) => {
-                match run_text(shell, word_alone(&text).unwrap_or(&text)).await? {
+                match run_text(shell, bare_word_command(&text).unwrap_or(&text)).await? {
                     Flow::Quit => return Ok(()),
                     Flow::Continue if changes_schema(&text) => schema.load(&shell.client),
                     Flow::Continue => {}
@@ -66,7 +66,7 @@ pub async fn run(shell: &mut Shell) -> Result<(), Error> {
 }
 
 /// Maps the bare words `exit`, `quit` and `help` to their meta-commands, as other shells do.
-fn word_alone(text: &str) -> Option<&'static str> {
+fn bare_word_command(text: &str) -> Option<&'static str> {
     match text
         .trim()
         .trim_end_matches(';')
@@ -80,12 +80,12 @@ fn word_alone(text: &str) -> Option<&'static str> {
 }
 
 async fn run_text(shell: &mut Shell, text: &str) -> Result<Flow, Error> {
-    shell.interrupts.forget();
-    match shell.run(Text { text, file: None }).await {
+    shell.interrupts.clear();
+    match shell.run(ScriptInput { text, file: None }).await {
         Ok(flow) => Ok(flow),
         Err(Error::Reported | Error::ConnectionLost) => Ok(Flow::Continue),
         Err(Error::Interrupted) => {
-            shell.say("cancelled");
+            shell.print_message("cancelled");
             Ok(Flow::Continue)
         }
         Err(error @ Error::Terminal(_)) => Err(error),
@@ -111,7 +111,7 @@ fn changes_schema(text: &str) -> bool {
         .any(|word| upper.contains(&word.to_ascii_uppercase()))
 }
 
-fn editor(shell: &Shell, schema: &schema_cache::Shared) -> Result<Reedline, Error> {
+fn editor(shell: &Shell, schema: &schema_cache::SchemaCache) -> Result<Reedline, Error> {
     // Completion needs the text after the cursor too: `SELECT | FROM t` suggests the columns of `t`.
     let menu = ColumnarMenu::default()
         .with_name(MENU)
@@ -130,9 +130,9 @@ fn editor(shell: &Shell, schema: &schema_cache::Shared) -> Result<Reedline, Erro
         KeyCode::BackTab,
         ReedlineEvent::MenuPrevious,
     );
-    let colored = shell.paint == Paint::Colored && std::io::stdout().is_terminal();
+    let colored = shell.colors == ColorMode::Colored && std::io::stdout().is_terminal();
     let mut editor = Reedline::create()
-        .with_validator(Box::new(Completeness))
+        .with_validator(Box::new(InputValidator))
         .with_completer(Box::new(complete::SqlCompleter::new(schema.clone())))
         .with_quick_completions(true)
         .with_menu(ReedlineMenu::EngineCompleter(Box::new(menu)))
@@ -145,18 +145,18 @@ fn editor(shell: &Shell, schema: &schema_cache::Shared) -> Result<Reedline, Erro
             .with_highlighter(Box::new(highlight::SqlHighlighter))
             .with_hinter(Box::new(DefaultHinter::default().with_style(hint)));
     }
-    if let Some(history) = history::open(&shell.folders)? {
+    if let Some(history) = history::open(&shell.directories)? {
         editor = editor.with_history(history);
     }
     Ok(editor)
 }
 
 /// Tells the line editor whether Enter submits the input or starts a new line.
-struct Completeness;
+struct InputValidator;
 
-impl Validator for Completeness {
+impl Validator for InputValidator {
     fn validate(&self, line: &str) -> ValidationResult {
-        if script_parser::is_complete(line) || word_alone(line).is_some() {
+        if script_parser::is_complete(line) || bare_word_command(line).is_some() {
             ValidationResult::Complete
         } else {
             ValidationResult::Incomplete
@@ -165,10 +165,10 @@ impl Validator for Completeness {
 }
 
 /// The prompt text, such as `root@127.0.0.1:8080/chat> `.
-struct Line(String);
+struct PromptText(String);
 
-impl Line {
-    fn of(shell: &Shell) -> Self {
+impl PromptText {
+    fn for_shell(shell: &Shell) -> Self {
         let url = &shell.target.url;
         let host = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
         let user = shell.target.identity.user().unwrap_or("token");
@@ -181,7 +181,7 @@ impl Line {
     }
 }
 
-impl Prompt for Line {
+impl Prompt for PromptText {
     fn render_prompt_left(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.0)
     }

@@ -7,18 +7,19 @@ use std::io::IsTerminal as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use kalam_cli_common::color::paint;
+use kalam_cli_common::color::color_mode;
 use kalam_link::Json;
 
-use crate::connection::{self, Connection, Folders, Known};
+use crate::connection::{self, ConnectionArgs, ConnectionDefaults, UserDirectories};
 use crate::error::Error;
 use crate::output::{Header, Style};
 use crate::repl;
 use crate::shell::{
-    Caution, Flow, Interrupts, Messages, Mode, OnError, Pager, Shell, Sink, Text, Timing,
+    Confirmation, Flow, Interrupts, Messages, Mode, OnError, OutputSink, Pager, ScriptInput, Shell,
+    Timing,
 };
 
-pub use args::{Script, Source};
+pub use args::{Source, SqlArgs};
 
 /// Connects, then runs the sources or the interactive prompt.
 ///
@@ -26,8 +27,8 @@ pub use args::{Script, Source};
 ///
 /// Fails if the session cannot start, a statement fails or the session is aborted.
 pub async fn run(
-    script: Script,
-    connection: &Connection,
+    script: SqlArgs,
+    connection: &ConnectionArgs,
     sources: Vec<Source>,
 ) -> Result<ExitCode, Error> {
     let mut sources = sources;
@@ -42,7 +43,7 @@ pub async fn run(
     } else {
         run_sources(&mut shell, &sources).await
     };
-    let sink = std::mem::replace(&mut shell.sink, Sink::Stdout);
+    let sink = std::mem::replace(&mut shell.sink, OutputSink::Stdout);
     sink.finish()?;
     match outcome {
         Ok(()) if shell.failures == 0 => Ok(ExitCode::SUCCESS),
@@ -54,7 +55,7 @@ pub async fn run(
 async fn run_sources(shell: &mut Shell, sources: &[Source]) -> Result<(), Error> {
     for source in sources {
         let outcome = match source {
-            Source::Text(text) => shell.run(Text { text, file: None }).await,
+            Source::Text(text) => shell.run(ScriptInput { text, file: None }).await,
             Source::File(path) => shell.run_file(path).await,
         };
         match outcome {
@@ -67,21 +68,21 @@ async fn run_sources(shell: &mut Shell, sources: &[Source]) -> Result<(), Error>
     Ok(())
 }
 
-async fn start(script: Script, connection: &Connection, prompt: bool) -> Result<Shell, Error> {
-    let folders = Folders::of_user();
-    let target = connection::resolve(connection, &Known::load(&folders)?)?;
-    let (client, target) = connection::open(target, &folders).await?;
+async fn start(script: SqlArgs, connection: &ConnectionArgs, prompt: bool) -> Result<Shell, Error> {
+    let directories = UserDirectories::from_environment();
+    let target = connection::resolve(connection, &ConnectionDefaults::load(&directories)?)?;
+    let (client, target) = connection::open(target, &directories).await?;
     let sink = match script.output.as_deref() {
-        Some(path) if path != Path::new("-") => Sink::file(path)?,
-        _ => Sink::Stdout,
+        Some(path) if path != Path::new("-") => OutputSink::file(path)?,
+        _ => OutputSink::Stdout,
     };
-    let paint = |terminal: bool| paint(script.color, terminal);
-    let on_screen = std::io::stdout().is_terminal() && matches!(sink, Sink::Stdout);
+    let paint = |terminal: bool| color_mode(script.color, terminal);
+    let on_screen = std::io::stdout().is_terminal() && matches!(sink, OutputSink::Stdout);
     let asks = prompt || (std::io::stdin().is_terminal() && std::io::stderr().is_terminal());
     Ok(Shell {
         client,
         target,
-        folders,
+        directories,
         namespace: script.namespace,
         params: script.params.iter().map(|value| parameter(value)).collect(),
         variables: script.variables.into_iter().collect::<BTreeMap<_, _>>(),
@@ -102,14 +103,14 @@ async fn start(script: Script, connection: &Connection, prompt: bool) -> Result<
         } else {
             Messages::Shown
         },
-        caution: if asks && !script.yes {
-            Caution::Ask
+        confirmation: if asks && !script.yes {
+            Confirmation::Ask
         } else {
-            Caution::None
+            Confirmation::None
         },
         on_error: script.on_error,
         sink,
-        paint: paint(std::io::stderr().is_terminal()),
+        colors: paint(std::io::stderr().is_terminal()),
         last: None,
         unfinished: None,
         includes: 0,

@@ -21,7 +21,7 @@ pub enum Step<'a> {
     /// A meta-command line, without its leading backslash.
     Command(&'a str),
     /// A statement followed by a meta-command on the same line, such as `SELECT 1 \g` or `SELECT 1 \watch 2`.
-    Piped {
+    SqlWithCommand {
         text: &'a str,
         start: usize,
         command: &'a str,
@@ -73,7 +73,7 @@ fn sql_step(rest: &str, at: usize) -> Result<(Step<'_>, usize), Error> {
         if piece == Piece::Symbol && text == "\\" {
             let command = &rest[end + 1..];
             let length = command.find('\n').unwrap_or(command.len());
-            let step = Step::Piped {
+            let step = Step::SqlWithCommand {
                 text: rest[..end].trim_end(),
                 start: at,
                 command: command[..length].trim_end(),
@@ -100,12 +100,12 @@ enum Transaction {
     /// Only whitespace has been seen.
     None,
     /// The first statement is not BEGIN.
-    Not,
+    Outside,
     /// At the start of a statement inside the block.
-    Begin,
+    StatementStart,
     Within,
     /// After COMMIT or ROLLBACK.
-    Over,
+    Closed,
 }
 
 impl Transaction {
@@ -114,17 +114,19 @@ impl Transaction {
         match (self, piece) {
             (state, Piece::Space | Piece::Comment) => state,
             (Self::None, Piece::Word) if is(&["BEGIN", "START"]) => Self::Within,
-            (Self::None, _) => Self::Not,
-            (Self::Within, Piece::Semicolon) => Self::Begin,
-            (Self::Begin, Piece::Semicolon) => Self::Begin,
-            (Self::Begin, Piece::Word) if is(&["COMMIT", "ROLLBACK", "END"]) => Self::Over,
-            (Self::Begin, _) => Self::Within,
+            (Self::None, _) => Self::Outside,
+            (Self::Within, Piece::Semicolon) => Self::StatementStart,
+            (Self::StatementStart, Piece::Semicolon) => Self::StatementStart,
+            (Self::StatementStart, Piece::Word) if is(&["COMMIT", "ROLLBACK", "END"]) => {
+                Self::Closed
+            }
+            (Self::StatementStart, _) => Self::Within,
             (state, _) => state,
         }
     }
 
     fn is_over(self) -> bool {
-        matches!(self, Self::None | Self::Not | Self::Over)
+        matches!(self, Self::None | Self::Outside | Self::Closed)
     }
 }
 
@@ -138,7 +140,7 @@ pub fn is_complete(text: &str) -> bool {
         Some(Step::Sql { start, .. }) => {
             split(&text[*start..]).all(|statement| statement.ending == Ending::Semicolon)
         }
-        Some(Step::Command(_) | Step::Piped { .. }) | None => true,
+        Some(Step::Command(_) | Step::SqlWithCommand { .. }) | None => true,
     }
 }
 
@@ -203,14 +205,14 @@ fn value(
 
 /// A kind of destructive statement that needs confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Danger {
+pub enum Destructive {
     WholeTable,
     Drop,
 }
 
 /// Detects a DROP, or an UPDATE or DELETE without WHERE.
 #[must_use]
-pub fn danger(sql: &str) -> Option<Danger> {
+pub fn detect_destructive(sql: &str) -> Option<Destructive> {
     split(sql).find_map(|statement| {
         let mut depth = 0_usize;
         let mut words = pieces(statement.text).filter_map(|(piece, text)| {
@@ -230,8 +232,8 @@ pub fn danger(sql: &str) -> Option<Danger> {
         // A WHERE at a deeper nesting level belongs to a subquery.
         let mut has_where = || words.any(|(depth, word)| depth == level && word == "WHERE");
         match first.as_str() {
-            "DROP" => Some(Danger::Drop),
-            "UPDATE" | "DELETE" if !has_where() => Some(Danger::WholeTable),
+            "DROP" => Some(Destructive::Drop),
+            "UPDATE" | "DELETE" if !has_where() => Some(Destructive::WholeTable),
             _ => None,
         }
     })

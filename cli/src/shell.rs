@@ -17,17 +17,17 @@ use std::time::{Duration, Instant};
 use kalam_link::core::statements::{Piece, line_and_column, pieces};
 use kalam_link::{Client, Json, SqlRequest, SqlResponse, Transport};
 
-use crate::connection::{Folders, Target};
-use crate::error::{Error, is_about_the_connection};
+use crate::connection::{Target, UserDirectories};
+use crate::error::{Error, is_connection_error};
 use crate::error_report::{Origin, render};
-use crate::output::{self, Format, Paint, Rows, Style};
-use crate::script_parser::{self, Danger, Step};
-use crate::shell::meta_command::Command;
+use crate::output::{self, ColorMode, Format, Rows, Style};
+use crate::script_parser::{self, Destructive, Step};
+use crate::shell::meta_command::MetaCommand;
 use crate::shell::spinner::Spinner;
 
 pub use describe_queries::{names, quoted};
 pub use interrupts::Interrupts;
-pub use output_sink::{Sink, screen};
+pub use output_sink::{OutputSink, terminal_size};
 
 /// The default interval of `\watch`.
 const WATCH_SECONDS: f64 = 2.0;
@@ -47,7 +47,7 @@ pub enum OnError {
 pub struct Shell {
     pub client: Client,
     pub target: Target,
-    pub folders: Folders,
+    pub directories: UserDirectories,
     /// The namespace for unqualified names, or `None` for the server's default.
     pub namespace: Option<String>,
     pub params: Vec<Json>,
@@ -56,11 +56,11 @@ pub struct Shell {
     pub pager: Pager,
     pub timing: Timing,
     pub messages: Messages,
-    pub caution: Caution,
+    pub confirmation: Confirmation,
     pub on_error: OnError,
-    pub sink: Sink,
+    pub sink: OutputSink,
     /// Whether standard error is coloured.
-    pub paint: Paint,
+    pub colors: ColorMode,
     /// The last statement that ran, for `\g`, `\watch` and `\e`.
     pub last: Option<String>,
     /// An unterminated statement that was followed by a meta-command. The prompt restores it for further editing.
@@ -103,7 +103,7 @@ pub enum Messages {
 
 /// Whether destructive statements need confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Caution {
+pub enum Confirmation {
     Ask,
     None,
 }
@@ -117,7 +117,7 @@ pub enum Flow {
 
 /// Input to run, with its origin.
 #[derive(Clone, Copy, Debug)]
-pub struct Text<'a> {
+pub struct ScriptInput<'a> {
     pub text: &'a str,
     /// The name of the file that it came from.
     pub file: Option<&'a str>,
@@ -134,7 +134,7 @@ impl Shell {
     /// # Errors
     ///
     /// [`Error::Reported`] after a printed error, an output error, or an error that ends the session.
-    pub async fn run(&mut self, text: Text<'_>) -> Result<Flow, Error> {
+    pub async fn run(&mut self, text: ScriptInput<'_>) -> Result<Flow, Error> {
         let steps = match script_parser::steps(text.text) {
             Ok(steps) => steps,
             Err(error) => {
@@ -160,17 +160,17 @@ impl Shell {
         Ok(Flow::Continue)
     }
 
-    async fn step(&mut self, step: Step<'_>, text: Text<'_>) -> Result<Flow, Error> {
+    async fn step(&mut self, step: Step<'_>, text: ScriptInput<'_>) -> Result<Flow, Error> {
         let (sql, start, outcome) = match step {
             Step::Sql { text: sql, start } => {
                 let outcome = self.sql(sql).await.map(|()| Flow::Continue);
                 (Some(sql), start, outcome)
             }
-            Step::Piped {
+            Step::SqlWithCommand {
                 text: sql,
                 start,
                 command,
-            } => (Some(sql), start, self.piped(sql, command).await),
+            } => (Some(sql), start, self.sql_with_command(sql, command).await),
             Step::Command(command) => {
                 let start = offset(text.text, command);
                 (None, start, self.command(command).await)
@@ -182,7 +182,7 @@ impl Shell {
             Err(error) if error.is_broken_pipe() => Ok(Flow::Continue),
             Err(error @ (Error::Reported | Error::Output(_) | Error::Interrupted)) => Err(error),
             Err(error) => {
-                let fatal = matches!(&error, Error::Link(link) if is_about_the_connection(link));
+                let fatal = matches!(&error, Error::Link(link) if is_connection_error(link));
                 // Compute the line only on errors, because that scans the input.
                 let origin = Origin {
                     file: text.file,
@@ -203,14 +203,14 @@ impl Shell {
 
     /// Runs a meta-command that follows an unterminated statement. Commands such as `\g` consume the statement, and the
     /// others leave it pending.
-    async fn piped(&mut self, sql: &str, line: &str) -> Result<Flow, Error> {
-        let command = Command::parse(line);
-        if command.as_ref().is_ok_and(Command::takes_statement) {
+    async fn sql_with_command(&mut self, sql: &str, line: &str) -> Result<Flow, Error> {
+        let command = MetaCommand::parse(line);
+        if command.as_ref().is_ok_and(MetaCommand::takes_statement) {
             self.last = Some(sql.to_owned());
         } else if self.is_prompt() && self.includes == 0 {
             self.unfinished = Some(sql.to_owned());
         } else {
-            return Err(Error::NoEnd {
+            return Err(Error::UnterminatedStatement {
                 command: line.to_owned(),
             });
         }
@@ -218,7 +218,7 @@ impl Shell {
     }
 
     async fn command(&mut self, line: &str) -> Result<Flow, Error> {
-        let command = Command::parse(line)?;
+        let command = MetaCommand::parse(line)?;
         Box::pin(run_meta_command::run(self, command)).await
     }
 
@@ -234,10 +234,10 @@ impl Shell {
             return live::follow(self, &sql).await;
         }
         self.confirm(&sql).await?;
-        let begun = Instant::now();
+        let started = Instant::now();
         match self.query(&sql).await {
             Ok(response) => {
-                self.show(&response, begun.elapsed())?;
+                self.show(&response, started.elapsed())?;
                 if let Some(namespace) = script_parser::chosen_namespace(&sql) {
                     self.namespace = Some(namespace);
                 }
@@ -271,9 +271,9 @@ impl Shell {
             request_id: None,
         };
         let _spinner = Spinner::start(self.messages);
-        let answer = self.client.request(request, Transport::Http);
-        let answer = async { answer.await.map_err(Error::from) };
-        self.interrupts.end(answer).await
+        let response = self.client.request(request, Transport::Http);
+        let response = async { response.await.map_err(Error::from) };
+        self.interrupts.interruptible(response).await
     }
 
     /// Returns the parameters up to the highest `$n` in the statement. Any further ones are meant for other statements.
@@ -288,16 +288,17 @@ impl Shell {
     }
 
     async fn confirm(&self, sql: &str) -> Result<(), Error> {
-        let Some(danger) = script_parser::danger(sql).filter(|_| self.caution == Caution::Ask)
+        let Some(danger) = script_parser::detect_destructive(sql)
+            .filter(|_| self.confirmation == Confirmation::Ask)
         else {
             return Ok(());
         };
         let what = match danger {
-            Danger::WholeTable => "This changes every row in the table.",
-            Danger::Drop => "This DROP cannot be undone.",
+            Destructive::WholeTable => "This changes every row in the table.",
+            Destructive::Drop => "This DROP cannot be undone.",
         };
         let question = format!("{what} Continue? [y/N] ");
-        if std::io::stdin().is_terminal() && stdin::ask_yes(&question, &self.interrupts).await? {
+        if std::io::stdin().is_terminal() && stdin::confirm(&question, &self.interrupts).await? {
             return Ok(());
         }
         Err(Error::Declined {
@@ -315,19 +316,19 @@ impl Shell {
                 took.as_secs_f64() * 1e3,
                 response.took
             );
-            self.say(&text);
+            self.print_message(&text);
         }
         Ok(())
     }
 
     fn show_result(&mut self, result: &kalam_link::QueryResult) -> Result<(), Error> {
-        if let Some(rows) = Rows::of(result) {
+        if let Some(rows) = Rows::from_result(result) {
             self.write_rows(rows)?;
         }
         if let Some(message) = &result.message
             && self.messages == Messages::Shown
         {
-            self.say(message);
+            self.print_message(message);
         }
         Ok(())
     }
@@ -337,27 +338,31 @@ impl Shell {
         let mut text = Vec::new();
         output::write(rows, &self.style, &mut text).map_err(Error::Output)?;
         let counted = output::has_footer(self.style.format) && self.messages == Messages::Shown;
-        let count = output::counted(rows.rows.len() as u64, "row");
+        let count = output::pluralize(rows.rows.len() as u64, "row");
         // At the prompt, the count is written with the rows so that it also appears in the pager.
-        let is_read_with_rows = self.is_prompt() && matches!(self.sink, Sink::Stdout);
+        let is_read_with_rows = self.is_prompt() && matches!(self.sink, OutputSink::Stdout);
         if counted && is_read_with_rows {
             let _ = writeln!(text, "({count})");
         }
         self.sink.write(&text, self.pager)?;
         if counted && !is_read_with_rows {
-            self.say(&format!("({count})"));
+            self.print_message(&format!("({count})"));
         }
         Ok(())
     }
 
     /// Prints a line to standard error, ignoring write errors.
     #[allow(clippy::unused_self)] // messages are part of the session's output
-    pub fn say(&self, line: &str) {
-        let _ = writeln!(std::io::stderr().lock(), "{}", output::harmless(line));
+    pub fn print_message(&self, line: &str) {
+        let _ = writeln!(
+            std::io::stderr().lock(),
+            "{}",
+            output::escape_for_terminal(line)
+        );
     }
 
     pub fn report(&self, error: &Error, sql: Option<&str>, origin: Origin<'_>) {
-        let text = render(error, sql, origin, self.paint);
+        let text = render(error, sql, origin, self.colors);
         let _ = std::io::stderr().lock().write_all(text.as_bytes());
     }
 
@@ -367,7 +372,7 @@ impl Shell {
         let Some(target) = target else {
             return self.sql(&sql).await;
         };
-        let before = std::mem::replace(&mut self.sink, Sink::to(target)?);
+        let before = std::mem::replace(&mut self.sink, OutputSink::to(target)?);
         let outcome = self.sql(&sql).await;
         let written = std::mem::replace(&mut self.sink, before).finish();
         outcome.and(written)
@@ -397,13 +402,13 @@ impl Shell {
         let sql = self.last.clone().ok_or(Error::NothingToRun)?;
         loop {
             let now = chrono::Local::now().format("%Y-%m-%d %H:%M:%S");
-            self.say(&format!("{now} (every {seconds} s)"));
+            self.print_message(&format!("{now} (every {seconds} s)"));
             self.sql(&sql).await?;
             let pause = async {
                 tokio::time::sleep(pause).await;
                 Ok(())
             };
-            self.interrupts.end(pause).await?;
+            self.interrupts.interruptible(pause).await?;
         }
     }
 
@@ -432,7 +437,7 @@ impl Shell {
         }
         self.includes += 1;
         let name = path.display().to_string();
-        let text = Text {
+        let text = ScriptInput {
             // Some editors start a file with a byte order mark.
             text: text.strip_prefix('\u{feff}').unwrap_or(&text),
             file: (name != "-").then_some(&name),

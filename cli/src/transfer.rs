@@ -36,7 +36,7 @@ pub use error::Error;
 use std::fmt;
 use std::time::Duration;
 
-use crate::output::counted;
+use crate::output::pluralize;
 
 /// The summary of an import or export.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,13 +48,13 @@ pub struct Report {
     pub rows: u64,
     /// Number of rows transferred by this run.
     pub rows_of_this_run: u64,
-    pub refused: u64,
+    pub rejected: u64,
     /// Number of rows skipped because their keys already existed.
     pub skipped: u64,
     /// The input line up to which every row has been processed.
     pub last_line: u64,
     pub took: Duration,
-    pub end: End,
+    pub end: Completion,
 }
 
 /// Whether a transfer is an import or an export.
@@ -67,9 +67,9 @@ pub enum Direction {
 
 /// The way in which a transfer finished.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum End {
+pub enum Completion {
     #[default]
-    Whole,
+    Complete,
     /// Stopped by Ctrl-C.
     Interrupted { resumable: bool },
 }
@@ -85,14 +85,14 @@ impl Report {
 impl fmt::Display for Report {
     /// Formats the summary line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (rows, to) = (counted(self.rows, "row"), &self.to);
+        let (rows, to) = (pluralize(self.rows, "row"), &self.to);
         match (self.direction, self.end) {
-            (Direction::Import, End::Whole) => write!(f, "imported {rows} into {to}")?,
-            (Direction::Export, End::Whole) => write!(f, "exported {rows} to {to}")?,
-            (Direction::Import, End::Interrupted { .. }) => {
+            (Direction::Import, Completion::Complete) => write!(f, "imported {rows} into {to}")?,
+            (Direction::Export, Completion::Complete) => write!(f, "exported {rows} to {to}")?,
+            (Direction::Import, Completion::Interrupted { .. }) => {
                 write!(f, "interrupted: imported {rows} into {to}")?;
             }
-            (Direction::Export, End::Interrupted { .. }) => {
+            (Direction::Export, Completion::Interrupted { .. }) => {
                 return write!(
                     f,
                     "interrupted after {rows}: the export to {to} is incomplete"
@@ -102,14 +102,14 @@ impl fmt::Display for Report {
         if self.skipped > 0 {
             write!(f, ", {} already existed", self.skipped)?;
         }
-        if self.refused > 0 {
-            write!(f, ", {} rejected", self.refused)?;
+        if self.rejected > 0 {
+            write!(f, ", {} rejected", self.rejected)?;
         }
         let seconds = self.took.as_secs_f64();
         write!(f, " in {seconds:.1} s ({} rows/s)", self.rows_per_second())?;
         match self.end {
-            End::Whole => Ok(()),
-            End::Interrupted { resumable } => {
+            Completion::Complete => Ok(()),
+            Completion::Interrupted { resumable } => {
                 write!(f, "; every row up to line {} was processed", self.last_line)?;
                 if resumable {
                     f.write_str(", and --resume continues from there")?;
@@ -121,7 +121,7 @@ impl fmt::Display for Report {
 }
 
 /// Prints the summary to standard error, so that it does not mix with exported rows.
-fn say(report: &Report) {
+fn print_summary(report: &Report) {
     use std::io::Write as _;
     // Ignore a failed write, because the exit code also reports the outcome.
     let _ = writeln!(std::io::stderr().lock(), "{report}");
@@ -132,23 +132,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interrupted_transfer_says_what_is_there() {
-        let said = |direction, to: &str| {
+    fn interrupted_transfer_reports_its_progress() {
+        let summary = |direction, to: &str| {
             let report = Report {
                 direction,
                 to: to.to_owned(),
                 rows: 2,
                 last_line: 3,
-                end: End::Interrupted { resumable: false },
+                end: Completion::Interrupted { resumable: false },
                 ..Report::default()
             };
             report.to_string()
         };
         assert_eq!(
-            said(Direction::Export, "a.csv"),
+            summary(Direction::Export, "a.csv"),
             "interrupted after 2 rows: the export to a.csv is incomplete"
         );
-        let import = said(Direction::Import, "a.b");
+        let import = summary(Direction::Import, "a.b");
         assert!(import.starts_with("interrupted: imported 2 rows into a.b in "));
         assert!(import.ends_with("; every row up to line 3 was processed"));
     }

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_is_read_without_verification() {
+    fn the_expiry_is_read_without_verification() {
         let token = token(r#"{"sub":"alice","iat":1000,"exp":4600}"#);
         assert_eq!(token.expires_at_ms(), Some(4_600_000));
         assert!(!token.needs_refresh(4_509_999));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_jwt_never_needs_a_refresh() {
+    fn a_token_that_is_not_a_jwt_never_needs_a_refresh() {
         for text in ["", "abc", "a.b.c", "a.e30.c"] {
             assert!(!Token::new(text).needs_refresh(u64::MAX), "{text}");
         }

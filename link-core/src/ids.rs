@@ -65,13 +65,13 @@ impl UserId {
     /// whitespace.
     pub fn new(name: impl AsRef<str>) -> Option<Self> {
         let name = name.as_ref();
-        let sound = !name.is_empty()
+        let is_valid = !name.is_empty()
             && name.len() <= Self::BYTES_MAX
             && name.trim() == name
             && !name
                 .chars()
                 .any(|c| c.is_control() || c == '/' || c == '\\');
-        sound.then(|| Self(Arc::from(name)))
+        is_valid.then(|| Self(Arc::from(name)))
     }
 
     #[must_use]
@@ -177,7 +177,7 @@ mod tests {
     use wasm_bindgen_test::wasm_bindgen_test as test;
 
     #[test]
-    fn i1_seq_rises_when_the_clock_goes_back() {
+    fn i1_seq_increases_when_the_clock_goes_backwards() {
         let first = SeqId::ZERO.next(SEQ_EPOCH_MS + 10);
         assert_eq!(first, SeqId(10 << 12));
         assert_eq!(first.next(SEQ_EPOCH_MS + 3), SeqId((10 << 12) + 1));

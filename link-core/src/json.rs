@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
     /// Reads a string, which is copied only if it contains escapes.
     pub fn text(&mut self) -> Result<Cow<'a, str>> {
         if !self.is_text() {
-            return Err(self.wrong("a string"));
+            return Err(self.unexpected("a string"));
         }
         let quoted = self.raw()?;
         let inner = &quoted[1..quoted.len() - 1];
@@ -176,7 +176,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub fn wrong(&self, expected: &'static str) -> JsonError {
+    pub fn unexpected(&self, expected: &'static str) -> JsonError {
         JsonError {
             expected,
             at: self.at,
@@ -208,7 +208,7 @@ impl<'a> Reader<'a> {
         let bytes = self.rest();
         let mut index = 1;
         loop {
-            index += plain(&bytes[index..]);
+            index += literal_prefix_len(&bytes[index..]);
             match bytes.get(index) {
                 Some(b'"') => break,
                 Some(b'\\') => {
@@ -248,7 +248,7 @@ impl<'a> Reader<'a> {
         if self.eat(bracket) {
             Ok(())
         } else {
-            Err(self.wrong(expected))
+            Err(self.unexpected(expected))
         }
     }
 
@@ -311,7 +311,7 @@ impl Brackets {
 
 /// Counts the string bytes before the first quote, backslash or control character. It tests eight bytes at a time:
 /// <https://graphics.stanford.edu/~seander/bithacks.html#ZeroInWord>.
-fn plain(bytes: &[u8]) -> usize {
+fn literal_prefix_len(bytes: &[u8]) -> usize {
     const ONES: u64 = u64::MAX / 255;
     const HIGH: u64 = ONES << 7;
     const QUOTES: u64 = ONES * b'"' as u64;

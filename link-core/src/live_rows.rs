@@ -9,8 +9,8 @@ mod sort_key;
 
 use std::sync::Arc;
 
-use change_log::Log;
-use row_set::{Plan, RowSet};
+use change_log::ChangeLog;
+use row_set::{RowLayout, RowSet};
 
 use crate::message::{Row, SubscriptionAck};
 use crate::session::{Load, SubscriptionEvent};
@@ -30,7 +30,7 @@ pub struct LiveRows {
     /// The snapshot that is being loaded to replace `rows`.
     staged: Option<RowSet>,
     clock: Option<ServerClock>,
-    log: Log,
+    log: ChangeLog,
 }
 
 /// Whether the rows of a live query are complete and up to date.
@@ -98,7 +98,7 @@ impl LiveRows {
         match event {
             SubscriptionEvent::Acknowledged { ack, load } => self.begin(&ack, load, now),
             SubscriptionEvent::Batch { rows, .. } => {
-                let mut unread = Log::unread();
+                let mut unread = ChangeLog::discarding();
                 let (target, log) = match &mut self.staged {
                     Some(staged) => (staged, &mut unread),
                     None => (&mut self.rows, &mut self.log),
@@ -108,7 +108,7 @@ impl LiveRows {
                 }
             }
             SubscriptionEvent::Change(change) => match &mut self.staged {
-                Some(staged) => staged.apply(change, &mut Log::unread()),
+                Some(staged) => staged.apply(change, &mut ChangeLog::discarding()),
                 None => self.rows.apply(change, &mut self.log),
             },
             SubscriptionEvent::Live => {
@@ -143,7 +143,7 @@ impl LiveRows {
             self.clock = Some(ServerClock { unix_ms, at: now });
         }
         self.status = self.incomplete();
-        let plan = Plan::new(ack);
+        let plan = RowLayout::new(ack);
         match load {
             Load::Fresh if self.was_live || !self.rows.shown().is_empty() => {
                 self.staged = Some(RowSet::new(plan));
@@ -155,7 +155,7 @@ impl LiveRows {
             Load::Resumed => match &mut self.staged {
                 Some(staged) => staged.replan(plan),
                 None => {
-                    if !self.rows.plan().places_like(&plan) {
+                    if !self.rows.plan().has_same_positions(&plan) {
                         self.log.reset();
                     }
                     self.rows.replan(plan);
@@ -254,7 +254,7 @@ impl LiveRows {
         let unix_ms = clock.unix_ms(now);
         self.rows.expire(unix_ms, &mut self.log);
         if let Some(staged) = &mut self.staged {
-            staged.expire(unix_ms, &mut Log::unread());
+            staged.expire(unix_ms, &mut ChangeLog::discarding());
         }
     }
 }

@@ -46,8 +46,8 @@ use crate::subscription::Subscription;
 use crate::time::Millis;
 use backoff::Backoff;
 use queries::Queries;
-use state_machine::{Link, LinkMemory};
-use wire_ids::WireNames;
+use state_machine::{Link, ReconnectState};
+use wire_ids::WireIds;
 
 /// The maximum number of subscriptions in a session, including failed ones whose rows are still kept.
 pub const SUBSCRIPTIONS_MAX: usize = 1_000;
@@ -94,9 +94,9 @@ pub struct Session {
     options: SessionOptions,
     bytes: BytesEncoding,
     link: Link,
-    memory: LinkMemory,
+    memory: ReconnectState,
     subscriptions: SortedMap<SubscriptionId, Subscription>,
-    wire_names: WireNames,
+    wire_names: WireIds,
     queries: Queries,
     /// The outputs of the last input. The queue is bounded because the driver drains it before the next input.
     outputs: VecDeque<Output>,
@@ -110,12 +110,12 @@ impl Session {
     #[must_use]
     pub fn new(options: SessionOptions, seed: u64) -> Self {
         Self {
-            memory: LinkMemory::new(Backoff::new(options.backoff, seed)),
+            memory: ReconnectState::new(Backoff::new(options.backoff, seed)),
             options,
             bytes: BytesEncoding::Array,
             link: Link::Offline,
             subscriptions: SortedMap::default(),
-            wire_names: WireNames::default(),
+            wire_names: WireIds::default(),
             queries: Queries::default(),
             outputs: VecDeque::new(),
         }

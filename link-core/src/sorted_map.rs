@@ -141,7 +141,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn does_what_a_tree_does(steps in proptest::collection::vec((0..3_u8, 0..900_u16), 0..4_000)) {
+        fn behaves_like_a_btree_map(steps in proptest::collection::vec((0..3_u8, 0..900_u16), 0..4_000)) {
             let (mut map, mut tree) = (SortedMap::default(), BTreeMap::new());
             for (step, (kind, key)) in steps.into_iter().enumerate() {
                 if kind == 0 {

@@ -27,7 +27,7 @@ pub(crate) struct Subscription {
     /// The resume point. `None` means that a full snapshot is needed.
     resume: Option<SeqId>,
     order: LoadOrder,
-    gate: Gate,
+    gate: FlowControl,
     rows: Option<KeptRows>,
     /// The events that the application has not received yet, in order.
     events: Vec<SubscriptionEvent>,
@@ -67,11 +67,11 @@ enum LoadOrder {
 
 /// The flow control state for snapshot batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Gate {
+enum FlowControl {
     Open,
     Paused,
     /// Paused while the server waits for `next_batch` with this sequence number.
-    Owing(Option<SeqId>),
+    RequestDeferred(Option<SeqId>),
 }
 
 /// Whether the connected server sends sequence numbers.
@@ -94,7 +94,7 @@ impl Subscription {
             state: State::Pending,
             resume: None,
             order: LoadOrder::Seq,
-            gate: Gate::Open,
+            gate: FlowControl::Open,
             rows,
             events: Vec::new(),
         }
@@ -187,8 +187,8 @@ impl Subscription {
         }
         self.state = State::Pending;
         // Drop any deferred batch request, because the next connection starts its own load.
-        if self.gate != Gate::Open {
-            self.gate = Gate::Paused;
+        if self.gate != FlowControl::Open {
+            self.gate = FlowControl::Paused;
         }
         self.deliver(SubscriptionEvent::Offline, now);
     }
@@ -240,13 +240,13 @@ impl Subscription {
         if stage == Stage::Loading(Load::Resumed) || self.order == LoadOrder::Seq {
             self.advance(control.last_seq_id);
         }
-        if self.gate == Gate::Open {
+        if self.gate == FlowControl::Open {
             return Some(ClientMessage::NextBatch {
                 subscription_id: wire,
                 last_seq_id: control.last_seq_id,
             });
         }
-        self.gate = Gate::Owing(control.last_seq_id);
+        self.gate = FlowControl::RequestDeferred(control.last_seq_id);
         None
     }
 
@@ -295,8 +295,8 @@ impl Subscription {
         };
         *stage = Stage::Requested(Load::Fresh);
         self.forget_resume_point();
-        if self.gate != Gate::Open {
-            self.gate = Gate::Paused;
+        if self.gate != FlowControl::Open {
+            self.gate = FlowControl::Paused;
         }
         self.deliver(SubscriptionEvent::Resync { reason }, now);
     }
@@ -307,19 +307,21 @@ impl Subscription {
     }
 
     pub(crate) fn pause(&mut self) {
-        if self.gate == Gate::Open {
-            self.gate = Gate::Paused;
+        if self.gate == FlowControl::Open {
+            self.gate = FlowControl::Paused;
         }
     }
 
     /// Continues a paused load. Returns the batch request that was deferred, if any.
     pub(crate) fn unpause(&mut self) -> Option<ClientMessage<Params>> {
-        let gate = std::mem::replace(&mut self.gate, Gate::Open);
+        let gate = std::mem::replace(&mut self.gate, FlowControl::Open);
         match (gate, self.wire()) {
-            (Gate::Owing(last_seq_id), Some(wire)) => Some(ClientMessage::NextBatch {
-                subscription_id: wire.clone(),
-                last_seq_id,
-            }),
+            (FlowControl::RequestDeferred(last_seq_id), Some(wire)) => {
+                Some(ClientMessage::NextBatch {
+                    subscription_id: wire.clone(),
+                    last_seq_id,
+                })
+            }
             _ => None,
         }
     }
@@ -346,13 +348,13 @@ impl Subscription {
         ) {
             self.events.push(event.clone());
         }
-        kept.take(event, now);
+        kept.apply(event, now);
     }
 
     /// Returns the events since the last call.
     pub(crate) fn take_events(&mut self) -> Vec<SubscriptionEvent> {
         let mut events = std::mem::take(&mut self.events);
-        if self.rows.as_mut().is_some_and(KeptRows::has_news) {
+        if self.rows.as_mut().is_some_and(KeptRows::take_changed) {
             events.push(SubscriptionEvent::RowsChanged);
         }
         events

@@ -57,8 +57,8 @@ pub struct Wire<P> {
 /// A simulated connection.
 #[derive(Debug, Default)]
 struct Connection {
-    to_peer: Lane<ToPeer>,
-    to_client: Lane<ToClient>,
+    to_peer: DelayQueue<ToPeer>,
+    to_client: DelayQueue<ToClient>,
     /// Whether the peer considers the connection open.
     peer_open: bool,
     /// Whether the connection is broken and drops all frames.
@@ -82,11 +82,11 @@ enum ToClient {
 
 /// One direction of a connection: a queue of items with their arrival times.
 #[derive(Debug)]
-struct Lane<T> {
+struct DelayQueue<T> {
     queue: VecDeque<(Millis, T)>,
 }
 
-impl<T> Default for Lane<T> {
+impl<T> Default for DelayQueue<T> {
     fn default() -> Self {
         Self {
             queue: VecDeque::new(),
@@ -94,7 +94,7 @@ impl<T> Default for Lane<T> {
     }
 }
 
-impl<T> Lane<T> {
+impl<T> DelayQueue<T> {
     fn push(&mut self, at: Millis, item: T) {
         let at = self.queue.back().map_or(at, |(last, _)| at.max(*last));
         self.queue.push_back((at, item));

@@ -17,44 +17,44 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use kalam_engine::{Engine, SEEN_STEP_MS};
+use kalam_engine::{Engine, LAST_SEEN_RESOLUTION_MS};
 use kalam_link_core::ErrorCode;
 use kalam_model::{ApiKey, Caller, Timestamp, UserId, UserRecord};
 use kalam_store::meta;
 use parking_lot::RwLock;
 use quick_cache::sync::Cache;
 
-use crate::http::Failure;
+use crate::http::RequestError;
 use credentials::Authorization;
-use jwt::{Claims, TokenKind, Tokens};
+use jwt::{Claims, TokenKind, TokenSigner};
 use oidc::Providers;
 
-pub(crate) use connection_auth::Proof;
+pub(crate) use connection_auth::ConnectionAuth;
 pub(crate) use login::Session;
-pub(crate) use user_tokens::{Asked, Sponsor};
+pub(crate) use user_tokens::{Grantor, UserTokenRequest};
 
 /// Capacity of the cache of tokens whose signature has been verified. An entry takes about 400 bytes.
 const VERIFIED_MAX: usize = 10_000;
 
 /// A token whose signature has been verified.
-struct Verified {
+struct VerifiedToken {
     claims: Claims,
     /// The time until which this token does not update its account's `last_seen` again, in microseconds since 1970.
     seen_until: AtomicI64,
 }
 
 /// An authenticated account, and the method that authenticated it.
-pub(crate) struct Access {
+pub(crate) struct Authenticated {
     pub user: Arc<UserRecord>,
-    means: Means,
+    method: AuthMethod,
 }
 
 /// The kind of credential that authenticated an account.
-enum Means {
+enum AuthMethod {
     Password,
     /// An access token issued by this server.
     Token {
-        verified: Arc<Verified>,
+        verified: Arc<VerifiedToken>,
         /// The expiry of the API key that requested the token, if any.
         key_expiry: Option<Timestamp>,
     },
@@ -65,17 +65,17 @@ enum Means {
     },
 }
 
-impl Access {
+impl Authenticated {
     fn caller(&self) -> Caller {
         Caller::new(self.user.id.clone(), self.user.role)
     }
 
     /// Returns the expiry of the API key that this authentication depends on, if any.
     fn key_expiry(&self) -> Option<Timestamp> {
-        match &self.means {
-            Means::Token { key_expiry, .. } => *key_expiry,
-            Means::Key(key) => key.expires_at,
-            Means::Password | Means::Provider { .. } => None,
+        match &self.method {
+            AuthMethod::Token { key_expiry, .. } => *key_expiry,
+            AuthMethod::Key(key) => key.expires_at,
+            AuthMethod::Password | AuthMethod::Provider { .. } => None,
         }
     }
 }
@@ -83,29 +83,29 @@ impl Access {
 /// The authenticator for all requests. It verifies credentials and manages sessions.
 pub(crate) struct Auth {
     engine: Arc<Engine>,
-    tokens: Tokens,
+    tokens: TokenSigner,
     providers: Providers,
-    verified: Cache<Box<str>, Arc<Verified>>,
+    verified: Cache<Box<str>, Arc<VerifiedToken>>,
     /// Revoked sessions whose access tokens may still be in `verified`, each with the time at which its last token
     /// expires. Sessions revoked before this process started need no entry, because their tokens are verified against
     /// the database on first use.
-    ended: RwLock<HashMap<String, Timestamp>>,
+    revoked_sessions: RwLock<HashMap<String, Timestamp>>,
 }
 
 impl Auth {
-    pub(crate) fn new(engine: Arc<Engine>, tokens: Tokens, providers: Providers) -> Self {
+    pub(crate) fn new(engine: Arc<Engine>, tokens: TokenSigner, providers: Providers) -> Self {
         Self {
             engine,
             tokens,
             providers,
             verified: Cache::new(VERIFIED_MAX),
-            ended: RwLock::new(HashMap::new()),
+            revoked_sessions: RwLock::new(HashMap::new()),
         }
     }
 
     /// Keeps the signing keys of the OIDC providers up to date. Must run for as long as the server does.
-    pub(crate) async fn keep_provider_keys(self: Arc<Self>) {
-        self.providers.keep_keys().await;
+    pub(crate) async fn refresh_provider_keys(self: Arc<Self>) {
+        self.providers.refresh_keys().await;
     }
 
     /// Authenticates a request from the IP address `from` and returns its caller.
@@ -113,27 +113,27 @@ impl Auth {
         &self,
         authorization: Option<Authorization<'_>>,
         from: IpAddr,
-    ) -> Result<Caller, Failure> {
-        Ok(self.access(authorization, from).await?.caller())
+    ) -> Result<Caller, RequestError> {
+        Ok(self.authenticate(authorization, from).await?.caller())
     }
 
     /// Authenticates a request from the IP address `from`, by Bearer token or by user name and password.
-    pub(crate) async fn access(
+    pub(crate) async fn authenticate(
         &self,
         authorization: Option<Authorization<'_>>,
         from: IpAddr,
-    ) -> Result<Access, Failure> {
+    ) -> Result<Authenticated, RequestError> {
         match authorization {
-            Some(Authorization::Bearer(token)) => self.access_of_bearer(token).await,
-            Some(Authorization::Basic { user, password }) => Ok(Access {
-                user: Box::pin(self.user_of_password(&user, &password, from)).await?,
-                means: Means::Password,
+            Some(Authorization::Bearer(token)) => self.authenticate_bearer(token).await,
+            Some(Authorization::Basic { user, password }) => Ok(Authenticated {
+                user: Box::pin(self.verify_password(&user, &password, from)).await?,
+                method: AuthMethod::Password,
             }),
-            Some(Authorization::Malformed) => Err(Failure::new(
+            Some(Authorization::Malformed) => Err(RequestError::new(
                 ErrorCode::InvalidCredentials,
                 "the Authorization header must be `Bearer <token>` or `Basic <base64>`",
             )),
-            None => Err(Failure::new(
+            None => Err(RequestError::new(
                 ErrorCode::MissingAuthorization,
                 "missing Authorization header: `Bearer <token>` or `Basic <base64>`",
             )),
@@ -142,77 +142,80 @@ impl Auth {
 
     /// Authenticates a Bearer token of any kind. Only an OIDC token may have to wait, for its provider's keys or a
     /// sign-up.
-    pub(crate) async fn access_of_bearer(&self, token: &str) -> Result<Access, Failure> {
-        if self.is_of_provider(token) {
-            Box::pin(self.access_of_provider(token)).await
+    pub(crate) async fn authenticate_bearer(
+        &self,
+        token: &str,
+    ) -> Result<Authenticated, RequestError> {
+        if self.is_oidc_token(token) {
+            Box::pin(self.authenticate_oidc_token(token)).await
         } else {
-            self.access_of_own(token)
+            self.authenticate_local_token(token)
         }
     }
 
     /// Authenticates an access token or API key issued by this server.
-    fn access_of_own(&self, token: &str) -> Result<Access, Failure> {
+    fn authenticate_local_token(&self, token: &str) -> Result<Authenticated, RequestError> {
         let now = Timestamp::now();
         if token.starts_with(ApiKey::PREFIX) {
             let proved = self.engine.users().verify_api_key(token, now);
-            let (user, key) = proved.map_err(failure_of)?;
-            let means = Means::Key(Box::new(key));
-            return Ok(Access { user, means });
+            let (user, key) = proved.map_err(auth_failure)?;
+            let method = AuthMethod::Key(Box::new(key));
+            return Ok(Authenticated { user, method });
         }
         let verified = self.verify(token, now)?;
         if verified.claims.kind != TokenKind::Access {
-            return Err(Failure::new(
+            return Err(RequestError::new(
                 ErrorCode::InvalidCredentials,
                 "the token is not an access token",
             ));
         }
-        let user = self.user_of(&verified.claims)?;
+        let user = self.session_user(&verified.claims)?;
         let key_expiry = match &verified.claims.sponsor {
-            Some(sponsor) => self.check_sponsor(sponsor, now)?,
+            Some(sponsor) => self.check_grantor(sponsor, now)?,
             None => None,
         };
         if verified.seen_until.load(Ordering::Relaxed) <= now.0 {
-            let until = now.plus_ms(SEEN_STEP_MS);
+            let until = now.plus_ms(LAST_SEEN_RESOLUTION_MS);
             verified.seen_until.store(until.0, Ordering::Relaxed);
-            self.engine.users().saw(&user.id, now);
+            self.engine.users().record_activity(&user.id, now);
         }
-        let means = Means::Token {
+        let method = AuthMethod::Token {
             verified,
             key_expiry,
         };
-        Ok(Access { user, means })
+        Ok(Authenticated { user, method })
     }
 
     /// Returns the account for verified claims, unless the session was revoked or the account has changed.
-    fn user_of(&self, claims: &Claims) -> Result<Arc<UserRecord>, Failure> {
-        if self.ended.read().contains_key(claims.family()) {
-            return Err(session_ended());
+    fn session_user(&self, claims: &Claims) -> Result<Arc<UserRecord>, RequestError> {
+        if self.revoked_sessions.read().contains_key(claims.family()) {
+            return Err(session_revoked());
         }
-        self.account_of(claims)
+        self.unchanged_account(claims)
     }
 
     /// Returns the account for verified claims, unless the account has changed since the token was issued.
-    fn account_of(&self, claims: &Claims) -> Result<Arc<UserRecord>, Failure> {
+    fn unchanged_account(&self, claims: &Claims) -> Result<Arc<UserRecord>, RequestError> {
         let user = self
             .engine
             .users()
             .active(&claims.user)
-            .map_err(failure_of)?;
+            .map_err(auth_failure)?;
         user.filter(|user| user.version == claims.user_version)
-            .ok_or_else(session_ended)
+            .ok_or_else(session_revoked)
     }
 
     /// Checks a token's signature and expiry. On a cache miss, also checks in the database that its session is not
     /// revoked.
-    fn verify(&self, token: &str, now: Timestamp) -> Result<Arc<Verified>, Failure> {
+    fn verify(&self, token: &str, now: Timestamp) -> Result<Arc<VerifiedToken>, RequestError> {
         if let Some(verified) = self.verified.get(token) {
-            verified.claims.check_time(now)?;
+            verified.claims.check_expiry(now)?;
             return Ok(verified);
         }
         let claims = self.tokens.verify(token)?;
-        claims.check_time(now)?;
+        claims.check_expiry(now)?;
         self.check_family(&claims)?;
-        let verified = Arc::new(Verified {
+        let verified = Arc::new(VerifiedToken {
             claims,
             seen_until: AtomicI64::new(0),
         });
@@ -224,75 +227,79 @@ impl Auth {
     }
 
     /// Rejects a token whose session is revoked or missing in the database.
-    fn check_family(&self, claims: &Claims) -> Result<(), Failure> {
+    fn check_family(&self, claims: &Claims) -> Result<(), RequestError> {
         let family = meta::REFRESH_FAMILIES
             .get(&self.engine.snapshot(), claims.family())
-            .map_err(|error| failure_of(error.into()))?;
+            .map_err(|error| auth_failure(error.into()))?;
         if family.is_some_and(|family| !family.revoked) {
             Ok(())
         } else {
-            Err(session_ended())
+            Err(session_revoked())
         }
     }
 
     /// Invalidates the session's cached access tokens immediately.
-    fn end(&self, family: &str) {
+    fn mark_revoked(&self, family: &str) {
         let until = self.tokens.access_expiry(Timestamp::now());
-        self.ended.write().insert(family.to_owned(), until);
+        self.revoked_sessions
+            .write()
+            .insert(family.to_owned(), until);
     }
 
     /// Removes expired tokens from the cache, and revoked sessions that no cached token can refer to.
-    pub(crate) fn tidy(&self) {
+    pub(crate) fn evict_expired(&self) {
         let now = Timestamp::now();
         {
             // A token issued before a restart may have a longer lifetime than this process's tokens, and so outlive its
             // entry in `revoked_sessions`. Evicting it from `verified` forces its next use to check the database.
-            let ended = self.ended.read();
+            let ended = self.revoked_sessions.read();
             self.verified.retain(|_, verified| {
                 let claims = &verified.claims;
-                claims.check_time(now).is_ok() && !ended.contains_key(claims.family())
+                claims.check_expiry(now).is_ok() && !ended.contains_key(claims.family())
             });
         }
-        self.ended.write().retain(|_, until| *until >= now);
+        self.revoked_sessions
+            .write()
+            .retain(|_, until| *until >= now);
     }
 
-    async fn user_of_password(
+    async fn verify_password(
         &self,
         name: &str,
         password: &str,
         from: IpAddr,
-    ) -> Result<Arc<UserRecord>, Failure> {
-        let id =
-            UserId::new(name).ok_or_else(|| failure_of(kalam_engine::Error::InvalidCredentials))?;
+    ) -> Result<Arc<UserRecord>, RequestError> {
+        let id = UserId::new(name)
+            .ok_or_else(|| auth_failure(kalam_engine::Error::InvalidCredentials))?;
         self.engine
             .users()
             .verify_password(&id, password, from, Timestamp::now())
             .await
-            .map_err(failure_of)
+            .map_err(auth_failure)
     }
 }
 
-fn session_ended() -> Failure {
-    Failure::new(
+fn session_revoked() -> RequestError {
+    RequestError::new(
         ErrorCode::InvalidCredentials,
         "the session is no longer valid: log in again",
     )
 }
 
 /// Converts an engine error for the client of an auth route. Internal errors are logged and their details withheld.
-pub(crate) fn failure_of(error: kalam_engine::Error) -> Failure {
+pub(crate) fn auth_failure(error: kalam_engine::Error) -> RequestError {
     let code = error.code();
     if matches!(code, ErrorCode::InternalError | ErrorCode::DataCorrupt) {
         tracing::error!(%error, "internal error during authentication");
-        return Failure::new(code, "internal error");
+        return RequestError::new(code, "internal error");
     }
-    let failure = Failure::new(code, error.to_string());
+    let failure = RequestError::new(code, error.to_string());
     let failure = match error.retry_after_s() {
         Some(seconds) => failure.with_retry_after(seconds),
         None => failure,
     };
     match error {
-        kalam_engine::Error::AccountLocked { .. } => failure.with_word("account_locked"),
+        kalam_engine::Error::AccountLocked { .. } => failure.with_auth_code("account_locked"),
         _ => failure,
     }
 }

@@ -304,55 +304,55 @@ impl Config {
 
     /// Rejects values that parse but are out of range or inconsistent.
     pub fn check(&self) -> Result<(), ConfigError> {
-        refuse(
+        reject_if(
             self.server.host.is_empty(),
             "server.host",
             "must not be empty",
         )?;
-        refuse(
+        reject_if(
             self.server.connections_max == 0,
             "server.connections_max",
             "must be at least 1",
         )?;
-        refuse(
+        reject_if(
             self.server.header_timeout_ms == 0,
             "server.header_timeout_ms",
             "must be at least 1",
         )?;
-        refuse(
+        reject_if(
             self.server.body_timeout_ms == 0,
             "server.body_timeout_ms",
             "must be at least 1",
         )?;
-        refuse(
+        reject_if(
             self.server.header_bytes_max < 8_192,
             "server.header_bytes_max",
             "must be at least 8192",
         )?;
         self.check_websocket()?;
-        refuse(
+        reject_if(
             !(1..=3_600_000).contains(&self.storage.bucket_timeout_ms),
             "storage.bucket_timeout_ms",
             "must be from 1 to 3600000",
         )?;
-        refuse(
+        reject_if(
             self.data.dir.as_os_str().is_empty(),
             "data.dir",
             "must not be empty",
         )?;
-        refuse(
+        reject_if(
             self.node.number >= 1_024,
             "node.number",
             "must be below 1024",
         )?;
         self.check_secrets()?;
         self.check_tokens()?;
-        refuse(
+        reject_if(
             self.limits.body_bytes_max == 0,
             "limits.body_bytes_max",
             "must be at least 1",
         )?;
-        refuse(
+        reject_if(
             self.limits.statement_timeout_ms == 0,
             "limits.statement_timeout_ms",
             "must be at least 1",
@@ -369,7 +369,7 @@ impl Config {
             (&self.storage.key, "storage.key"),
             (&self.metrics.token, "metrics.token"),
         ] {
-            refuse(
+            reject_if(
                 secret.as_ref().is_some_and(Secret::is_hidden),
                 path,
                 "`***` is the placeholder that `--print-config` shows, not a secret",
@@ -380,7 +380,7 @@ impl Config {
             (&self.jwt.secret, "jwt.secret"),
             (&self.storage.key, "storage.key"),
         ] {
-            refuse(
+            reject_if(
                 secret.as_ref().is_some_and(short),
                 path,
                 "must be at least 32 bytes long",
@@ -390,12 +390,12 @@ impl Config {
     }
 
     fn check_tokens(&self) -> Result<(), ConfigError> {
-        refuse(
+        reject_if(
             self.jwt.access_seconds == 0,
             "jwt.access_seconds",
             "must be at least 1",
         )?;
-        refuse(
+        reject_if(
             self.jwt.refresh_seconds < self.jwt.access_seconds,
             "jwt.refresh_seconds",
             "must not be less than jwt.access_seconds",
@@ -405,7 +405,7 @@ impl Config {
             (self.oidc.refetch_ms, "oidc.refetch_ms"),
             (self.oidc.timeout_ms, "oidc.timeout_ms"),
         ] {
-            refuse(value == 0, path, "must be at least 1")?;
+            reject_if(value == 0, path, "must be at least 1")?;
         }
         Ok(())
     }
@@ -420,7 +420,7 @@ impl Config {
             (settings.ping_timeout_ms, "websocket.ping_timeout_ms"),
             (settings.load_timeout_ms, "websocket.load_timeout_ms"),
         ] {
-            refuse(milliseconds == 0, path, "must be at least 1")?;
+            reject_if(milliseconds == 0, path, "must be at least 1")?;
         }
         for (bytes, path) in [
             (settings.message_bytes_max, "websocket.message_bytes_max"),
@@ -429,9 +429,9 @@ impl Config {
                 "websocket.unauthenticated_bytes_max",
             ),
         ] {
-            refuse(bytes < BYTES_MIN, path, "must be at least 4096")?;
+            reject_if(bytes < BYTES_MIN, path, "must be at least 4096")?;
         }
-        refuse(
+        reject_if(
             settings.unauthenticated_bytes_max > settings.message_bytes_max,
             "websocket.unauthenticated_bytes_max",
             "must not be more than websocket.message_bytes_max",
@@ -439,8 +439,8 @@ impl Config {
     }
 }
 
-fn refuse(wrong: bool, path: &'static str, reason: &str) -> Result<(), ConfigError> {
-    if wrong {
+fn reject_if(is_invalid: bool, path: &'static str, reason: &str) -> Result<(), ConfigError> {
+    if is_invalid {
         Err(ConfigError::Value {
             name: path.to_owned(),
             reason: reason.to_owned(),

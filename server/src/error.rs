@@ -15,7 +15,7 @@ pub enum Error {
         source: io::Error,
     },
     #[error("cannot use the data directory {}: {source}", path.display())]
-    DataFolder {
+    DataDirectory {
         path: PathBuf,
         #[source]
         source: io::Error,

@@ -36,11 +36,11 @@ use crate::auth::rate_limit::RateLimit;
 use crate::config::{Config, Secret};
 use crate::metrics::Metrics;
 use crate::shutdown::Lifecycle;
-use crate::statement_runner::Statements;
-use crate::ws::{self, Sockets};
+use crate::statement_runner::StatementRunner;
+use crate::ws::{self, SocketContext};
 
-pub(crate) use error::Failure;
-pub(crate) use sql_fast_path::Front;
+pub(crate) use error::RequestError;
+pub(crate) use sql_fast_path::Dispatcher;
 
 pub(crate) use body::BodyLimits;
 
@@ -51,27 +51,27 @@ const AUTH_BODY_BYTES_MAX: usize = 16 * 1024;
 /// Whether the server is reachable only from this machine. It depends on the listen address and on
 /// `server.behind_proxy`, not on the individual client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum Exposure {
     Loopback,
     Network,
 }
 
 /// The components that the routes depend on.
-pub(crate) struct Parts {
+pub(crate) struct RouteDependencies {
     pub engine: Arc<Engine>,
     pub executor: Executor,
     pub auth: Arc<Auth>,
     pub rate: Option<Arc<RateLimit>>,
     pub metrics: Arc<Metrics>,
     pub lifecycle: Lifecycle,
-    pub reach: Reach,
+    pub exposure: Exposure,
 }
 
 /// Builds the dispatcher for all routes. The routes in `extra` are served too, behind the same middleware.
-pub(crate) fn front(parts: Parts, config: &Config, extra: Router) -> Front {
+pub(crate) fn dispatcher(parts: RouteDependencies, config: &Config, extra: Router) -> Dispatcher {
     let description = Arc::new(OnceLock::new());
     let sql = sql::SqlState {
-        statements: Statements {
+        statements: StatementRunner {
             executor: parts.executor.clone(),
             rate: parts.rate.clone(),
             metrics: Arc::clone(&parts.metrics),
@@ -79,10 +79,10 @@ pub(crate) fn front(parts: Parts, config: &Config, extra: Router) -> Front {
         auth: Arc::clone(&parts.auth),
         bodies: body_limits(config),
     };
-    let (routes, api) = documented(&parts, &sql, config, &description).split_for_parts();
+    let (routes, api) = documented_routes(&parts, &sql, config, &description).split_for_parts();
     let described = description.set(api).is_ok();
     debug_assert!(described, "the cell was created above");
-    let edge = Arc::new(middleware::Edge::new(
+    let middleware = Arc::new(middleware::Middleware::new(
         Arc::clone(&parts.metrics),
         parts.lifecycle,
         body_limits(config),
@@ -92,15 +92,18 @@ pub(crate) fn front(parts: Parts, config: &Config, extra: Router) -> Front {
         .merge(extra)
         .fallback(no_route)
         .method_not_allowed_fallback(wrong_method)
-        .layer(from_fn_with_state(Arc::clone(&edge), middleware::pass))
+        .layer(from_fn_with_state(
+            Arc::clone(&middleware),
+            middleware::handle,
+        ))
         .layer(cors::layer(
             config.security.allowed_origins.clone(),
-            parts.reach,
+            parts.exposure,
         ));
-    Front {
+    Dispatcher {
         router,
         sql,
-        edge,
+        middleware,
         proxies: config.server.trusted_proxies.clone(),
     }
 }
@@ -113,19 +116,19 @@ fn body_limits(config: &Config) -> BodyLimits {
 }
 
 /// Builds the routes that appear in the OpenAPI document.
-fn documented(
-    parts: &Parts,
+fn documented_routes(
+    parts: &RouteDependencies,
     sql: &sql::SqlState,
     config: &Config,
     description: &openapi::Description,
 ) -> OpenApiRouter {
-    let sockets = ws::Parts {
+    let sockets = ws::SocketDependencies {
         engine: Arc::clone(&parts.engine),
         auth: Arc::clone(&parts.auth),
         statements: sql.statements.clone(),
         metrics: Arc::clone(&parts.metrics),
         lifecycle: parts.lifecycle.clone(),
-        reach: parts.reach,
+        exposure: parts.exposure,
     };
     let auth = auth::AuthState {
         auth: Arc::clone(&parts.auth),
@@ -136,7 +139,7 @@ fn documented(
         },
         rate: parts.rate.clone(),
         origins: Arc::new(config.security.allowed_origins.clone()),
-        reach: parts.reach,
+        exposure: parts.exposure,
     };
     let health = health::HealthState {
         engine: Arc::clone(&parts.engine),
@@ -151,7 +154,7 @@ fn documented(
             .token
             .clone()
             .map(|token: Secret| Arc::from(token.expose())),
-        reach: parts.reach,
+        exposure: parts.exposure,
     };
     OpenApiRouter::with_openapi(openapi::base())
         .merge(health_routes().with_state(health))
@@ -175,7 +178,7 @@ fn documented(
         .merge(
             OpenApiRouter::new()
                 .routes(routes!(ws::upgrade::open))
-                .with_state(Arc::new(Sockets::new(sockets, config))),
+                .with_state(Arc::new(SocketContext::new(sockets, config))),
         )
 }
 
@@ -202,14 +205,14 @@ fn auth_routes() -> OpenApiRouter<auth::AuthState> {
 async fn no_route(request: Request) -> Response {
     let path = request.uri().path();
     let message = format!("not found: no route `{} {path}`", request.method());
-    Failure::from(ServerError::new(ErrorCode::NotFound, message)).answer_at(path)
+    RequestError::from(ServerError::new(ErrorCode::NotFound, message)).into_response_for(path)
 }
 
 async fn wrong_method(request: Request) -> Response {
     let path = request.uri().path();
     let message = format!("`{path}` does not support the method {}", request.method());
-    let mut response =
-        Failure::from(ServerError::new(ErrorCode::InvalidInput, message)).answer_at(path);
+    let mut response = RequestError::from(ServerError::new(ErrorCode::InvalidInput, message))
+        .into_response_for(path);
     *response.status_mut() = axum::http::StatusCode::METHOD_NOT_ALLOWED;
     response
 }

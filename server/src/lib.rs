@@ -17,5 +17,5 @@ mod ui;
 mod ws;
 
 pub use error::Error;
-pub use local_discovery::Announcement;
+pub use local_discovery::DiscoveryFile;
 pub use node::{FirstPassword, Node, recover};

@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-const FOLDER: &str = "kalamdb/servers";
+const DISCOVERY_DIR: &str = "kalamdb/servers";
 
 /// A guard that removes the discovery file when it is dropped.
 #[derive(Debug)]
-pub struct Announcement {
+pub struct DiscoveryFile {
     path: PathBuf,
 }
 
@@ -27,13 +27,13 @@ struct Contents<'a> {
     pid: u32,
 }
 
-impl Announcement {
+impl DiscoveryFile {
     /// Writes the discovery file. On failure, logs a warning and returns `None`; the server runs without the file.
     #[must_use]
     pub fn publish(address: SocketAddr, data_dir: &Path) -> Option<Self> {
-        let folder = configuration_folder()?.join(FOLDER);
-        let path = folder.join(format!("{}.json", address.port()));
-        match write(&folder, &path, address, data_dir) {
+        let dir = config_dir()?.join(DISCOVERY_DIR);
+        let path = dir.join(format!("{}.json", address.port()));
+        match write(&dir, &path, address, data_dir) {
             Ok(()) => Some(Self { path }),
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "failed to write the discovery file: the CLI will not find this server automatically");
@@ -43,7 +43,7 @@ impl Announcement {
     }
 }
 
-impl Drop for Announcement {
+impl Drop for DiscoveryFile {
     fn drop(&mut self) {
         // A failure is harmless: a leftover file names a process that is no longer running.
         let _ = std::fs::remove_file(&self.path);
@@ -51,13 +51,13 @@ impl Drop for Announcement {
 }
 
 /// Returns `$XDG_CONFIG_HOME`, or `$HOME/.config`.
-fn configuration_folder() -> Option<PathBuf> {
+fn config_dir() -> Option<PathBuf> {
     let absolute = |path: PathBuf| path.is_absolute().then_some(path);
     let variable = |name| std::env::var_os(name).map(PathBuf::from).and_then(absolute);
     variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))
 }
 
-fn write(folder: &Path, path: &Path, address: SocketAddr, data_dir: &Path) -> io::Result<()> {
+fn write(dir: &Path, path: &Path, address: SocketAddr, data_dir: &Path) -> io::Result<()> {
     let data_dir = std::fs::canonicalize(data_dir)?;
     let contents = Contents {
         url: format!("http://{}", reachable(address)),
@@ -65,16 +65,16 @@ fn write(folder: &Path, path: &Path, address: SocketAddr, data_dir: &Path) -> io
         data_dir: &data_dir,
         pid: std::process::id(),
     };
-    std::fs::create_dir_all(folder)?;
-    let beside = path.with_extension("new");
-    let _ = std::fs::remove_file(&beside);
+    std::fs::create_dir_all(dir)?;
+    let temp_path = path.with_extension("new");
+    let _ = std::fs::remove_file(&temp_path);
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.open(&beside)?;
+    let mut file = options.open(&temp_path)?;
     file.write_all(&serde_json::to_vec(&contents)?)?;
-    std::fs::rename(&beside, path)
+    std::fs::rename(&temp_path, path)
 }
 
 /// Replaces a wildcard listen address with the loopback address, which local clients can connect to.
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_address_is_one_that_can_be_reached() {
+    fn wildcard_addresses_become_loopback() {
         let check = |address: &str, expected: &str| {
             assert_eq!(reachable(address.parse().unwrap()).to_string(), expected);
         };

@@ -7,7 +7,7 @@ use std::panic::PanicHookInfo;
 use std::sync::LazyLock;
 
 use kalam_model::Timestamp;
-use kalam_query::{LogLine, Recent};
+use kalam_query::{LogLine, RingBuffer};
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -18,7 +18,7 @@ use tracing_subscriber::{Layer, fmt};
 use crate::config::{LogConfig, LogFormat, LogLevel};
 
 /// The recent log lines that `system.server_logs` shows. Like the logger, the buffer is process-wide.
-pub(crate) static RECENT: LazyLock<Recent<LogLine>> = LazyLock::new(Recent::default);
+pub(crate) static RECENT: LazyLock<RingBuffer<LogLine>> = LazyLock::new(RingBuffer::default);
 
 /// Installs the logger and the panic hook. Must be called only once per process.
 pub fn start(config: &LogConfig) {
@@ -32,7 +32,7 @@ pub fn start(config: &LogConfig) {
     // Dependencies are limited to warnings, because their lower levels may log the text of statements.
     let targets = Targets::new()
         .with_default(level.min(LevelFilter::WARN))
-        .with_targets(OURS.map(|ours| (ours, level)));
+        .with_targets(WORKSPACE_TARGETS.map(|ours| (ours, level)));
     let layer = match config.format {
         LogFormat::Text => fmt::layer()
             .with_writer(io::stderr)
@@ -45,16 +45,16 @@ pub fn start(config: &LogConfig) {
             .boxed(),
     };
     let started = tracing_subscriber::registry()
-        .with(layer.and_then(Keep).with_filter(targets))
+        .with(layer.and_then(RecentLogLayer).with_filter(targets))
         .try_init();
     debug_assert!(started.is_ok(), "the log is started once");
     std::panic::set_hook(Box::new(log_panic));
 }
 
 /// A tracing layer that copies each line into [`RECENT`].
-struct Keep;
+struct RecentLogLayer;
 
-impl<S: Subscriber> Layer<S> for Keep {
+impl<S: Subscriber> Layer<S> for RecentLogLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let (mut message, mut fields) = (String::new(), String::new());
         event.record(&mut |field: &Field, value: &dyn Debug| {
@@ -76,7 +76,7 @@ impl<S: Subscriber> Layer<S> for Keep {
 }
 
 /// The log targets of this workspace's crates.
-const OURS: [&str; 8] = [
+const WORKSPACE_TARGETS: [&str; 8] = [
     "kalam_link_core",
     "kalam_model",
     "kalam_sql",

@@ -9,7 +9,7 @@ use clap::Parser as _;
 use kalam_server::args::Args;
 use kalam_server::config::Config;
 use kalam_server::shutdown::Signals;
-use kalam_server::{Announcement, Error, Node, logging};
+use kalam_server::{DiscoveryFile, Error, Node, logging};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -83,18 +83,18 @@ fn run(args: &Args) -> Result<(), Error> {
         |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
     let config = Config::load(args.config.as_deref(), environment, &args.overrides())?;
     if args.print_config {
-        say(config.to_toml().trim_end());
+        print_line(config.to_toml().trim_end());
         return Ok(());
     }
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
     let unknown = Config::unknown_variables(names);
     if args.check_config {
         for name in unknown {
-            say(&format!(
+            print_line(&format!(
                 "the environment variable {name} is not a known setting"
             ));
         }
-        say("the configuration is valid");
+        print_line("the configuration is valid");
         return Ok(());
     }
     logging::start(&config.log);
@@ -122,23 +122,20 @@ async fn serve(config: Config) -> Result<(), Error> {
     let mut node = Node::start(config).await?;
     // Install the handlers before announcing readiness, because a supervisor may send a signal right away.
     let mut signals = Signals::catch().map_err(Error::Thread)?;
-    let _announcement = Announcement::publish(node.address(), &data_dir);
+    let _announcement = DiscoveryFile::publish(node.address(), &data_dir);
     if let Some(first) = node.take_first_password() {
-        say(&format!(
+        print_line(&format!(
             "root's password, shown only once and stored in {}: {}",
             first.path.display(),
             first.password
         ));
     }
-    say(&format!(
+    print_line(&format!(
         "KalamDB {} is ready at http://{}",
         env!("CARGO_PKG_VERSION"),
         node.address()
     ));
-    say(&format!(
-        "The Admin UI is at {}",
-        ui_address(node.address())
-    ));
+    print_line(&format!("The Admin UI is at {}", ui_url(node.address())));
     // Release the 19 MiB that hashing root's password used.
     return_memory(true);
     tokio::spawn(keep_returning_memory());
@@ -153,13 +150,13 @@ async fn serve(config: Config) -> Result<(), Error> {
 }
 
 /// Prints a line to standard output, ignoring errors such as a closed pipe.
-fn say(line: &str) {
+fn print_line(line: &str) {
     let mut output = std::io::stdout().lock();
     let _ = writeln!(output, "{line}").and_then(|()| output.flush());
 }
 
 /// Returns the URL of the Admin UI. A wildcard address becomes `localhost`, because browsers do not open `0.0.0.0`.
-fn ui_address(address: SocketAddr) -> String {
+fn ui_url(address: SocketAddr) -> String {
     if address.ip().is_unspecified() {
         format!("http://localhost:{}/ui", address.port())
     } else {

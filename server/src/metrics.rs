@@ -77,7 +77,7 @@ struct Counters {
     sql_seconds: Histogram,
     streams_broken: Counter,
     logins_granted: Counter,
-    logins_refused: Counter,
+    logins_rejected: Counter,
     connections: Gauge,
     connections_total: Counter,
     messages_in: Counter,
@@ -109,7 +109,7 @@ impl Counters {
             sql_seconds: histogram!("kalamdb_sql_seconds"),
             streams_broken: counter!("kalamdb_streams_broken_total"),
             logins_granted: counter!("kalamdb_logins_total", "result" => "granted"),
-            logins_refused: counter!("kalamdb_logins_total", "result" => "refused"),
+            logins_rejected: counter!("kalamdb_logins_total", "result" => "refused"),
             connections: gauge!("kalamdb_connections"),
             connections_total: counter!("kalamdb_connections_total"),
             messages_in: counter!("kalamdb_socket_messages_total", "direction" => "in"),
@@ -182,7 +182,7 @@ impl Metrics {
     }
 
     /// Counts a streamed result that failed after its first bytes were sent.
-    pub(crate) fn stream_broke(&self, code: ErrorCode) {
+    pub(crate) fn stream_failed(&self, code: ErrorCode) {
         self.counters.streams_broken.increment(1);
         self.statement_failed(code);
     }
@@ -191,7 +191,7 @@ impl Metrics {
         if granted {
             self.counters.logins_granted.increment(1)
         } else {
-            self.counters.logins_refused.increment(1)
+            self.counters.logins_rejected.increment(1)
         }
     }
 
@@ -221,7 +221,7 @@ impl Metrics {
     }
 
     /// Drains the histograms' raw samples into their buckets. Without this, the samples would accumulate without bound.
-    pub(crate) fn tidy(&self) {
+    pub(crate) fn run_upkeep(&self) {
         self.handle.run_upkeep();
     }
 
@@ -285,12 +285,12 @@ impl RunningSql {
     }
 
     /// Marks the request as completed, so that it is not counted as cancelled.
-    pub(crate) fn end(&mut self) {
+    pub(crate) fn finish(&mut self) {
         self.ended = true;
     }
 
     /// Excludes the request from the latency metrics, because it waited on purpose, as a long poll does.
-    pub(crate) fn leave_untimed(&mut self) {
+    pub(crate) fn exclude_from_latency(&mut self) {
         self.is_timed = false;
     }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use kalam_engine::{Durability, Engine, EngineOptions};
 use kalam_model::Timestamp;
-use kalam_query::{Executor, Limits, Recent, ServerFacts, SettingRow};
+use kalam_query::{Executor, Limits, RingBuffer, ServerFacts, SettingRow};
 use kalam_segment::FileOptions;
 use kalam_store::cold::recover as segments;
 use kalam_store::{Store, StoreOptions};
@@ -17,25 +17,25 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use crate::auth::Auth;
-use crate::auth::jwt::Tokens;
+use crate::auth::jwt::TokenSigner;
 use crate::auth::oidc::Providers;
 use crate::auth::rate_limit::RateLimit;
 use crate::config::{Config, DurabilitySetting};
 use crate::error::Error;
 use crate::http::serve::Server;
-use crate::http::{self, Reach};
+use crate::http::{self, Exposure};
 use crate::metrics::{Metrics, Sampler};
 use crate::secrets;
 use crate::shutdown::Lifecycle;
 
 /// The subdirectory of the data directory that holds RocksDB.
-const DATABASE_FOLDER: &str = "db";
+const DATABASE_DIR: &str = "db";
 
 /// The subdirectory of the data directory that holds the `local` storage.
-const STORAGE_FOLDER: &str = "storage";
+const STORAGE_DIR: &str = "storage";
 
 /// How often caches and histograms are cleaned up and the load is sampled.
-const TIDY_INTERVAL: Duration = Duration::from_secs(5);
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the accounts' `last_seen` times are persisted. A crash can lose the updates of one interval.
 const LAST_SEEN_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -46,8 +46,8 @@ pub struct Node {
     first_password: Option<FirstPassword>,
     engine: Arc<Engine>,
     server: Server,
-    tidying: JoinHandle<()>,
-    keeping_keys: JoinHandle<()>,
+    housekeeping: JoinHandle<()>,
+    key_refresh: JoinHandle<()>,
 }
 
 /// The root password that was generated at the first start.
@@ -77,9 +77,9 @@ impl Node {
         let listener = TcpListener::bind(&address).await.map_err(listen)?;
         let local = listener.local_addr().map_err(listen)?;
         let reach = if local.ip().is_loopback() && !config.server.behind_proxy {
-            Reach::Loopback
+            Exposure::Loopback
         } else {
-            Reach::Network
+            Exposure::Network
         };
 
         let engine = open_engine(&config).await?;
@@ -106,49 +106,49 @@ impl Node {
         extra: Router,
         engine: Arc<Engine>,
         listener: TcpListener,
-        (address, reach): (SocketAddr, Reach),
+        (address, exposure): (SocketAddr, Exposure),
         started_at: Timestamp,
     ) -> Result<Self, Error> {
         let first_password = first_start(&engine, config).await?;
-        engine.end_presence().await.map_err(Error::Engine)?;
+        engine.expire_presence_rows().await.map_err(Error::Engine)?;
         let providers = Providers::new(&config.oidc)?;
         let auth = Arc::new(Auth::new(Arc::clone(&engine), tokens(config)?, providers));
-        let rate = match reach {
-            Reach::Loopback => None,
-            Reach::Network => NonZeroU32::new(config.limits.statements_per_second)
+        let rate = match exposure {
+            Exposure::Loopback => None,
+            Exposure::Network => NonZeroU32::new(config.limits.statements_per_second)
                 .map(RateLimit::new)
                 .map(Arc::new),
         };
         let metrics = Arc::new(Metrics::new());
         let lifecycle = Lifecycle::default();
         let facts = facts(config, started_at);
-        let tidying = tokio::spawn(tidy(
-            Sampler::new(facts.metrics.clone(), config.data.dir.join(DATABASE_FOLDER)),
+        let housekeeping = tokio::spawn(run_housekeeping(
+            Sampler::new(facts.metrics.clone(), config.data.dir.join(DATABASE_DIR)),
             Arc::clone(&engine),
             Arc::clone(&auth),
             rate.clone(),
             Arc::clone(&metrics),
         ));
-        let keeping_keys = tokio::spawn(Arc::clone(&auth).keep_provider_keys());
-        let parts = http::Parts {
+        let key_refresh = tokio::spawn(Arc::clone(&auth).refresh_provider_keys());
+        let parts = http::RouteDependencies {
             executor: Executor::new(Arc::clone(&engine), limits(config), facts),
             engine: Arc::clone(&engine),
             auth,
             rate,
             metrics: Arc::clone(&metrics),
             lifecycle: lifecycle.clone(),
-            reach,
+            exposure,
         };
-        let front = http::front(parts, config, extra);
-        let server = Server::start(listener, front, &config.server, lifecycle, metrics);
+        let dispatcher = http::dispatcher(parts, config, extra);
+        let server = Server::start(listener, dispatcher, &config.server, lifecycle, metrics);
         tracing::info!(%address, version = env!("CARGO_PKG_VERSION"), "started");
         Ok(Self {
             address,
             first_password,
             engine,
             server,
-            tidying,
-            keeping_keys,
+            housekeeping,
+            key_refresh,
         })
     }
 
@@ -165,12 +165,12 @@ impl Node {
 
     /// Shuts down gracefully: lets requests in flight finish, then syncs and closes the database.
     pub async fn stop(self) {
-        self.engine.end_waits_for_messages();
+        self.engine.stop_waiting_for_messages();
         self.server.stop().await;
-        self.tidying.abort();
-        let _ = self.tidying.await;
-        self.keeping_keys.abort();
-        let _ = self.keeping_keys.await;
+        self.housekeeping.abort();
+        let _ = self.housekeeping.await;
+        self.key_refresh.abort();
+        let _ = self.key_refresh.await;
         store_last_seen(&self.engine).await;
         close(self.engine).await;
     }
@@ -194,7 +194,7 @@ async fn open_engine(config: &Config) -> Result<Arc<Engine>, Error> {
 }
 
 fn open_store(config: &Config) -> Result<Store, Error> {
-    let (database, local) = folders(config)?;
+    let (database, local) = prepare_data_dir(config)?;
     if segments::is_database_lost(&database, &local)? {
         return Err(kalam_store::Error::DatabaseLost { path: local }.into());
     }
@@ -215,14 +215,14 @@ fn open_store(config: &Config) -> Result<Store, Error> {
 }
 
 /// Creates the data directory, and returns the paths of the database and of the `local` storage.
-fn folders(config: &Config) -> Result<(PathBuf, PathBuf), Error> {
+fn prepare_data_dir(config: &Config) -> Result<(PathBuf, PathBuf), Error> {
     let data = &config.data.dir;
-    make_folder(data)?;
-    let absolute = std::path::absolute(data).map_err(|source| Error::DataFolder {
+    create_private_dir(data)?;
+    let absolute = std::path::absolute(data).map_err(|source| Error::DataDirectory {
         path: data.clone(),
         source,
     })?;
-    Ok((data.join(DATABASE_FOLDER), absolute.join(STORAGE_FOLDER)))
+    Ok((data.join(DATABASE_DIR), absolute.join(STORAGE_DIR)))
 }
 
 fn store_options(config: &Config) -> StoreOptions {
@@ -242,9 +242,9 @@ fn store_options(config: &Config) -> StoreOptions {
 ///
 /// Returns the same data directory errors as [`Node::start`].
 pub fn recover(config: &Config) -> Result<(), Error> {
-    let (database, local) = folders(config)?;
+    let (database, local) = prepare_data_dir(config)?;
     if segments::is_database_lost(&database, &local)? {
-        let segments::Recovered { tables, rows } = segments::rebuild(
+        let segments::RecoveryReport { tables, rows } = segments::rebuild(
             &database,
             &local,
             kalam_engine::users::ROOT,
@@ -265,12 +265,12 @@ pub fn recover(config: &Config) -> Result<(), Error> {
 }
 
 /// Creates a directory that only its owner can access, because it holds every user's rows.
-fn make_folder(path: &Path) -> Result<(), Error> {
+fn create_private_dir(path: &Path) -> Result<(), Error> {
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true);
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(path).map_err(|source| Error::DataFolder {
+    builder.create(path).map_err(|source| Error::DataDirectory {
         path: path.to_owned(),
         source,
     })
@@ -285,7 +285,7 @@ async fn first_start(engine: &Engine, config: &Config) -> Result<Option<FirstPas
     let (password, first) = match &config.root.password {
         Some(password) => (password.expose().to_owned(), None),
         None => {
-            let (password, path) = secrets::draw_root_password(&config.data.dir)?;
+            let (password, path) = secrets::generate_root_password(&config.data.dir)?;
             (password.clone(), Some(FirstPassword { password, path }))
         }
     };
@@ -300,13 +300,13 @@ async fn first_start(engine: &Engine, config: &Config) -> Result<Option<FirstPas
     }
 }
 
-fn tokens(config: &Config) -> Result<Tokens, Error> {
+fn tokens(config: &Config) -> Result<TokenSigner, Error> {
     let secret = secrets::secret(
         config.jwt.secret.as_ref(),
         &config.data.dir,
         secrets::JWT_SECRET,
     )?;
-    Ok(Tokens::new(
+    Ok(TokenSigner::new(
         &secret,
         config.jwt.access_seconds,
         config.jwt.refresh_seconds,
@@ -348,27 +348,27 @@ fn facts(config: &Config, started_at: Timestamp) -> ServerFacts {
         started_at,
         settings: config.entries().into_iter().map(row).collect(),
         log: crate::logging::RECENT.clone(),
-        metrics: Recent::default(),
+        metrics: RingBuffer::default(),
     }
 }
 
 /// Runs the periodic housekeeping until the task is aborted.
-async fn tidy(
+async fn run_housekeeping(
     mut sampler: Sampler,
     engine: Arc<Engine>,
     auth: Arc<Auth>,
     rate: Option<Arc<RateLimit>>,
     metrics: Arc<Metrics>,
 ) {
-    let mut interval = tokio::time::interval(TIDY_INTERVAL);
+    let mut interval = tokio::time::interval(HOUSEKEEPING_INTERVAL);
     let mut stored_at = Instant::now();
     loop {
         interval.tick().await;
-        auth.tidy();
-        metrics.tidy();
+        auth.evict_expired();
+        metrics.run_upkeep();
         sampler.sample(&metrics, &engine);
         if let Some(rate) = &rate {
-            rate.tidy();
+            rate.evict_idle();
         }
         if stored_at.elapsed() >= LAST_SEEN_INTERVAL {
             store_last_seen(&engine).await;

@@ -10,7 +10,7 @@ pub(crate) fn connections_max(wanted: usize) -> usize {
     let Some(limit) = raise(needed) else {
         return wanted;
     };
-    let max = fitting(wanted, limit);
+    let max = connections_within(wanted, limit);
     if max < wanted {
         tracing::warn!(
             wanted,
@@ -24,9 +24,9 @@ pub(crate) fn connections_max(wanted: usize) -> usize {
 
 /// Returns how many connections fit within `limit`. Connections get at least half of it, even if that cuts into the
 /// reserve.
-fn fitting(wanted: usize, limit: u64) -> usize {
-    let room = limit.saturating_sub(RESERVED).max(limit / 2);
-    wanted.min(usize::try_from(room).unwrap_or(usize::MAX))
+fn connections_within(wanted: usize, limit: u64) -> usize {
+    let available = limit.saturating_sub(RESERVED).max(limit / 2);
+    wanted.min(usize::try_from(available).unwrap_or(usize::MAX))
 }
 
 /// Tries to raise the soft limit to `needed` and returns the resulting limit, or `None` if it cannot be read.
@@ -67,9 +67,9 @@ mod tests {
 
     #[test]
     fn connections_leave_room_for_the_database() {
-        assert_eq!(fitting(20_000, 1 << 20), 20_000);
-        assert_eq!(fitting(20_000, 10_000), 8_976);
-        assert_eq!(fitting(20_000, 1_024), 512);
-        assert_eq!(fitting(100, 1_024), 100);
+        assert_eq!(connections_within(20_000, 1 << 20), 20_000);
+        assert_eq!(connections_within(20_000, 10_000), 8_976);
+        assert_eq!(connections_within(20_000, 1_024), 512);
+        assert_eq!(connections_within(100, 1_024), 100);
     }
 }

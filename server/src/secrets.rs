@@ -25,13 +25,13 @@ const PASSWORD_BYTES: usize = 16;
 /// Returns the configured secret, or else the one in `file`. A missing file is created with a random secret.
 pub(crate) fn secret(
     configured: Option<&Secret>,
-    folder: &Path,
+    dir: &Path,
     file: &str,
 ) -> Result<Vec<u8>, Error> {
     if let Some(secret) = configured {
         return Ok(secret.expose().as_bytes().to_vec());
     }
-    let path = folder.join(file);
+    let path = dir.join(file);
     match std::fs::read_to_string(&path) {
         Ok(text) if text.trim().len() >= SECRET_BYTES => Ok(text.trim().as_bytes().to_vec()),
         Ok(_) => Err(Error::SecretTooShort { path }),
@@ -45,9 +45,9 @@ pub(crate) fn secret(
 }
 
 /// Generates the initial root password and stores it in `dir`.
-pub(crate) fn draw_root_password(folder: &Path) -> Result<(String, PathBuf), Error> {
+pub(crate) fn generate_root_password(dir: &Path) -> Result<(String, PathBuf), Error> {
     let password = random_hexadecimal::<PASSWORD_BYTES>()?;
-    let path = folder.join(ROOT_CREDENTIAL);
+    let path = dir.join(ROOT_CREDENTIAL);
     write_private(&path, &password)?;
     Ok((password, path))
 }
@@ -60,20 +60,20 @@ fn random_hexadecimal<const BYTES: usize>() -> Result<String, Error> {
 
 /// Writes a temporary file, syncs it and renames it, so that a crash never leaves a partial file.
 fn write_private(path: &Path, text: &str) -> Result<(), Error> {
-    let beside = path.with_extension("new");
+    let temp_path = path.with_extension("new");
     let write = || -> io::Result<()> {
-        let _ = std::fs::remove_file(&beside);
+        let _ = std::fs::remove_file(&temp_path);
         let mut options = OpenOptions::new();
         options.write(true).create_new(true);
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut file = options.open(&beside)?;
+        let mut file = options.open(&temp_path)?;
         file.write_all(text.as_bytes())?;
         file.write_all(b"\n")?;
         file.sync_all()?;
-        std::fs::rename(&beside, path)?;
+        std::fs::rename(&temp_path, path)?;
         path.parent()
-            .map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+            .map_or(Ok(()), |dir| File::open(dir)?.sync_all())
     };
     write().map_err(|source| Error::SecretFile {
         path: path.to_owned(),
@@ -92,19 +92,19 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_made_once_and_are_private() {
-        let folder = tempfile::tempdir().unwrap();
-        let first = secret(None, folder.path(), JWT_SECRET).unwrap();
+    fn secrets_are_generated_once_and_are_private() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = secret(None, dir.path(), JWT_SECRET).unwrap();
         assert_eq!(first.len(), 64);
-        assert_eq!(secret(None, folder.path(), JWT_SECRET).unwrap(), first);
-        assert_eq!(mode(&folder.path().join(JWT_SECRET)), 0o600);
-        std::fs::write(folder.path().join(JWT_SECRET), "short\n").unwrap();
+        assert_eq!(secret(None, dir.path(), JWT_SECRET).unwrap(), first);
+        assert_eq!(mode(&dir.path().join(JWT_SECRET)), 0o600);
+        std::fs::write(dir.path().join(JWT_SECRET), "short\n").unwrap();
         assert!(matches!(
-            secret(None, folder.path(), JWT_SECRET),
+            secret(None, dir.path(), JWT_SECRET),
             Err(Error::SecretTooShort { .. })
         ));
 
-        let (password, path) = draw_root_password(folder.path()).unwrap();
+        let (password, path) = generate_root_password(dir.path()).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap().trim(), password);
         assert_eq!(mode(&path), 0o600);
     }

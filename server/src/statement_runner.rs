@@ -6,26 +6,32 @@ use std::sync::Arc;
 use kalam_link_core::http::{SqlRequest, SqlResponse, Status};
 use kalam_link_core::statements;
 use kalam_model::Caller;
-use kalam_query::{EncodedColumns, EncodedRows, Executor, Outcome, RequestMeta, Unsent};
+use kalam_query::{
+    EncodedColumns, EncodedRows, Executor, Outcome, RequestMeta, ResponseReservation,
+};
 
 use crate::auth::rate_limit::RateLimit;
-use crate::http::Failure;
+use crate::http::RequestError;
 use crate::metrics::{Metrics, RunningSql};
 
 /// The response envelope, with the columns and rows already encoded by the executor.
-pub(crate) type Answer = SqlResponse<EncodedRows, EncodedColumns>;
+pub(crate) type EncodedResponse = SqlResponse<EncodedRows, EncodedColumns>;
 
 /// The executor, wrapped with rate limiting and metrics. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Statements {
+pub(crate) struct StatementRunner {
     pub executor: Executor,
     pub rate: Option<Arc<RateLimit>>,
     pub metrics: Arc<Metrics>,
 }
 
-impl Statements {
+impl StatementRunner {
     /// Charges the request's statements to the caller's rate limit.
-    pub(crate) fn check_rate(&self, caller: &Caller, request: &SqlRequest) -> Result<(), Failure> {
+    pub(crate) fn check_rate(
+        &self,
+        caller: &Caller,
+        request: &SqlRequest,
+    ) -> Result<(), RequestError> {
         let Some(rate) = &self.rate else {
             return Ok(());
         };
@@ -40,15 +46,15 @@ impl Statements {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
         mut running: RunningSql,
-    ) -> Answer {
+    ) -> EncodedResponse {
         let Outcome {
             results,
             error,
             waits,
         } = self.executor.execute(caller, request, meta).await;
-        running.end();
+        running.finish();
         if waits {
-            running.leave_untimed();
+            running.exclude_from_latency();
         }
         self.metrics.statements_done(results.len());
         if let Some(error) = &error {
@@ -67,9 +73,13 @@ impl Statements {
     }
 
     /// Builds the response to a request that was rejected before any statement ran.
-    pub(crate) fn refused(&self, failure: &Failure, mut running: RunningSql) -> Answer {
+    pub(crate) fn rejected(
+        &self,
+        failure: &RequestError,
+        mut running: RunningSql,
+    ) -> EncodedResponse {
         self.metrics.statement_failed(failure.error.code);
-        running.end();
+        running.finish();
         SqlResponse {
             status: Status::Error,
             results: Vec::new(),
@@ -80,8 +90,8 @@ impl Statements {
 }
 
 /// Returns the total size of a response's encoded rows.
-pub(crate) fn rows_bytes(answer: &Answer) -> usize {
-    answer
+pub(crate) fn rows_bytes(response: &EncodedResponse) -> usize {
+    response
         .results
         .iter()
         .filter_map(|result| result.rows.as_ref())
@@ -90,8 +100,8 @@ pub(crate) fn rows_bytes(answer: &Answer) -> usize {
 }
 
 /// Takes the guards that count a response against `limits.unsent_answers_bytes`. Keep them until it has been sent.
-pub(crate) fn take_unsent(answer: &mut Answer) -> Vec<Unsent> {
-    answer
+pub(crate) fn take_unsent(response: &mut EncodedResponse) -> Vec<ResponseReservation> {
+    response
         .results
         .iter_mut()
         .filter_map(|result| result.rows.as_mut()?.take_unsent())

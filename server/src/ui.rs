@@ -20,17 +20,18 @@ use rust_embed::{Embed, EmbeddedFile};
 #[derive(Embed)]
 #[folder = "../ui/dist"]
 #[allow_missing = true]
-struct Built;
+struct UiAssets;
 
 /// The Content Security Policy. It needs `wasm-unsafe-eval` because the core of `kalam-link` is WebAssembly.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; connect-src 'self'; img-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// The placeholder in the page for the CSP nonce, which the editor needs to add its style sheet.
-const NONCE_PLACE: &str = "STYLE_NONCE";
+const NONCE_PLACEHOLDER: &str = "STYLE_NONCE";
 
 pub(crate) fn routes() -> Router {
-    let serve = get(async |uri: Uri, headers: HeaderMap| answer(Built::get, uri.path(), &headers));
+    let serve =
+        get(async |uri: Uri, headers: HeaderMap| respond(UiAssets::get, uri.path(), &headers));
     Router::new()
         .route("/ui", serve.clone())
         .route("/ui/", serve.clone())
@@ -38,7 +39,7 @@ pub(crate) fn routes() -> Router {
 }
 
 /// Serves an asset or, for any other path, the single-page app's `index.html`.
-fn answer(files: fn(&str) -> Option<EmbeddedFile>, path: &str, headers: &HeaderMap) -> Response {
+fn respond(files: fn(&str) -> Option<EmbeddedFile>, path: &str, headers: &HeaderMap) -> Response {
     let response = match path.strip_prefix("/ui/assets/") {
         None => page(files("index.html.gz")),
         Some(name) => match files(&format!("assets/{name}.gz")) {
@@ -65,7 +66,7 @@ fn page(file: Option<EmbeddedFile>) -> io::Result<Response> {
     getrandom::fill(&mut random).map_err(io::Error::other)?;
     let nonce = STANDARD.encode(random);
     let html = match file {
-        Some(file) => Cow::Owned(unpacked(&file)?),
+        Some(file) => Cow::Owned(decompress(&file)?),
         None => Cow::Borrowed(include_str!("ui/not-built.html")),
     };
     let policy = format!("{POLICY}; style-src 'self' 'nonce-{nonce}'");
@@ -74,7 +75,7 @@ fn page(file: Option<EmbeddedFile>) -> io::Result<Response> {
             (CONTENT_SECURITY_POLICY, policy.as_str()),
             (CACHE_CONTROL, "no-store"),
         ],
-        Html(html.replace(NONCE_PLACE, &nonce)),
+        Html(html.replace(NONCE_PLACEHOLDER, &nonce)),
     )
         .into_response())
 }
@@ -108,11 +109,11 @@ fn asset(name: &str, file: EmbeddedFile, request: &HeaderMap) -> io::Result<Resp
     } else if lists(ACCEPT_ENCODING, "gzip") {
         (headers, [(CONTENT_ENCODING, "gzip")], file.data).into_response()
     } else {
-        (headers, unpacked(&file)?).into_response()
+        (headers, decompress(&file)?).into_response()
     })
 }
 
-fn unpacked(file: &EmbeddedFile) -> io::Result<String> {
+fn decompress(file: &EmbeddedFile) -> io::Result<String> {
     let mut text = String::new();
     GzDecoder::new(&*file.data).read_to_string(&mut text)?;
     Ok(text)
@@ -124,7 +125,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_server_without_the_ui_says_how_to_get_it() {
-        let page = answer(|_| None, "/ui", &HeaderMap::new());
+        let page = respond(|_| None, "/ui", &HeaderMap::new());
         assert_eq!(page.status(), StatusCode::OK);
         let body = axum::body::to_bytes(page.into_body(), usize::MAX)
             .await

@@ -23,60 +23,60 @@ use kalam_engine::live::ConnOptions;
 
 use crate::auth::Auth;
 use crate::config::{Config, Origins};
-use crate::http::Reach;
+use crate::http::Exposure;
 use crate::metrics::Metrics;
 use crate::shutdown::Lifecycle;
-use crate::statement_runner::Statements;
+use crate::statement_runner::StatementRunner;
 
-use background_tasks::Turns;
-pub(crate) use upgrade::Opening;
+use background_tasks::LoadLimiter;
+pub(crate) use upgrade::PendingSocket;
 
 /// The state that all sockets of a server share.
-pub(crate) struct Sockets {
+pub(crate) struct SocketContext {
     engine: Arc<Engine>,
     auth: Arc<Auth>,
-    statements: Statements,
+    statements: StatementRunner,
     metrics: Arc<Metrics>,
     lifecycle: Lifecycle,
-    loads: Arc<Turns>,
+    loads: Arc<LoadLimiter>,
     options: Arc<ConnOptions>,
     message_bytes_max: usize,
     unauthenticated_bytes_max: usize,
     origins: Origins,
-    reach: Reach,
+    exposure: Exposure,
 }
 
 /// The components that sockets depend on.
-pub(crate) struct Parts {
+pub(crate) struct SocketDependencies {
     pub engine: Arc<Engine>,
     pub auth: Arc<Auth>,
-    pub statements: Statements,
+    pub statements: StatementRunner,
     pub metrics: Arc<Metrics>,
     pub lifecycle: Lifecycle,
-    pub reach: Reach,
+    pub exposure: Exposure,
 }
 
-impl Sockets {
-    pub(crate) fn new(parts: Parts, config: &Config) -> Self {
+impl SocketContext {
+    pub(crate) fn new(parts: SocketDependencies, config: &Config) -> Self {
         Self {
             engine: parts.engine,
             auth: parts.auth,
             statements: parts.statements,
             metrics: parts.metrics,
             lifecycle: parts.lifecycle,
-            loads: Arc::new(Turns::new()),
-            options: Arc::new(options(config, parts.reach)),
+            loads: Arc::new(LoadLimiter::new()),
+            options: Arc::new(options(config, parts.exposure)),
             message_bytes_max: config.websocket.message_bytes_max,
             unauthenticated_bytes_max: config.websocket.unauthenticated_bytes_max,
             origins: config.security.allowed_origins.clone(),
-            reach: parts.reach,
+            exposure: parts.exposure,
         }
     }
 }
 
-fn options(config: &Config, reach: Reach) -> ConnOptions {
+fn options(config: &Config, reach: Exposure) -> ConnOptions {
     let settings = &config.websocket;
-    let limited = reach == Reach::Network && settings.messages_per_second > 0;
+    let limited = reach == Exposure::Network && settings.messages_per_second > 0;
     ConnOptions {
         auth_timeout_ms: settings.auth_timeout_ms,
         subscriptions_max: settings.subscriptions_max,

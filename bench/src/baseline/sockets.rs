@@ -12,54 +12,54 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::Failure;
 use crate::epoll::widen_backlog;
 use crate::server_process::{Process, free_port};
-use crate::websocket_client::{ANSWER, ID_DIGITS, QUESTION};
+use crate::websocket_client::{ID_DIGITS, REQUEST_PREFIX, RESPONSE_PREFIX};
 use crate::websocket_frame;
 
 /// The subcommand that runs this binary as the WebSocket baseline. It takes two ports.
-pub const MODE: &str = "floor-sockets";
+pub const SUBCOMMAND: &str = "floor-sockets";
 
 /// Number of threads that accept connections.
 const ACCEPTORS: usize = 2;
 
 /// A command from the benchmark to the baseline process. Each command carries a byte payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum BaselineCommand {
     /// Use the payload as the response to every upgrade request.
-    AnswerUpgrade,
+    SetUpgradeResponse,
     /// Use the payload as the response to a socket's first message, and treat that socket as a subscriber.
-    AnswerSubscribe,
+    SetSubscribeResponse,
     /// Use the payload as the response to every message, with the message's id filled in. The socket does not become a
     /// subscriber.
-    AnswerQuery,
+    SetQueryResponse,
     /// Write the payload to every subscriber, using this many threads.
     WriteAll { threads: u32 },
     /// Write the payload to one subscriber.
     WriteOne { index: u32 },
     /// Close every subscriber's connection. The baseline does not detect disconnects, so it would otherwise run out of
     /// file descriptors.
-    Forget,
+    CloseSubscribers,
 }
 
-impl Order {
+impl BaselineCommand {
     const fn encode(self) -> (u8, u32) {
         match self {
-            Self::AnswerUpgrade => (0, 0),
-            Self::AnswerSubscribe => (1, 0),
-            Self::AnswerQuery => (2, 0),
+            Self::SetUpgradeResponse => (0, 0),
+            Self::SetSubscribeResponse => (1, 0),
+            Self::SetQueryResponse => (2, 0),
             Self::WriteAll { threads } => (3, threads),
             Self::WriteOne { index } => (4, index),
-            Self::Forget => (5, 0),
+            Self::CloseSubscribers => (5, 0),
         }
     }
 
     const fn decode(kind: u8, argument: u32) -> Option<Self> {
         Some(match kind {
-            0 => Self::AnswerUpgrade,
-            1 => Self::AnswerSubscribe,
-            2 => Self::AnswerQuery,
+            0 => Self::SetUpgradeResponse,
+            1 => Self::SetSubscribeResponse,
+            2 => Self::SetQueryResponse,
             3 => Self::WriteAll { threads: argument },
             4 => Self::WriteOne { index: argument },
-            5 => Self::Forget,
+            5 => Self::CloseSubscribers,
             _ => return None,
         })
     }
@@ -69,19 +69,19 @@ impl Order {
 const HEAD_BYTES: usize = 9;
 
 /// A handle to the baseline process, which is killed on drop.
-pub struct FloorSockets {
+pub struct SocketBaseline {
     process: Process,
     pub port: u16,
     control_port: u16,
 }
 
-impl FloorSockets {
+impl SocketBaseline {
     /// Starts the process and configures its responses.
-    pub async fn start(answers: &[(Order, &[u8])]) -> Result<Self, Failure> {
+    pub async fn start(responses: &[(BaselineCommand, &[u8])]) -> Result<Self, Failure> {
         let (port, control_port) = (free_port()?, free_port()?);
         let mut command = Command::new(std::env::current_exe()?);
         command
-            .args([MODE, &port.to_string(), &control_port.to_string()])
+            .args([SUBCOMMAND, &port.to_string(), &control_port.to_string()])
             .stdout(Stdio::null());
         let sockets = Self {
             process: Process::start(&mut command)?,
@@ -89,8 +89,8 @@ impl FloorSockets {
             control_port,
         };
         let mut control = sockets.control().await?;
-        for (order, bytes) in answers {
-            control.give(*order, bytes).await?;
+        for (order, bytes) in responses {
+            control.send(*order, bytes).await?;
         }
         Ok(sockets)
     }
@@ -123,8 +123,8 @@ pub struct Control {
 
 impl Control {
     /// Sends a command and waits until it has been executed.
-    pub async fn give(&mut self, order: Order, bytes: &[u8]) -> Result<(), Failure> {
-        let (kind, argument) = order.encode();
+    pub async fn send(&mut self, command: BaselineCommand, bytes: &[u8]) -> Result<(), Failure> {
+        let (kind, argument) = command.encode();
         let mut message = vec![kind];
         message.extend_from_slice(&argument.to_be_bytes());
         message.extend_from_slice(&u32::try_from(bytes.len())?.to_be_bytes());
@@ -137,7 +137,7 @@ impl Control {
 
 /// The recorded responses that the baseline replays.
 #[derive(Clone, Default)]
-struct Answers {
+struct Responses {
     upgrade: Arc<[u8]>,
     subscribe: Arc<[u8]>,
     query: Option<Arc<[u8]>>,
@@ -146,7 +146,7 @@ struct Answers {
 /// State shared by the threads of the baseline process.
 #[derive(Default)]
 struct Shared {
-    answers: Mutex<Answers>,
+    responses: Mutex<Responses>,
     subscribers: Mutex<Arc<Vec<Arc<TcpStream>>>>,
     /// Subscribers accepted since the list was last rebuilt.
     joined: Mutex<Vec<Arc<TcpStream>>>,
@@ -164,7 +164,7 @@ impl Shared {
         Arc::clone(&subscribers)
     }
 
-    fn forget(&self) {
+    fn close_subscribers(&self) {
         *lock(&self.subscribers) = Arc::default();
         lock(&self.joined).clear();
     }
@@ -181,7 +181,7 @@ pub fn serve(port: u16, control_port: u16) -> Result<(), Failure> {
             for stream in listener.incoming() {
                 match stream {
                     // A client that disconnects during the handshake is ignored.
-                    Ok(stream) => drop(admit(stream, &shared)),
+                    Ok(stream) => drop(handshake(stream, &shared)),
                     Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                     // Exit, so that clients fail immediately instead of waiting for a response.
                     Err(error) => {
@@ -194,14 +194,14 @@ pub fn serve(port: u16, control_port: u16) -> Result<(), Failure> {
     }
     for stream in TcpListener::bind(("127.0.0.1", control_port))?.incoming() {
         let (stream, shared) = (stream?, Arc::clone(&shared));
-        std::thread::spawn(move || obey(stream, &shared));
+        std::thread::spawn(move || serve_commands(stream, &shared));
     }
     Ok(())
 }
 
-fn admit(mut stream: TcpStream, shared: &Shared) -> std::io::Result<()> {
+fn handshake(mut stream: TcpStream, shared: &Shared) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
-    let answers = lock(&shared.answers).clone();
+    let responses = lock(&shared.responses).clone();
     let mut request = Vec::new();
     let mut buffer = [0; 4_096];
     while !request.ends_with(b"\r\n\r\n") {
@@ -211,9 +211,9 @@ fn admit(mut stream: TcpStream, shared: &Shared) -> std::io::Result<()> {
         }
         request.extend_from_slice(&buffer[..bytes]);
     }
-    stream.write_all(&answers.upgrade)?;
-    if let Some(answer) = answers.query {
-        std::thread::spawn(move || answer_queries(stream, &answer));
+    stream.write_all(&responses.upgrade)?;
+    if let Some(response) = responses.query {
+        std::thread::spawn(move || respond_to_queries(stream, &response));
         return Ok(());
     }
     if stream.read(&mut buffer)? == 0 {
@@ -223,16 +223,16 @@ fn admit(mut stream: TcpStream, shared: &Shared) -> std::io::Result<()> {
     // client has the response.
     let stream = Arc::new(stream);
     lock(&shared.joined).push(Arc::clone(&stream));
-    (&*stream).write_all(&answers.subscribe)
+    (&*stream).write_all(&responses.subscribe)
 }
 
 /// Responds to every message with the same bytes, changing only the id.
-fn answer_queries(mut stream: TcpStream, answer: &[u8]) -> Result<(), Failure> {
-    let id_at = answer
-        .windows(ANSWER.len())
-        .position(|bytes| bytes == ANSWER.as_bytes())
+fn respond_to_queries(mut stream: TcpStream, response: &[u8]) -> Result<(), Failure> {
+    let id_at = response
+        .windows(RESPONSE_PREFIX.len())
+        .position(|bytes| bytes == RESPONSE_PREFIX.as_bytes())
         .ok_or("the response has no id")?
-        + ANSWER.len();
+        + RESPONSE_PREFIX.len();
     let mut buffer = vec![0; 64 * 1_024];
     let (mut received, mut out) = (Vec::new(), Vec::new());
     loop {
@@ -242,14 +242,14 @@ fn answer_queries(mut stream: TcpStream, answer: &[u8]) -> Result<(), Failure> {
         }
         received.extend_from_slice(&buffer[..bytes]);
         let mut taken = 0;
-        while let Some(question) = websocket_frame::first(&received[taken..])? {
-            taken += question.bytes;
-            let id = question
+        while let Some(request) = websocket_frame::first(&received[taken..])? {
+            taken += request.bytes;
+            let id = request
                 .payload
-                .get(QUESTION.len()..QUESTION.len() + ID_DIGITS)
+                .get(REQUEST_PREFIX.len()..REQUEST_PREFIX.len() + ID_DIGITS)
                 .ok_or("the request has no id")?;
             let begin = out.len() + id_at;
-            out.extend_from_slice(answer);
+            out.extend_from_slice(response);
             out[begin..begin + ID_DIGITS].copy_from_slice(id);
         }
         received.drain(..taken);
@@ -258,7 +258,7 @@ fn answer_queries(mut stream: TcpStream, answer: &[u8]) -> Result<(), Failure> {
     }
 }
 
-fn obey(mut stream: TcpStream, shared: &Shared) -> Result<(), Failure> {
+fn serve_commands(mut stream: TcpStream, shared: &Shared) -> Result<(), Failure> {
     stream.set_nodelay(true)?;
     loop {
         let mut head = [0; HEAD_BYTES];
@@ -267,17 +267,21 @@ fn obey(mut stream: TcpStream, shared: &Shared) -> Result<(), Failure> {
         let argument = u32::from_be_bytes([a0, a1, a2, a3]);
         let mut bytes = vec![0; u32::from_be_bytes([l0, l1, l2, l3]) as usize];
         stream.read_exact(&mut bytes)?;
-        match Order::decode(kind, argument).ok_or("unknown command")? {
-            Order::AnswerUpgrade => lock(&shared.answers).upgrade = bytes.into(),
-            Order::AnswerSubscribe => lock(&shared.answers).subscribe = bytes.into(),
-            Order::AnswerQuery => lock(&shared.answers).query = Some(bytes.into()),
-            Order::WriteAll { threads } => write_all(&shared.subscribers(), &bytes, threads)?,
-            Order::WriteOne { index } => {
+        match BaselineCommand::decode(kind, argument).ok_or("unknown command")? {
+            BaselineCommand::SetUpgradeResponse => lock(&shared.responses).upgrade = bytes.into(),
+            BaselineCommand::SetSubscribeResponse => {
+                lock(&shared.responses).subscribe = bytes.into()
+            }
+            BaselineCommand::SetQueryResponse => lock(&shared.responses).query = Some(bytes.into()),
+            BaselineCommand::WriteAll { threads } => {
+                write_all(&shared.subscribers(), &bytes, threads)?
+            }
+            BaselineCommand::WriteOne { index } => {
                 let subscribers = shared.subscribers();
                 let one = subscribers.get(index as usize);
                 (&**one.ok_or("no such subscriber")?).write_all(&bytes)?;
             }
-            Order::Forget => shared.forget(),
+            BaselineCommand::CloseSubscribers => shared.close_subscribers(),
         }
         stream.write_all(&[0])?;
     }

@@ -5,11 +5,11 @@ use hyper::StatusCode;
 use serde_json::{Value as Json, json};
 
 use super::{
-    Change, Durability, PAGE, RANGE, Work, come_or_go, conversations, parent_of, spread,
+    Change, Durability, PAGE, RANGE, Workload, conversations, insert_or_delete, parent_of, spread,
     spread_range,
 };
 use crate::Failure;
-use crate::app_queries::{self, Everyday};
+use crate::app_queries::{self, AppQuery};
 use crate::http_client::Client;
 use crate::row_marker::{TEXT, count};
 
@@ -32,8 +32,8 @@ impl Stack {
     pub async fn open(port: u16, rows: u64) -> Result<Self, Failure> {
         let mut client = Client::connect(port).await?;
         let fill = json!({"rows": rows, "conversations": conversations(rows), "body": TEXT});
-        let answer = call(&mut client, "POST", "/fill", fill.to_string().into()).await?;
-        let processes: Json = serde_json::from_slice(&answer)?;
+        let response = call(&mut client, "POST", "/fill", fill.to_string().into()).await?;
+        let processes: Json = serde_json::from_slice(&response)?;
         let process = |name: &str| -> Result<u32, Failure> {
             let pid = processes[name].as_u64();
             let pid = pid.ok_or_else(|| {
@@ -48,7 +48,7 @@ impl Stack {
         })
     }
 
-    pub async fn worker(&self, work: Work, rows: u64) -> Result<StackWorker, Failure> {
+    pub async fn worker(&self, work: Workload, rows: u64) -> Result<StackWorker, Failure> {
         Ok(StackWorker {
             client: Client::connect(self.port).await?,
             work,
@@ -58,8 +58,8 @@ impl Stack {
 
     pub async fn row(&self, id: u64) -> Result<[String; 3], Failure> {
         let mut client = Client::connect(self.port).await?;
-        let answer = call(&mut client, "GET", &format!("/big/{id}"), Bytes::new()).await?;
-        let row: Json = serde_json::from_slice(&answer)?;
+        let response = call(&mut client, "GET", &format!("/big/{id}"), Bytes::new()).await?;
+        let row: Json = serde_json::from_slice(&response)?;
         let text = |name: &str| match &row[name] {
             Json::String(text) => text.clone(),
             other => other.to_string(),
@@ -71,7 +71,7 @@ impl Stack {
         self.ids(&format!("/chat/{conversation}")).await
     }
 
-    pub async fn set_up(&self, query: &Everyday, rows: u64) -> Result<Vec<String>, Failure> {
+    pub async fn set_up(&self, query: &AppQuery, rows: u64) -> Result<Vec<String>, Failure> {
         let (path, groups) = (path_of(query, 0, rows), query.groups(rows));
         let size = json!({"groups": groups, "last": groups * PAGE - 1});
         call(
@@ -86,8 +86,8 @@ impl Stack {
 
     async fn ids(&self, path: &str) -> Result<Vec<String>, Failure> {
         let mut client = Client::connect(self.port).await?;
-        let answer = call(&mut client, "GET", path, Bytes::new()).await?;
-        let rows: Vec<Json> = serde_json::from_slice(&answer)?;
+        let response = call(&mut client, "GET", path, Bytes::new()).await?;
+        let rows: Vec<Json> = serde_json::from_slice(&response)?;
         let ids = rows.iter().filter_map(|row| row["id"].as_str());
         Ok(ids.map(str::to_owned).collect())
     }
@@ -111,7 +111,7 @@ impl Stack {
     }
 }
 
-fn path_of(query: &Everyday, n: u64, rows: u64) -> String {
+fn path_of(query: &AppQuery, n: u64, rows: u64) -> String {
     let parameter = query.parameter(n, rows).map(|number| format!("/{number}"));
     format!(
         "/everyday/{}{}",
@@ -126,12 +126,12 @@ async fn call(
     path: &str,
     body: Bytes,
 ) -> Result<Bytes, Failure> {
-    let (status, answer) = client.send(method, path, body).await?;
+    let (status, response) = client.send(method, path, body).await?;
     match status {
-        StatusCode::OK => Ok(answer),
+        StatusCode::OK => Ok(response),
         _ => Err(format!(
             "{method} {path}: {status}: {}",
-            String::from_utf8_lossy(&answer)
+            String::from_utf8_lossy(&response)
         )
         .into()),
     }
@@ -152,7 +152,7 @@ pub fn row(id: u64, conversation: u64, author: u64, body: &str) -> Bytes {
 /// One client connection to the backend.
 pub struct StackWorker {
     client: Client,
-    work: Work,
+    work: Workload,
     rows: u64,
 }
 
@@ -161,7 +161,7 @@ impl StackWorker {
         let Self { work, rows, .. } = *self;
         let message = |id: u64| row(id, id % 100, id % 50, TEXT);
         let (method, path, body) = match work {
-            Work::Insert(durability) => {
+            Workload::Insert(durability) => {
                 let durability = match durability {
                     Durability::Relaxed => "relaxed",
                     Durability::Sync => "sync",
@@ -169,39 +169,39 @@ impl StackWorker {
                 let path = format!("/messages?durability={durability}");
                 ("POST", path, message(n))
             }
-            Work::Get => ("GET", format!("/big/{}", spread(n, rows)), Bytes::new()),
-            Work::Page => {
+            Workload::Get => ("GET", format!("/big/{}", spread(n, rows)), Bytes::new()),
+            Workload::Page => {
                 let conversation = spread(n, conversations(rows));
                 ("GET", format!("/chat/{conversation}"), Bytes::new())
             }
-            Work::Everyday(query) => ("GET", path_of(query, n, rows), Bytes::new()),
-            Work::Update => {
+            Workload::AppQuery(query) => ("GET", path_of(query, n, rows), Bytes::new()),
+            Workload::Update => {
                 let body = json!({"body": format!("{TEXT} {n}")}).to_string();
                 ("PATCH", format!("/big/{}", spread(n, rows)), body.into())
             }
-            Work::ComeAndGo => match come_or_go(n, rows) {
-                Change::Come(id) => ("POST", "/big".to_owned(), message(id)),
-                Change::Go(id) => ("DELETE", format!("/big/{id}"), Bytes::new()),
+            Workload::InsertAndDelete => match insert_or_delete(n, rows) {
+                Change::Insert(id) => ("POST", "/big".to_owned(), message(id)),
+                Change::Delete(id) => ("DELETE", format!("/big/{id}"), Bytes::new()),
             },
-            Work::UpdateRange => {
+            Workload::UpdateRange => {
                 let first = spread_range(n, rows);
                 let path = format!("/big?from={first}&to={}", first + RANGE);
                 let body = json!({"author": format!("author-{n}")}).to_string();
                 ("PATCH", path, body.into())
             }
         };
-        let answer = call(&mut self.client, method, &path, body).await?;
+        let response = call(&mut self.client, method, &path, body).await?;
         let is_right = match work {
-            Work::Get => count(&answer, br#""id":"#) == 1,
-            Work::Page => count(&answer, br#""id":"#) as u64 == PAGE,
-            Work::Everyday(query) => count(&answer, br#""id":"#) as u64 == query.rows,
-            _ => answer == format!(r#"{{"changed":{}}}"#, work.changes()),
+            Workload::Get => count(&response, br#""id":"#) == 1,
+            Workload::Page => count(&response, br#""id":"#) as u64 == PAGE,
+            Workload::AppQuery(query) => count(&response, br#""id":"#) as u64 == query.rows,
+            _ => response == format!(r#"{{"changed":{}}}"#, work.changes()),
         };
         if is_right {
             Ok(())
         } else {
-            let answer = String::from_utf8_lossy(&answer);
-            Err(format!("{method} {path} returned an unexpected response: {answer}").into())
+            let response = String::from_utf8_lossy(&response);
+            Err(format!("{method} {path} returned an unexpected response: {response}").into())
         }
     }
 }

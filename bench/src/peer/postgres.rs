@@ -7,11 +7,11 @@ use futures::SinkExt as _;
 use tokio_postgres::{Client, NoTls, Row, Statement, types::ToSql};
 
 use super::{
-    Change, Durability, PAGE, RANGE, Work, come_or_go, conversations, parent_of, spread,
+    Change, Durability, PAGE, RANGE, Workload, conversations, insert_or_delete, parent_of, spread,
     spread_range,
 };
 use crate::Failure;
-use crate::app_queries::Everyday;
+use crate::app_queries::AppQuery;
 use crate::row_marker::TEXT;
 
 const COLUMNS: &str = "id BIGINT, conversation_id BIGINT, author TEXT, body TEXT, \
@@ -64,22 +64,24 @@ impl Postgres {
         Ok(postgres)
     }
 
-    pub async fn worker(&self, work: Work, rows: u64) -> Result<PostgresWorker, Failure> {
+    pub async fn worker(&self, work: Workload, rows: u64) -> Result<PostgresWorker, Failure> {
         let client = connect(&self.config).await?;
         let mode = match work {
-            Work::Insert(Durability::Sync) => "on",
+            Workload::Insert(Durability::Sync) => "on",
             _ => "off",
         };
         let settings = format!("SET search_path = {SCHEMA}; SET synchronous_commit = {mode}");
         client.batch_execute(&settings).await?;
         let statements = match work {
-            Work::Insert(_) => vec![insert("messages")],
-            Work::Get => vec!["SELECT * FROM big WHERE id = $1".to_owned()],
-            Work::Page => vec![PAGE_OF.to_owned()],
-            Work::Everyday(query) => vec![query.sql.to_owned()],
-            Work::Update => vec!["UPDATE big SET body = $2 WHERE id = $1".to_owned()],
-            Work::ComeAndGo => vec![insert("big"), "DELETE FROM big WHERE id = $1".to_owned()],
-            Work::UpdateRange => {
+            Workload::Insert(_) => vec![insert("messages")],
+            Workload::Get => vec!["SELECT * FROM big WHERE id = $1".to_owned()],
+            Workload::Page => vec![PAGE_OF.to_owned()],
+            Workload::AppQuery(query) => vec![query.sql.to_owned()],
+            Workload::Update => vec!["UPDATE big SET body = $2 WHERE id = $1".to_owned()],
+            Workload::InsertAndDelete => {
+                vec![insert("big"), "DELETE FROM big WHERE id = $1".to_owned()]
+            }
+            Workload::UpdateRange => {
                 vec!["UPDATE big SET author = $3 WHERE id >= $1 AND id < $2".to_owned()]
             }
         };
@@ -130,23 +132,23 @@ impl Postgres {
     }
 
     pub async fn page(&self, conversation: u64) -> Result<Vec<String>, Failure> {
-        let worker = self.worker(Work::Page, 0).await?;
+        let worker = self.worker(Workload::Page, 0).await?;
         Ok(ids(&worker.read(Some(conversation), PAGE).await?))
     }
 
     pub async fn set_up(
         &self,
-        query: &'static Everyday,
+        query: &'static AppQuery,
         rows: u64,
     ) -> Result<Vec<String>, Failure> {
-        let client = self.worker(Work::Get, rows).await?.client;
+        let client = self.worker(Workload::Get, rows).await?.client;
         for sql in query.setup(rows) {
             client.batch_execute(&sql).await?;
         }
         client
             .batch_execute(&format!("VACUUM ANALYZE {}", query.reads))
             .await?;
-        let worker = self.worker(Work::Everyday(query), rows).await?;
+        let worker = self.worker(Workload::AppQuery(query), rows).await?;
         Ok(ids(&worker
             .read(query.parameter(0, rows), query.rows)
             .await?))
@@ -174,7 +176,7 @@ fn insert(table: &str) -> String {
 pub struct PostgresWorker {
     client: Client,
     prepared: Vec<Statement>,
-    work: Work,
+    work: Workload,
     rows: u64,
 }
 
@@ -183,28 +185,28 @@ impl PostgresWorker {
         let Self { work, rows, .. } = *self;
         let key = i64::try_from(spread(n, rows))?;
         match work {
-            Work::Insert(_) => self.insert(n).await,
-            Work::Get => {
+            Workload::Insert(_) => self.insert(n).await,
+            Workload::Get => {
                 self.client.query_one(&self.prepared[0], &[&key]).await?;
                 Ok(())
             }
-            Work::Page => self
+            Workload::Page => self
                 .read(Some(spread(n, conversations(rows))), PAGE)
                 .await
                 .map(drop),
-            Work::Everyday(query) => self
+            Workload::AppQuery(query) => self
                 .read(query.parameter(n, rows), query.rows)
                 .await
                 .map(drop),
-            Work::Update => {
+            Workload::Update => {
                 let text = format!("{TEXT} {n}");
                 self.execute(0, &[&key, &text]).await
             }
-            Work::ComeAndGo => match come_or_go(n, rows) {
-                Change::Come(id) => self.insert(id).await,
-                Change::Go(id) => self.execute(1, &[&i64::try_from(id)?]).await,
+            Workload::InsertAndDelete => match insert_or_delete(n, rows) {
+                Change::Insert(id) => self.insert(id).await,
+                Change::Delete(id) => self.execute(1, &[&i64::try_from(id)?]).await,
             },
-            Work::UpdateRange => {
+            Workload::UpdateRange => {
                 let first = i64::try_from(spread_range(n, rows))?;
                 let end = first + i64::try_from(RANGE)?;
                 self.execute(0, &[&first, &end, &format!("author-{n}")])

@@ -25,11 +25,11 @@ impl Redis {
         const PROCESS: &[u8] = b"process_id:";
         let mut connection = Connection::connect(port).await?;
         connection.send(&["INFO", "server"]).await?;
-        let answer = connection
-            .read_until(|answer| find(answer, b"executable:").is_some())
+        let response = connection
+            .read_until(|response| find(response, b"executable:").is_some())
             .await?;
-        let at = find(&answer, PROCESS).ok_or("no `process_id` in INFO")?;
-        let process = leading_number(&answer[at + PROCESS.len()..]).ok_or("malformed INFO")?;
+        let at = find(&response, PROCESS).ok_or("no `process_id` in INFO")?;
+        let process = leading_number(&response[at + PROCESS.len()..]).ok_or("malformed INFO")?;
         Ok(Self {
             port,
             process: u32::try_from(process)?,
@@ -45,7 +45,7 @@ impl Redis {
         let mut subscriber = Connection::connect(self.port).await?;
         subscriber.send(&["SUBSCRIBE", CHANNEL]).await?;
         subscriber
-            .read_until(|answer| answer.ends_with(b":1\r\n"))
+            .read_until(|response| response.ends_with(b":1\r\n"))
             .await?;
         let mut publisher = Connection::connect(self.port).await?;
         let begun = Instant::now();
@@ -57,7 +57,7 @@ impl Redis {
                     .send(&["PUBLISH", CHANNEL, &marker.text()])
                     .await?;
                 publisher
-                    .read_until(|answer| answer.ends_with(b"\r\n"))
+                    .read_until(|response| response.ends_with(b"\r\n"))
                     .await
             };
             let arrival = async {
@@ -95,16 +95,19 @@ impl Connection {
     }
 
     /// Reads until the predicate reports a complete response.
-    async fn read_until(&mut self, is_whole: impl Fn(&[u8]) -> bool) -> Result<Vec<u8>, Failure> {
-        let mut answer = Vec::new();
-        while !is_whole(&answer) {
-            if self.stream.read_buf(&mut answer).await? == 0 {
+    async fn read_until(
+        &mut self,
+        is_complete: impl Fn(&[u8]) -> bool,
+    ) -> Result<Vec<u8>, Failure> {
+        let mut response = Vec::new();
+        while !is_complete(&response) {
+            if self.stream.read_buf(&mut response).await? == 0 {
                 return Err("the connection was closed".into());
             }
-            if answer.starts_with(b"-") {
-                return Err(String::from_utf8_lossy(&answer).trim_end().into());
+            if response.starts_with(b"-") {
+                return Err(String::from_utf8_lossy(&response).trim_end().into());
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 }

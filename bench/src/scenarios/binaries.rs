@@ -10,33 +10,33 @@ use hdrhistogram::Histogram;
 use crate::Failure;
 use crate::peer::Peer;
 use crate::report::{Measurement, micros};
-use crate::run_plan::Plan;
+use crate::run_plan::RunPlan;
 use crate::server_process::{PASSWORD, ServerProcess};
 use crate::time_to_prompt;
 
 /// Number of initial runs that are not measured.
 const WARM_UP: usize = 2;
 
-pub async fn run(plan: &Plan) -> Result<(), Failure> {
-    if plan.wants("L1") {
+pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
+    if plan.includes("L1") {
         shell(plan).await?;
     }
-    if plan.wants("I3") {
+    if plan.includes("I3") {
         let mebibytes = |path: &Path| -> Result<f64, Failure> {
             Ok(std::fs::metadata(path)?.len() as f64 / f64::from(1 << 20))
         };
         let sizes = Measurement::new("I3", "these binaries")
-            .figure("server [MiB]", mebibytes(&plan.server)?)
-            .figure("shell [MiB]", mebibytes(plan.shell()?)?);
+            .metric("server [MiB]", mebibytes(&plan.server)?)
+            .metric("shell [MiB]", mebibytes(plan.shell()?)?);
         plan.record(sizes);
     }
     Ok(())
 }
 
-async fn shell(plan: &Plan) -> Result<(), Failure> {
+async fn shell(plan: &RunPlan) -> Result<(), Failure> {
     const VERSION: &[&str] = &["--version"];
-    let folder = plan.data_folder()?;
-    let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+    let directory = plan.data_directory()?;
+    let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
     let url = format!("http://127.0.0.1:{}", server.port);
     let kalam = |arguments: &[&str]| -> Result<Command, Failure> {
         let mut command = Command::new(plan.shell()?);
@@ -51,37 +51,39 @@ async fn shell(plan: &Plan) -> Result<(), Failure> {
             "XDG_CACHE_HOME",
             "XDG_STATE_HOME",
         ] {
-            command.env(variable, folder.path());
+            command.env(variable, directory.path());
         }
         Ok(command)
     };
     let psql_program = psql_program();
-    let has_psql = is_there(&psql_program);
+    let has_psql = is_installed(&psql_program);
     let psql = |name, arguments: &[&str]| {
         let mut command = Command::new(&psql_program);
         command.args(arguments);
-        Timed::to_its_end(name, command)
+        TimedCommand::until_exit(name, command)
     };
 
-    let ours = Timed::to_its_end("kalam --version", kalam(VERSION)?);
+    let ours = TimedCommand::until_exit("kalam --version", kalam(VERSION)?);
     let others = has_psql.then(|| psql("psql --version", VERSION));
-    in_turns(plan, ours, others).await?;
+    alternate(plan, ours, others).await?;
 
     let select = kalam(&["--url", &url, "-q", "-c", "SELECT 1"])?;
-    let ours = Timed::to_its_end("kalam -c 'SELECT 1'", select);
-    let place = plan.peers.iter().find_map(Peer::place);
-    let others = place.filter(|_| has_psql).map(|place| {
-        let arguments = ["-X", "-q", "-d", place, "-c", "SELECT 1"];
-        psql("psql -c 'SELECT 1'", &arguments)
-    });
-    in_turns(plan, ours, others).await?;
+    let ours = TimedCommand::until_exit("kalam -c 'SELECT 1'", select);
+    let connection_string = plan.peers.iter().find_map(Peer::connection_string);
+    let others = connection_string
+        .filter(|_| has_psql)
+        .map(|connection_string| {
+            let arguments = ["-X", "-q", "-d", connection_string, "-c", "SELECT 1"];
+            psql("psql -c 'SELECT 1'", &arguments)
+        });
+    alternate(plan, ours, others).await?;
 
-    let ours = Timed {
+    let ours = TimedCommand {
         name: "kalam, until its first prompt",
         run: Box::new(|| time_to_prompt::time_to("root@", kalam(&["--url", &url])?)),
     };
     let first = plan.recorder.count();
-    in_turns(plan, ours, None).await?;
+    alternate(plan, ours, None).await?;
     plan.recorder.amend(first, |measurement| {
         let median = measurement
             .latency
@@ -103,20 +105,20 @@ fn psql_program() -> PathBuf {
         .unwrap_or_else(|| PathBuf::from("psql"))
 }
 
-fn is_there(program: &Path) -> bool {
+fn is_installed(program: &Path) -> bool {
     let mut command = Command::new(program);
     command.arg("--version").stdout(Stdio::null());
     command.status().is_ok()
 }
 
 /// A named command that returns its own running time.
-struct Timed<'a> {
+struct TimedCommand<'a> {
     name: &'a str,
     run: Box<dyn FnMut() -> Result<Duration, Failure> + 'a>,
 }
 
-impl<'a> Timed<'a> {
-    fn to_its_end(name: &'a str, mut command: Command) -> Self {
+impl<'a> TimedCommand<'a> {
+    fn until_exit(name: &'a str, mut command: Command) -> Self {
         // Use a separate process group, so that Ctrl-C stops the benchmark and not the timed command.
         command
             .stdin(Stdio::null())
@@ -139,7 +141,11 @@ impl<'a> Timed<'a> {
 }
 
 /// Alternates between `kalam` and the equivalent `psql` command, if there is one, until the time is up.
-async fn in_turns(plan: &Plan, ours: Timed<'_>, others: Option<Timed<'_>>) -> Result<(), Failure> {
+async fn alternate(
+    plan: &RunPlan,
+    ours: TimedCommand<'_>,
+    others: Option<TimedCommand<'_>>,
+) -> Result<(), Failure> {
     let mut all = Vec::new();
     for timed in [Some(ours), others].into_iter().flatten() {
         all.push((timed, Histogram::<u64>::new(3)?));
@@ -157,7 +163,7 @@ async fn in_turns(plan: &Plan, ours: Timed<'_>, others: Option<Timed<'_>>) -> Re
         // The code above never yields, and Ctrl-C is only noticed at an await point.
         tokio::task::yield_now().await;
     }
-    let measured = |(timed, times): &(Timed<'_>, Histogram<u64>)| {
+    let measured = |(timed, times): &(TimedCommand<'_>, Histogram<u64>)| {
         Measurement::new("L1", timed.name).latency(times)
     };
     let median = |times: &Histogram<u64>| times.value_at_quantile(0.5).max(1) as f64;
@@ -165,11 +171,11 @@ async fn in_turns(plan: &Plan, ours: Timed<'_>, others: Option<Timed<'_>>) -> Re
         let mut measurement = measured(ours);
         for (timed, times) in others {
             let ratio = median(&ours.1) / median(times);
-            measurement = measurement.figure(&format!("p50 / {}", timed.name), ratio);
+            measurement = measurement.metric(&format!("p50 / {}", timed.name), ratio);
         }
         plan.record(measurement);
         for others in others {
-            plan.record(measured(others).beside());
+            plan.record(measured(others).into_reference());
         }
     }
     Ok(())

@@ -8,70 +8,70 @@ use serde_json::json;
 use crate::Failure;
 use crate::disk;
 use crate::http_client::{Client, body};
-use crate::load_generator::{Answer, MakeBody};
-use crate::peer::{Change, RANGE, Work, come_or_go, spread, spread_range};
-use crate::peer_comparison::Contest;
+use crate::load_generator::{ExpectedResponse, MakeBody};
+use crate::peer::{Change, RANGE, Workload, insert_or_delete, spread, spread_range};
+use crate::peer_comparison::Comparison;
 use crate::report::Measurement;
 use crate::row_marker::TEXT;
-use crate::run_plan::Plan;
+use crate::run_plan::RunPlan;
 use crate::server_process::ServerProcess;
 use crate::table_setup::{check_rows, create_tables, insert_of, load_rows, message};
 
 const CLIENTS: usize = 32;
 
-pub async fn run(plan: &Plan) -> Result<(), Failure> {
-    if !plan.wants_any(&["W5", "W6", "D1"]) {
+pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
+    if !plan.includes_any(&["W5", "W6", "D1"]) {
         return Ok(());
     }
-    let folder = plan.data_folder()?;
-    let start = || ServerProcess::start(&plan.server, folder.path(), "relaxed");
+    let directory = plan.data_directory()?;
+    let start = || ServerProcess::start(&plan.server, directory.path(), "relaxed");
     let mut server = start().await?;
     let mut root = Client::sign_in(server.port).await?;
     create_tables(&mut root).await?;
     bulk(plan, &server, &mut root).await?;
-    if plan.wants("D1") {
+    if plan.includes("D1") {
         // A restart flushes the write-ahead log to data files.
         drop(server);
         server = start().await?;
         root = Client::sign_in(server.port).await?;
-        server.settle().await?;
-        let each = disk::bytes_in(folder.path())? as f64 / plan.rows as f64;
+        server.wait_until_idle().await?;
+        let each = disk::bytes_in(directory.path())? as f64 / plan.rows as f64;
         let hot = Measurement::new("D1", format!("{} rows with their key", plan.rows));
-        plan.record(hot.figure("bytes a row", each));
+        plan.record(hot.metric("bytes a row", each));
     }
-    if plan.wants("W6") {
+    if plan.includes("W6") {
         changes(plan, &server, &root).await?;
     }
     Ok(())
 }
 
 /// Runs W5: bulk-loads the large table, and does the same on the peers that support bulk loading.
-async fn bulk(plan: &Plan, server: &ServerProcess, root: &mut Client) -> Result<(), Failure> {
+async fn bulk(plan: &RunPlan, server: &ServerProcess, root: &mut Client) -> Result<(), Failure> {
     let (begun, cpu) = (Instant::now(), server.cpu()?);
     load_rows(root, "bench.big", plan.rows, message).await?;
     let (elapsed, cpu) = (begun.elapsed(), server.cpu()? - cpu);
     check_rows(root, "bench.big", plan.rows).await?;
     let memory = server.memory_mib()?;
     // Wait for compaction, so that it does not affect the next measurement or a peer.
-    server.settle().await?;
-    if !plan.wants("W5") {
+    server.wait_until_idle().await?;
+    if !plan.includes("W5") {
         return Ok(());
     }
     let mut measurement = Measurement::new("W5", "rows in requests of 1,000")
         .rate(plan.rows, elapsed)
         .cpu(cpu)
-        .figure("RSS [MiB]", memory);
+        .metric("RSS [MiB]", memory);
     let mut theirs = Vec::new();
     for peer in &plan.peers {
         let (begun, cpu) = (Instant::now(), peer.cpu()?);
         if peer.copy(plan.rows).await? {
             let copy = begun.elapsed();
             let ratio = copy.as_secs_f64() / elapsed.as_secs_f64();
-            measurement = measurement.figure(&format!("rate / {}", peer.name()), ratio);
+            measurement = measurement.metric(&format!("rate / {}", peer.name()), ratio);
             let loaded = Measurement::new("W5", format!("{}: COPY", peer.name()));
             theirs.push(
                 loaded
-                    .beside()
+                    .into_reference()
                     .rate(plan.rows, copy)
                     .cpu(peer.cpu()?.saturating_sub(cpu)),
             );
@@ -82,7 +82,7 @@ async fn bulk(plan: &Plan, server: &ServerProcess, root: &mut Client) -> Result<
     Ok(())
 }
 
-async fn changes(plan: &Plan, server: &ServerProcess, root: &Client) -> Result<(), Failure> {
+async fn changes(plan: &RunPlan, server: &ServerProcess, root: &Client) -> Result<(), Failure> {
     let rows = plan.rows;
     let update: MakeBody = Arc::new(move |n| {
         body(
@@ -91,9 +91,9 @@ async fn changes(plan: &Plan, server: &ServerProcess, root: &Client) -> Result<(
         )
     });
     let insert = insert_of("bench.big", 1);
-    let come_and_go: MakeBody = Arc::new(move |n| match come_or_go(n, rows) {
-        Change::Come(id) => body(&insert, message(id).to_vec().into()),
-        Change::Go(id) => body(
+    let insert_and_delete: MakeBody = Arc::new(move |n| match insert_or_delete(n, rows) {
+        Change::Insert(id) => body(&insert, message(id).to_vec().into()),
+        Change::Delete(id) => body(
             "DELETE FROM bench.big WHERE id = $1",
             json!([id.to_string()]),
         ),
@@ -114,14 +114,14 @@ async fn changes(plan: &Plan, server: &ServerProcess, root: &Client) -> Result<(
             "UPDATE by key, 32 clients",
             CLIENTS,
             1,
-            Work::Update,
+            Workload::Update,
             update,
         ),
         (
             "UPDATE of a range of 100, one client",
             1,
             RANGE,
-            Work::UpdateRange,
+            Workload::UpdateRange,
             range,
         ),
         // This workload must run last, because it deletes the rows that the others update.
@@ -129,11 +129,11 @@ async fn changes(plan: &Plan, server: &ServerProcess, root: &Client) -> Result<(
             "INSERT and DELETE by key, 32 clients",
             CLIENTS,
             1,
-            Work::ComeAndGo,
-            come_and_go,
+            Workload::InsertAndDelete,
+            insert_and_delete,
         ),
     ] {
-        let contest = Contest {
+        let comparison = Comparison {
             scenario: "W6",
             name,
             clients,
@@ -141,9 +141,9 @@ async fn changes(plan: &Plan, server: &ServerProcess, root: &Client) -> Result<(
             rows,
             work: Some(work),
             make,
-            answer: Answer::Rows(rows),
+            expected: ExpectedResponse::Rows(rows),
         };
-        contest.run(plan, server, root).await?;
+        comparison.run(plan, server, root).await?;
     }
     Ok(())
 }

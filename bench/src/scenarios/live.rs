@@ -19,12 +19,12 @@ use tempfile::TempDir;
 
 use crate::Failure;
 use crate::accounts::Accounts;
-use crate::baseline::sockets::Order;
+use crate::baseline::sockets::BaselineCommand;
 use crate::http_client::{Client, body};
 use crate::row_marker::{Marker, now_ns};
-use crate::run_plan::Plan;
+use crate::run_plan::RunPlan;
 use crate::server_process::ServerProcess;
-use crate::subscribers::{MakeMessage, Opened, Script};
+use crate::subscribers::{MakeMessage, OpenResult, SubscriberScript};
 
 /// Number of times that KalamDB and the baseline alternate, so that a slowdown of the machine affects both equally.
 const TURNS: u32 = 2;
@@ -36,16 +36,20 @@ const PENDING_MAX: usize = 64;
 const COLUMNS: &str = "id BIGINT, conversation_id BIGINT, author TEXT, body TEXT, \
      created_at TIMESTAMP DEFAULT NOW(), PRIMARY KEY";
 
-type Scenario = fn(&Plan) -> LocalBoxFuture<'_, Result<(), Failure>>;
+type Scenario = fn(&RunPlan) -> LocalBoxFuture<'_, Result<(), Failure>>;
 
 const SCENARIOS: [(&str, Scenario); 13] = [
-    ("S1", |plan| Box::pin(fan_out::one(plan))),
-    ("S2", |plan| Box::pin(fan_out::many(plan))),
-    ("S3", |plan| Box::pin(fan_out::crowd(plan))),
+    ("S1", |plan| Box::pin(fan_out::one_subscriber(plan))),
+    ("S2", |plan| {
+        Box::pin(fan_out::hundreds_of_subscribers(plan))
+    }),
+    ("S3", |plan| {
+        Box::pin(fan_out::thousands_of_subscribers(plan))
+    }),
     ("S4", |plan| Box::pin(routing::users(plan))),
     ("S5", |plan| Box::pin(routing::conversations(plan))),
-    ("S6", |plan| Box::pin(connection_setup::first(plan))),
-    ("S7", |plan| Box::pin(connection_setup::again(plan))),
+    ("S6", |plan| Box::pin(connection_setup::connect(plan))),
+    ("S7", |plan| Box::pin(connection_setup::reconnect(plan))),
     ("S8", |plan| Box::pin(row_level_security::run(plan))),
     ("M1", |plan| Box::pin(memory::sockets(plan))),
     ("M2", |plan| Box::pin(memory::subscriptions(plan))),
@@ -55,9 +59,9 @@ const SCENARIOS: [(&str, Scenario); 13] = [
 ];
 
 /// Runs the wanted scenarios.
-pub async fn run(plan: &Plan) -> Result<(), Failure> {
+pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
     for (name, scenario) in SCENARIOS {
-        if !plan.wants(name) {
+        if !plan.includes(name) {
             continue;
         }
         if plan.live_are_durable() {
@@ -131,28 +135,28 @@ impl Ids {
 }
 
 /// A running server with the tables of the live query scenarios.
-struct Stage {
+struct LiveFixture {
     server: ServerProcess,
     root: Client,
     accounts: Accounts,
     ids: Ids,
     /// The data directory. It is the last field, so that it is removed after the server has exited.
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
-impl Stage {
-    async fn start(plan: &Plan) -> Result<Self, Failure> {
+impl LiveFixture {
+    async fn start(plan: &RunPlan) -> Result<Self, Failure> {
         // The highest number of file descriptors that the benchmark expects a process to have.
         const CONNECTIONS_MAX: &str = "20000";
         // More than any scenario opens on one socket.
         const SUBSCRIPTIONS_MAX: &str = "1000000";
-        let folder = plan.data_folder()?;
+        let directory = plan.data_directory()?;
         let settings = [
             ("KALAMDB_SERVER_CONNECTIONS_MAX", CONNECTIONS_MAX),
             ("KALAMDB_WEBSOCKET_SUBSCRIPTIONS_MAX", SUBSCRIPTIONS_MAX),
         ];
         let server =
-            ServerProcess::start_with(&plan.server, folder.path(), &plan.durability, &settings)
+            ServerProcess::start_with(&plan.server, directory.path(), &plan.durability, &settings)
                 .await?;
         let mut root = Client::sign_in(server.port).await?;
         for sql in [
@@ -169,11 +173,11 @@ impl Stage {
             root.sql(sql, json!(null)).await?;
         }
         Ok(Self {
-            accounts: Accounts::of(&root)?,
+            accounts: Accounts::from_root(&root)?,
             server,
             root,
             ids: Ids::default(),
-            _folder: folder,
+            _directory: directory,
         })
     }
 
@@ -183,9 +187,9 @@ impl Stage {
         users: usize,
         subscriptions: usize,
         message: MakeMessage,
-    ) -> Result<Script, Failure> {
+    ) -> Result<SubscriberScript, Failure> {
         let authorizations = self.accounts.create(&mut self.root, users).await?;
-        Ok(Script {
+        Ok(SubscriberScript {
             port: self.server.port,
             authorizations: authorizations.into(),
             subscriptions,
@@ -195,7 +199,7 @@ impl Stage {
 
     /// Opens a new connection, because the server closes connections that are idle for too long.
     async fn client(&self) -> Result<Client, Failure> {
-        self.root.another(self.server.port).await
+        self.root.connect_again(self.server.port).await
     }
 
     /// Inserts rows into the feed table, one per request.
@@ -219,10 +223,10 @@ fn row_body(table: Table, id: u64, marker: Marker) -> Bytes {
 }
 
 /// Returns the commands that make the baseline replay the responses recorded from the real server.
-fn floor_answers(opened: &Opened) -> [(Order, &[u8]); 2] {
-    let [upgrade, subscribe] = &opened.answers;
+fn baseline_responses(opened: &OpenResult) -> [(BaselineCommand, &[u8]); 2] {
+    let [upgrade, subscribe] = &opened.responses;
     [
-        (Order::AnswerUpgrade, upgrade),
-        (Order::AnswerSubscribe, subscribe),
+        (BaselineCommand::SetUpgradeResponse, upgrade),
+        (BaselineCommand::SetSubscribeResponse, subscribe),
     ]
 }

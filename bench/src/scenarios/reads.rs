@@ -6,43 +6,43 @@ use std::sync::Arc;
 use serde_json::{Value as Json, json};
 
 use crate::http_client::{Client, body};
-use crate::load_generator::Answer;
-use crate::peer::{PAGE, Peer, Work, conversations, spread};
-use crate::peer_comparison::Contest;
-use crate::run_plan::Plan;
+use crate::load_generator::ExpectedResponse;
+use crate::peer::{PAGE, Peer, Workload, conversations, spread};
+use crate::peer_comparison::Comparison;
+use crate::run_plan::RunPlan;
 use crate::server_process::ServerProcess;
 use crate::table_setup::{PAGE_OF_CHAT, create_tables, load_rows, message, message_in};
 use crate::{Failure, app_queries};
-use kalam_cli_common::text::counted;
+use kalam_cli_common::text::pluralize;
 
-pub async fn run(plan: &Plan) -> Result<(), Failure> {
-    if !plan.wants_any(&["R1", "R2", "R4", "G1"]) {
+pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
+    if !plan.includes_any(&["R1", "R2", "R4", "G1"]) {
         return Ok(());
     }
-    let folder = plan.data_folder()?;
-    let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+    let directory = plan.data_directory()?;
+    let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
     let mut root = Client::sign_in(server.port).await?;
     create_tables(&mut root).await?;
-    if plan.wants("R1") {
+    if plan.includes("R1") {
         by_key(plan, &server, &mut root).await?;
     }
-    if plan.wants("R2") {
+    if plan.includes("R2") {
         last_of_conversation(plan, &server, &mut root).await?;
     }
-    if plan.wants_any(&["R4", "G1"]) {
+    if plan.includes_any(&["R4", "G1"]) {
         scans(plan, &server, &mut root).await?;
     }
     Ok(())
 }
 
 /// Runs the application queries (R4 to R7) and compares them with the peers. Each query gets a fresh server.
-pub async fn everyday(plan: &Plan) -> Result<(), Failure> {
+pub async fn run_app_queries(plan: &RunPlan) -> Result<(), Failure> {
     for query in app_queries::ALL
         .iter()
-        .filter(|query| plan.wants(query.scenario))
+        .filter(|query| plan.includes(query.scenario))
     {
-        let (folder, rows) = (plan.data_folder()?, plan.rows);
-        let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+        let (directory, rows) = (plan.data_directory()?, plan.rows);
+        let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
         let mut root = Client::sign_in(server.port).await?;
         for sql in query.setup(rows) {
             root.sql(&sql, json!([])).await?;
@@ -52,48 +52,48 @@ pub async fn everyday(plan: &Plan) -> Result<(), Failure> {
         for peer in &plan.peers {
             same_ids(&answer, peer, peer.set_up(query, rows).await?)?;
         }
-        server.settle().await?;
-        let contest = Contest {
+        server.wait_until_idle().await?;
+        let comparison = Comparison {
             scenario: query.scenario,
             name: &format!("{}, 32 clients", query.name),
             clients: 32,
             first: 0,
             rows: query.rows,
-            work: Some(Work::Everyday(query)),
+            work: Some(Workload::AppQuery(query)),
             make: Arc::new(move |n| body(query.sql, params(n))),
-            answer: Answer::Rows(query.rows),
+            expected: ExpectedResponse::Rows(query.rows),
         };
-        contest.run(plan, &server, &root).await?;
+        comparison.run(plan, &server, &root).await?;
     }
     Ok(())
 }
 
 /// Runs R1: lookups by primary key, on the same rows that the peers have.
-async fn by_key(plan: &Plan, server: &ServerProcess, root: &mut Client) -> Result<(), Failure> {
+async fn by_key(plan: &RunPlan, server: &ServerProcess, root: &mut Client) -> Result<(), Failure> {
     const SELECT: &str = "SELECT * FROM bench.big WHERE id = $1";
     let rows = plan.rows;
     load_rows(root, "bench.big", rows, message).await?;
     same_row(plan, root, rows - 1).await?;
     // Wait for compaction, so that it does not affect the reads.
-    server.settle().await?;
+    server.wait_until_idle().await?;
     for clients in [1, 32] {
-        let contest = Contest {
+        let comparison = Comparison {
             scenario: "R1",
-            name: &format!("by key, {}", counted(clients as u64, "client")),
+            name: &format!("by key, {}", pluralize(clients as u64, "client")),
             clients,
             first: 0,
             rows: 1,
-            work: Some(Work::Get),
+            work: Some(Workload::Get),
             make: Arc::new(move |n| body(SELECT, json!([spread(n, rows).to_string()]))),
-            answer: Answer::Rows(1),
+            expected: ExpectedResponse::Rows(1),
         };
-        contest.run(plan, server, root).await?;
+        comparison.run(plan, server, root).await?;
     }
     Ok(())
 }
 
 /// Checks that KalamDB and the peers return the same row.
-async fn same_row(plan: &Plan, root: &mut Client, id: u64) -> Result<(), Failure> {
+async fn same_row(plan: &RunPlan, root: &mut Client, id: u64) -> Result<(), Failure> {
     let sql = "SELECT conversation_id, author, body FROM bench.big WHERE id = $1";
     let answer = root.sql(sql, json!([id.to_string()])).await?;
     let ours = &answer["results"][0]["rows"][0];
@@ -113,7 +113,7 @@ async fn same_row(plan: &Plan, root: &mut Client, id: u64) -> Result<(), Failure
 
 /// Runs R2: the latest messages of a conversation, which are adjacent in primary key order.
 async fn last_of_conversation(
-    plan: &Plan,
+    plan: &RunPlan,
     server: &ServerProcess,
     root: &mut Client,
 ) -> Result<(), Failure> {
@@ -121,21 +121,21 @@ async fn last_of_conversation(
     let message = move |n| message_in(n, conversations);
     load_rows(root, "bench.chat", plan.rows, message).await?;
     same_page(plan, root).await?;
-    server.settle().await?;
-    let contest = Contest {
+    server.wait_until_idle().await?;
+    let comparison = Comparison {
         scenario: "R2",
         name: &format!("last {PAGE} of a conversation, 32 clients"),
         clients: 32,
         first: 0,
         rows: PAGE,
-        work: Some(Work::Page),
+        work: Some(Workload::Page),
         make: Arc::new(move |n| body(PAGE_OF_CHAT, json!([spread(n, conversations).to_string()]))),
-        answer: Answer::Rows(PAGE),
+        expected: ExpectedResponse::Rows(PAGE),
     };
-    contest.run(plan, server, root).await
+    comparison.run(plan, server, root).await
 }
 
-async fn same_page(plan: &Plan, root: &mut Client) -> Result<(), Failure> {
+async fn same_page(plan: &RunPlan, root: &mut Client) -> Result<(), Failure> {
     let answer = root.sql(PAGE_OF_CHAT, json!(["0"])).await?;
     for peer in &plan.peers {
         same_ids(&answer, peer, peer.page(0).await?)?;
@@ -157,29 +157,41 @@ fn same_ids(answer: &Json, peer: &Peer, theirs: Option<Vec<String>>) -> Result<(
 }
 
 /// Runs R4 (200 and 10,000 rows) and G1 (GROUP BY over 10,000 rows in the hot tier).
-async fn scans(plan: &Plan, server: &ServerProcess, root: &mut Client) -> Result<(), Failure> {
+async fn scans(plan: &RunPlan, server: &ServerProcess, root: &mut Client) -> Result<(), Failure> {
     load_rows(root, "bench.ten", 10_000, message).await?;
     const FEW: &str = "SELECT * FROM bench.ten LIMIT 200";
     const MANY: &str = "SELECT * FROM bench.ten";
     const GROUPS: &str =
         "SELECT author, count(*), avg(length(body)) FROM bench.ten GROUP BY author";
-    for (scenario, name, rows, answer, sql) in [
-        ("R4", "200 rows", 200, Answer::Rows(200), FEW),
-        ("R4", "200 rows as Arrow", 200, Answer::ArrowRows(200), FEW),
-        ("R4", "10,000 rows", 10_000, Answer::Rows(10_000), MANY),
+    for (scenario, name, rows, expected, sql) in [
+        ("R4", "200 rows", 200, ExpectedResponse::Rows(200), FEW),
+        (
+            "R4",
+            "200 rows as Arrow",
+            200,
+            ExpectedResponse::ArrowRows(200),
+            FEW,
+        ),
+        (
+            "R4",
+            "10,000 rows",
+            10_000,
+            ExpectedResponse::Rows(10_000),
+            MANY,
+        ),
         (
             "R4",
             "10,000 rows as Arrow",
             10_000,
-            Answer::ArrowRows(10_000),
+            ExpectedResponse::ArrowRows(10_000),
             MANY,
         ),
-        ("G1", "GROUP BY", 10_000, Answer::Rows(50), GROUPS),
+        ("G1", "GROUP BY", 10_000, ExpectedResponse::Rows(50), GROUPS),
     ] {
-        if !plan.wants(scenario) {
+        if !plan.includes(scenario) {
             continue;
         }
-        let contest = Contest {
+        let comparison = Comparison {
             scenario,
             name,
             clients: 1,
@@ -187,9 +199,9 @@ async fn scans(plan: &Plan, server: &ServerProcess, root: &mut Client) -> Result
             rows,
             work: None,
             make: Arc::new(move |_| body(sql, json!([]))),
-            answer,
+            expected,
         };
-        contest.run(plan, server, root).await?;
+        comparison.run(plan, server, root).await?;
     }
     Ok(())
 }

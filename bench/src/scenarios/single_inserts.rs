@@ -12,13 +12,13 @@ use tempfile::TempDir;
 use crate::Failure;
 use crate::baseline;
 use crate::http_client::{Client, body};
-use crate::load_generator::{Answer, MakeBody, Measured, Statements, drive};
-use crate::peer::{Durability, Work};
-use crate::peer_comparison::{Contest, TURNS};
-use crate::run_plan::Plan;
+use crate::load_generator::{ExpectedResponse, LoadResult, MakeBody, SqlLoadClient, generate_load};
+use crate::peer::{Durability, Workload};
+use crate::peer_comparison::{Comparison, TURNS};
+use crate::run_plan::RunPlan;
 use crate::server_process::{Process, ServerProcess, free_port};
 use crate::table_setup::{create_tables, message};
-use kalam_cli_common::text::counted;
+use kalam_cli_common::text::pluralize;
 
 const INSERT: &str =
     "INSERT INTO bench.messages (id, conversation_id, author, body) VALUES ($1, $2, $3, $4)";
@@ -28,27 +28,27 @@ fn insert(n: u64) -> Bytes {
 }
 
 /// Runs the selected scenarios.
-pub async fn run(plan: &Plan) -> Result<(), Failure> {
-    if plan.wants_any(&["floor", "W1", "W3", "W4", "R1", "R2", "R4", "G1"]) {
+pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
+    if plan.includes_any(&["floor", "W1", "W3", "W4", "R1", "R2", "R4", "G1"]) {
         bare_endpoint(plan).await?;
     }
-    if plan.wants("W1") {
+    if plan.includes("W1") {
         relaxed(plan).await?;
     }
-    if plan.wants("W8") {
+    if plan.includes("W8") {
         indexed(plan).await?;
     }
-    if plan.wants_any(&["W3", "W4"]) {
+    if plan.includes_any(&["W3", "W4"]) {
         synced(plan).await?;
     }
     Ok(())
 }
 
-async fn bare_endpoint(plan: &Plan) -> Result<(), Failure> {
+async fn bare_endpoint(plan: &RunPlan) -> Result<(), Failure> {
     let port = free_port()?;
     let mut command = Command::new(std::env::current_exe()?);
     command
-        .args([baseline::MODE, &port.to_string()])
+        .args([baseline::SUBCOMMAND, &port.to_string()])
         .stdout(Stdio::null());
     let process = Process::start(&mut command)?;
     let mut tries = 0;
@@ -62,43 +62,44 @@ async fn bare_endpoint(plan: &Plan) -> Result<(), Failure> {
     };
     for clients in [1, 32] {
         let make: MakeBody = Arc::new(insert);
-        let operators = Statements::connect(port, &first, clients, &make, Answer::Rows(1)).await?;
-        let measured = drive(plan, operators, 0, &|| process.cpu()).await?;
-        let name = format!("bare endpoint, {}", counted(clients as u64, "client"));
-        plan.record(measured.measurement("floor", &name).beside());
+        let operators =
+            SqlLoadClient::connect(port, &first, clients, &make, ExpectedResponse::Rows(1)).await?;
+        let measured = generate_load(plan, operators, 0, &|| process.cpu()).await?;
+        let name = format!("bare endpoint, {}", pluralize(clients as u64, "client"));
+        plan.record(measured.measurement("floor", &name).into_reference());
     }
     Ok(())
 }
 
 /// Runs W1: INSERTs with relaxed durability.
-async fn relaxed(plan: &Plan) -> Result<(), Failure> {
-    let folder = plan.data_folder()?;
-    let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+async fn relaxed(plan: &RunPlan) -> Result<(), Failure> {
+    let directory = plan.data_directory()?;
+    let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
     let mut root = Client::sign_in(server.port).await?;
     create_tables(&mut root).await?;
-    let contest = Contest {
+    let comparison = Comparison {
         scenario: "W1",
         name: "INSERT, 32 clients",
         clients: 32,
         first: 0,
         rows: 1,
-        work: Some(Work::Insert(Durability::Relaxed)),
+        work: Some(Workload::Insert(Durability::Relaxed)),
         make: Arc::new(insert),
-        answer: Answer::Rows(1),
+        expected: ExpectedResponse::Rows(1),
     };
-    contest.run(plan, &server, &root).await
+    comparison.run(plan, &server, &root).await
 }
 
 /// Runs W8, alternating between a server with an index and one without. The CPU time includes the compaction that each
 /// run causes.
-async fn indexed(plan: &Plan) -> Result<(), Failure> {
+async fn indexed(plan: &RunPlan) -> Result<(), Failure> {
     let mut sides = Vec::new();
     for index in [
         None,
         Some("CREATE INDEX ON bench.messages (conversation_id, created_at)"),
     ] {
-        let folder = plan.data_folder()?;
-        let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+        let directory = plan.data_directory()?;
+        let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
         let mut root = Client::sign_in(server.port).await?;
         create_tables(&mut root).await?;
         if let Some(index) = index {
@@ -108,8 +109,8 @@ async fn indexed(plan: &Plan) -> Result<(), Failure> {
             cpu_before: server.cpu()?,
             server,
             root,
-            measured: Measured::new()?,
-            _folder: folder,
+            measured: LoadResult::new()?,
+            _directory: directory,
         });
     }
     let make: MakeBody = Arc::new(insert);
@@ -122,26 +123,32 @@ async fn indexed(plan: &Plan) -> Result<(), Failure> {
         } in &mut sides
         {
             let clients =
-                Statements::connect(server.port, root, 32, &make, Answer::Rows(1)).await?;
-            measured.add(&drive(plan, clients, measured.operations(), &|| server.cpu()).await?)?;
-            server.settle().await?;
+                SqlLoadClient::connect(server.port, root, 32, &make, ExpectedResponse::Rows(1))
+                    .await?;
+            measured.add(
+                &generate_load(plan, clients, measured.operations(), &|| server.cpu()).await?,
+            )?;
+            server.wait_until_idle().await?;
         }
     }
     let (without, with) = (&sides[0], &sides[1]);
     plan.record(
         with.measured
             .measurement("W8", "INSERT with an index, 32 clients")
-            .figure(
+            .metric(
                 "time ratio",
                 without.measured.per_second() / with.measured.per_second(),
             )
-            .figure("CPU ratio", with.cpu_each()? / without.cpu_each()?),
+            .metric(
+                "CPU ratio",
+                with.cpu_per_operation()? / without.cpu_per_operation()?,
+            ),
     );
     plan.record(
         without
             .measured
             .measurement("W8", "the same without")
-            .beside(),
+            .into_reference(),
     );
     Ok(())
 }
@@ -151,12 +158,12 @@ struct Side {
     server: ServerProcess,
     root: Client,
     cpu_before: Duration,
-    measured: Measured,
-    _folder: TempDir,
+    measured: LoadResult,
+    _directory: TempDir,
 }
 
 impl Side {
-    fn cpu_each(&self) -> Result<f64, Failure> {
+    fn cpu_per_operation(&self) -> Result<f64, Failure> {
         Ok(
             (self.server.cpu()? - self.cpu_before).as_secs_f64()
                 / self.measured.operations() as f64,
@@ -165,25 +172,25 @@ impl Side {
 }
 
 /// Runs W3 and W4: durable INSERTs.
-async fn synced(plan: &Plan) -> Result<(), Failure> {
-    let folder = plan.data_folder()?;
-    let server = ServerProcess::start(&plan.server, folder.path(), "sync").await?;
+async fn synced(plan: &RunPlan) -> Result<(), Failure> {
+    let directory = plan.data_directory()?;
+    let server = ServerProcess::start(&plan.server, directory.path(), "sync").await?;
     let mut root = Client::sign_in(server.port).await?;
     create_tables(&mut root).await?;
     for (scenario, clients) in [("W3", 1), ("W4", 64), ("W4", 128)] {
-        if plan.wants(scenario) {
-            let contest = Contest {
+        if plan.includes(scenario) {
+            let comparison = Comparison {
                 scenario,
-                name: &format!("INSERT, sync, {}", counted(clients as u64, "client")),
+                name: &format!("INSERT, sync, {}", pluralize(clients as u64, "client")),
                 clients,
                 // Use an id range that no other measurement uses.
                 first: (clients as u64) << 40,
                 rows: 1,
-                work: Some(Work::Insert(Durability::Sync)),
+                work: Some(Workload::Insert(Durability::Sync)),
                 make: Arc::new(insert),
-                answer: Answer::Rows(1),
+                expected: ExpectedResponse::Rows(1),
             };
-            plan.durable(contest.run(plan, &server, &root)).await?;
+            plan.durable(comparison.run(plan, &server, &root)).await?;
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use crate::Failure;
 use crate::accounts::create_users;
 use crate::http_client::Client;
 use crate::report::{Measurement, micros};
-use crate::run_plan::Plan;
+use crate::run_plan::RunPlan;
 use crate::server_process::ServerProcess;
 
 /// Number of starts from which the median is taken.
@@ -26,22 +26,22 @@ enum Contents {
     Users,
 }
 
-pub async fn run(plan: &Plan) -> Result<(), Failure> {
-    if plan.wants("I1") {
+pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
+    if plan.includes("I1") {
         for contents in [Contents::Nothing, Contents::Tables, Contents::Users] {
             start(plan, contents).await?;
         }
     }
-    if plan.wants("I2") {
+    if plan.includes("I2") {
         idle(plan).await?;
     }
     Ok(())
 }
 
 /// Runs I1: the time from starting the process until its first response.
-async fn start(plan: &Plan, contents: Contents) -> Result<(), Failure> {
-    let folder = plan.data_folder()?;
-    let start = || ServerProcess::start(&plan.server, folder.path(), "relaxed");
+async fn start(plan: &RunPlan, contents: Contents) -> Result<(), Failure> {
+    let directory = plan.data_directory()?;
+    let start = || ServerProcess::start(&plan.server, directory.path(), "relaxed");
     let mut server = start().await?;
     let mut root = Client::sign_in(server.port).await?;
     let (name, figure) = match contents {
@@ -67,7 +67,7 @@ async fn start(plan: &Plan, contents: Contents) -> Result<(), Failure> {
     }
     let median = times.value_at_quantile(0.5) as f64 / 1e3;
     let started = Measurement::new("I1", name).latency(&times);
-    plan.record(started.figure(figure, median));
+    plan.record(started.metric(figure, median));
     Ok(())
 }
 
@@ -86,16 +86,16 @@ async fn create_empty_tables(root: &mut Client) -> Result<(), Failure> {
 }
 
 /// Runs I2: an empty server that receives no requests.
-async fn idle(plan: &Plan) -> Result<(), Failure> {
-    let folder = plan.data_folder()?;
-    let server = ServerProcess::start(&plan.server, folder.path(), "sync").await?;
-    server.settle().await?;
+async fn idle(plan: &RunPlan) -> Result<(), Failure> {
+    let directory = plan.data_directory()?;
+    let server = ServerProcess::start(&plan.server, directory.path(), "sync").await?;
+    server.wait_until_idle().await?;
     let before = server.cpu()?;
     tokio::time::sleep(plan.duration).await;
     let busy = (server.cpu()? - before).as_secs_f64() / plan.duration.as_secs_f64();
     let idle = Measurement::new("I2", "an empty server")
-        .figure("RSS [MiB]", server.memory_mib()?)
-        .figure("CPU [%]", busy * 100.0);
+        .metric("RSS [MiB]", server.memory_mib()?)
+        .metric("CPU [%]", busy * 100.0);
     plan.record(idle);
     Ok(())
 }

@@ -8,9 +8,9 @@ use serde_json::json;
 use crate::Failure;
 use crate::disk;
 use crate::http_client::{Client, body};
-use crate::load_generator::{Answer, MakeBody};
-use crate::peer_comparison::Contest;
-use crate::run_plan::Plan;
+use crate::load_generator::{ExpectedResponse, MakeBody};
+use crate::peer_comparison::Comparison;
+use crate::run_plan::RunPlan;
 use crate::server_process::ServerProcess;
 use crate::table_setup::{create_tables, values};
 
@@ -23,9 +23,9 @@ struct Size {
     disk_mib: f64,
 }
 
-pub async fn run(plan: &Plan) -> Result<(), Failure> {
-    let folder = plan.data_folder()?;
-    let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
+    let directory = plan.data_directory()?;
+    let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
     let mut root = Client::sign_in(server.port).await?;
     create_tables(&mut root).await?;
     // Choose the TTL so that each measurement spans several TTLs.
@@ -42,7 +42,7 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
         ("STREAM batches of 100, after as many", BATCH),
     ] {
         let first = plan.recorder.count();
-        let contest = Contest {
+        let comparison = Comparison {
             scenario: "W7",
             name,
             clients: 32,
@@ -50,10 +50,10 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
             rows,
             work: None,
             make: insert(rows),
-            answer: Answer::Rows(rows),
+            expected: ExpectedResponse::Rows(rows),
         };
-        contest.run(plan, &server, &root).await?;
-        let disk_mib = disk::bytes_in(folder.path())? as f64 / f64::from(1 << 20);
+        comparison.run(plan, &server, &root).await?;
+        let disk_mib = disk::bytes_in(directory.path())? as f64 / f64::from(1 << 20);
         let single = plan.recorder.rate_of("W1");
         plan.recorder.amend(first, |measurement| {
             let rate = measurement.per_second.zip(single);

@@ -35,7 +35,7 @@ pub enum Phase {
 }
 
 /// Totals over all connections.
-pub struct Tally {
+pub struct Totals {
     pub latency: Histogram<u64>,
     pub rows: u64,
     pub last_seq: u64,
@@ -43,7 +43,7 @@ pub struct Tally {
     pub sample: Vec<u8>,
 }
 
-impl Tally {
+impl Totals {
     pub fn new() -> Result<Self, Failure> {
         Ok(Self {
             latency: Histogram::new(3)?,
@@ -62,7 +62,7 @@ pub struct Connection {
     pub begun_ns: u64,
     pub changes: u32,
     /// The start of a frame that has not been fully received.
-    held: Vec<u8>,
+    partial_frame: Vec<u8>,
     /// Outgoing bytes that the socket has not accepted yet.
     out: Vec<u8>,
 }
@@ -74,7 +74,7 @@ impl Connection {
             phase: Phase::Connecting,
             begun_ns: now_ns(),
             changes: 0,
-            held: Vec::new(),
+            partial_frame: Vec::new(),
             out: Vec::new(),
         }
     }
@@ -85,7 +85,7 @@ impl Connection {
     }
 
     /// Sends text messages.
-    pub fn say(&mut self, messages: impl Iterator<Item = String>) -> Result<(), Failure> {
+    pub fn send_messages(&mut self, messages: impl Iterator<Item = String>) -> Result<(), Failure> {
         for message in messages {
             websocket_frame::append(
                 &mut self.out,
@@ -119,20 +119,20 @@ impl Connection {
     pub fn receive(
         &mut self,
         bytes: &[u8],
-        tally: &mut Tally,
+        tally: &mut Totals,
         progress: &Progress,
     ) -> Result<(), Failure> {
-        if self.held.is_empty() {
+        if self.partial_frame.is_empty() {
             let taken = self.frames(bytes, tally, progress)?;
-            self.held.extend_from_slice(&bytes[taken..]);
+            self.partial_frame.extend_from_slice(&bytes[taken..]);
             return Ok(());
         }
-        let mut held = std::mem::take(&mut self.held);
+        let mut held = std::mem::take(&mut self.partial_frame);
         held.extend_from_slice(bytes);
         let taken = self.frames(&held, tally, progress)?;
         held.drain(..taken);
         if !held.is_empty() || held.capacity() <= KEPT_BYTES {
-            self.held = held;
+            self.partial_frame = held;
         }
         Ok(())
     }
@@ -141,7 +141,7 @@ impl Connection {
     fn frames(
         &mut self,
         bytes: &[u8],
-        tally: &mut Tally,
+        tally: &mut Totals,
         progress: &Progress,
     ) -> Result<usize, Failure> {
         let mut taken = 0;
@@ -186,7 +186,7 @@ impl Connection {
     fn change(
         &mut self,
         message: &[u8],
-        tally: &mut Tally,
+        tally: &mut Totals,
         progress: &Progress,
     ) -> Result<(), Failure> {
         let now_ns = now_ns();
@@ -206,7 +206,7 @@ impl Connection {
     }
 
     /// Handles a message of the handshake or of the initial snapshot.
-    fn message(&mut self, message: &[u8], tally: &mut Tally) -> Result<(), Failure> {
+    fn message(&mut self, message: &[u8], tally: &mut Totals) -> Result<(), Failure> {
         if message.starts_with(AUTHENTICATED) && self.phase == Phase::Authenticating {
             self.phase = Phase::Loading { left: 0 };
             return Ok(());

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-use super::connection::{Connection, Phase, Tally};
-use super::{Command, Opened, Progress, Received, Reply, Script};
+use super::connection::{Connection, Phase, Totals};
+use super::{Command, OpenResult, Progress, ReceivedChanges, Reply, SubscriberScript};
 use crate::Failure;
 use crate::epoll::{Epoll, Event, Events, connect};
 use crate::row_marker::now_ns;
@@ -38,7 +38,7 @@ const REDIALS_MAX: usize = 100;
 
 /// An `Open` or `Subscribe` command in progress.
 struct Task {
-    script: Script,
+    script: SubscriberScript,
     kind: Kind,
     next: usize,
     end: usize,
@@ -48,7 +48,7 @@ struct Task {
     redials: usize,
     each: Histogram<u64>,
     answers: [Vec<u8>; 2],
-    reply: Reply<Opened>,
+    reply: Reply<OpenResult>,
 }
 
 /// The command that a task executes.
@@ -59,20 +59,20 @@ enum Kind {
 }
 
 /// The state of the subscriber thread.
-pub struct Thread {
+pub struct EventLoop {
     epoll: Epoll,
     woken: UnixStream,
     commands: Receiver<Command>,
     progress: Arc<Progress>,
     connections: Vec<Connection>,
-    tally: Tally,
+    tally: Totals,
     task: Option<Task>,
     buffer: Vec<u8>,
     /// Total number of sockets opened.
     opened: usize,
 }
 
-impl Thread {
+impl EventLoop {
     pub fn new(
         woken: UnixStream,
         commands: Receiver<Command>,
@@ -87,7 +87,7 @@ impl Thread {
             commands,
             progress,
             connections: Vec::new(),
-            tally: Tally::new()?,
+            tally: Totals::new()?,
             task: None,
             buffer: vec![0; READ_BYTES],
             opened: 0,
@@ -104,7 +104,7 @@ impl Thread {
                 if event.token == WAKE {
                     woken = true;
                 } else if let Err(failure) = self.ready(event) {
-                    return self.end(failure, event.token);
+                    return self.fail(failure, event.token);
                 }
             }
             // Handle commands after the events, because a command may close sockets that the events refer to.
@@ -114,7 +114,7 @@ impl Thread {
         }
     }
 
-    fn end(&mut self, failure: Failure, socket: u64) -> Result<(), Failure> {
+    fn fail(&mut self, failure: Failure, socket: u64) -> Result<(), Failure> {
         let text = format!("socket {socket}: {failure}");
         if let Some(task) = self.task.take() {
             let _ = task.reply.send(Err(text.clone().into()));
@@ -155,9 +155,9 @@ impl Thread {
                 self.begin(Kind::Subscribe, script, range, pending_max, reply)?;
             }
             Command::Take(reply) => {
-                let tally = std::mem::replace(&mut self.tally, Tally::new()?);
+                let tally = std::mem::replace(&mut self.tally, Totals::new()?);
                 let changes = self.connections.iter_mut();
-                let received = Received {
+                let received = ReceivedChanges {
                     changes: changes
                         .map(|connection| std::mem::take(&mut connection.changes))
                         .collect(),
@@ -178,10 +178,10 @@ impl Thread {
     fn begin(
         &mut self,
         kind: Kind,
-        script: Script,
+        script: SubscriberScript,
         (next, end): (usize, usize),
         pending_max: usize,
-        reply: Reply<Opened>,
+        reply: Reply<OpenResult>,
     ) -> Result<(), Failure> {
         self.tally.rows = 0;
         self.tally.last_seq = u64::MAX;
@@ -220,12 +220,12 @@ impl Thread {
         }
         if let Some(task) = self.task.take_if(|task| task.pending == 0) {
             let elapsed = Duration::from_nanos(now_ns() - task.begun_ns);
-            let _ = task.reply.send(Ok(Opened {
+            let _ = task.reply.send(Ok(OpenResult {
                 elapsed,
                 each: task.each,
                 rows: self.tally.rows,
                 last_seq: self.tally.last_seq,
-                answers: task.answers,
+                responses: task.answers,
             }));
         }
         Ok(())
@@ -271,7 +271,7 @@ impl Thread {
         } else {
             Phase::Loading { left: count }
         };
-        connection.say((0..count).map(|number| (task.script.message)(socket, number)))
+        connection.send_messages((0..count).map(|number| (task.script.message)(socket, number)))
     }
 
     fn ready(&mut self, event: Event) -> Result<(), Failure> {
@@ -330,7 +330,7 @@ impl Thread {
                 self.live(socket)?;
             }
             // A short read means that the socket is drained. Epoll reports when more data arrives.
-            if bytes < self.buffer.len() && !event.ended {
+            if bytes < self.buffer.len() && !event.closed {
                 return Ok(());
             }
         }

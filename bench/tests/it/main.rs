@@ -100,7 +100,7 @@ fn an_open_loop_keeps_its_rate() {
 }
 
 #[test]
-fn ctrl_c_keeps_what_was_measured_and_leaves_no_data() {
+fn ctrl_c_keeps_partial_results_and_removes_the_data() {
     let sandbox = Sandbox::new();
     let (data, json) = (sandbox.path("data-of-bench"), sandbox.path("cut.json"));
     std::fs::create_dir(&data).unwrap();
@@ -149,7 +149,7 @@ fn the_shell_does_not_find_servers_under_test() {
 }
 
 #[test]
-fn the_stack_can_be_started_from_what_is_printed() {
+fn stack_script_prints_a_complete_backend() {
     let sandbox = Sandbox::new();
     let script = sandbox.out(&["bench", "stack-script"]);
     for part in ["npm install pg ws", "DATABASE_URL", "server.listen("] {
@@ -158,7 +158,7 @@ fn the_stack_can_be_started_from_what_is_printed() {
 }
 
 #[test]
-fn what_cannot_be_measured_is_said() {
+fn invalid_runs_fail_with_a_clear_error() {
     let sandbox = Sandbox::new();
     for (args, message) in [
         (&["bench", "run", "W99"][..], "unknown scenario `W99`"),

@@ -91,7 +91,7 @@ pub struct Run {
     /// Also run the workload on a peer that is running on this machine: `postgres[=URL]`, `stack[=PORT]` or
     /// `redis[=PORT]`
     #[arg(long, value_name = "NAME")]
-    pub peer: Vec<Address>,
+    pub peer: Vec<PeerAddress>,
     /// Save the report as JSON
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
@@ -110,7 +110,7 @@ fn rate(text: &str) -> Result<f64, String> {
 
 /// The value of `--peer`: a system to compare with and its address, written as `NAME[=ADDRESS]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Address {
+pub enum PeerAddress {
     /// A connection URL, or libpq `key=value` pairs.
     Postgres(String),
     /// The port on this machine.
@@ -119,23 +119,25 @@ pub enum Address {
     Redis(u16),
 }
 
-impl FromStr for Address {
+impl FromStr for PeerAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (name, place) = match text.split_once('=') {
-            Some((name, place)) => (name, Some(place)),
+        let (name, address) = match text.split_once('=') {
+            Some((name, address)) => (name, Some(address)),
             None => (text, None),
         };
-        let port = |usual| {
-            place.map_or(Ok(usual), |place| {
-                place
+        let port = |default| {
+            address.map_or(Ok(default), |address| {
+                address
                     .parse()
-                    .map_err(|_| format!("`{place}` is not a valid port number"))
+                    .map_err(|_| format!("`{address}` is not a valid port number"))
             })
         };
         match name {
-            "postgres" => Ok(Self::Postgres(place.unwrap_or(POSTGRES_CONFIG).to_owned())),
+            "postgres" => Ok(Self::Postgres(
+                address.unwrap_or(POSTGRES_CONFIG).to_owned(),
+            )),
             "stack" => Ok(Self::Stack(port(STACK_PORT)?)),
             "redis" => Ok(Self::Redis(port(REDIS_PORT)?)),
             _ => Err("the peers are `postgres`, `stack` and `redis`".to_owned()),
@@ -143,7 +145,7 @@ impl FromStr for Address {
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for PeerAddress {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             // The connection string may contain a password.
@@ -156,20 +158,20 @@ impl fmt::Display for Address {
 
 #[cfg(test)]
 mod tests {
-    use super::Address;
+    use super::PeerAddress;
 
     #[test]
-    fn a_peer_is_named_and_perhaps_placed() {
-        assert_eq!("stack".parse(), Ok(Address::Stack(3_000)));
-        assert_eq!("redis=7000".parse(), Ok(Address::Redis(7_000)));
+    fn peer_is_parsed_with_an_optional_address() {
+        assert_eq!("stack".parse(), Ok(PeerAddress::Stack(3_000)));
+        assert_eq!("redis=7000".parse(), Ok(PeerAddress::Redis(7_000)));
         assert_eq!(
             "postgres=postgres://me@127.0.0.1/a?b=c".parse(),
-            Ok(Address::Postgres(
+            Ok(PeerAddress::Postgres(
                 "postgres://me@127.0.0.1/a?b=c".to_owned()
             ))
         );
         for wrong in ["mysql", "redis=here", ""] {
-            assert!(wrong.parse::<Address>().is_err(), "{wrong}");
+            assert!(wrong.parse::<PeerAddress>().is_err(), "{wrong}");
         }
     }
 }

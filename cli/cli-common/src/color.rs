@@ -14,12 +14,12 @@ pub enum Color {
 
 /// Whether output is coloured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Paint {
+pub enum ColorMode {
     Plain,
     Colored,
 }
 
-impl Paint {
+impl ColorMode {
     /// Returns `text` in the given style, or unchanged if colours are off.
     #[must_use]
     pub fn apply(self, style: Style, text: &str) -> String {
@@ -38,7 +38,7 @@ impl Paint {
 
 /// Decides whether to colour a stream, given the `--color` option and whether the stream is a terminal.
 #[must_use]
-pub fn paint(color: Color, terminal: bool) -> Paint {
+pub fn color_mode(color: Color, terminal: bool) -> ColorMode {
     let colored = match color {
         Color::Always => true,
         Color::Never => false,
@@ -47,8 +47,8 @@ pub fn paint(color: Color, terminal: bool) -> Paint {
         }
     };
     if colored {
-        Paint::Colored
+        ColorMode::Colored
     } else {
-        Paint::Plain
+        ColorMode::Plain
     }
 }

@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 
 /// Formats a count with its noun, such as `1 row` or `2 rows`.
 #[must_use]
-pub fn counted(number: u64, thing: &str) -> String {
+pub fn pluralize(number: u64, noun: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
-    format!("{number} {thing}{plural}")
+    format!("{number} {noun}{plural}")
 }
 
 /// Formats an error followed by its causes, because some libraries leave the cause out of their own message.
@@ -16,9 +16,9 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        let said = error.to_string();
-        if !text.contains(&said) {
-            text = format!("{text}: {said}");
+        let message = error.to_string();
+        if !text.contains(&message) {
+            text = format!("{text}: {message}");
         }
         cause = error.source();
     }
@@ -27,9 +27,9 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
 
 /// Escapes characters in untrusted text that could control the terminal.
 #[must_use]
-pub fn harmless<'a>(text: impl Into<Cow<'a, str>>) -> Cow<'a, str> {
+pub fn escape_for_terminal<'a>(text: impl Into<Cow<'a, str>>) -> Cow<'a, str> {
     let text = text.into();
-    if !text.contains(is_harmful) {
+    if !text.contains(needs_escaping) {
         return text;
     }
     let mut out = String::with_capacity(text.len() + 8);
@@ -37,7 +37,7 @@ pub fn harmless<'a>(text: impl Into<Cow<'a, str>>) -> Cow<'a, str> {
         match c {
             '\t' => out.push_str("    "),
             '\r' => out.push_str("\\r"),
-            _ if is_harmful(c) => {
+            _ if needs_escaping(c) => {
                 let _ = write!(out, "\\u{{{:x}}}", u32::from(c));
             }
             _ => out.push(c),
@@ -47,6 +47,6 @@ pub fn harmless<'a>(text: impl Into<Cow<'a, str>>) -> Cow<'a, str> {
 }
 
 /// Returns true for control characters other than newline, and for bidirectional formatting characters.
-fn is_harmful(c: char) -> bool {
+fn needs_escaping(c: char) -> bool {
     (c.is_control() && c != '\n') || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

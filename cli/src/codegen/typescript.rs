@@ -65,7 +65,7 @@ fn typescript_type(column: &Column, timestamps: Timestamps) -> Result<&'static s
 }
 
 /// Type names that the generated file already uses, so a table's interface cannot have them.
-const TAKEN: [&str; 3] = ["Tables", "Date", "Uint8Array"];
+const RESERVED_NAMES: [&str; 3] = ["Tables", "Date", "Uint8Array"];
 
 /// Converts a table name to PascalCase: `typing_events` becomes `TypingEvents`.
 fn interface_name(table: &str) -> String {
@@ -84,7 +84,7 @@ fn interface_name(table: &str) -> String {
     if name.is_empty() || name.starts_with(|c: char| c.is_numeric()) {
         name.insert(0, '_');
     }
-    if TAKEN.contains(&name.as_str()) {
+    if RESERVED_NAMES.contains(&name.as_str()) {
         name.push_str("Row");
     }
     name
@@ -150,14 +150,14 @@ mod tests {
     }
 
     #[test]
-    fn times_are_numbers_where_that_is_asked_for() {
+    fn timestamps_can_be_generated_as_numbers() {
         let dates = code("chat", &tables(), Timestamps::Date).unwrap();
         let numbers = code("chat", &tables(), Timestamps::Number).unwrap();
         assert_eq!(dates.replace(": Date", ": number"), numbers);
     }
 
     #[test]
-    fn names_stay_apart() {
+    fn interface_names_do_not_collide() {
         let twins = Tables::from([
             ("a_b".to_owned(), Vec::new()),
             ("aB".to_owned(), Vec::new()),

@@ -6,7 +6,7 @@ use clap::{ArgMatches, Args as ClapArgs};
 /// The options that select the server and the credentials.
 #[derive(ClapArgs, Clone, Debug, Default)]
 #[command(next_help_heading = "Connection")]
-pub struct Connection {
+pub struct ConnectionArgs {
     /// Server URL, such as http://127.0.0.1:8080
     #[arg(long, global = true, env = "KALAM_URL", value_name = "URL")]
     pub url: Option<String>,
@@ -61,10 +61,10 @@ const EXCLUSIVE: [(&str, &[&str]); 3] = [
     ("token", &["user", "password"]),
 ];
 
-impl Connection {
+impl ConnectionArgs {
     /// Drops environment values that a command-line option overrides. Returns an error message if two command-line
     /// options conflict.
-    pub fn put_before_environment(&mut self, matches: &ArgMatches) -> Result<(), String> {
+    pub fn override_environment(&mut self, matches: &ArgMatches) -> Result<(), String> {
         let typed = |name: &str| matches.value_source(name) == Some(ValueSource::CommandLine);
         for (option, others) in EXCLUSIVE {
             if let Some(other) = others.iter().find(|other| typed(option) && typed(other)) {

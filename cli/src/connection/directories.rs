@@ -4,11 +4,11 @@ use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-const FOLDER: &str = "kalamdb";
+const DIRECTORY_NAME: &str = "kalamdb";
 
 /// The current user's KalamDB directories. Each is `None` if there is no home directory.
 #[derive(Clone, Debug, Default)]
-pub struct Folders {
+pub struct UserDirectories {
     /// Holds the saved logins and one discovery file per running server.
     pub config: Option<PathBuf>,
     /// Holds cached tokens, which are safe to delete.
@@ -17,10 +17,10 @@ pub struct Folders {
     pub state: Option<PathBuf>,
 }
 
-impl Folders {
+impl UserDirectories {
     #[must_use]
-    pub fn of_user() -> Self {
-        let folder = |variable: &str, below_home: &str| {
+    pub fn from_environment() -> Self {
+        let directory = |variable: &str, below_home: &str| {
             let absolute = |path: PathBuf| path.is_absolute().then_some(path);
             let given = std::env::var_os(variable)
                 .map(PathBuf::from)
@@ -32,23 +32,23 @@ impl Folders {
             };
             given
                 .or_else(|| Some(home()?.join(below_home)))
-                .map(|base| base.join(FOLDER))
+                .map(|base| base.join(DIRECTORY_NAME))
         };
         Self {
-            config: folder("XDG_CONFIG_HOME", ".config"),
-            cache: folder("XDG_CACHE_HOME", ".cache"),
-            state: folder("XDG_STATE_HOME", ".local/state"),
+            config: directory("XDG_CONFIG_HOME", ".config"),
+            cache: directory("XDG_CACHE_HOME", ".cache"),
+            state: directory("XDG_STATE_HOME", ".local/state"),
         }
     }
 }
 
 /// Atomically replaces a file with one that only its owner can read, by writing a temporary file and renaming it.
 pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    let folder = path.parent().unwrap_or_else(|| Path::new("."));
-    std::fs::create_dir_all(folder)?;
+    let directory = path.parent().unwrap_or_else(|| Path::new("."));
+    std::fs::create_dir_all(directory)?;
     let mut file = tempfile::Builder::new()
         .prefix(".kalam-")
-        .tempfile_in(folder)?;
+        .tempfile_in(directory)?;
     file.write_all(text.as_bytes())?;
     file.persist(path).map_err(|error| error.error)?;
     Ok(())
@@ -56,8 +56,8 @@ pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
 
 /// Creates a file that only its owner can read, unless it already exists.
 pub fn touch_private(path: &Path) -> io::Result<()> {
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)?;
     }
     let mut options = OpenOptions::new();
     options.append(true).create(true);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use crate::connection::directories::Folders;
+use crate::connection::directories::UserDirectories;
 use crate::error::Error;
 
 const SERVERS: &str = "servers";
@@ -39,7 +39,7 @@ impl LocalServer {
         Some(text.trim().to_owned())
     }
 
-    fn runs(&self) -> bool {
+    fn is_running(&self) -> bool {
         // For `kill`, zero and negative ids refer to process groups.
         let Ok(pid @ 1..) = libc::pid_t::try_from(self.pid) else {
             return false;
@@ -52,8 +52,8 @@ impl LocalServer {
 
 /// Returns the running servers, sorted by port. Unreadable discovery files are skipped.
 #[must_use]
-pub fn running(folders: &Folders) -> Vec<LocalServer> {
-    let Some(config) = &folders.config else {
+pub fn running(directories: &UserDirectories) -> Vec<LocalServer> {
+    let Some(config) = &directories.config else {
         return Vec::new();
     };
     let Ok(entries) = std::fs::read_dir(config.join(SERVERS)) else {
@@ -63,7 +63,7 @@ pub fn running(folders: &Folders) -> Vec<LocalServer> {
         .flatten()
         .filter_map(|entry| std::fs::read(entry.path()).ok())
         .filter_map(|bytes| serde_json::from_slice(&bytes).ok())
-        .filter(LocalServer::runs)
+        .filter(LocalServer::is_running)
         .collect();
     servers.sort_by_key(|server| server.port);
     servers
@@ -74,7 +74,7 @@ pub fn running(folders: &Folders) -> Vec<LocalServer> {
 /// # Errors
 ///
 /// [`Error::SeveralServers`].
-pub fn only(servers: &[LocalServer]) -> Result<Option<&LocalServer>, Error> {
+pub fn default_server(servers: &[LocalServer]) -> Result<Option<&LocalServer>, Error> {
     if let Some(usual) = servers.iter().find(|server| server.port == DEFAULT_PORT) {
         return Ok(Some(usual));
     }
@@ -98,15 +98,15 @@ mod tests {
             data_dir: PathBuf::new(),
             pid,
         };
-        server.runs()
+        server.is_running()
     }
 
     #[test]
-    fn a_server_runs_as_long_as_its_process() {
+    fn server_is_running_while_its_process_exists() {
         assert!(runs(std::process::id()));
-        let mut ended = std::process::Command::new("true").spawn().unwrap();
-        ended.wait().unwrap();
-        for pid in [ended.id(), 0, u32::MAX] {
+        let mut exited = std::process::Command::new("true").spawn().unwrap();
+        exited.wait().unwrap();
+        for pid in [exited.id(), 0, u32::MAX] {
             assert!(!runs(pid), "{pid}");
         }
     }

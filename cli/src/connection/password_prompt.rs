@@ -11,29 +11,29 @@ use crate::error::Error;
 ///
 /// [`Error::NoPassword`] without a terminal, or [`Error::Interrupted`] after Ctrl-C.
 pub fn ask_password(user: &str, url: &str) -> Result<String, Error> {
-    let nobody = || Error::NoPassword {
+    let no_password = || Error::NoPassword {
         user: user.to_owned(),
     };
     if !std::io::stdin().is_terminal() {
-        return Err(nobody());
+        return Err(no_password());
     }
-    let _deaf = IgnoredInterrupts::begin();
-    let _quiet = QuietTerminal::begin();
+    let _ignore_sigint = IgnoreSigintGuard::begin();
+    let _no_echo = NoEchoGuard::begin();
     rpassword::prompt_password(format!("Password for {user} at {url}: ")).map_err(|error| {
         match error.kind() {
             ErrorKind::Interrupted => Error::Interrupted,
-            _ => nobody(),
+            _ => no_password(),
         }
     })
 }
 
 /// A guard that ignores SIGINT. On Ctrl-C, `rpassword` raises SIGINT before it restores the terminal, so the process
 /// would exit and leave echo turned off.
-struct IgnoredInterrupts {
+struct IgnoreSigintGuard {
     before: libc::sigaction,
 }
 
-impl IgnoredInterrupts {
+impl IgnoreSigintGuard {
     fn begin() -> Self {
         let mut before = MaybeUninit::<libc::sigaction>::zeroed();
         // SAFETY: an all-zero `sigaction` is valid, and the call reads the first pointer and writes the second.
@@ -47,7 +47,7 @@ impl IgnoredInterrupts {
     }
 }
 
-impl Drop for IgnoredInterrupts {
+impl Drop for IgnoreSigintGuard {
     fn drop(&mut self) {
         // SAFETY: `before` is the value that `sigaction` returned.
         unsafe { libc::sigaction(libc::SIGINT, &raw const self.before, std::ptr::null_mut()) };
@@ -56,11 +56,11 @@ impl Drop for IgnoredInterrupts {
 
 /// A guard that turns off echo and delivers Ctrl-C as a character. `rpassword` does the same, but only after it has
 /// printed the prompt. Input typed in between would be echoed, and a Ctrl-C would be lost.
-struct QuietTerminal {
+struct NoEchoGuard {
     before: libc::termios,
 }
 
-impl QuietTerminal {
+impl NoEchoGuard {
     fn begin() -> Option<Self> {
         let mut before = MaybeUninit::<libc::termios>::uninit();
         // SAFETY: the call initialises the `termios` if it returns 0.
@@ -84,7 +84,7 @@ impl QuietTerminal {
     }
 }
 
-impl Drop for QuietTerminal {
+impl Drop for NoEchoGuard {
     fn drop(&mut self) {
         Self::set(&self.before);
     }

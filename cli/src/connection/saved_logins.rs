@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::connection::directories::{Folders, write_private};
+use crate::connection::directories::{UserDirectories, write_private};
 use crate::error::Error;
 
 const LOGINS: &str = "logins.toml";
@@ -33,8 +33,8 @@ impl Logins {
     /// # Errors
     ///
     /// Fails if the file is unreadable or malformed.
-    pub fn load(folders: &Folders) -> Result<Self, Error> {
-        let Ok(path) = path(folders) else {
+    pub fn load(directories: &UserDirectories) -> Result<Self, Error> {
+        let Ok(path) = path(directories) else {
             return Ok(Self::default());
         };
         match std::fs::read_to_string(&path) {
@@ -52,8 +52,8 @@ impl Logins {
     /// # Errors
     ///
     /// Fails if there is no home directory or the file cannot be written.
-    pub fn save(&self, folders: &Folders) -> Result<PathBuf, Error> {
-        let path = path(folders)?;
+    pub fn save(&self, directories: &UserDirectories) -> Result<PathBuf, Error> {
+        let path = path(directories)?;
         let text = toml::to_string(self).map_err(|error| Error::Malformed {
             path: path.clone(),
             problem: error.to_string(),
@@ -89,24 +89,24 @@ impl Logins {
     }
 }
 
-fn path(folders: &Folders) -> Result<PathBuf, Error> {
-    folders
+fn path(directories: &UserDirectories) -> Result<PathBuf, Error> {
+    directories
         .config
         .as_ref()
-        .map(|folder| folder.join(LOGINS))
+        .map(|directory| directory.join(LOGINS))
         .ok_or(Error::NoHome)
 }
 
 /// Cached access tokens, keyed by URL, user and password. Losing the file only costs another sign-in.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Tokens(BTreeMap<String, String>);
+pub struct TokenCache(BTreeMap<String, String>);
 
-impl Tokens {
+impl TokenCache {
     #[must_use]
-    pub fn load(folders: &Folders) -> Self {
+    pub fn load(directories: &UserDirectories) -> Self {
         let read = || {
-            let text = std::fs::read(folders.cache.as_ref()?.join(TOKENS)).ok()?;
+            let text = std::fs::read(directories.cache.as_ref()?.join(TOKENS)).ok()?;
             serde_json::from_slice(&text).ok()
         };
         read().unwrap_or_default()
@@ -118,7 +118,14 @@ impl Tokens {
     }
 
     /// Caches a token if it has changed, and drops this user's tokens for other passwords.
-    pub fn put(mut self, url: &str, user: &str, password: &str, token: &str, folders: &Folders) {
+    pub fn put(
+        mut self,
+        url: &str,
+        user: &str,
+        password: &str,
+        token: &str,
+        directories: &UserDirectories,
+    ) {
         let key = key(url, user, password);
         if self.0.get(&key).is_some_and(|known| known == token) {
             return;
@@ -126,9 +133,9 @@ impl Tokens {
         let prefix = prefix(url, user);
         self.0.retain(|known, _| !known.starts_with(&prefix));
         self.0.insert(key, token.to_owned());
-        if let (Some(folder), Ok(text)) = (&folders.cache, serde_json::to_string(&self)) {
+        if let (Some(directory), Ok(text)) = (&directories.cache, serde_json::to_string(&self)) {
             // If the write fails, the next run simply signs in again.
-            let _ = write_private(&folder.join(TOKENS), &text);
+            let _ = write_private(&directory.join(TOKENS), &text);
         }
     }
 }

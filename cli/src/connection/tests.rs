@@ -17,166 +17,172 @@ fn server(port: u16) -> LocalServer {
     }
 }
 
-fn check(connection: Connection, known: &Known, url: &str, identity: &str) {
-    let target = resolve(&connection, known).unwrap();
+fn check(connection: ConnectionArgs, defaults: &ConnectionDefaults, url: &str, identity: &str) {
+    let target = resolve(&connection, defaults).unwrap();
     assert_eq!(target.url, url);
     assert_eq!(format!("{:?}", target.identity), identity);
 }
 
 #[test]
-fn arguments_come_before_logins_and_those_before_servers() {
-    let mut known = Known {
+fn options_take_precedence_over_logins_and_logins_over_local_servers() {
+    let mut defaults = ConnectionDefaults {
         servers: vec![server(9001)],
-        ..Known::default()
+        ..ConnectionDefaults::default()
     };
     check(
-        Connection::default(),
-        &Known::default(),
+        ConnectionArgs::default(),
+        &ConnectionDefaults::default(),
         "http://127.0.0.1:8080",
         "Ask(root)",
     );
     check(
-        Connection::default(),
-        &known,
+        ConnectionArgs::default(),
+        &defaults,
         "http://127.0.0.1:9001",
         "Ask(root)",
     );
-    known
+    defaults
         .logins
         .insert("default", login("https://db.example", "ann"));
     check(
-        Connection::default(),
-        &known,
+        ConnectionArgs::default(),
+        &defaults,
         "https://db.example",
         "Password(ann)",
     );
-    let connection = Connection {
+    let connection = ConnectionArgs {
         user: Some("bob".into()),
-        ..Connection::default()
+        ..ConnectionArgs::default()
     };
-    check(connection, &known, "https://db.example", "Ask(bob)");
-    let connection = Connection {
+    check(connection, &defaults, "https://db.example", "Ask(bob)");
+    let connection = ConnectionArgs {
         port: Some(9002),
-        ..Connection::default()
+        ..ConnectionArgs::default()
     };
-    check(connection, &known, "http://127.0.0.1:9002", "Ask(root)");
-    let connection = Connection {
+    check(connection, &defaults, "http://127.0.0.1:9002", "Ask(root)");
+    let connection = ConnectionArgs {
         host: Some("::1".into()),
-        ..Connection::default()
+        ..ConnectionArgs::default()
     };
-    check(connection, &known, "http://[::1]:8080", "Ask(root)");
-    let connection = Connection {
+    check(connection, &defaults, "http://[::1]:8080", "Ask(root)");
+    let connection = ConnectionArgs {
         url: Some("http://a:1/".into()),
         token: Some("t".into()),
-        ..Connection::default()
+        ..ConnectionArgs::default()
     };
-    check(connection, &known, "http://a:1", "Token");
+    check(connection, &defaults, "http://a:1", "Token");
 }
 
 #[test]
-fn a_login_is_found_by_its_name_or_its_address() {
-    let mut known = Known::default();
-    known.logins.insert("work", login("http://w", "ann"));
-    let connection = Connection {
+fn login_is_found_by_name_or_url() {
+    let mut defaults = ConnectionDefaults::default();
+    defaults.logins.insert("work", login("http://w", "ann"));
+    let connection = ConnectionArgs {
         instance: Some("work".into()),
-        ..Connection::default()
+        ..ConnectionArgs::default()
     };
-    check(connection, &known, "http://w", "Password(ann)");
-    let connection = Connection {
+    check(connection, &defaults, "http://w", "Password(ann)");
+    let connection = ConnectionArgs {
         url: Some("http://w".into()),
-        ..Connection::default()
+        ..ConnectionArgs::default()
     };
-    check(connection, &known, "http://w", "Password(ann)");
-    let connection = Connection {
+    check(connection, &defaults, "http://w", "Password(ann)");
+    let connection = ConnectionArgs {
         instance: Some("home".into()),
-        ..Connection::default()
+        ..ConnectionArgs::default()
     };
     assert!(matches!(
-        resolve(&connection, &known),
+        resolve(&connection, &defaults),
         Err(Error::UnknownInstance { .. })
     ));
 }
 
 #[test]
-fn the_server_at_the_usual_port_is_taken_among_several() {
-    let known = |ports: &[u16]| Known {
+fn default_port_is_preferred_among_several_servers() {
+    let defaults = |ports: &[u16]| ConnectionDefaults {
         servers: ports.iter().map(|port| server(*port)).collect(),
-        ..Known::default()
+        ..ConnectionDefaults::default()
     };
     check(
-        Connection::default(),
-        &known(&[8080, 9001]),
+        ConnectionArgs::default(),
+        &defaults(&[8080, 9001]),
         "http://127.0.0.1:8080",
         "Ask(root)",
     );
-    let several = resolve(&Connection::default(), &known(&[9001, 9002]));
+    let several = resolve(&ConnectionArgs::default(), &defaults(&[9001, 9002]));
     assert!(matches!(several, Err(Error::SeveralServers { .. })));
 }
 
 #[test]
-fn root_of_a_server_here_needs_no_password() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("root-credential"), "first\n").unwrap();
+fn root_password_is_read_from_a_local_server() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("root-credential"), "first\n").unwrap();
     let here = LocalServer {
-        data_dir: folder.path().into(),
+        data_dir: directory.path().into(),
         ..server(8080)
     };
-    let known = Known {
+    let defaults = ConnectionDefaults {
         servers: vec![here],
-        ..Known::default()
+        ..ConnectionDefaults::default()
     };
     check(
-        Connection::default(),
-        &known,
+        ConnectionArgs::default(),
+        &defaults,
         "http://127.0.0.1:8080",
         "Password(root)",
     );
-    let connection = Connection {
+    let connection = ConnectionArgs {
         host: Some("localhost".into()),
-        ..Connection::default()
+        ..ConnectionArgs::default()
     };
     check(
         connection,
-        &known,
+        &defaults,
         "http://localhost:8080",
         "Password(root)",
     );
-    let connection = Connection {
+    let connection = ConnectionArgs {
         user: Some("ann".into()),
-        ..Connection::default()
+        ..ConnectionArgs::default()
     };
-    check(connection, &known, "http://127.0.0.1:8080", "Ask(ann)");
-    let connection = Connection {
+    check(connection, &defaults, "http://127.0.0.1:8080", "Ask(ann)");
+    let connection = ConnectionArgs {
         host: Some("elsewhere".into()),
-        ..Connection::default()
+        ..ConnectionArgs::default()
     };
-    check(connection, &known, "http://elsewhere:8080", "Ask(root)");
+    check(connection, &defaults, "http://elsewhere:8080", "Ask(root)");
 }
 
 #[test]
-fn secrets_are_for_their_owner() {
+fn credential_files_are_private() {
     use std::os::unix::fs::PermissionsExt as _;
-    let folder = tempfile::tempdir().unwrap();
-    let folders = Folders {
-        config: Some(folder.path().join("config")),
-        cache: Some(folder.path().join("cache")),
+    let directory = tempfile::tempdir().unwrap();
+    let directories = UserDirectories {
+        config: Some(directory.path().join("config")),
+        cache: Some(directory.path().join("cache")),
         state: None,
     };
     let mut logins = Logins::default();
     logins.insert("a", login("http://a", "ann"));
-    let path = logins.save(&folders).unwrap();
-    assert_eq!(Logins::load(&folders).unwrap(), logins);
+    let path = logins.save(&directories).unwrap();
+    assert_eq!(Logins::load(&directories).unwrap(), logins);
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
 
-    Tokens::load(&folders).put("http://a", "ann", "one", "t1", &folders);
+    TokenCache::load(&directories).put("http://a", "ann", "one", "t1", &directories);
     assert_eq!(
-        Tokens::load(&folders).get("http://a", "ann", "one"),
+        TokenCache::load(&directories).get("http://a", "ann", "one"),
         Some("t1")
     );
-    assert_eq!(Tokens::load(&folders).get("http://a", "ann", "two"), None);
-    Tokens::load(&folders).put("http://a", "ann", "two", "t2", &folders);
-    assert_eq!(Tokens::load(&folders).get("http://a", "ann", "one"), None);
-    let mode = folder
+    assert_eq!(
+        TokenCache::load(&directories).get("http://a", "ann", "two"),
+        None
+    );
+    TokenCache::load(&directories).put("http://a", "ann", "two", "t2", &directories);
+    assert_eq!(
+        TokenCache::load(&directories).get("http://a", "ann", "one"),
+        None
+    );
+    let mode = directory
         .path()
         .join("cache/tokens.json")
         .metadata()

@@ -46,7 +46,7 @@ pub fn versions(client: &str, server: &str, api: &str) -> Finding {
             "install the client version that matches the server",
         );
     }
-    if line(client) == line(server) {
+    if release_series(client) == release_series(server) {
         return Finding::ok("version", both);
     }
     let hint = "these versions may be incompatible; install the same version of both";
@@ -54,7 +54,7 @@ pub fn versions(client: &str, server: &str, api: &str) -> Finding {
 }
 
 /// Returns the part of a version that changes with a breaking release: up to the first non-zero number.
-fn line(version: &str) -> &str {
+fn release_series(version: &str) -> &str {
     let mut ends = version.match_indices('.').map(|(at, _)| at);
     let (major, minor) = (ends.next(), ends.next());
     let end = if version.starts_with("0.") {
@@ -99,17 +99,17 @@ fn is_loopback(address: &str) -> bool {
 pub fn clock(clock: Clock) -> Finding {
     let half = i64::try_from(clock.round_trip.as_micros() / 2).unwrap_or(i64::MAX);
     let difference = clock.server.saturating_sub(clock.sent.saturating_add(half));
-    let apart = Duration::from_micros(difference.unsigned_abs());
+    let skew = Duration::from_micros(difference.unsigned_abs());
     // The server read its clock at an unknown point during the round trip.
-    let certain = apart.saturating_sub(Duration::from_micros(half.unsigned_abs()));
+    let minimum_skew = skew.saturating_sub(Duration::from_micros(half.unsigned_abs()));
     let word = if difference < 0 { "behind" } else { "ahead" };
-    let seconds = apart.as_secs_f64();
+    let seconds = skew.as_secs_f64();
     let message = format!("the server is {seconds:.3} s {word}");
     let hint = "synchronize both clocks with NTP";
-    if certain >= CLOCK_FAIL {
+    if minimum_skew >= CLOCK_FAIL {
         return Finding::fail("clock", message, hint);
     }
-    if certain >= CLOCK_WARN {
+    if minimum_skew >= CLOCK_WARN {
         return Finding::warn("clock", message, hint);
     }
     Finding::ok("clock", message)
@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_fit_within_a_line_of_releases() {
+    fn versions_are_compatible_within_a_release_series() {
         for (client, server, api, status) in [
             ("0.1.0", "0.1.9", "v1", Status::Ok),
             ("0.1.0", "0.2.0", "v1", Status::Warn),
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_http_is_for_one_machine() {
+    fn plain_http_is_only_ok_on_loopback() {
         for (address, status) in [
             ("http://127.0.0.1:8080", Status::Ok),
             ("http://localhost", Status::Ok),
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_answer_is_no_wrong_clock() {
+    fn slow_response_is_not_clock_skew() {
         let check = |server: i64, round_trip_ms: u64| {
             let round_trip = Duration::from_millis(round_trip_ms);
             clock(Clock {
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn weak_settings_are_named() {
+    fn weak_settings_are_reported() {
         let of = |pairs: &[(&str, &str)]| {
             let pairs = pairs
                 .iter()

@@ -4,11 +4,11 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use chrono::{DateTime, NaiveDate, NaiveTime, SecondsFormat};
-use kalam_cli_common::text::harmless;
+use kalam_cli_common::text::escape_for_terminal;
 use kalam_link::{DataType, Json};
 
 const MICROS: i64 = 1_000_000;
-const SECONDS_A_DAY: i64 = 86_400;
+const SECONDS_PER_DAY: i64 = 86_400;
 
 /// Returns a value as text in a form that the server accepts as input, or `None` for NULL.
 #[must_use]
@@ -32,9 +32,9 @@ pub fn text<'a>(cell: &'a Json, data_type: &DataType) -> Option<Cow<'a, str>> {
 
 /// Returns a value as text for a terminal, with control and bidirectional characters escaped.
 #[must_use]
-pub fn shown<'a>(cell: &'a Json, data_type: &DataType, null: &'a str) -> Cow<'a, str> {
+pub fn display_text<'a>(cell: &'a Json, data_type: &DataType, null: &'a str) -> Cow<'a, str> {
     match text(cell, data_type) {
-        Some(text) => harmless(text),
+        Some(text) => escape_for_terminal(text),
         None => Cow::Borrowed(null),
     }
 }
@@ -46,7 +46,7 @@ fn timestamp(micros: i64) -> Option<String> {
 }
 
 fn date(days: i64) -> Option<String> {
-    let seconds = days.checked_mul(SECONDS_A_DAY)?;
+    let seconds = days.checked_mul(SECONDS_PER_DAY)?;
     let date: NaiveDate = DateTime::from_timestamp(seconds, 0)?.date_naive();
     Some(date.to_string())
 }

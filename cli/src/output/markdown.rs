@@ -2,16 +2,19 @@
 
 use std::io::{self, Write};
 
-use crate::output::{Rows, Style, harmless, shown};
+use crate::output::{Rows, Style, display_text, escape_for_terminal};
 
 pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<()> {
-    let names = rows.schema.iter().map(|field| harmless(&field.name));
+    let names = rows
+        .schema
+        .iter()
+        .map(|field| escape_for_terminal(&field.name));
     write_line(names.map(|name| escape(&name)), out)?;
     write_line(rows.schema.iter().map(|_| "---".to_owned()), out)?;
     for row in rows.rows {
         let cells = rows.cells(row);
         write_line(
-            cells.map(|(field, cell)| escape(&shown(cell, &field.data_type, &style.null))),
+            cells.map(|(field, cell)| escape(&display_text(cell, &field.data_type, &style.null))),
             out,
         )?;
     }

@@ -8,7 +8,7 @@ use kalam_link::DataType;
 use nu_ansi_term::{Color, Style as Ansi};
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::output::{Header, Rows, Style, harmless, shown};
+use crate::output::{Header, Rows, Style, display_text, escape_for_terminal};
 
 // A `comfy_table` preset, in which a space omits a border. It draws a line under the header and between columns.
 const LINES: &str = "     ─┼ │          ";
@@ -17,13 +17,16 @@ pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<(
     let mut table = Table::new();
     table.load_preset(LINES);
     if style.header == Header::Shown {
-        let names = rows.schema.iter().map(|field| harmless(&field.name));
+        let names = rows
+            .schema
+            .iter()
+            .map(|field| escape_for_terminal(&field.name));
         table.set_header(names.map(Cell::new));
     }
     for row in rows.rows {
         let cells = rows.cells(row);
         table.add_row(
-            cells.map(|(field, cell)| Cell::new(shown(cell, &field.data_type, &style.null))),
+            cells.map(|(field, cell)| Cell::new(display_text(cell, &field.data_type, &style.null))),
         );
     }
     for (field, column) in rows.schema.iter().zip(table.column_iter_mut()) {
@@ -39,7 +42,10 @@ pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<(
 }
 
 pub fn write_expanded(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<()> {
-    let names = rows.schema.iter().map(|field| harmless(&field.name));
+    let names = rows
+        .schema
+        .iter()
+        .map(|field| escape_for_terminal(&field.name));
     let names: Vec<_> = names.collect();
     let width = names.iter().map(|name| name.width()).max().unwrap_or(0);
     for (number, row) in (1_u64..).zip(rows.rows) {
@@ -53,7 +59,7 @@ pub fn write_expanded(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io:
         )?;
         for (name, (field, cell)) in names.iter().zip(rows.cells(row)) {
             let pad = " ".repeat(width - name.width());
-            let value = shown(cell, &field.data_type, &style.null);
+            let value = display_text(cell, &field.data_type, &style.null);
             let mut lines = value.split('\n');
             writeln!(out, "{name}{pad} │ {}", lines.next().unwrap_or_default())?;
             for line in lines {

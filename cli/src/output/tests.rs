@@ -28,7 +28,7 @@ fn written(format: Format, columns: &[(&str, DataType)], rows: &[Json]) -> Strin
         format,
         null: "NULL".into(),
         header: Header::Shown,
-        paint: Paint::Plain,
+        paint: ColorMode::Plain,
     };
     let mut out = Vec::new();
     let rows = Rows {
@@ -123,7 +123,7 @@ fn no_rows_and_no_columns_are_fine() {
 }
 
 #[test]
-fn times_beyond_the_calendar_are_numbers() {
+fn out_of_range_times_are_shown_as_numbers() {
     let extreme = json!(i64::MAX);
     assert_eq!(text(&extreme, &Timestamp).unwrap(), i64::MAX.to_string());
     assert_eq!(

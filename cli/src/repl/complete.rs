@@ -7,8 +7,8 @@ use kalam_link::core::statements::{Piece, pieces, split};
 use reedline::{Completer, CompletionResult, Span, Suggestion};
 
 use crate::repl::keywords::{FUNCTIONS, KEYWORDS, TYPES, is_keyword};
-use crate::repl::schema_cache::{Schema, Shared};
-use crate::shell::meta_command::Command;
+use crate::repl::schema_cache::{Schema, SchemaCache};
+use crate::shell::meta_command::MetaCommand;
 use crate::shell::quoted;
 
 /// Keywords that are followed by a table name.
@@ -18,12 +18,12 @@ const BEFORE_TABLE: &[&str] = &[
 
 /// Reedline's completer, backed by the schema cache.
 pub struct SqlCompleter {
-    schema: Shared,
+    schema: SchemaCache,
 }
 
 impl SqlCompleter {
     #[must_use]
-    pub fn new(schema: Shared) -> Self {
+    pub fn new(schema: SchemaCache) -> Self {
         Self { schema }
     }
 }
@@ -101,7 +101,7 @@ fn candidates(line: &str, position: usize, schema: &Schema) -> Candidates {
 }
 
 fn commands(before: &str, typed: &str) -> Candidates {
-    let fitting = Command::names()
+    let fitting = MetaCommand::names()
         .into_iter()
         .filter(|(name, _)| name.starts_with(typed));
     Candidates {
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_come_where_a_table_is_named() {
+    fn tables_are_suggested_where_a_table_is_expected() {
         check(
             "SELECT * FROM |",
             &["chat.messages", "messages", "chat."],
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_and_statements_about_tables_name_them() {
+    fn table_commands_and_statements_suggest_tables() {
         for line in [
             "\\d ch|",
             "\\di ch|",
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_those_of_the_statements_tables() {
+    fn columns_come_from_the_tables_of_the_statement() {
         check(
             "SELECT | FROM chat.messages",
             &["id", "body", "\"Created\"", "count("],
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn words_keep_the_case_that_was_begun() {
+    fn keywords_follow_the_typed_case() {
         check("SEL|", &["SELECT"], &[]);
         check("sel|", &["select"], &["SELECT"]);
         check("\\sub|", &["subscribe"], &["set"]);

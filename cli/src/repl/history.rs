@@ -5,7 +5,7 @@ use reedline::{
     FileBackedHistory, History, HistoryItem, HistoryItemId, HistorySessionId, Result, SearchQuery,
 };
 
-use crate::connection::{Folders, touch_private};
+use crate::connection::{UserDirectories, touch_private};
 use crate::error::Error;
 
 const FILE: &str = "history";
@@ -16,8 +16,12 @@ const ENTRIES_MAX: usize = 10_000;
 /// # Errors
 ///
 /// Fails if the file cannot be written.
-pub fn open(folders: &Folders) -> std::result::Result<Option<Box<dyn History>>, Error> {
-    let Some(path) = folders.state.as_ref().map(|folder| folder.join(FILE)) else {
+pub fn open(directories: &UserDirectories) -> std::result::Result<Option<Box<dyn History>>, Error> {
+    let Some(path) = directories
+        .state
+        .as_ref()
+        .map(|directory| directory.join(FILE))
+    else {
         return Ok(None);
     };
     touch_private(&path).map_err(|source| Error::Write {
@@ -25,13 +29,13 @@ pub fn open(folders: &Folders) -> std::result::Result<Option<Box<dyn History>>, 
         source,
     })?;
     match FileBackedHistory::with_file(ENTRIES_MAX, path) {
-        Ok(history) => Ok(Some(Box::new(Discreet(history)))),
+        Ok(history) => Ok(Some(Box::new(SecretFilteringHistory(history)))),
         Err(error) => Err(Error::Terminal(std::io::Error::other(error))),
     }
 }
 
 /// A history that skips entries containing secrets.
-struct Discreet(FileBackedHistory);
+struct SecretFilteringHistory(FileBackedHistory);
 
 /// Returns whether a line contains a keyword that introduces a password or a credential.
 fn has_secret(line: &str) -> bool {
@@ -44,7 +48,7 @@ fn has_secret(line: &str) -> bool {
     })
 }
 
-impl History for Discreet {
+impl History for SecretFilteringHistory {
     fn save(&mut self, item: HistoryItem) -> Result<HistoryItem> {
         if has_secret(&item.command_line) {
             return Ok(item);
@@ -94,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passwords_are_not_kept() {
+    fn passwords_are_not_saved() {
         assert!(has_secret("CREATE USER 'a' with password 'b'"));
         assert!(has_secret("ALTER USER 'a' SET PASSWORD 'b'"));
         assert!(!has_secret("SELECT 'password'"));

@@ -20,7 +20,7 @@ pub struct Schema {
 
 /// The cached schema, shared by the completer and the background loader.
 #[derive(Clone, Debug, Default)]
-pub struct Shared(Arc<(Mutex<State>, Condvar)>);
+pub struct SchemaCache(Arc<(Mutex<State>, Condvar)>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -30,15 +30,15 @@ struct State {
 }
 
 /// The longest that Tab waits for a load. A short wait is better than offering no completions.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOAD_WAIT_MAX: Duration = Duration::from_secs(2);
 
-impl Shared {
+impl SchemaCache {
     /// Returns the schema, after waiting briefly for loads in flight.
     #[must_use]
     pub fn get(&self) -> Arc<Schema> {
         let (state, ended) = &*self.0;
         let guard = state.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = ended.wait_timeout_while(guard, PATIENCE, |state| state.loading > 0);
+        let waited = ended.wait_timeout_while(guard, LOAD_WAIT_MAX, |state| state.loading > 0);
         let (guard, _) = waited.unwrap_or_else(PoisonError::into_inner);
         Arc::clone(&guard.schema)
     }
@@ -74,7 +74,7 @@ async fn load(client: &Client) -> Result<Schema, Error> {
         let statements = part
             .iter()
             .map(|name| format!("SHOW TABLES IN {}", quoted(name)));
-        for (namespace, table) in part.iter().zip(ask(client, statements, 1).await?) {
+        for (namespace, table) in part.iter().zip(query_column(client, statements, 1).await?) {
             tables.extend(table.into_iter().map(|table| (namespace.clone(), table)));
         }
     }
@@ -87,7 +87,9 @@ async fn load(client: &Client) -> Result<Schema, Error> {
             format!("{}.{}", quoted(namespace), quoted(table))
         };
         let statements = part.iter().map(|table| format!("DESCRIBE {}", name(table)));
-        for ((namespace, table), columns) in part.iter().zip(ask(client, statements, 0).await?) {
+        for ((namespace, table), columns) in
+            part.iter().zip(query_column(client, statements, 0).await?)
+        {
             schema
                 .namespaces
                 .entry(namespace.clone())
@@ -99,7 +101,7 @@ async fn load(client: &Client) -> Result<Schema, Error> {
 }
 
 /// Runs the statements in one request, and returns the strings in one column of each result.
-async fn ask(
+async fn query_column(
     client: &Client,
     statements: impl Iterator<Item = String>,
     column: usize,

@@ -11,7 +11,7 @@ use crate::shell::OnError;
 /// The options for running SQL and displaying its results.
 #[derive(ClapArgs, Clone, Debug)]
 #[command(next_help_heading = "Statements")]
-pub struct Script {
+pub struct SqlArgs {
     /// Run SQL or a \command and exit; can be repeated
     #[arg(long, short = 'c', value_name = "SQL")]
     pub command: Vec<String>,
@@ -68,7 +68,7 @@ pub enum Source {
     File(PathBuf),
 }
 
-impl Script {
+impl SqlArgs {
     pub fn sources(&self, matches: &ArgMatches) -> Vec<Source> {
         let at = |name| matches.indices_of(name).into_iter().flatten();
         let texts = self.command.iter().cloned().map(Source::Text);

@@ -7,14 +7,14 @@ fn check(text: &str, expected: &[&str]) {
         .map(|step| match step {
             Step::Sql { text, .. } => text.to_owned(),
             Step::Command(command) => format!("\\{command}"),
-            Step::Piped { text, command, .. } => format!("{text} | \\{command}"),
+            Step::SqlWithCommand { text, command, .. } => format!("{text} | \\{command}"),
         })
         .collect();
     assert_eq!(found, expected, "{text:?}");
 }
 
 #[test]
-fn statements_and_commands_take_turns() {
+fn statements_and_meta_commands_can_be_mixed() {
     check("", &[]);
     check(" ; -- nothing\n", &[]);
     check("SELECT 1; SELECT 2", &["SELECT 1", "SELECT 2"]);
@@ -49,7 +49,7 @@ fn a_transaction_is_one_step() {
 }
 
 #[test]
-fn a_terminal_waits_for_what_closes_a_statement() {
+fn input_is_complete_only_after_a_terminator() {
     let complete = [
         "",
         "SELECT 1;",
@@ -74,7 +74,7 @@ fn a_terminal_waits_for_what_closes_a_statement() {
 }
 
 #[test]
-fn variables_stand_outside_of_strings_and_casts() {
+fn variables_are_not_substituted_in_strings_or_casts() {
     let variables = BTreeMap::from([
         ("n".to_owned(), "7".to_owned()),
         ("who".to_owned(), "O'Hara".to_owned()),
@@ -99,37 +99,49 @@ fn variables_stand_outside_of_strings_and_casts() {
 }
 
 #[test]
-fn whole_tables_and_drops_are_dangerous() {
-    assert_eq!(danger("DELETE FROM t"), Some(Danger::WholeTable));
-    assert_eq!(danger("update t set a = 'where'"), Some(Danger::WholeTable));
-    assert_eq!(danger("UPDATE t SET a = 1 WHERE b = 2"), None);
-    assert_eq!(danger("BEGIN; DROP TABLE t; COMMIT"), Some(Danger::Drop));
-    assert_eq!(danger("SELECT 'DROP'"), None);
+fn drops_and_whole_table_writes_are_destructive() {
+    assert_eq!(
+        detect_destructive("DELETE FROM t"),
+        Some(Destructive::WholeTable)
+    );
+    assert_eq!(
+        detect_destructive("update t set a = 'where'"),
+        Some(Destructive::WholeTable)
+    );
+    assert_eq!(detect_destructive("UPDATE t SET a = 1 WHERE b = 2"), None);
+    assert_eq!(
+        detect_destructive("BEGIN; DROP TABLE t; COMMIT"),
+        Some(Destructive::Drop)
+    );
+    assert_eq!(detect_destructive("SELECT 'DROP'"), None);
     let as_user = "EXECUTE AS USER 'u' ";
     assert_eq!(
-        danger(&format!("{as_user}(DELETE FROM t)")),
-        Some(Danger::WholeTable)
+        detect_destructive(&format!("{as_user}(DELETE FROM t)")),
+        Some(Destructive::WholeTable)
     );
     assert_eq!(
-        danger(&format!("{as_user}(DELETE FROM t WHERE a = 1)")),
+        detect_destructive(&format!("{as_user}(DELETE FROM t WHERE a = 1)")),
         None
     );
-    assert_eq!(danger("ALTER TABLE t DROP COLUMN c"), None);
+    assert_eq!(detect_destructive("ALTER TABLE t DROP COLUMN c"), None);
 }
 
 #[test]
-fn the_condition_of_a_subquery_leaves_the_whole_table_in_danger() {
+fn where_in_a_subquery_does_not_limit_the_outer_statement() {
     let whole = "UPDATE t SET a = (SELECT max(b) FROM u WHERE c = ')')";
     let part = format!("{whole} WHERE b IN (SELECT 1)");
-    for (sql, expected) in [(whole, Some(Danger::WholeTable)), (part.as_str(), None)] {
-        assert_eq!(danger(sql), expected, "{sql}");
+    for (sql, expected) in [
+        (whole, Some(Destructive::WholeTable)),
+        (part.as_str(), None),
+    ] {
+        assert_eq!(detect_destructive(sql), expected, "{sql}");
         let as_user = format!("EXECUTE AS USER 'u' ({sql})");
-        assert_eq!(danger(&as_user), expected, "{as_user}");
+        assert_eq!(detect_destructive(&as_user), expected, "{as_user}");
     }
 }
 
 #[test]
-fn use_is_noticed() {
+fn use_statement_selects_a_namespace() {
     assert_eq!(chosen_namespace("USE Chat"), Some("chat".into()));
     assert_eq!(
         chosen_namespace("use namespace \"Chat\""),

@@ -30,7 +30,7 @@ impl Interrupts {
     }
 
     /// Marks all earlier presses as handled.
-    pub fn forget(&mut self) {
+    pub fn clear(&mut self) {
         self.0.mark_unchanged();
     }
 
@@ -39,7 +39,10 @@ impl Interrupts {
     /// # Errors
     ///
     /// [`Error::Interrupted`], or the future's own error.
-    pub async fn end<T>(&self, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    pub async fn interruptible<T>(
+        &self,
+        future: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
         let mut pressed = self.0.clone();
         tokio::select! {
             biased;

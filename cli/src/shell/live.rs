@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_without_namespace_gets_one() {
+    fn unqualified_table_gets_the_namespace() {
         let check = |sql: &str, expected: Option<&str>| {
             assert_eq!(qualify(sql, "chat").as_deref(), expected);
         };
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn subscribe_is_put_before_a_select() {
+    fn subscribe_to_is_prepended_when_missing() {
         assert_eq!(subscription_of("SELECT 1;"), "SUBSCRIBE TO SELECT 1");
         assert_eq!(subscription_of("subscribe to t"), "subscribe to t");
         assert_eq!(

@@ -16,7 +16,7 @@ use crate::output::Format;
     disable_help_flag = true,
     disable_help_subcommand = true
 )]
-pub enum Command {
+pub enum MetaCommand {
     /// List the commands, or show help for one
     #[command(name = "?", alias = "help")]
     Help { command: Option<String> },
@@ -163,7 +163,7 @@ const RAW: [&str; 7] = ["copy", "subscribe", "live", "explain", "d", "di", "dt"]
 /// Commands whose argument is an unparsed shell command if it starts with `|`.
 const PIPES: [&str; 2] = ["o", "g"];
 
-impl Command {
+impl MetaCommand {
     /// Parses a meta-command line without its leading backslash.
     ///
     /// # Errors
@@ -242,7 +242,7 @@ impl Command {
 }
 
 fn usage(name: &str) -> Option<String> {
-    Command::command().find_subcommand(name).map(usage_of)
+    MetaCommand::command().find_subcommand(name).map(usage_of)
 }
 
 fn usage_of(command: &clap::Command) -> String {
@@ -314,90 +314,91 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_grammar_is_sound() {
-        Command::command().debug_assert();
+    fn clap_definition_is_valid() {
+        MetaCommand::command().debug_assert();
     }
 
     #[test]
-    fn a_line_becomes_a_command() {
-        let check =
-            |line: &str, expected: Command| assert_eq!(Command::parse(line).unwrap(), expected);
-        check("q", Command::Quit);
+    fn lines_are_parsed_into_commands() {
+        let check = |line: &str, expected: MetaCommand| {
+            assert_eq!(MetaCommand::parse(line).unwrap(), expected)
+        };
+        check("q", MetaCommand::Quit);
         check(
             "? d",
-            Command::Help {
+            MetaCommand::Help {
                 command: Some("d".into()),
             },
         );
         check(
             "d chat.messages;",
-            Command::Describe {
+            MetaCommand::Describe {
                 table: Some("chat.messages".into()),
             },
         );
         check(
             "x on",
-            Command::Expanded {
+            MetaCommand::Expanded {
                 state: Some(Switch::On),
             },
         );
         check(
             "subscribe SELECT 'a  b' -- c",
-            Command::Subscribe {
+            MetaCommand::Subscribe {
                 sql: "SELECT 'a  b' -- c".into(),
             },
         );
         check(
             "set who 'it''s me'",
-            Command::Set {
+            MetaCommand::Set {
                 name: Some("who".into()),
                 value: vec!["it's me".into()],
             },
         );
         check(
             "set n -5",
-            Command::Set {
+            MetaCommand::Set {
                 name: Some("n".into()),
                 value: vec!["-5".into()],
             },
         );
         check(
             "echo -x y",
-            Command::Echo {
+            MetaCommand::Echo {
                 text: vec!["-x".into(), "y".into()],
             },
         );
         check(
             "o |sort -r 'x'",
-            Command::Output {
+            MetaCommand::Output {
                 target: Some("|sort -r 'x'".into()),
             },
         );
         check(
             "d \"A b\".\"C\"",
-            Command::Describe {
+            MetaCommand::Describe {
                 table: Some("\"A b\".\"C\"".into()),
             },
         );
         check(
             "dt \"A b\"",
-            Command::Tables {
+            MetaCommand::Tables {
                 namespace: Some("\"A b\"".into()),
             },
         );
-        check("watch 0.5", Command::Watch { seconds: Some(0.5) });
+        check("watch 0.5", MetaCommand::Watch { seconds: Some(0.5) });
         check(
             "format csv",
-            Command::Format {
+            MetaCommand::Format {
                 format: Some(Format::Csv),
             },
         );
     }
 
     #[test]
-    fn what_is_wrong_says_how_it_is_right() {
+    fn invalid_commands_show_their_usage() {
         let check = |line: &str, expected: &str| {
-            assert_eq!(Command::parse(line).unwrap_err().to_string(), expected)
+            assert_eq!(MetaCommand::parse(line).unwrap_err().to_string(), expected)
         };
         check("nope", "unknown command `\\nope`");
         check("i", "usage: \\i FILE");
@@ -408,10 +409,10 @@ mod tests {
 
     #[test]
     fn every_command_is_explained() {
-        let names = Command::names();
+        let names = MetaCommand::names();
         let all: Vec<String> = names
             .iter()
-            .filter_map(|(name, _)| Command::explanation(name))
+            .filter_map(|(name, _)| MetaCommand::explanation(name))
             .collect();
         assert_eq!(all.len(), names.len());
         insta::assert_snapshot!(all.join("\n"));

@@ -17,7 +17,7 @@ const DEFAULT_PAGER: &str = "less -SRFX";
 
 /// The current destination of results.
 #[derive(Debug)]
-pub enum Sink {
+pub enum OutputSink {
     Stdout,
     File {
         path: PathBuf,
@@ -30,7 +30,7 @@ pub enum Sink {
     },
 }
 
-impl Sink {
+impl OutputSink {
     /// Opens a file, or starts a command if `target` begins with `|`.
     ///
     /// # Errors
@@ -138,7 +138,7 @@ impl Sink {
 
 /// Returns the columns and lines of the terminal on standard output.
 #[must_use]
-pub fn screen() -> Option<(usize, usize)> {
+pub fn terminal_size() -> Option<(usize, usize)> {
     if !io::stdout().is_terminal() {
         return None;
     }
@@ -152,7 +152,7 @@ pub fn screen() -> Option<(usize, usize)> {
 
 /// Returns whether the output fits on the screen. Always true without a terminal.
 fn fits_on_screen(text: &[u8]) -> bool {
-    let Some((columns, lines)) = screen() else {
+    let Some((columns, lines)) = terminal_size() else {
         return true;
     };
     let text = String::from_utf8_lossy(text);

@@ -6,86 +6,92 @@ use std::path::PathBuf;
 use kalam_link::Json;
 use kalam_link::core::value::{DataType, Field};
 
-use crate::connection::{self, Connection, Known};
+use crate::connection::{self, ConnectionArgs, ConnectionDefaults};
 use crate::error::Error;
 use crate::output::{Format, Header, Rows};
 use crate::shell::live;
-use crate::shell::meta_command::{Command, Setting, Switch};
+use crate::shell::meta_command::{MetaCommand, Setting, Switch};
 use crate::shell::{
-    Flow, Messages, Pager, Shell, Sink, Text, Timing, WATCH_SECONDS, describe_queries,
+    Flow, Messages, OutputSink, Pager, ScriptInput, Shell, Timing, WATCH_SECONDS, describe_queries,
 };
 use crate::transfer;
 
 /// Executes one meta-command. The caller prints its error.
-pub async fn run(shell: &mut Shell, command: Command) -> Result<Flow, Error> {
+pub async fn run(shell: &mut Shell, command: MetaCommand) -> Result<Flow, Error> {
     match command {
-        Command::Quit => return Ok(Flow::Quit),
-        Command::Include { file } => return shell.run_file(&file).await,
-        Command::Edit { file } => return edit(shell, file).await,
-        Command::Help { command } => help(shell, command.as_deref())?,
-        Command::Connect { to, user } => connect(shell, to, user).await?,
-        Command::ConnectionInfo => connection_info(shell).await?,
-        Command::Instances => instances(shell)?,
-        Command::Namespaces => shell.sql_of_command("SHOW NAMESPACES").await?,
-        Command::Tables { namespace } => tables(shell, namespace.as_deref()).await?,
-        Command::Describe { table: Some(table) } => {
-            shell.sql_of_command(&format!("DESCRIBE {table}")).await?;
-        }
-        Command::Describe { table: None } => tables(shell, None).await?,
-        Command::Users => shell.sql_of_command(describe_queries::USERS).await?,
-        Command::Indexes { table: Some(table) } => {
+        MetaCommand::Quit => return Ok(Flow::Quit),
+        MetaCommand::Include { file } => return shell.run_file(&file).await,
+        MetaCommand::Edit { file } => return edit(shell, file).await,
+        MetaCommand::Help { command } => help(shell, command.as_deref())?,
+        MetaCommand::Connect { to, user } => connect(shell, to, user).await?,
+        MetaCommand::ConnectionInfo => connection_info(shell).await?,
+        MetaCommand::Instances => instances(shell)?,
+        MetaCommand::Namespaces => shell.run_generated_sql("SHOW NAMESPACES").await?,
+        MetaCommand::Tables { namespace } => tables(shell, namespace.as_deref()).await?,
+        MetaCommand::Describe { table: Some(table) } => {
             shell
-                .sql_of_command(&format!("SHOW INDEXES FOR TABLE {table}"))
+                .run_generated_sql(&format!("DESCRIBE {table}"))
                 .await?;
         }
-        Command::Indexes { table: None } => shell.sql_of_command("SHOW INDEXES").await?,
-        Command::Jobs => shell.sql_of_command(describe_queries::JOBS).await?,
-        Command::LiveQueries => shell.sql_of_command(describe_queries::LIVE_QUERIES).await?,
-        Command::Cluster => shell.sql_of_command("CLUSTER STATUS").await?,
-        Command::Explain { sql } => {
+        MetaCommand::Describe { table: None } => tables(shell, None).await?,
+        MetaCommand::Users => shell.run_generated_sql(describe_queries::USERS).await?,
+        MetaCommand::Indexes { table: Some(table) } => {
             shell
-                .sql_of_command(&format!("EXPLAIN {}", sql.trim_end_matches(';')))
+                .run_generated_sql(&format!("SHOW INDEXES FOR TABLE {table}"))
                 .await?;
         }
-        Command::Run { target } => shell.run_last(target.as_deref()).await?,
-        Command::RunExpanded => shell.run_last_expanded().await?,
-        Command::Watch { seconds } => shell.watch(seconds.unwrap_or(WATCH_SECONDS)).await?,
-        Command::Subscribe { sql } => live::follow(shell, &live::subscription_of(&sql)).await?,
-        Command::Live { sql } => live::screen(shell, &sql).await?,
-        Command::Consume { topic, group } => live::consume(shell, &topic, &group).await?,
-        Command::Copy { what } => copy(shell, &what).await?,
-        Command::Health => health(shell).await?,
-        Command::Output { target } => redirect(shell, target)?,
-        Command::Echo { text } => {
+        MetaCommand::Indexes { table: None } => shell.run_generated_sql("SHOW INDEXES").await?,
+        MetaCommand::Jobs => shell.run_generated_sql(describe_queries::JOBS).await?,
+        MetaCommand::LiveQueries => {
+            shell
+                .run_generated_sql(describe_queries::LIVE_QUERIES)
+                .await?
+        }
+        MetaCommand::Cluster => shell.run_generated_sql("CLUSTER STATUS").await?,
+        MetaCommand::Explain { sql } => {
+            shell
+                .run_generated_sql(&format!("EXPLAIN {}", sql.trim_end_matches(';')))
+                .await?;
+        }
+        MetaCommand::Run { target } => shell.run_last(target.as_deref()).await?,
+        MetaCommand::RunExpanded => shell.run_last_expanded().await?,
+        MetaCommand::Watch { seconds } => shell.watch(seconds.unwrap_or(WATCH_SECONDS)).await?,
+        MetaCommand::Subscribe { sql } => live::follow(shell, &live::subscription_of(&sql)).await?,
+        MetaCommand::Live { sql } => live::screen(shell, &sql).await?,
+        MetaCommand::Consume { topic, group } => live::consume(shell, &topic, &group).await?,
+        MetaCommand::Copy { what } => copy(shell, &what).await?,
+        MetaCommand::Health => health(shell).await?,
+        MetaCommand::Output { target } => redirect(shell, target)?,
+        MetaCommand::Echo { text } => {
             let line = format!("{}\n", text.join(" "));
             shell.sink.write(line.as_bytes(), Pager::Off)?;
         }
-        Command::Set { name: None, .. } => {
+        MetaCommand::Set { name: None, .. } => {
             for (name, value) in &shell.variables {
-                shell.say(&format!("{name} = {value}"));
+                shell.print_message(&format!("{name} = {value}"));
             }
         }
-        Command::Set {
+        MetaCommand::Set {
             name: Some(name),
             value,
         } => set(shell, name, &value)?,
-        Command::Unset { name } => {
+        MetaCommand::Unset { name } => {
             if shell.variables.remove(&name).is_none() {
                 return Err(Error::UnknownVariable { name });
             }
         }
-        looks @ (Command::Expanded { .. }
-        | Command::Timing { .. }
-        | Command::TuplesOnly { .. }
-        | Command::Format { .. }
-        | Command::Setting { .. }) => change_looks(shell, looks)?,
+        display @ (MetaCommand::Expanded { .. }
+        | MetaCommand::Timing { .. }
+        | MetaCommand::TuplesOnly { .. }
+        | MetaCommand::Format { .. }
+        | MetaCommand::Setting { .. }) => change_display(shell, display)?,
     }
     Ok(Flow::Continue)
 }
 
 impl Shell {
     /// Runs a statement on behalf of a meta-command, without making it the last statement for `\g`.
-    async fn sql_of_command(&mut self, sql: &str) -> Result<(), Error> {
+    async fn run_generated_sql(&mut self, sql: &str) -> Result<(), Error> {
         let last = self.last.take();
         let outcome = self.sql(sql).await;
         self.last = last;
@@ -97,56 +103,56 @@ async fn tables(shell: &mut Shell, namespace: Option<&str>) -> Result<(), Error>
     match namespace {
         Some(name) => {
             shell
-                .sql_of_command(&format!("SHOW TABLES IN {name}"))
+                .run_generated_sql(&format!("SHOW TABLES IN {name}"))
                 .await
         }
         None => describe_queries::tables(shell).await,
     }
 }
 
-fn change_looks(shell: &mut Shell, command: Command) -> Result<(), Error> {
+fn change_display(shell: &mut Shell, command: MetaCommand) -> Result<(), Error> {
     match command {
-        Command::Expanded { state } => {
+        MetaCommand::Expanded { state } => {
             let expanded = shell.style.format == Format::Expanded;
-            shell.style.format = if turned(state, expanded) {
+            shell.style.format = if toggled(state, expanded) {
                 Format::Expanded
             } else {
                 Format::Table
             };
             let word = on_off(shell.style.format == Format::Expanded);
-            shell.say(&format!("Expanded display is {word}."));
+            shell.print_message(&format!("Expanded display is {word}."));
         }
-        Command::Timing { state } => {
-            let shown = turned(state, shell.timing == Timing::Shown);
+        MetaCommand::Timing { state } => {
+            let shown = toggled(state, shell.timing == Timing::Shown);
             shell.timing = if shown { Timing::Shown } else { Timing::Hidden };
-            shell.say(&format!("Timing is {}.", on_off(shown)));
+            shell.print_message(&format!("Timing is {}.", on_off(shown)));
         }
-        Command::TuplesOnly { state } => {
-            let bare = turned(state, shell.style.header == Header::Hidden);
+        MetaCommand::TuplesOnly { state } => {
+            let bare = toggled(state, shell.style.header == Header::Hidden);
             shell.style.header = if bare { Header::Hidden } else { Header::Shown };
             shell.messages = if bare {
                 Messages::Hidden
             } else {
                 Messages::Shown
             };
-            shell.say(&format!("Tuples only is {}.", on_off(bare)));
+            shell.print_message(&format!("Tuples only is {}.", on_off(bare)));
         }
-        Command::Format {
+        MetaCommand::Format {
             format: Some(format),
         } => shell.style.format = format,
-        Command::Format { format: None } => {
-            shell.say(&format!("Format is {}.", name_of(shell.style.format)));
+        MetaCommand::Format { format: None } => {
+            shell.print_message(&format!("Format is {}.", name_of(shell.style.format)));
         }
-        Command::Setting { name: None, .. } => {
-            shell.say(&format!("null    '{}'", shell.style.null));
-            shell.say(&format!("pager   {}", on_off(shell.pager == Pager::On)));
-            shell.say(&format!(
+        MetaCommand::Setting { name: None, .. } => {
+            shell.print_message(&format!("null    '{}'", shell.style.null));
+            shell.print_message(&format!("pager   {}", on_off(shell.pager == Pager::On)));
+            shell.print_message(&format!(
                 "header  {}",
                 on_off(shell.style.header == Header::Shown)
             ));
-            shell.say(&format!("format  {}", name_of(shell.style.format)));
+            shell.print_message(&format!("format  {}", name_of(shell.style.format)));
         }
-        Command::Setting {
+        MetaCommand::Setting {
             name: Some(name),
             value,
         } => change_setting(shell, name, value)?,
@@ -186,7 +192,7 @@ fn change_setting(shell: &mut Shell, name: Setting, value: Option<String>) -> Re
     Ok(())
 }
 
-fn turned(state: Option<Switch>, current: bool) -> bool {
+fn toggled(state: Option<Switch>, current: bool) -> bool {
     match state {
         Some(Switch::On) => true,
         Some(Switch::Off) => false,
@@ -208,11 +214,11 @@ fn name_of(format: Format) -> String {
 
 fn help(shell: &mut Shell, command: Option<&str>) -> Result<(), Error> {
     let text = match command {
-        Some(name) => Command::explanation(name).ok_or_else(|| Error::UnknownCommand {
+        Some(name) => MetaCommand::explanation(name).ok_or_else(|| Error::UnknownCommand {
             name: name.trim_start_matches('\\').to_owned(),
         })?,
         None => {
-            let all = Command::all();
+            let all = MetaCommand::all();
             let width = all
                 .iter()
                 .map(|(usage, _)| usage.chars().count())
@@ -239,7 +245,7 @@ fn set(shell: &mut Shell, name: String, value: &[String]) -> Result<(), Error> {
 }
 
 fn redirect(shell: &mut Shell, target: Option<String>) -> Result<(), Error> {
-    let next = target.map_or(Ok(Sink::Stdout), |target| Sink::to(&target))?;
+    let next = target.map_or(Ok(OutputSink::Stdout), |target| OutputSink::to(&target))?;
     std::mem::replace(&mut shell.sink, next).finish()
 }
 
@@ -283,11 +289,11 @@ async fn edit(shell: &mut Shell, file: Option<PathBuf>) -> Result<Flow, Error> {
     };
     let text = std::fs::read_to_string(path).map_err(read)?;
     if text.as_bytes() == before {
-        shell.say("No changes were made, so nothing was run.");
+        shell.print_message("No changes were made, so nothing was run.");
         return Ok(Flow::Continue);
     }
-    shell.say(text.trim_end());
-    Box::pin(shell.run(Text {
+    shell.print_message(text.trim_end());
+    Box::pin(shell.run(ScriptInput {
         text: &text,
         file: None,
     }))
@@ -295,18 +301,18 @@ async fn edit(shell: &mut Shell, file: Option<PathBuf>) -> Result<Flow, Error> {
 }
 
 async fn connect(shell: &mut Shell, to: String, user: Option<String>) -> Result<(), Error> {
-    let known = Known::load(&shell.folders)?;
-    let mut connection = Connection {
+    let defaults = ConnectionDefaults::load(&shell.directories)?;
+    let mut connection = ConnectionArgs {
         user,
-        ..Connection::default()
+        ..ConnectionArgs::default()
     };
     if to.contains("://") {
         connection.url = Some(to);
     } else {
         connection.instance = Some(to);
     }
-    let target = connection::resolve(&connection, &known)?;
-    let (client, target) = connection::open(target, &shell.folders).await?;
+    let target = connection::resolve(&connection, &defaults)?;
+    let (client, target) = connection::open(target, &shell.directories).await?;
     let before = std::mem::replace(&mut shell.client, client);
     shell.target = target;
     shell.namespace = None;
@@ -320,13 +326,13 @@ async fn connection_info(shell: &Shell) -> Result<(), Error> {
         .results
         .first()
         .map(|result| result.as_user.as_str().to_owned());
-    shell.say(&format!(
+    shell.print_message(&format!(
         "Connected to {} as {}.",
         shell.target.url,
         user.unwrap_or_default()
     ));
     if let Some(namespace) = &shell.namespace {
-        shell.say(&format!("The namespace is {namespace}."));
+        shell.print_message(&format!("The namespace is {namespace}."));
     }
     Ok(())
 }
@@ -335,13 +341,13 @@ async fn copy(shell: &mut Shell, what: &str) -> Result<(), Error> {
     let what = crate::script_parser::substitute(what, &shell.variables)?;
     let namespace = shell.namespace.as_deref();
     let report = transfer::copy(&what, namespace, &shell.client).await?;
-    shell.say(&report.to_string());
+    shell.print_message(&report.to_string());
     match report.end {
-        transfer::End::Interrupted { .. } => Err(Error::Interrupted),
-        transfer::End::Whole if report.refused > 0 => Err(Error::RowsRefused {
-            rows: report.refused,
+        transfer::Completion::Interrupted { .. } => Err(Error::Interrupted),
+        transfer::Completion::Complete if report.rejected > 0 => Err(Error::RowsRejected {
+            rows: report.rejected,
         }),
-        transfer::End::Whole => Ok(()),
+        transfer::Completion::Complete => Ok(()),
     }
 }
 
@@ -358,8 +364,8 @@ async fn health(shell: &mut Shell) -> Result<(), Error> {
 }
 
 fn instances(shell: &mut Shell) -> Result<(), Error> {
-    let known = Known::load(&shell.folders)?;
-    let logins = known.logins.iter().map(|(name, login)| {
+    let defaults = ConnectionDefaults::load(&shell.directories)?;
+    let logins = defaults.logins.iter().map(|(name, login)| {
         vec![
             name.clone(),
             login.url.clone(),
@@ -367,7 +373,7 @@ fn instances(shell: &mut Shell) -> Result<(), Error> {
             "saved login".to_owned(),
         ]
     });
-    let servers = known.servers.iter().map(|server| {
+    let servers = defaults.servers.iter().map(|server| {
         let folder = format!("local server, data in {}", server.data_dir.display());
         vec![String::new(), server.url.clone(), String::new(), folder]
     });

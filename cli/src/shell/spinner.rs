@@ -24,7 +24,7 @@ enum State {
     Waiting,
     Shown(ProgressBar),
     /// The spinner has stopped and must not erase later output.
-    Over,
+    Stopped,
 }
 
 impl Spinner {
@@ -32,7 +32,7 @@ impl Spinner {
     pub fn start(messages: Messages) -> Self {
         let state = Arc::new(Mutex::new(State::Waiting));
         let wanted = messages == Messages::Shown && std::io::stderr().is_terminal();
-        let task = wanted.then(|| tokio::spawn(turn(Arc::clone(&state))));
+        let task = wanted.then(|| tokio::spawn(animate(Arc::clone(&state))));
         Self { state, task }
     }
 }
@@ -40,7 +40,7 @@ impl Spinner {
 impl Drop for Spinner {
     fn drop(&mut self) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if let State::Shown(bar) = std::mem::replace(&mut *state, State::Over) {
+        if let State::Shown(bar) = std::mem::replace(&mut *state, State::Stopped) {
             bar.finish_and_clear();
         }
         if let Some(task) = &self.task {
@@ -49,11 +49,11 @@ impl Drop for Spinner {
     }
 }
 
-async fn turn(state: Arc<Mutex<State>>) {
+async fn animate(state: Arc<Mutex<State>>) {
     tokio::time::sleep(DELAY).await;
     loop {
         match &mut *state.lock().unwrap_or_else(PoisonError::into_inner) {
-            State::Over => return,
+            State::Stopped => return,
             State::Shown(bar) => bar.tick(),
             waiting @ State::Waiting => *waiting = State::Shown(bar()),
         }

@@ -16,7 +16,7 @@ use crate::shell::Interrupts;
 pub async fn read_all(interrupts: &Interrupts) -> Result<Vec<u8>, Error> {
     let mut all = Vec::new();
     loop {
-        interrupts.end(ready()).await?;
+        interrupts.interruptible(ready()).await?;
         let mut stdin = io::stdin().lock();
         // Consume the whole buffer, because the readiness check does not see buffered bytes.
         let length = match stdin.fill_buf() {
@@ -42,13 +42,13 @@ pub async fn read_all(interrupts: &Interrupts) -> Result<Vec<u8>, Error> {
 /// # Errors
 ///
 /// [`Error::Interrupted`] or [`Error::Terminal`].
-pub async fn ask_yes(question: &str, interrupts: &Interrupts) -> Result<bool, Error> {
+pub async fn confirm(question: &str, interrupts: &Interrupts) -> Result<bool, Error> {
     let mut stderr = io::stderr();
     let asked = stderr
         .write_all(question.as_bytes())
         .and_then(|()| stderr.flush());
     asked.map_err(Error::Terminal)?;
-    interrupts.end(ready()).await?;
+    interrupts.interruptible(ready()).await?;
     let mut answer = String::new();
     io::stdin()
         .read_line(&mut answer)

@@ -2,25 +2,25 @@
 
 use kalam_link::Field;
 
-use super::column_names::folded;
+use super::column_names::normalized_name;
 use super::error::Error;
-use super::notices::{Notes, listed};
+use super::notices::{Notices, listed};
 
 /// The mapping from input columns to table columns.
-pub struct Mapping {
+pub struct ColumnMapping {
     /// The table columns that the input may fill.
     pub fields: Vec<Field>,
     /// The names of `fields`, normalized for loose matching.
-    letters: Vec<String>,
+    normalized_names: Vec<String>,
     /// The table columns that `--columns` excludes.
-    unchosen: Vec<String>,
+    excluded: Vec<String>,
     /// For each input column, the index in `fields` that it fills.
     pub targets: Vec<Option<usize>>,
     /// The indexes in `fields` that are filled, in the order of a row's parameters.
     pub filled: Vec<usize>,
 }
 
-impl Mapping {
+impl ColumnMapping {
     /// Creates a mapping for an existing table. `chosen` holds the columns of `--columns`, or is empty for all.
     pub fn new(table: &[Field], chosen: Vec<Field>) -> Self {
         let filled = (0..chosen.len()).collect();
@@ -29,12 +29,15 @@ impl Mapping {
         } else {
             chosen
         };
-        let unchosen = table.iter().filter(|field| !fields.contains(field));
-        let unchosen = unchosen.map(|field| field.name.clone()).collect();
+        let excluded = table.iter().filter(|field| !fields.contains(field));
+        let excluded = excluded.map(|field| field.name.clone()).collect();
         Self {
-            letters: fields.iter().map(|field| folded(&field.name)).collect(),
+            normalized_names: fields
+                .iter()
+                .map(|field| normalized_name(&field.name))
+                .collect(),
             fields,
-            unchosen,
+            excluded,
             targets: Vec::new(),
             filled,
         }
@@ -62,15 +65,15 @@ impl Mapping {
     /// Finds the table column for an input column: an exact match, else a case-insensitive match, else the only column
     /// with the same letters and digits.
     fn target(&self, name: &str, names: &[String]) -> Option<usize> {
-        if self.unchosen.iter().any(|other| other == name) {
+        if self.excluded.iter().any(|other| other == name) {
             return None;
         }
         let own = || self.fields.iter().map(|field| field.name.as_str());
         let loosely = || {
-            let letters = folded(name);
+            let normalized = normalized_name(name);
             let mut like = own()
                 .enumerate()
-                .filter(|(target, _)| self.letters[*target] == letters);
+                .filter(|(target, _)| self.normalized_names[*target] == normalized);
             let (target, own) = like.next().filter(|_| like.next().is_none())?;
             // Do not map `_id` to `id` if the input has both.
             (!names.iter().any(|other| other.eq_ignore_ascii_case(own))).then_some(target)
@@ -102,7 +105,7 @@ impl Mapping {
 
     /// Warns about input columns that the table lacks, and lists the unfilled table columns as likely candidates. Fails
     /// if no column matches.
-    pub fn report(&self, names: &[String], notes: &mut Notes) -> Result<(), Error> {
+    pub fn report(&self, names: &[String], notices: &mut Notices) -> Result<(), Error> {
         let pairs = names.iter().zip(&self.targets);
         let extra = pairs.filter(|(name, target)| target.is_none() && !name.is_empty());
         let extra: Vec<String> = extra.map(|(name, _)| name.clone()).collect();
@@ -124,8 +127,8 @@ impl Mapping {
             listed(&extra)
         );
         match columns.is_empty() {
-            true => notes.warn(left_out),
-            false => notes.warn(format_args!(
+            true => notices.warn(left_out),
+            false => notices.warn(format_args!(
                 "{left_out}; the input has no values for {}",
                 listed(&columns)
             )),

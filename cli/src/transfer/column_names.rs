@@ -7,7 +7,7 @@ use unicode_normalization::char::is_combining_mark;
 const NAME_BYTES_MAX: usize = 63;
 
 /// Normalizes a name so that `Order Id`, `orderId` and `order_id` compare equal.
-pub fn folded(name: &str) -> String {
+pub fn normalized_name(name: &str) -> String {
     without_accents(name).replace(|letter: char| !letter.is_alphanumeric(), "")
 }
 
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_header_gives_a_name_of_letters_digits_and_underscores() {
+    fn any_header_becomes_a_valid_column_name() {
         let long = "a".repeat(NAME_BYTES_MAX);
         let name = |header: &str| column_name(header, 7, |name| name == "id" || name == long);
         assert_eq!(name(" Größe (cm) "), "grosse_cm");

@@ -13,8 +13,8 @@ use kalam_link::core::decimal::Decimal;
 use kalam_link::{DataType, Json, Value};
 
 pub use self::date::DateOrder;
-pub use self::number::{DecimalMark, PointIs};
-pub use self::numeric_time::{Count, Origin, Size, TimeUnit, is_mistakable};
+pub use self::number::{DecimalMark, PointMeaning};
+pub use self::numeric_time::{Magnitude, NumericTime, Origin, TimeUnit, is_mistakable};
 use super::notices::excerpt;
 use super::reader::{Cell, nan_as_null};
 use super::rejection::BadValue;
@@ -33,7 +33,7 @@ pub trait Convention: clap::ValueEnum + Copy + PartialEq + 'static {
     const OPTION: &str;
 
     /// Describes the values of a column that follows this convention.
-    fn form(self) -> &'static str;
+    fn description(self) -> &'static str;
 
     fn all() -> impl Iterator<Item = Self> {
         Self::value_variants().iter().copied()
@@ -42,7 +42,7 @@ pub trait Convention: clap::ValueEnum + Copy + PartialEq + 'static {
 
 /// The format of a column's values.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Form {
+pub struct ColumnFormat {
     pub mark: DecimalMark,
     /// The date order, or `None` if no date in the column is ambiguous.
     pub order: Option<DateOrder>,
@@ -54,17 +54,17 @@ pub struct Form {
 
 /// A change made to a value that the user should be warned about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Remark {
-    Cut,
+pub enum ConversionWarning {
+    Truncated,
     MovedToUtc,
     ShortYear,
     NanAsNull,
 }
 
-impl Remark {
+impl ConversionWarning {
     pub fn text(self) -> &'static str {
         match self {
-            Self::Cut => "digits below the microsecond are truncated",
+            Self::Truncated => "digits below the microsecond are truncated",
             Self::MovedToUtc => "times with an offset are stored as UTC",
             Self::ShortYear => "two-digit years are read as 1930 to 2029",
             Self::NanAsNull => "NaN is stored as NULL",
@@ -75,23 +75,23 @@ impl Remark {
 /// Converts the values of one column to parameters.
 pub struct Converter {
     pub data_type: DataType,
-    pub form: Form,
+    pub format: ColumnFormat,
     /// The value of `--null`.
     pub null: String,
     /// Whether numeric times are sent as numbers instead of ISO 8601 strings.
     pub keeps_numbers: bool,
     /// The warnings so far, without duplicates, in order of first occurrence.
-    pub remarks: Vec<Remark>,
+    pub warnings: Vec<ConversionWarning>,
 }
 
 impl Converter {
     pub fn new(data_type: DataType, null: String) -> Self {
         Self {
             data_type,
-            form: Form::default(),
+            format: ColumnFormat::default(),
             null,
             keeps_numbers: false,
-            remarks: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 
@@ -102,18 +102,18 @@ impl Converter {
             Cell::Text(text) if data_type == DataType::Text => return Ok(Json::from(text)),
             // pandas marks a missing value of any type with NaN.
             Cell::Number("NaN") if !matches!(data_type, DataType::Float | DataType::Double) => {
-                self.remark(Remark::NanAsNull);
+                self.warn(ConversionWarning::NanAsNull);
                 return Ok(Json::Null);
             }
             Cell::Nested(json) if data_type == DataType::Json => match nan_as_null(json) {
                 Some(valid) => {
-                    self.remark(Remark::NanAsNull);
+                    self.warn(ConversionWarning::NanAsNull);
                     Cell::Text(valid.into())
                 }
                 None => Cell::Nested(json),
             },
-            Cell::Cut(value) => {
-                self.remark(Remark::Cut);
+            Cell::Truncated(value) => {
+                self.warn(ConversionWarning::Truncated);
                 Cell::Typed(value)
             }
             other => other,
@@ -133,7 +133,7 @@ impl Converter {
 
     fn convert(&mut self, cell: &Cell<'_>) -> Result<Json, BadValue> {
         let parameter = match (cell, self.data_type) {
-            (Cell::Failed(_), _) => None,
+            (Cell::FormulaError(_), _) => None,
             (_, data_type) if is_time(data_type) => return self.time(cell),
             (_, DataType::Boolean) => boolean(cell.text().trim()).map(Json::Bool),
             (Cell::Typed(value), data_type) => {
@@ -143,8 +143,10 @@ impl Converter {
                 return self.written_number(text.trim(), cell);
             }
             (Cell::Number(digits), data_type) if is_number(data_type) => self.json_number(digits),
-            (Cell::Computed(number), DataType::Double) => Some(Json::from(*number)),
-            (Cell::Computed(_), data_type) if is_number(data_type) => self.number(&cell.text()),
+            (Cell::SpreadsheetNumber(number), DataType::Double) => Some(Json::from(*number)),
+            (Cell::SpreadsheetNumber(_), data_type) if is_number(data_type) => {
+                self.number(&cell.text())
+            }
             (_, DataType::Text | DataType::Json) => self.checked(Json::from(cell.text())),
             (Cell::Nested(json), _) => serde_json::from_str(json)
                 .ok()
@@ -156,10 +158,10 @@ impl Converter {
     }
 
     fn written_number(&self, text: &str, cell: &Cell<'_>) -> Result<Json, BadValue> {
-        let parameter = match number::plain_number(text, self.form.mark) {
+        let parameter = match number::plain_number(text, self.format.mark) {
             Some(plain) => self.number(&plain),
             None if DecimalMark::all().any(|mark| number::plain_number(text, mark).is_some()) => {
-                return Err(other_form(cell, self.form.mark));
+                return Err(format_mismatch(cell, self.format.mark));
             }
             None => number::not_finite(text).and_then(|word| self.checked(Json::from(word))),
         };
@@ -208,9 +210,9 @@ impl Converter {
         }
     }
 
-    fn remark(&mut self, remark: Remark) {
-        if !self.remarks.contains(&remark) {
-            self.remarks.push(remark);
+    fn warn(&mut self, remark: ConversionWarning) {
+        if !self.warnings.contains(&remark) {
+            self.warnings.push(remark);
         }
     }
 }
@@ -236,10 +238,12 @@ impl Cell<'_> {
         match self {
             Self::Null => Cow::Borrowed(""),
             Self::Text(text) => Cow::Borrowed(text),
-            Self::Failed(text) => Cow::Borrowed(text),
+            Self::FormulaError(text) => Cow::Borrowed(text),
             Self::Number(json) | Self::Nested(json) => Cow::Borrowed(json),
-            Self::Computed(number) => number::as_shown(*number).into(),
-            Self::Typed(value) | Self::Cut(value) => text_of(value).unwrap_or_default().into(),
+            Self::SpreadsheetNumber(number) => number::spreadsheet_text(*number).into(),
+            Self::Typed(value) | Self::Truncated(value) => {
+                text_of(value).unwrap_or_default().into()
+            }
         }
     }
 
@@ -255,10 +259,10 @@ pub fn shown(cell: &Cell<'_>) -> String {
     excerpt(&cell.text())
 }
 
-fn other_form<T: Convention>(cell: &Cell<'_>, taken: T) -> BadValue {
-    BadValue::OtherForm {
+fn format_mismatch<T: Convention>(cell: &Cell<'_>, taken: T) -> BadValue {
+    BadValue::FormatMismatch {
         shown: shown(cell),
-        form: taken.form(),
+        form: taken.description(),
         option: T::OPTION,
     }
 }

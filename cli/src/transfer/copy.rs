@@ -17,7 +17,7 @@ use super::{Report, target_table};
 
 /// A parsed `\copy` command.
 #[derive(Clone, Debug)]
-enum Order {
+enum CopyCommand {
     Import(Box<import::Args>),
     Export(export::Args),
 }
@@ -26,30 +26,30 @@ enum Order {
 pub async fn copy(text: &str, namespace: Option<&str>, client: &Client) -> Result<Report, Error> {
     let namespace = namespace.map(str::to_owned);
     match parse(text)? {
-        Order::Import(args) => import(import::Args { namespace, ..*args }, client).await,
-        Order::Export(args) => export(export::Args { namespace, ..args }, client).await,
+        CopyCommand::Import(args) => import(import::Args { namespace, ..*args }, client).await,
+        CopyCommand::Export(args) => export(export::Args { namespace, ..args }, client).await,
     }
 }
 
-fn parse(text: &str) -> Result<Order, Error> {
-    let mut words = Words {
+fn parse(text: &str) -> Result<CopyCommand, Error> {
+    let mut tokens = Tokenizer {
         text,
         rest: text.char_indices().peekable(),
     };
-    let subject = words.subject()?;
-    let columns = words.parenthesised()?.unwrap_or_default();
+    let subject = tokens.subject()?;
+    let columns = tokens.parenthesised()?.unwrap_or_default();
     let columns = list(columns).map(column).collect::<Vec<_>>();
-    let direction = words.word()?.to_ascii_lowercase();
-    let file = words.place(&direction)?;
+    let direction = tokens.word()?.to_ascii_lowercase();
+    let file = tokens.path(&direction)?;
     let mut options = Options::default();
-    options.read(&mut words)?;
+    options.read(&mut tokens)?;
     match direction.as_str() {
         "from" => {
             let Subject::Table(table) = subject else {
-                return Err(problem("cannot import into a query"));
+                return Err(syntax_error("cannot import into a query"));
             };
             if !options.create && !options.key.is_empty() {
-                return Err(problem("`key` requires `create`"));
+                return Err(syntax_error("`key` requires `create`"));
             }
             let mut args = import::Args::new(file, table);
             args.columns = columns;
@@ -60,28 +60,28 @@ fn parse(text: &str) -> Result<Order, Error> {
             args.key = options.key;
             args.resume = options.resume;
             args.rejects = options.rejects;
-            Ok(Order::Import(Box::new(args)))
+            Ok(CopyCommand::Import(Box::new(args)))
         }
         "to" => {
             if options.resume || options.rejects.is_some() {
-                return Err(problem("resume and rejects apply only to an import"));
+                return Err(syntax_error("resume and rejects apply only to an import"));
             }
             if options.create
                 || !options.key.is_empty()
                 || options.reading != ReadOptions::default()
             {
-                return Err(problem(
+                return Err(syntax_error(
                     "an export accepts only format, header, delimiter, null and excel",
                 ));
             }
             let (table, query) = match subject {
                 Subject::Query(query) if columns.is_empty() => (None, Some(query)),
-                Subject::Query(_) => return Err(problem("a column list requires a table")),
+                Subject::Query(_) => return Err(syntax_error("a column list requires a table")),
                 Subject::Table(table) if columns.is_empty() => (Some(table), None),
                 Subject::Table(table) => (None, Some(select(&table, &columns)?)),
             };
             let (format, csv) = (options.format, options.csv);
-            Ok(Order::Export(export::Args {
+            Ok(CopyCommand::Export(export::Args {
                 table,
                 namespace: None,
                 query,
@@ -90,13 +90,13 @@ fn parse(text: &str) -> Result<Order, Error> {
                 csv,
             }))
         }
-        other => Err(problem(&format!(
+        other => Err(syntax_error(&format!(
             "expected `from` or `to`, found `{other}`"
         ))),
     }
 }
 
-fn problem(text: &str) -> Error {
+fn syntax_error(text: &str) -> Error {
     Error::Copy {
         problem: text.to_owned(),
     }
@@ -144,17 +144,17 @@ struct Options {
 }
 
 impl Options {
-    fn read(&mut self, words: &mut Words<'_>) -> Result<(), Error> {
-        if words.peek_is_word() {
-            let word = words.word()?;
+    fn read(&mut self, tokens: &mut Tokenizer<'_>) -> Result<(), Error> {
+        if tokens.peek_is_word() {
+            let word = tokens.word()?;
             if !word.eq_ignore_ascii_case("with") {
-                return Err(problem(&format!("unexpected `{word}`")));
+                return Err(syntax_error(&format!("unexpected `{word}`")));
             }
         }
-        let Some(inside) = words.parenthesised()? else {
-            return words.end();
+        let Some(inside) = tokens.parenthesised()? else {
+            return tokens.end();
         };
-        let mut inner = Words {
+        let mut inner = Tokenizer {
             text: inside,
             rest: inside.char_indices().peekable(),
         };
@@ -169,21 +169,22 @@ impl Options {
             };
             self.set(&name, value)?;
             if !inner.is_at_end() && !inner.take(',') {
-                return Err(problem("expected a comma between options"));
+                return Err(syntax_error("expected a comma between options"));
             }
         }
-        words.end()
+        tokens.end()
     }
 
     fn set(&mut self, name: &str, value: Option<String>) -> Result<(), Error> {
         let needed = || {
             value
                 .clone()
-                .ok_or_else(|| problem(&format!("`{name}` requires a value")))
+                .ok_or_else(|| syntax_error(&format!("`{name}` requires a value")))
         };
         match name {
             "format" => {
-                let format = Format::from_str(&needed()?, true).map_err(|error| problem(&error))?;
+                let format =
+                    Format::from_str(&needed()?, true).map_err(|error| syntax_error(&error))?;
                 self.format = Some(format);
             }
             "header" => self.csv.no_header = !flag(name, value.as_deref())?,
@@ -195,7 +196,7 @@ impl Options {
             "skip_lines" => {
                 let lines = needed()?
                     .parse()
-                    .map_err(|_| problem("`skip_lines` must be a number"))?;
+                    .map_err(|_| syntax_error("`skip_lines` must be a number"))?;
                 self.reading.skip_lines = Some(lines);
             }
             "decimal" => self.reading.decimal.extend(parsed(&needed()?)?),
@@ -205,7 +206,7 @@ impl Options {
             "key" => self.key.extend(list(&needed()?).map(str::to_owned)),
             "resume" => self.resume = flag(name, value.as_deref())?,
             "rejects" => self.rejects = Some(PathBuf::from(needed()?)),
-            _ => return Err(problem(&format!("unknown option `{name}`"))),
+            _ => return Err(syntax_error(&format!("unknown option `{name}`"))),
         }
         Ok(())
     }
@@ -219,19 +220,19 @@ fn flag(name: &str, value: Option<&str>) -> Result<bool, Error> {
     match value.map(str::to_ascii_lowercase).as_deref() {
         None | Some("true" | "on" | "1") => Ok(true),
         Some("false" | "off" | "0") => Ok(false),
-        Some(other) => Err(problem(&format!(
+        Some(other) => Err(syntax_error(&format!(
             "`{name}` must be true or false, not `{other}`"
         ))),
     }
 }
 
 /// A tokenizer for the text of `\copy`.
-struct Words<'a> {
+struct Tokenizer<'a> {
     text: &'a str,
     rest: Peekable<CharIndices<'a>>,
 }
 
-impl<'a> Words<'a> {
+impl<'a> Tokenizer<'a> {
     fn skip_space(&mut self) {
         while self.rest.next_if(|(_, c)| c.is_whitespace()).is_some() {}
     }
@@ -262,7 +263,7 @@ impl<'a> Words<'a> {
     fn end(&mut self) -> Result<(), Error> {
         match self.is_at_end() {
             true => Ok(()),
-            false => Err(problem("unexpected text at the end of the command")),
+            false => Err(syntax_error("unexpected text at the end of the command")),
         }
     }
 
@@ -270,7 +271,7 @@ impl<'a> Words<'a> {
     fn word(&mut self) -> Result<&'a str, Error> {
         self.skip_space();
         let Some(&(begin, _)) = self.rest.peek() else {
-            return Err(problem("the command is not complete"));
+            return Err(syntax_error("the command is not complete"));
         };
         let mut in_quotes = false;
         let mut end = begin;
@@ -283,7 +284,7 @@ impl<'a> Words<'a> {
         }
         match end > begin {
             true => Ok(&self.text[begin..end]),
-            false => Err(problem("expected a word")),
+            false => Err(syntax_error("expected a word")),
         }
     }
 
@@ -299,11 +300,11 @@ impl<'a> Words<'a> {
             }
             value.push(c);
         }
-        Err(problem("a quote is not closed"))
+        Err(syntax_error("a quote is not closed"))
     }
 
     /// Reads a file name. An unquoted `stdin` or `stdout` becomes `-`.
-    fn place(&mut self, direction: &str) -> Result<PathBuf, Error> {
+    fn path(&mut self, direction: &str) -> Result<PathBuf, Error> {
         let is_quoted = self.next_is('\'');
         let name = self.file()?;
         let standard = match direction {
@@ -344,7 +345,7 @@ impl<'a> Words<'a> {
                 _ => {}
             }
         }
-        Err(problem("a parenthesis is not closed"))
+        Err(syntax_error("a parenthesis is not closed"))
     }
 }
 
@@ -353,9 +354,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn imports_are_read_as_psql_reads_them() {
+    fn imports_are_parsed_like_psql() {
         let text = "chat.messages (ID, \"Body\") FROM 'it''s.csv' WITH (format csv, header false, delimiter ';', null 'NULL')";
-        let Order::Import(args) = parse(text).unwrap() else {
+        let CopyCommand::Import(args) = parse(text).unwrap() else {
             panic!("{text}");
         };
         assert_eq!(args.into, "chat.messages");
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn exports_take_tables_columns_and_queries() {
+    fn exports_accept_tables_columns_and_queries() {
         for (text, table, query) in [
             ("a.b to out.csv", Some("a.b"), None),
             (
@@ -386,7 +387,7 @@ mod tests {
                 Some("SELECT ')', f(1) FROM t"),
             ),
         ] {
-            let Order::Export(args) = parse(text).unwrap() else {
+            let CopyCommand::Export(args) = parse(text).unwrap() else {
                 panic!("{text}");
             };
             assert_eq!(
@@ -397,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn standard_input_and_output_have_names() {
+    fn stdin_and_stdout_select_the_standard_streams() {
         let places = [
             ("a to stdout", "-"),
             ("a to 'stdout'", "stdout"),
@@ -406,15 +407,15 @@ mod tests {
         ];
         for (text, place) in places {
             let found = match parse(text).unwrap() {
-                Order::Import(args) => args.file,
-                Order::Export(args) => args.to,
+                CopyCommand::Import(args) => args.file,
+                CopyCommand::Export(args) => args.to,
             };
             assert_eq!(found, PathBuf::from(place), "{text}");
         }
     }
 
     #[test]
-    fn what_is_not_understood_is_named() {
+    fn syntax_errors_name_the_problem() {
         for (text, part) in [
             ("", "not complete"),
             ("a.b into x", "`into`"),

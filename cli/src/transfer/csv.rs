@@ -19,14 +19,14 @@ pub struct Dialect {
 
 /// The parser's state within a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum At {
+enum ParserState {
     FieldStart,
     Unquoted,
     Quoted,
     QuoteInQuoted,
 }
 
-impl At {
+impl ParserState {
     fn after(self, byte: u8, dialect: Dialect) -> Self {
         match (self, byte) {
             (Self::Quoted, b'"') => Self::QuoteInQuoted,
@@ -46,12 +46,12 @@ pub fn next_record(
 ) -> Result<Option<Record>, Error> {
     let line = lines.count + 1;
     let mut bytes = Vec::new();
-    let mut at = At::FieldStart;
+    let mut at = ParserState::FieldStart;
     loop {
         let scanned = bytes.len();
         if !lines.append_to(&mut bytes)? {
             return match at {
-                At::Quoted => Err(Error::OpenQuote { line }),
+                ParserState::Quoted => Err(Error::OpenQuote { line }),
                 _ => Ok(None),
             };
         }
@@ -63,7 +63,7 @@ pub fn next_record(
         if added.contains(&b'"') {
             at = added.iter().fold(at, |at, byte| at.after(*byte, dialect));
         }
-        if at != At::Quoted {
+        if at != ParserState::Quoted {
             lines.strip_end(&mut bytes);
             return Ok(Some(Record { line, bytes }));
         }
@@ -109,9 +109,9 @@ pub fn fields(
 }
 
 /// A field, and the rest of the record after its delimiter.
-type Cut<'a> = (Field<'a>, Option<&'a str>);
+type FieldAndRest<'a> = (Field<'a>, Option<&'a str>);
 
-fn unquoted(text: &str, delimiter: u8, field: usize) -> Result<Cut<'_>, Malformed> {
+fn unquoted(text: &str, delimiter: u8, field: usize) -> Result<FieldAndRest<'_>, Malformed> {
     // Most tools that write TSV do not quote fields, so a quote is an ordinary character there.
     let is_special = |byte: u8| byte == delimiter || (byte == b'"' && delimiter != b'\t');
     let (text, after) = match text.bytes().position(is_special) {
@@ -124,7 +124,7 @@ fn unquoted(text: &str, delimiter: u8, field: usize) -> Result<Cut<'_>, Malforme
 }
 
 /// Parses a quoted field. `text` starts after the opening quote.
-fn quoted(text: &str, delimiter: u8, field: usize) -> Result<Cut<'_>, Malformed> {
+fn quoted(text: &str, delimiter: u8, field: usize) -> Result<FieldAndRest<'_>, Malformed> {
     let mut value = Cow::Borrowed("");
     let mut rest = text;
     loop {
@@ -186,7 +186,11 @@ mod tests {
     };
 
     fn lines(text: &str) -> Lines<&[u8]> {
-        Lines::new(text.as_bytes(), String::new(), LineEnd::of(text.as_bytes()))
+        Lines::new(
+            text.as_bytes(),
+            String::new(),
+            LineEnd::detect(text.as_bytes()),
+        )
     }
 
     fn cut(text: &str) -> Result<Vec<Field<'_>>, Malformed> {
@@ -215,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn records_have_the_line_they_begin_on() {
+    fn records_know_their_first_line() {
         assert_eq!(
             records("a,b\r\n\"x\ny\",\"\"\n1,\n\"q\"\"q\",🦀"),
             [
@@ -243,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_record_says_where() {
+    fn malformed_record_reports_the_field() {
         let of = |text: &str| cut(text).unwrap_err();
         assert_eq!(of("a,5\" disk"), Malformed::QuoteInside { field: 2 });
         assert_eq!(of("\"a\"b,c"), Malformed::AfterQuote { field: 1 });
@@ -256,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_the_same() {
+    fn written_fields_round_trip() {
         let cells = [
             None,
             Some(""),

@@ -7,7 +7,7 @@ use arrow::error::ArrowError;
 use parquet::errors::ParquetError;
 
 use super::file_format::Format;
-use super::format_inference::Question;
+use super::format_inference::Ambiguity;
 use super::notices::listed;
 
 /// An error that aborts an import or export.
@@ -26,11 +26,11 @@ pub enum Error {
     #[error("cannot decode the rows: {0}")]
     Decode(#[source] ArrowError),
     #[error("column `{column}` of type {kind} cannot be written in this format")]
-    NoForm { column: String, kind: String },
+    NotExportable { column: String, kind: String },
     #[error("column `{column}` of type {kind} has values that cannot be converted without loss")]
-    Lost { column: String, kind: String },
+    LossyConversion { column: String, kind: String },
     #[error("column `{column}` of type {kind} has no matching column type")]
-    NoColumnFor { column: String, kind: String },
+    NoColumnType { column: String, kind: String },
     #[error("cannot determine the format of {name}")]
     UnknownFormat { name: String },
     #[error("`{name}` is not a valid table name")]
@@ -60,9 +60,9 @@ pub enum Error {
         columns: Vec<String>,
     },
     #[error("column `{column}`: {question}")]
-    Question {
+    AmbiguousFormat {
         column: String,
-        question: Box<Question>,
+        question: Box<Ambiguity>,
     },
     #[error("{option} does not apply to {format}")]
     NotForFormat {
@@ -81,7 +81,7 @@ pub enum Error {
     #[error("unknown encoding `{name}`")]
     UnknownEncoding { name: String },
     #[error("line {line} is not valid UTF-8 and does not look like Windows-1252")]
-    OtherEncoding {
+    UndetectedEncoding {
         line: u64,
         likely: &'static str,
         word: String,
@@ -102,11 +102,11 @@ pub enum Error {
     #[error("exporting to a workbook is not supported")]
     WorkbookExport,
     #[error("cannot buffer rows in a temporary file: {0}")]
-    Hold(#[source] io::Error),
+    Spool(#[source] io::Error),
     #[error(
         "line {line}: more than {bytes_max} bytes were buffered, and their format is still ambiguous"
     )]
-    TooMuchToHold { line: u64, bytes_max: u64 },
+    SpoolFull { line: u64, bytes_max: u64 },
     #[error(
         "line {line}: the objects have more than {keys_max} different keys, or the keys are too long"
     )]
@@ -144,7 +144,7 @@ pub enum Error {
     #[error(
         "an import of {source_name} was interrupted: {rows} rows were imported, up to line {line}"
     )]
-    BrokenOffBefore {
+    UnfinishedImport {
         source_name: String,
         rows: u64,
         line: u64,
@@ -155,15 +155,15 @@ pub enum Error {
     #[error("{} is not a valid import state file", state.display())]
     MalformedState { state: PathBuf },
     #[error("the import in {} had a different {what}: it was {before}", state.display())]
-    OtherImport {
+    StateMismatch {
         state: PathBuf,
         what: &'static str,
         before: String,
     },
     #[error("cannot resume: the earlier run ended a batch at line {line}, but this run does not")]
-    OtherBatches { line: u64 },
+    BatchMismatch { line: u64 },
     #[error("{refused} rows were rejected, more than --max-rejects {max}")]
-    TooManyRefused { refused: u64, max: u64 },
+    TooManyRejected { refused: u64, max: u64 },
     #[error("cannot get random bytes from the operating system")]
     Random(#[source] getrandom::Error),
     #[error("cannot listen for Ctrl-C: {0}")]
@@ -180,14 +180,14 @@ impl Error {
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             Self::Link(error) => error.hint()?.to_owned(),
-            Self::Question { question, .. } => question.hint(),
-            Self::BrokenOffBefore { state, .. } => {
+            Self::AmbiguousFormat { question, .. } => question.hint(),
+            Self::UnfinishedImport { state, .. } => {
                 format!(
                     "use --resume to continue; to start over, remove {}",
                     state.display()
                 )
             }
-            Self::OtherImport { state, .. } | Self::MalformedState { state } => {
+            Self::StateMismatch { state, .. } | Self::MalformedState { state } => {
                 format!(
                     "to start over, remove {} and omit --resume",
                     state.display()
@@ -201,7 +201,7 @@ impl Error {
                 "the table's columns are {}; if the JSON rows are nested under a key, extract them with `jq .KEY`",
                 listed(columns)
             ),
-            Self::OtherEncoding { likely, word, .. } => {
+            Self::UndetectedEncoding { likely, word, .. } => {
                 format!(
                     "specify the encoding: --encoding {likely} reads '{word}' there; use --encoding windows-1252 for Western European text"
                 )
@@ -243,8 +243,8 @@ impl Error {
             Self::Workbook { .. } => "save it as .xlsx without a password, or as CSV",
             Self::WorkbookTooLarge { .. } => "save the sheet as CSV, which has no size limit",
             Self::WorkbookExport => "export CSV for spreadsheets instead: --to FILE.csv --excel",
-            Self::Hold(_) => "set TMPDIR to use another directory",
-            Self::TooMuchToHold { .. } => {
+            Self::Spool(_) => "set TMPDIR to use another directory",
+            Self::SpoolFull { .. } => {
                 "import a CSV or JSON file instead, or specify --decimal, --date-order and --time-unit"
             }
             Self::NotFromPipe { .. } | Self::ResumeFromPipe => "save the input as a file first",
@@ -252,12 +252,12 @@ impl Error {
             Self::UnknownEncoding { .. } => {
                 "common encodings are utf-8, utf-16le, windows-1252, macintosh, gbk and shift_jis"
             }
-            Self::NoForm { .. } => "CAST it to TEXT in a --query",
-            Self::NoColumnFor { .. } => "use --columns to import the other columns",
+            Self::NotExportable { .. } => "CAST it to TEXT in a --query",
+            Self::NoColumnType { .. } => "use --columns to import the other columns",
             Self::TooManyColumns { .. } => "use --columns to select fewer columns",
             Self::ColumnTwice { .. } => "rename or remove one of the two",
             Self::NothingToResume { .. } => "omit --resume",
-            Self::OtherBatches { .. } => {
+            Self::BatchMismatch { .. } => {
                 "remove the state file, and import again with --on-conflict nothing"
             }
             Self::TableExists { .. } => "omit --create to add the rows to the existing table",

@@ -12,11 +12,11 @@ use futures::TryStreamExt as _;
 use kalam_link::{Client, SqlRequest, StreamFormat};
 
 use super::error::Error;
-use super::file_format::{CsvOptions, Format, Place};
-use super::file_writer::{Sink, Target};
+use super::file_format::{CsvOptions, Format, Location};
+use super::file_writer::{ExportTarget, FileWriter};
 use super::progress::bar;
 use super::target_table::table_name;
-use super::{Direction, End, Report};
+use super::{Completion, Direction, Report};
 
 const EXIT_INTERRUPTED: u8 = 130;
 
@@ -60,10 +60,10 @@ pub struct Args {
 pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     match export(args, client).await {
         Ok(report) => {
-            super::say(&report);
+            super::print_summary(&report);
             Ok(match report.end {
-                End::Whole => ExitCode::SUCCESS,
-                End::Interrupted { .. } => ExitCode::from(EXIT_INTERRUPTED),
+                Completion::Complete => ExitCode::SUCCESS,
+                Completion::Interrupted { .. } => ExitCode::from(EXIT_INTERRUPTED),
             })
         }
         // The reader closed the pipe, which is not a failure.
@@ -75,8 +75,8 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
 /// Exports until the rows run out, Ctrl-C is pressed or an error occurs.
 pub async fn export(args: Args, client: &Client) -> Result<Report, Error> {
     let started = Instant::now();
-    let place = Place::new(args.to.clone());
-    let format = format_of(&args, &place)?;
+    let location = Location::new(args.to.clone());
+    let format = format_of(&args, &location)?;
     let sql = match (&args.query, &args.table) {
         (Some(query), _) => query.clone(),
         (None, Some(table)) => format!("SELECT * FROM {}", table_name(None, table)?),
@@ -94,15 +94,15 @@ pub async fn export(args: Args, client: &Client) -> Result<Report, Error> {
     // Start the query before creating the file, so that a rejected statement leaves no file behind.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
     let interrupted = |rows| {
-        let end = End::Interrupted { resumable: false };
-        Ok(report(&place, rows, started, end))
+        let end = Completion::Interrupted { resumable: false };
+        Ok(report(&location, rows, started, end))
     };
     let chunks = tokio::select! {
         chunks = client.query_stream(request, StreamFormat::Arrow) => chunks?,
         _ = &mut interrupt => return interrupted(0),
     };
-    let mut target = Some(Target::open(&place)?);
-    let mut sink: Option<Sink> = None;
+    let mut target = Some(ExportTarget::open(&location)?);
+    let mut writer: Option<FileWriter> = None;
     let mut decoder = StreamDecoder::new();
     let mut rows = 0_u64;
     let bar = bar(None, "rows");
@@ -121,8 +121,8 @@ pub async fn export(args: Args, client: &Client) -> Result<Report, Error> {
             let Some(batch) = decoder.decode(&mut buffer).map_err(Error::Decode)? else {
                 continue;
             };
-            let sink = begun(&mut sink, &mut target, batch.schema(), format, &args.csv)?;
-            sink.write(&batch)?;
+            let writer = writer_for(&mut writer, &mut target, batch.schema(), format, &args.csv)?;
+            writer.write(&batch)?;
             rows += batch.num_rows() as u64;
             bar.set_message(format!("{rows} rows"));
             bar.tick();
@@ -130,19 +130,19 @@ pub async fn export(args: Args, client: &Client) -> Result<Report, Error> {
     }
     decoder.finish().map_err(Error::Decode)?;
     if let Some(schema) = decoder.schema() {
-        begun(&mut sink, &mut target, schema, format, &args.csv)?;
+        writer_for(&mut writer, &mut target, schema, format, &args.csv)?;
     }
-    if let Some(sink) = sink {
-        sink.finish()?;
+    if let Some(writer) = writer {
+        writer.finish()?;
     }
     bar.finish_and_clear();
-    Ok(report(&place, rows, started, End::Whole))
+    Ok(report(&location, rows, started, Completion::Complete))
 }
 
-fn format_of(args: &Args, place: &Place) -> Result<Format, Error> {
-    let format = match place {
-        Place::Standard => args.format.unwrap_or(Format::Csv),
-        Place::File(_) => place.format(args.format)?,
+fn format_of(args: &Args, location: &Location) -> Result<Format, Error> {
+    let format = match location {
+        Location::Standard => args.format.unwrap_or(Format::Csv),
+        Location::File(_) => location.format(args.format)?,
     };
     match format {
         Format::Xlsx => Err(Error::WorkbookExport),
@@ -151,27 +151,27 @@ fn format_of(args: &Args, place: &Place) -> Result<Format, Error> {
 }
 
 /// Returns the writer, and creates it on the first call, when the schema is known.
-fn begun<'a>(
-    sink: &'a mut Option<Sink>,
-    target: &mut Option<Target>,
+fn writer_for<'a>(
+    writer: &'a mut Option<FileWriter>,
+    target: &mut Option<ExportTarget>,
     schema: SchemaRef,
     format: Format,
     csv: &CsvOptions,
-) -> Result<&'a mut Sink, Error> {
+) -> Result<&'a mut FileWriter, Error> {
     if let Some(target) = target.take() {
-        *sink = Some(Sink::begin(target, schema, format, csv)?);
+        *writer = Some(FileWriter::begin(target, schema, format, csv)?);
     }
-    Ok(sink
+    Ok(writer
         .as_mut()
         .expect("the target is only taken to create the writer"))
 }
 
-fn report(place: &Place, rows: u64, started: Instant, end: End) -> Report {
+fn report(location: &Location, rows: u64, started: Instant, end: Completion) -> Report {
     Report {
         direction: Direction::Export,
-        to: match place {
-            Place::Standard => "standard output".to_owned(),
-            Place::File(path) => path.display().to_string(),
+        to: match location {
+            Location::Standard => "standard output".to_owned(),
+            Location::File(path) => path.display().to_string(),
         },
         rows,
         rows_of_this_run: rows,

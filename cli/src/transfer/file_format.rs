@@ -34,7 +34,7 @@ impl Format {
         matches!(self, Self::Ndjson | Self::Json)
     }
 
-    fn of_extension(path: &Path) -> Option<Self> {
+    fn from_extension(path: &Path) -> Option<Self> {
         let extension = path.extension()?.to_str()?.to_ascii_lowercase();
         Some(match extension.as_str() {
             "csv" => Self::Csv,
@@ -63,12 +63,12 @@ impl std::fmt::Display for Format {
 
 /// A file, or standard input or output.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     Standard,
     File(PathBuf),
 }
 
-impl Place {
+impl Location {
     pub fn new(path: PathBuf) -> Self {
         if path.as_os_str() == "-" {
             Self::Standard
@@ -92,13 +92,15 @@ impl Place {
 
     /// Determines an input's format, looking past a compression suffix as in `rows.csv.gz`.
     pub fn input_format(&self, given: Option<Format>) -> Result<Format, Error> {
-        let is_packed = |path: &Path| {
+        let is_compressed = |path: &Path| {
             path.extension().is_some_and(|end| {
                 end.eq_ignore_ascii_case("gz") || end.eq_ignore_ascii_case("zst")
             })
         };
         let inside = match self {
-            Self::File(path) if is_packed(path) => Format::of_extension(&path.with_extension("")),
+            Self::File(path) if is_compressed(path) => {
+                Format::from_extension(&path.with_extension(""))
+            }
             _ => None,
         };
         self.format(given.or(inside))
@@ -107,7 +109,7 @@ impl Place {
     pub fn format(&self, given: Option<Format>) -> Result<Format, Error> {
         let by_name = match self {
             Self::Standard => None,
-            Self::File(path) => Format::of_extension(path),
+            Self::File(path) => Format::from_extension(path),
         };
         given.or(by_name).ok_or_else(|| Error::UnknownFormat {
             name: self.to_string(),
@@ -115,7 +117,7 @@ impl Place {
     }
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for Location {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Standard => f.write_str("the standard stream"),
@@ -170,8 +172,8 @@ impl CsvOptions {
 
     /// Returns the `--delimiter`, or the format's default.
     pub fn delimiter_byte(&self, format: Format) -> u8 {
-        let usual = if format == Format::Tsv { '\t' } else { ',' };
-        u8::try_from(self.delimiter.unwrap_or(usual)).expect("`delimiter` accepts only ASCII")
+        let default = if format == Format::Tsv { '\t' } else { ',' };
+        u8::try_from(self.delimiter.unwrap_or(default)).expect("`delimiter` accepts only ASCII")
     }
 }
 
@@ -189,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_for_null_is_one_field() {
+    fn null_string_must_be_one_field() {
         let check = |null: &str| {
             let (delimiter, null) = (Some(';'), null.to_owned());
             let options = CsvOptions {

@@ -13,16 +13,16 @@ use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
 use tempfile::NamedTempFile;
 
-use self::text::Text;
+use self::text::TextWriter;
 use super::error::Error;
-use super::file_format::{CsvOptions, Format, Place};
+use super::file_format::{CsvOptions, Format, Location};
 
 /// Paths of descriptors that the process already has open. They are appended to, because the caller may already have
 /// written to them.
 const DESCRIPTORS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc/self/fd"];
 
 /// The destination of an export.
-pub struct Target {
+pub struct ExportTarget {
     name: String,
     out: Out,
 }
@@ -36,12 +36,12 @@ enum Out {
     File(NamedTempFile, PathBuf),
 }
 
-impl Target {
-    pub fn open(place: &Place) -> Result<Self, Error> {
-        let name = place.to_string();
-        let out = match place {
-            Place::Standard => Ok(Out::Standard(io::stdout())),
-            Place::File(path) => Out::open(path),
+impl ExportTarget {
+    pub fn open(location: &Location) -> Result<Self, Error> {
+        let name = location.to_string();
+        let out = match location {
+            Location::Standard => Ok(Out::Standard(io::stdout())),
+            Location::File(path) => Out::open(path),
         };
         match out {
             Ok(out) => Ok(Self { name, out }),
@@ -69,22 +69,26 @@ impl Target {
 
 impl Out {
     fn open(path: &Path) -> io::Result<Self> {
-        let there = std::fs::metadata(path).ok();
+        let existing = std::fs::metadata(path).ok();
         let is_open = DESCRIPTORS.iter().any(|open| path.starts_with(open));
-        if is_open || there.as_ref().is_some_and(|there| !there.is_file()) {
+        if is_open
+            || existing
+                .as_ref()
+                .is_some_and(|existing| !existing.is_file())
+        {
             return Ok(Self::Special(File::options().append(true).open(path)?));
         }
         // Resolve symlinks, so that a link to the old file points to the new one.
-        let path = match there {
+        let path = match existing {
             Some(_) => path.canonicalize()?,
             None => path.to_owned(),
         };
-        let folder = match path.parent() {
-            Some(folder) if !folder.as_os_str().is_empty() => folder,
+        let directory = match path.parent() {
+            Some(directory) if !directory.as_os_str().is_empty() => directory,
             _ => Path::new("."),
         };
         // Check the directory first, so that an error does not mention a temporary file that the user never named.
-        std::fs::metadata(folder)?;
+        std::fs::metadata(directory)?;
         let mut builder = tempfile::Builder::new();
         builder.prefix(".kalam-export-");
         #[cfg(unix)]
@@ -92,10 +96,10 @@ impl Out {
             use std::os::unix::fs::PermissionsExt as _;
             // Keep the permissions of the file being replaced. A new file gets the default permissions, restricted by
             // the umask.
-            let mode = there.map_or(0o666, |there| there.permissions().mode() & 0o777);
+            let mode = existing.map_or(0o666, |existing| existing.permissions().mode() & 0o777);
             builder.permissions(std::fs::Permissions::from_mode(mode));
         }
-        Ok(Self::File(builder.tempfile_in(folder)?, path))
+        Ok(Self::File(builder.tempfile_in(directory)?, path))
     }
 }
 
@@ -105,7 +109,7 @@ fn persist(file: NamedTempFile, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-impl Write for Target {
+impl Write for ExportTarget {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match &mut self.out {
             Out::Standard(out) => out.write(bytes),
@@ -124,17 +128,17 @@ impl Write for Target {
 }
 
 /// A writer for one of the export formats.
-pub enum Sink {
-    Text(Text),
+pub enum FileWriter {
+    Text(TextWriter),
     Parquet {
         name: String,
-        writer: Box<ArrowWriter<Target>>,
+        writer: Box<ArrowWriter<ExportTarget>>,
     },
 }
 
-impl Sink {
+impl FileWriter {
     pub fn begin(
-        target: Target,
+        target: ExportTarget,
         schema: SchemaRef,
         format: Format,
         csv: &CsvOptions,
@@ -153,7 +157,7 @@ impl Sink {
                 Err(source) => Err(Error::WriteParquet { name, source }),
             };
         }
-        Text::begin(target, &schema, format, csv).map(Self::Text)
+        TextWriter::begin(target, &schema, format, csv).map(Self::Text)
     }
 
     pub fn write(&mut self, batch: &RecordBatch) -> Result<(), Error> {
@@ -188,13 +192,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_is_replaced_keeps_its_rights_and_its_links() {
-        let folder = tempfile::tempdir().unwrap();
-        let (file, link) = (folder.path().join("a.csv"), folder.path().join("link.csv"));
+    fn replaced_file_keeps_its_permissions_and_symlinks() {
+        let directory = tempfile::tempdir().unwrap();
+        let (file, link) = (
+            directory.path().join("a.csv"),
+            directory.path().join("link.csv"),
+        );
         std::fs::write(&file, "old").unwrap();
         std::fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
         symlink("a.csv", &link).unwrap();
-        let mut target = Target::open(&Place::File(link.clone())).unwrap();
+        let mut target = ExportTarget::open(&Location::File(link.clone())).unwrap();
         target.write_all(b"new").unwrap();
         target.close().unwrap();
         assert!(link.is_symlink());
@@ -204,11 +211,11 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_open_already_is_gone_on_with() {
+    fn already_open_file_is_appended_to() {
         let file = NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "first\n").unwrap();
         let descriptor = format!("/proc/self/fd/{}", file.as_file().as_raw_fd());
-        let mut target = Target::open(&Place::File(descriptor.into())).unwrap();
+        let mut target = ExportTarget::open(&Location::File(descriptor.into())).unwrap();
         target.write_all(b"second\n").unwrap();
         target.close().unwrap();
         let text = std::fs::read_to_string(file.path()).unwrap();

@@ -8,112 +8,118 @@ mod time_unit;
 
 use kalam_link::Field;
 
+pub use self::candidates::{Ambiguity, SampleValue};
 use self::candidates::{Evidence, Verdict, agreed};
-pub use self::candidates::{Question, Witness};
-use self::decimal_mark::Marks;
-use self::time_unit::Units;
-use super::convert::date::{Written, begins_as_iso};
-use super::convert::{self, Convention, Count, DateOrder, DecimalMark, Form, PointIs};
+use self::decimal_mark::DecimalMarkInference;
+use self::time_unit::TimeUnitInference;
+use super::convert::date::{ParsedDateTime, begins_as_iso};
+use super::convert::{
+    self, ColumnFormat, Convention, DateOrder, DecimalMark, NumericTime, PointMeaning,
+};
 use super::input_options::{ReadOptions, given_for};
-use super::notices::Notes;
+use super::notices::Notices;
 use super::reader::Cell;
 
 /// The evidence collected from the values of one column.
-pub struct Survey {
+pub struct FormatInference {
     field: Field,
-    marks: Marks,
+    marks: DecimalMarkInference,
     orders: Evidence<DateOrder>,
     /// The first date whose meaning depends on the order.
-    open_date: Option<Witness>,
-    units: Units,
+    ambiguous_date: Option<SampleValue>,
+    units: TimeUnitInference,
 }
 
 /// The conventions that all columns of the input agree on. They apply to a column whose own values are ambiguous, and
 /// only once the whole input has been read.
 #[derive(Clone, Copy)]
-pub struct Whole {
+pub struct InputConventions {
     mark: Option<DecimalMark>,
     order: Option<DateOrder>,
 }
 
-impl Whole {
-    pub fn of<'a>(surveys: impl Iterator<Item = &'a Survey> + Clone) -> Self {
+impl InputConventions {
+    pub fn from_columns<'a>(inferences: impl Iterator<Item = &'a FormatInference> + Clone) -> Self {
         Self {
-            mark: agreed(surveys.clone().map(|survey| &survey.marks.evidence)),
-            order: agreed(surveys.map(|survey| &survey.orders)),
+            mark: agreed(
+                inferences
+                    .clone()
+                    .map(|inference| &inference.marks.evidence),
+            ),
+            order: agreed(inferences.map(|inference| &inference.orders)),
         }
     }
 }
 
-impl Survey {
-    pub fn new(field: Field, point: PointIs) -> Self {
+impl FormatInference {
+    pub fn new(field: Field, point: PointMeaning) -> Self {
         Self {
-            marks: Marks::new(field.data_type, point),
+            marks: DecimalMarkInference::new(field.data_type, point),
             orders: Evidence::new(),
-            open_date: None,
-            units: Units::new(field.data_type),
+            ambiguous_date: None,
+            units: TimeUnitInference::new(field.data_type),
             field,
         }
     }
 
-    pub fn see(&mut self, cell: &Cell<'_>, line: u64) {
-        let witness = || Witness {
+    pub fn observe(&mut self, cell: &Cell<'_>, line: u64) {
+        let sample = || SampleValue {
             line,
             shown: convert::shown(cell),
         };
         match cell {
             Cell::Text(text) if convert::is_number(self.field.data_type) => {
-                self.marks.see(text.trim(), witness)
+                self.marks.observe(text.trim(), sample)
             }
             _ if !convert::is_time(self.field.data_type) => {}
             Cell::Text(text) if begins_as_iso(text) => self.units.has_written_times = true,
-            _ => match (Count::of(cell), cell) {
-                (Some(count), _) => self.units.see(count, witness),
-                (None, Cell::Text(text)) => self.see_date(text.trim(), witness),
+            _ => match (NumericTime::from_cell(cell), cell) {
+                (Some(count), _) => self.units.observe(count, sample),
+                (None, Cell::Text(text)) => self.observe_date(text.trim(), sample),
                 (None, _) => {}
             },
         }
     }
 
-    fn see_date(&mut self, text: &str, witness: impl Fn() -> Witness) {
-        let Some(written) = Written::read(text) else {
+    fn observe_date(&mut self, text: &str, sample: impl Fn() -> SampleValue) {
+        let Some(written) = ParsedDateTime::read(text) else {
             return;
         };
         self.units.has_written_times = true;
-        if let Some(date) = written.date.filter(|date| date.own_order.is_none())
+        if let Some(date) = written.date.filter(|date| date.implied_order.is_none())
             && self
                 .orders
-                .see(|order| date.in_usual_order(order), &witness)
+                .observe(|order| date.in_usual_order(order), &sample)
         {
-            self.open_date.get_or_insert_with(witness);
+            self.ambiguous_date.get_or_insert_with(sample);
         }
     }
 
     /// Decides the column's format and prints what was inferred. Without the input-wide conventions, more values may
     /// still follow.
-    pub fn form(
+    pub fn infer(
         &mut self,
         options: &ReadOptions,
-        whole: Option<Whole>,
-        notes: &mut Notes,
-    ) -> Result<Form, Question> {
+        conventions: Option<InputConventions>,
+        notices: &mut Notices,
+    ) -> Result<ColumnFormat, Ambiguity> {
         let name = &self.field.name;
         let mark = match given_for(&options.decimal, name) {
             Some(given) => given,
-            None => said(self.marks.decide(whole)?, name, notes).unwrap_or_default(),
+            None => announce(self.marks.decide(conventions)?, name, notices).unwrap_or_default(),
         };
         let order = match given_for(&options.date_order, name) {
-            None => said(self.order(whole)?, name, notes),
+            None => announce(self.order(conventions)?, name, notices),
             given => given,
         };
         let (unit, is_unit_certain) = match given_for(&options.time_unit, name) {
             None => (
-                self.units.decide(whole, name, notes)?,
+                self.units.decide(conventions, name, notices)?,
                 self.units.is_certain(),
             ),
             given => (given, true),
         };
-        Ok(Form {
+        Ok(ColumnFormat {
             mark,
             order,
             unit,
@@ -121,19 +127,21 @@ impl Survey {
         })
     }
 
-    fn order(&self, whole: Option<Whole>) -> Result<Option<DateOrder>, Question> {
-        match (self.orders.verdict(), &self.open_date) {
+    fn order(&self, conventions: Option<InputConventions>) -> Result<Option<DateOrder>, Ambiguity> {
+        match (self.orders.verdict(), &self.ambiguous_date) {
             (Verdict::Only(order), _) => Ok(Some(order)),
             (Verdict::Mixed(question), _) => Err(question),
-            (Verdict::Open(_), None) => Ok(None),
-            (Verdict::Open(orders), Some(date)) => match whole.and_then(|whole| whole.order) {
-                Some(order) if orders.contains(&order) => Ok(Some(order)),
-                _ => Err(Question::between(&orders, date)),
-            },
+            (Verdict::Undecided(_), None) => Ok(None),
+            (Verdict::Undecided(orders), Some(date)) => {
+                match conventions.and_then(|conventions| conventions.order) {
+                    Some(order) if orders.contains(&order) => Ok(Some(order)),
+                    _ => Err(Ambiguity::between(&orders, date)),
+                }
+            }
         }
     }
 }
 
-fn said<T: Convention>(found: Option<T>, column: &str, notes: &mut Notes) -> Option<T> {
-    found.inspect(|found| notes.note(format_args!("{column}: {}", found.form())))
+fn announce<T: Convention>(found: Option<T>, column: &str, notices: &mut Notices) -> Option<T> {
+    found.inspect(|found| notices.note(format_args!("{column}: {}", found.description())))
 }

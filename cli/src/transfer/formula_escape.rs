@@ -4,19 +4,19 @@ use std::borrow::Cow;
 
 /// Prefixes formula-like text with an apostrophe. Text that is already prefixed gets another one, so that `unescape`
 /// restores every value exactly.
-pub fn guarded(text: &str) -> Cow<'_, str> {
-    match needs_guard(text) {
+pub fn escape(text: &str) -> Cow<'_, str> {
+    match needs_escape(text) {
         true => Cow::Owned(format!("'{text}")),
         false => Cow::Borrowed(text),
     }
 }
 
 /// Removes the apostrophe that `escape` added. Returns `None` if there is none.
-pub fn unguarded(text: &str) -> Option<&str> {
-    text.strip_prefix('\'').filter(|rest| needs_guard(rest))
+pub fn unescape(text: &str) -> Option<&str> {
+    text.strip_prefix('\'').filter(|rest| needs_escape(rest))
 }
 
-fn needs_guard(text: &str) -> bool {
+fn needs_escape(text: &str) -> bool {
     let text = text.trim_start_matches(['\'', ' ']);
     text.starts_with(['=', '+', '-', '@', '\t', '\r', '\n'])
 }

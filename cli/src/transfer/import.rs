@@ -17,21 +17,21 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use self::drop_new_table::{NewTable, drop_table};
-use self::prepare::{Begun, begin};
+use self::prepare::{PreparedImport, prepare};
 use super::error::Error;
-use super::file_format::{CsvOptions, Format, Place};
+use super::file_format::{CsvOptions, Format, Location};
 use super::input_options::ReadOptions;
-use super::insert_batches::{Batch, Writer, cut};
-use super::notices::Notes;
+use super::insert_batches::{Batch, BatchWriter, split_into_batches};
+use super::notices::Notices;
 use super::progress::{Progress, bar, style};
-use super::reader::{Input, Watch};
-use super::row_source::Source;
-use super::state_file::State;
+use super::reader::{Input, ReadMonitor};
+use super::row_source::RowSource;
+use super::state_file::ImportState;
 use super::target_table::OnConflict;
-use super::{Direction, End, Report};
-use crate::output::counted;
+use super::{Completion, Direction, Report};
+use crate::output::pluralize;
 
-const EXIT_REFUSED: u8 = 1;
+const EXIT_REJECTED: u8 = 1;
 /// 128 + SIGINT.
 const EXIT_INTERRUPTED: u8 = 130;
 
@@ -77,7 +77,7 @@ pub struct Args {
     #[command(flatten)]
     pub reading: ReadOptions,
     #[command(flatten)]
-    pub sending: Sending,
+    pub sending: SendOptions,
     /// Write rejected rows to a file, one JSON object per line
     #[arg(long, value_name = "FILE")]
     pub rejects: Option<PathBuf>,
@@ -95,7 +95,7 @@ pub struct Args {
 /// The options that control how rows are sent.
 #[derive(clap::Args, Clone, Debug)]
 #[command(next_help_heading = "Sending")]
-pub struct Sending {
+pub struct SendOptions {
     /// Rows per statement; reduced automatically for wide or large rows
     #[arg(long, value_name = "N", default_value = "1000", value_parser = clap::value_parser!(u32).range(1..=65_535))]
     pub batch_rows: u32,
@@ -107,7 +107,7 @@ pub struct Sending {
     pub on_conflict: OnConflict,
 }
 
-impl Default for Sending {
+impl Default for SendOptions {
     fn default() -> Self {
         Self {
             batch_rows: 1000,
@@ -130,7 +130,7 @@ impl Args {
             key: Vec::new(),
             csv: CsvOptions::default(),
             reading: ReadOptions::default(),
-            sending: Sending::default(),
+            sending: SendOptions::default(),
             rejects: None,
             max_rejects: None,
             resume: false,
@@ -141,11 +141,11 @@ impl Args {
 
 pub async fn run(args: Box<Args>, client: &Client) -> Result<ExitCode, Error> {
     let report = import(*args, client).await?;
-    super::say(&report);
+    super::print_summary(&report);
     Ok(match report.end {
-        End::Interrupted { .. } => ExitCode::from(EXIT_INTERRUPTED),
-        End::Whole if report.refused > 0 => ExitCode::from(EXIT_REFUSED),
-        End::Whole => ExitCode::SUCCESS,
+        Completion::Interrupted { .. } => ExitCode::from(EXIT_INTERRUPTED),
+        Completion::Complete if report.rejected > 0 => ExitCode::from(EXIT_REJECTED),
+        Completion::Complete => ExitCode::SUCCESS,
     })
 }
 
@@ -153,18 +153,28 @@ pub async fn run(args: Box<Args>, client: &Client) -> Result<ExitCode, Error> {
 pub async fn import(args: Args, client: &Client) -> Result<Report, Error> {
     let started = Instant::now();
     let input = input_of(&args)?;
-    let watch = Arc::clone(&input.watch);
+    let watch = Arc::clone(&input.monitor);
     let mut interrupts = signal(SignalKind::interrupt()).map_err(Error::Interrupts)?;
     let bar = bar(None, "rows");
     let mut new_table = None;
     let outcome = tokio::select! {
-        begun = begin(&args, input, client, &bar, &mut new_table) => begun.map(Some),
+        prepared = prepare(&args, input, client, &bar, &mut new_table) => prepared.map(Some),
         _ = interrupts.recv() => Ok(None),
     };
     let report = match outcome {
-        Ok(Some(begun)) => send(&args, begun, client, &bar, &mut interrupts, &mut new_table).await,
+        Ok(Some(prepared)) => {
+            send(
+                &args,
+                prepared,
+                client,
+                &bar,
+                &mut interrupts,
+                &mut new_table,
+            )
+            .await
+        }
         Ok(None) => Ok(Report {
-            end: End::Interrupted { resumable: false },
+            end: Completion::Interrupted { resumable: false },
             ..Report::default()
         }),
         Err(error) => Err(error),
@@ -173,8 +183,8 @@ pub async fn import(args: Args, client: &Client) -> Result<Report, Error> {
     let succeeded = matches!(
         report,
         Ok(Report {
-            end: End::Whole,
-            refused: 0,
+            end: Completion::Complete,
+            rejected: 0,
             ..
         })
     );
@@ -196,18 +206,18 @@ pub async fn import(args: Args, client: &Client) -> Result<Report, Error> {
 /// Sends all batches. The returned report has only the counts and the completion status.
 async fn send(
     args: &Args,
-    begun: Begun,
+    prepared: PreparedImport,
     client: &Client,
     bar: &ProgressBar,
     interrupts: &mut Signal,
     new_table: &mut NewTable,
 ) -> Result<Report, Error> {
-    let Begun {
+    let PreparedImport {
         source,
         table,
         state,
         state_path,
-    } = begun;
+    } = prepared;
     show_length(bar, &source);
     let has_state_file = state_path.is_some();
     let progress = Progress::begin(
@@ -216,17 +226,17 @@ async fn send(
         args.rejects.as_deref(),
         bar.clone(),
     )?;
-    let run = Run {
-        writer: Writer {
+    let run = ImportRun {
+        writer: BatchWriter {
             client: client.clone(),
             on_conflict: args.sending.on_conflict,
             table,
-            ids_forgotten: state.ids_forgotten,
+            request_ids_expired: state.ids_forgotten,
             progress: Arc::new(Mutex::new(progress)),
         },
         in_flight: args.sending.in_flight as usize,
         max_rejects: args.max_rejects,
-        watch: Arc::clone(&source.input.watch),
+        watch: Arc::clone(&source.input.monitor),
         bar: bar.clone(),
         rows_before: state.rows,
         started: Instant::now(),
@@ -244,12 +254,12 @@ async fn send(
     let keeps_rows = may_have_stored && new_table.is_none();
     match driven {
         Ok(false) | Err(_) if keeps_rows => progress.save()?,
-        _ => progress.end()?,
+        _ => progress.finish()?,
     }
     let state = &progress.state;
     if driven.is_err() && keeps_rows && state.rows > 0 {
-        let (rows, line) = (counted(state.rows, "row"), state.last_line);
-        Notes::new(bar.clone()).note(format_args!(
+        let (rows, line) = (pluralize(state.rows, "row"), state.last_line);
+        Notices::new(bar.clone()).note(format_args!(
             "imported {rows} before the error, up to line {line}"
         ));
     }
@@ -257,19 +267,19 @@ async fn send(
     Ok(Report {
         rows: state.rows,
         rows_of_this_run: state.rows - run.rows_before,
-        refused: state.refused,
+        rejected: state.refused,
         skipped: state.skipped,
         last_line: state.last_line,
         end: if driven? {
-            End::Whole
+            Completion::Complete
         } else {
-            End::Interrupted { resumable }
+            Completion::Interrupted { resumable }
         },
         ..Report::default()
     })
 }
 
-fn show_length(bar: &ProgressBar, source: &Source) {
+fn show_length(bar: &ProgressBar, source: &RowSource) {
     let unit = match source.input.format {
         Format::Parquet | Format::Xlsx => "rows",
         Format::Csv | Format::Tsv | Format::Ndjson | Format::Json => "bytes",
@@ -280,17 +290,17 @@ fn show_length(bar: &ProgressBar, source: &Source) {
 
 /// Describes the input, and checks that `--rejects` would not overwrite it.
 fn input_of(args: &Args) -> Result<Input, Error> {
-    let place = Place::new(args.file.clone());
-    if let Some(path) = args.rejects.as_ref().filter(|path| place.reads(path)) {
+    let location = Location::new(args.file.clone());
+    if let Some(path) = args.rejects.as_ref().filter(|path| location.reads(path)) {
         return Err(Error::RejectsAreInput { path: path.clone() });
     }
     Ok(Input {
-        format: place.input_format(args.format)?,
-        place,
+        format: location.input_format(args.format)?,
+        location,
         columns: args.columns.clone(),
         csv: args.csv.clone(),
         options: args.reading.clone(),
-        watch: Arc::default(),
+        monitor: Arc::default(),
     })
 }
 
@@ -300,13 +310,13 @@ fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
 
 /// Reads the input on a detached thread. It is never joined, because it may block forever on an idle pipe.
 fn read(
-    mut source: Source,
-    state: State,
+    mut source: RowSource,
+    state: ImportState,
     sender: mpsc::Sender<Batch>,
 ) -> oneshot::Receiver<Result<(), Error>> {
     let (done, outcome) = oneshot::channel();
     std::thread::spawn(move || {
-        let outcome = cut(&mut source, &state, &sender);
+        let outcome = split_into_batches(&mut source, &state, &sender);
         // Send the outcome before closing the channel, so that it is available when the receiver sees the end.
         let _ = done.send(outcome);
         drop(sender);
@@ -315,17 +325,17 @@ fn read(
 }
 
 /// The sending phase of an import.
-struct Run {
-    writer: Writer,
+struct ImportRun {
+    writer: BatchWriter,
     in_flight: usize,
     max_rejects: Option<u64>,
-    watch: Arc<Watch>,
+    watch: Arc<ReadMonitor>,
     bar: ProgressBar,
     rows_before: u64,
     started: Instant,
 }
 
-impl Run {
+impl ImportRun {
     /// Sends batches until the input ends, and returns false if interrupted.
     ///
     /// After Ctrl-C it waits for the requests in flight, so that the counts are exact. A second Ctrl-C stops waiting,
@@ -356,7 +366,9 @@ impl Run {
                 }
             };
             let Some(done) = next else { break };
-            if let Err(error) = done.and_then(|(number, written)| self.note(number, written)) {
+            if let Err(error) =
+                done.and_then(|(number, written)| self.record_batch(number, written))
+            {
                 failure.get_or_insert(error);
                 stop.notify_one();
             }
@@ -373,7 +385,11 @@ impl Run {
         }
     }
 
-    fn note(&self, number: u64, written: super::progress::Written) -> Result<(), Error> {
+    fn record_batch(
+        &self,
+        number: u64,
+        written: super::progress::BatchOutcome,
+    ) -> Result<(), Error> {
         let mut progress = lock(&self.writer.progress);
         progress.finished(number, written)?;
         let state = &progress.state;
@@ -387,7 +403,7 @@ impl Run {
         match self.max_rejects {
             Some(max) if state.refused > max => {
                 let refused = state.refused;
-                Err(Error::TooManyRefused { refused, max })
+                Err(Error::TooManyRejected { refused, max })
             }
             _ => Ok(()),
         }

@@ -10,10 +10,10 @@ use kalam_link::{Client, Error as LinkError, ErrorCode, Field, SqlRequest, Trans
 use tokio::sync::mpsc;
 
 use super::error::Error;
-use super::progress::{Progress, Refused, Written};
-use super::row_source::{Params, Row, Source};
-use super::state_file::State;
-use super::target_table::{OnConflict, Table, quoted};
+use super::progress::{BatchOutcome, Progress, RejectedRow};
+use super::row_source::{Params, Row, RowSource};
+use super::state_file::ImportState;
+use super::target_table::{OnConflict, TargetTable, quoted};
 
 /// The server's limit on parameters per statement.
 const PARAMETERS_MAX: usize = 65_535;
@@ -29,7 +29,7 @@ pub struct Batch {
     pub columns: Vec<Field>,
     pub rows: Vec<ReadyRow>,
     /// The rows in this range of the input that could not be converted.
-    pub refused: Vec<Refused>,
+    pub rejected: Vec<RejectedRow>,
     pub last_line: u64,
 }
 
@@ -42,7 +42,11 @@ pub struct ReadyRow {
 
 /// Splits the input into batches until it ends or the receiver is dropped. Splitting is deterministic, so the batches
 /// that `state` records as done can be skipped.
-pub fn cut(source: &mut Source, state: &State, sender: &mpsc::Sender<Batch>) -> Result<(), Error> {
+pub fn split_into_batches(
+    source: &mut RowSource,
+    state: &ImportState,
+    sender: &mpsc::Sender<Batch>,
+) -> Result<(), Error> {
     let mut number = 0;
     let mut batch = Vec::new();
     let mut bytes = 0;
@@ -68,7 +72,7 @@ pub fn cut(source: &mut Source, state: &State, sender: &mpsc::Sender<Batch>) -> 
         let ready = ready(number, source.fields(), std::mem::take(&mut batch));
         bytes = 0;
         if number + 1 == state.batches && ready.last_line != state.last_line {
-            return Err(Error::OtherBatches {
+            return Err(Error::BatchMismatch {
                 line: state.last_line,
             });
         }
@@ -86,7 +90,7 @@ pub fn rows_that_fit(columns: usize) -> usize {
 fn ready(number: u64, columns: Vec<Field>, all: Vec<Row>) -> Batch {
     let last_line = all.last().map_or(0, |row| row.line);
     let mut rows = Vec::with_capacity(all.len());
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for Row {
         line,
         params,
@@ -100,7 +104,7 @@ fn ready(number: u64, columns: Vec<Field>, all: Vec<Row>) -> Batch {
                 params,
                 input,
             }),
-            Err(reason) => refused.push(Refused {
+            Err(reason) => rejected.push(RejectedRow {
                 line,
                 reason: reason.to_string(),
                 input,
@@ -111,62 +115,62 @@ fn ready(number: u64, columns: Vec<Field>, all: Vec<Row>) -> Batch {
         number,
         columns,
         rows,
-        refused,
+        rejected,
         last_line,
     }
 }
 
 /// Sends batches, retrying and splitting them as needed.
-pub struct Writer {
+pub struct BatchWriter {
     pub client: Client,
-    pub table: Table,
+    pub table: TargetTable,
     pub on_conflict: OnConflict,
     /// Whether the server may have expired the request ids of the run being resumed.
-    pub ids_forgotten: bool,
+    pub request_ids_expired: bool,
     pub progress: Arc<Mutex<Progress>>,
 }
 
 /// A batch, or one part of a rejected batch.
-struct Piece<'a> {
+struct BatchPart<'a> {
     id: String,
     rows: &'a [ReadyRow],
 }
 
 /// The server's verdict on one INSERT.
-enum Answer {
+enum InsertOutcome {
     /// The number of rows written.
     Written(u64),
-    Refused(String, ErrorCode),
+    Rejected(String, ErrorCode),
 }
 
-impl Writer {
-    pub async fn write(&self, batch: Batch) -> Result<(u64, Written), Error> {
-        let mut written = Written {
+impl BatchWriter {
+    pub async fn write(&self, batch: Batch) -> Result<(u64, BatchOutcome), Error> {
+        let mut written = BatchOutcome {
             last_line: batch.last_line,
-            refused: batch.refused,
-            ..Written::default()
+            rejected: batch.rejected,
+            ..BatchOutcome::default()
         };
-        let mut pieces = vec![Piece {
+        let mut parts = vec![BatchPart {
             id: batch.number.to_string(),
             rows: &batch.rows,
         }];
-        while let Some(piece) = pieces.pop() {
-            if piece.rows.is_empty() {
+        while let Some(part) = parts.pop() {
+            if part.rows.is_empty() {
                 continue;
             }
-            let is_halved = self.progress().state.halved.contains(&piece.id);
+            let is_halved = self.progress().state.halved.contains(&part.id);
             if !is_halved {
-                match (self.send(&batch.columns, &piece).await?, piece.rows) {
-                    (Answer::Written(rows), all) => {
+                match (self.send(&batch.columns, &part).await?, part.rows) {
+                    (InsertOutcome::Written(rows), all) => {
                         written.rows += rows;
                         written.skipped += (all.len() as u64).saturating_sub(rows);
                         continue;
                     }
-                    (Answer::Refused(reason, code), [row]) => {
-                        if self.is_there(&batch.columns, row, code).await? {
+                    (InsertOutcome::Rejected(reason, code), [row]) => {
+                        if self.row_exists(&batch.columns, row, code).await? {
                             written.skipped += 1;
                         } else {
-                            written.refused.push(Refused {
+                            written.rejected.push(RejectedRow {
                                 line: row.line,
                                 reason,
                                 input: row.input.clone(),
@@ -174,22 +178,22 @@ impl Writer {
                         }
                         continue;
                     }
-                    (Answer::Refused(..), _) => self.progress().halve(&piece.id)?,
+                    (InsertOutcome::Rejected(..), _) => self.progress().halve(&part.id)?,
                 }
             }
-            let (first, second) = piece.rows.split_at(piece.rows.len() / 2);
-            let id = &piece.id;
+            let (first, second) = part.rows.split_at(part.rows.len() / 2);
+            let id = &part.id;
             // Process the first half first, so that the earlier of two rows with the same key is kept.
-            pieces.push(Piece {
+            parts.push(BatchPart {
                 id: format!("{id}.1"),
                 rows: second,
             });
-            pieces.push(Piece {
+            parts.push(BatchPart {
                 id: format!("{id}.0"),
                 rows: first,
             });
         }
-        written.refused.sort_by_key(|refused| refused.line);
+        written.rejected.sort_by_key(|refused| refused.line);
         Ok((batch.number, written))
     }
 
@@ -198,8 +202,8 @@ impl Writer {
     }
 
     /// Sends one INSERT, retrying transient errors until the server accepts or rejects the rows.
-    async fn send(&self, columns: &[Field], piece: &Piece<'_>) -> Result<Answer, Error> {
-        let rows = piece.rows;
+    async fn send(&self, columns: &[Field], part: &BatchPart<'_>) -> Result<InsertOutcome, Error> {
+        let rows = part.rows;
         let import_id = self.progress().state.import_id.clone();
         let conflict_clause = self.table.conflict_clause(columns, self.on_conflict)?;
         let request = SqlRequest {
@@ -214,7 +218,7 @@ impl Writer {
                     .collect(),
             ),
             namespace_id: None,
-            request_id: Some(format!("{import_id}-{}", piece.id)),
+            request_id: Some(format!("{import_id}-{}", part.id)),
         };
         let mut delay = DELAY_FIRST;
         let mut attempt = 1;
@@ -228,32 +232,34 @@ impl Writer {
                         .first()
                         .map_or(0, |result| result.row_count);
                     self.progress().possible_writes -= u64::from(rows == 0);
-                    return Ok(Answer::Written(rows));
+                    return Ok(InsertOutcome::Written(rows));
                 }
                 Err(error) => error,
             };
             self.progress().possible_writes -= u64::from(has_written_nothing(&error));
-            match fate(&error) {
-                Fate::Rows(code) => return Ok(Answer::Refused(reason(&error), code)),
-                Fate::Again if attempt < ATTEMPTS_MAX => {
+            match classify_failure(&error) {
+                FailureKind::InvalidRows(code) => {
+                    return Ok(InsertOutcome::Rejected(reason(&error), code));
+                }
+                FailureKind::Transient if attempt < ATTEMPTS_MAX => {
                     tokio::time::sleep(delay).await;
                     delay *= 2;
                     attempt += 1;
                 }
-                Fate::Again | Fate::End => return Err(error.into()),
+                FailureKind::Transient | FailureKind::Fatal => return Err(error.into()),
             }
         }
     }
 
     /// Returns whether a row with a duplicate key was written by the run being resumed. This lookup is only needed once
     /// the server has expired that run's request ids.
-    async fn is_there(
+    async fn row_exists(
         &self,
         columns: &[Field],
         row: &ReadyRow,
         code: ErrorCode,
     ) -> Result<bool, Error> {
-        if !self.ids_forgotten || code != ErrorCode::ConstraintViolation {
+        if !self.request_ids_expired || code != ErrorCode::ConstraintViolation {
             return Ok(false);
         }
         let mut params = Vec::new();
@@ -274,8 +280,8 @@ impl Writer {
             self.table.name,
             conditions.join(" AND ")
         );
-        let answer = self.client.query(sql, &params).await?;
-        Ok(answer
+        let response = self.client.query(sql, &params).await?;
+        Ok(response
             .results
             .first()
             .is_some_and(|result| result.row_count > 0))
@@ -292,25 +298,25 @@ fn reason(error: &LinkError) -> String {
 /// Returns whether a failed request certainly wrote nothing. A request that timed out or got no response may have been
 /// executed.
 fn has_written_nothing(error: &LinkError) -> bool {
-    match fate(error) {
-        Fate::Rows(_) => true,
-        Fate::Again => false,
-        Fate::End => {
+    match classify_failure(error) {
+        FailureKind::InvalidRows(_) => true,
+        FailureKind::Transient => false,
+        FailureKind::Fatal => {
             matches!(error, LinkError::Server { error, .. } if error.code.http_status() < 500)
         }
     }
 }
 
 /// The meaning of a failed request for its rows.
-enum Fate {
+enum FailureKind {
     /// At least one row is invalid.
-    Rows(ErrorCode),
+    InvalidRows(ErrorCode),
     /// The error is transient, so the request can be retried.
-    Again,
-    End,
+    Transient,
+    Fatal,
 }
 
-fn fate(error: &LinkError) -> Fate {
+fn classify_failure(error: &LinkError) -> FailureKind {
     match error {
         LinkError::Server { error, .. } => match error.code {
             code @ (ErrorCode::ConstraintViolation
@@ -318,14 +324,14 @@ fn fate(error: &LinkError) -> Fate {
             | ErrorCode::InvalidParameter
             | ErrorCode::SqlExecutionError
             | ErrorCode::StatementTooLarge
-            | ErrorCode::BodyTooLarge) => Fate::Rows(code),
+            | ErrorCode::BodyTooLarge) => FailureKind::InvalidRows(code),
             ErrorCode::Conflict | ErrorCode::RateLimitExceeded | ErrorCode::StatementTimeout => {
-                Fate::Again
+                FailureKind::Transient
             }
-            code if code.http_status() == 503 => Fate::Again,
-            _ => Fate::End,
+            code if code.http_status() == 503 => FailureKind::Transient,
+            _ => FailureKind::Fatal,
         },
-        LinkError::Unreachable { .. } | LinkError::Timeout { .. } => Fate::Again,
-        _ => Fate::End,
+        LinkError::Unreachable { .. } | LinkError::Timeout { .. } => FailureKind::Transient,
+        _ => FailureKind::Fatal,
     }
 }

@@ -26,7 +26,7 @@ pub enum LineEnd {
 
 impl LineEnd {
     /// Detects the line ending from the first one outside quotes.
-    pub fn of(head: &[u8]) -> Self {
+    pub fn detect(head: &[u8]) -> Self {
         let mut in_quotes = false;
         let first = head.iter().position(|byte| {
             in_quotes ^= *byte == b'"';

@@ -6,43 +6,43 @@ use std::io::{self, Write as _};
 
 use indicatif::ProgressBar;
 
-use crate::output::harmless;
+use crate::output::escape_for_terminal;
 
 const EXCERPT_CHARS_MAX: usize = 60;
 const LISTED_MAX: usize = 20;
 
 /// A printer that suppresses duplicate notices.
-pub struct Notes {
+pub struct Notices {
     /// The progress bar, which is suspended while a notice is printed.
     pub bar: ProgressBar,
-    said: HashSet<String>,
+    printed: HashSet<String>,
 }
 
-impl Notes {
+impl Notices {
     pub fn new(bar: ProgressBar) -> Self {
-        let said = HashSet::new();
-        Self { bar, said }
+        let printed = HashSet::new();
+        Self { bar, printed }
     }
 
     /// Prints a note about something that was detected.
     pub fn note(&mut self, text: impl Display) {
-        self.say(format!("note: {text}"));
+        self.print(format!("note: {text}"));
     }
 
     /// Prints a warning about data that is skipped or may be misread.
     pub fn warn(&mut self, text: impl Display) {
-        self.say(format!("warning: {text}"));
+        self.print(format!("warning: {text}"));
     }
 
-    pub fn say(&mut self, text: String) {
-        if self.said.contains(&text) {
+    pub fn print(&mut self, text: String) {
+        if self.printed.contains(&text) {
             return;
         }
         self.bar.suspend(|| {
             // Ignore a failed write, which does not affect the import.
-            let _ = writeln!(io::stderr().lock(), "{}", harmless(&text));
+            let _ = writeln!(io::stderr().lock(), "{}", escape_for_terminal(&text));
         });
-        self.said.insert(text);
+        self.printed.insert(text);
     }
 }
 

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::error::Error;
-use super::state_file::State;
-use crate::output::harmless;
+use super::state_file::ImportState;
+use crate::output::escape_for_terminal;
 
 // Batches after the last saved state are resent with the same request ids, so the state may safely lag a little.
 const SAVE_EVERY: Duration = Duration::from_millis(200);
@@ -19,7 +19,7 @@ const SHOWN_MAX: u64 = 20;
 
 /// A row that the server or the reader rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct RejectedRow {
     pub line: u64,
     pub reason: String,
     pub input: String,
@@ -27,20 +27,20 @@ pub struct Refused {
 
 /// The outcome of one batch.
 #[derive(Clone, Debug, Default)]
-pub struct Written {
+pub struct BatchOutcome {
     pub rows: u64,
     pub skipped: u64,
-    pub refused: Vec<Refused>,
+    pub rejected: Vec<RejectedRow>,
     pub last_line: u64,
 }
 
 /// The progress of a running import. Batches finish in any order, but are recorded in input order.
 pub struct Progress {
-    pub state: State,
+    pub state: ImportState,
     /// Number of requests in this run that wrote rows or may have.
     pub possible_writes: u64,
     /// Finished batches that are waiting for an earlier batch.
-    ahead: BTreeMap<u64, Written>,
+    ahead: BTreeMap<u64, BatchOutcome>,
     path: Option<PathBuf>,
     saved: Instant,
     rejects: Option<Rejects>,
@@ -49,7 +49,7 @@ pub struct Progress {
 
 impl Progress {
     pub fn begin(
-        state: State,
+        state: ImportState,
         path: Option<PathBuf>,
         rejects: Option<&Path>,
         bar: ProgressBar,
@@ -68,7 +68,7 @@ impl Progress {
         Ok(progress)
     }
 
-    pub fn finished(&mut self, batch: u64, written: Written) -> Result<(), Error> {
+    pub fn finished(&mut self, batch: u64, written: BatchOutcome) -> Result<(), Error> {
         self.ahead.insert(batch, written);
         while let Some(next) = self.ahead.remove(&self.state.batches) {
             self.take(next)?;
@@ -79,12 +79,12 @@ impl Progress {
         Ok(())
     }
 
-    fn take(&mut self, written: Written) -> Result<(), Error> {
-        for refused in &written.refused {
+    fn take(&mut self, written: BatchOutcome) -> Result<(), Error> {
+        for rejected in &written.rejected {
             self.state.refused += 1;
-            self.show(refused);
+            self.show(rejected);
             if let Some(rejects) = &mut self.rejects {
-                rejects.append(refused)?;
+                rejects.append(rejected)?;
             }
         }
         let number = self.state.batches.to_string();
@@ -100,11 +100,15 @@ impl Progress {
         Ok(())
     }
 
-    fn show(&self, refused: &Refused) {
+    fn show(&self, rejected: &RejectedRow) {
         let shown = self.state.refused;
         let text = match shown {
             // The reason may quote row data.
-            ..=SHOWN_MAX => format!("line {}: {}", refused.line, harmless(&refused.reason)),
+            ..=SHOWN_MAX => format!(
+                "line {}: {}",
+                rejected.line,
+                escape_for_terminal(&rejected.reason)
+            ),
             _ if shown == SHOWN_MAX + 1 => {
                 "more rows were rejected; use --rejects FILE to save all of them".to_owned()
             }
@@ -135,7 +139,7 @@ impl Progress {
     }
 
     /// Removes the state file, because the import is complete or stored nothing.
-    pub fn end(&mut self) -> Result<(), Error> {
+    pub fn finish(&mut self) -> Result<(), Error> {
         self.save()?;
         let Some(path) = &self.path else {
             return Ok(());
@@ -186,9 +190,9 @@ impl Rejects {
         }
     }
 
-    fn append(&mut self, refused: &Refused) -> Result<(), Error> {
+    fn append(&mut self, rejected: &RejectedRow) -> Result<(), Error> {
         let line = serde_json::json!({
-            "line": refused.line, "reason": refused.reason, "input": refused.input,
+            "line": rejected.line, "reason": rejected.reason, "input": rejected.input,
         });
         let line = format!("{line}\n");
         self.bytes += line.len() as u64;
@@ -229,17 +233,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_file_of_refused_rows_is_not_lengthened() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("refused");
-        let refused = Refused {
+    fn shorter_rejects_file_is_not_padded() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("refused");
+        let rejected = RejectedRow {
             line: 1,
             reason: String::new(),
             input: String::new(),
         };
         let write = |bytes| {
             let mut rejects = Rejects::open(&path, bytes).unwrap();
-            rejects.append(&refused).unwrap();
+            rejects.append(&rejected).unwrap();
             rejects.flush().unwrap()
         };
         let first = write(1_000);
@@ -249,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_rows_may_go_to_a_device() {
+    fn rejected_rows_can_be_written_to_a_device() {
         let mut rejects = Rejects::open(Path::new("/dev/null"), 7).unwrap();
         assert_eq!(rejects.flush().unwrap(), 0);
     }

@@ -21,35 +21,35 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use kalam_link::{DataType, Field, Value};
 
 pub use self::non_finite::nan_as_null;
-use super::convert::PointIs;
+use super::convert::PointMeaning;
 use super::error::Error;
-use super::file_format::{CsvOptions, Format, Place};
+use super::file_format::{CsvOptions, Format, Location};
 use super::input_options::ReadOptions;
-use super::notices::Notes;
-use super::rejection::Refusal;
+use super::notices::Notices;
+use super::rejection::Rejection;
 
 /// An input and the options that the user gave for it.
 #[derive(Clone)]
 pub struct Input {
-    pub place: Place,
+    pub location: Location,
     pub format: Format,
     /// The columns of `--columns`.
     pub columns: Vec<String>,
     pub csv: CsvOptions,
     pub options: ReadOptions,
-    pub watch: Arc<Watch>,
+    pub monitor: Arc<ReadMonitor>,
 }
 
 /// State shared between the reader thread and the task that waits for it.
 #[derive(Default)]
-pub struct Watch {
+pub struct ReadMonitor {
     /// Number of bytes read, or of rows for Parquet and workbooks.
     pub position: AtomicU64,
     /// Whether the import has stopped waiting for the reader.
     pub is_abandoned: AtomicBool,
 }
 
-impl Watch {
+impl ReadMonitor {
     pub fn check(&self) -> Result<(), Error> {
         match self.is_abandoned.load(Ordering::Relaxed) {
             true => Err(Error::ReaderGone),
@@ -63,7 +63,7 @@ pub trait Reader: Send {
     fn next(&mut self) -> Result<Option<RawRow<'_>>, Error>;
 
     /// Returns to the first unreleased row, and finalizes what the rows so far revealed about the format.
-    fn rewind(&mut self, notes: &mut Notes) -> Result<(), Error>;
+    fn rewind(&mut self, notes: &mut Notices) -> Result<(), Error>;
 
     /// Declares that the rows so far will not be read again, so that a pipe can stop buffering them.
     fn release(&mut self) {}
@@ -71,16 +71,16 @@ pub trait Reader: Send {
     /// Returns the names of the input's columns. For JSON the list grows as rows are read.
     fn names(&self) -> &[String];
 
-    fn outline(&self) -> Outline;
+    fn outline(&self) -> InputMetadata;
 }
 
 /// Metadata about an input.
 #[derive(Default)]
-pub struct Outline {
+pub struct InputMetadata {
     /// The final value of the read position, or `None` for a pipe, whose length is unknown.
     pub length: Option<u64>,
     pub delimiter: Option<char>,
-    pub point: PointIs,
+    pub point: PointMeaning,
     /// The column types by column index, if the format has types.
     pub types: BTreeMap<usize, DataType>,
 }
@@ -93,7 +93,7 @@ pub struct RawRow<'a> {
     pub input: &'a str,
     /// The reader's column names.
     pub names: &'a [String],
-    pub cells: Result<Cells<'a>, Refusal>,
+    pub cells: Result<Cells<'a>, Rejection>,
 }
 
 /// The values of a row, each with its index in the reader's column names. A whitespace-only line has none.
@@ -110,24 +110,24 @@ pub enum Cell<'a> {
     /// A JSON object or array as written.
     Nested(&'a str),
     /// A number from a spreadsheet.
-    Computed(f64),
+    SpreadsheetNumber(f64),
     /// A spreadsheet's error value for a failed formula.
-    Failed(String),
+    FormulaError(String),
     Typed(Value),
     /// A time whose nanoseconds were truncated.
-    Cut(Value),
+    Truncated(Value),
 }
 
 /// The columns that an input is expected to have.
 #[derive(Clone, Copy)]
-pub enum Expected<'a> {
+pub enum ExpectedColumns<'a> {
     /// The columns of an existing table, or those selected from it.
     Columns(&'a [Field]),
     /// The columns of `--columns` for a table that does not exist yet. An empty list accepts any columns.
     New(&'a [String]),
 }
 
-impl Expected<'_> {
+impl ExpectedColumns<'_> {
     /// Returns the column names to use for an input without a header.
     fn names(self) -> Vec<String> {
         match self {
@@ -140,37 +140,37 @@ impl Expected<'_> {
 impl Input {
     pub fn open(
         &self,
-        expected: Expected<'_>,
-        notes: &mut Notes,
+        expected: ExpectedColumns<'_>,
+        notices: &mut Notices,
     ) -> Result<Box<dyn Reader>, Error> {
         self.options.check(self.format)?;
         self.csv.check(self.format)?;
         if let Some(option) = self.csv.without_effect(self.format) {
-            notes.warn(Error::NotForFormat {
+            notices.warn(Error::NotForFormat {
                 option,
                 format: self.format,
             });
         }
         Ok(match self.format {
-            Format::Csv | Format::Tsv => Box::new(delimited::open(self, expected, notes)?),
+            Format::Csv | Format::Tsv => Box::new(delimited::open(self, expected, notices)?),
             Format::Ndjson | Format::Json => Box::new(json::open(self, expected)?),
-            Format::Parquet => Box::new(parquet::open(self, expected, notes)?),
-            Format::Xlsx => Box::new(workbook::open(self, expected, notes)?),
+            Format::Parquet => Box::new(parquet::open(self, expected, notices)?),
+            Format::Xlsx => Box::new(workbook::open(self, expected, notices)?),
         })
     }
 
     fn unreadable(&self, source: std::io::Error) -> Error {
-        let name = self.place.to_string();
+        let name = self.location.to_string();
         Error::Read { name, source }
     }
 
     /// Opens the input as a seekable file, for formats that are read from the end.
-    fn whole_file(&self) -> Result<std::fs::File, Error> {
-        match &self.place {
-            Place::File(path) => {
+    fn open_seekable(&self) -> Result<std::fs::File, Error> {
+        match &self.location {
+            Location::File(path) => {
                 std::fs::File::open(path).map_err(|source| self.unreadable(source))
             }
-            Place::Standard => Err(Error::NotFromPipe {
+            Location::Standard => Err(Error::NotFromPipe {
                 format: self.format,
             }),
         }

@@ -6,7 +6,7 @@ use super::csv::Malformed;
 
 /// The reason why a row is rejected before it is sent.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     #[error("the row is not valid {encoding}; use --encoding to set the encoding")]
@@ -22,7 +22,7 @@ pub enum Refusal {
     #[error("none of the row's keys is a column of the table")]
     NoKnownKey,
     #[error("`{column}` has a value that cannot be stored without loss")]
-    Lost { column: String },
+    Lossy { column: String },
     #[error("field {field}: {source} (column `{column}`)")]
     Field {
         field: usize,
@@ -41,7 +41,7 @@ pub enum BadValue {
     #[error("'{shown}' is not a valid {data_type}; use --null '{shown}' to read it as NULL")]
     MayBeNull { shown: String, data_type: DataType },
     #[error("'{shown}' does not match the column, which has {form}; use {option} to override")]
-    OtherForm {
+    FormatMismatch {
         shown: String,
         form: &'static str,
         option: &'static str,
@@ -57,7 +57,7 @@ pub enum BadValue {
     #[error("a {data_type} cannot store {shown} exactly")]
     Inexact { shown: String, data_type: DataType },
     #[error("a time with a year outside 1 to 9999 cannot be converted to {data_type}")]
-    FarYear { data_type: DataType },
+    YearOutOfRange { data_type: DataType },
     #[error("bytes that are not valid UTF-8 cannot be converted to {data_type}")]
     NotText { data_type: DataType },
 }

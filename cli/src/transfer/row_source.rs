@@ -7,12 +7,12 @@
 
 use kalam_link::{Field, Json};
 
-use super::column_mapping::Mapping;
+use super::column_mapping::ColumnMapping;
 use super::error::Error;
-use super::notices::Notes;
-use super::reader::{Input, Outline, Reader};
-use super::rejection::Refusal;
-use super::target_columns::Columns;
+use super::notices::Notices;
+use super::reader::{Input, InputMetadata, Reader};
+use super::rejection::Rejection;
+use super::target_columns::TargetColumns;
 
 /// The maximum number of bytes in one inference step on a pipe, regardless of the row count.
 const STEP_BYTES_MAX: usize = 4 << 20;
@@ -22,7 +22,7 @@ pub struct Row {
     /// The 1-based line on which the row starts, or the row number for Parquet.
     pub line: u64,
     /// The row's parameters, or `None` if the row is blank.
-    pub params: Result<Option<Params>, Refusal>,
+    pub params: Result<Option<Params>, Rejection>,
     /// The row's original text.
     pub input: String,
 }
@@ -31,11 +31,11 @@ pub struct Row {
 pub type Params = Vec<Option<Json>>;
 
 /// An opened input that yields converted rows.
-pub struct Source {
+pub struct RowSource {
     pub input: Input,
-    pub outline: Outline,
-    pub columns: Columns,
-    pub notes: Notes,
+    pub outline: InputMetadata,
+    pub columns: TargetColumns,
+    pub notices: Notices,
     reader: Box<dyn Reader>,
     /// Number of rows per inference step on a pipe, or `None` if the whole input is scanned in one pass or has been
     /// scanned.
@@ -44,26 +44,26 @@ pub struct Source {
     ahead: usize,
 }
 
-impl Source {
+impl RowSource {
     /// Opens the source, scanning as much of the input as the first rows need.
     pub fn open(
         input: Input,
         reader: Box<dyn Reader>,
-        mapping: Mapping,
+        mapping: ColumnMapping,
         step_rows: Option<usize>,
-        notes: Notes,
+        notices: Notices,
     ) -> Result<Self, Error> {
         let outline = reader.outline();
         let mut source = Self {
-            columns: Columns::new(mapping, reader.names(), &input, outline.point)?,
+            columns: TargetColumns::new(mapping, reader.names(), &input, outline.point)?,
             step_rows: step_rows.filter(|_| outline.length.is_none()),
             input,
             outline,
-            notes,
+            notices,
             reader,
             ahead: 0,
         };
-        source.survey()?;
+        source.infer_formats()?;
         Ok(source)
     }
 
@@ -75,26 +75,26 @@ impl Source {
     pub fn next(&mut self) -> Result<Option<Row>, Error> {
         if self.ahead == 0 && self.step_rows.is_some() {
             self.reader.release();
-            self.survey()?;
+            self.infer_formats()?;
         }
         let row = match (self.reader.next()?, self.ahead) {
             (None, 0) => return Ok(None),
             (Some(_), 0) => {
-                self.notes
+                self.notices
                     .warn("the file grew during the import; the added rows are skipped");
                 return Ok(None);
             }
             (Some(row), 1..) if self.columns.knows(row.names) => row,
             _ => {
                 return Err(Error::Changed {
-                    name: self.input.place.to_string(),
+                    name: self.input.location.to_string(),
                 });
             }
         };
         self.ahead -= 1;
         let params = row
             .cells
-            .and_then(|cells| self.columns.params(cells, row.line, &mut self.notes));
+            .and_then(|cells| self.columns.params(cells, row.line, &mut self.notices));
         Ok(Some(Row {
             line: row.line,
             params,
@@ -102,46 +102,46 @@ impl Source {
         }))
     }
 
-    fn survey(&mut self) -> Result<(), Error> {
+    fn infer_formats(&mut self) -> Result<(), Error> {
         if let Some(rows) = self.outline.length
             && self.columns.have_types(&self.outline.types)
         {
             self.ahead = rows as usize;
         } else {
             self.read_ahead()?;
-            self.reader.rewind(&mut self.notes)?;
+            self.reader.rewind(&mut self.notices)?;
         }
-        self.columns.report(self.reader.names(), &mut self.notes)
+        self.columns.report(self.reader.names(), &mut self.notices)
     }
 
     /// Scans ahead until the format of the rows so far is unambiguous.
     fn read_ahead(&mut self) -> Result<(), Error> {
-        while self.survey_step()? {
-            match self.columns.settle_so_far(&mut self.notes) {
+        while self.scan_step()? {
+            match self.columns.decide_formats_so_far(&mut self.notices) {
                 Ok(()) if self.reader.names().is_empty() => {}
-                Err(Error::Question { question, .. }) if question.may_pass() => {}
+                Err(Error::AmbiguousFormat { question, .. }) if question.may_resolve() => {}
                 settled => return settled,
             }
         }
         self.step_rows = None;
-        self.columns.settle_whole(&mut self.notes)
+        self.columns.decide_final_formats(&mut self.notices)
     }
 
     /// Scans one step of rows. Returns false at the end of the input.
-    fn survey_step(&mut self) -> Result<bool, Error> {
+    fn scan_step(&mut self) -> Result<bool, Error> {
         let (mut rows, mut bytes) = (0, 0);
         while self
             .step_rows
             .is_none_or(|rows_max| rows < rows_max && bytes < STEP_BYTES_MAX)
         {
-            self.input.watch.check()?;
+            self.input.monitor.check()?;
             let Some(row) = self.reader.next()? else {
                 return Ok(false);
             };
             rows += 1;
             bytes += row.input.len();
             self.ahead += 1;
-            self.columns.see(row, &mut self.notes);
+            self.columns.observe(row, &mut self.notices);
         }
         Ok(true)
     }

@@ -6,15 +6,15 @@ use std::collections::HashSet;
 
 use kalam_link::{DataType, Field};
 
-use self::column_type::Guess;
-use super::column_mapping::Mapping;
-use super::column_names::{column_name, folded};
+use self::column_type::TypeGuess;
+use super::column_mapping::ColumnMapping;
+use super::column_names::{column_name, normalized_name};
 use super::convert::{is_number, is_time};
 use super::error::Error;
 use super::input_options::ReadOptions;
-use super::notices::Notes;
-use super::reader::{Expected, Input, Reader};
-use super::row_source::Source;
+use super::notices::Notices;
+use super::reader::{ExpectedColumns, Input, Reader};
+use super::row_source::RowSource;
 use super::target_table::quoted;
 
 // The server's limit.
@@ -23,7 +23,7 @@ const COLUMNS_MAX: usize = 1_000;
 /// An input column that becomes a table column.
 struct NewColumn {
     /// The column's index in the input.
-    place: usize,
+    index: usize,
     header: String,
     name: String,
 }
@@ -33,13 +33,13 @@ pub fn open(
     input: Input,
     table: &str,
     key: &[String],
-    mut notes: Notes,
-) -> Result<(Source, String), Error> {
-    let mut reader = input.open(Expected::New(&input.columns), &mut notes)?;
+    mut notices: Notices,
+) -> Result<(RowSource, String), Error> {
+    let mut reader = input.open(ExpectedColumns::New(&input.columns), &mut notices)?;
     let types = reader.outline().types;
     let guesses = match types.is_empty() {
-        true => guess_types(&mut *reader, &input, &mut notes)?,
-        false => vec![Guess::default(); reader.names().len()],
+        true => guess_types(&mut *reader, &input, &mut notices)?,
+        false => vec![TypeGuess::default(); reader.names().len()],
     };
     let columns = new_columns(reader.names(), &guesses, &input)?;
     let key = key
@@ -48,7 +48,13 @@ pub fn open(
     let key = key.collect::<Result<Vec<_>, Error>>()?;
     let mut targets = vec![None; guesses.len()];
     let mut fields = Vec::new();
-    for (index, NewColumn { place, name, .. }) in columns.iter().enumerate() {
+    for (
+        index,
+        NewColumn {
+            index: place, name, ..
+        },
+    ) in columns.iter().enumerate()
+    {
         targets[*place] = Some(index);
         let found = types
             .get(place)
@@ -62,12 +68,18 @@ pub fn open(
             flags: Vec::new(),
         });
     }
-    let mut source = Source::open(input, reader, Mapping::fixed(fields, targets), None, notes)?;
+    let mut source = RowSource::open(
+        input,
+        reader,
+        ColumnMapping::fixed(fields, targets),
+        None,
+        notices,
+    )?;
     source.columns.skips_blank_rows = true;
     let mut lines = Vec::new();
     for (column, converter) in columns.iter().zip(&mut source.columns.converters) {
         if types.is_empty() && is_number(converter.data_type) {
-            converter.data_type = guesses[column.place].number_type(converter.form.mark);
+            converter.data_type = guesses[column.index].number_type(converter.format.mark);
         }
         lines.push(format!("{} {}", quoted(&column.name), converter.data_type));
     }
@@ -95,34 +107,34 @@ pub fn open(
 fn guess_types(
     reader: &mut dyn Reader,
     input: &Input,
-    notes: &mut Notes,
-) -> Result<Vec<Guess>, Error> {
-    let mut guesses = vec![Guess::default(); reader.names().len()];
+    notices: &mut Notices,
+) -> Result<Vec<TypeGuess>, Error> {
+    let mut guesses = vec![TypeGuess::default(); reader.names().len()];
     while let Some(row) = reader.next()? {
-        input.watch.check()?;
-        guesses.resize_with(row.names.len(), Guess::default);
+        input.monitor.check()?;
+        guesses.resize_with(row.names.len(), TypeGuess::default);
         for (place, cell) in row.cells.into_iter().flatten() {
             if input.csv.null.is_empty() || cell.text() != input.csv.null {
-                guesses[place].see(&cell, input.format);
+                guesses[place].observe(&cell, input.format);
             }
         }
     }
-    reader.rewind(notes)?;
+    reader.rewind(notices)?;
     Ok(guesses)
 }
 
 /// Returns the columns of `--columns`, or else every column that has a name or a value.
 fn new_columns(
     headers: &[String],
-    guesses: &[Guess],
+    guesses: &[TypeGuess],
     input: &Input,
 ) -> Result<Vec<NewColumn>, Error> {
     let mut taken = HashSet::new();
     let mut columns = Vec::new();
-    for (place, header) in headers.iter().enumerate() {
-        let is_chosen = |name: &String| folded(name) == folded(header);
+    for (index, header) in headers.iter().enumerate() {
+        let is_chosen = |name: &String| normalized_name(name) == normalized_name(header);
         let is_wanted = match input.columns.is_empty() {
-            true => !header.is_empty() || guesses[place].has_values(),
+            true => !header.is_empty() || guesses[index].has_values(),
             false => input.columns.iter().any(is_chosen),
         };
         if !is_wanted {
@@ -133,10 +145,10 @@ fn new_columns(
                 columns_max: COLUMNS_MAX,
             });
         }
-        let name = column_name(header, place + 1, |name| taken.contains(name));
+        let name = column_name(header, index + 1, |name| taken.contains(name));
         taken.insert(name.clone());
         columns.push(NewColumn {
-            place,
+            index,
             header: header.clone(),
             name,
         });
@@ -146,7 +158,7 @@ fn new_columns(
     }
     match columns.is_empty() {
         true => Err(Error::Empty {
-            name: input.place.to_string(),
+            name: input.location.to_string(),
         }),
         false => Ok(columns),
     }
@@ -159,7 +171,7 @@ fn find(columns: &[NewColumn], name: &str) -> Result<usize, Error> {
     let loosely = || {
         columns
             .iter()
-            .position(|column| folded(&column.header) == folded(name))
+            .position(|column| normalized_name(&column.header) == normalized_name(name))
     };
     by_header
         .or_else(by_name)

@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use super::error::Error;
-use super::file_format::{CsvOptions, Format, Place};
+use super::file_format::{CsvOptions, Format, Location};
 use super::input_options::ReadOptions;
 use super::target_table::OnConflict;
 
@@ -20,7 +20,7 @@ const ID_BYTES: usize = 12;
 /// The parameters that identify an import. They determine how the input is split into batches, and therefore what each
 /// request id stands for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Plan {
+pub struct ImportPlan {
     /// The server's URL.
     pub server: String,
     pub user: String,
@@ -34,22 +34,22 @@ pub struct Plan {
     pub reading: Option<ReadOptions>,
     pub batch_rows: usize,
     pub on_conflict: OnConflict,
-    pub input: Input,
+    pub input: InputFingerprint,
 }
 
 /// The size and modification time of the input file when the import started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Input {
+pub struct InputFingerprint {
     pub bytes: u64,
     pub modified_ms: u64,
 }
 
 /// The contents of a state file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct State {
+pub struct ImportState {
     version: u32,
     pub import_id: String,
-    pub plan: Plan,
+    pub plan: ImportPlan,
     /// Number of leading batches that are done.
     pub batches: u64,
     pub rows: u64,
@@ -66,8 +66,8 @@ pub struct State {
     pub saved_ms: u64,
 }
 
-impl State {
-    pub fn new(plan: Plan) -> Result<Self, Error> {
+impl ImportState {
+    pub fn new(plan: ImportPlan) -> Result<Self, Error> {
         let mut bytes = [0_u8; ID_BYTES];
         getrandom::fill(&mut bytes).map_err(Error::Random)?;
         let id: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -107,11 +107,11 @@ impl State {
     pub fn save(&mut self, path: &Path) -> Result<(), Error> {
         self.saved_ms = now_ms();
         let write = || -> std::io::Result<()> {
-            let folder = match path.parent() {
-                Some(folder) if !folder.as_os_str().is_empty() => folder,
+            let directory = match path.parent() {
+                Some(directory) if !directory.as_os_str().is_empty() => directory,
                 _ => Path::new("."),
             };
-            let mut file = tempfile::NamedTempFile::new_in(folder)?;
+            let mut file = tempfile::NamedTempFile::new_in(directory)?;
             file.write_all(&serde_json::to_vec_pretty(self)?)?;
             file.as_file().sync_data()?;
             file.persist(path)?;
@@ -124,10 +124,10 @@ impl State {
     }
 
     /// Checks that the state belongs to `plan`, and names the first difference if it does not.
-    pub fn check(&self, plan: &Plan, path: &Path) -> Result<(), Error> {
+    pub fn check(&self, plan: &ImportPlan, path: &Path) -> Result<(), Error> {
         let mine = &self.plan;
         let differs = |what, before: String| {
-            Err(Error::OtherImport {
+            Err(Error::StateMismatch {
                 state: path.to_owned(),
                 what,
                 before,
@@ -162,10 +162,10 @@ impl State {
     }
 }
 
-impl Input {
+impl InputFingerprint {
     /// Returns the fingerprint of an input, or `None` if it is not a regular file.
-    pub fn of(place: &Place) -> Result<Option<Self>, Error> {
-        let Place::File(path) = place else {
+    pub fn from_location(location: &Location) -> Result<Option<Self>, Error> {
+        let Location::File(path) = location else {
             return Ok(None);
         };
         let metadata = fs::metadata(path).map_err(|source| Error::Read {
@@ -180,7 +180,7 @@ impl Input {
 }
 
 /// Returns the default path of the state file for `input`.
-pub fn path_beside(input: &Path) -> PathBuf {
+pub fn default_path(input: &Path) -> PathBuf {
     let mut name = input.as_os_str().to_owned();
     name.push(".import-state");
     PathBuf::from(name)

@@ -6,23 +6,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use kalam_link::core::value::FieldFlag;
 use kalam_link::{DataType, Field, Json};
 
-use super::column_mapping::Mapping;
-use super::convert::{self, Converter, PointIs};
+use super::column_mapping::ColumnMapping;
+use super::convert::{self, Converter, PointMeaning};
 use super::error::Error;
 use super::file_format::Format;
-use super::format_inference::{Survey, Whole};
+use super::format_inference::{FormatInference, InputConventions};
 use super::input_options::ForColumn;
-use super::notices::Notes;
+use super::notices::Notices;
 use super::reader::{Cells, Input, RawRow};
-use super::rejection::Refusal;
+use super::rejection::Rejection;
 use super::row_source::Params;
 
 /// The per-column state of an import.
-pub struct Columns {
+pub struct TargetColumns {
     input: Input,
-    mapping: Mapping,
+    mapping: ColumnMapping,
     /// The format inference for each field of the mapping.
-    surveys: Vec<Survey>,
+    inferences: Vec<FormatInference>,
     /// The converter for each field of the mapping.
     pub converters: Vec<Converter>,
     /// Number of columns that the header or the first object fills. A missing value is NULL in these columns, and the
@@ -34,12 +34,12 @@ pub struct Columns {
     unnamed: BTreeSet<usize>,
 }
 
-impl Columns {
+impl TargetColumns {
     pub fn new(
-        mut mapping: Mapping,
+        mut mapping: ColumnMapping,
         names: &[String],
         input: &Input,
-        point: PointIs,
+        point: PointMeaning,
     ) -> Result<Self, Error> {
         let options = &input.options;
         check_named(&options.decimal, &mapping.fields, convert::is_number)?;
@@ -52,9 +52,9 @@ impl Columns {
         let fields = mapping.fields.iter();
         Ok(Self {
             input: input.clone(),
-            surveys: fields
+            inferences: fields
                 .clone()
-                .map(|field| Survey::new(field.clone(), point))
+                .map(|field| FormatInference::new(field.clone(), point))
                 .collect(),
             converters: fields
                 .map(|field| Converter::new(field.data_type, input.csv.null.clone()))
@@ -89,7 +89,7 @@ impl Columns {
         !types.is_empty() && types.iter().all(suits)
     }
 
-    pub fn see(&mut self, row: RawRow<'_>, notes: &mut Notes) {
+    pub fn observe(&mut self, row: RawRow<'_>, notices: &mut Notices) {
         self.mapping.extend(row.names);
         if self.leading == 0 {
             self.lead_with_first_row(&row);
@@ -97,14 +97,14 @@ impl Columns {
         for (place, cell) in row.cells.into_iter().flatten() {
             if let Some(target) = self.mapping.targets[place] {
                 let cell = cell.for_column(self.mapping.fields[target].data_type);
-                self.surveys[target].see(&cell, row.line);
+                self.inferences[target].observe(&cell, row.line);
             } else if row.names[place].is_empty()
                 && self.input.columns.is_empty()
                 && !cell.is_blank()
                 && self.unnamed.insert(place)
             {
                 let (number, shown, line) = (place + 1, convert::shown(&cell), row.line);
-                notes.warn(format_args!(
+                notices.warn(format_args!(
                     "skipped because it has no name: column {number} ('{shown}' on line {line})"
                 ));
             }
@@ -114,7 +114,7 @@ impl Columns {
     /// Takes the leading columns from the first row. An object's keys are sorted, because they have no inherent order
     /// and state files list them sorted.
     fn lead_with_first_row(&mut self, row: &RawRow<'_>) {
-        let Mapping {
+        let ColumnMapping {
             filled, targets, ..
         } = &mut self.mapping;
         if row.input.starts_with('{') {
@@ -125,19 +125,26 @@ impl Columns {
     }
 
     /// Decides each column's format while more rows may follow.
-    pub fn settle_so_far(&mut self, notes: &mut Notes) -> Result<(), Error> {
-        self.settle(None, notes)
+    pub fn decide_formats_so_far(&mut self, notices: &mut Notices) -> Result<(), Error> {
+        self.decide_formats(None, notices)
     }
 
     /// Decides each column's format after the last row.
-    pub fn settle_whole(&mut self, notes: &mut Notes) -> Result<(), Error> {
-        self.settle(Some(Whole::of(self.surveys.iter())), notes)
+    pub fn decide_final_formats(&mut self, notices: &mut Notices) -> Result<(), Error> {
+        self.decide_formats(
+            Some(InputConventions::from_columns(self.inferences.iter())),
+            notices,
+        )
     }
 
-    fn settle(&mut self, whole: Option<Whole>, notes: &mut Notes) -> Result<(), Error> {
+    fn decide_formats(
+        &mut self,
+        conventions: Option<InputConventions>,
+        notices: &mut Notices,
+    ) -> Result<(), Error> {
         for &target in &self.mapping.filled {
-            let form = self.surveys[target].form(&self.input.options, whole, notes);
-            self.converters[target].form = form.map_err(|question| Error::Question {
+            let form = self.inferences[target].infer(&self.input.options, conventions, notices);
+            self.converters[target].format = form.map_err(|question| Error::AmbiguousFormat {
                 column: self.mapping.fields[target].name.clone(),
                 question: Box::new(question),
             })?;
@@ -146,9 +153,9 @@ impl Columns {
     }
 
     /// Warns about skipped input columns, unless the user selected the columns.
-    pub fn report(&self, names: &[String], notes: &mut Notes) -> Result<(), Error> {
+    pub fn report(&self, names: &[String], notices: &mut Notices) -> Result<(), Error> {
         match self.input.columns.is_empty() {
-            true => self.mapping.report(names, notes),
+            true => self.mapping.report(names, notices),
             false => Ok(()),
         }
     }
@@ -158,21 +165,21 @@ impl Columns {
         &mut self,
         cells: Cells<'_>,
         line: u64,
-        notes: &mut Notes,
-    ) -> Result<Option<Params>, Refusal> {
+        notices: &mut Notices,
+    ) -> Result<Option<Params>, Rejection> {
         let format = self.input.format;
         if format.is_json() {
             let is_known = |(place, _): &(usize, _)| self.mapping.targets[*place].is_some();
             if self.leading == 0 || !(cells.is_empty() || cells.iter().any(is_known)) {
-                return Err(Refusal::NoKnownKey);
+                return Err(Rejection::NoKnownKey);
             }
         }
         let is_blank = !format.is_json() && cells.iter().all(|(_, cell)| cell.is_blank());
         if is_blank && (cells.is_empty() || format == Format::Xlsx) {
             return Ok(None);
         }
-        let params = self.convert(cells, line, notes)?;
-        if is_blank && self.passes_over(&params, notes) {
+        let params = self.convert(cells, line, notices)?;
+        if is_blank && self.skips_blank_row(&params, notices) {
             return Ok(None);
         }
         Ok(Some(params))
@@ -180,14 +187,14 @@ impl Columns {
 
     /// Returns whether a blank row is skipped. If the table can store it, it is kept, because it may be an exported row
     /// of NULLs.
-    fn passes_over(&self, blank: &Params, notes: &mut Notes) -> bool {
+    fn skips_blank_row(&self, blank: &Params, notices: &mut Notices) -> bool {
         let is_null = |param: &Option<Json>| *param == Some(Json::Null);
         let needs_value = |field: &Field| field.flags.iter().any(|flag| *flag != FieldFlag::Unique);
         let mut pairs = self.filled().zip(blank);
         let passes = self.skips_blank_rows
             || pairs.any(|(field, param)| needs_value(field) && is_null(param));
         if !passes && blank.len() > 1 {
-            notes.note("rows without any value are stored, because the table allows them");
+            notices.note("rows without any value are stored, because the table allows them");
         }
         passes
     }
@@ -196,8 +203,8 @@ impl Columns {
         &mut self,
         cells: Cells<'_>,
         line: u64,
-        notes: &mut Notes,
-    ) -> Result<Params, Refusal> {
+        notices: &mut Notices,
+    ) -> Result<Params, Rejection> {
         let mut values: Params = vec![None; self.converters.len()];
         for (place, cell) in cells {
             let Some(target) = self.mapping.targets[place] else {
@@ -205,28 +212,28 @@ impl Columns {
             };
             let column = || self.mapping.fields[target].name.clone();
             let converter = &mut self.converters[target];
-            let remarked = converter.remarks.len();
+            let remarked = converter.warnings.len();
             let value = converter.parameter(cell);
-            for remark in &converter.remarks[remarked..] {
-                notes.warn(format_args!(
+            for remark in &converter.warnings[remarked..] {
+                notices.warn(format_args!(
                     "{}: {} (first on line {line})",
                     column(),
                     remark.text()
                 ));
             }
             let value = value.map_err(|source| match self.input.format.is_delimited() {
-                true => Refusal::Field {
+                true => Rejection::Field {
                     field: place + 1,
                     column: column(),
                     source,
                 },
-                false => Refusal::Value {
+                false => Rejection::Value {
                     column: column(),
                     source,
                 },
             })?;
             if values[target].replace(value).is_some() {
-                return Err(Refusal::TwoValues { column: column() });
+                return Err(Rejection::TwoValues { column: column() });
             }
         }
         let filled = self.mapping.filled.iter().enumerate();

@@ -10,7 +10,7 @@ use super::row_source::Params;
 
 /// The target table, as described by the server.
 #[derive(Clone, Debug)]
-pub struct Table {
+pub struct TargetTable {
     /// The table's name as written in SQL.
     pub name: String,
     /// The server's URL.
@@ -43,13 +43,13 @@ pub enum OnConflict {
     Update,
 }
 
-impl Table {
+impl TargetTable {
     /// Loads the table's columns. `name` must come from [`table_name`].
     pub async fn load(client: &Client, name: String) -> Result<Self, Error> {
-        let answer = client
+        let response = client
             .query(format!("SELECT * FROM {name} LIMIT 0"), &[])
             .await?;
-        let result = answer.results.into_iter().next();
+        let result = response.results.into_iter().next();
         let (user, columns) = result
             .map(|result| (result.as_user.as_str().to_owned(), result.schema))
             .unwrap_or_default();
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_are_names_of_tables() {
+    fn table_name_must_be_one_or_two_identifiers() {
         for good in ["t", "a.b", "\"A b\".c", " chat.messages "] {
             assert!(table_name(None, good).is_ok(), "{good}");
         }
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_alone_gets_the_namespace() {
+    fn unqualified_name_gets_the_namespace() {
         assert_eq!(table_name(Some("chat"), "t").unwrap(), "\"chat\".t");
         assert_eq!(table_name(Some("chat"), "a.t").unwrap(), "a.t");
     }

@@ -38,7 +38,7 @@ pub struct Column {
 /// Fails for types that no column can hold, such as lists, structs and intervals.
 pub fn columns(schema: &Schema) -> Result<Vec<Column>, Error> {
     let known = |field: &Arc<ArrowField>| {
-        column(field).ok_or_else(|| Error::NoForm {
+        column(field).ok_or_else(|| Error::NotExportable {
             column: field.name().clone(),
             kind: field.data_type().to_string(),
         })
@@ -141,16 +141,16 @@ fn nearest_type(arrow: &ArrowType) -> Option<DataType> {
 }
 
 /// An array cast to the Arrow type that [`value_at`] reads.
-pub struct Plain {
+pub struct NormalizedArray {
     pub values: ArrayRef,
     /// Marks the values that the cast altered, or `None` if it was lossless.
     pub lost: Option<BooleanArray>,
 }
 
-impl Plain {
-    pub fn of(array: &ArrayRef, data_type: DataType) -> Result<Self, Error> {
+impl NormalizedArray {
+    pub fn from_array(array: &ArrayRef, data_type: DataType) -> Result<Self, Error> {
         if let DataType::Embedding(_) = data_type {
-            return Self::of_lists(array, &arrow_type(data_type)).map_err(Error::Decode);
+            return Self::from_lists(array, &arrow_type(data_type)).map_err(Error::Decode);
         }
         let wanted = arrow_type(data_type);
         let is_binary_uuid =
@@ -174,7 +174,7 @@ impl Plain {
     }
 
     /// Casts lists to embeddings. A list of another length or with a NULL element counts as lost.
-    fn of_lists(array: &ArrayRef, wanted: &ArrowType) -> Result<Self, ArrowError> {
+    fn from_lists(array: &ArrayRef, wanted: &ArrowType) -> Result<Self, ArrowError> {
         let values = cast(array, wanted)?;
         let lists = values.as_fixed_size_list();
         let is_lost =
@@ -201,12 +201,12 @@ fn is_finer(arrow: &ArrowType) -> bool {
 }
 
 /// Casts a batch's columns to the Arrow types that [`value_at`] reads. Fails if a value would be rounded or truncated.
-pub fn plain_arrays(batch: &RecordBatch, columns: &[Column]) -> Result<Vec<ArrayRef>, Error> {
+pub fn normalized_arrays(batch: &RecordBatch, columns: &[Column]) -> Result<Vec<ArrayRef>, Error> {
     let plain = |(array, column): (&ArrayRef, &Column)| {
-        let plain = Plain::of(array, column.data_type)?;
+        let plain = NormalizedArray::from_array(array, column.data_type)?;
         match plain.lost {
             None => Ok(plain.values),
-            Some(_) => Err(Error::Lost {
+            Some(_) => Err(Error::LossyConversion {
                 column: column.name.clone(),
                 kind: array.data_type().to_string(),
             }),

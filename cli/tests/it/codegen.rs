@@ -3,7 +3,7 @@
 use crate::transfer_harness::Node;
 
 #[tokio::test]
-async fn the_same_tables_give_the_same_bytes() {
+async fn generated_code_is_deterministic() {
     let node = Node::start();
     node.rows(
         "CREATE NAMESPACE chat; \

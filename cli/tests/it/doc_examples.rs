@@ -189,17 +189,17 @@ fn follow(document: &str, server: &Server) {
 }
 
 #[test]
-fn the_readme_is_right() {
+fn readme_examples_work() {
     let server = play("README.md");
     follow("README.md", &server);
 }
 
 #[test]
-fn the_quick_start_is_right() {
+fn quick_start_examples_work() {
     follow("docs/getting-started/quick-start.md", &Server::start());
 }
 
 #[test]
-fn the_tour_of_the_shell_is_right() {
+fn shell_tour_examples_work() {
     play("docs/getting-started/cli.md");
 }

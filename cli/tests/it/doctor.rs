@@ -5,7 +5,7 @@ use kalam_link::Json;
 use crate::transfer_harness::Node;
 
 #[tokio::test]
-async fn a_server_that_is_well_gets_no_failed_check() {
+async fn healthy_server_fails_no_check() {
     let node = Node::start();
     node.rows("CREATE USER 'indexer' WITH INTERNAL ROLE service")
         .await;
@@ -51,7 +51,7 @@ async fn a_server_that_is_well_gets_no_failed_check() {
 }
 
 #[tokio::test]
-async fn what_keeps_everything_else_from_working_fails() {
+async fn connection_and_sign_in_problems_fail_a_check() {
     let node = Node::start();
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", closed.local_addr().unwrap());

@@ -10,7 +10,7 @@ mod state_file;
 mod value_formats;
 mod workbook;
 
-use crate::transfer_harness::{Node, Ran};
+use crate::transfer_harness::{CommandOutput, Node};
 
 const INVOICES: &str = include_str!("../samples/invoices.csv");
 const MEMBERS: &str = include_str!("../samples/members.tsv");
@@ -28,7 +28,7 @@ struct Table {
 /// The output of an import, and the table's contents afterwards.
 #[derive(Debug)]
 struct Outcome {
-    ran: Ran,
+    ran: CommandOutput,
     /// The rows as CSV without a header.
     rows: String,
 }
@@ -65,7 +65,7 @@ impl Table {
         import
             .args(arguments)
             .stdin(std::fs::File::open(path).unwrap());
-        let ran = Ran::from(import.output().unwrap());
+        let ran = CommandOutput::from(import.output().unwrap());
         Outcome {
             ran,
             rows: self.rows(),
@@ -85,7 +85,7 @@ impl Table {
 
 impl Outcome {
     #[track_caller]
-    fn gives(self, rows: &str) -> Self {
+    fn succeeds_with_rows(self, rows: &str) -> Self {
         assert_eq!(
             (self.ran.code, &*self.rows),
             (Some(0), rows),
@@ -108,11 +108,11 @@ impl Outcome {
 
     #[track_caller]
     fn fails(self, part: &str) -> Self {
-        self.fails_with_rows("").says(part)
+        self.fails_with_rows("").prints(part)
     }
 
     #[track_caller]
-    fn says(self, part: &str) -> Self {
+    fn prints(self, part: &str) -> Self {
         assert!(self.ran.stderr.contains(part), "{}", self.ran.stderr);
         self
     }

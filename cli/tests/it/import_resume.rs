@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use kalam_link::{Json, json};
 
-use crate::pseudo_terminal::PATIENCE;
-use crate::transfer_harness::{Node, Ran};
+use crate::pseudo_terminal::WAIT_TIMEOUT;
+use crate::transfer_harness::{CommandOutput, Node};
 
 const CSV: &str = "in.csv";
 const PARQUET: &str = "in.parquet";
@@ -85,7 +85,7 @@ fn batch_rows() -> String {
 }
 
 /// Starts an import and waits until it has written some batches, with many still to go.
-fn in_the_middle(node: &Node, file: &str) -> Child {
+fn start_partial_import(node: &Node, file: &str) -> Child {
     let batch = batch_rows();
     let import = ["import", file, "--into", "io.t", "--batch-rows", &batch];
     let mut child = node
@@ -104,7 +104,7 @@ fn in_the_middle(node: &Node, file: &str) -> Child {
     child
 }
 
-fn resume(node: &Node, file: &str, more: &[&str]) -> Ran {
+fn resume(node: &Node, file: &str, more: &[&str]) -> CommandOutput {
     let batch = batch_rows();
     let import = ["import", file, "--into", "io.t", "--batch-rows", &batch];
     node.run(&[&import[..], &["--resume"], more].concat())
@@ -117,7 +117,7 @@ fn kill(mut child: Child) {
 
 async fn kill_and_resume(file: &str) {
     let node = with_file(file).await;
-    kill(in_the_middle(&node, file));
+    kill(start_partial_import(&node, file));
     let saved = state(&node, file).expect("the state outlives the program");
     assert!(saved["rows"].as_u64().unwrap() < row_count() as u64);
 
@@ -139,22 +139,22 @@ async fn kill_and_resume(file: &str) {
 }
 
 #[tokio::test]
-async fn a_killed_import_is_resumed_without_loss_or_doubles() {
+async fn killed_import_resumes_without_loss_or_duplicates() {
     kill_and_resume(CSV).await;
 }
 
 #[tokio::test]
-async fn a_killed_import_of_parquet_is_resumed_without_loss_or_doubles() {
+async fn killed_parquet_import_resumes_without_loss_or_duplicates() {
     kill_and_resume(PARQUET).await;
 }
 
 async fn interrupt_and_resume(file: &str) {
     let node = with_file(file).await;
-    let child = in_the_middle(&node, file);
+    let child = start_partial_import(&node, file);
     let id = libc::pid_t::try_from(child.id()).unwrap();
     // SAFETY: the call only sends a signal, and the child has not been reaped yet.
     assert_eq!(unsafe { libc::kill(id, libc::SIGINT) }, 0);
-    let ran = Ran::from(child.wait_with_output().unwrap());
+    let ran = CommandOutput::from(child.wait_with_output().unwrap());
     assert_eq!(ran.code, Some(130), "{ran:?}");
     let rows = state(&node, file).unwrap()["rows"].as_u64().unwrap();
     let said = format!("interrupted: imported {rows} rows into io.t in ");
@@ -173,23 +173,23 @@ async fn interrupt_and_resume(file: &str) {
 }
 
 #[tokio::test]
-async fn an_interrupted_import_says_what_is_in() {
+async fn interrupted_import_reports_its_progress() {
     interrupt_and_resume(CSV).await;
 }
 
 #[tokio::test]
-async fn an_interrupted_import_of_parquet_says_what_is_in() {
+async fn interrupted_parquet_import_reports_its_progress() {
     interrupt_and_resume(PARQUET).await;
 }
 
 #[tokio::test]
-async fn a_second_interrupt_waits_for_no_answer() {
+async fn second_interrupt_does_not_wait_for_a_response() {
     let node = with_file(CSV).await;
-    let mut child = in_the_middle(&node, CSV);
+    let mut child = start_partial_import(&node, CSV);
     node.server.send(libc::SIGSTOP);
     let begun = Instant::now();
     while child.try_wait().unwrap().is_none() {
-        assert!(begun.elapsed() < PATIENCE, "it still waits");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "it still waits");
         // SAFETY: the call only sends a signal, and the child has not been reaped yet.
         unsafe { libc::kill(child.id().cast_signed(), libc::SIGINT) };
         std::thread::sleep(Duration::from_millis(20));
@@ -201,9 +201,9 @@ async fn a_second_interrupt_waits_for_no_answer() {
 }
 
 #[tokio::test]
-async fn an_import_goes_on_only_where_it_began_and_for_the_same_user() {
+async fn import_resumes_only_on_the_same_server_and_user() {
     let node = with_file(CSV).await;
-    kill(in_the_middle(&node, CSV));
+    kill(start_partial_import(&node, CSV));
     let elsewhere = Node::start();
     elsewhere.rows(TABLE).await;
     let ran = resume(&node, CSV, &["--url", elsewhere.client.address()]);

@@ -31,26 +31,26 @@ fn write_program(path: &Path, text: &str) {
 
 /// A local HTTP server that stands in for the release page.
 struct ReleasePage {
-    folder: TempDir,
+    directory: TempDir,
     url: String,
     _serving: Runtime,
 }
 
 impl ReleasePage {
     fn serve() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let runtime = Runtime::new().unwrap();
         let listener = runtime
             .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
             .unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let root = folder.path().to_owned();
+        let root = directory.path().to_owned();
         let file = move |uri: Uri| async move {
             fs::read(root.join(&uri.path()[1..])).map_err(|_| StatusCode::NOT_FOUND)
         };
         runtime.spawn(axum::serve(listener, axum::Router::new().fallback(file)).into_future());
         let page = Self {
-            folder,
+            directory,
             url,
             _serving: runtime,
         };
@@ -59,7 +59,7 @@ impl ReleasePage {
     }
 
     fn path(&self, path: &str) -> PathBuf {
-        self.folder.path().join(path)
+        self.directory.path().join(path)
     }
 
     fn publish(&self, release: &str, program: &str) {
@@ -116,26 +116,26 @@ impl ReleasePage {
     }
 
     /// Asserts that exactly the platform's binaries are installed and that each prints the given text.
-    fn check_installed(&self, said: &str) {
-        let folder = self.path("my home/.local/bin");
+    fn check_installed(&self, printed: &str) {
+        let directory = self.path("my home/.local/bin");
         let mut binaries = vec!["kalam", "kalamdb-server"];
-        if said.contains("linux") {
+        if printed.contains("linux") {
             binaries.push("kalam-bench");
         }
-        assert_eq!(fs::read_dir(&folder).unwrap().count(), binaries.len());
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), binaries.len());
         for name in binaries {
-            let output = Command::new(folder.join(name)).output().unwrap();
-            assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), said);
+            let output = Command::new(directory.join(name)).output().unwrap();
+            assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), printed);
         }
     }
 }
 
 #[test]
-fn each_machine_gets_its_programs_in_the_version_asked_for() {
+fn each_platform_installs_the_requested_version() {
     let page = ReleasePage::serve();
     for (machine, platform) in PLATFORMS {
-        let said = page.install(machine, "").unwrap();
-        assert!(said.contains("not on your PATH"), "{said}");
+        let printed = page.install(machine, "").unwrap();
+        assert!(printed.contains("not on your PATH"), "{printed}");
         page.check_installed(&format!("2.0.0 {platform}"));
         // The next platform may have fewer binaries.
         fs::remove_dir_all(page.path("my home/.local/bin")).unwrap();
@@ -148,12 +148,12 @@ fn each_machine_gets_its_programs_in_the_version_asked_for() {
 }
 
 #[test]
-fn a_refusal_says_why_and_leaves_what_was_installed() {
+fn failed_install_explains_why_and_keeps_the_old_binaries() {
     let page = ReleasePage::serve();
     page.install("Linux x86_64", "").unwrap();
     let check = |machine: &str, version: &str, reason: &str| {
-        let said = page.install(machine, version).unwrap_err();
-        assert!(said.contains(reason), "{said}");
+        let printed = page.install(machine, version).unwrap_err();
+        assert!(printed.contains(reason), "{printed}");
         page.check_installed("2.0.0 linux-x86_64");
     };
     check(

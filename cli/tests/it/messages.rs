@@ -6,8 +6,8 @@ use crate::pseudo_terminal::Terminal;
 use crate::test_server::Server;
 
 /// Replaces each run of digits with `#`, and the test's directory with `FOLDER`.
-fn masked(text: &str, folder: &Path) -> String {
-    let text = text.replace(&*folder.to_string_lossy(), "FOLDER");
+fn masked(text: &str, directory: &Path) -> String {
+    let text = text.replace(&*directory.to_string_lossy(), "FOLDER");
     let mut out = String::new();
     for c in text.chars() {
         match c {
@@ -20,7 +20,7 @@ fn masked(text: &str, folder: &Path) -> String {
 }
 
 /// Runs `kalam` with each argument list and returns a transcript, including errors.
-fn said(server: &Server, runs: &[&[&str]]) -> String {
+fn transcript(server: &Server, runs: &[&[&str]]) -> String {
     let mut all = String::new();
     for args in runs {
         let output = server.run(args, "");
@@ -174,7 +174,7 @@ fn every_format() {
         .map(|format| vec!["--format", format, "-c", sql])
         .collect();
     let runs: Vec<&[&str]> = runs.iter().map(Vec::as_slice).collect();
-    insta::assert_snapshot!(said(&server, &runs));
+    insta::assert_snapshot!(transcript(&server, &runs));
 }
 
 #[test]
@@ -254,11 +254,11 @@ fn every_class_of_error() {
         vec!["logout", "nowhere"],
     ];
     let runs: Vec<&[&str]> = runs.iter().map(Vec::as_slice).collect();
-    insta::assert_snapshot!(said(&server, &runs));
+    insta::assert_snapshot!(transcript(&server, &runs));
 }
 
 #[test]
-fn colours_are_for_terminals_unless_somebody_says_otherwise() {
+fn colours_are_used_on_terminals_unless_overridden() {
     let server = Server::start();
     let check = |args: &[&str], variable: &str, expected: bool| {
         // One error from a running session, and one from before a session exists.
@@ -267,7 +267,7 @@ fn colours_are_for_terminals_unless_somebody_says_otherwise() {
             command.args(args).args(last).env("NO_COLOR", variable);
             let mut terminal = Terminal::start(command);
             terminal.wait_for("error:");
-            terminal.end();
+            terminal.wait_for_exit();
             assert_eq!(
                 terminal.is_colored(),
                 expected,
@@ -282,7 +282,7 @@ fn colours_are_for_terminals_unless_somebody_says_otherwise() {
 }
 
 #[test]
-fn there_is_a_page_of_the_manual_for_each_command() {
+fn every_command_has_a_man_page() {
     let server = Server::start();
     let program = server.out(&["man"]);
     assert!(program.contains(".TH kalam 1"), "{program}");
@@ -300,7 +300,7 @@ fn there_is_a_page_of_the_manual_for_each_command() {
 }
 
 #[test]
-fn completions_are_a_script_for_the_shell() {
+fn bash_completions_work() {
     let server = Server::start();
     let script = server.out(&["completions", "bash"]);
     let ask = "eval \"$0\"; COMP_WORDS=(kalam imp); COMP_CWORD=1; _kalam kalam imp kalam; echo \"${COMPREPLY[@]}\"";

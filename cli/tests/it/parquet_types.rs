@@ -26,7 +26,7 @@ fn write(node: &Node, columns: Vec<(&str, ArrayRef)>) {
 }
 
 #[tokio::test]
-async fn values_take_the_type_of_the_tables_column_or_their_row_is_refused() {
+async fn values_are_converted_to_the_column_type_or_rejected() {
     let node = Node::start();
     node.rows("CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id INT PRIMARY KEY, at TIMESTAMP, body TEXT, n BIGINT)")
         .await;
@@ -68,7 +68,7 @@ async fn values_take_the_type_of_the_tables_column_or_their_row_is_refused() {
 }
 
 #[tokio::test]
-async fn a_row_whose_number_would_be_rounded_is_refused() {
+async fn row_whose_number_would_be_rounded_is_rejected() {
     let node = Node::start();
     node.rows(
         "CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id INT PRIMARY KEY, d DOUBLE, f FLOAT)",
@@ -102,7 +102,7 @@ async fn a_row_whose_number_would_be_rounded_is_refused() {
 }
 
 #[tokio::test]
-async fn times_of_pandas_go_into_dates_and_timestamps() {
+async fn pandas_timestamps_go_into_date_and_timestamp_columns() {
     let node = Node::start();
     node.rows("CREATE SHARED TABLE t (day DATE PRIMARY KEY, at TIMESTAMP, seen TIMESTAMP)")
         .await;

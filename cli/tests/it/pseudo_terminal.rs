@@ -19,7 +19,7 @@ pub struct Terminal {
 struct Screen {
     parser: vt100::Parser,
     /// Whether the process has closed the terminal.
-    ended: bool,
+    closed: bool,
 }
 
 const ROWS: u16 = 24;
@@ -51,7 +51,7 @@ impl Terminal {
         let screen = Arc::new((
             Mutex::new(Screen {
                 parser: vt100::Parser::new(size(ROWS), size(COLUMNS), 1_000),
-                ended: false,
+                closed: false,
             }),
             Condvar::new(),
         ));
@@ -80,10 +80,10 @@ impl Terminal {
                 return;
             }
             assert!(
-                !screen.ended,
+                !screen.closed,
                 "{what} did not appear before the process exited:\n{contents}"
             );
-            let (next, timeout) = changed.wait_timeout(screen, PATIENCE).unwrap();
+            let (next, timeout) = changed.wait_timeout(screen, WAIT_TIMEOUT).unwrap();
             screen = next;
             assert!(!timeout.timed_out(), "{what} did not appear:\n{contents}");
         }
@@ -104,7 +104,7 @@ impl Terminal {
         set_size(&self.master, rows, columns);
     }
 
-    pub fn end(&mut self) -> ExitStatus {
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
         self.child.wait().unwrap()
     }
 
@@ -120,7 +120,7 @@ impl Terminal {
     }
 
     /// Returns whether the terminal is back in its normal mode, with echo and line buffering.
-    pub fn is_as_usual(&self) -> bool {
+    pub fn is_in_normal_mode(&self) -> bool {
         use std::os::fd::AsRawFd as _;
         let mut settings = std::mem::MaybeUninit::<libc::termios>::uninit();
         // SAFETY: the pointer is valid for writing a `termios`.
@@ -141,7 +141,7 @@ fn size(number: u16) -> NonZeroU16 {
 }
 
 // This timeout only prevents a hang. It asserts nothing about speed.
-pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);
+pub const WAIT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 
 impl Drop for Terminal {
     fn drop(&mut self) {
@@ -155,7 +155,7 @@ fn read(mut reader: File, mut answers: File, shared: &(Mutex<Screen>, Condvar)) 
     loop {
         let count = reader.read(&mut buffer).unwrap_or(0);
         let mut screen = shared.0.lock().unwrap();
-        screen.ended = count == 0;
+        screen.closed = count == 0;
         screen.parser.process(&buffer[..count]);
         // Reply to cursor position queries, as a real terminal does.
         if buffer[..count].windows(4).any(|bytes| bytes == b"\x1b[6n") {

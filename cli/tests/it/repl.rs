@@ -36,7 +36,7 @@ fn ready(terminal: &Terminal, server: &Server) {
 }
 
 #[test]
-fn a_statement_takes_lines_until_its_semicolon() {
+fn statement_spans_lines_until_its_semicolon() {
     let server = Server::start();
     let mut terminal = prompt(&server);
     terminal.send("SELECT 40 +\r");
@@ -46,11 +46,11 @@ fn a_statement_takes_lines_until_its_semicolon() {
     terminal.wait_for("(1 row)");
     ready(&terminal, &server);
     terminal.send(CTRL_D);
-    assert!(terminal.end().success());
+    assert!(terminal.wait_for_exit().success());
 }
 
 #[test]
-fn history_comes_back_without_passwords() {
+fn history_is_restored_without_passwords() {
     let server = Server::start();
     let mut terminal = prompt(&server);
     terminal.send("SELECT 'first' AS remembered;\r");
@@ -59,7 +59,7 @@ fn history_comes_back_without_passwords() {
     terminal.wait_for("User 'bo' created");
     ready(&terminal, &server);
     terminal.send("\\q\r");
-    assert!(terminal.end().success());
+    assert!(terminal.wait_for_exit().success());
 
     let mut terminal = prompt(&server);
     // The `\q` that ended the session is the most recent entry.
@@ -69,7 +69,7 @@ fn history_comes_back_without_passwords() {
     terminal.wait_for("> SELECT 'first' AS remembered;");
     terminal.send(CTRL_U);
     terminal.send("\\q\r");
-    assert!(terminal.end().success());
+    assert!(terminal.wait_for_exit().success());
     let history = std::fs::read_to_string(server.path("state/kalamdb/history")).unwrap();
     assert!(!history.contains("secret"), "{history}");
 }
@@ -97,7 +97,7 @@ fn tab_completes_from_the_schema() {
 }
 
 #[test]
-fn ctrl_c_ends_statements_subscriptions_and_live_tables() {
+fn ctrl_c_stops_statements_subscriptions_and_live_tables() {
     let server = Server::start();
     server.out(&["-c", "CREATE NAMESPACE c; CREATE TABLE c.t (id INT PRIMARY KEY, v TEXT); INSERT INTO c.t VALUES (1, 'one')"]);
     let mut terminal = prompt(&server);
@@ -143,7 +143,7 @@ fn ten_thousand_rows_go_through_the_pager() {
 }
 
 #[test]
-fn the_prompt_survives_its_server() {
+fn prompt_survives_a_server_restart() {
     let mut server = Server::start();
     let mut terminal = prompt(&server);
     server.kill();
@@ -156,7 +156,7 @@ fn the_prompt_survives_its_server() {
 }
 
 #[test]
-fn a_live_table_follows_the_terminal_and_what_changes() {
+fn live_table_follows_resizes_and_changes() {
     let server = Server::start();
     server.out(&["-c", "CREATE NAMESPACE w; CREATE TABLE w.t (id INT PRIMARY KEY); INSERT INTO w.t SELECT value FROM generate_series(1, 30)"]);
     let mut terminal = prompt(&server);
@@ -172,7 +172,7 @@ fn a_live_table_follows_the_terminal_and_what_changes() {
 }
 
 #[test]
-fn live_queries_go_on_when_their_server_is_back() {
+fn live_queries_resume_after_a_server_restart() {
     let mut server = Server::start();
     server.out(&[
         "-c",
@@ -201,19 +201,19 @@ fn live_queries_go_on_when_their_server_is_back() {
 }
 
 #[test]
-fn ctrl_c_at_the_question_for_a_password_gives_the_terminal_back() {
+fn ctrl_c_at_the_password_prompt_restores_the_terminal() {
     let server = Server::start();
     let mut command = server.kalam();
     command.args(["--user", "ann"]);
     let mut terminal = Terminal::start(command);
     terminal.wait_for("Password for ann");
     terminal.send(CTRL_C);
-    assert_eq!(terminal.end().code(), Some(130));
-    assert!(terminal.is_as_usual());
+    assert_eq!(terminal.wait_for_exit().code(), Some(130));
+    assert!(terminal.is_in_normal_mode());
 }
 
 #[test]
-fn a_stored_password_that_is_refused_is_asked_for() {
+fn rejected_stored_password_is_prompted_for() {
     let server = Server::start();
     let create = "CREATE USER 'ann' WITH PASSWORD 'correct horse' ROLE user";
     server.out(&["-c", create]);
@@ -263,7 +263,7 @@ fn rows_are_shown_when_there_is_no_pager() {
 }
 
 #[test]
-fn history_outlives_a_program_that_is_killed() {
+fn history_survives_a_kill() {
     let server = Server::start();
     let mut terminal = prompt(&server);
     terminal.send("SELECT 'kept' AS word;\r");
@@ -275,7 +275,7 @@ fn history_outlives_a_program_that_is_killed() {
 }
 
 #[test]
-fn whole_tables_are_changed_after_a_yes_only() {
+fn whole_table_changes_need_confirmation() {
     let server = Server::start();
     server.out(&[
         "-c",
@@ -296,7 +296,7 @@ fn whole_tables_are_changed_after_a_yes_only() {
 }
 
 #[test]
-fn text_of_every_script_is_edited_and_shown() {
+fn unicode_text_is_edited_and_displayed() {
     let server = Server::start();
     let mut terminal = prompt(&server);
     // Backspace deletes one grapheme, and the family emoji is a single grapheme.
@@ -367,7 +367,7 @@ fn a_statement_is_watched_until_ctrl_c() {
 }
 
 #[test]
-fn a_command_leaves_the_statement_before_it_alone() {
+fn meta_command_keeps_the_pending_statement() {
     let server = Server::start();
     server.out(&[
         "-c",
@@ -386,11 +386,11 @@ fn a_command_leaves_the_statement_before_it_alone() {
     terminal.wait_for("Deleted 1 row");
     ready(&terminal, &server);
     terminal.send("exit\r");
-    assert!(terminal.end().success());
+    assert!(terminal.wait_for_exit().success());
 }
 
 #[test]
-fn what_an_editor_did_not_change_does_not_run_again() {
+fn unchanged_editor_buffer_is_not_run_again() {
     let server = Server::start();
     server.out(&[
         "-c",
@@ -411,7 +411,7 @@ fn what_an_editor_did_not_change_does_not_run_again() {
 }
 
 #[test]
-fn ctrl_c_answers_a_question() {
+fn ctrl_c_cancels_a_confirmation() {
     let server = Server::start();
     let mut terminal = prompt(&server);
     terminal.send("DROP NAMESPACE nowhere;\r");

@@ -7,7 +7,7 @@ fn stderr(output: &std::process::Output) -> String {
 }
 
 #[test]
-fn it_finds_the_server_of_this_machine_and_signs_in_as_root() {
+fn local_server_is_found_and_root_signs_in() {
     let server = Server::start();
     let output = server.run(&["-c", "\\conninfo"], "");
     let expected = format!("Connected to {} as root.\n", server.url);
@@ -72,7 +72,7 @@ fn a_script_of_a_hundred_statements_gives_the_same_bytes_each_time() {
 }
 
 #[test]
-fn exit_codes_say_what_happened() {
+fn exit_codes_reflect_the_outcome() {
     let server = Server::start();
     let check = |args: &[&str], code: i32, message: &str| {
         let output = server.run(args, "");
@@ -116,7 +116,7 @@ fn exit_codes_say_what_happened() {
 }
 
 #[test]
-fn a_script_stops_at_its_first_error_or_goes_on() {
+fn script_stops_at_its_first_error_or_continues() {
     let server = Server::start();
     let script = "SELECT 1 AS a;\nSELECT\n  nothing_here;\nSELECT 2 AS b;\n";
     let path = server.path("errors.sql");
@@ -135,7 +135,7 @@ fn a_script_stops_at_its_first_error_or_goes_on() {
 }
 
 #[test]
-fn the_place_of_an_error_is_marked() {
+fn error_position_is_marked() {
     let server = Server::start();
     let output = server.run(&["-c", "SELECT 1 +;"], "");
     let text = stderr(&output);
@@ -183,7 +183,7 @@ fn a_script_may_begin_with_a_byte_order_mark() {
 }
 
 #[test]
-fn null_is_not_an_empty_text_where_the_format_changes() {
+fn null_stays_distinct_from_empty_when_the_format_changes() {
     let server = Server::start();
     let both = "SELECT NULL AS a, '' AS b";
     let expanded = server.out(&["-F", "csv", "-c", &format!("{both} \\gx")]);
@@ -242,7 +242,7 @@ fn parameters_arrive_as_they_are_written() {
 }
 
 #[test]
-fn names_in_commands_are_in_lower_case_unless_they_stand_in_quotes() {
+fn names_in_meta_commands_are_lower_case_unless_quoted() {
     let server = Server::start();
     server.out(&[
         "-c",
@@ -258,7 +258,7 @@ fn names_in_commands_are_in_lower_case_unless_they_stand_in_quotes() {
 }
 
 #[test]
-fn a_login_is_saved_and_forgotten() {
+fn login_is_saved_and_removed() {
     let server = Server::start();
     server.out(&[
         "-c",
@@ -298,7 +298,7 @@ fn a_login_is_saved_and_forgotten() {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_error() {
+fn broken_pipe_is_not_an_error() {
     let server = Server::start();
     let mut command = std::process::Command::new("sh");
     let program = env!("CARGO_BIN_EXE_kalam");
@@ -315,7 +315,7 @@ fn a_reader_that_goes_away_is_no_error() {
 }
 
 #[test]
-fn a_reader_that_goes_away_keeps_no_statement_from_running() {
+fn broken_pipe_does_not_stop_later_statements() {
     let server = Server::start();
     let script = "SELECT 1 AS a; CREATE NAMESPACE gone; SELECT 2 AS a; CREATE TABLE gone.t (id INT PRIMARY KEY)";
     let (reader, writer) = std::io::pipe().unwrap();
@@ -330,7 +330,7 @@ fn a_reader_that_goes_away_keeps_no_statement_from_running() {
 }
 
 #[test]
-fn a_reader_that_goes_away_ends_other_commands_well() {
+fn broken_pipe_is_not_an_error_for_subcommands() {
     let server = Server::start();
     server.out(&[
         "-c",
@@ -347,7 +347,7 @@ fn a_reader_that_goes_away_ends_other_commands_well() {
 }
 
 #[test]
-fn an_empty_variable_says_nothing() {
+fn empty_environment_variable_counts_as_unset() {
     let server = Server::start();
     let mut command = server.kalam();
     for name in ["URL", "USER", "PASSWORD", "TOKEN", "INSTANCE"] {
@@ -359,7 +359,7 @@ fn an_empty_variable_says_nothing() {
 }
 
 #[test]
-fn options_come_before_the_environment() {
+fn options_take_precedence_over_the_environment() {
     let server = Server::start();
     let url = server.url.as_str();
     let port = url.rsplit(':').next().unwrap();
@@ -396,7 +396,7 @@ fn results_go_through_a_program() {
 }
 
 #[test]
-fn connect_signs_in_elsewhere() {
+fn connect_switches_to_another_server() {
     let (server, other) = (Server::start(), Server::start());
     let create = "CREATE USER 'ann' WITH PASSWORD 'correct horse' ROLE user";
     other.out(&["-c", create]);

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 pub struct Server {
     child: Child,
     pub url: String,
-    folder: TempDir,
+    directory: TempDir,
     /// Root's password, if the test chose one.
     password: Option<&'static str>,
 }
@@ -34,12 +34,12 @@ impl Server {
     }
 
     fn launch(password: Option<&'static str>) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let (child, url) = spawn(&folder, "0", password);
+        let directory = tempfile::tempdir().unwrap();
+        let (child, url) = spawn(&directory, "0", password);
         Self {
             child,
             url,
-            folder,
+            directory,
             password,
         }
     }
@@ -59,11 +59,11 @@ impl Server {
 
     pub fn start_again(&mut self) {
         let port = self.url.rsplit(':').next().unwrap().to_owned();
-        (self.child, self.url) = spawn(&self.folder, &port, self.password);
+        (self.child, self.url) = spawn(&self.directory, &port, self.password);
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     /// Returns a `kalam` command that uses this server's directories and inherits no relevant environment variables.
@@ -74,7 +74,7 @@ impl Server {
     }
 
     pub fn set_up(&self, command: &mut Command) {
-        set_up(command, self.folder.path());
+        set_up(command, self.directory.path());
     }
 
     /// Runs `kalam` with the given arguments and standard input.
@@ -108,7 +108,7 @@ impl Drop for Server {
     }
 }
 
-fn set_up(command: &mut Command, folder: &Path) {
+fn set_up(command: &mut Command, directory: &Path) {
     for (name, _) in std::env::vars_os() {
         // This covers both the CLI's KALAM_… and the server's KALAMDB_… variables.
         if name.to_string_lossy().starts_with("KALAM") {
@@ -119,21 +119,21 @@ fn set_up(command: &mut Command, folder: &Path) {
         .env_remove("NO_COLOR")
         .env_remove("PAGER")
         .env("TZ", "UTC")
-        .env("HOME", folder)
-        .env("XDG_CONFIG_HOME", folder.join("config"))
-        .env("XDG_CACHE_HOME", folder.join("cache"))
-        .env("XDG_STATE_HOME", folder.join("state"));
+        .env("HOME", directory)
+        .env("XDG_CONFIG_HOME", directory.join("config"))
+        .env("XDG_CACHE_HOME", directory.join("cache"))
+        .env("XDG_STATE_HOME", directory.join("state"));
 }
 
-fn spawn(folder: &TempDir, port: &str, password: Option<&str>) -> (Child, String) {
+fn spawn(directory: &TempDir, port: &str, password: Option<&str>) -> (Child, String) {
     let mut command = Command::new(server_binary());
-    set_up(&mut command, folder.path());
+    set_up(&mut command, directory.path());
     if let Some(password) = password {
         command.env("KALAMDB_ROOT_PASSWORD", password);
     }
     let mut child = command
         .args(["--port", port, "--data-dir"])
-        .arg(folder.path().join("data"))
+        .arg(directory.path().join("data"))
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()

@@ -2,7 +2,7 @@
 
 use kalam_link::{Json, json};
 
-use crate::transfer_harness::{Node, Ran};
+use crate::transfer_harness::{CommandOutput, Node};
 
 const FORMATS: [&str; 5] = ["csv", "tsv", "ndjson", "json", "parquet"];
 
@@ -133,7 +133,7 @@ async fn with_all_types() -> Node {
 }
 
 #[tokio::test]
-async fn rows_of_every_type_come_back_equal_in_every_format() {
+async fn every_type_round_trips_in_every_format() {
     let node = with_all_types().await;
     let expected = node.rows("SELECT * FROM io.source ORDER BY id").await;
     assert_eq!(expected.len(), 6);
@@ -159,7 +159,7 @@ async fn rows_of_every_type_come_back_equal_in_every_format() {
 }
 
 #[tokio::test]
-async fn ndjson_has_the_cells_of_the_protocol() {
+async fn ndjson_export_uses_the_protocol_encoding() {
     let node = with_all_types().await;
     let sql = "SELECT * FROM io.source ORDER BY id";
     let exported = node
@@ -180,7 +180,7 @@ async fn ndjson_has_the_cells_of_the_protocol() {
 }
 
 #[tokio::test]
-async fn refused_rows_are_named_and_the_others_are_in() {
+async fn rejected_rows_are_reported_and_the_others_are_imported() {
     let node = Node::start();
     node.rows("CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id INT PRIMARY KEY, v VARCHAR(5))")
         .await;
@@ -235,7 +235,7 @@ async fn refused_rows_are_named_and_the_others_are_in() {
 }
 
 #[tokio::test]
-async fn what_a_refused_row_holds_does_nothing_to_the_terminal() {
+async fn rejected_row_cannot_control_the_terminal() {
     let node = Node::start();
     node.rows("CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id INT PRIMARY KEY, b BOOLEAN)")
         .await;
@@ -266,7 +266,7 @@ async fn ndjson_may_begin_with_a_byte_order_mark() {
 }
 
 #[tokio::test]
-async fn the_first_row_of_ndjson_says_the_columns_whatever_stands_before_it() {
+async fn first_valid_ndjson_row_determines_the_columns() {
     let node = Node::start();
     node.rows(
         "CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id INT PRIMARY KEY, v TEXT DEFAULT 'new')",
@@ -294,7 +294,7 @@ async fn the_first_row_of_ndjson_says_the_columns_whatever_stands_before_it() {
 }
 
 #[tokio::test]
-async fn an_import_that_cannot_begin_leaves_nothing_to_resume() {
+async fn import_that_cannot_start_leaves_no_state_file() {
     let node = Node::start();
     node.rows("CREATE NAMESPACE io; CREATE STREAM TABLE io.t (v TEXT) WITH (TTL_SECONDS=600)")
         .await;
@@ -306,7 +306,7 @@ async fn an_import_that_cannot_begin_leaves_nothing_to_resume() {
 }
 
 #[tokio::test]
-async fn a_conflict_is_what_the_user_says() {
+async fn on_conflict_selects_the_action() {
     let node = Node::start();
     node.rows("CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id INT PRIMARY KEY, v TEXT); INSERT INTO io.t VALUES (1, 'old')").await;
     std::fs::write(
@@ -344,21 +344,21 @@ async fn a_failed_export_leaves_no_file() {
 }
 
 #[tokio::test]
-async fn refused_rows_never_replace_the_input() {
+async fn rejects_file_never_overwrites_the_input() {
     let node = Node::start();
     std::fs::write(node.path("in.csv"), "id\n1\n").unwrap();
     std::fs::hard_link(node.path("in.csv"), node.path("same.csv")).unwrap();
-    let refuses = |ran: Ran| {
+    let assert_rejected = |ran: CommandOutput| {
         let says_why = ran.stderr.contains("--rejects names the input itself");
         assert!(says_why, "{ran:?}");
     };
     for rejects in ["in.csv", "./in.csv", "same.csv"] {
-        refuses(node.run(&["import", "in.csv", "--into", "io.t", "--rejects", rejects]));
+        assert_rejected(node.run(&["import", "in.csv", "--into", "io.t", "--rejects", rejects]));
     }
     let piped = ["import", "-", "--into", "io.t", "--format", "csv"];
     let mut piped = node.kalam(&[&piped[..], &["--rejects", "in.csv"]].concat());
     piped.stdin(std::fs::File::open(node.path("in.csv")).unwrap());
-    refuses(Ran::from(piped.output().unwrap()));
+    assert_rejected(CommandOutput::from(piped.output().unwrap()));
     let text = std::fs::read_to_string(node.path("in.csv")).unwrap();
     assert_eq!(text, "id\n1\n");
 }

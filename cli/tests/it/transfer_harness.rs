@@ -28,9 +28,9 @@ impl Node {
     }
 
     pub async fn rows(&self, sql: &str) -> Vec<Vec<Json>> {
-        let answer = self.client.query(sql, &[]).await;
-        let answer = answer.unwrap_or_else(|error| panic!("{sql}: {error}"));
-        let last = answer.results.into_iter().last().unwrap();
+        let response = self.client.query(sql, &[]).await;
+        let response = response.unwrap_or_else(|error| panic!("{sql}: {error}"));
+        let last = response.results.into_iter().last().unwrap();
         last.rows.unwrap_or_default()
     }
 
@@ -47,20 +47,20 @@ impl Node {
         command
     }
 
-    pub fn run(&self, arguments: &[&str]) -> Ran {
-        Ran::from(self.kalam(arguments).output().unwrap())
+    pub fn run(&self, arguments: &[&str]) -> CommandOutput {
+        CommandOutput::from(self.kalam(arguments).output().unwrap())
     }
 }
 
 /// The exit code and the output of a finished command.
 #[derive(Debug)]
-pub struct Ran {
+pub struct CommandOutput {
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
 }
 
-impl From<Output> for Ran {
+impl From<Output> for CommandOutput {
     fn from(output: Output) -> Self {
         Self {
             code: output.status.code(),
@@ -70,7 +70,7 @@ impl From<Output> for Ran {
     }
 }
 
-impl Ran {
+impl CommandOutput {
     pub fn ok(self) -> Self {
         assert_eq!(self.code, Some(0), "{self:?}");
         self

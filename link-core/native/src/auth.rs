@@ -171,7 +171,7 @@ pub(crate) struct Tokens {
 /// The cached tokens and the request for new ones.
 #[derive(Debug, Default)]
 struct State {
-    held: Option<Held>,
+    current: Option<TokenPair>,
     /// The fetch in flight, which concurrent callers share. It is weak because the fetch holds a reference to
     /// [`Tokens`].
     fetch: Option<WeakShared<Fetch>>,
@@ -181,12 +181,12 @@ type Fetch = BoxFuture<'static, Result<Token, Error>>;
 
 /// An access token and the refresh token that came with it.
 #[derive(Clone, Debug)]
-struct Held {
+struct TokenPair {
     access: Token,
     refresh: Option<Token>,
 }
 
-impl From<LoginResponse> for Held {
+impl From<LoginResponse> for TokenPair {
     fn from(response: LoginResponse) -> Self {
         Self {
             access: Token::new(&response.access_token),
@@ -197,8 +197,8 @@ impl From<LoginResponse> for Held {
 
 impl Tokens {
     pub fn new(auth: Auth, http: Arc<Http>) -> Arc<Self> {
-        let held = match &auth.0 {
-            Kind::Basic { token, .. } => token.clone().map(|access| Held {
+        let current = match &auth.0 {
+            Kind::Basic { token, .. } => token.clone().map(|access| TokenPair {
                 access,
                 refresh: None,
             }),
@@ -207,7 +207,10 @@ impl Tokens {
         Arc::new(Self {
             http,
             auth,
-            state: Mutex::new(State { held, fetch: None }),
+            state: Mutex::new(State {
+                current,
+                fetch: None,
+            }),
         })
     }
 
@@ -222,7 +225,7 @@ impl Tokens {
     }
 
     /// Returns the cached token, or fetches the first one. Returns `None` if the client has no credentials.
-    pub async fn any(self: &Arc<Self>) -> Result<Option<Token>, Error> {
+    pub async fn current_or_fetch(self: &Arc<Self>) -> Result<Option<Token>, Error> {
         match &self.auth.0 {
             Kind::None => Ok(None),
             Kind::Jwt { token } => Ok(Some(token.clone())),
@@ -234,8 +237,8 @@ impl Tokens {
     }
 
     /// Returns a replacement for a token that the server rejected.
-    pub async fn newer_than(self: &Arc<Self>, refused: &Token) -> Result<Token, Error> {
-        self.obtain(CredentialsReason::Refused, |held| held != refused)
+    pub async fn newer_than(self: &Arc<Self>, rejected: &Token) -> Result<Token, Error> {
+        self.obtain(CredentialsReason::Refused, |current| current != rejected)
             .await
     }
 
@@ -243,7 +246,7 @@ impl Tokens {
     pub async fn for_socket(
         self: Arc<Self>,
         reason: CredentialsReason,
-        given: Option<Token>,
+        last_sent: Option<Token>,
     ) -> Result<Token, Error> {
         match (&self.auth.0, reason) {
             (Kind::None, _) => Err(Error::NoCredentials),
@@ -258,7 +261,7 @@ impl Tokens {
                 Kind::Basic { .. } | Kind::Exchange { .. } | Kind::Provider(_),
                 CredentialsReason::Expiring | CredentialsReason::Refused,
             ) => {
-                self.obtain(reason, |held| given.as_ref() != Some(held))
+                self.obtain(reason, |current| last_sent.as_ref() != Some(current))
                     .await
             }
         }
@@ -267,14 +270,14 @@ impl Tokens {
     async fn obtain(
         self: &Arc<Self>,
         reason: CredentialsReason,
-        will_do: impl Fn(&Token) -> bool,
+        is_usable: impl Fn(&Token) -> bool,
     ) -> Result<Token, Error> {
         let fetch = {
             let mut state = self.lock();
-            if let Some(held) = &state.held
-                && will_do(&held.access)
+            if let Some(current) = &state.current
+                && is_usable(&current.access)
             {
-                return Ok(held.access.clone());
+                return Ok(current.access.clone());
             }
             match state.fetch.as_ref().and_then(WeakShared::upgrade) {
                 Some(running) => running,
@@ -290,14 +293,17 @@ impl Tokens {
         state: &mut State,
     ) -> Shared<Fetch> {
         let tokens = Arc::clone(self);
-        let refresh = state.held.as_ref().and_then(|held| held.refresh.clone());
+        let refresh = state
+            .current
+            .as_ref()
+            .and_then(|current| current.refresh.clone());
         let fetch = async move {
             let fetched = tokens.fetch(reason, refresh).await;
             let mut state = tokens.lock();
             state.fetch = None;
-            let held = fetched?;
-            let access = held.access.clone();
-            state.held = Some(held);
+            let current = fetched?;
+            let access = current.access.clone();
+            state.current = Some(current);
             Ok(access)
         };
         let fetch = fetch.boxed().shared();
@@ -309,11 +315,11 @@ impl Tokens {
         &self,
         reason: CredentialsReason,
         refresh: Option<Token>,
-    ) -> Result<Held, Error> {
+    ) -> Result<TokenPair, Error> {
         match &self.auth.0 {
             Kind::None => Err(Error::NoCredentials),
             Kind::Jwt { .. } => Err(Error::TokenEnded),
-            Kind::Provider(provider) => Ok(Held {
+            Kind::Provider(provider) => Ok(TokenPair {
                 access: Token::new(&provider(reason).await?),
                 refresh: None,
             }),
@@ -330,7 +336,7 @@ impl Tokens {
         &self,
         refresh: Option<Token>,
         sign_in: impl Future<Output = Result<LoginResponse, Error>>,
-    ) -> Result<Held, Error> {
+    ) -> Result<TokenPair, Error> {
         if let Some(refresh) = refresh {
             match self.http.refresh(&refresh).await {
                 Ok(response) => return Ok(response.into()),

@@ -18,7 +18,7 @@ use crate::builder::ClientBuilder;
 use crate::driver::{Command, Driver, Parts, Signal, Signals};
 use crate::error::Error;
 use crate::http::{Http, accept, millis};
-use crate::live::{Board, BoardWriter, Live};
+use crate::live::{Live, RowCache, RowCacheWriter};
 use crate::query_stream::{QueryStream, StreamFormat};
 use crate::subscription::{Mailbox, MailboxWriter, Subscription};
 
@@ -118,7 +118,7 @@ impl Client {
 
     /// Signs in if necessary and returns the current access token, or `None` if the client has no credentials.
     pub async fn sign_in(&self) -> Result<Option<String>, Error> {
-        let token = self.shared.tokens.any().await?;
+        let token = self.shared.tokens.current_or_fetch().await?;
         Ok(token.map(|token| token.as_str().to_owned()))
     }
 
@@ -181,7 +181,7 @@ impl Client {
         request: SqlRequest,
         wait: Duration,
     ) -> Result<SqlResponse, Error> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let query = SocketQuery {
             id: QueryId(self.shared.number()),
             sql: request.sql,
@@ -189,22 +189,21 @@ impl Client {
             namespace: request.namespace_id,
             request_id: request.request_id,
         };
-        let waiting = Waiting {
+        let guard = CancelOnDrop {
             id: Some(query.id),
             signals: &self.shared.signals,
         };
-        let answered = async {
+        let response_future = async {
             self.shared.send(Command::Query { query, reply }).await?;
-            answer.await.map_err(|_| Error::Closed)?
+            receiver.await.map_err(|_| Error::Closed)?
         };
         let timeout = self.shared.request_timeout.saturating_add(wait);
-        let response =
-            tokio::time::timeout(timeout, answered)
-                .await
-                .map_err(|_| Error::Timeout {
-                    timeout_ms: millis(timeout),
-                })?;
-        waiting.answered();
+        let response = tokio::time::timeout(timeout, response_future)
+            .await
+            .map_err(|_| Error::Timeout {
+                timeout_ms: millis(timeout),
+            })?;
+        guard.disarm();
         accept(response?)
     }
 
@@ -230,8 +229,8 @@ impl Client {
 
     /// Starts a live query and returns a stream of its complete result, which is updated as rows change.
     pub async fn live(&self, sql: impl Into<String>, params: &[Json]) -> Result<Live, Error> {
-        let board = Arc::new(Board::default());
-        let writer = BoardWriter(Arc::clone(&board));
+        let board = Arc::new(RowCache::default());
+        let writer = RowCacheWriter(Arc::clone(&board));
         let options = SubscribeOptions::default();
         let request = self.live_query(sql, params, options, Delivery::Rows);
         let id = request.id.clone();
@@ -282,9 +281,9 @@ impl Client {
 
     /// Opens the WebSocket, trying each server once.
     pub(crate) async fn connected(&self) -> Result<(), Error> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         self.shared.send(Command::Connect { reply }).await?;
-        answer.await.map_err(|_| Error::Closed)?
+        receiver.await.map_err(|_| Error::Closed)?
     }
 }
 
@@ -299,22 +298,22 @@ impl Shared {
 }
 
 /// A guard that cancels a query if its caller stops waiting.
-struct Waiting<'a> {
+struct CancelOnDrop<'a> {
     /// `None` once the response has arrived.
     id: Option<QueryId>,
     signals: &'a Signals,
 }
 
-impl Waiting<'_> {
-    fn answered(mut self) {
+impl CancelOnDrop<'_> {
+    fn disarm(mut self) {
         self.id = None;
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            self.signals.send(Signal::QueryOver(id));
+            self.signals.send(Signal::QueryDropped(id));
         }
     }
 }

@@ -35,7 +35,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::auth::{Token, Tokens};
 use crate::client::Link;
 use crate::error::Error;
-use crate::live::BoardWriter;
+use crate::live::RowCacheWriter;
 use crate::subscription::MailboxWriter;
 use auth_recovery::Recovery;
 use backpressure::Feed;
@@ -59,7 +59,7 @@ pub(crate) enum Command {
     },
     Live {
         request: Subscribe,
-        writer: BoardWriter,
+        writer: RowCacheWriter,
     },
     Query {
         query: SocketQuery,
@@ -88,11 +88,11 @@ pub(crate) struct Driver {
     link: watch::Sender<Link>,
     connection: Connection,
     /// The token request in flight.
-    asking: Option<BoxFuture<'static, Result<Token, Error>>>,
+    token_request: Option<BoxFuture<'static, Result<Token, Error>>>,
     /// The token that was last sent to the server.
-    given: Option<Token>,
+    last_token: Option<Token>,
     /// The error of the last failed token request. The session keeps only its text.
-    no_token: Option<Error>,
+    token_error: Option<Error>,
     /// The number of failures since the connection was last ready.
     failures: u32,
     recovery: Recovery,
@@ -120,7 +120,7 @@ enum Connection {
 /// The destination of a live query's updates.
 enum Reader {
     Events(Feed),
-    Rows(BoardWriter),
+    Rows(RowCacheWriter),
 }
 
 /// An event that wakes the driver.
@@ -134,9 +134,9 @@ enum Event {
     /// The credentials are due to be retried.
     Recover,
     /// A socket has finished its closing handshake.
-    Goodbye,
+    SocketClosed,
     /// All client handles have been dropped.
-    Unowned,
+    AllHandlesDropped,
 }
 
 /// Whether the driver's loop continues.
@@ -178,9 +178,9 @@ impl Driver {
             signals,
             link,
             connection: Connection::None,
-            asking: None,
-            given: None,
-            no_token: None,
+            token_request: None,
+            last_token: None,
+            token_error: None,
             failures: 0,
             recovery: Recovery::default(),
             closing: JoinSet::new(),
@@ -195,21 +195,21 @@ impl Driver {
     pub async fn run(mut self) {
         loop {
             let event = self.next_event().await;
-            if let Flow::Stop = self.take(event) {
+            if let Flow::Stop = self.handle_event(event) {
                 break;
             }
-            self.settle();
+            self.run_session();
         }
         self.stop().await;
     }
 
     async fn next_event(&mut self) -> Event {
-        let has_room = match &self.connection {
+        let has_capacity = match &self.connection {
             Connection::Open(socket) => socket.waiting() < OUTBOX_MESSAGES_MAX,
             Connection::None | Connection::Dialling { .. } => true,
         };
-        let (connection, asking, deadline) =
-            (&mut self.connection, &mut self.asking, self.deadline);
+        let (connection, token_request, deadline) =
+            (&mut self.connection, &mut self.token_request, self.deadline);
         let network = async {
             match connection {
                 Connection::None => pending().await,
@@ -218,25 +218,25 @@ impl Driver {
             }
         };
         let token = async {
-            match asking {
+            match token_request {
                 None => pending().await,
-                Some(asking) => asking.await,
+                Some(token_request) => token_request.await,
             }
         };
         tokio::select! {
-            command = self.commands.recv(), if has_room => {
-                command.map_or(Event::Unowned, Event::Command)
+            command = self.commands.recv(), if has_capacity => {
+                command.map_or(Event::AllHandlesDropped, Event::Command)
             }
             () = self.signals.wait() => Event::Signals,
             event = network => event,
             token = token => Event::Token(token),
             () = alarm(deadline) => Event::Timer,
             () = alarm(self.recovery.retry_at) => Event::Recover,
-            Some(_) = self.closing.join_next() => Event::Goodbye,
+            Some(_) = self.closing.join_next() => Event::SocketClosed,
         }
     }
 
-    fn take(&mut self, event: Event) -> Flow {
+    fn handle_event(&mut self, event: Event) -> Flow {
         match event {
             Event::Command(command) => self.command(command),
             Event::Signals => {
@@ -259,8 +259,8 @@ impl Driver {
                     self.inputs.push_back(Input::Connect);
                 }
             }
-            Event::Goodbye => {}
-            Event::Unowned => return Flow::Stop,
+            Event::SocketClosed => {}
+            Event::AllHandlesDropped => return Flow::Stop,
         }
         Flow::Continue
     }
@@ -302,12 +302,12 @@ impl Driver {
 
     fn signal(&mut self, signal: Signal) -> Flow {
         match signal {
-            Signal::SubscriptionOver(id) => {
+            Signal::SubscriptionDropped(id) => {
                 if self.readers.remove(&id).is_some() {
                     self.inputs.push_back(Input::Unsubscribe { id });
                 }
             }
-            Signal::QueryOver(id) => {
+            Signal::QueryDropped(id) => {
                 if self.replies.remove(&id).is_some() {
                     self.inputs.push_back(Input::CancelQuery { id });
                 }
@@ -366,11 +366,11 @@ impl Driver {
     }
 
     fn token(&mut self, token: Result<Token, Error>) {
-        self.asking = None;
+        self.token_request = None;
         self.inputs.push_back(match token {
             Ok(token) => {
-                self.no_token = None;
-                self.given = Some(token.clone());
+                self.token_error = None;
+                self.last_token = Some(token.clone());
                 Input::Credentials(token.into())
             }
             Err(error) => {
@@ -378,14 +378,14 @@ impl Driver {
                     failure: error.credentials_failure(),
                     message: error.to_string(),
                 };
-                self.no_token = Some(error);
+                self.token_error = Some(error);
                 input
             }
         });
     }
 
     /// Feeds the pending inputs to the session and performs its outputs.
-    fn settle(&mut self) {
+    fn run_session(&mut self) {
         while let Some(input) = self.inputs.pop_front() {
             let now = self.clock.now();
             self.parts.session.handle_input(input, now);
@@ -427,15 +427,15 @@ impl Driver {
                     self.closing.spawn(socket.close(Some((code, reason))));
                 }
             }
-            Output::NeedCredentials(reason) => self.ask(reason),
+            Output::NeedCredentials(reason) => self.request_token(reason),
             Output::Event(event) => self.event(event),
             Output::Wait(_) => {}
         }
     }
 
-    fn ask(&mut self, reason: CredentialsReason) {
+    fn request_token(&mut self, reason: CredentialsReason) {
         let tokens = Arc::clone(&self.parts.tokens);
-        self.asking = Some(tokens.for_socket(reason, self.given.clone()).boxed());
+        self.token_request = Some(tokens.for_socket(reason, self.last_token.clone()).boxed());
     }
 
     /// Takes the socket of `connection` if it is open, and abandons it if it is still opening.
@@ -482,8 +482,8 @@ impl Driver {
             SessionEvent::Query { id, outcome } => {
                 if let Some(reply) = self.replies.remove(&id) {
                     // The caller may have stopped waiting.
-                    let response = outcome.and_then(|text| read_answer(&text));
-                    let _ = reply.send(response.map_err(|error| self.unanswered(error)));
+                    let response = outcome.and_then(|text| parse_response(&text));
+                    let _ = reply.send(response.map_err(|error| self.query_error(error)));
                 }
             }
             SessionEvent::ServerRefused { code, message } => {
@@ -493,7 +493,7 @@ impl Driver {
     }
 
     /// Converts a query error. If the session failed before the query was sent, returns the cause of that failure.
-    fn unanswered(&self, error: QueryError) -> Error {
+    fn query_error(&self, error: QueryError) -> Error {
         match (&error, &*self.link.borrow()) {
             (QueryError::NotSent, Link::Failed { error }) => error.clone(),
             _ => Error::from(error),
@@ -516,7 +516,7 @@ impl Driver {
             reason,
             DisconnectReason::Refused { .. } | DisconnectReason::Expired
         );
-        let error = match (reason, &self.no_token) {
+        let error = match (reason, &self.token_error) {
             (DisconnectReason::NoCredentials { .. }, Some(error)) => error.clone(),
             (reason, _) => Error::from(reason),
         };
@@ -540,7 +540,7 @@ impl Driver {
         let will_retry = matches!(error, SessionError::CredentialsRefused { .. })
             && self.parts.tokens.have_provider()
             && self.recovery.schedule(&self.parts.backoff);
-        let error = match (error, &self.no_token) {
+        let error = match (error, &self.token_error) {
             (SessionError::NoCredentials { .. }, Some(error)) => error.clone(),
             (error, _) => Error::from(error),
         };
@@ -549,7 +549,7 @@ impl Driver {
                 board.interrupt(error.clone());
                 self.readers.insert(id, reader);
             } else {
-                reader.end(&error);
+                reader.fail(&error);
                 self.inputs.push_back(Input::Unsubscribe { id });
             }
         }
@@ -569,12 +569,12 @@ impl Driver {
         }
         match (event, reader) {
             (SubscriptionEvent::Ended(error), reader) => {
-                reader.end(&Error::from(error));
+                reader.fail(&Error::from(error));
                 self.readers.remove(&id);
                 // The session retains the rows until the subscription is removed.
                 self.inputs.push_back(Input::Unsubscribe { id });
             }
-            (event, Reader::Events(feed)) => self.inputs.extend(feed.take(event)),
+            (event, Reader::Events(feed)) => self.inputs.extend(feed.deliver(event)),
             (_, Reader::Rows(_)) => {}
         }
     }
@@ -584,7 +584,7 @@ impl Driver {
         self.commands.close();
         self.connects.clear();
         self.inputs.push_back(Input::Disconnect);
-        self.settle();
+        self.run_session();
         // Dropping the readers, replies and unprocessed commands notifies their owners.
         self.readers.clear();
         self.replies.clear();
@@ -595,10 +595,10 @@ impl Driver {
 }
 
 impl Reader {
-    fn end(&self, error: &Error) {
+    fn fail(&self, error: &Error) {
         match self {
-            Self::Events(feed) => feed.end(error.clone()),
-            Self::Rows(board) => board.end(error.clone()),
+            Self::Events(feed) => feed.fail(error.clone()),
+            Self::Rows(board) => board.fail(error.clone()),
         }
     }
 }
@@ -611,7 +611,7 @@ async fn alarm(deadline: Option<Instant>) {
     }
 }
 
-fn read_answer(text: &JsonText) -> Result<SqlResponse, QueryError> {
-    let answer: QueryResult = serde_json::from_str(text.as_str())?;
-    Ok(answer.into_response())
+fn parse_response(text: &JsonText) -> Result<SqlResponse, QueryError> {
+    let result: QueryResult = serde_json::from_str(text.as_str())?;
+    Ok(result.into_response())
 }

@@ -42,13 +42,13 @@ pub(crate) struct Http {
 }
 
 /// A fully read HTTP response.
-struct Answer {
+struct BufferedResponse {
     address: String,
     status: u16,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl BufferedResponse {
     fn session(&self) -> Result<LoginResponse, Error> {
         login_reply(self.status, &self.body).map_err(|error| self.error(error))
     }
@@ -121,8 +121,8 @@ impl Http {
     }
 
     pub async fn health(&self) -> Result<HealthResponse, Error> {
-        let answer = self.send(HttpRequest::health).await?;
-        health_reply(answer.status, &answer.body).map_err(|error| answer.error(error))
+        let reply = self.send(HttpRequest::health).await?;
+        health_reply(reply.status, &reply.body).map_err(|error| reply.error(error))
     }
 
     /// Exchanges a refresh token for new tokens.
@@ -139,18 +139,22 @@ impl Http {
         request: &SqlRequest,
         tokens: &Arc<Tokens>,
     ) -> Result<SqlResponse, Error> {
-        let token = tokens.any().await?;
-        let mut answer = self.send_sql(request, token.as_ref()).await?;
-        if let (UNAUTHORIZED, Some(token)) = (answer.status, &token)
+        let token = tokens.current_or_fetch().await?;
+        let mut reply = self.send_sql(request, token.as_ref()).await?;
+        if let (UNAUTHORIZED, Some(token)) = (reply.status, &token)
             && tokens.are_renewable()
         {
             let newer = tokens.newer_than(token).await?;
-            answer = self.send_sql(request, Some(&newer)).await?;
+            reply = self.send_sql(request, Some(&newer)).await?;
         }
-        answer.result()
+        reply.result()
     }
 
-    async fn send_sql(&self, request: &SqlRequest, token: Option<&Token>) -> Result<Answer, Error> {
+    async fn send_sql(
+        &self,
+        request: &SqlRequest,
+        token: Option<&Token>,
+    ) -> Result<BufferedResponse, Error> {
         let credentials = token.cloned().map(Credentials::from);
         self.send(|base| HttpRequest::sql(base, request, credentials.as_ref()))
             .await
@@ -163,26 +167,26 @@ impl Http {
         format: StreamFormat,
         tokens: &Arc<Tokens>,
     ) -> Result<QueryStream, Error> {
-        let token = tokens.any().await?;
-        let mut answer = self.open_stream(request, format, token.as_ref()).await?;
-        if let (UNAUTHORIZED, Some(token)) = (answer.1.status().as_u16(), &token)
+        let token = tokens.current_or_fetch().await?;
+        let mut reply = self.open_stream(request, format, token.as_ref()).await?;
+        if let (UNAUTHORIZED, Some(token)) = (reply.1.status().as_u16(), &token)
             && tokens.are_renewable()
         {
             let newer = tokens.newer_than(token).await?;
-            answer = self.open_stream(request, format, Some(&newer)).await?;
+            reply = self.open_stream(request, format, Some(&newer)).await?;
         }
-        let (address, response) = answer;
+        let (address, response) = reply;
         let content_type = response.headers().get(CONTENT_TYPE);
         if response.status().is_success()
             && content_type.is_some_and(|kind| kind == format.content_type())
         {
-            let silence_max = self.timeouts.request;
-            return Ok(QueryStream::new(address.to_owned(), response, silence_max));
+            let idle_timeout = self.timeouts.request;
+            return Ok(QueryStream::new(address.to_owned(), response, idle_timeout));
         }
-        let answer = self.read(address, response).await?;
-        answer.result()?;
-        Err(answer.error(ReplyError::Unexpected {
-            status: answer.status,
+        let reply = self.read(address, response).await?;
+        reply.result()?;
+        Err(reply.error(ReplyError::Unexpected {
+            status: reply.status,
             shown: "the rows are not in the requested format".to_owned(),
         }))
     }
@@ -207,7 +211,7 @@ impl Http {
             })?
     }
 
-    async fn send(&self, request: impl Fn(&str) -> HttpRequest) -> Result<Answer, Error> {
+    async fn send(&self, request: impl Fn(&str) -> HttpRequest) -> Result<BufferedResponse, Error> {
         let (address, response) = self.open(|base| self.prepare(request(base))).await?;
         self.read(address, response).await
     }
@@ -253,11 +257,11 @@ impl Http {
         prepared
     }
 
-    async fn read(&self, address: &str, response: Response) -> Result<Answer, Error> {
+    async fn read(&self, address: &str, response: Response) -> Result<BufferedResponse, Error> {
         let status = response.status().as_u16();
         let body = response.bytes().await;
         let body = body.map_err(|error| self.failed(address, error))?;
-        Ok(Answer {
+        Ok(BufferedResponse {
             address: address.to_owned(),
             status,
             body: body.into(),

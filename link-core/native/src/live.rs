@@ -28,7 +28,7 @@ use crate::error::Error;
 #[must_use = "a live query ends when it is dropped"]
 pub struct Live {
     id: SubscriptionId,
-    board: Arc<Board>,
+    board: Arc<RowCache>,
     shared: Arc<Shared>,
 }
 
@@ -42,8 +42,12 @@ pub struct LiveSnapshot {
 }
 
 impl Live {
-    pub(crate) fn new(id: SubscriptionId, board: Arc<Board>, shared: Arc<Shared>) -> Self {
-        Self { id, board, shared }
+    pub(crate) fn new(id: SubscriptionId, cache: Arc<RowCache>, shared: Arc<Shared>) -> Self {
+        Self {
+            id,
+            board: cache,
+            shared,
+        }
     }
 
     /// Returns the current rows, which are incomplete during the initial load.
@@ -78,34 +82,34 @@ impl Stream for Live {
 
 impl Drop for Live {
     fn drop(&mut self) {
-        self.board.lock().end = End::Abandoned;
+        self.board.lock().end = Termination::Abandoned;
         self.shared
             .signals
-            .send(Signal::SubscriptionOver(self.id.clone()));
+            .send(Signal::SubscriptionDropped(self.id.clone()));
     }
 }
 
 /// The reader's copy of the session's rows. It shares the rows but has its own map, so the driver writes only what
 /// changed and the reader pays for each snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct Board(Mutex<Contents>);
+pub(crate) struct RowCache(Mutex<Contents>);
 
 /// The driver's handle to a row cache. Dropping it fails the stream, so the reader never waits forever for a driver
 /// that has exited.
 #[derive(Debug)]
-pub(crate) struct BoardWriter(pub Arc<Board>);
+pub(crate) struct RowCacheWriter(pub Arc<RowCache>);
 
-impl Deref for BoardWriter {
-    type Target = Board;
+impl Deref for RowCacheWriter {
+    type Target = RowCache;
 
-    fn deref(&self) -> &Board {
+    fn deref(&self) -> &RowCache {
         &self.0
     }
 }
 
-impl Drop for BoardWriter {
+impl Drop for RowCacheWriter {
     fn drop(&mut self) {
-        self.end(Error::Closed);
+        self.fail(Error::Closed);
     }
 }
 
@@ -118,11 +122,11 @@ struct Contents {
     /// The version of the session's rows that `rows` matches.
     version: u64,
     load: FirstLoad,
-    news: News,
+    unread: Unread,
     reader: Option<Waker>,
     /// An unreported error that does not end the stream.
     interruption: Option<Error>,
-    end: End,
+    end: Termination,
 }
 
 /// Whether the rows have ever been complete. Until then the stream yields no rows, even if the connection is lost.
@@ -135,7 +139,7 @@ enum FirstLoad {
 
 /// Whether there are changes that the reader has not seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum News {
+enum Unread {
     #[default]
     None,
     Some,
@@ -143,11 +147,11 @@ enum News {
 
 /// The termination state of the stream.
 #[derive(Debug, Default)]
-enum End {
+enum Termination {
     #[default]
     None,
     Failed(Error),
-    Told,
+    Reported,
     /// The reader was dropped.
     Abandoned,
 }
@@ -157,7 +161,7 @@ impl Contents {
         self.rows.values().cloned().collect()
     }
 
-    fn follow(&mut self, rows: &LiveRows) {
+    fn sync_with(&mut self, rows: &LiveRows) {
         match rows.changes_since(self.version) {
             Some(changes) => {
                 for change in changes {
@@ -189,12 +193,12 @@ impl Contents {
     }
 }
 
-impl Board {
+impl RowCache {
     /// Copies the changes from the session's rows and wakes the reader.
     pub fn update(&self, rows: &LiveRows) {
         let mut contents = self.lock();
-        contents.follow(rows);
-        contents.news = News::Some;
+        contents.sync_with(rows);
+        contents.unread = Unread::Some;
         wake(contents);
     }
 
@@ -203,48 +207,48 @@ impl Board {
         let mut contents = self.lock();
         if contents.status != LiveStatus::Failed {
             contents.status = LiveStatus::Failed;
-            contents.news = News::None;
+            contents.unread = Unread::None;
             contents.interruption = Some(error);
             wake(contents);
         }
     }
 
     /// Ends the stream with `error`, keeping the rows. Later calls are ignored.
-    pub fn end(&self, error: Error) {
+    pub fn fail(&self, error: Error) {
         let mut contents = self.lock();
-        if let End::None = contents.end {
-            contents.end = End::Failed(error);
+        if let Termination::None = contents.end {
+            contents.end = Termination::Failed(error);
             contents.status = LiveStatus::Failed;
             wake(contents);
         }
     }
 
     pub fn is_abandoned(&self) -> bool {
-        matches!(self.lock().end, End::Abandoned)
+        matches!(self.lock().end, Termination::Abandoned)
     }
 
     fn poll(&self, context: &mut Context<'_>) -> Poll<Option<Result<LiveSnapshot, Error>>> {
         let mut contents = self.lock();
         match std::mem::take(&mut contents.end) {
-            End::None => {}
-            end @ End::Abandoned => {
+            Termination::None => {}
+            end @ Termination::Abandoned => {
                 contents.end = end;
                 return Poll::Ready(None);
             }
-            End::Failed(error) => {
-                contents.end = End::Told;
+            Termination::Failed(error) => {
+                contents.end = Termination::Reported;
                 return Poll::Ready(Some(Err(error)));
             }
-            End::Told => {
-                contents.end = End::Told;
+            Termination::Reported => {
+                contents.end = Termination::Reported;
                 return Poll::Ready(None);
             }
         }
         if let Some(error) = contents.interruption.take() {
             return Poll::Ready(Some(Err(error)));
         }
-        if contents.news == News::Some && contents.load == FirstLoad::Complete {
-            contents.news = News::None;
+        if contents.unread == Unread::Some && contents.load == FirstLoad::Complete {
+            contents.unread = Unread::None;
             return Poll::Ready(Some(Ok(LiveSnapshot {
                 rows: contents.rows(),
                 status: contents.status,

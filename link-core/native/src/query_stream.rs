@@ -41,12 +41,12 @@ pub struct QueryStream {
 
 impl QueryStream {
     /// Wraps a response. `idle_timeout` is the maximum wait for each chunk.
-    pub(crate) fn new(address: String, response: Response, silence_max: Duration) -> Self {
+    pub(crate) fn new(address: String, response: Response, idle_timeout: Duration) -> Self {
         let chunks = stream::unfold(Some(response), move |response| {
             let address = address.clone();
             async move {
                 let mut response = response?;
-                match tokio::time::timeout(silence_max, response.chunk()).await {
+                match tokio::time::timeout(idle_timeout, response.chunk()).await {
                     Ok(Ok(Some(chunk))) => Some((Ok(chunk), Some(response))),
                     Ok(Ok(None)) => None,
                     Ok(Err(error)) => {
@@ -54,7 +54,7 @@ impl QueryStream {
                         Some((Err(Error::BrokenOff { address, source }), None))
                     }
                     Err(_) => {
-                        let timeout_ms = millis(silence_max);
+                        let timeout_ms = millis(idle_timeout);
                         Some((Err(Error::Timeout { timeout_ms }), None))
                     }
                 }

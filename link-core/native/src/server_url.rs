@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn every_spelling_of_an_address_gives_both() {
+    fn every_url_form_yields_the_http_and_websocket_urls() {
         let local = found("http://127.0.0.1:8080", "ws://127.0.0.1:8080/v1/ws");
         for text in [
             "http://127.0.0.1:8080",
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_with_its_problem() {
+    fn an_invalid_url_is_rejected_with_its_problem() {
         assert_eq!(check("ftp://host"), Err(AddressProblem::Scheme));
         assert_eq!(check(""), Err(AddressProblem::Malformed));
         assert_eq!(check("http://host:port"), Err(AddressProblem::Malformed));

@@ -61,7 +61,7 @@ impl Drop for Subscription {
         self.mailbox.abandon();
         self.shared
             .signals
-            .send(Signal::SubscriptionOver(self.id.clone()));
+            .send(Signal::SubscriptionDropped(self.id.clone()));
     }
 }
 
@@ -84,7 +84,7 @@ impl Deref for MailboxWriter {
 
 impl Drop for MailboxWriter {
     fn drop(&mut self) {
-        self.end(Error::Closed);
+        self.fail(Error::Closed);
     }
 }
 
@@ -97,17 +97,17 @@ struct Contents {
     /// The low-water mark in rows at which the driver wants to be signalled.
     awaited: Option<usize>,
     reader: Option<Waker>,
-    end: End,
+    end: Termination,
 }
 
 /// The termination state of the stream.
 #[derive(Debug, Default)]
-enum End {
+enum Termination {
     #[default]
     None,
     /// An error to report after the queued events.
     Failed(Error),
-    Told,
+    Reported,
     /// The reader was dropped.
     Abandoned,
 }
@@ -140,21 +140,21 @@ impl Mailbox {
     }
 
     /// Ends the stream with `error` after the queued events. Later calls are ignored.
-    pub fn end(&self, error: Error) {
+    pub fn fail(&self, error: Error) {
         let mut contents = self.lock();
-        if let End::None = contents.end {
-            contents.end = End::Failed(error);
+        if let Termination::None = contents.end {
+            contents.end = Termination::Failed(error);
             wake(contents);
         }
     }
 
     pub fn is_abandoned(&self) -> bool {
-        matches!(self.lock().end, End::Abandoned)
+        matches!(self.lock().end, Termination::Abandoned)
     }
 
     fn abandon(&self) {
         let mut contents = self.lock();
-        contents.end = End::Abandoned;
+        contents.end = Termination::Abandoned;
         contents.events.clear();
         contents.rows = 0;
     }
@@ -173,14 +173,14 @@ impl Mailbox {
             let level = if low { Level::Low } else { Level::Any };
             return (Poll::Ready(Some(Ok(event))), level);
         }
-        let item = match std::mem::replace(&mut contents.end, End::Told) {
-            End::None => {
-                contents.end = End::None;
+        let item = match std::mem::replace(&mut contents.end, Termination::Reported) {
+            Termination::None => {
+                contents.end = Termination::None;
                 contents.reader = Some(context.waker().clone());
                 Poll::Pending
             }
-            End::Failed(error) => Poll::Ready(Some(Err(error))),
-            End::Told | End::Abandoned => Poll::Ready(None),
+            Termination::Failed(error) => Poll::Ready(Some(Err(error))),
+            Termination::Reported | Termination::Abandoned => Poll::Ready(None),
         };
         (item, Level::Any)
     }

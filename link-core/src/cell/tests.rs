@@ -17,7 +17,7 @@ fn check(value: Value, json: &str) {
 }
 
 #[test]
-fn every_type_has_its_cell_and_reads_back() {
+fn every_type_round_trips_through_json() {
     check(Value::Null, "null");
     check(Value::Boolean(true), "true");
     check(Value::SmallInt(-5), "-5");
@@ -65,7 +65,7 @@ proptest! {
 }
 
 #[test]
-fn values_out_of_range_are_refused() {
+fn values_out_of_range_are_rejected() {
     for (json, data_type) in [
         ("40000", DataType::SmallInt),
         ("1.5", DataType::Int),

@@ -90,7 +90,7 @@ fn client_messages_have_their_documented_form_and_survive_both_serializations() 
 }
 
 #[test]
-fn the_older_name_of_the_resume_point_is_read() {
+fn the_legacy_name_of_the_resume_point_is_accepted() {
     let text =
         r#"{"type":"subscribe","subscription":{"id":"a","sql":"x","options":{"from_seq_id":9}}}"#;
     let ClientMessage::Subscribe { subscription } =
@@ -111,7 +111,7 @@ fn binary_frames_need_messagepack() {
 }
 
 #[test]
-fn every_error_code_is_read_as_it_is_written() {
+fn every_error_code_round_trips() {
     for code in LiveErrorCode::ALL {
         let json = serde_json::to_string(code).unwrap();
         assert_eq!(json, format!("\"{}\"", code.as_str()));
@@ -153,7 +153,7 @@ fn expected_row(serialization: Serialization) -> Row {
 }
 
 #[test]
-fn written_batches_are_read_as_messages() {
+fn encoded_batches_decode_as_messages() {
     let control = BatchControl::new(0, true, Some(SeqId(5)));
     for serialization in [Serialization::Json, Serialization::Msgpack] {
         let bytes = batch_frame(
@@ -176,7 +176,7 @@ fn written_batches_are_read_as_messages() {
 }
 
 #[test]
-fn written_changes_carry_positions_only_for_clients_that_know_them() {
+fn changes_carry_sequence_numbers_only_if_negotiated() {
     for serialization in [Serialization::Json, Serialization::Msgpack] {
         let row = written(serialization);
         let body = ChangeBody::new(

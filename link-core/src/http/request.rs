@@ -160,7 +160,7 @@ fn authorization(credentials: &Credentials) -> String {
 /// Parses the response to [`HttpRequest::sql`].
 pub fn sql_reply(status: u16, body: &[u8]) -> Result<SqlResponse, ReplyError> {
     let Ok(response) = serde_json::from_slice::<SqlResponse>(body) else {
-        return Err(refusal(status, body));
+        return Err(reply_error(status, body));
     };
     match (response.status, response.error.clone()) {
         (Status::Success, _) => Ok(response),
@@ -168,7 +168,7 @@ pub fn sql_reply(status: u16, body: &[u8]) -> Result<SqlResponse, ReplyError> {
             error,
             response: Box::new(response),
         }),
-        (Status::Error, None) => Err(refusal(status, body)),
+        (Status::Error, None) => Err(reply_error(status, body)),
     }
 }
 
@@ -194,12 +194,12 @@ pub fn logout_reply(status: u16, body: &[u8]) -> Result<(), ReplyError> {
 
 fn auth_reply<T: DeserializeOwned>(status: u16, body: &[u8]) -> Result<T, ReplyError> {
     if !(200..300).contains(&status) {
-        return Err(refusal(status, body));
+        return Err(reply_error(status, body));
     }
-    serde_json::from_slice(body).map_err(|_| refusal(status, body))
+    serde_json::from_slice(body).map_err(|_| reply_error(status, body))
 }
 
-fn refusal(status: u16, body: &[u8]) -> ReplyError {
+fn reply_error(status: u16, body: &[u8]) -> ReplyError {
     match serde_json::from_slice(body) {
         Ok(error) => ReplyError::Auth { status, error },
         Err(_) => ReplyError::Unexpected {
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_a_newer_server_keeps_its_message() {
+    fn an_error_from_a_newer_server_keeps_its_message() {
         let body = br#"{"status":"error","results":[],"took":1.0,
             "error":{"code":"QUOTA_EXCEEDED","message":"no room left for `alice`","details":null}}"#;
         match sql_reply(507, body) {
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_not_ours_is_shown() {
+    fn an_unexpected_response_is_included_in_the_error() {
         assert_eq!(
             sql_reply(502, b"<html>Bad Gateway</html>"),
             Err(ReplyError::Unexpected {

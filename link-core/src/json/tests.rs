@@ -9,7 +9,7 @@ fn is_json(text: &str) -> bool {
 }
 
 #[test]
-fn what_is_json_is_what_others_say() {
+fn validation_agrees_with_serde_json() {
     for text in [
         "null",
         "nul",
@@ -99,7 +99,7 @@ fn objects_and_arrays_are_read_piece_by_piece() {
 }
 
 #[test]
-fn what_has_another_shape_is_told_from_what_is_no_json() {
+fn a_wrong_structure_is_distinguished_from_malformed_json() {
     let kind = |error: JsonError| error.kind;
     assert_eq!(
         Reader::new("{}").array(&mut |_| Ok(())).map_err(kind),
@@ -116,7 +116,7 @@ fn what_has_another_shape_is_told_from_what_is_no_json() {
 }
 
 #[test]
-fn a_surrogate_alone_is_no_character() {
+fn an_unpaired_surrogate_is_rejected() {
     for text in [
         r#""\ud800""#,
         r#""\udc00""#,
@@ -155,7 +155,7 @@ proptest! {
     }
 
     #[test]
-    fn cut_and_changed_texts_are_judged_as_others_judge_them(
+    fn mutated_text_is_validated_as_by_serde_json(
         value in values(), at in any::<prop::sample::Index>(), with in "[\\[\\]{}\",:0-9a-z\\\\ ]?",
     ) {
         let text = value.to_string();
@@ -170,7 +170,7 @@ proptest! {
     }
 
     #[test]
-    fn strings_come_back(text in any::<String>()) {
+    fn strings_round_trip(text in any::<String>()) {
         let mut written = String::new();
         append_string(&text, &mut written);
         prop_assert_eq!(&serde_json::from_str::<String>(&written).unwrap(), &text);

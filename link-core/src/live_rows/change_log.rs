@@ -9,14 +9,14 @@ const CHANGES_KEPT_MAX: usize = 4_096;
 
 /// The most recent edits. The last one produced `version`.
 #[derive(Clone, Debug)]
-pub(super) struct Log {
+pub(super) struct ChangeLog {
     version: u64,
     /// At most `kept_max` edits. The first applies to version `version - changes.len()`.
     changes: VecDeque<RowChange>,
     kept_max: usize,
 }
 
-impl Default for Log {
+impl Default for ChangeLog {
     fn default() -> Self {
         Self {
             version: 0,
@@ -26,9 +26,9 @@ impl Default for Log {
     }
 }
 
-impl Log {
+impl ChangeLog {
     /// Returns a log that retains nothing, for rows that are not visible yet.
-    pub(super) fn unread() -> Self {
+    pub(super) fn discarding() -> Self {
         Self {
             kept_max: 0,
             ..Self::default()

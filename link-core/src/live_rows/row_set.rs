@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::change_log::Log;
+use super::change_log::ChangeLog;
 use super::sort_key::{Term, row_seq};
 use super::{Position, RowChange};
 use crate::ids::SeqId;
@@ -12,7 +12,7 @@ use crate::value::{Field, FieldFlag};
 
 /// The rules by which a subscription's rows are identified, sorted and expired.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Plan {
+pub(super) struct RowLayout {
     pub(super) schema: Vec<Field>,
     order: Vec<Term>,
     /// The primary key. If it is empty, rows are identified by `_seq`.
@@ -20,7 +20,7 @@ pub(super) struct Plan {
     pub(super) ttl_ms: Option<u64>,
 }
 
-impl Plan {
+impl RowLayout {
     pub(super) fn new(ack: &SubscriptionAck) -> Self {
         let mut key: Vec<Term> = ack.key.iter().map(Term::from).collect();
         if key.is_empty() {
@@ -46,7 +46,7 @@ impl Plan {
     }
 
     /// Returns whether both layouts give rows the same positions.
-    pub(super) fn places_like(&self, other: &Self) -> bool {
+    pub(super) fn has_same_positions(&self, other: &Self) -> bool {
         self.order == other.order && self.key == other.key
     }
 
@@ -83,10 +83,10 @@ fn seq_identity(seq: SeqId) -> Arc<[u8]> {
 /// The rows of one snapshot, with the later changes applied.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RowSet {
-    plan: Plan,
+    plan: RowLayout,
     shown: SortedMap<Position, Arc<Row>>,
     /// The position of each identity. It is empty without ORDER BY, because the identity is then the position.
-    places: SortedMap<Arc<[u8]>, Position>,
+    positions: SortedMap<Arc<[u8]>, Position>,
     /// All versions of a STREAM table's rows. It is empty for other tables.
     versions: Versions,
 }
@@ -117,14 +117,14 @@ impl Versions {
 }
 
 impl RowSet {
-    pub(super) fn new(plan: Plan) -> Self {
+    pub(super) fn new(plan: RowLayout) -> Self {
         Self {
             plan,
             ..Self::default()
         }
     }
 
-    pub(super) fn plan(&self) -> &Plan {
+    pub(super) fn plan(&self) -> &RowLayout {
         &self.plan
     }
 
@@ -133,13 +133,15 @@ impl RowSet {
     }
 
     /// Switches to another layout, keeping the current rows.
-    pub(super) fn replan(&mut self, plan: Plan) {
-        if self.plan.places_like(&plan) && self.plan.ttl_ms.is_some() == plan.ttl_ms.is_some() {
+    pub(super) fn replan(&mut self, plan: RowLayout) {
+        if self.plan.has_same_positions(&plan)
+            && self.plan.ttl_ms.is_some() == plan.ttl_ms.is_some()
+        {
             self.plan = plan;
             return;
         }
         let old = std::mem::replace(self, Self::new(plan));
-        let mut unread = Log::unread();
+        let mut unread = ChangeLog::discarding();
         if old.versions.by_seq.is_empty() {
             for row in old.shown.into_values() {
                 self.put(row, None, &mut unread);
@@ -152,7 +154,7 @@ impl RowSet {
     }
 
     /// Applies a change. Deleting a row that is not present does nothing.
-    pub(super) fn apply(&mut self, change: Change, log: &mut Log) {
+    pub(super) fn apply(&mut self, change: Change, log: &mut ChangeLog) {
         let old = change.old_values.unwrap_or_default().into_iter().next();
         if change.change_type == ChangeType::Delete {
             if let Some(old) = old {
@@ -171,7 +173,7 @@ impl RowSet {
     }
 
     /// Inserts a row, replacing any row with the same identity.
-    pub(super) fn put(&mut self, row: Arc<Row>, replaced: Option<SeqId>, log: &mut Log) {
+    pub(super) fn put(&mut self, row: Arc<Row>, replaced: Option<SeqId>, log: &mut ChangeLog) {
         let seq = row_seq(&row).unwrap_or_default();
         let identity = self.plan.identity(&row, seq);
         if let (true, Some(replaced)) = (self.plan.key.is_empty(), replaced) {
@@ -189,7 +191,7 @@ impl RowSet {
         self.show(identity, row, log);
     }
 
-    fn delete(&mut self, old: &Row, old_seq: Option<SeqId>, log: &mut Log) {
+    fn delete(&mut self, old: &Row, old_seq: Option<SeqId>, log: &mut ChangeLog) {
         // The `_seq` in the old values belongs to the delete, not to the row, so prefer `old_seq`.
         let seq = old_seq.or_else(|| row_seq(old)).unwrap_or_default();
         if self.plan.key.is_empty() || (self.plan.ttl_ms.is_some() && old_seq.is_some()) {
@@ -208,7 +210,7 @@ impl RowSet {
     }
 
     /// Deletes a row that is identified by `_seq`, or one version in a STREAM table.
-    fn delete_by_seq(&mut self, seq: SeqId, log: &mut Log) {
+    fn delete_by_seq(&mut self, seq: SeqId, log: &mut ChangeLog) {
         if self.plan.ttl_ms.is_none() {
             self.hide(&seq_identity(seq), log);
         } else {
@@ -217,7 +219,7 @@ impl RowSet {
     }
 
     /// Removes one version from a STREAM table, which makes the previous version visible if there is one.
-    fn remove_version(&mut self, seq: SeqId, log: &mut Log) {
+    fn remove_version(&mut self, seq: SeqId, log: &mut ChangeLog) {
         let Some((identity, _)) = self.versions.by_seq.remove(&seq) else {
             return;
         };
@@ -242,10 +244,10 @@ impl RowSet {
         }
     }
 
-    fn show(&mut self, identity: Arc<[u8]>, row: Arc<Row>, log: &mut Log) {
+    fn show(&mut self, identity: Arc<[u8]>, row: Arc<Row>, log: &mut ChangeLog) {
         let position = self.plan.position(&row, &identity);
         if !self.plan.order.is_empty()
-            && let Some(before) = self.places.insert(identity, position.clone())
+            && let Some(before) = self.positions.insert(identity, position.clone())
             && before != position
         {
             self.shown.remove(&before);
@@ -255,11 +257,11 @@ impl RowSet {
         log.push(RowChange::Put { position, row });
     }
 
-    fn hide(&mut self, identity: &Arc<[u8]>, log: &mut Log) {
+    fn hide(&mut self, identity: &Arc<[u8]>, log: &mut ChangeLog) {
         let position = if self.plan.order.is_empty() {
             Some(Position(Arc::clone(identity)))
         } else {
-            self.places.remove(identity)
+            self.positions.remove(identity)
         };
         if let Some(position) = position
             && self.shown.remove(&position).is_some()
@@ -276,7 +278,7 @@ impl RowSet {
     }
 
     /// Removes the rows that have expired by the server time `unix_ms`.
-    pub(super) fn expire(&mut self, unix_ms: u64, log: &mut Log) {
+    pub(super) fn expire(&mut self, unix_ms: u64, log: &mut ChangeLog) {
         while self
             .next_expiry_unix_ms()
             .is_some_and(|expiry| expiry <= unix_ms)

@@ -105,7 +105,7 @@ fn append_ordered(cell: &str, data_type: DataType, out: &mut Vec<u8>) -> Option<
             let mut bytes = Vec::new();
             let read = Reader::new(cell).array(&mut |item| {
                 let byte = u8::try_from(item.unsigned()?);
-                bytes.push(byte.map_err(|_| item.wrong("a byte"))?);
+                bytes.push(byte.map_err(|_| item.unexpected("a byte"))?);
                 Ok(())
             });
             read.ok()?;
@@ -115,7 +115,7 @@ fn append_ordered(cell: &str, data_type: DataType, out: &mut Vec<u8>) -> Option<
         DataType::Embedding(_) => {
             let read = Reader::new(cell).array(&mut |item| {
                 let number = unquoted(item.raw()?);
-                append_number(number, out).ok_or_else(|| item.wrong("a number"))
+                append_number(number, out).ok_or_else(|| item.unexpected("a number"))
             });
             read.ok()?;
         }

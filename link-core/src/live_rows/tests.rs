@@ -85,7 +85,7 @@ fn by_body() -> Json {
 }
 
 #[test]
-fn rows_stand_in_the_order_of_the_key() {
+fn rows_are_sorted_by_key() {
     let mut table = Table::new(&json!({}));
     table.load(&[row(10, "ten", 1), row(-1, "minus", 2), row(9, "nine", 3)]);
     assert_eq!(table.bodies(), ["minus", "nine", "ten"]);
@@ -94,7 +94,7 @@ fn rows_stand_in_the_order_of_the_key() {
 }
 
 #[test]
-fn a_row_that_changes_its_place_stands_once() {
+fn a_row_that_moves_appears_once() {
     let mut table = Table::new(&by_body());
     table.load(&[row(1, "b", 1), row(2, "c", 2), row(3, "c", 3)]);
     let version = table.rows.version();
@@ -124,7 +124,7 @@ fn a_delete_needs_no_more_than_the_key() {
 }
 
 #[test]
-fn without_a_key_rows_are_told_apart_by_their_seq() {
+fn without_a_key_rows_are_identified_by_seq() {
     let mut table = Table::new(&json!({"key": []}));
     table.load(&[row(1, "a", 1), row(1, "b", 2)]);
     assert_eq!(table.bodies(), ["a", "b"]);
@@ -147,7 +147,7 @@ fn servers_of_the_first_generation_name_the_key_by_flags() {
 }
 
 #[test]
-fn c4_a_new_load_takes_the_place_of_the_rows_when_it_is_complete() {
+fn c4_a_new_snapshot_replaces_the_rows_when_it_is_complete() {
     let mut table = Table::new(&json!({}));
     table.load(&[row(1, "a", 1), row(2, "b", 2), row(3, "c", 3)]);
     let version = table.rows.version();
@@ -180,7 +180,7 @@ fn a_resumed_load_adds_to_the_rows() {
 }
 
 #[test]
-fn a_first_load_that_is_cut_is_still_loading() {
+fn an_interrupted_initial_snapshot_is_still_loading() {
     let mut table = Table::new(&json!({}));
     table.batch(&[row(1, "a", 1)]);
     table.apply(SubscriptionEvent::Offline);
@@ -188,7 +188,7 @@ fn a_first_load_that_is_cut_is_still_loading() {
 }
 
 #[test]
-fn other_columns_make_readers_begin_anew() {
+fn a_new_layout_makes_readers_reload() {
     let mut table = Table::new(&json!({}));
     table.load(&[row(1, "a", 1)]);
     let version = table.rows.version();
@@ -198,7 +198,7 @@ fn other_columns_make_readers_begin_anew() {
 }
 
 #[test]
-fn a_reader_that_is_too_far_behind_begins_anew() {
+fn a_reader_that_is_too_far_behind_reloads() {
     let mut table = Table::new(&json!({}));
     table.load(&[]);
     let begin = table.rows.version();
@@ -216,7 +216,7 @@ fn a_reader_that_is_too_far_behind_begins_anew() {
 }
 
 #[test]
-fn a_stream_shows_the_newest_row_of_each_key_until_its_time_is_over() {
+fn a_stream_shows_the_newest_row_of_each_key_until_it_expires() {
     let at = |ms: u64| SeqId::at_time(MADE_MS + ms).0;
     let mut table = Table::new(&json!({"ttl_ms": 5_000, "server_time_ms": MADE_MS}));
     table.load(&[

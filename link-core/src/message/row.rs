@@ -40,7 +40,7 @@ impl Row {
         if text.starts_with('{') {
             Ok(Self(JsonText::checked(text)))
         } else {
-            Err(reader.wrong("an object before this"))
+            Err(reader.unexpected("an object before this"))
         }
     }
 
@@ -60,7 +60,7 @@ impl Row {
             if name == column {
                 found = Some(cell);
                 // Stop early. The rest of the row was validated when it arrived.
-                return Err(value.wrong("nothing more"));
+                return Err(value.unexpected("nothing more"));
             }
             Ok(())
         });
@@ -105,7 +105,7 @@ mod tests {
     use wasm_bindgen_test::wasm_bindgen_test as test;
 
     #[test]
-    fn cells_are_found_by_name_whatever_stands_around_them() {
+    fn columns_are_found_by_name_regardless_of_their_neighbours() {
         let row =
             Row::from_json(r#"{"a\"b":"x","n":{"n":1, "c":2},"c":[1,"}"],"_seq":"5"}"#).unwrap();
         assert_eq!(row.raw("a\"b"), Some("\"x\""));
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_no_row() {
+    fn a_row_must_be_an_object() {
         for text in ["[]", "1", "null", "\"{}\"", "{", "{}x"] {
             assert!(Row::from_json(text).is_err(), "{text}");
         }

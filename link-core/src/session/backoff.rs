@@ -14,7 +14,7 @@ pub(super) struct Backoff {
     failures: u32,
     /// The number of failures that do not count as attempts: those up to the first loss of an open connection. Later
     /// losses do count, so that a flapping connection is eventually abandoned.
-    spared: u32,
+    uncounted: u32,
 }
 
 impl Backoff {
@@ -23,7 +23,7 @@ impl Backoff {
             options,
             random: Random::new(seed),
             failures: 0,
-            spared: 0,
+            uncounted: 0,
         }
     }
 
@@ -38,20 +38,20 @@ impl Backoff {
 
     /// Returns the number of consecutive failed attempts.
     pub(super) fn attempts(&self) -> u32 {
-        self.failures - self.spared
+        self.failures - self.uncounted
     }
 
     /// Resets the backoff after a stable connection.
     pub(super) fn reset(&mut self) {
         self.failures = 0;
-        self.spared = 0;
+        self.uncounted = 0;
     }
 
     /// Like [`fail`](Self::fail), for the loss of an open connection. The first such loss leaves all attempts
     /// available.
     pub(super) fn lose(&mut self, addresses: usize) -> Option<u64> {
-        if self.spared == 0 {
-            self.spared = self.failures.saturating_add(1);
+        if self.uncounted == 0 {
+            self.uncounted = self.failures.saturating_add(1);
         }
         self.fail(addresses)
     }

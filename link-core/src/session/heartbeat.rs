@@ -14,10 +14,10 @@ pub(super) struct Heartbeat {
 /// The time of the last frame, or of the unanswered ping.
 #[derive(Clone, Copy, Debug)]
 enum State {
-    Heard {
+    Alive {
         at: Millis,
     },
-    Asked {
+    PingSent {
         at: Millis,
     },
     /// The server does not reply to pings.
@@ -26,7 +26,7 @@ enum State {
 
 /// The action that the heartbeat requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Beat {
+pub(super) enum HeartbeatAction {
     Nothing,
     Ping,
     Dead,
@@ -36,7 +36,7 @@ impl Heartbeat {
     pub(super) fn new(options: HeartbeatOptions, now: Millis) -> Self {
         Self {
             options,
-            state: State::Heard { at: now },
+            state: State::Alive { at: now },
         }
     }
 
@@ -48,38 +48,38 @@ impl Heartbeat {
         }
     }
 
-    pub(super) fn heard(&mut self, now: Millis) {
+    pub(super) fn record_frame(&mut self, now: Millis) {
         if !matches!(self.state, State::Off) {
-            self.state = State::Heard { at: now };
+            self.state = State::Alive { at: now };
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Millis> {
         match self.state {
-            State::Heard { at } => Some(at.plus_ms(self.options.idle_ms)),
-            State::Asked { at } => Some(at.plus_ms(self.options.answer_ms)),
+            State::Alive { at } => Some(at.plus_ms(self.options.idle_ms)),
+            State::PingSent { at } => Some(at.plus_ms(self.options.answer_ms)),
             State::Off => None,
         }
     }
 
-    pub(super) fn timer(&mut self, now: Millis) -> Beat {
+    pub(super) fn timer(&mut self, now: Millis) -> HeartbeatAction {
         if self.deadline().is_none_or(|deadline| now < deadline) {
-            return Beat::Nothing;
+            return HeartbeatAction::Nothing;
         }
         match self.state {
-            State::Asked { .. } => Beat::Dead,
-            State::Heard { .. } | State::Off => self.probe(now),
+            State::PingSent { .. } => HeartbeatAction::Dead,
+            State::Alive { .. } | State::Off => self.probe(now),
         }
     }
 
     /// Requests a ping immediately, unless one is already in flight.
-    pub(super) fn probe(&mut self, now: Millis) -> Beat {
+    pub(super) fn probe(&mut self, now: Millis) -> HeartbeatAction {
         match self.state {
-            State::Heard { .. } => {
-                self.state = State::Asked { at: now };
-                Beat::Ping
+            State::Alive { .. } => {
+                self.state = State::PingSent { at: now };
+                HeartbeatAction::Ping
             }
-            State::Asked { .. } | State::Off => Beat::Nothing,
+            State::PingSent { .. } | State::Off => HeartbeatAction::Nothing,
         }
     }
 }
@@ -96,35 +96,35 @@ mod tests {
     };
 
     #[test]
-    fn a_silent_server_is_asked_and_then_given_up() {
+    fn a_silent_server_is_pinged_and_then_declared_dead() {
         let mut heartbeat = Heartbeat::new(OPTIONS, Millis(0));
-        assert_eq!(heartbeat.timer(Millis(19)), Beat::Nothing);
-        assert_eq!(heartbeat.timer(Millis(20)), Beat::Ping);
-        assert_eq!(heartbeat.timer(Millis(29)), Beat::Nothing);
-        assert_eq!(heartbeat.timer(Millis(30)), Beat::Dead);
+        assert_eq!(heartbeat.timer(Millis(19)), HeartbeatAction::Nothing);
+        assert_eq!(heartbeat.timer(Millis(20)), HeartbeatAction::Ping);
+        assert_eq!(heartbeat.timer(Millis(29)), HeartbeatAction::Nothing);
+        assert_eq!(heartbeat.timer(Millis(30)), HeartbeatAction::Dead);
     }
 
     #[test]
     fn any_frame_is_a_sign_of_life() {
         let mut heartbeat = Heartbeat::new(OPTIONS, Millis(0));
-        heartbeat.heard(Millis(15));
-        assert_eq!(heartbeat.timer(Millis(34)), Beat::Nothing);
-        assert_eq!(heartbeat.timer(Millis(35)), Beat::Ping);
-        heartbeat.heard(Millis(40));
+        heartbeat.record_frame(Millis(15));
+        assert_eq!(heartbeat.timer(Millis(34)), HeartbeatAction::Nothing);
+        assert_eq!(heartbeat.timer(Millis(35)), HeartbeatAction::Ping);
+        heartbeat.record_frame(Millis(40));
         assert_eq!(heartbeat.deadline(), Some(Millis(60)));
     }
 
     #[test]
-    fn a_timer_that_comes_late_asks_before_it_gives_up() {
+    fn a_late_timer_pings_before_it_gives_up() {
         let mut heartbeat = Heartbeat::new(OPTIONS, Millis(0));
-        assert_eq!(heartbeat.timer(Millis(100_000)), Beat::Ping);
+        assert_eq!(heartbeat.timer(Millis(100_000)), HeartbeatAction::Ping);
     }
 
     #[test]
-    fn a_server_without_pong_is_never_given_up() {
+    fn a_server_without_pong_is_never_declared_dead() {
         let mut heartbeat = Heartbeat::off(OPTIONS);
-        heartbeat.heard(Millis(5));
+        heartbeat.record_frame(Millis(5));
         assert_eq!(heartbeat.deadline(), None);
-        assert_eq!(heartbeat.timer(Millis(1_000)), Beat::Nothing);
+        assert_eq!(heartbeat.timer(Millis(1_000)), HeartbeatAction::Nothing);
     }
 }

@@ -11,7 +11,7 @@ use crate::time::Millis;
 /// Whether a change is the last one of its commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Commit {
-    GoesOn,
+    Continues,
     Ended,
 }
 
@@ -20,7 +20,7 @@ impl Session {
         let serialization = match &mut self.link {
             Link::Authenticating { .. } => Serialization::Json,
             Link::Ready(ready) => {
-                ready.heartbeat.heard(now);
+                ready.heartbeat.record_frame(now);
                 ready.serialization
             }
             _ => return,
@@ -67,7 +67,7 @@ impl Session {
                 subscription.on_batch(rows, batch_control, now)
             }),
             ServerMessage::Change(change) => self.change(change, Commit::Ended, now),
-            ServerMessage::PartialChange(change) => self.change(change, Commit::GoesOn, now),
+            ServerMessage::PartialChange(change) => self.change(change, Commit::Continues, now),
             ServerMessage::Commit { subscription_id } => {
                 self.with_subscription(&subscription_id, |subscription, _| {
                     subscription.on_commit(now);
@@ -88,7 +88,7 @@ impl Session {
             } => self.server_error(&subscription_id, code, message, now),
             ServerMessage::Pong => {}
             ServerMessage::QueryResult(result) => {
-                if let Some(id) = self.queries.answered(&result.id) {
+                if let Some(id) = self.queries.complete(&result.id) {
                     let outcome = Ok(result.text);
                     self.event(SessionEvent::Query { id, outcome });
                 }

@@ -65,7 +65,7 @@ impl Queries {
     }
 
     /// Removes the query with this wire id and returns its id.
-    pub(super) fn answered(&mut self, wire: &str) -> Option<QueryId> {
+    pub(super) fn complete(&mut self, wire: &str) -> Option<QueryId> {
         let number: u64 = wire.parse().ok()?;
         let index = self.open.iter().position(|open| open.number == number)?;
         Some(self.open.remove(index).query.id)

@@ -1,7 +1,7 @@
 //! The connection states and their transitions. A test checks them against the table in `docs/api/websocket.md`.
 
 use super::backoff::Backoff;
-use super::heartbeat::{Beat, Heartbeat};
+use super::heartbeat::{Heartbeat, HeartbeatAction};
 use super::{
     AuthenticateBy, CLOSE_EXPIRED, ConnectionId, CredentialsFailure, CredentialsReason, Dial,
     DisconnectReason, LinkState, NetworkHint, Output, Session, SessionError, SessionEvent,
@@ -22,7 +22,7 @@ const STABLE_MS: u64 = 5_000;
 const RENEWAL_PAUSE_MS_MAX: u64 = 10_000;
 
 // Credentials may be rejected once because they are stale. A second rejection means that they are wrong.
-const REFUSALS_MAX: u32 = 2;
+const REJECTIONS_MAX: u32 = 2;
 
 const HTTP_UNAUTHORIZED: u16 = 401;
 
@@ -69,7 +69,7 @@ pub(super) struct Ready {
 enum Renewal {
     NotDue,
     /// New credentials have been requested from the application.
-    Asked,
+    Requested,
     /// New credentials will be requested at this time.
     DueAt(Millis),
     /// The last renewal finished at this time.
@@ -80,27 +80,27 @@ enum Renewal {
 
 /// The state that persists across connections.
 #[derive(Debug)]
-pub(super) struct LinkMemory {
+pub(super) struct ReconnectState {
     pub(super) backoff: Backoff,
     /// The id of the current or most recent socket.
     pub(super) connection: ConnectionId,
     /// The index of the next URL to try.
     address: usize,
     /// The number of consecutive credential rejections.
-    refusals: u32,
+    rejections: u32,
     /// The pause between renewals, based on the lifetime of the last token.
     renewal_pause_ms: u64,
     /// The user of the last connection.
     user: Option<UserId>,
 }
 
-impl LinkMemory {
+impl ReconnectState {
     pub(super) fn new(backoff: Backoff) -> Self {
         Self {
             backoff,
             connection: ConnectionId(0),
             address: 0,
-            refusals: 0,
+            rejections: 0,
             renewal_pause_ms: RENEWAL_PAUSE_MS_MAX,
             user: None,
         }
@@ -139,7 +139,7 @@ impl Link {
             Self::Ready(ready) => {
                 let renewal = match ready.renewal {
                     Renewal::DueAt(at) => Some(at),
-                    Renewal::NotDue | Renewal::Asked | Renewal::Done { .. } => None,
+                    Renewal::NotDue | Renewal::Requested | Renewal::Done { .. } => None,
                 };
                 ready.heartbeat.deadline().into_iter().chain(renewal).min()
             }
@@ -191,7 +191,7 @@ impl Session {
         }
         if let Link::Offline | Link::Closed = self.link {
             self.memory.backoff.reset();
-            self.memory.refusals = 0;
+            self.memory.rejections = 0;
         }
         self.retry();
     }
@@ -202,12 +202,12 @@ impl Session {
             Link::Backoff { reason, .. } => reason,
             _ => CredentialsReason::Connect,
         };
-        self.ask(reason);
+        self.request_credentials(reason);
     }
 
-    fn ask(&mut self, mut reason: CredentialsReason) {
+    fn request_credentials(&mut self, mut reason: CredentialsReason) {
         // A rejection still applies if the attempt after it failed for another reason.
-        if self.memory.refusals > 0 {
+        if self.memory.rejections > 0 {
             reason = CredentialsReason::Refused;
         }
         self.link = Link::Asking;
@@ -231,7 +231,7 @@ impl Session {
     pub(super) fn credentials(&mut self, credentials: Credentials, now: Millis) {
         match &mut self.link {
             Link::Asking => self.dial(credentials, now),
-            Link::Ready(ready) if matches!(ready.renewal, Renewal::Asked) => {
+            Link::Ready(ready) if matches!(ready.renewal, Renewal::Requested) => {
                 ready.renewal = Renewal::Done { at: now };
                 self.memory.renewal_pause_ms = renewal_pause_ms(&credentials);
                 self.authenticate(credentials);
@@ -255,7 +255,7 @@ impl Session {
                 self.lost(reason, Socket::Gone, now);
             }
             // The connection stays open until the old credentials expire.
-            (Link::Ready(ready), _) if matches!(ready.renewal, Renewal::Asked) => {
+            (Link::Ready(ready), _) if matches!(ready.renewal, Renewal::Requested) => {
                 let pause_ms = self.memory.renewal_pause_ms;
                 ready.renewal = match failure {
                     CredentialsFailure::Temporary => Renewal::DueAt(now.plus_ms(pause_ms)),
@@ -335,7 +335,7 @@ impl Session {
         protocol: Protocol,
         now: Millis,
     ) {
-        self.memory.refusals = 0;
+        self.memory.rejections = 0;
         let Link::Authenticating { .. } = self.link else {
             // This confirms a renewal on an open connection.
             return;
@@ -373,24 +373,24 @@ impl Session {
             let reason = DisconnectReason::AuthenticateTimeout;
             self.lost(reason, Socket::NORMAL, now);
         } else {
-            self.refused(message, Socket::NORMAL, now);
+            self.credentials_rejected(message, Socket::NORMAL, now);
         }
     }
 
     /// Handles rejected credentials by retrying once, immediately, with new ones.
-    fn refused(&mut self, message: String, socket: Socket, now: Millis) {
+    fn credentials_rejected(&mut self, message: String, socket: Socket, now: Millis) {
         self.drop_socket(socket, now);
-        self.memory.refusals += 1;
+        self.memory.rejections += 1;
         self.event(SessionEvent::Disconnected {
             reason: DisconnectReason::Refused {
                 message: message.clone(),
             },
             retry_at: None,
         });
-        if self.memory.refusals >= REFUSALS_MAX {
+        if self.memory.rejections >= REJECTIONS_MAX {
             self.fail(SessionError::CredentialsRefused { message });
         } else {
-            self.ask(CredentialsReason::Refused);
+            self.request_credentials(CredentialsReason::Refused);
         }
     }
 
@@ -400,7 +400,7 @@ impl Session {
         };
         match ready.renewal {
             Renewal::NotDue => {
-                ready.renewal = Renewal::Asked;
+                ready.renewal = Renewal::Requested;
                 self.outputs
                     .push_back(Output::NeedCredentials(CredentialsReason::Expiring));
             }
@@ -408,13 +408,13 @@ impl Session {
                 let pause_ms = self.memory.renewal_pause_ms;
                 ready.renewal = Renewal::DueAt(at.plus_ms(pause_ms).max(now));
             }
-            Renewal::Asked | Renewal::DueAt(_) => {}
+            Renewal::Requested | Renewal::DueAt(_) => {}
         }
     }
 
     pub(super) fn failed(&mut self, status: Option<u16>, message: String, now: Millis) {
         if status == Some(HTTP_UNAUTHORIZED) {
-            self.refused(message, Socket::Gone, now);
+            self.credentials_rejected(message, Socket::Gone, now);
         } else {
             let reason = DisconnectReason::Unreachable { status, message };
             self.lost(reason, Socket::Gone, now);
@@ -426,9 +426,9 @@ impl Session {
             self.lost(DisconnectReason::Closed { code, reason }, Socket::Gone, now);
             return;
         }
-        let held =
+        let was_stable =
             matches!(&self.link, Link::Ready(ready) if now.since_ms(ready.since) >= STABLE_MS);
-        if !held {
+        if !was_stable {
             // Back off, so that a server that closes every connection this way is not redialled in a tight loop.
             self.lost(DisconnectReason::Expired, Socket::Gone, now);
             return;
@@ -439,7 +439,7 @@ impl Session {
             reason: DisconnectReason::Expired,
             retry_at: Some(now),
         });
-        self.ask(CredentialsReason::Expiring);
+        self.request_credentials(CredentialsReason::Expiring);
     }
 
     /// Handles a lost connection or a failed attempt by scheduling the next attempt.
@@ -518,7 +518,7 @@ impl Session {
             Link::Backoff { .. } => self.retry(),
             Link::Ready(ready) => {
                 if matches!(ready.renewal, Renewal::DueAt(at) if at <= now) {
-                    ready.renewal = Renewal::Asked;
+                    ready.renewal = Renewal::Requested;
                     self.outputs
                         .push_back(Output::NeedCredentials(CredentialsReason::Expiring));
                 }
@@ -539,11 +539,11 @@ impl Session {
         }
     }
 
-    fn beat(&mut self, beat: Beat, now: Millis) {
+    fn beat(&mut self, beat: HeartbeatAction, now: Millis) {
         match beat {
-            Beat::Nothing => {}
-            Beat::Ping => self.send(&ClientMessage::Ping),
-            Beat::Dead => self.lost(DisconnectReason::Silent, Socket::TIMEOUT, now),
+            HeartbeatAction::Nothing => {}
+            HeartbeatAction::Ping => self.send(&ClientMessage::Ping),
+            HeartbeatAction::Dead => self.lost(DisconnectReason::Silent, Socket::TIMEOUT, now),
         }
     }
 }

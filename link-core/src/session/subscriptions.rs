@@ -21,7 +21,7 @@ impl Session {
             subscription: subscription.message(id.clone(), options),
         })
         .len();
-        let refusal = if !(1..=NAME_BYTES_MAX).contains(&id.as_str().len()) {
+        let rejection = if !(1..=NAME_BYTES_MAX).contains(&id.as_str().len()) {
             Some(SubscriptionError::InvalidId)
         } else if self.subscriptions.len() >= SUBSCRIPTIONS_MAX {
             Some(SubscriptionError::TooMany)
@@ -30,7 +30,7 @@ impl Session {
         } else {
             None
         };
-        if let Some(error) = refusal {
+        if let Some(error) = rejection {
             let event = SubscriptionEvent::Ended(error);
             self.event(SessionEvent::Subscription { id, event });
             return;
@@ -79,7 +79,7 @@ impl Session {
         for (_, subscription) in self.subscriptions.iter_mut() {
             subscription.change_user();
         }
-        self.tell_subscriptions();
+        self.emit_all_events();
     }
 
     pub(super) fn detach_subscriptions(&mut self, now: Millis) {
@@ -91,7 +91,7 @@ impl Session {
         {
             subscription.detach(now);
         }
-        self.tell_subscriptions();
+        self.emit_all_events();
     }
 
     /// Calls `act` on the subscription with this wire id. An unknown id belongs to a late message, which is ignored.
@@ -111,7 +111,7 @@ impl Session {
             return;
         };
         let message = act(subscription, seq);
-        self.tell(&name);
+        self.emit_events(&name);
         if let Some(message) = message {
             self.send(&message);
         }
@@ -162,11 +162,11 @@ impl Session {
         {
             subscription.expire(now);
         }
-        self.tell_subscriptions();
+        self.emit_all_events();
     }
 
     /// Emits the pending events of one subscription.
-    fn tell(&mut self, name: &SubscriptionId) {
+    fn emit_events(&mut self, name: &SubscriptionId) {
         if let Some(subscription) = self.subscriptions.get_mut(name) {
             for event in subscription.take_events() {
                 let id = name.clone();
@@ -176,10 +176,10 @@ impl Session {
         }
     }
 
-    fn tell_subscriptions(&mut self) {
+    fn emit_all_events(&mut self) {
         let ids: Vec<SubscriptionId> = self.subscriptions.keys().cloned().collect();
         for id in &ids {
-            self.tell(id);
+            self.emit_events(id);
         }
     }
 

@@ -16,13 +16,13 @@ mod resume;
 mod transition_table;
 
 /// A session without a driver. The test acts as the server, frame by frame.
-struct Bench {
+struct Harness {
     session: Session,
     now: Millis,
     outputs: Vec<Output>,
 }
 
-impl Bench {
+impl Harness {
     fn new() -> Self {
         Self::with(SessionOptions::new("ws://server/v1/ws"))
     }
@@ -127,7 +127,7 @@ impl Bench {
     }
 
     /// Returns a summary of the events of subscription `s` since the last call.
-    fn told(&mut self) -> Vec<String> {
+    fn event_summaries(&mut self) -> Vec<String> {
         self.events()
             .into_iter()
             .filter_map(|event| match event {
@@ -217,7 +217,7 @@ fn error(wire: &str, code: &str) -> serde_json::Value {
 
 /// Checks that every client invariant in the protocol documentation has a test.
 #[test]
-fn every_invariant_of_the_page_has_a_test_of_its_number() {
+fn every_documented_invariant_has_a_test() {
     let page = include_str!("../../../docs/api/websocket.md");
     let tests = [
         include_str!("tests/authentication.rs"),
@@ -239,7 +239,7 @@ fn every_invariant_of_the_page_has_a_test_of_its_number() {
 }
 
 #[test]
-fn the_page_names_every_reason_of_a_resync() {
+fn every_resync_reason_is_documented() {
     let page = include_str!("../../../docs/api/websocket.md");
     for reason in [
         ResyncReason::SchemaChanged,

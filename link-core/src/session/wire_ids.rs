@@ -18,7 +18,7 @@ pub(super) const RESERVED: [&str; 3] = ["subscribe", "protocol", "rate_limit"];
 
 /// The mapping from wire ids to the application's ids.
 #[derive(Debug, Default)]
-pub(super) struct WireNames {
+pub(super) struct WireIds {
     names: SortedMap<SubscriptionId, SubscriptionId>,
     /// The ids that were sent without a suffix, up to [`USED_MAX`].
     used: SortedMap<SubscriptionId, SubscriptionId>,
@@ -26,7 +26,7 @@ pub(super) struct WireNames {
     number: u64,
 }
 
-impl WireNames {
+impl WireIds {
     /// Forgets all ids, for a new connection.
     pub(super) fn clear(&mut self) {
         self.names = SortedMap::default();
@@ -67,13 +67,13 @@ mod tests {
     #[cfg(target_arch = "wasm32")]
     use wasm_bindgen_test::wasm_bindgen_test as test;
 
-    fn assign(names: &mut WireNames, name: &str) -> String {
+    fn assign(names: &mut WireIds, name: &str) -> String {
         names.assign(&SubscriptionId::new(name)).to_string()
     }
 
     #[test]
     fn an_id_is_used_once_on_a_connection() {
-        let mut names = WireNames::default();
+        let mut names = WireIds::default();
         assert_eq!(assign(&mut names, "a"), "a");
         assert_eq!(assign(&mut names, "a"), "a~1");
         assert_eq!(assign(&mut names, "a"), "a~2");
@@ -82,8 +82,8 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_looks_like_a_wire_id_meets_none() {
-        let mut names = WireNames::default();
+    fn an_id_that_looks_like_a_wire_id_does_not_collide() {
+        let mut names = WireIds::default();
         let mut seen = BTreeSet::new();
         for name in ["a", "a~1", "a", "a~1", "a~1~3", "a", "protocol"] {
             assert!(seen.insert(assign(&mut names, name)), "{name}");

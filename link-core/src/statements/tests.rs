@@ -31,7 +31,7 @@ fn quotes_hide_semicolons() {
 }
 
 #[test]
-fn comments_hide_semicolons_and_are_no_statements() {
+fn comments_hide_semicolons_and_are_not_statements() {
     check("-- a;\nSELECT 1 -- b;\n; -- c", &["SELECT 1"]);
     check(
         "/* ; /* ; */ ; */ SELECT /* ; */ 1 /* ; */;",
@@ -42,7 +42,7 @@ fn comments_hide_semicolons_and_are_no_statements() {
 }
 
 #[test]
-fn what_is_not_closed_reaches_to_the_end() {
+fn an_unclosed_construct_extends_to_the_end() {
     let last = |text| {
         split(text)
             .last()
@@ -139,7 +139,7 @@ proptest! {
     }
 
     #[test]
-    fn parentheses_hold_what_can_be_enclosed(text in "[ ;()'\"$aeE1\\\\\n/*-]{0,20}") {
+    fn an_enclosable_statement_stays_inside_its_parentheses(text in "[ ;()'\"$aeE1\\\\\n/*-]{0,20}") {
         if let Some(statement) = enclosable(&text) {
             let whole = format!("x ({statement})");
             check(&format!("{whole}; y"), &[&whole, "y"]);
@@ -148,7 +148,7 @@ proptest! {
     }
 
     #[test]
-    fn joined_statements_come_apart_again(
+    fn joined_statements_split_again(
         parts in prop::collection::vec("(a|'[;\"a]{0,3}'|\"[;'a]{1,3}\"| E'\\\\';'|/\\*;\\*/b|\\$q\\$;'\\$q\\$| c){1,6}", 1..6)
     ) {
         let text = parts.join(";");

@@ -9,34 +9,34 @@ use crate::time::Millis;
 
 /// The maximum number of buffered messages. A client that is slower than the writers would never catch up, so it then
 /// applies what it has.
-const HELD_MAX: usize = 1 << 19;
+const BUFFERED_MAX: usize = 1 << 19;
 
 /// The visible rows, and the events that are not applied to them yet.
 #[derive(Debug, Default)]
 pub(super) struct KeptRows {
     pub(super) rows: LiveRows,
     /// The buffered events. They survive a reconnect, because the resume point is already past them.
-    held: Vec<SubscriptionEvent>,
+    buffered: Vec<SubscriptionEvent>,
     /// The version and status that the application was last notified of.
-    told: (u64, LiveStatus),
+    notified: (u64, LiveStatus),
 }
 
 impl KeptRows {
-    pub(super) fn take(&mut self, event: SubscriptionEvent, now: Millis) {
+    pub(super) fn apply(&mut self, event: SubscriptionEvent, now: Millis) {
         match &event {
             SubscriptionEvent::Batch { .. } | SubscriptionEvent::Change(_)
                 if self.rows.status() != LiveStatus::Loading =>
             {
-                if self.held.len() == HELD_MAX {
+                if self.buffered.len() == BUFFERED_MAX {
                     self.release(now);
                 }
-                return self.held.push(event);
+                return self.buffered.push(event);
             }
             SubscriptionEvent::Live => self.release(now),
             SubscriptionEvent::Acknowledged {
                 load: Load::Fresh, ..
             }
-            | SubscriptionEvent::Ended(_) => self.held = Vec::new(),
+            | SubscriptionEvent::Ended(_) => self.buffered = Vec::new(),
             _ => {}
         }
         self.rows.apply(event, now);
@@ -49,19 +49,19 @@ impl KeptRows {
     }
 
     fn release(&mut self, now: Millis) {
-        for event in std::mem::take(&mut self.held) {
+        for event in std::mem::take(&mut self.buffered) {
             self.rows.apply(event, now);
         }
     }
 
     pub(super) fn clear(&mut self) {
-        self.held = Vec::new();
+        self.buffered = Vec::new();
         self.rows.clear();
     }
 
     /// Returns whether the rows or their status have changed since the last call.
-    pub(super) fn has_news(&mut self) -> bool {
+    pub(super) fn take_changed(&mut self) -> bool {
         let current = (self.rows.version(), self.rows.status());
-        std::mem::replace(&mut self.told, current) != current
+        std::mem::replace(&mut self.notified, current) != current
     }
 }

@@ -32,10 +32,10 @@ pub(crate) const VALUES_BYTES_MAX: usize = kalam_sql::TEXT_BYTES_MAX;
 pub(crate) fn bounded_call(expr: Expr) -> Transformed<Expr> {
     let mut call = match expr {
         Expr::ScalarFunction(call) => call,
-        Expr::WindowFunction(call) => return window_aggregate_size::counted(call),
+        Expr::WindowFunction(call) => return window_aggregate_size::track_window_aggregate(call),
         other => return Transformed::no(other),
     };
-    let bounded = function_result_size::bounded(Arc::clone(&call.func));
+    let bounded = function_result_size::with_size_limit(Arc::clone(&call.func));
     let changed = !Arc::ptr_eq(&bounded, &call.func);
     call.func = bounded;
     Transformed::new_transformed(Expr::ScalarFunction(call), changed)

@@ -14,7 +14,7 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
 use crate::limits::cancellation;
-use crate::workarounds::hide_outer_join_constants::OptionalSides;
+use crate::workarounds::hide_outer_join_constants::HideOuterJoinConstants;
 use crate::workarounds::subqueries::{non_equi_scalar_to_join, predicate_value_to_join};
 use crate::workarounds::{keep_filter_above_aggregate, keep_nulls_in_simplifier};
 
@@ -23,25 +23,25 @@ type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 /// Returns DataFusion's logical optimizer rules in their default order, four of them wrapped in workarounds.
 pub fn optimizer_rules() -> Vec<Rule> {
     let mut rules = Optimizer::new().rules;
-    extend(
+    wrap_rule(
         &mut rules,
         SimplifyExpressions::new(),
         keep_nulls_in_simplifier::simplify,
     );
-    extend(
+    wrap_rule(
         &mut rules,
         PushDownFilter::new(),
         keep_filter_above_aggregate::push_down,
     );
-    extend(
+    wrap_rule(
         &mut rules,
         DecorrelatePredicateSubquery::new(),
-        predicate_value_to_join::join_questions,
+        predicate_value_to_join::join_predicate_subqueries,
     );
-    extend(
+    wrap_rule(
         &mut rules,
         ScalarSubqueryToJoin::new(),
-        non_equi_scalar_to_join::join_values,
+        non_equi_scalar_to_join::join_scalar_subqueries,
     );
     rules
 }
@@ -50,24 +50,24 @@ pub fn optimizer_rules() -> Vec<Rule> {
 type Rewrite<R> = fn(&R, LogicalPlan, &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>>;
 
 /// Replaces the rule that has the name of `inner` with one that calls `rewrite`.
-fn extend<R: OptimizerRule + Send + Sync + 'static>(
+fn wrap_rule<R: OptimizerRule + Send + Sync + 'static>(
     rules: &mut [Rule],
     inner: R,
     rewrite: Rewrite<R>,
 ) {
     let rule = rules.iter_mut().find(|rule| rule.name() == inner.name());
     *rule.expect("the wrapped rule is one of DataFusion's default rules") =
-        Arc::new(Extended { inner, rewrite });
+        Arc::new(WrappedRule { inner, rewrite });
 }
 
 /// A DataFusion rule together with the workaround that runs in its place. It also checks for cancellation.
 #[derive(Debug)]
-struct Extended<R> {
+struct WrappedRule<R> {
     inner: R,
     rewrite: Rewrite<R>,
 }
 
-impl<R: OptimizerRule> OptimizerRule for Extended<R> {
+impl<R: OptimizerRule> OptimizerRule for WrappedRule<R> {
     fn name(&self) -> &str {
         self.inner.name()
     }
@@ -90,6 +90,6 @@ impl<R: OptimizerRule> OptimizerRule for Extended<R> {
 /// on.
 pub fn physical_optimizer_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
     let mut rules = PhysicalOptimizer::new().rules;
-    rules.insert(0, Arc::new(OptionalSides));
+    rules.insert(0, Arc::new(HideOuterJoinConstants));
     rules
 }

@@ -26,10 +26,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kalam_model::{
-    Applied, Begun, Command, FileWork, GroupId, IndexDef, Rejection, Scope, SeqId, TableDef,
-    TableKind, TableNumber, UserId,
+    ApplyResult, Command, FileTask, GroupId, IndexDef, PendingSegment, Rejection, Scope, SeqId,
+    TableDef, TableKind, TableNumber, UserId,
 };
-use kalam_store::index::Entries;
+use kalam_store::index::IndexEntries;
 use kalam_store::meta::{self as store_meta, TableFloors};
 use kalam_store::{Batch, Layouts, Slice, Store, hot, requests, stream};
 
@@ -38,24 +38,24 @@ pub(crate) use effects::SliceName;
 use membership_changes::{MemberQueries, member_queries};
 pub(crate) use reconcile_schemas::reconcile;
 pub(crate) use topic::partition_of;
-use topic_sources::Taps;
+use topic_sources::TopicSources;
 
 use crate::catalog::Catalog;
 use crate::error::Error;
 
 /// The reason why a command was not applied. All of its writes to the batch are rolled back.
-enum Refusal {
+enum ApplyError {
     Rejected(Rejection),
     Failed(Error),
 }
 
-impl From<Rejection> for Refusal {
+impl From<Rejection> for ApplyError {
     fn from(rejection: Rejection) -> Self {
         Self::Rejected(rejection)
     }
 }
 
-impl From<kalam_store::Error> for Refusal {
+impl From<kalam_store::Error> for ApplyError {
     fn from(error: kalam_store::Error) -> Self {
         Self::Failed(Error::Store(error))
     }
@@ -73,9 +73,9 @@ pub struct Applier {
     /// The membership subqueries of the policies in `schemas`.
     member_queries: MemberQueries,
     /// The data group's copies of the topic definitions.
-    taps: Taps,
+    topic_sources: TopicSources,
     /// The segments that are being written, at most one per slice.
-    begun: BTreeMap<Slice, Begun>,
+    pending_segments: BTreeMap<Slice, PendingSegment>,
     /// The data group's newest sequence number (I1).
     last_seq: SeqId,
     last_seq_stored: SeqId,
@@ -111,11 +111,11 @@ impl Applier {
         Ok(Self {
             catalog: Arc::new(Catalog::load(&snapshot)?),
             catalog_changed: false,
-            taps: Taps::new(topics, &schemas),
+            topic_sources: TopicSources::new(topics, &schemas),
             member_queries: member_queries(&schemas),
             schemas,
             indexes,
-            begun: store_meta::BEGUN
+            pending_segments: store_meta::PENDING_SEGMENTS
                 .all(&snapshot)?
                 .into_iter()
                 .map(|begun| (Slice::of(&begun.folder), begun))
@@ -148,14 +148,14 @@ impl Applier {
 
     /// Applies one command on top of those that are already in the batch. An error means that a read failed, and leaves
     /// nothing of the command in the batch.
-    pub fn apply(&mut self, batch: &mut Batch, command: Command) -> Result<Applied, Error> {
+    pub fn apply(&mut self, batch: &mut Batch, command: Command) -> Result<ApplyResult, Error> {
         batch.savepoint();
         self.seq_before_command = self.last_seq;
         let changes_before = self.effects.changes.len();
         let result = match command {
             Command::Write(write) => self.write(batch, write),
             Command::PutSchema { table } => self.put_schema(batch, table),
-            Command::DropTable { table } => self.forget_table(batch, table),
+            Command::DropTable { table } => self.drop_table_data(batch, table),
             Command::PurgeUser { user } => self.purge_rows_of(batch, user),
             Command::PurgeTombstones {
                 table,
@@ -164,12 +164,12 @@ impl Applier {
             } => self.purge_tombstones(batch, table, below, &scopes),
             Command::ExpireStream { table, below } => self.expire_stream(batch, table, below),
             Command::PurgeRequests { before } => requests::purge(batch, before)
-                .map(purged)
-                .map_err(Refusal::from),
+                .map(purge_result)
+                .map_err(ApplyError::from),
             Command::PurgeRequestsOfUsers { slot, users } => {
                 requests::purge_users(batch, slot, &users)
-                    .map(purged)
-                    .map_err(Refusal::from)
+                    .map(purge_result)
+                    .map_err(ApplyError::from)
             }
             Command::BeginSegment { folder, seqs } => self.begin_segment(batch, folder, seqs),
             Command::AddSegment { begun, segment } => {
@@ -202,8 +202,8 @@ impl Applier {
                 batch.rollback_to_savepoint();
                 self.effects.changes.truncate(changes_before);
                 match refusal {
-                    Refusal::Rejected(rejection) => Ok(Applied::Rejected(rejection)),
-                    Refusal::Failed(error) => Err(error),
+                    ApplyError::Rejected(rejection) => Ok(ApplyResult::Rejected(rejection)),
+                    ApplyError::Failed(error) => Err(error),
                 }
             }
         }
@@ -226,11 +226,15 @@ impl Applier {
     }
 
     /// Stores the schema against which the data group validates writes to the table.
-    fn put_schema(&mut self, batch: &mut Batch, table: TableDef) -> Result<Applied, Refusal> {
+    fn put_schema(
+        &mut self,
+        batch: &mut Batch,
+        table: TableDef,
+    ) -> Result<ApplyResult, ApplyError> {
         let number = table.number;
         let layouts = match self.schemas.get(&number) {
             Some(known) if known.current().schema_version >= table.schema_version => {
-                return Ok(Applied::Done);
+                return Ok(ApplyResult::Done);
             }
             Some(known) => known.with(table.clone()),
             None => Layouts::new(vec![table.clone()]),
@@ -239,7 +243,7 @@ impl Applier {
         let floors = store_meta::TABLE_FLOORS.get(batch, &key)?;
         store_meta::SCHEMAS.put(batch, &(key.0, number, table.schema_version), &table);
         self.schemas.insert(number, Arc::new(layouts));
-        self.taps.renew(number, &self.schemas);
+        self.topic_sources.rebind_table(number, &self.schemas);
         // A schema change takes its own sequence number, so that a client that resumes from before it is told about the
         // new schema (I6).
         self.last_seq = SeqId(self.last_seq.0 + 1);
@@ -249,50 +253,58 @@ impl Applier {
         };
         store_meta::TABLE_FLOORS.put(batch, &key, &floors);
         if table.policies.is_some() {
-            self.follow_policies(batch);
+            self.refresh_member_queries(batch);
         }
-        self.keep_definition(batch, number);
+        self.request_manifest_update(batch, number);
         self.durable = true;
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
-    fn forget_table(&mut self, batch: &mut Batch, table: TableNumber) -> Result<Applied, Refusal> {
+    fn drop_table_data(
+        &mut self,
+        batch: &mut Batch,
+        table: TableNumber,
+    ) -> Result<ApplyResult, ApplyError> {
         if !self.schemas.contains_key(&table) {
-            return Ok(Applied::Done);
+            return Ok(ApplyResult::Done);
         }
         hot::drop_table(batch, table)?;
         self.store_indexes(batch, table, &[])?;
         store_meta::SCHEMAS.delete_under(batch, &(GroupId::LOCAL, table))?;
         store_meta::TABLE_FLOORS.delete(batch, &(GroupId::LOCAL, table));
         store_meta::MEMBER_CHANGES.delete_under(batch, &table)?;
-        self.ask_for(batch, FileWork::DroppedTable(table));
+        self.request_file_work(batch, FileTask::DroppedTable(table));
         self.abandon_segments(batch, |slice| slice.table() == table)?;
         let schema = self.schemas.remove(&table);
         if schema.is_some_and(|schema| schema.current().policies.is_some()) {
-            self.follow_policies(batch);
+            self.refresh_member_queries(batch);
         }
         self.indexes.remove(&table);
-        self.forget_sources(batch, table);
+        self.drop_source_copies(batch, table);
         self.durable = true;
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
-    fn purge_rows_of(&mut self, batch: &mut Batch, user: UserId) -> Result<Applied, Refusal> {
+    fn purge_rows_of(
+        &mut self,
+        batch: &mut Batch,
+        user: UserId,
+    ) -> Result<ApplyResult, ApplyError> {
         let scope = Scope::User(user.clone());
         for table in Vec::from_iter(self.schemas.keys().copied()) {
             let slice = Slice::new(table, &scope);
             hot::drop_slice(batch, &slice)?;
             stream::drop_slice(batch, &slice)?;
             for index in self.indexes_of(table) {
-                Entries::new(&slice, index.number).clear(batch)?;
+                IndexEntries::new(&slice, index.number).clear(batch)?;
             }
             self.forget_slice(batch, table, &scope)?;
         }
         self.purge_messages_of(batch, &user)?;
-        self.ask_for(batch, FileWork::PurgedUser(user));
+        self.request_file_work(batch, FileTask::PurgedUser(user));
         self.abandon_segments(batch, |slice| *slice == Slice::new(slice.table(), &scope))?;
         self.durable = true;
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     /// Removes tombstones and raises the table's resume floor. A client that resumes from before a removed tombstone
@@ -304,9 +316,9 @@ impl Applier {
         table: TableNumber,
         below: SeqId,
         scopes: &[Scope],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let Some(schema) = self.schemas.get(&table) else {
-            return Ok(Applied::Done);
+            return Ok(ApplyResult::Done);
         };
         let mut removed = 0;
         for scope in scopes {
@@ -328,7 +340,7 @@ impl Applier {
             };
             store_meta::TABLE_FLOORS.put(batch, &key, &floors);
         }
-        Ok(purged(removed))
+        Ok(purge_result(removed))
     }
 
     /// Removes expired rows of a STREAM table. This needs no fsync: rows that reappear after a power failure expire
@@ -338,12 +350,12 @@ impl Applier {
         batch: &mut Batch,
         table: TableNumber,
         below: SeqId,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         if !self.schemas.contains_key(&table) {
-            return Ok(Applied::Done);
+            return Ok(ApplyResult::Done);
         }
         stream::expire(batch, table, below)?;
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     /// Returns the next catalog for modification, and marks it as changed.
@@ -354,10 +366,10 @@ impl Applier {
 }
 
 /// Returns the result of a purge that removed `keys` keys. It is `Unfinished` if the purge reached its limit.
-fn purged(keys: usize) -> Applied {
+fn purge_result(keys: usize) -> ApplyResult {
     if keys < hot::PURGE_KEYS_MAX {
-        Applied::Done
+        ApplyResult::Done
     } else {
-        Applied::Unfinished
+        ApplyResult::Unfinished
     }
 }

@@ -61,7 +61,7 @@ impl Table {
 
     /// Returns whether the column is the first column of the primary key or of a ready index.
     #[must_use]
-    pub fn finds_by(&self, column: ColumnId) -> bool {
+    pub fn is_indexed_by(&self, column: ColumnId) -> bool {
         let serves = |index: &Arc<IndexDef>| {
             index.state == IndexState::Ready
                 && index

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-pub(crate) use assignment::{Holder, Lanes};
+pub(crate) use assignment::{Assignment, LeaseHolder};
 
 use crate::catalog::Catalog;
 use crate::error::Error;
@@ -35,97 +35,97 @@ pub struct Delivery {
 
 /// The consumer state of all topics.
 #[derive(Default)]
-pub(crate) struct Dispatch {
-    desks: Mutex<BTreeMap<TopicNumber, Arc<Desk>>>,
-    waits_have_ended: AtomicBool,
+pub(crate) struct ConsumerRegistry {
+    topics: Mutex<BTreeMap<TopicNumber, Arc<TopicConsumers>>>,
+    is_shutting_down: AtomicBool,
     /// The number that the next worker gets.
-    workers: AtomicU64,
+    next_worker: AtomicU64,
 }
 
 /// The state that all consumers of one topic share.
 #[derive(Default)]
-pub(crate) struct Desk {
+pub(crate) struct TopicConsumers {
     /// A signal that a message may have become available.
     pub(crate) changed: Notify,
     /// The assignments by consumer group and partition. The writer thread never takes this lock, so it may be held
     /// while messages are read.
-    pub(crate) lanes: Mutex<BTreeMap<(GroupName, u16), Lanes>>,
+    pub(crate) assignments: Mutex<BTreeMap<(GroupName, u16), Assignment>>,
     /// A count of CONSUME statements, used to rotate the partition that each starts with.
-    pub(crate) turns: AtomicUsize,
+    pub(crate) consume_count: AtomicUsize,
 }
 
-impl Dispatch {
-    pub(crate) fn desk(&self, topic: TopicNumber) -> Arc<Desk> {
-        Arc::clone(self.desks.lock().entry(topic).or_default())
+impl ConsumerRegistry {
+    pub(crate) fn topic(&self, topic: TopicNumber) -> Arc<TopicConsumers> {
+        Arc::clone(self.topics.lock().entry(topic).or_default())
     }
 
     /// Wakes the waiting consumers of the topics that a commit changed.
     pub(crate) fn wake(&self, topics: &BTreeSet<TopicNumber>) {
         for topic in topics {
-            if let Some(desk) = self.desks.lock().get(topic) {
-                desk.changed.notify_waiters();
+            if let Some(consumers) = self.topics.lock().get(topic) {
+                consumers.changed.notify_waiters();
             }
         }
     }
 
     /// Removes the state of dropped topics. Call it after [`wake`](Self::wake), which is how their consumers find out.
     pub(crate) fn retain(&self, catalog: &Catalog) {
-        let mut desks = self.desks.lock();
-        if !desks.is_empty() {
+        let mut by_topic = self.topics.lock();
+        if !by_topic.is_empty() {
             let topics = BTreeSet::from_iter(catalog.topics().all().map(|def| def.number));
-            desks.retain(|topic, _| topics.contains(topic));
+            by_topic.retain(|topic, _| topics.contains(topic));
         }
     }
 
-    pub(crate) fn end_waits(&self) {
-        self.waits_have_ended.store(true, Ordering::SeqCst);
-        for desk in self.desks.lock().values() {
-            desk.changed.notify_waiters();
+    pub(crate) fn stop_waiting(&self) {
+        self.is_shutting_down.store(true, Ordering::SeqCst);
+        for consumers in self.topics.lock().values() {
+            consumers.changed.notify_waiters();
         }
     }
 
-    pub(crate) fn waits_have_ended(&self) -> bool {
-        self.waits_have_ended.load(Ordering::SeqCst)
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.is_shutting_down.load(Ordering::SeqCst)
     }
 
     pub(crate) fn new_worker(&self) -> Worker {
         Worker {
-            number: self.workers.fetch_add(1, Ordering::Relaxed),
-            desks: Mutex::default(),
+            number: self.next_worker.fetch_add(1, Ordering::Relaxed),
+            topics: Mutex::default(),
             first_incarnations: Mutex::default(),
             waits: Semaphore::new(WAITS_MAX),
         }
     }
 }
 
-impl Desk {
+impl TopicConsumers {
     /// Modifies the assignment of a consumer group in a partition, if it has one, and wakes the waiting consumers.
-    pub(crate) fn change<T>(
+    pub(crate) fn update_assignment<T>(
         &self,
         target: &ReportTarget,
-        change: impl FnOnce(&mut Lanes) -> T,
+        change: impl FnOnce(&mut Assignment) -> T,
     ) -> Option<T> {
-        let mut all_lanes = self.lanes.lock();
-        let lanes = all_lanes.get_mut(&(target.group.clone(), target.partition));
-        let outcome = lanes
-            .filter(|lanes| {
+        let mut assignments = self.assignments.lock();
+        let assignment = assignments.get_mut(&(target.group.clone(), target.partition));
+        let outcome = assignment
+            .filter(|assignment| {
                 target
                     .incarnation
-                    .is_none_or(|named| named == lanes.incarnation)
+                    .is_none_or(|named| named == assignment.incarnation)
             })
-            .map(|lanes| {
-                lanes.time_out(Instant::now());
-                change(lanes)
+            .map(|assignment| {
+                assignment.expire_leases(Instant::now());
+                change(assignment)
             });
-        drop(all_lanes);
+        drop(assignments);
         self.changed.notify_waiters();
         outcome
     }
 
     pub(crate) fn in_flight(&self, group: &GroupName, partition: u16) -> usize {
-        let lanes = self.lanes.lock();
-        let lanes = lanes.get(&(group.clone(), partition));
-        lanes.map_or(0, |lanes| lanes.in_flight(Instant::now()))
+        let assignment = self.assignments.lock();
+        let assignment = assignment.get(&(group.clone(), partition));
+        assignment.map_or(0, |assignment| assignment.in_flight(Instant::now()))
     }
 }
 
@@ -133,7 +133,7 @@ impl Desk {
 pub struct Worker {
     number: u64,
     /// The topics in which it may hold leases.
-    desks: Mutex<BTreeMap<TopicNumber, Arc<Desk>>>,
+    topics: Mutex<BTreeMap<TopicNumber, Arc<TopicConsumers>>>,
     /// The first incarnation from which it received messages, by topic name, group and partition.
     first_incarnations: Mutex<BTreeMap<(TableId, GroupName, u16), Incarnation>>,
     waits: Semaphore,
@@ -141,16 +141,18 @@ pub struct Worker {
 
 impl Worker {
     /// Returns the lease holder for a worker. `None` stands for all HTTP requests, which count as one worker.
-    pub(crate) fn holder(worker: Option<&Self>) -> Holder {
-        worker.map_or(Holder::Http, |worker| Holder::Socket(worker.number))
+    pub(crate) fn holder(worker: Option<&Self>) -> LeaseHolder {
+        worker.map_or(LeaseHolder::Http, |worker| {
+            LeaseHolder::Socket(worker.number)
+        })
     }
 
     /// Registers a topic, so that its leases are released on drop. Call it before taking messages from the topic.
-    pub(crate) fn come_to(&self, topic: TopicNumber, desk: &Arc<Desk>) {
-        self.desks.lock().insert(topic, Arc::clone(desk));
+    pub(crate) fn register_topic(&self, topic: TopicNumber, consumers: &Arc<TopicConsumers>) {
+        self.topics.lock().insert(topic, Arc::clone(consumers));
     }
 
-    pub(crate) fn note_deliveries(&self, def: &TopicDef, group: &GroupName, all: &[Delivery]) {
+    pub(crate) fn record_deliveries(&self, def: &TopicDef, group: &GroupName, all: &[Delivery]) {
         let mut first = self.first_incarnations.lock();
         for of_partition in all.chunk_by(|one, next| one.partition == next.partition) {
             if let Some(incarnation) = of_partition[0].incarnation {
@@ -182,11 +184,11 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        for desk in self.desks.get_mut().values() {
-            for lanes in desk.lanes.lock().values_mut() {
-                lanes.leave(Holder::Socket(self.number));
+        for consumers in self.topics.get_mut().values() {
+            for assignment in consumers.assignments.lock().values_mut() {
+                assignment.release_all(LeaseHolder::Socket(self.number));
             }
-            desk.changed.notify_waiters();
+            consumers.changed.notify_waiters();
         }
     }
 }

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use kalam_link_core::SeqId;
-use kalam_model::{Applied, Command, GroupId, RowKey, Snowflakes, Timestamp, WriteCommand};
+use kalam_model::{
+    ApplyResult, Command, GroupId, RowKey, SnowflakeGenerator, Timestamp, WriteCommand,
+};
 use kalam_store::{Slice, Snapshot, Store, meta};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
 
@@ -19,9 +21,9 @@ use crate::catalog::{Catalog, Table};
 use crate::error::Error;
 use crate::job::{ColdTier, Indexer, Retention};
 use crate::live::Live;
-use crate::node_state::Published;
+use crate::node_state::NodeState;
 use crate::options::EngineOptions;
-use crate::policies::Permits;
+use crate::policies::PolicyCache;
 use crate::propose::{LocalOptions, LocalProposer, Proposer};
 use crate::recovery::{seq_gaps, unclean_shutdown};
 use crate::users::Users;
@@ -34,14 +36,14 @@ pub const COMMAND_BYTES_MAX: usize = 16 << 20;
 /// A running database engine. Call [`close`](Self::close) before the process exits.
 pub struct Engine {
     store: Store,
-    pub(crate) published: Arc<Published>,
+    pub(crate) state: Arc<NodeState>,
     proposer: Arc<LocalProposer>,
     live: Arc<Live>,
     retention: Retention,
     cold: ColdTier,
     indexer: Indexer,
     users: Users,
-    snowflakes: Snowflakes,
+    snowflakes: SnowflakeGenerator,
     snowflake_watermark: SnowflakeWatermark,
     locks: KeyLocks,
     rows_written: AtomicU64,
@@ -50,16 +52,16 @@ pub struct Engine {
 impl Engine {
     /// Loads the stored state, reconciles the data group's schemas with the catalog and starts the threads. Blocks.
     pub fn open(store: Store, options: EngineOptions) -> Result<Arc<Self>, Error> {
-        unclean_shutdown::begin(&store, options.durability, Timestamp::now())?;
-        seq_gaps::leave_out(&store, Timestamp::now())?;
+        unclean_shutdown::check_at_startup(&store, options.durability, Timestamp::now())?;
+        seq_gaps::record_gap(&store, Timestamp::now())?;
         let mut applier = Applier::load(&store)?;
         apply::reconcile(&mut applier, &store)?;
         // An id is written soon after it is generated, so the last commit usually bounds the ids that are in use.
         let last_change = Timestamp::from_unix_ms(applier.last_seq().unix_ms());
         let snowflake_watermark = SnowflakeWatermark::load(&store)?;
-        let drawn_until = snowflake_watermark.get().max(last_change);
-        let published = Arc::new(Published::new(applier.catalog(), applier.last_seq()));
-        let live = Live::start(store.clone(), Arc::clone(&published))?;
+        let used_until = snowflake_watermark.get().max(last_change);
+        let state = Arc::new(NodeState::new(applier.catalog(), applier.last_seq()));
+        let live = Live::start(store.clone(), Arc::clone(&state))?;
         let local = LocalOptions {
             durability: options.durability,
         };
@@ -72,32 +74,32 @@ impl Engine {
         let retention = Retention::start(
             store.clone(),
             Arc::clone(&proposer),
-            Arc::clone(&published),
+            Arc::clone(&state),
             &options,
         )?;
         let cold = ColdTier::start(
             store.clone(),
             Arc::clone(&proposer),
-            Arc::clone(&published),
+            Arc::clone(&state),
             &options,
         )?;
         let indexer = Indexer::start(
             store.clone(),
             Arc::clone(&proposer),
-            Arc::clone(&published),
+            Arc::clone(&state),
             Arc::clone(cold.jobs()),
         )?;
-        let users = Users::new(store.clone(), Arc::clone(&proposer), Arc::clone(&published))?;
+        let users = Users::new(store.clone(), Arc::clone(&proposer), Arc::clone(&state))?;
         Ok(Arc::new(Self {
             store,
-            published,
+            state,
             proposer,
             live,
             retention,
             cold,
             indexer,
             users,
-            snowflakes: Snowflakes::new(options.node, drawn_until),
+            snowflakes: SnowflakeGenerator::new(options.node, used_until),
             snowflake_watermark,
             locks: KeyLocks::new(),
             rows_written: AtomicU64::new(0),
@@ -107,7 +109,7 @@ impl Engine {
     /// Returns the current catalog.
     #[must_use]
     pub fn catalog(&self) -> Arc<Catalog> {
-        self.published.catalog()
+        self.state.catalog()
     }
 
     #[must_use]
@@ -123,8 +125,8 @@ impl Engine {
 
     /// Returns the cache of policy filters for recently active users.
     #[must_use]
-    pub fn permits(&self) -> &Arc<Permits> {
-        &self.published.permits
+    pub fn policy_cache(&self) -> &Arc<PolicyCache> {
+        &self.state.policy_cache
     }
 
     /// Returns the live query service, which manages connections and subscriptions.
@@ -152,33 +154,37 @@ impl Engine {
 
     /// Writes the last-seen times to the account records. Call it periodically, and before [`close`](Self::close).
     pub async fn store_last_seen(&self) -> Result<(), Error> {
-        self.live.note_seen();
+        self.live.record_last_seen();
         self.users.store_last_seen().await
     }
 
     #[must_use]
-    pub fn snowflakes(&self) -> &Snowflakes {
+    pub fn snowflakes(&self) -> &SnowflakeGenerator {
         &self.snowflakes
     }
 
     /// Proposes a command to `group`. Returns once it is applied and as durable as the options require (I12). Dropping
     /// the future does not cancel the command.
-    pub async fn propose(&self, group: GroupId, command: Command) -> Result<Applied, Error> {
+    pub async fn propose(&self, group: GroupId, command: Command) -> Result<ApplyResult, Error> {
         self.proposer.propose(group, command).await
     }
 
     /// Proposes a row write, after checking it against [`COMMAND_BYTES_MAX`].
-    pub async fn write(&self, command: WriteCommand) -> Result<Applied, Error> {
+    pub async fn write(&self, command: WriteCommand) -> Result<ApplyResult, Error> {
         self.snowflake_watermark
-            .cover(&*self.proposer, self.snowflakes.reached(), command.time)
+            .cover(
+                &*self.proposer,
+                self.snowflakes.last_timestamp(),
+                command.time,
+            )
             .await?;
         // The stored response of an idempotent request is already bounded by the result limits. Neither it nor the
         // included cold rows count towards the size of a write.
-        let answer_bytes = command
+        let response_bytes = command
             .request
             .as_ref()
             .map_or(0, |request| request.answer.len());
-        let bytes = command.encoded_bytes() - answer_bytes - command.cold_bytes();
+        let bytes = command.encoded_bytes() - response_bytes - command.cold_bytes();
         if bytes > COMMAND_BYTES_MAX {
             return Err(Error::StatementTooLarge {
                 bytes,
@@ -189,7 +195,7 @@ impl Engine {
             .proposer
             .propose(GroupId::LOCAL, Command::Write(command))
             .await?;
-        if let Applied::Written(outcome) = &applied {
+        if let ApplyResult::Written(outcome) = &applied {
             self.rows_written.fetch_add(outcome.rows, Ordering::Relaxed);
         }
         Ok(applied)

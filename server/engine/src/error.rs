@@ -2,7 +2,7 @@
 
 use kalam_model::topic::TopicRejection;
 use kalam_model::{
-    ApiKey, Applied, ErrorCode, Namespace, ProviderLink, QueryList, Role, TableId, UserId,
+    ApiKey, ApplyResult, ErrorCode, Namespace, ProviderLink, QueryList, Role, TableId, UserId,
 };
 
 /// An error from an engine operation.
@@ -30,7 +30,7 @@ pub enum Error {
     Conflict,
     /// A bug: this command cannot have this result.
     #[error("unexpected command result: {0:?}")]
-    UnexpectedAnswer(Box<Applied>),
+    UnexpectedResult(Box<ApplyResult>),
 
     #[error("{kind} '{name}' already exists")]
     Exists { kind: &'static str, name: String },
@@ -91,7 +91,7 @@ pub enum Error {
     #[error("job not found: `{0}`")]
     JobNotFound(String),
     #[error("job '{0}' has already finished")]
-    JobEnded(String),
+    JobFinished(String),
     #[error("too many jobs are queued")]
     TooManyJobs,
     #[error("internal error: the job panicked")]
@@ -126,7 +126,7 @@ pub enum Error {
     #[error("the API key has expired")]
     ApiKeyExpired,
     #[error("the API key was revoked because its account has changed: create a new one")]
-    ApiKeyEnded,
+    ApiKeyRevoked,
     #[error("weak password: {reason}")]
     WeakPassword { reason: &'static str },
     /// The user is unknown, the password is wrong or the account cannot sign in. The error deliberately does not say
@@ -155,7 +155,7 @@ impl Error {
     /// Returns the message together with the storage's response, which only administrators may see.
     #[must_use]
     pub fn for_administrators(&self) -> String {
-        self.of_files().map_or_else(
+        self.file_error().map_or_else(
             || self.to_string(),
             kalam_segment::Error::for_administrators,
         )
@@ -163,7 +163,7 @@ impl Error {
 
     /// Returns the underlying file or storage error, if there is one.
     #[must_use]
-    pub fn of_files(&self) -> Option<&kalam_segment::Error> {
+    pub fn file_error(&self) -> Option<&kalam_segment::Error> {
         match self {
             Self::Store(kalam_store::Error::Files(error)) => Some(error),
             _ => None,
@@ -208,10 +208,10 @@ impl Error {
             | Self::ExpiryPassed
             | Self::StorageInUse { .. }
             | Self::NotDamaged(_)
-            | Self::JobEnded(_)
+            | Self::JobFinished(_)
             | Self::WeakPassword { .. } => ErrorCode::InvalidInput,
             Self::SubjectTaken { .. } => ErrorCode::AlreadyExists,
-            Self::InvalidApiKey | Self::ApiKeyEnded => ErrorCode::InvalidCredentials,
+            Self::InvalidApiKey | Self::ApiKeyRevoked => ErrorCode::InvalidCredentials,
             Self::ApiKeyExpired => ErrorCode::TokenExpired,
             Self::InvalidCredentials | Self::InvalidRefreshToken => ErrorCode::InvalidCredentials,
             Self::TooManyJobs | Self::AccountLocked { .. } | Self::TooManyLogins { .. } => {
@@ -219,7 +219,7 @@ impl Error {
             }
             Self::Thread(_)
             | Self::WrongGroup(_)
-            | Self::UnexpectedAnswer(_)
+            | Self::UnexpectedResult(_)
             | Self::Random
             | Self::JobPanicked
             | Self::PasswordHash { .. } => ErrorCode::InternalError,

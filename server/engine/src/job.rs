@@ -6,7 +6,7 @@ mod indexer;
 mod registry;
 mod retention;
 
-pub use cold_tier::{ColdTier, Order};
+pub use cold_tier::{ColdTier, JobRequest};
 pub(crate) use indexer::Indexer;
 pub use registry::{Job, JobInfo, JobKind, JobStatus, Jobs, table_job_parameters};
 pub(crate) use retention::Retention;

@@ -36,40 +36,40 @@ use kalam_store::Store;
 pub use connection::{Conn, ConnOptions, Identity, Output};
 pub use introspection::{LiveInfo, SessionInfo};
 pub use limit_window::check_limit;
-pub use load_job::{LoadJob, Loaded};
-pub use outbound_queue::{Bounds, ConnQueue, Peer};
-pub use row_loader::Pause;
-pub use system_tables::{ReadRows, ServedTable};
+pub use load_job::{LoadJob, LoadResult};
+pub use outbound_queue::{ConnQueue, Peer, QueueLimits};
+pub use row_loader::YieldFn;
+pub use system_tables::{LiveSystemTable, ReadRows};
 
 use feed::{Feed, Subscriber};
-use routing::{Committed, Hub, Router};
-use system_tables::Served;
+use routing::{CommitChanges, Router, SubscriptionRegistry};
+use system_tables::SystemTablePoller;
 
 use crate::apply::{Applier, Effects};
 use crate::catalog::{Catalog, Table};
 use crate::error::Error;
-use crate::node_state::Published;
+use crate::node_state::NodeState;
 
 /// The live query service of a node.
 pub struct Live {
-    pub(crate) hub: Arc<Hub>,
+    pub(crate) registry: Arc<SubscriptionRegistry>,
     pub(crate) store: Store,
-    pub(crate) published: Arc<Published>,
+    pub(crate) state: Arc<NodeState>,
     /// The routing thread. Without one, commits are routed on the thread that publishes them.
     router: Option<Router>,
-    served: OnceLock<Arc<Served>>,
+    system_tables: OnceLock<Arc<SystemTablePoller>>,
 }
 
 impl Live {
-    pub(crate) fn start(store: Store, published: Arc<Published>) -> Result<Arc<Self>, Error> {
-        let hub = Arc::new(Hub::new(Arc::clone(&published)));
-        let router = Router::start(&hub)?;
+    pub(crate) fn start(store: Store, state: Arc<NodeState>) -> Result<Arc<Self>, Error> {
+        let registry = Arc::new(SubscriptionRegistry::new(Arc::clone(&state)));
+        let router = Router::start(&registry)?;
         Ok(Arc::new(Self {
-            hub,
+            registry,
             store,
-            published,
+            state,
             router: Some(router),
-            served: OnceLock::new(),
+            system_tables: OnceLock::new(),
         }))
     }
 
@@ -77,31 +77,31 @@ impl Live {
     /// [`committed`](Self::committed) after each commit.
     #[must_use]
     pub fn detached(store: Store, applier: &Applier) -> Arc<Self> {
-        let published = Arc::new(Published::new(applier.catalog(), applier.last_seq()));
+        let state = Arc::new(NodeState::new(applier.catalog(), applier.last_seq()));
         Arc::new(Self {
-            hub: Arc::new(Hub::new(Arc::clone(&published))),
+            registry: Arc::new(SubscriptionRegistry::new(Arc::clone(&state))),
             store,
-            published,
+            state,
             router: None,
-            served: OnceLock::new(),
+            system_tables: OnceLock::new(),
         })
     }
 
     /// Registers the `system.*` tables that administrators can subscribe to. Only the first call has an effect.
-    pub fn serve(
+    pub fn register_system_tables(
         &self,
-        tables: impl IntoIterator<Item = ServedTable>,
+        tables: impl IntoIterator<Item = LiveSystemTable>,
         read: ReadRows,
     ) -> Result<(), NameError> {
-        let served = Served::new(&self.hub, tables, read)?;
-        self.served.get_or_init(|| served);
+        let poller = SystemTablePoller::new(&self.registry, tables, read)?;
+        self.system_tables.get_or_init(|| poller);
         Ok(())
     }
 
     /// Returns the system table with this name, if it supports subscriptions.
     #[must_use]
-    pub fn served_table(&self, name: &str) -> Option<Arc<Table>> {
-        self.served.get()?.table(name).map(Arc::clone)
+    pub fn system_table(&self, name: &str) -> Option<Arc<Table>> {
+        self.system_tables.get()?.table(name).map(Arc::clone)
     }
 
     /// Registers a newly opened connection.
@@ -118,30 +118,30 @@ impl Live {
     /// Tells the applier which tables' changes to collect in its next commit. Hold the guard until
     /// [`committed`](Self::committed) has returned.
     pub fn begin_commit<'a>(&'a self, applier: &mut Applier) -> CommitGuard<'a> {
-        let watched = self.hub.begin_commit();
+        let watched = self.registry.begin_commit();
         applier.watch(Arc::clone(&watched));
         CommitGuard { _watched: watched }
     }
 
     /// Publishes a commit. Call it only after the commit has succeeded. It never blocks (I7).
     pub fn committed(&self, mut effects: Effects) {
-        let committed = Committed::take(&mut effects);
+        let committed = CommitChanges::take(&mut effects);
         let users = effects.users.clone();
-        self.published.publish(effects);
-        self.hub.tell_users(&users);
+        self.state.publish(effects);
+        self.registry.notify_users(&users);
         let Some(committed) = committed else { return };
         match &self.router {
             Some(router) => router.send(committed),
-            None => self.hub.route(committed),
+            None => self.registry.route(committed),
         }
     }
 
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
-        self.published.catalog()
+        self.state.catalog()
     }
 
     /// Returns the error for a subscriber whose table was dropped, or is no longer readable after a change.
-    pub(crate) fn lost_right(
+    pub(crate) fn access_error(
         &self,
         feed: &Feed,
         caller: Option<&Caller>,
@@ -173,9 +173,9 @@ impl Live {
     }
 
     fn listed(&self, wanted: impl Fn(&UserId) -> bool) -> Vec<LiveInfo> {
-        let members = self.hub.members();
+        let members = self.registry.all_subscribers();
         let mut connections = std::collections::BTreeMap::new();
-        self.hub.visit_connections(|number, connected| {
+        self.registry.visit_connections(|number, connected| {
             if let Some(user) = connected.user.as_ref().filter(|user| wanted(user)) {
                 connections.insert(number, (user.clone(), Arc::clone(&connected.queue)));
             }
@@ -191,7 +191,7 @@ impl Live {
     #[must_use]
     pub fn sessions(&self) -> Vec<SessionInfo> {
         let mut found = Vec::new();
-        self.hub.visit_connections(|number, connected| {
+        self.registry.visit_connections(|number, connected| {
             found.push(SessionInfo {
                 session_id: number.to_string(),
                 user_id: connected.user.clone(),
@@ -203,28 +203,28 @@ impl Live {
                 client_addr: connected.peer.client_addr.as_deref().map(str::to_owned),
                 transport: connected.peer.transport,
                 opened_at_ms: connected.opened_at.unix_ms(),
-                last_seen_at_ms: connected.queue.heard_ms(),
+                last_seen_at_ms: connected.queue.received_ms(),
             });
         });
         found
     }
 
     /// Records each connected user as last seen when their connection last received a frame.
-    pub fn note_seen(&self) {
-        self.hub
-            .visit_connections(|_, connected| self.hub.note_seen(connected));
+    pub fn record_last_seen(&self) {
+        self.registry
+            .visit_connections(|_, connected| self.registry.record_last_seen(connected));
     }
 
     /// Terminates a subscription. Returns false if there is none with this id.
     #[must_use]
     pub fn kill(&self, live_id: &str) -> bool {
-        self.hub.kill(live_id)
+        self.registry.kill(live_id)
     }
 
     /// Closes a connection, if it still exists.
     pub fn kill_session(&self, session_id: &str) {
         let wanted = session_id.parse().ok();
-        self.hub.visit_connections(|number, connected| {
+        self.registry.visit_connections(|number, connected| {
             if Some(number) == wanted {
                 connected.queue.push(outbound_queue::Event::SessionKilled);
             }
@@ -234,18 +234,18 @@ impl Live {
     /// Returns the number of open connections.
     #[must_use]
     pub fn connections(&self) -> usize {
-        self.hub.connections()
+        self.registry.connections()
     }
 
     /// Returns the number of subscriptions on all connections.
     #[must_use]
     pub fn subscriptions(&self) -> usize {
-        self.hub.subscriptions()
+        self.registry.subscriptions()
     }
 
     pub(crate) fn close(&self) {
-        if let Some(served) = self.served.get() {
-            served.close();
+        if let Some(poller) = self.system_tables.get() {
+            poller.close();
         }
         if let Some(router) = &self.router {
             router.close();
@@ -269,7 +269,7 @@ fn live_info(feed: &Feed, subscriber: &Subscriber, user: &UserId, queue: &ConnQu
         created_at_ms: subscriber.created_at.unix_ms(),
         last_update_ms: subscriber.updated_ms(),
         changes: subscriber.changes(),
-        last_ping_at_ms: Some(queue.heard_ms()).filter(|ms| *ms > 0),
+        last_ping_at_ms: Some(queue.received_ms()).filter(|ms| *ms > 0),
         queue_depth: queue.len() as u64,
         last_seq: subscriber.last_seq(),
     }

@@ -14,24 +14,24 @@ use kalam_model::{SeqId, TableNumber};
 use parking_lot::Mutex;
 
 pub(crate) use cold_tier_inbox::SLICES_MAX;
-pub use last_seen::SEEN_STEP_MS;
+pub use last_seen::LAST_SEEN_RESOLUTION_MS;
 
 use crate::apply::Effects;
 use crate::catalog::Catalog;
-use crate::consumers::Dispatch;
-use crate::policies::Permits;
-use cold_tier_inbox::ColdNews;
-use last_seen::Seen;
+use crate::consumers::ConsumerRegistry;
+use crate::policies::PolicyCache;
+use cold_tier_inbox::ColdTierInbox;
+use last_seen::LastSeenTimes;
 use user_cache::UserCache;
 
 /// The shared in-memory state of a node. [`publish`](Self::publish) applies the effects of a commit to it.
-pub(crate) struct Published {
+pub(crate) struct NodeState {
     catalog: ArcSwap<Catalog>,
     pub(crate) users: UserCache,
-    pub(crate) permits: Arc<Permits>,
-    pub(crate) seen: Seen,
-    pub(crate) cold: ColdNews,
-    pub(crate) topics: Dispatch,
+    pub(crate) policy_cache: Arc<PolicyCache>,
+    pub(crate) last_seen: LastSeenTimes,
+    pub(crate) cold_tier_inbox: ColdTierInbox,
+    pub(crate) consumers: ConsumerRegistry,
     /// The channel that wakes the index thread.
     pub(crate) indexer: OnceLock<SyncSender<()>>,
     /// The newest seq of each STREAM table that has received rows since startup. It lets the retention job skip idle
@@ -41,15 +41,15 @@ pub(crate) struct Published {
     started_at: SeqId,
 }
 
-impl Published {
+impl NodeState {
     pub(crate) fn new(catalog: Arc<Catalog>, started_at: SeqId) -> Self {
         Self {
             catalog: ArcSwap::new(catalog),
             users: UserCache::new(),
-            permits: Arc::new(Permits::new()),
-            seen: Seen::default(),
-            cold: ColdNews::default(),
-            topics: Dispatch::default(),
+            policy_cache: Arc::new(PolicyCache::new()),
+            last_seen: LastSeenTimes::default(),
+            cold_tier_inbox: ColdTierInbox::default(),
+            consumers: ConsumerRegistry::default(),
             indexer: OnceLock::new(),
             streams: Mutex::default(),
             started_at,
@@ -79,26 +79,28 @@ impl Published {
     /// Publishes the effects of a commit. Call it after the commit and before its commands return, so that a caller
     /// always sees its own changes.
     pub(crate) fn publish(&self, effects: Effects) {
-        let concerns_cold_tier =
-            effects.catalog.is_some() || effects.has_file_work || !effects.grown.is_empty();
+        let concerns_cold_tier = effects.catalog.is_some()
+            || effects.has_file_work
+            || !effects.added_hot_rows.is_empty();
         if let Some(catalog) = &effects.catalog {
             self.streams
                 .lock()
                 .retain(|table, _| catalog.table_by_number(*table).is_some());
             self.catalog.store(Arc::clone(catalog));
         }
-        self.topics.wake(&effects.topics);
+        self.consumers.wake(&effects.topics);
         if let Some(catalog) = &effects.catalog {
-            self.topics.retain(catalog);
+            self.consumers.retain(catalog);
         }
         if concerns_cold_tier {
-            self.cold.tell(effects.grown, effects.has_file_work);
+            self.cold_tier_inbox
+                .notify(effects.added_hot_rows, effects.has_file_work);
         }
         if effects.has_index_work {
             self.wake_indexer();
         }
         for user in &effects.users {
-            self.users.forget(user);
+            self.users.invalidate(user);
         }
         if !effects.streams.is_empty() {
             self.streams.lock().extend(effects.streams);

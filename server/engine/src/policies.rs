@@ -10,8 +10,8 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use kalam_model::{
-    Allowed, Caller, Condition, DataType, MemberQuery, Permit, Purpose, Rule, SeqId, TableDef,
-    TableNumber, Timestamp, UserId, ValueSet,
+    AllowedValues, Caller, Condition, DataType, MemberQuery, PolicyFilter, PolicyPurpose,
+    PolicyRule, SeqId, TableDef, TableNumber, Timestamp, UserId, ValueSet,
 };
 use kalam_store::{Slice, SliceReader, Snapshot};
 use quick_cache::sync::Cache;
@@ -30,30 +30,30 @@ const CACHE_BYTES_MAX: u64 = 64 << 20;
 const CACHE_ENTRIES: usize = 1_024;
 
 /// The cached policy filters and memberships of recently active users.
-pub struct Permits {
-    permits: Kept<(UserId, TableNumber, u32, Purpose), Option<Arc<Permit>>>,
-    members: Kept<(UserId, MemberQuery, DataType), ValueSet>,
+pub struct PolicyCache {
+    filters: VersionedCache<(UserId, TableNumber, u32, PolicyPurpose), Option<Arc<PolicyFilter>>>,
+    memberships: VersionedCache<(UserId, MemberQuery, DataType), ValueSet>,
 }
 
 /// The permissions of one caller in one snapshot. The catalog must be at least as new as the snapshot.
 #[derive(Clone, Copy)]
-pub struct Rights<'a> {
-    pub permits: &'a Permits,
+pub struct Permissions<'a> {
+    pub policy_cache: &'a PolicyCache,
     pub caller: &'a Caller,
     pub catalog: &'a Catalog,
     pub snapshot: &'a Snapshot,
 }
 
-impl Permits {
+impl PolicyCache {
     pub(crate) fn new() -> Self {
         Self {
-            permits: Kept::new(),
-            members: Kept::new(),
+            filters: VersionedCache::new(),
+            memberships: VersionedCache::new(),
         }
     }
 }
 
-impl Rights<'_> {
+impl Permissions<'_> {
     /// Returns a reader for the caller's slice of a table, restricted by the table's policies. The scope and the policy
     /// filter are always applied together (I8, I16). `now` determines which rows of a STREAM table have expired.
     pub async fn reader(self, table: &Table, now: Timestamp) -> Result<SliceReader, Error> {
@@ -61,38 +61,44 @@ impl Rights<'_> {
         let scope = self.caller.may_read(&table.def).map_err(hidden)?;
         let slice = Slice::new(table.def.number, &scope);
         let reader = SliceReader::new(self.snapshot, &table.layouts, slice, now);
-        Ok(reader.within(self.permit(&table.def, Purpose::Read).await?))
+        Ok(reader.with_policy_filter(self.policy_filter(&table.def, PolicyPurpose::Read).await?))
     }
 
     /// Returns the caller's policy filter for a table, or `None` if all rows are allowed.
-    pub async fn permit(
+    pub async fn policy_filter(
         self,
         table: &TableDef,
-        purpose: Purpose,
-    ) -> Result<Option<Arc<Permit>>, Error> {
-        if !self.caller.needs_permit(table) {
+        purpose: PolicyPurpose,
+    ) -> Result<Option<Arc<PolicyFilter>>, Error> {
+        if !self.caller.is_subject_to_policies(table) {
             return Ok(None);
         }
         let (user, as_of) = (self.caller.user.clone(), self.changed_at(table, purpose)?);
         let key = (user, table.number, table.schema_version, purpose);
-        if let Some(known) = self.permits.permits.get(&key, as_of) {
+        if let Some(known) = self.policy_cache.filters.get(&key, as_of) {
             return Ok(known);
         }
-        let permit = Box::pin(self.permit_with(table, purpose, &PendingRows::new())).await?;
-        let bytes = permit.as_ref().map_or(0, |permit| permit.memory_bytes());
-        Ok(self.permits.permits.keep(key, as_of, permit, bytes))
+        let policy_filter =
+            Box::pin(self.policy_filter_with(table, purpose, &PendingRows::new())).await?;
+        let bytes = policy_filter
+            .as_ref()
+            .map_or(0, |policy_filter| policy_filter.memory_bytes());
+        Ok(self
+            .policy_cache
+            .filters
+            .insert(key, as_of, policy_filter, bytes))
     }
 
     /// Returns the policy filter inside a transaction, taking the transaction's own membership changes into account.
-    pub async fn permit_with(
+    pub async fn policy_filter_with(
         self,
         table: &TableDef,
-        purpose: Purpose,
+        purpose: PolicyPurpose,
         pending: &PendingRows<'_>,
-    ) -> Result<Option<Arc<Permit>>, Error> {
+    ) -> Result<Option<Arc<PolicyFilter>>, Error> {
         let conditions = Vec::from_iter(table.conditions(purpose));
         let admits_all = |one: &&Condition| one.filter.is_none() && one.memberships.is_empty();
-        if !self.caller.needs_permit(table) || conditions.iter().any(admits_all) {
+        if !self.caller.is_subject_to_policies(table) || conditions.iter().any(admits_all) {
             return Ok(None);
         }
         let (mut rules, mut columns) = (Vec::new(), Vec::new());
@@ -100,11 +106,11 @@ impl Rights<'_> {
             rules.extend(self.rule(table, condition, pending).await?);
             columns.extend(condition.columns().filter_map(|id| table.position_of(id)));
         }
-        Ok(Some(Arc::new(Permit::new(rules, columns))))
+        Ok(Some(Arc::new(PolicyFilter::new(rules, columns))))
     }
 
     /// Returns the seq of the last change to a membership on which the caller's policy filter depends.
-    pub fn changed_at(self, table: &TableDef, purpose: Purpose) -> Result<SeqId, Error> {
+    pub fn changed_at(self, table: &TableDef, purpose: PolicyPurpose) -> Result<SeqId, Error> {
         let mut newest = SeqId::ZERO;
         for query in table.member_queries(purpose) {
             newest = newest.max(changed_at(self.snapshot, query.table, &self.caller.user)?);
@@ -119,8 +125,8 @@ impl Rights<'_> {
         table: &TableDef,
         condition: &Condition,
         pending: &PendingRows<'_>,
-    ) -> Result<Option<Rule>, Error> {
-        let mut rule = Rule::default();
+    ) -> Result<Option<PolicyRule>, Error> {
+        let mut rule = PolicyRule::default();
         for membership in &condition.memberships {
             let Some(column) = table.position_of(membership.column) else {
                 return Ok(None);
@@ -137,7 +143,7 @@ impl Rights<'_> {
         };
         for restriction in predicate.restrictions(table) {
             match restriction.allowed {
-                Allowed::OneOf(values) if !values.iter().any(|value| value.is_null()) => {
+                AllowedValues::OneOf(values) if !values.iter().any(|value| value.is_null()) => {
                     rule.lists.push((restriction.column, ValueSet::new(values)));
                 }
                 _ => rule.bounds.push(restriction),
@@ -160,17 +166,20 @@ impl Rights<'_> {
         }
         let as_of = changed_at(self.snapshot, query.table, &self.caller.user)?;
         let key = (self.caller.user.clone(), query.clone(), data_type);
-        if let Some(known) = self.permits.members.get(&key, as_of) {
+        if let Some(known) = self.policy_cache.memberships.get(&key, as_of) {
             return Ok(known);
         }
         let values = memberships::read(self, query, data_type, pending).await?;
         let bytes = values.memory_bytes();
-        Ok(self.permits.members.keep(key, as_of, values, bytes))
+        Ok(self
+            .policy_cache
+            .memberships
+            .insert(key, as_of, values, bytes))
     }
 }
 
 /// A cache that holds the newest version of each key's value.
-struct Kept<K, V>(Cache<K, Entry<V>, ByBytes>);
+struct VersionedCache<K, V>(Cache<K, Entry<V>, ByBytes>);
 
 #[derive(Clone)]
 struct Entry<V> {
@@ -191,7 +200,7 @@ impl<K, V> quick_cache::Weighter<K, Entry<V>> for ByBytes {
     }
 }
 
-impl<K: Eq + Hash, V: Clone> Kept<K, V> {
+impl<K: Eq + Hash, V: Clone> VersionedCache<K, V> {
     fn new() -> Self {
         Self(Cache::with_weighter(
             CACHE_ENTRIES,
@@ -207,7 +216,7 @@ impl<K: Eq + Hash, V: Clone> Kept<K, V> {
 
     /// Caches a value and returns the shared instance, which is another thread's if that thread cached the same version
     /// first.
-    fn keep(&self, key: K, as_of: SeqId, value: V, bytes: usize) -> V {
+    fn insert(&self, key: K, as_of: SeqId, value: V, bytes: usize) -> V {
         match self.0.get(&key) {
             Some(known) if known.as_of == as_of => return known.value,
             Some(known) if known.as_of > as_of => {}

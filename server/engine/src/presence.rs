@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use kalam_model::topic::Author;
 use kalam_model::{
-    Applied, Mutation, Rejection, Scope, SeqId, TableDef, TableNumber, TableWrite, Timestamp,
+    ApplyResult, Mutation, Rejection, Scope, SeqId, TableDef, TableNumber, TableWrite, Timestamp,
     UserId, WriteCommand,
 };
 use kalam_store::{Slice, stream};
@@ -21,21 +21,21 @@ use crate::engine::Engine;
 use crate::error::Error;
 
 /// The number of rows that one command deletes.
-const DELETED_AT_ONCE: usize = 1_024;
+const DELETES_PER_COMMAND: usize = 1_024;
 
 /// The number of attempts per delete, because others may delete the same rows or alter the table concurrently. Rows
 /// that remain expire with their TTL.
 const TRIES_MAX: usize = 8;
 
 /// A slice, and the [author](Author) of rows in it.
-type Inserted = (TableNumber, Scope, Option<UserId>);
+type RowOwner = (TableNumber, Scope, Option<UserId>);
 
 /// The presence rows and topic leases of one connection. Dropping it deletes the rows and releases the leases.
 pub struct Presence {
     engine: Arc<Engine>,
     runtime: Handle,
     /// The seqs of the connection's rows. It holds at most the rows inserted within one TTL.
-    rows: Mutex<BTreeMap<Inserted, BTreeSet<SeqId>>>,
+    rows: Mutex<BTreeMap<RowOwner, BTreeSet<SeqId>>>,
     worker: Worker,
     id: OnceLock<i64>,
 }
@@ -50,7 +50,7 @@ impl Presence {
     #[must_use]
     pub fn new(engine: Arc<Engine>, runtime: Handle) -> Arc<Self> {
         Arc::new(Self {
-            worker: engine.published.topics.new_worker(),
+            worker: engine.state.consumers.new_worker(),
             engine,
             runtime,
             rows: Mutex::default(),
@@ -74,18 +74,18 @@ impl Presence {
 
     /// Runs [`Engine::write`] in a separate task, so that rows that are written while the connection closes are deleted
     /// too.
-    pub async fn write(self: Arc<Self>, command: WriteCommand) -> Result<Applied, Error> {
+    pub async fn write(self: Arc<Self>, command: WriteCommand) -> Result<ApplyResult, Error> {
         let written = self.runtime.clone().spawn(async move {
             let applied = self.engine.write(command.clone()).await?;
-            if let Applied::Written(outcome) = &applied {
-                self.note(command, outcome.first_seq);
+            if let ApplyResult::Written(outcome) = &applied {
+                self.track_rows(command, outcome.first_seq);
             }
             Ok(applied)
         });
         written.await.map_err(|_| Error::ShuttingDown)?
     }
 
-    fn note(&self, command: WriteCommand, first_seq: SeqId) {
+    fn track_rows(&self, command: WriteCommand, first_seq: SeqId) {
         let (catalog, mut rows, mut next) = (self.engine.catalog(), self.rows.lock(), first_seq.0);
         for write in command.writes {
             if let Some(table) = catalog.table_by_number(write.table)
@@ -113,7 +113,7 @@ impl Drop for Presence {
         for (inserted, seqs) in std::mem::take(self.rows.get_mut()) {
             let engine = Arc::clone(&self.engine);
             self.runtime.spawn(async move {
-                for seqs in Vec::from_iter(seqs).chunks(DELETED_AT_ONCE) {
+                for seqs in Vec::from_iter(seqs).chunks(DELETES_PER_COMMAND) {
                     match delete(&engine, &inserted, seqs).await {
                         Ok(()) | Err(Error::ShuttingDown) => {}
                         Err(error) => {
@@ -128,7 +128,7 @@ impl Drop for Presence {
 
 async fn delete(
     engine: &Engine,
-    (number, scope, author): &Inserted,
+    (number, scope, author): &RowOwner,
     seqs: &[SeqId],
 ) -> Result<(), Error> {
     let number = *number;
@@ -172,7 +172,7 @@ async fn delete(
             })
             .await?
         {
-            Applied::Rejected(Rejection::Stale | Rejection::SchemaChanged { .. }) => {}
+            ApplyResult::Rejected(Rejection::Stale | Rejection::SchemaChanged { .. }) => {}
             _ => return Ok(()),
         }
     }
@@ -183,7 +183,7 @@ impl Engine {
     /// Expires the presence rows that were left from before the restart. Call it before the first connection opens.
     ///
     /// It creates a new version of each such table, so that subscribers that resume get a resync.
-    pub async fn end_presence(&self) -> Result<(), Error> {
+    pub async fn expire_presence_rows(&self) -> Result<(), Error> {
         let tables = Vec::from_iter(
             self.catalog()
                 .tables()

@@ -9,7 +9,7 @@ mod sync_timer;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use kalam_model::{Applied, Command, GroupId, Rejection};
+use kalam_model::{ApplyResult, Command, GroupId, Rejection};
 use parking_lot::RwLock;
 
 use crate::error::Error;
@@ -18,7 +18,7 @@ pub(crate) use local::LocalOptions;
 pub use local::LocalProposer;
 
 /// The future result of a proposed command.
-pub type Proposing<'a> = Pin<Box<dyn Future<Output = Result<Applied, Error>> + Send + 'a>>;
+pub type Proposing<'a> = Pin<Box<dyn Future<Output = Result<ApplyResult, Error>> + Send + 'a>>;
 
 /// The interface for submitting a command to a group. `propose` returns once the command is applied and durable.
 /// Dropping the future does not cancel the command.
@@ -27,20 +27,20 @@ pub trait Proposer: Send + Sync {
 }
 
 /// Converts any result other than `Done` into an error.
-pub(crate) fn done(applied: Applied) -> Result<(), Error> {
+pub(crate) fn expect_done(applied: ApplyResult) -> Result<(), Error> {
     match applied {
-        Applied::Done => Ok(()),
+        ApplyResult::Done => Ok(()),
         other => Err(unexpected(other)),
     }
 }
 
 /// Converts a result that the caller does not handle itself into an error.
-pub(crate) fn unexpected(applied: Applied) -> Error {
+pub(crate) fn unexpected(applied: ApplyResult) -> Error {
     match applied {
-        Applied::Rejected(Rejection::NeededByPolicy { policy, table }) => {
+        ApplyResult::Rejected(Rejection::NeededByPolicy { policy, table }) => {
             Error::NeededByPolicy { policy, table }
         }
-        other => Error::UnexpectedAnswer(Box::new(other)),
+        other => Error::UnexpectedResult(Box::new(other)),
     }
 }
 

@@ -18,11 +18,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_model::topic::{GroupName, TopicCommand, TopicDef};
-use kalam_model::{Applied, Command, GroupId, MetaCommand, Rejection, TableId, Timestamp};
+use kalam_model::{ApplyResult, Command, GroupId, MetaCommand, Rejection, TableId, Timestamp};
 use kalam_store::topic::{self, progress};
 
-pub use acknowledge::Reported;
-pub use consume::Consumed;
+pub use acknowledge::ReportOutcome;
+pub use consume::ConsumeResult;
 pub use kalam_sql::topic::{
     Consume, LIMIT_DEFAULT, LIMIT_MAX, Report, ReportTarget, WAIT_SECONDS_MAX,
 };
@@ -31,7 +31,7 @@ pub use crate::consumers::{Delivery, Worker};
 
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::propose::{done, unexpected};
+use crate::propose::{expect_done, unexpected};
 
 /// The message count of a topic, and the progress of its consumer groups.
 #[derive(Clone, Debug, Default)]
@@ -68,16 +68,16 @@ impl Engine {
         let namespace = def.id.namespace.clone();
         let topic = Box::new(def);
         match self.meta(MetaCommand::PutTopic { topic }).await? {
-            Applied::Topic(_) => Ok(()),
-            Applied::Rejected(Rejection::Missing { .. }) => {
+            ApplyResult::Topic(_) => Ok(()),
+            ApplyResult::Rejected(Rejection::Missing { .. }) => {
                 Err(Error::NamespaceNotFound(namespace))
             }
-            Applied::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
+            ApplyResult::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
                 kind: "topic",
                 name,
             }),
-            Applied::Rejected(Rejection::Stale) => Err(Error::Conflict),
-            Applied::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
+            ApplyResult::Rejected(Rejection::Stale) => Err(Error::Conflict),
+            ApplyResult::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
             other => Err(unexpected(other)),
         }
     }
@@ -86,8 +86,8 @@ impl Engine {
     pub async fn drop_topic(&self, def: &TopicDef) -> Result<(), Error> {
         let (id, number) = (def.id.clone(), def.number);
         match self.meta(MetaCommand::DropTopic { id, number }).await? {
-            Applied::Rejected(Rejection::Missing { .. }) => Err(not_found(&def.id)),
-            other => done(other),
+            ApplyResult::Rejected(Rejection::Missing { .. }) => Err(not_found(&def.id)),
+            other => expect_done(other),
         }
     }
 
@@ -97,12 +97,12 @@ impl Engine {
 
     /// Removes the messages that have expired under this definition, without waiting for the retention job.
     pub async fn expire_messages(&self, def: &TopicDef) -> Result<(), Error> {
-        let before = def.kept_from(Timestamp::now());
+        let before = def.retention_cutoff(Timestamp::now());
         let command = Command::Topic {
             topic: def.number,
             command: TopicCommand::Expire { before },
         };
-        while self.propose(GroupId::LOCAL, command.clone()).await? == Applied::Unfinished {}
+        while self.propose(GroupId::LOCAL, command.clone()).await? == ApplyResult::Unfinished {}
         Ok(())
     }
 
@@ -112,29 +112,33 @@ impl Engine {
         };
         self.topic_command(def, command).await?;
         // A waiting consumer may have re-created the group already. Its messages stay in flight.
-        let desk = self.published.topics.desk(def.number);
-        let mut all_lanes = desk.lanes.lock();
+        let consumers = self.state.consumers.topic(def.number);
+        let mut assignments = consumers.assignments.lock();
         let snapshot = self.snapshot();
         for partition in def.all_partitions() {
             let position = progress::position(&snapshot, partition, group)?;
             let current = position.map(|position| position.incarnation());
             let key = (group.clone(), partition.index);
-            if all_lanes.get(&key).map(|lanes| lanes.incarnation) != current {
-                all_lanes.remove(&key);
+            if assignments
+                .get(&key)
+                .map(|assignment| assignment.incarnation)
+                != current
+            {
+                assignments.remove(&key);
             }
         }
         Ok(())
     }
 
     pub fn topic_status(&self, def: &TopicDef) -> Result<TopicStatus, Error> {
-        let (snapshot, desk) = (self.snapshot(), self.published.topics.desk(def.number));
+        let (snapshot, consumers) = (self.snapshot(), self.state.consumers.topic(def.number));
         let mut status = TopicStatus::default();
         for partition in def.all_partitions() {
             let extent = topic::extent(&snapshot, partition)?;
             status.messages += extent.messages;
             for position in progress::positions(&snapshot, partition)? {
-                let oldest = topic::heads(&snapshot, partition, position.next, 1)?.pop();
-                let in_flight = desk.in_flight(&position.group, partition.index);
+                let oldest = topic::headers(&snapshot, partition, position.next, 1)?.pop();
+                let in_flight = consumers.in_flight(&position.group, partition.index);
                 let group = status.groups.entry(position.group).or_default();
                 // A group that joined after a purge does not know which offsets ahead of it are empty, so the lag is
                 // capped.
@@ -152,21 +156,21 @@ impl Engine {
 
     /// Makes all current and future CONSUME statements return without waiting, because a graceful shutdown waits for
     /// running statements.
-    pub fn end_waits_for_messages(&self) {
-        self.published.topics.end_waits();
+    pub fn stop_waiting_for_messages(&self) {
+        self.state.consumers.stop_waiting();
     }
 
     async fn topic_command(&self, def: &TopicDef, command: TopicCommand) -> Result<(), Error> {
         let topic = def.number;
         let command = Command::Topic { topic, command };
         match self.propose(GroupId::LOCAL, command).await? {
-            Applied::Rejected(Rejection::Stale) => Err(not_found(&def.id)),
-            Applied::Rejected(Rejection::Missing { name }) => Err(Error::NotFound {
+            ApplyResult::Rejected(Rejection::Stale) => Err(not_found(&def.id)),
+            ApplyResult::Rejected(Rejection::Missing { name }) => Err(Error::NotFound {
                 kind: "group",
                 name,
             }),
-            Applied::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
-            other => done(other),
+            ApplyResult::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
+            other => expect_done(other),
         }
     }
 }

@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kalam_model::{
-    Applied, Authentication, Command, GroupId, Impersonation, MetaCommand, Rejection, Role,
+    ApplyResult, Authentication, Command, GroupId, Impersonation, MetaCommand, Rejection, Role,
     Timestamp, UserId, UserRecord,
 };
 use kalam_store::{Store, meta};
@@ -24,9 +24,9 @@ pub use api_key::NewApiKey;
 pub use lockout::LoginState;
 
 use crate::error::Error;
-use crate::node_state::Published;
-use crate::propose::{LocalProposer, Proposer, done, unexpected};
-use client_network::Network;
+use crate::node_state::NodeState;
+use crate::propose::{LocalProposer, Proposer, expect_done, unexpected};
+use client_network::ClientNetwork;
 use lockout::Lockout;
 use password::Passwords;
 
@@ -37,7 +37,7 @@ pub const ROOT: &str = "root";
 const CHANGE_TRIES_MAX: u32 = 8;
 
 /// The number of last-seen times per command. Other writes can commit between two commands.
-const SEEN_AT_ONCE: usize = 1_000;
+const LAST_SEEN_PER_COMMAND: usize = 1_000;
 
 /// The sign-in method of a new account. Its `Debug` output hides the password.
 #[derive(Clone)]
@@ -96,7 +96,7 @@ impl std::fmt::Debug for UserChange {
 pub struct Users {
     store: Store,
     proposer: Arc<LocalProposer>,
-    published: Arc<Published>,
+    state: Arc<NodeState>,
     passwords: Passwords,
     lockout: Lockout,
 }
@@ -105,12 +105,12 @@ impl Users {
     pub(crate) fn new(
         store: Store,
         proposer: Arc<LocalProposer>,
-        published: Arc<Published>,
+        state: Arc<NodeState>,
     ) -> Result<Self, Error> {
         Ok(Self {
             store,
             proposer,
-            published,
+            state,
             passwords: Passwords::new()?,
             lockout: Lockout::new(),
         })
@@ -118,7 +118,7 @@ impl Users {
 
     /// Returns the account, even if it is deleted. Recently used accounts are served from the cache.
     pub fn get(&self, id: &UserId) -> Result<Option<Arc<UserRecord>>, Error> {
-        self.published
+        self.state
             .users
             .get_or_load(id, || Ok(meta::USERS.get(&self.store.snapshot(), id)?))
     }
@@ -143,13 +143,13 @@ impl Users {
         if self.has_root()? {
             return Ok(None);
         }
-        let drawn = if password.is_none() {
-            Some(password::draw()?)
+        let generated = if password.is_none() {
+            Some(password::generate()?)
         } else {
             None
         };
         let credential =
-            Credential::Password(password.or_else(|| drawn.clone()).unwrap_or_default());
+            Credential::Password(password.or_else(|| generated.clone()).unwrap_or_default());
         self.create(
             NewUser {
                 id: root(),
@@ -160,7 +160,7 @@ impl Users {
             now,
         )
         .await?;
-        Ok(drawn)
+        Ok(generated)
     }
 
     /// Returns false before the first start, and in a database that was recovered from its segments.
@@ -185,7 +185,7 @@ impl Users {
             require_service(user.role)?;
         }
         if let Some(existing) = self.get(&user.id)? {
-            return Err(taken(&existing));
+            return Err(name_taken_error(&existing));
         }
         let authentication = match user.credential {
             Credential::Password(password) => Authentication::Password {
@@ -215,13 +215,13 @@ impl Users {
             })
             .await?
         {
-            Applied::Rejected(Rejection::Exists { name }) if name != record.id.as_str() => {
+            ApplyResult::Rejected(Rejection::Exists { name }) if name != record.id.as_str() => {
                 Err(Error::SubjectTaken { user: name })
             }
-            Applied::Rejected(Rejection::Exists { name }) => {
+            ApplyResult::Rejected(Rejection::Exists { name }) => {
                 Err(Error::Exists { kind: "user", name })
             }
-            other => done(other).map(|()| Arc::new(record)),
+            other => expect_done(other).map(|()| Arc::new(record)),
         }
     }
 
@@ -246,7 +246,7 @@ impl Users {
                         Ok(())
                     })
                     .await?;
-                self.lockout.forget(id);
+                self.lockout.reset(id);
                 Ok(record)
             }
             UserChange::OAuth(identity) => self.link(id, identity, now).await,
@@ -346,7 +346,7 @@ impl Users {
         from: IpAddr,
         now: Timestamp,
     ) -> Result<Arc<UserRecord>, Error> {
-        let from = Network::from(from);
+        let from = ClientNetwork::from(from);
         self.lockout.check(id, from, now)?;
         if password::is_too_long(password) {
             // No account can have such a password, so this is not a guess. It costs no work and must not cause a
@@ -364,7 +364,7 @@ impl Users {
         match (user, matches) {
             (Some(user), true) => {
                 self.lockout.succeed(id, from);
-                self.saw(id, now);
+                self.record_activity(id, now);
                 Ok(user)
             }
             _ => {
@@ -375,23 +375,23 @@ impl Users {
     }
 
     /// Records that the account was used.
-    pub fn saw(&self, id: &UserId, now: Timestamp) {
-        self.published.seen.note(id, now);
+    pub fn record_activity(&self, id: &UserId, now: Timestamp) {
+        self.state.last_seen.record(id, now);
     }
 
     /// Returns when the account was last used, to the minute.
     #[must_use]
     pub fn last_seen(&self, user: &UserRecord) -> Option<Timestamp> {
-        self.published.seen.last(&user.id).max(user.last_seen)
+        self.state.last_seen.last(&user.id).max(user.last_seen)
     }
 
     pub(crate) async fn store_last_seen(&self) -> Result<(), Error> {
-        let seen = self.published.seen.unwritten();
-        for users in seen.chunks(SEEN_AT_ONCE) {
+        let seen = self.state.last_seen.unwritten();
+        for users in seen.chunks(LAST_SEEN_PER_COMMAND) {
             let users = users.to_vec();
-            done(self.meta(MetaCommand::PutLastSeen { users }).await?)?;
+            expect_done(self.meta(MetaCommand::PutLastSeen { users }).await?)?;
         }
-        self.published.seen.written(seen);
+        self.state.last_seen.mark_written(seen);
         Ok(())
     }
 
@@ -419,18 +419,18 @@ impl Users {
                 .ok_or_else(|| Error::UserNotFound(id.clone()))?;
             let mut user = UserRecord::clone(&stored);
             change(&mut user)?;
-            oidc::end_older_tokens(&stored, &mut user);
+            oidc::revoke_older_tokens(&stored, &mut user);
             user.revision += 1;
             match self
                 .meta(MetaCommand::PutUser { user: user.clone() })
                 .await?
             {
-                Applied::Done => return Ok(Arc::new(user)),
-                Applied::Rejected(Rejection::Stale) => {}
-                Applied::Rejected(Rejection::Exists { name }) => {
+                ApplyResult::Done => return Ok(Arc::new(user)),
+                ApplyResult::Rejected(Rejection::Stale) => {}
+                ApplyResult::Rejected(Rejection::Exists { name }) => {
                     return Err(Error::SubjectTaken { user: name });
                 }
-                Applied::Rejected(Rejection::Missing { .. }) => {
+                ApplyResult::Rejected(Rejection::Missing { .. }) => {
                     return Err(Error::UserNotFound(id.clone()));
                 }
                 other => return Err(unexpected(other)),
@@ -439,14 +439,14 @@ impl Users {
         Err(Error::Conflict)
     }
 
-    async fn meta(&self, command: MetaCommand) -> Result<Applied, Error> {
+    async fn meta(&self, command: MetaCommand) -> Result<ApplyResult, Error> {
         self.proposer
             .propose(GroupId::Meta, Command::Meta(command))
             .await
     }
 }
 
-fn taken(existing: &UserRecord) -> Error {
+fn name_taken_error(existing: &UserRecord) -> Error {
     if existing.deleted_at.is_some() && existing.purged_at.is_none() {
         Error::UserDeleted(existing.id.clone())
     } else {
@@ -458,7 +458,7 @@ fn taken(existing: &UserRecord) -> Error {
 }
 
 /// Returns `BYTES` random bytes in hexadecimal.
-fn draw_hex<const BYTES: usize>() -> Result<String, Error> {
+fn random_hex<const BYTES: usize>() -> Result<String, Error> {
     let mut random = [0_u8; BYTES];
     getrandom::fill(&mut random).map_err(|_| Error::Random)?;
     Ok(hex(&random))

@@ -29,7 +29,7 @@ pub enum ApiKeyStatus {
     Active,
     Expired,
     /// The key's account was changed or deleted. Users see this status as `ended`.
-    Ended,
+    Revoked,
 }
 
 impl ApiKey {
@@ -43,7 +43,7 @@ impl ApiKey {
     #[must_use]
     pub fn status(&self, account: Option<&UserRecord>, now: Timestamp) -> ApiKeyStatus {
         if account.is_none_or(|account| account.version != self.user_version) {
-            ApiKeyStatus::Ended
+            ApiKeyStatus::Revoked
         } else if self.expires_at.is_some_and(|end| end <= now) {
             ApiKeyStatus::Expired
         } else {
@@ -58,7 +58,7 @@ impl ApiKeyStatus {
         match self {
             Self::Active => "active",
             Self::Expired => "expired",
-            Self::Ended => "ended",
+            Self::Revoked => "ended",
         }
     }
 }

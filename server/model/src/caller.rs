@@ -33,7 +33,7 @@ pub enum Action {
 
 /// The reason why a caller may not access a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Denied {
+pub enum AccessDenied {
     /// The caller may not know that the table exists, so the error must be the same as for a missing table.
     Hidden,
     /// The caller can see the table but lacks permission for this operation.
@@ -63,7 +63,7 @@ impl Caller {
 
     /// Returns whether the table is visible to the caller.
     #[must_use]
-    pub fn sees(&self, table: &TableDef) -> bool {
+    pub fn can_see(&self, table: &TableDef) -> bool {
         match table.kind {
             TableKind::User | TableKind::Stream => true,
             TableKind::Shared => {
@@ -76,21 +76,21 @@ impl Caller {
 
     /// Returns whether row-level security applies to the caller's reads and writes of this table (I16).
     #[must_use]
-    pub fn needs_permit(&self, table: &TableDef) -> bool {
+    pub fn is_subject_to_policies(&self, table: &TableDef) -> bool {
         self.role == Role::User && table.policies.is_some()
     }
 
     /// Checks that the caller may read `table`, and returns the scope to read.
-    pub fn may_read(&self, table: &TableDef) -> Result<Scope, Denied> {
-        if self.sees(table) {
+    pub fn may_read(&self, table: &TableDef) -> Result<Scope, AccessDenied> {
+        if self.can_see(table) {
             Ok(self.scope(table))
         } else {
-            Err(Denied::Hidden)
+            Err(AccessDenied::Hidden)
         }
     }
 
     /// Checks that the caller may write `table`, and returns the scope to write.
-    pub fn may_write(&self, table: &TableDef) -> Result<Scope, Denied> {
+    pub fn may_write(&self, table: &TableDef) -> Result<Scope, AccessDenied> {
         let scope = self.may_read(table)?;
         // A service can only write to a user's slice through EXECUTE AS, which the role `user` may not run. An
         // impersonated write to a per-user table therefore counts as a write by a service.
@@ -99,7 +99,7 @@ impl Caller {
         if is_service || table.policies.is_some() || table.write_level() == WriteLevel::Public {
             Ok(scope)
         } else {
-            Err(Denied::Forbidden)
+            Err(AccessDenied::Forbidden)
         }
     }
 

@@ -15,7 +15,7 @@ use crate::record::{self, RecordError};
 use crate::row::{Row, RowKey};
 use crate::saved_query::{QueryList, SavedQuery};
 use crate::scope::Scope;
-use crate::segment::{Begun, Segment, SliceFolder};
+use crate::segment::{PendingSegment, Segment, SliceDirectory};
 use crate::seq_range::SeqRange;
 use crate::storage::StorageDef;
 use crate::table::{TableDef, TableNumber};
@@ -52,11 +52,14 @@ pub enum Command {
     /// Deletes the requests in a slot that were made by or on behalf of purged users.
     PurgeRequestsOfUsers { slot: Slot, users: BTreeSet<UserId> },
     /// Starts a segment. It will contain the hot and cold rows in `seqs` that are live when this command is applied.
-    BeginSegment { folder: SliceFolder, seqs: SeqRange },
+    BeginSegment {
+        folder: SliceDirectory,
+        seqs: SeqRange,
+    },
     /// Completes a pending segment, which replaces all hot rows and segments in its range. `segment` is `None` if the
     /// range had no live rows.
     AddSegment {
-        begun: Begun,
+        begun: PendingSegment,
         segment: Option<Box<Segment>>,
     },
     /// Cancels the slice's pending segment. Idempotent.
@@ -395,7 +398,7 @@ pub enum MetaCommand {
 
 /// The result of applying a command.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Applied {
+pub enum ApplyResult {
     Written(WriteOutcome),
     /// The request id was seen before, so nothing was written. `answer` is the response stored by the first command.
     Replayed {
@@ -412,7 +415,7 @@ pub enum Applied {
     /// The topic's definition after the change.
     Topic(Box<TopicDef>),
     /// The result of `BeginSegment`.
-    Begun(Begun),
+    Begun(PendingSegment),
     Done,
     /// A removal reached the limit of work for one command. Sending the same command again continues it.
     Unfinished,

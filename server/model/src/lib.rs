@@ -24,31 +24,35 @@ pub mod user;
 mod view;
 
 pub use api_key::{ApiKey, ApiKeyStatus};
-pub use caller::{Action, Caller, Denied};
+pub use caller::{AccessDenied, Action, Caller};
 pub use change::{Change, ChangeKind};
 pub use command::{
-    Applied, Command, MetaCommand, Mutation, Rejection, RequestRecord, TableWrite, WriteCommand,
-    WriteOutcome,
+    ApplyResult, Command, MetaCommand, Mutation, Rejection, RequestRecord, TableWrite,
+    WriteCommand, WriteOutcome,
 };
 pub use group::{GroupId, SLOTS, Slot, slot_of};
 pub use index::{IndexColumn, IndexDef, IndexEntry, IndexNumber, IndexState, IndexValues};
 pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError, UserId, Value};
 pub use name::{NameError, Namespace, TableId, check_identifier};
-pub use policy::{Condition, MemberQuery, Membership, Policy, PolicyCommand, Purpose, RowFilter};
-pub use policy_filter::{Narrowed, Permit, Rule, ValueSet};
+pub use policy::{
+    Condition, MemberQuery, Membership, Policy, PolicyCommand, PolicyPurpose, RowFilter,
+};
+pub use policy_filter::{PolicyFilter, PolicyRule, RuleRestrictions, ValueSet};
 pub use record::RecordError;
-pub use restriction::{Allowed, OrderColumn, Restriction};
+pub use restriction::{AllowedValues, OrderColumn, Restriction};
 pub use row::{Row, RowKey};
 pub use saved_query::{QueryList, SavedQuery};
 pub use scope::Scope;
-pub use segment::{Begun, ColumnSummary, FileWork, Place, Segment, SliceFolder};
+pub use segment::{
+    ColumnSummary, FileTask, PendingSegment, Segment, SliceDirectory, StorageLocation,
+};
 pub use seq_range::SeqRange;
-pub use storage::{BucketConfig, StorageDef, StorageKind, Templates};
+pub use storage::{BucketConfig, PathTemplates, StorageDef, StorageKind};
 pub use table::{
     AccessLevel, ColumnDef, ColumnId, FlushPolicy, NamespaceDef, TableDef, TableKind, TableNumber,
     TableOptions, WriteLevel,
 };
-pub use timestamp::{Snowflakes, Timestamp};
+pub use timestamp::{SnowflakeGenerator, Timestamp};
 pub use user::{
     AuditRecord, Authentication, Impersonation, ProviderLink, RefreshFamily, UserRecord,
 };

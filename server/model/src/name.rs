@@ -33,11 +33,11 @@ pub enum NameError {
 /// has already folded unquoted names.
 pub fn check_identifier(name: &str) -> Result<(), NameError> {
     let mut characters = name.chars();
-    let sound = characters
+    let is_valid = characters
         .next()
         .is_some_and(|c| c.is_ascii_alphabetic() || c == '_')
         && characters.all(|c| c.is_ascii_alphanumeric() || c == '_');
-    if !sound {
+    if !is_valid {
         return Err(NameError::Malformed(name.to_owned()));
     }
     if name.len() > IDENTIFIER_BYTES_MAX {
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn reserved_names_are_refused_for_new_things() {
+    fn reserved_names_are_rejected_for_new_objects() {
         assert_eq!(
             Namespace::new_for_user("System"),
             Err(NameError::ReservedNamespace("System".into()))

@@ -34,7 +34,7 @@ pub enum PolicyCommand {
 
 /// The operation for which a row is checked against policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Purpose {
+pub enum PolicyPurpose {
     Read,
     Insert,
     /// The existing row before an UPDATE.
@@ -85,13 +85,13 @@ pub struct MemberQuery {
 impl Policy {
     /// Returns the policy's condition for `purpose`, or `None` if the policy does not apply to it.
     #[must_use]
-    pub fn condition(&self, purpose: Purpose) -> Option<&Condition> {
+    pub fn condition(&self, purpose: PolicyPurpose) -> Option<&Condition> {
         let (command, check) = match purpose {
-            Purpose::Read => (PolicyCommand::Select, None),
-            Purpose::Insert => (PolicyCommand::Insert, self.check.as_ref()),
-            Purpose::Update => (PolicyCommand::Update, None),
-            Purpose::UpdateResult => (PolicyCommand::Update, self.check.as_ref()),
-            Purpose::Delete => (PolicyCommand::Delete, None),
+            PolicyPurpose::Read => (PolicyCommand::Select, None),
+            PolicyPurpose::Insert => (PolicyCommand::Insert, self.check.as_ref()),
+            PolicyPurpose::Update => (PolicyCommand::Update, None),
+            PolicyPurpose::UpdateResult => (PolicyCommand::Update, self.check.as_ref()),
+            PolicyPurpose::Delete => (PolicyCommand::Delete, None),
         };
         check
             .or(self.using.as_ref())
@@ -147,13 +147,13 @@ impl TableDef {
     }
 
     /// Returns the conditions that apply to `purpose`. A row is allowed if it satisfies any of them.
-    pub fn conditions(&self, purpose: Purpose) -> impl Iterator<Item = &Condition> {
+    pub fn conditions(&self, purpose: PolicyPurpose) -> impl Iterator<Item = &Condition> {
         self.each_policy()
             .filter_map(move |policy| policy.condition(purpose))
     }
 
     /// Returns the membership subqueries of the conditions that apply to `purpose`.
-    pub fn member_queries(&self, purpose: Purpose) -> impl Iterator<Item = &MemberQuery> {
+    pub fn member_queries(&self, purpose: PolicyPurpose) -> impl Iterator<Item = &MemberQuery> {
         self.conditions(purpose).flat_map(Condition::member_queries)
     }
 }

@@ -6,26 +6,26 @@ use std::sync::Arc;
 
 use kalam_link_core::Value;
 
-use crate::restriction::{Allowed, Restriction};
+use crate::restriction::{AllowedValues, Restriction};
 
 /// The rows that policies allow one user at one point in time. A row is allowed if it satisfies any rule, so a filter
 /// without rules allows nothing.
 #[derive(Clone)]
-pub struct Permit {
-    rules: Vec<Rule>,
+pub struct PolicyFilter {
+    rules: Vec<PolicyRule>,
     /// The columns that the rules read, in ascending order.
     columns: Vec<usize>,
 }
 
 /// A predicate over a row. It reads only the columns of its [`PolicyFilter`].
-pub type RowTest = dyn Fn(&[Value]) -> bool + Send + Sync;
+pub type RowPredicate = dyn Fn(&[Value]) -> bool + Send + Sync;
 
 /// One condition of a policy, evaluated for a user. A row must satisfy all of its parts.
 #[derive(Clone, Default)]
-pub struct Rule {
+pub struct PolicyRule {
     /// Pairs of a column and the values that it may have.
     pub lists: Vec<(usize, ValueSet)>,
-    pub test: Option<Arc<RowTest>>,
+    pub test: Option<Arc<RowPredicate>>,
     /// Restrictions that `test` implies in addition to `lists`. They only reduce the range to scan.
     pub bounds: Vec<Restriction>,
 }
@@ -36,17 +36,17 @@ pub struct ValueSet(Arc<[Value]>);
 
 /// The restrictions that locate the rows matching both a query's filter and one policy rule.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Narrowed {
+pub struct RuleRestrictions {
     /// The restrictions of the query's filter, combined with those of the rule.
     pub restrictions: Vec<Restriction>,
     /// The columns that the rule restricts.
     pub columns: Vec<usize>,
 }
 
-impl Permit {
+impl PolicyFilter {
     /// Creates a filter. `columns` are the columns that the rules read.
     #[must_use]
-    pub fn new(rules: Vec<Rule>, mut columns: Vec<usize>) -> Self {
+    pub fn new(rules: Vec<PolicyRule>, mut columns: Vec<usize>) -> Self {
         columns.sort_unstable();
         columns.dedup();
         Self { rules, columns }
@@ -55,8 +55,8 @@ impl Permit {
     /// Returns whether the policies allow the row. `row` has an element for each column of the table, but only those in
     /// [`columns`](Self::columns) need real values.
     #[must_use]
-    pub fn admits(&self, row: &[Value]) -> bool {
-        self.rules.iter().any(|rule| rule.admits(row))
+    pub fn allows(&self, row: &[Value]) -> bool {
+        self.rules.iter().any(|rule| rule.allows(row))
     }
 
     /// Returns the columns that the rules read, in ascending order.
@@ -66,28 +66,28 @@ impl Permit {
     }
 
     /// Returns the rules that a row can satisfy, which excludes rules with an empty list.
-    pub fn rules(&self) -> impl Iterator<Item = &Rule> {
-        let has_values = |rule: &&Rule| rule.lists.iter().all(|(_, set)| !set.0.is_empty());
+    pub fn rules(&self) -> impl Iterator<Item = &PolicyRule> {
+        let has_values = |rule: &&PolicyRule| rule.lists.iter().all(|(_, set)| !set.0.is_empty());
         self.rules.iter().filter(has_values)
     }
 
     /// Returns whether any rule has a list of values for the column, even an empty one.
     #[must_use]
-    pub fn lists(&self, column: usize) -> bool {
+    pub fn has_list_for(&self, column: usize) -> bool {
         let mut lists = self.rules.iter().flat_map(|rule| &rule.lists);
         lists.any(|(listed, _)| *listed == column)
     }
 
     /// Specializes the filter for a reader whose rows all have `value` in `column`.
     #[must_use]
-    pub fn only(&self, column: usize, value: &Value) -> Self {
-        let mut permit = self.clone();
-        for (listed, set) in permit.rules.iter_mut().flat_map(|rule| &mut rule.lists) {
+    pub fn restricted_to(&self, column: usize, value: &Value) -> Self {
+        let mut filter = self.clone();
+        for (listed, set) in filter.rules.iter_mut().flat_map(|rule| &mut rule.lists) {
             if *listed == column {
-                *set = ValueSet::new(set.among(std::slice::from_ref(value)));
+                *set = ValueSet::new(set.intersect(std::slice::from_ref(value)));
             }
         }
-        permit
+        filter
     }
 
     /// Returns whether two filters for the same user and policies allow the same rows.
@@ -100,8 +100,8 @@ impl Permit {
     /// Combines a query's restrictions with each rule. Every allowed row that matches the query is covered by one of
     /// the results.
     #[must_use]
-    pub fn narrow(&self, restrictions: &[Restriction]) -> Vec<Narrowed> {
-        let mut found: Vec<Narrowed> = Vec::new();
+    pub fn narrow(&self, restrictions: &[Restriction]) -> Vec<RuleRestrictions> {
+        let mut found: Vec<RuleRestrictions> = Vec::new();
         for new in self.rules().filter_map(|rule| rule.narrow(restrictions)) {
             if !found.iter().any(|known| known.covers(&new)) {
                 found.retain(|known| !new.covers(known));
@@ -119,30 +119,31 @@ impl Permit {
     }
 }
 
-impl Rule {
-    fn admits(&self, row: &[Value]) -> bool {
+impl PolicyRule {
+    fn allows(&self, row: &[Value]) -> bool {
         let is_listed = |(column, set): &(usize, ValueSet)| set.contains(&row[*column]);
         self.lists.iter().all(is_listed) && self.test.as_ref().is_none_or(|test| test(row))
     }
 
     /// Combines the rule with a query's restrictions. Returns `None` if no row can satisfy both.
-    fn narrow(&self, given: &[Restriction]) -> Option<Narrowed> {
+    fn narrow(&self, given: &[Restriction]) -> Option<RuleRestrictions> {
         let mut restrictions = [given, &self.bounds].concat();
         for (column, set) in &self.lists {
             let values = Restriction::values(&restrictions, *column)
-                .map_or_else(|| set.0.to_vec(), |named| set.among(named));
+                .map_or_else(|| set.0.to_vec(), |named| set.intersect(named));
             if values.is_empty() {
                 return None;
             }
-            restrictions
-                .retain(|one| one.column != *column || !matches!(one.allowed, Allowed::OneOf(_)));
+            restrictions.retain(|one| {
+                one.column != *column || !matches!(one.allowed, AllowedValues::OneOf(_))
+            });
             restrictions.push(Restriction {
                 column: *column,
-                allowed: Allowed::OneOf(values),
+                allowed: AllowedValues::OneOf(values),
             });
         }
         let listed = self.lists.iter().map(|(column, _)| *column);
-        Some(Narrowed {
+        Some(RuleRestrictions {
             restrictions,
             columns: listed
                 .chain(self.bounds.iter().map(|bound| bound.column))
@@ -151,7 +152,7 @@ impl Rule {
     }
 }
 
-impl Narrowed {
+impl RuleRestrictions {
     fn covers(&self, other: &Self) -> bool {
         self.restrictions
             .iter()
@@ -184,7 +185,7 @@ impl ValueSet {
         size_of_val(&*self.0) + self.0.iter().map(Value::heap_bytes).sum::<usize>()
     }
 
-    fn among(&self, values: &[Value]) -> Vec<Value> {
+    fn intersect(&self, values: &[Value]) -> Vec<Value> {
         let known = values.iter().filter(|value| self.contains(value));
         known.cloned().collect()
     }

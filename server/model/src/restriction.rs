@@ -15,12 +15,12 @@ use crate::table::TableDef;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Restriction {
     pub column: usize,
-    pub allowed: Allowed,
+    pub allowed: AllowedValues,
 }
 
 /// The values that a [`Restriction`] allows. They have the type of the column.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Allowed {
+pub enum AllowedValues {
     /// One of the listed values. A NULL in the list stands for IS NULL.
     OneOf(Vec<Value>),
     NotNull,
@@ -38,7 +38,7 @@ pub struct OrderColumn {
     pub nulls_first: bool,
 }
 
-impl Allowed {
+impl AllowedValues {
     #[must_use]
     pub fn only(value: Value) -> Self {
         Self::OneOf(vec![value])
@@ -47,22 +47,22 @@ impl Allowed {
     /// Returns the range of strings that start with the literal prefix of a LIKE pattern.
     #[must_use]
     pub fn like(pattern: &str, escape: char) -> Vec<Self> {
-        let beginning = pattern.split(['%', '_', escape]).next().unwrap_or_default();
-        let Some((at, last)) = beginning.char_indices().next_back() else {
+        let prefix = pattern.split(['%', '_', escape]).next().unwrap_or_default();
+        let Some((at, last)) = prefix.char_indices().next_back() else {
             return Vec::new();
         };
         let end = (last..=char::MAX)
             .nth(1)
-            .map(|next| Self::Below(Value::Text(format!("{}{next}", &beginning[..at]))));
+            .map(|next| Self::Below(Value::Text(format!("{}{next}", &prefix[..at]))));
         end.into_iter()
-            .chain([Self::AtLeast(Value::Text(beginning.to_owned()))])
+            .chain([Self::AtLeast(Value::Text(prefix.to_owned()))])
             .collect()
     }
 }
 
 impl Restriction {
     /// Builds the restrictions on `column`. `allowed` receives the column's type and returns the allowed values.
-    pub fn all<A: IntoIterator<Item = Allowed>>(
+    pub fn all<A: IntoIterator<Item = AllowedValues>>(
         table: &TableDef,
         column: usize,
         allowed: impl FnOnce(DataType) -> A,
@@ -83,7 +83,7 @@ impl Restriction {
     pub fn either(mut left: Vec<Self>, right: &[Self]) -> Vec<Self> {
         left.retain_mut(
             |one| match (&mut one.allowed, Self::values(right, one.column)) {
-                (Allowed::OneOf(values), Some(more)) => {
+                (AllowedValues::OneOf(values), Some(more)) => {
                     values.extend_from_slice(more);
                     true
                 }
@@ -97,13 +97,13 @@ impl Restriction {
     #[must_use]
     pub fn values(all: &[Self], column: usize) -> Option<&[Value]> {
         let lists = Self::of_column(all, column).filter_map(|allowed| match allowed {
-            Allowed::OneOf(values) => Some(values.as_slice()),
+            AllowedValues::OneOf(values) => Some(values.as_slice()),
             _ => None,
         });
         lists.min_by_key(|values| values.len())
     }
 
-    pub fn of_column(all: &[Self], column: usize) -> impl Iterator<Item = &Allowed> {
+    pub fn of_column(all: &[Self], column: usize) -> impl Iterator<Item = &AllowedValues> {
         all.iter()
             .filter(move |one| one.column == column)
             .map(|one| &one.allowed)
@@ -116,17 +116,17 @@ impl Restriction {
             Value::BigInt(number) => Some(i128::from(*number)),
             _ => None,
         };
-        let range = |allowed: &Allowed| {
+        let range = |allowed: &AllowedValues| {
             let (first, last) = match allowed {
-                Allowed::OneOf(values) => (
+                AllowedValues::OneOf(values) => (
                     values.iter().filter_map(number).min()?,
                     values.iter().filter_map(number).max()?,
                 ),
-                Allowed::NotNull => return None,
-                Allowed::Above(value) => (number(value)? + 1, u64::MAX.into()),
-                Allowed::AtLeast(value) => (number(value)?, u64::MAX.into()),
-                Allowed::Below(value) => (0, number(value)? - 1),
-                Allowed::AtMost(value) => (0, number(value)?),
+                AllowedValues::NotNull => return None,
+                AllowedValues::Above(value) => (number(value)? + 1, u64::MAX.into()),
+                AllowedValues::AtLeast(value) => (number(value)?, u64::MAX.into()),
+                AllowedValues::Below(value) => (0, number(value)? - 1),
+                AllowedValues::AtMost(value) => (0, number(value)?),
             };
             // Sequence numbers are never negative, so a negative bound matches either all rows or none.
             Some(match u64::try_from(last) {
@@ -142,7 +142,7 @@ impl Restriction {
 
 impl OrderColumn {
     #[must_use]
-    pub const fn rising(column: usize) -> Self {
+    pub const fn ascending(column: usize) -> Self {
         Self {
             column,
             is_descending: false,

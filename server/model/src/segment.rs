@@ -10,17 +10,17 @@ use crate::timestamp::Timestamp;
 
 /// A directory in a storage. The path is stored as it was created, so changing a path template affects only new files.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Place {
+pub struct StorageLocation {
     pub storage: String,
     pub folder: String,
 }
 
 /// A storage directory, together with the only slice that may have files in it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct SliceFolder {
+pub struct SliceDirectory {
     pub table: TableNumber,
     pub scope: Scope,
-    pub place: Place,
+    pub place: StorageLocation,
 }
 
 /// The metadata of a segment: an immutable Parquet file with rows in sequence number order.
@@ -28,7 +28,7 @@ pub struct SliceFolder {
 pub struct Segment {
     /// The sequence number of the `BeginSegment` command, which makes the name unique (I1).
     pub name: SeqId,
-    pub place: Place,
+    pub place: StorageLocation,
     /// The sequence numbers of the first and last row.
     pub seqs: SeqRange,
     /// The number of rows, including dead ones.
@@ -58,21 +58,21 @@ pub struct ColumnSummary {
 
 /// A segment whose set of rows is fixed and whose file is still being written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Begun {
+pub struct PendingSegment {
     pub name: SeqId,
     pub seqs: SeqRange,
-    pub folder: SliceFolder,
+    pub folder: SliceDirectory,
 }
 
 /// A file operation that a command queues for the cold tier's thread. Every task is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FileWork {
+pub enum FileTask {
     /// Delete the table's segment records, slice by slice.
     DroppedTable(TableNumber),
     /// Write the table's new definition to one of its manifests, for recovery.
     AlteredTable(TableNumber),
     /// Reconcile the directory's manifest and files with the database.
-    Folder(SliceFolder),
+    Folder(SliceDirectory),
     /// Remove the user's replaced files immediately, without the usual delay.
     PurgedUser(UserId),
 }

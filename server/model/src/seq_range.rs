@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_is_in_one_part() {
+    fn split_puts_every_number_in_exactly_one_part() {
         for (first, last, count) in [(5, 1_004, 8), (0, u64::MAX, 3), (7, 15, 8), (1, 97, 5)] {
             let parts = SeqRange::new(SeqId(first), SeqId(last)).split(count);
             assert_eq!(parts.len() as u64, count);
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_numbers_are_not_split() {
+    fn a_narrow_range_is_not_split() {
         let range = SeqRange::new(SeqId(10), SeqId(17));
         assert_eq!(range.split(8), [range]);
     }

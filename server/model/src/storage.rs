@@ -23,7 +23,7 @@ pub struct StorageDef {
     /// The absolute path of the directory, or the name of the bucket.
     pub base: String,
     pub config: BucketConfig,
-    pub templates: Templates,
+    pub templates: PathTemplates,
     /// The credentials, encrypted and bound to this id and endpoint. Without them, a bucket is accessed with the
     /// machine's own cloud role.
     pub sealed_credentials: Option<Vec<u8>>,
@@ -48,12 +48,12 @@ pub struct BucketConfig {
 
 /// The templates for the directory path of a slice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Templates {
+pub struct PathTemplates {
     pub shared: String,
     pub user: String,
 }
 
-impl Default for Templates {
+impl Default for PathTemplates {
     fn default() -> Self {
         Self {
             shared: "shared/{namespace}.{tableName}".to_owned(),

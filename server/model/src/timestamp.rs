@@ -50,21 +50,21 @@ pub const SNOWFLAKE_EPOCH_MS: u64 = 1_704_067_200_000;
 /// The generator behind `SNOWFLAKE_ID()`. An id has 41 bits of milliseconds since 2024, 10 bits of node number and 12
 /// bits of counter.
 #[derive(Debug)]
-pub struct Snowflakes {
+pub struct SnowflakeGenerator {
     node: u16,
     /// `milliseconds << 12 | counter` of the last id. It never decreases, so ids stay unique when the clock goes back.
     last: std::sync::atomic::AtomicU64,
 }
 
-impl Snowflakes {
+impl SnowflakeGenerator {
     /// Creates a generator. `node` must be less than 1,024. New ids are greater than all ids generated up to
     /// `watermark`, even if the clock has gone back since.
     #[must_use]
-    pub fn new(node: u16, drawn_until: Timestamp) -> Self {
+    pub fn new(node: u16, watermark: Timestamp) -> Self {
         assert!(node < 1_024, "a node number has 10 bits");
         Self {
             node,
-            last: std::sync::atomic::AtomicU64::new(first_ticket(drawn_until) | 0xfff),
+            last: std::sync::atomic::AtomicU64::new(first_ticket(watermark) | 0xfff),
         }
     }
 
@@ -76,7 +76,7 @@ impl Snowflakes {
 
     /// Returns the timestamp of the newest id.
     #[must_use]
-    pub fn reached(&self) -> Timestamp {
+    pub fn last_timestamp(&self) -> Timestamp {
         let last = self.last.load(std::sync::atomic::Ordering::Relaxed);
         Timestamp::from_unix_ms((last >> 12) + SNOWFLAKE_EPOCH_MS)
     }
@@ -106,8 +106,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn snowflakes_rise_even_if_the_clock_goes_back() {
-        let ids = Snowflakes::new(5, Timestamp(0));
+    fn snowflake_ids_increase_even_if_the_clock_goes_back() {
+        let ids = SnowflakeGenerator::new(5, Timestamp(0));
         let now = Timestamp::from_unix_ms(SNOWFLAKE_EPOCH_MS + 1_000);
         let first = ids.next(now);
         assert_eq!(first, 1_000 << 22 | 5 << 12);
@@ -120,11 +120,11 @@ mod tests {
     }
 
     #[test]
-    fn snowflakes_of_a_restart_come_after_those_before_it() {
+    fn snowflake_ids_keep_increasing_after_a_restart() {
         let at = |ms| Timestamp::from_unix_ms(SNOWFLAKE_EPOCH_MS + ms);
-        let before = Snowflakes::new(5, Timestamp(0));
+        let before = SnowflakeGenerator::new(5, Timestamp(0));
         let last = (0..4_096).map(|_| before.next(at(1_000))).max();
-        let after = Snowflakes::new(5, before.reached());
+        let after = SnowflakeGenerator::new(5, before.last_timestamp());
         assert!(Some(after.next(at(10))) > last);
     }
 }

@@ -72,7 +72,7 @@ impl TopicDef {
 
     /// Returns the retention cutoff. Messages older than it have expired.
     #[must_use]
-    pub fn kept_from(&self, now: Timestamp) -> Timestamp {
+    pub fn retention_cutoff(&self, now: Timestamp) -> Timestamp {
         now.minus_ms(self.retention_ms())
     }
 
@@ -171,9 +171,9 @@ pub struct GroupNameError;
 
 impl GroupName {
     pub fn new(name: String) -> Result<Self, GroupNameError> {
-        let is_sound = (1..=TopicDef::GROUP_NAME_BYTES_MAX).contains(&name.len())
+        let is_valid = (1..=TopicDef::GROUP_NAME_BYTES_MAX).contains(&name.len())
             && !name.chars().any(char::is_control);
-        is_sound.then_some(Self(name)).ok_or(GroupNameError)
+        is_valid.then_some(Self(name)).ok_or(GroupNameError)
     }
 
     #[must_use]
@@ -250,7 +250,7 @@ impl Author {
 
 /// The position at which a new consumer group starts to consume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Start {
+pub enum StartPosition {
     /// After the newest message.
     #[default]
     Latest,
@@ -260,7 +260,7 @@ pub enum Start {
 
 /// The messages of a partition that an acknowledgement covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Acknowledged {
+pub enum AckedOffsets {
     /// This offset and all earlier ones.
     UpTo(u64),
     Offsets(Vec<u64>),
@@ -283,14 +283,14 @@ pub enum TopicCommand {
     Join {
         group: GroupName,
         partitions: Vec<u16>,
-        start: Start,
+        start: StartPosition,
         at: Timestamp,
     },
     /// Acknowledges messages. A consumer group without a position starts at the oldest message. Idempotent.
     Acknowledge {
         group: GroupName,
         partition: u16,
-        messages: Acknowledged,
+        messages: AckedOffsets,
         at: Timestamp,
         /// If given, the command is rejected unless the group still has this incarnation.
         #[serde(default)]

@@ -79,7 +79,7 @@ pub enum Error {
     #[error("invalid definition of `{name}`: {reason}")]
     Definition { name: String, reason: String },
     #[error("`{name}` is {article} {actual} table, not {expected}", article = article(actual))]
-    WrongKind {
+    WrongTableType {
         name: String,
         actual: &'static str,
         expected: &'static str,
@@ -108,7 +108,7 @@ pub enum Error {
 
     // Rows.
     /// A duplicate primary key. `row` is the 1-based position among the statement's rows.
-    #[error("Primary key violation: a row with the same key already exists in `{table}`{}", of_row(*row))]
+    #[error("Primary key violation: a row with the same key already exists in `{table}`{}", row_suffix(*row))]
     PrimaryKey { table: String, row: Option<u64> },
     #[error(
         "the primary key is longer than {} bytes (row {row})",
@@ -128,7 +128,7 @@ pub enum Error {
     NullColumn { column: String },
     /// An invalid value. `source` names the column, and `row` is the 1-based position among the statement's rows.
     #[error("row {row}: {source}")]
-    Cell {
+    InvalidValue {
         row: usize,
         source: Box<kalam_sql::Error>,
     },
@@ -139,7 +139,7 @@ pub enum Error {
         expected: usize,
     },
     #[error("column '{column}' is specified more than once")]
-    ColumnTwice { column: String },
+    DuplicateColumn { column: String },
     #[error("column '{column}' of the primary key cannot be changed")]
     KeyColumn { column: String },
     #[error(
@@ -199,7 +199,7 @@ pub enum Error {
     #[error("the query needs more than {bytes_max} bytes of memory")]
     QueryMemory { bytes_max: u64 },
     #[error("more than {bytes_max} bytes of responses are waiting to be read by clients")]
-    UnsentAnswers { bytes_max: u64 },
+    UnsentResponses { bytes_max: u64 },
     #[error("the statement writes more than {bytes_max} bytes")]
     StatementTooLarge { bytes_max: usize },
     #[error("the client did not read the response for {limit_ms} ms")]
@@ -209,7 +209,7 @@ pub enum Error {
     Internal { what: &'static str },
     /// An unexpected error from a library. Only the log shows its type.
     #[error("internal error: see the server log")]
-    Foreign { type_name: &'static str },
+    Library { type_name: &'static str },
 }
 
 impl From<kalam_segment::Error> for Error {
@@ -229,7 +229,7 @@ impl From<DialectError> for Error {
     }
 }
 
-fn of_row(row: Option<u64>) -> String {
+fn row_suffix(row: Option<u64>) -> String {
     row.map_or_else(String::new, |row| format!(" (row {row})"))
 }
 
@@ -262,8 +262,8 @@ impl Error {
 
     /// Wraps an unexpected error from a library. Only its type is kept, because its message may contain data from a
     /// statement.
-    pub(crate) fn foreign<E>(_: E) -> Self {
-        Self::Foreign {
+    pub(crate) fn library<E>(_: E) -> Self {
+        Self::Library {
             type_name: std::any::type_name::<E>(),
         }
     }
@@ -278,7 +278,7 @@ impl Error {
                 *code
             }
             Self::Store(error) => error.code(),
-            Self::Cell { source, .. } => source.code(),
+            Self::InvalidValue { source, .. } => source.code(),
             Self::Statement { source, .. } => source.code(),
             Self::ParamsWithBatch { .. } => ErrorCode::ParamsWithBatch,
             Self::Name(_)
@@ -286,7 +286,7 @@ impl Error {
             | Self::Definition { .. }
             | Self::IndexedColumn { .. }
             | Self::Backfill { .. }
-            | Self::WrongKind { .. } => ErrorCode::InvalidInput,
+            | Self::WrongTableType { .. } => ErrorCode::InvalidInput,
             Self::TableNotFound { .. } => ErrorCode::TableNotFound,
             Self::NamespaceNotFound { .. } => ErrorCode::NamespaceNotFound,
             Self::UserNotFound { .. }
@@ -299,7 +299,7 @@ impl Error {
             | Self::FunctionNotFound { .. }
             | Self::IsView { .. }
             | Self::ColumnCount { .. }
-            | Self::ColumnTwice { .. }
+            | Self::DuplicateColumn { .. }
             | Self::KeyColumn { .. }
             | Self::ConflictTarget { .. }
             | Self::UnfinishedTransaction
@@ -322,11 +322,11 @@ impl Error {
             | Self::ResultTooLarge { .. }
             | Self::RowTooLarge { .. }
             | Self::QueryMemory { .. }
-            | Self::UnsentAnswers { .. } => ErrorCode::ResultTooLarge,
+            | Self::UnsentResponses { .. } => ErrorCode::ResultTooLarge,
             Self::SqlTooLarge { .. } | Self::StatementTooLarge { .. } => {
                 ErrorCode::StatementTooLarge
             }
-            Self::Internal { .. } | Self::Foreign { .. } => ErrorCode::InternalError,
+            Self::Internal { .. } | Self::Library { .. } => ErrorCode::InternalError,
         }
     }
 
@@ -335,7 +335,7 @@ impl Error {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Sql(error) => error.hint().map(str::to_owned),
-            Self::Cell { source, .. } => source.hint().map(str::to_owned),
+            Self::InvalidValue { source, .. } => source.hint().map(str::to_owned),
             Self::Statement { source, .. } => source.hint(),
             Self::IndexedColumn { index, .. } => Some(format!("DROP INDEX {index} first")),
             Self::TableNotFound { suggestion, .. }
@@ -360,7 +360,7 @@ impl Error {
                 "see SELECT * FROM system.jobs WHERE job_id = '{id}'"
             )),
             Self::Conflict => Some("try again".to_owned()),
-            Self::UnsentAnswers { .. } => {
+            Self::UnsentResponses { .. } => {
                 Some("read the pending responses, then try again".to_owned())
             }
             Self::TooManyRows { .. } | Self::ResultTooLarge { .. } => {
@@ -389,30 +389,35 @@ impl Error {
         ServerError {
             code,
             message: self.to_string(),
-            details: self.is_reuse().then(|| "REQUEST_ID_REUSED".to_owned()),
+            details: self
+                .is_request_id_reuse()
+                .then(|| "REQUEST_ID_REUSED".to_owned()),
             hint: self.hint(),
         }
     }
 
     /// Returns whether a request id was reused, which is the only `CONFLICT` that a retry cannot resolve.
-    fn is_reuse(&self) -> bool {
+    fn is_request_id_reuse(&self) -> bool {
         match self {
-            Self::Statement { source, .. } => source.is_reuse(),
+            Self::Statement { source, .. } => source.is_request_id_reuse(),
             other => matches!(other, Self::RequestReused { .. }),
         }
     }
 
     /// Maps the parameter number in an error back to the number in the request, after array parameters were expanded
     /// into lists. An error in an array element then names the array.
-    pub(crate) fn with_given_numbers(self, spread: Option<&kalam_sql::Spread>) -> Self {
+    pub(crate) fn with_original_param_numbers(
+        self,
+        expanded: Option<&kalam_sql::ExpandedSql>,
+    ) -> Self {
         use kalam_sql::Error::Parameter;
-        match (self, spread) {
+        match (self, expanded) {
             (Self::Statement { statement, source }, _) => Self::Statement {
                 statement,
-                source: Box::new(source.with_given_numbers(spread)),
+                source: Box::new(source.with_original_param_numbers(expanded)),
             },
-            (Self::Sql(Parameter { index, source }), Some(spread)) => Self::Sql(Parameter {
-                index: spread.given_number(index),
+            (Self::Sql(Parameter { index, source }), Some(expanded)) => Self::Sql(Parameter {
+                index: expanded.original_number(index),
                 source,
             }),
             (other, _) => other,
@@ -425,8 +430,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_library_says_reaches_no_client() {
-        let error = Error::foreign(std::io::Error::other("'a secret'"));
+    fn library_messages_never_reach_the_client() {
+        let error = Error::library(std::io::Error::other("'a secret'"));
         assert_eq!(error.code(), ErrorCode::InternalError);
         assert!(!format!("{error} {error:?}").contains("secret"));
         assert!(!error.to_string().contains("::"));

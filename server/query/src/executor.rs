@@ -12,21 +12,21 @@ use kalam_engine::Engine;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
 use kalam_model::{Caller, Namespace, Timestamp};
-use kalam_sql::Spread;
+use kalam_sql::ExpandedSql;
 use kalam_sql::statement::Statement;
 
-use crate::context::id_generator::Ids;
+use crate::context::id_generator::IdGenerator;
 use crate::context::server_facts::ServerFacts;
 use crate::error::Error;
-use crate::limits::{Limits, Room};
+use crate::limits::{Limits, ResultBudget};
 use crate::output::json_encoding;
-use crate::output::result::{self, Answer};
-use crate::output::unsent_responses::UnsentAnswers;
-use crate::planner::{Planner, Selection};
+use crate::output::result::{self, StatementResult};
+use crate::output::unsent_responses::UnsentResponses;
+use crate::planner::{Planner, QueryStream};
 use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
 use crate::read;
 use crate::request::idempotency::RequestKey;
-use crate::request::statement_env::{Call, Inner, RequestMeta};
+use crate::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
 use crate::statements::{
     api_keys, cold_tier, ddl, dml, kill_query, live_queries, saved_queries, topics, transaction,
     users,
@@ -35,7 +35,7 @@ use crate::statements::{
 /// The outcome of a request: one result per statement, up to the first statement that failed.
 #[derive(Debug)]
 pub struct Outcome {
-    pub results: Vec<Answer>,
+    pub results: Vec<StatementResult>,
     pub error: Option<ServerError>,
     /// Whether a statement waited for topic messages. The request's duration then says nothing about server latency.
     pub waits: bool,
@@ -51,7 +51,7 @@ pub struct RowStream {
 /// The SQL executor of a server. Cheap to clone.
 #[derive(Clone)]
 pub struct Executor {
-    inner: Arc<Inner>,
+    state: Arc<ExecutorState>,
     cache: Arc<StatementCache>,
 }
 
@@ -61,10 +61,10 @@ impl Executor {
         let planner = Planner::new(Arc::clone(&engine), limits.clone(), facts);
         planner.serve_system_tables();
         let cache = StatementCache::new(limits.statement_cache_bytes);
-        let ids = Ids::new(Arc::clone(&engine));
-        let unsent = UnsentAnswers::new(limits.unsent_answers_bytes);
+        let ids = IdGenerator::new(Arc::clone(&engine));
+        let unsent = UnsentResponses::new(limits.unsent_answers_bytes);
         Self {
-            inner: Arc::new(Inner {
+            state: Arc::new(ExecutorState {
                 engine,
                 limits,
                 planner,
@@ -86,11 +86,11 @@ impl Executor {
         meta: RequestMeta<'_>,
     ) -> Outcome {
         let (mut results, mut waits) = (Vec::new(), false);
-        let ran = match self.spread(request) {
-            Ok((request, spread)) => self
+        let ran = match self.expand_arrays(request) {
+            Ok((request, expanded)) => self
                 .run(caller, &request, meta, &mut results, &mut waits)
                 .await
-                .map_err(|error| error.with_given_numbers(spread.as_ref())),
+                .map_err(|error| error.with_original_param_numbers(expanded.as_ref())),
             Err(error) => Err(error),
         };
         Outcome {
@@ -107,37 +107,43 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Result<RowStream, ServerError> {
-        let (request, spread) = self
-            .spread(request)
+        let (request, expanded) = self
+            .expand_arrays(request)
             .map_err(|error| error.to_server_error())?;
         let opened = self.open_stream(caller, &request, meta).await;
-        opened.map_err(|error| error.with_given_numbers(spread.as_ref()).to_server_error())
+        opened.map_err(|error| {
+            error
+                .with_original_param_numbers(expanded.as_ref())
+                .to_server_error()
+        })
     }
 
     /// Checks the size of the SQL text, and expands array parameters into lists of scalar parameters.
-    fn spread<'a>(
+    fn expand_arrays<'a>(
         &self,
         request: &'a SqlRequest,
-    ) -> Result<(Cow<'a, SqlRequest>, Option<Spread>), Error> {
-        let bytes_max = self.inner.limits.sql_bytes_max;
+    ) -> Result<(Cow<'a, SqlRequest>, Option<ExpandedSql>), Error> {
+        let bytes_max = self.state.limits.sql_bytes_max;
         if request.sql.len() > bytes_max {
             return Err(Error::SqlTooLarge {
                 bytes: request.sql.len(),
                 bytes_max,
             });
         }
-        let Some(mut spread) =
-            kalam_sql::spread_arrays(&request.sql, request.params.as_deref().unwrap_or_default())?
+        let Some(mut expanded) = kalam_sql::expand_array_params(
+            &request.sql,
+            request.params.as_deref().unwrap_or_default(),
+        )?
         else {
             return Ok((Cow::Borrowed(request), None));
         };
         let request = SqlRequest {
-            sql: take(&mut spread.sql),
-            params: Some(take(&mut spread.params)),
+            sql: take(&mut expanded.sql),
+            params: Some(take(&mut expanded.params)),
             namespace_id: request.namespace_id.clone(),
             request_id: request.request_id.clone(),
         };
-        Ok((Cow::Owned(request), Some(spread)))
+        Ok((Cow::Owned(request), Some(expanded)))
     }
 
     async fn run(
@@ -145,48 +151,54 @@ impl Executor {
         caller: &Caller,
         request: &SqlRequest,
         meta: RequestMeta<'_>,
-        results: &mut Vec<Answer>,
+        results: &mut Vec<StatementResult>,
         waits: &mut bool,
     ) -> Result<(), Error> {
-        let (script, mut call) = self.open(caller, request, meta)?;
+        let (script, mut env) = self.open(caller, request, meta)?;
         let several = script.statements.len() > 1;
         let mut index = 0;
         while index < script.statements.len() {
-            let answered = results.len();
+            let first_result = results.len();
             if index > 0 {
-                call.restart();
+                env.restart();
             }
             *waits |= topics::waits(&script.statements[index].parsed.statement);
             let part = several.then_some(index);
             let text = &request.sql[script.statements[index].parsed.range.clone()];
-            call.sql = text;
-            let key = call.request_key(request, part, text)?;
+            env.sql = text;
+            let key = env.request_key(request, part, text)?;
             let done = match &script.statements[index].parsed.statement {
                 Statement::Begin => {
                     let statements = &script.statements;
-                    let ran = transaction::run(&mut call, statements, index, request, results);
+                    let ran = transaction::run(&mut env, statements, index, request, results);
                     Box::pin(ran).await.map(|next| index = next)
                 }
                 Statement::UseNamespace { name } => {
-                    ddl::namespaces::switch(&call, name).map(|(namespace, answer)| {
-                        call.namespace = namespace;
-                        results.push(answer);
+                    ddl::namespaces::switch(&env, name).map(|(namespace, result)| {
+                        env.namespace = namespace;
+                        results.push(result);
                         index += 1;
                     })
                 }
-                _ => call
+                _ => env
                     .run(&script.statements[index], key.as_ref())
                     .await
-                    .map(|answer| {
-                        results.push(answer);
+                    .map(|result| {
+                        results.push(result);
                         index += 1;
                     }),
             };
-            done.map_err(|error| if several { number(error, index) } else { error })?;
-            for answer in &mut results[answered..] {
-                let rows = answer.rows.as_ref().map_or(0, |rows| rows.get().len());
-                call.room.take(&answer.schema, rows);
-                result::count(answer, &self.inner.unsent);
+            done.map_err(|error| {
+                if several {
+                    with_statement_number(error, index)
+                } else {
+                    error
+                }
+            })?;
+            for result in &mut results[first_result..] {
+                let rows = result.rows.as_ref().map_or(0, |rows| rows.get().len());
+                env.result_budget.charge(&result.schema, rows);
+                result::reserve_unsent(result, &self.state.unsent);
             }
         }
         Ok(())
@@ -198,7 +210,7 @@ impl Executor {
         caller: &'a Caller,
         request: &'a SqlRequest,
         meta: RequestMeta<'a>,
-    ) -> Result<(Arc<Script>, Call<'a>), Error> {
+    ) -> Result<(Arc<Script>, StatementEnv<'a>), Error> {
         let namespace = match &request.namespace_id {
             Some(name) => Namespace::new(name)?,
             None => Namespace::default_namespace(),
@@ -206,20 +218,20 @@ impl Executor {
         let params = request.params.as_deref().unwrap_or_default();
         let script = self.cache.script(&namespace, &request.sql, params)?;
         script.check_shared_params(params)?;
-        let call = Call {
-            inner: &self.inner,
+        let env = StatementEnv {
+            state: &self.state,
             caller,
             namespace,
             sql: &request.sql,
             params,
             now: Timestamp::now(),
-            moment: None,
-            deadline: self.inner.limits.deadline(),
-            room: Room::new(&self.inner.limits),
+            read_view: None,
+            deadline: self.state.limits.deadline(),
+            result_budget: ResultBudget::new(&self.state.limits),
             meta,
-            due_audit: None,
+            pending_audit: None,
         };
-        Ok((script, call))
+        Ok((script, env))
     }
 
     async fn open_stream(
@@ -228,28 +240,29 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Result<RowStream, Error> {
-        let (script, call) = self.open(caller, request, meta)?;
+        let (script, env) = self.open(caller, request, meta)?;
         let [prepared] = script.statements.as_slice() else {
             return Err(Error::NotStreamable);
         };
-        let (acting, statement) = users::acting(&call, &prepared.parsed.statement).await?;
-        let call = Call {
+        let (acting, statement) =
+            users::unwrap_execute_as(&env, &prepared.parsed.statement).await?;
+        let env = StatementEnv {
             caller: acting.as_ref().unwrap_or(caller),
-            ..call
+            ..env
         };
-        prepared.check_params(call.params)?;
+        prepared.check_params(env.params)?;
         let selection = match statement {
-            Statement::Select(query) => read::batches(&call, prepared, query).await?,
-            Statement::Explain { .. } => read::explain(&call, prepared, statement).await?,
+            Statement::Select(query) => read::batches(&env, prepared, query).await?,
+            Statement::Explain { .. } => read::explain(&env, prepared, statement).await?,
             _ => return Err(Error::NotStreamable),
         };
-        let Selection {
+        let QueryStream {
             fields,
             schema,
             stream: batches,
         } = selection;
         let batches = batches
-            .map(|batch| batch.and_then(json_encoding::parts))
+            .map(|batch| batch.and_then(json_encoding::split_batch))
             .flat_map(|parts| match parts {
                 Ok(parts) => stream::iter(parts.into_iter().map(Ok).collect::<Vec<_>>()),
                 Err(error) => stream::iter(vec![Err(error.to_server_error())]),
@@ -263,7 +276,7 @@ impl Executor {
 }
 
 /// Adds the statement's 1-based position in the request to an error.
-fn number(error: Error, index: usize) -> Error {
+fn with_statement_number(error: Error, index: usize) -> Error {
     match error {
         numbered @ Error::Statement { .. } => numbered,
         error => Error::Statement {
@@ -273,10 +286,14 @@ fn number(error: Error, index: usize) -> Error {
     }
 }
 
-impl Call<'_> {
+impl StatementEnv<'_> {
     /// Runs one statement that is not USE and not part of a transaction.
-    async fn run(&self, prepared: &Prepared, key: Option<&RequestKey>) -> Result<Answer, Error> {
-        self.room.check(0, 0)?;
+    async fn run(
+        &self,
+        prepared: &Prepared,
+        key: Option<&RequestKey>,
+    ) -> Result<StatementResult, Error> {
+        self.result_budget.check(0, 0)?;
         let statement = &prepared.parsed.statement;
         if let Statement::ExecuteAs { user, statement } = statement {
             return Box::pin(self.run_as(user, prepared, statement, key)).await;
@@ -290,23 +307,23 @@ impl Call<'_> {
         prepared: &Prepared,
         statement: &Statement,
         key: Option<&RequestKey>,
-    ) -> Result<Answer, Error> {
-        let (acting, due_audit) = users::act_as(self, user).await?;
+    ) -> Result<StatementResult, Error> {
+        let (acting, pending_audit) = users::impersonate(self, user).await?;
         let is_write = matches!(
             statement,
             Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_)
         );
         if !is_write {
-            due_audit.write(&self.inner.engine).await?;
+            pending_audit.write(&self.state.engine).await?;
         }
-        let call = Call {
+        let env = StatementEnv {
             caller: &acting,
-            due_audit: Some(&due_audit),
+            pending_audit: Some(&pending_audit),
             ..self.clone()
         };
-        let answer = call.run_plain(prepared, statement, key).await;
-        due_audit.write(&self.inner.engine).await?;
-        answer
+        let result = env.run_plain(prepared, statement, key).await;
+        pending_audit.write(&self.state.engine).await?;
+        result
     }
 
     /// Runs a statement other than EXECUTE AS USER. Every path except reads is boxed, which keeps the future small for
@@ -316,11 +333,11 @@ impl Call<'_> {
         prepared: &Prepared,
         statement: &Statement,
         key: Option<&RequestKey>,
-    ) -> Result<Answer, Error> {
+    ) -> Result<StatementResult, Error> {
         match statement {
             Statement::Select(_) | Statement::Explain { .. } => {
                 prepared.check_params(self.params)?;
-                read::answer(self, prepared, statement).await
+                read::run(self, prepared, statement).await
             }
             Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) => {
                 prepared.check_params(self.params)?;
@@ -334,13 +351,13 @@ impl Call<'_> {
                 if !self.params.is_empty() {
                     prepared.check_params(self.params)?;
                 }
-                Box::pin(self.run_rare(other)).await
+                Box::pin(self.run_utility(other)).await
             }
         }
     }
 
     /// Runs DDL and administrative statements.
-    async fn run_rare(&self, statement: &Statement) -> Result<Answer, Error> {
+    async fn run_utility(&self, statement: &Statement) -> Result<StatementResult, Error> {
         match statement {
             Statement::CreateNamespace { name, if_exists } => {
                 ddl::namespaces::create(self, name, *if_exists).await

@@ -35,13 +35,13 @@ mod statements;
 mod system;
 mod write_set;
 
-pub use context::server_facts::{LogLine, MetricsSample, Recent, ServerFacts, SettingRow};
+pub use context::server_facts::{LogLine, MetricsSample, RingBuffer, ServerFacts, SettingRow};
 pub use error::Error;
 pub use executor::{Executor, Outcome, RowStream};
 pub use kalam_sql::RoundedParams;
 pub use limits::Limits;
 pub use output::json_encoding::ndjson_rows;
 pub use output::result::{EncodedColumns, EncodedRows};
-pub use output::unsent_responses::Unsent;
+pub use output::unsent_responses::ResponseReservation;
 pub use request::rounded_parameters::{rounded_params, write_out_rounded};
 pub use request::statement_env::{RequestMeta, WsOrigin};

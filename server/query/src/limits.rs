@@ -7,7 +7,7 @@ use kalam_link_core::Field;
 use crate::error::Error;
 
 /// The longest SQL text that is cached. Longer texts contain literals and are unlikely to be repeated.
-pub(crate) const TEXT_BYTES_MAX: usize = 32 << 10;
+pub(crate) const CACHED_SQL_BYTES_MAX: usize = 32 << 10;
 
 /// The resource limits of the executor. Exceeding a limit on a statement fails it with a specific error (I13).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl Limits {
 /// The rows and bytes that a request may still return. A result that does not fit is an error, and is never truncated
 /// (I13).
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
+pub(crate) struct ResultBudget {
     /// The row limit of each result.
     rows_max: u64,
     /// The byte limit of all results together.
@@ -70,7 +70,7 @@ pub(crate) struct Room {
     bytes: u64,
 }
 
-impl Room {
+impl ResultBudget {
     pub const fn new(limits: &Limits) -> Self {
         Self {
             rows_max: limits.result_rows_max,
@@ -80,7 +80,7 @@ impl Room {
     }
 
     /// Charges a finished result to the budget.
-    pub fn take(&mut self, schema: &[Field], rows_bytes: usize) {
+    pub fn charge(&mut self, schema: &[Field], rows_bytes: usize) {
         let fields = schema
             .iter()
             .map(|field| size_of::<Field>() + field.name.len());

@@ -29,7 +29,9 @@ use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder};
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::sql::sqlparser::ast;
 use futures::{Stream, StreamExt as _};
-use kalam_dialect::{BATCH_ROWS, Receiver, cancellation, memory, narrower_batch, parameters};
+use kalam_dialect::{
+    BATCH_ROWS, ResultConsumer, cancellation, memory, parameter_count, reduced_batch_rows,
+};
 use kalam_engine::Engine;
 use kalam_link_core::{Field, Value};
 use kalam_model::{Caller, Namespace, Row, Timestamp};
@@ -40,17 +42,17 @@ use tokio::task::JoinHandle;
 use tokio::time::Sleep;
 use tokio_util::sync::DropGuard;
 
-use crate::context::read_view::Moment;
+use crate::context::read_view::ReadView;
 use crate::context::running_queries::{Registration, RunningQueries};
 use crate::context::server_facts::ServerFacts;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
-use crate::error::from_datafusion::{told_optimizing, told_running};
+use crate::error::from_datafusion::{execution_error, optimizer_error};
 use crate::limits::Limits;
 use crate::output::{arrow_conversion, json_encoding};
 use crate::system;
 use datafusion_session::QueryEngine;
-use name_scope::World;
+use name_scope::NameScope;
 use plan_cache::PlanCache;
 
 /// The number of batches that are buffered for a slow reader.
@@ -64,7 +66,7 @@ const STREAM_TIME_MAX: Duration = Duration::from_hours(1);
 pub(crate) type BatchStream = Pin<Box<dyn Stream<Item = Result<RecordBatch, Error>> + Send>>;
 
 /// The columns and the batch stream of a running query.
-pub(crate) struct Selection {
+pub(crate) struct QueryStream {
     /// The result columns as the wire protocol describes them.
     pub fields: Vec<Field>,
     pub schema: SchemaRef,
@@ -74,7 +76,7 @@ pub(crate) struct Selection {
 }
 
 /// The complete result of a query, in memory.
-pub(crate) struct Gathered {
+pub(crate) struct CollectedRows {
     pub fields: Vec<Field>,
     /// The rows, with one value per field.
     pub rows: Vec<Vec<Value>>,
@@ -93,19 +95,19 @@ pub(crate) enum ExplainMode {
 
 /// The output that a query is planned for: its rows or its EXPLAIN output.
 #[derive(Clone, Copy)]
-enum Wanted {
-    Rows(Receiver),
+enum PlanTarget {
+    Rows(ResultConsumer),
     Explanation(ExplainMode),
 }
 
 /// The query planner. DataFusion starts lazily, with the first query that needs it.
 #[derive(Clone)]
 pub(crate) struct Planner {
-    shared: Arc<Shared>,
+    shared: Arc<PlannerState>,
 }
 
 /// The state that all clones of a [`Planner`] share.
-struct Shared {
+struct PlannerState {
     engine: Arc<Engine>,
     limits: Limits,
     facts: ServerFacts,
@@ -117,7 +119,7 @@ struct Shared {
 impl Planner {
     pub fn new(engine: Arc<Engine>, limits: Limits, facts: ServerFacts) -> Self {
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(PlannerState {
                 plans: PlanCache::new(limits.plan_cache_bytes),
                 queries: Arc::new(RunningQueries::new()),
                 engine,
@@ -143,7 +145,7 @@ impl Planner {
         self.shared
             .engine
             .live()
-            .serve(system::served::tables(), Box::new(read))
+            .register_system_tables(system::live_query_source::tables(), Box::new(read))
             .expect("system tables have valid names");
     }
 
@@ -152,9 +154,14 @@ impl Planner {
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
-    ) -> Result<Selection, Error> {
-        self.run(caller, query, context, Wanted::Rows(Receiver::Client))
-            .await
+    ) -> Result<QueryStream, Error> {
+        self.run(
+            caller,
+            query,
+            context,
+            PlanTarget::Rows(ResultConsumer::Client),
+        )
+        .await
     }
 
     pub async fn explain(
@@ -163,8 +170,8 @@ impl Planner {
         query: &ast::Query,
         mode: ExplainMode,
         context: &StatementContext,
-    ) -> Result<Selection, Error> {
-        self.run(caller, query, context, Wanted::Explanation(mode))
+    ) -> Result<QueryStream, Error> {
+        self.run(caller, query, context, PlanTarget::Explanation(mode))
             .await
     }
 
@@ -174,16 +181,21 @@ impl Planner {
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
-    ) -> Result<Gathered, Error> {
-        let Selection {
+    ) -> Result<CollectedRows, Error> {
+        let QueryStream {
             fields, mut stream, ..
         } = self
-            .run(caller, query, context, Wanted::Rows(Receiver::Statement))
+            .run(
+                caller,
+                query,
+                context,
+                PlanTarget::Rows(ResultConsumer::Statement),
+            )
             .await?;
         let memory = self.reservation()?;
         let mut rows = Vec::new();
         while let Some(batch) = stream.next().await {
-            for part in json_encoding::parts(batch?)? {
+            for part in json_encoding::split_batch(batch?)? {
                 let more = arrow_conversion::rows_of(&fields, &part)?;
                 let bytes = more
                     .iter()
@@ -193,7 +205,7 @@ impl Planner {
                 rows.extend(more);
             }
         }
-        Ok(Gathered {
+        Ok(CollectedRows {
             fields,
             rows,
             memory,
@@ -221,7 +233,12 @@ impl Planner {
         context: &StatementContext,
     ) -> Result<Vec<Field>, Error> {
         Ok(self
-            .plan(caller, query, context, Wanted::Rows(Receiver::Client))
+            .plan(
+                caller,
+                query,
+                context,
+                PlanTarget::Rows(ResultConsumer::Client),
+            )
             .await?
             .fields)
     }
@@ -234,7 +251,12 @@ impl Planner {
         context: &StatementContext,
     ) -> Result<Vec<Column>, Error> {
         let planned = self
-            .plan(caller, query, context, Wanted::Rows(Receiver::Client))
+            .plan(
+                caller,
+                query,
+                context,
+                PlanTarget::Rows(ResultConsumer::Client),
+            )
             .await?;
         Ok(planned.logical.columns())
     }
@@ -244,9 +266,9 @@ impl Planner {
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
-        wanted: Wanted,
-    ) -> Result<Selection, Error> {
-        let Planned {
+        target: PlanTarget,
+    ) -> Result<QueryStream, Error> {
+        let PlannedQuery {
             fields,
             logical: _,
             schema,
@@ -256,7 +278,7 @@ impl Planner {
             constants,
             handle,
             registration,
-        } = self.plan(caller, query, context, wanted).await?;
+        } = self.plan(caller, query, context, target).await?;
         let limit_ms = self.shared.limits.statement_timeout_ms;
         let (sender, receiver) = mpsc::channel(BATCHES_QUEUED);
         let time_max = STREAM_TIME_MAX.max(Duration::from_millis(limit_ms));
@@ -265,22 +287,23 @@ impl Planner {
         let running = handle.spawn(async move {
             // Some operators spawn their own tasks, which must not outlive this task.
             let _cancel = token.clone().drop_guard();
-            let running = within(time_max, run_to_end(plan, task, state, sender, limit_ms));
+            let running =
+                with_time_limit(time_max, run_to_end(plan, task, state, sender, limit_ms));
             let end = token.run_until_cancelled(running).await;
             drop(constants);
             end.unwrap_or(Err(Error::Killed))
         });
         let deadline = tokio::time::sleep_until(context.deadline.into());
-        let stream = Running {
+        let stream = BatchReceiver {
             batches: receiver,
             running: AbortOnDrop(running),
             cancel: Some(cancel),
             deadline: Box::pin(deadline),
-            handed_over: None,
+            delivered_at: None,
             limit_ms,
             ended: false,
         };
-        Ok(Selection {
+        Ok(QueryStream {
             fields,
             schema,
             stream: Box::pin(stream),
@@ -292,14 +315,14 @@ impl Planner {
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
-        wanted: Wanted,
-    ) -> Result<Planned, Error> {
+        target: PlanTarget,
+    ) -> Result<PlannedQuery, Error> {
         let engine = self.shared.query_engine()?;
         let handle = engine.handle();
         let node = self.shared.engine.snowflakes().node();
         let registration = Arc::new(self.shared.queries.register(node, caller, context));
         let token = registration.token.clone();
-        let work = Work {
+        let task_input = PlanningTask {
             registration,
             shared: Arc::clone(&self.shared),
             engine,
@@ -307,9 +330,9 @@ impl Planner {
             caller: caller.clone(),
             query: query.clone(),
             context: context.clone(),
-            wanted,
+            target,
         };
-        let mut planning = AbortOnDrop(handle.spawn_blocking(move || work.plan()));
+        let mut planning = AbortOnDrop(handle.spawn_blocking(move || task_input.plan()));
         let cancel = token.clone().drop_guard();
         let planning = token.run_until_cancelled(&mut planning.0);
         let planned = match tokio::time::timeout_at(context.deadline.into(), planning).await {
@@ -323,7 +346,7 @@ impl Planner {
     }
 }
 
-impl Shared {
+impl PlannerState {
     fn query_engine(&self) -> Result<Arc<QueryEngine>, Error> {
         let mut started = self.started.lock();
         if let Some(engine) = &*started {
@@ -342,14 +365,14 @@ impl Shared {
             params: Vec::new(),
             rounded: None,
             now,
-            moment: Moment::now(&self.engine),
+            read_view: ReadView::now(&self.engine),
             deadline: Instant::now() + Duration::from_millis(self.limits.statement_timeout_ms),
         };
         let engine = self.query_engine()?;
         let caller = system::live_query_source::reader();
-        let state = engine.session(self.engine.permits(), &caller, &context);
+        let state = engine.session(self.engine.policy_cache(), &caller, &context);
         let (rows, _counted) = memory::with_constants(engine.reservation(), || {
-            let world = World::new(
+            let names = NameScope::new(
                 &self.engine,
                 &self.facts,
                 &self.plans,
@@ -357,7 +380,7 @@ impl Shared {
                 &context,
                 &state,
             );
-            world.with_system_context(|context| system::live_query_source::rows(context, name))
+            names.with_system_context(|context| system::live_query_source::rows(context, name))
         });
         rows
     }
@@ -376,7 +399,7 @@ impl Shared {
 }
 
 /// A physical plan with everything that is needed to run it.
-struct Planned {
+struct PlannedQuery {
     fields: Vec<Field>,
     logical: DFSchemaRef,
     schema: SchemaRef,
@@ -390,43 +413,45 @@ struct Planned {
 }
 
 /// The inputs for planning one query, owned so that they can move to a planning thread.
-struct Work {
-    shared: Arc<Shared>,
+struct PlanningTask {
+    shared: Arc<PlannerState>,
     /// The DataFusion runtime, held so that its threads outlive the task.
     engine: Arc<QueryEngine>,
     handle: Handle,
     caller: Caller,
     query: ast::Query,
     context: StatementContext,
-    wanted: Wanted,
+    target: PlanTarget,
     registration: Arc<Registration>,
 }
 
-impl Work {
-    fn plan(self) -> Result<Planned, Error> {
+impl PlanningTask {
+    fn plan(self) -> Result<PlannedQuery, Error> {
         let shared = Arc::clone(&self.shared);
         let memory = self.engine.reservation();
         let token = self.registration.token.clone();
         let plan = || cancellation::scope(&token, || self.plan_uncounted());
         let (planned, constants) = memory::with_constants(memory, plan);
         let constants = constants.map_err(|_| shared.out_of_memory())?;
-        Ok(Planned {
+        Ok(PlannedQuery {
             constants: Some(constants),
             ..planned?
         })
     }
 
-    fn plan_uncounted(self) -> Result<Planned, Error> {
-        let mut state =
-            self.engine
-                .session(self.shared.engine.permits(), &self.caller, &self.context);
+    fn plan_uncounted(self) -> Result<PlannedQuery, Error> {
+        let mut state = self.engine.session(
+            self.shared.engine.policy_cache(),
+            &self.caller,
+            &self.context,
+        );
         let handle = cancellation::CancellationHandle {
             token: self.registration.token.clone(),
             guard: Arc::clone(&self.registration) as _,
         };
         state.config_mut().set_extension(Arc::new(handle));
         let shared = &self.shared;
-        let world = World::new(
+        let names = NameScope::new(
             &shared.engine,
             &shared.facts,
             &shared.plans,
@@ -434,20 +459,20 @@ impl Work {
             &self.context,
             &state,
         );
-        let plan = self.logical(&world)?;
+        let plan = self.logical(&names)?;
         SQLOptions::new()
             .with_allow_ddl(false)
             .with_allow_dml(false)
             .with_allow_statements(false)
             .verify_plan(&plan)
-            .map_err(|error| world.told(error))?;
+            .map_err(|error| names.convert_error(error))?;
         self.check_deadline()?;
         let (physical, task) = self
             .physical(&plan, &state)
-            .map_err(|error| told_optimizing(error, &state))?;
-        drop(world);
-        let schema = described(&plan, &physical);
-        Ok(Planned {
+            .map_err(|error| optimizer_error(error, &state))?;
+        drop(names);
+        let schema = result_schema(&plan, &physical);
+        Ok(PlannedQuery {
             fields: json_encoding::fields_of(&schema),
             logical: Arc::clone(plan.schema()),
             schema,
@@ -472,7 +497,7 @@ impl Work {
                 .block_on(planner.create_physical_plan(&plan, state))
         };
         let physical = planned(state)?;
-        let Some(rows) = narrower_batch(&physical, BATCH_ROWS)? else {
+        let Some(rows) = reduced_batch_rows(&physical, BATCH_ROWS)? else {
             return Ok((physical, state.task_ctx()));
         };
         drop(physical);
@@ -481,8 +506,8 @@ impl Work {
         Ok((planned(&state)?, state.task_ctx()))
     }
 
-    fn logical(&self, world: &World<'_>) -> Result<LogicalPlan, Error> {
-        let used = parameters(&self.query)?;
+    fn logical(&self, names: &NameScope<'_>) -> Result<LogicalPlan, Error> {
+        let used = parameter_count(&self.query)?;
         if used > self.context.params.len() {
             return Err(kalam_sql::Error::MissingParameter {
                 index: self.context.params.len() + 1,
@@ -490,14 +515,16 @@ impl Work {
             .into());
         }
         let plan = if used == 0 {
-            world.plan(&self.query, &self.context.namespace)?
+            names.plan(&self.query, &self.context.namespace)?
         } else {
-            parameters::plan(world, &self.query, &self.context)?
+            parameters::plan(names, &self.query, &self.context)?
         };
-        match self.wanted {
-            Wanted::Rows(receiver) => world.finish(plan, receiver),
-            Wanted::Explanation(mode) => explained(world.finish(plan, Receiver::Client)?, mode)
-                .map_err(|error| world.told(error)),
+        match self.target {
+            PlanTarget::Rows(receiver) => names.finish(plan, receiver),
+            PlanTarget::Explanation(mode) => {
+                explained(names.finish(plan, ResultConsumer::Client)?, mode)
+                    .map_err(|error| names.convert_error(error))
+            }
         }
     }
 
@@ -523,7 +550,7 @@ fn explained(plan: LogicalPlan, mode: ExplainMode) -> PlanResult<LogicalPlan> {
 }
 
 /// Returns the physical plan's schema with the column metadata that only the logical plan has.
-fn described(logical: &LogicalPlan, physical: &Arc<dyn ExecutionPlan>) -> SchemaRef {
+fn result_schema(logical: &LogicalPlan, physical: &Arc<dyn ExecutionPlan>) -> SchemaRef {
     let schema = physical.schema();
     let logical = logical.schema();
     let fields = schema.fields().iter().enumerate().map(|(index, field)| {
@@ -537,7 +564,7 @@ fn described(logical: &LogicalPlan, physical: &Arc<dyn ExecutionPlan>) -> Schema
 }
 
 /// Fails a query after `time_max`, including any time spent waiting for its reader.
-async fn within(
+async fn with_time_limit(
     time_max: Duration,
     running: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
@@ -555,19 +582,19 @@ async fn run_to_end(
     sender: mpsc::Sender<Result<RecordBatch, Error>>,
     limit_ms: u64,
 ) -> Result<(), Error> {
-    let patience = Duration::from_millis(limit_ms);
+    let send_timeout = Duration::from_millis(limit_ms);
     let mut stream = match execute_stream(plan, task) {
         Ok(stream) => stream,
         Err(error) => {
             // Sending only fails if the reader is gone, and then nobody needs the error.
-            let _ = sender.send(Err(told_running(error, &state))).await;
+            let _ = sender.send(Err(execution_error(error, &state))).await;
             return Ok(());
         }
     };
     while let Some(batch) = stream.next().await {
-        let batch = batch.map_err(|error| told_running(error, &state));
+        let batch = batch.map_err(|error| execution_error(error, &state));
         let failed = batch.is_err();
-        match tokio::time::timeout(patience, sender.send(batch)).await {
+        match tokio::time::timeout(send_timeout, sender.send(batch)).await {
             Ok(Ok(())) if !failed => {}
             Ok(_) => return Ok(()),
             Err(_) => return Err(Error::NotRead { limit_ms }),
@@ -586,7 +613,7 @@ impl<T> Drop for AbortOnDrop<T> {
 }
 
 /// The receiving side of a running query, which enforces the statement timeout.
-struct Running {
+struct BatchReceiver {
     batches: mpsc::Receiver<Result<RecordBatch, Error>>,
     running: AbortOnDrop<Result<(), Error>>,
     /// A guard that cancels the operators when it is dropped.
@@ -594,12 +621,12 @@ struct Running {
     deadline: Pin<Box<Sleep>>,
     /// The time when the reader received the last batch, until it polls for the next one. That interval does not count
     /// towards the timeout.
-    handed_over: Option<Instant>,
+    delivered_at: Option<Instant>,
     limit_ms: u64,
     ended: bool,
 }
 
-impl Running {
+impl BatchReceiver {
     /// Polls for the outcome of the task after its last batch: it completed, timed out or panicked.
     fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<RecordBatch, Error>>> {
         match Pin::new(&mut self.running.0).poll(context) {
@@ -612,15 +639,15 @@ impl Running {
     }
 }
 
-impl Stream for Running {
+impl Stream for BatchReceiver {
     type Item = Result<RecordBatch, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if self.ended {
             return Poll::Ready(None);
         }
-        if let Some(handed_over) = self.handed_over.take() {
-            let deadline = self.deadline.deadline() + handed_over.elapsed();
+        if let Some(delivered_at) = self.delivered_at.take() {
+            let deadline = self.deadline.deadline() + delivered_at.elapsed();
             self.deadline.as_mut().reset(deadline);
         }
         // Check the deadline first, so that a query that always has a batch ready still times out.
@@ -639,7 +666,7 @@ impl Stream for Running {
             self.running.0.abort();
         }
         if next.is_ready() {
-            self.handed_over = Some(Instant::now());
+            self.delivered_at = Some(Instant::now());
         }
         next
     }

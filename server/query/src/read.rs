@@ -13,61 +13,61 @@ use kalam_link_core::Value;
 use kalam_sql::ast;
 use kalam_sql::statement::Statement;
 
-use crate::context::read_view::Moment;
+use crate::context::read_view::ReadView;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
-use crate::output::result::{self, Answer};
+use crate::output::result::{self, StatementResult};
 use crate::output::{arrow_conversion, json_encoding};
-use crate::planner::{ExplainMode, Selection};
+use crate::planner::{ExplainMode, QueryStream};
 use crate::prepared::direct_plan::{DirectPlan, tables_of};
 use crate::prepared::statement_cache::Prepared;
-use crate::request::statement_env::Call;
+use crate::request::statement_env::StatementEnv;
 
 /// The largest direct result that is streamed. A stream may wait a long time for its reader, so larger results go
 /// through the planner, which accounts for their memory.
 const UNCOUNTED_BYTES_MAX: usize = 1 << 20;
 
 /// Runs a SELECT or EXPLAIN and returns its complete result.
-pub(crate) async fn answer(
-    call: &Call<'_>,
+pub(crate) async fn run(
+    env: &StatementEnv<'_>,
     prepared: &Prepared,
     statement: &Statement,
-) -> Result<Answer, Error> {
+) -> Result<StatementResult, Error> {
     let Statement::Select(query) = statement else {
-        return Box::pin(async { collect(call, explain(call, prepared, statement).await?).await })
+        return Box::pin(async { collect(env, explain(env, prepared, statement).await?).await })
             .await;
     };
-    let moment = call.moment();
-    match point_lookup::select(call, &moment, prepared, query).await? {
-        Some(answer) => result::admitted(answer, &call.inner.unsent),
-        None => Box::pin(search(call, moment, prepared, query)).await,
+    let read_view = env.read_view();
+    match point_lookup::select(env, &read_view, prepared, query).await? {
+        Some(result) => result::try_reserve_unsent(result, &env.state.unsent),
+        None => Box::pin(run_direct_or_planned(env, read_view, prepared, query)).await,
     }
 }
 
-async fn search(
-    call: &Call<'_>,
-    moment: Moment,
+async fn run_direct_or_planned(
+    env: &StatementEnv<'_>,
+    read_view: ReadView,
     prepared: &Prepared,
     query: &ast::Query,
-) -> Result<Answer, Error> {
-    if let Some(plan) = prepared.direct(&moment.catalog, &call.namespace, query)
-        && let Some(rows) = plan.run(call, &moment).await?
-        && let Some(answer) = rows.answer(call)?
+) -> Result<StatementResult, Error> {
+    if let Some(plan) = prepared.direct(&read_view.catalog, &env.namespace, query)
+        && let Some(rows) = plan.run(env, &read_view).await?
+        && let Some(result) = rows.into_result(env)?
     {
-        return result::admitted(answer, &call.inner.unsent);
+        return result::try_reserve_unsent(result, &env.state.unsent);
     }
-    Box::pin(async { collect(call, planned(call, moment, query).await?).await }).await
+    Box::pin(async { collect(env, planned(env, read_view, query).await?).await }).await
 }
 
 /// Runs a SELECT and returns a stream of batches.
 pub(crate) async fn batches(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     prepared: &Prepared,
     query: &ast::Query,
-) -> Result<Selection, Error> {
-    let moment = call.moment();
-    if let Some(plan) = prepared.direct(&moment.catalog, &call.namespace, query)
-        && let Some(rows) = plan.values(call, &moment).await?
+) -> Result<QueryStream, Error> {
+    let read_view = env.read_view();
+    if let Some(plan) = prepared.direct(&read_view.catalog, &env.namespace, query)
+        && let Some(rows) = plan.values(env, &read_view).await?
         && rows
             .iter()
             .map(|row| arrow_conversion::row_bytes(row))
@@ -76,56 +76,60 @@ pub(crate) async fn batches(
     {
         let (schema, batch) = arrow_conversion::batch_of(plan.fields(), &rows)?;
         let stream = stream::iter((!rows.is_empty()).then_some(Ok(batch))).boxed();
-        return Ok(Selection {
+        return Ok(QueryStream {
             fields: plan.fields().to_vec(),
             schema,
             stream,
         });
     }
-    planned(call, moment, query).await
+    planned(env, read_view, query).await
 }
 
 /// Runs a query that a write statement generated. Returns the rows and their memory reservation, which must be kept for
 /// as long as the rows.
 pub(crate) async fn values(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     query: &ast::Query,
 ) -> Result<(Vec<Vec<Value>>, Option<MemoryReservation>), Error> {
-    let moment = call.moment();
+    let read_view = env.read_view();
     if let Some(plan) =
-        DirectPlan::compile(&moment.catalog, &tables_of(&call.namespace, query), query)
-        && let Some(rows) = plan.values(call, &moment).await?
+        DirectPlan::compile(&read_view.catalog, &tables_of(&env.namespace, query), query)
+        && let Some(rows) = plan.values(env, &read_view).await?
     {
         return Ok((rows, None));
     }
-    let gathered = call
-        .inner
+    let collected = env
+        .state
         .planner
-        .rows(call.caller, query, &context_at(call, moment))
+        .rows(env.caller, query, &context_at(env, read_view))
         .await?;
-    Ok((gathered.rows, Some(gathered.memory)))
+    Ok((collected.rows, Some(collected.memory)))
 }
 
-async fn planned(call: &Call<'_>, moment: Moment, query: &ast::Query) -> Result<Selection, Error> {
-    call.inner
+async fn planned(
+    env: &StatementEnv<'_>,
+    read_view: ReadView,
+    query: &ast::Query,
+) -> Result<QueryStream, Error> {
+    env.state
         .planner
-        .select(call.caller, query, &context_at(call, moment))
+        .select(env.caller, query, &context_at(env, read_view))
         .await
 }
 
-fn context_at(call: &Call<'_>, moment: Moment) -> StatementContext {
+fn context_at(env: &StatementEnv<'_>, read_view: ReadView) -> StatementContext {
     StatementContext {
-        moment,
-        ..call.context()
+        read_view,
+        ..env.context()
     }
 }
 
 /// Returns the planner's plans. If the query would run as a direct read, an extra last row describes that read.
 pub(crate) async fn explain(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     prepared: &Prepared,
     statement: &Statement,
-) -> Result<Selection, Error> {
+) -> Result<QueryStream, Error> {
     let Statement::Explain {
         analyze,
         verbose,
@@ -140,31 +144,34 @@ pub(crate) async fn explain(
         (false, true) => ExplainMode::Verbose,
         (false, false) => ExplainMode::Plan,
     };
-    let moment = call.moment();
-    let mut plans = call
-        .inner
+    let read_view = env.read_view();
+    let mut plans = env
+        .state
         .planner
-        .explain(call.caller, query, mode, &context_at(call, moment.clone()))
+        .explain(env.caller, query, mode, &context_at(env, read_view.clone()))
         .await?;
     // Show the plans even if the direct read fails, for example on an unreadable file.
-    if let Some(plan) = prepared.direct(&moment.catalog, &call.namespace, query)
-        && let Ok(Some(rows)) = plan.run(call, &moment).await
+    if let Some(plan) = prepared.direct(&read_view.catalog, &env.namespace, query)
+        && let Ok(Some(rows)) = plan.run(env, &read_view).await
     {
         let cells = ["direct_plan".to_owned(), rows.explanation()]
             .map(|text| Arc::new(StringArray::from(vec![text])) as _);
         let last =
-            RecordBatch::try_new(Arc::clone(&plans.schema), cells.into()).map_err(Error::foreign);
+            RecordBatch::try_new(Arc::clone(&plans.schema), cells.into()).map_err(Error::library);
         plans.stream = plans.stream.chain(stream::iter([last])).boxed();
     }
     Ok(plans)
 }
 
 /// Runs a query to completion and encodes its rows.
-pub(crate) async fn collect(call: &Call<'_>, selection: Selection) -> Result<Answer, Error> {
-    let Selection {
+pub(crate) async fn collect(
+    env: &StatementEnv<'_>,
+    query_stream: QueryStream,
+) -> Result<StatementResult, Error> {
+    let QueryStream {
         fields, mut stream, ..
-    } = selection;
-    let memory = call.inner.planner.reservation()?;
+    } = query_stream;
+    let memory = env.state.planner.reservation()?;
     let mut encoded = Vec::new();
     let mut row_count = 0_u64;
     while let Some(batch) = stream.next().await {
@@ -173,11 +180,11 @@ pub(crate) async fn collect(call: &Call<'_>, selection: Selection) -> Result<Ans
             continue;
         }
         row_count += batch.num_rows() as u64;
-        call.room.check(row_count, encoded.len())?;
-        json_encoding::json_rows(&batch, call.meta.bytes, &call.room, &mut encoded)?;
+        env.result_budget.check(row_count, encoded.len())?;
+        json_encoding::json_rows(&batch, env.meta.bytes, &env.result_budget, &mut encoded)?;
         let counted = memory.try_resize(encoded.len());
-        counted.map_err(|_| call.inner.planner.out_of_memory())?;
+        counted.map_err(|_| env.state.planner.out_of_memory())?;
     }
-    let answer = result::encoded_rows(&call.caller.user, fields, encoded, row_count);
-    result::admitted(answer, &call.inner.unsent)
+    let result = result::encoded_rows(&env.caller.user, fields, encoded, row_count);
+    result::try_reserve_unsent(result, &env.state.unsent)
 }

@@ -41,7 +41,7 @@ use kalam_model::name::RESERVED_NAMESPACES;
 use kalam_model::{Caller, Role, Timestamp};
 
 use crate::error::Error;
-use crate::error::from_datafusion::told;
+use crate::error::from_datafusion::planning_error;
 use crate::output::arrow_conversion;
 use context::SystemContext;
 
@@ -49,7 +49,7 @@ pub(crate) const SYSTEM: &str = "system";
 const INFORMATION_SCHEMA: &str = "information_schema";
 
 /// The definition of a system table.
-struct ServerTable {
+struct SystemTable {
     namespace: &'static str,
     name: &'static str,
     columns: &'static [(&'static str, DataType)],
@@ -61,17 +61,17 @@ enum Rows {
     /// All rows are built when the statement is planned.
     All(fn(&SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error>),
     /// Rows are read page by page while the statement runs.
-    Pages(fn(&SystemContext<'_>) -> paged_table::Open),
+    Pages(fn(&SystemContext<'_>) -> paged_table::OpenPages),
 }
 
 /// The system tables that every user may read. Their rows depend on the caller.
-const OF_EVERYBODY: [&str; 4] = ["live", "live_queries", "queries", "sessions"];
+const VISIBLE_TO_ALL: [&str; 4] = ["live", "live_queries", "queries", "sessions"];
 
 /// The system tables in which even administrators see only their own rows. They do not support live queries.
 const PRIVATE: [&str; 2] = ["query_history", "saved_queries"];
 
 /// All system tables, sorted by name.
-const TABLES: &[ServerTable] = &[
+const TABLES: &[SystemTable] = &[
     information_schema::COLUMNS,
     information_schema::SCHEMATA,
     information_schema::TABLES,
@@ -104,13 +104,13 @@ const TABLES: &[ServerTable] = &[
     users::TABLE,
 ];
 
-impl ServerTable {
+impl SystemTable {
     /// Returns whether the caller may read the table. Administrators may read all tables. Services may also read `jobs`
     /// and the topic tables. `information_schema` and the per-user tables are open to everyone, and only show rows that
     /// the caller may see.
-    fn is_for(&self, caller: &Caller) -> bool {
+    fn is_visible_to(&self, caller: &Caller) -> bool {
         self.namespace == INFORMATION_SCHEMA
-            || OF_EVERYBODY.contains(&self.name)
+            || VISIBLE_TO_ALL.contains(&self.name)
             || PRIVATE.contains(&self.name)
             || caller.role.is_admin()
             || ([
@@ -133,27 +133,27 @@ impl ServerTable {
     }
 }
 
-fn find(namespace: &str, name: &str) -> Option<&'static ServerTable> {
+fn find(namespace: &str, name: &str) -> Option<&'static SystemTable> {
     TABLES
         .iter()
         .find(|table| table.namespace == namespace && table.name == name)
 }
 
 /// Returns whether the name is in a reserved namespace, where no user table can exist.
-pub(crate) fn is_server_name(namespace: &str, _name: &str) -> bool {
+pub(crate) fn is_reserved_name(namespace: &str, _name: &str) -> bool {
     RESERVED_NAMESPACES.contains(&namespace)
 }
 
 /// Returns whether the table exists and is visible to the caller.
 pub(crate) fn sees(caller: &Caller, namespace: &str, name: &str) -> bool {
-    find(namespace, name).is_some_and(|table| table.is_for(caller))
+    find(namespace, name).is_some_and(|table| table.is_visible_to(caller))
 }
 
 /// Returns the table's columns, if it is visible to the caller.
 pub(crate) fn fields_of(caller: &Caller, namespace: &str, name: &str) -> Option<Vec<Field>> {
     find(namespace, name)
-        .filter(|table| table.is_for(caller))
-        .map(ServerTable::fields)
+        .filter(|table| table.is_visible_to(caller))
+        .map(SystemTable::fields)
 }
 
 /// Returns the namespace and name of each table that is visible to the caller.
@@ -162,35 +162,36 @@ pub(crate) fn visible_names(
 ) -> impl Iterator<Item = (&'static str, &'static str)> + use<'_> {
     TABLES
         .iter()
-        .filter(|table| table.is_for(caller))
+        .filter(|table| table.is_visible_to(caller))
         .map(|table| (table.namespace, table.name))
 }
 
 /// Returns a provider for the table's rows, or `None` if the table is not visible to the caller.
 pub(crate) fn source(
-    world: &SystemContext<'_>,
+    context: &SystemContext<'_>,
     namespace: &str,
     name: &str,
 ) -> Result<Option<Arc<dyn TableProvider>>, Error> {
-    let Some(table) = find(namespace, name).filter(|table| table.is_for(world.caller)) else {
+    let Some(table) = find(namespace, name).filter(|table| table.is_visible_to(context.caller))
+    else {
         return Ok(None);
     };
     let rows = match &table.rows {
-        Rows::Pages(open) => return paged_table::table(table.fields(), open(world)).map(Some),
-        Rows::All(_) if world.is_describing => Vec::new(),
-        Rows::All(rows) => rows(world)?,
+        Rows::Pages(open) => return paged_table::table(table.fields(), open(context)).map(Some),
+        Rows::All(_) if context.is_describing => Vec::new(),
+        Rows::All(rows) => rows(context)?,
     };
     let (schema, batch) = arrow_conversion::batch_of(&table.fields(), &rows)?;
     Ok(Some(Arc::new(
-        MemTable::try_new(schema, vec![vec![batch]]).map_err(Error::foreign)?,
+        MemTable::try_new(schema, vec![vec![batch]]).map_err(Error::library)?,
     )))
 }
 
 /// Charges a row to the query's memory limit. Call it before reading the next row of a table that may not fit in
 /// memory.
-fn counted(world: &SystemContext<'_>, row: Vec<Value>) -> Result<Vec<Value>, Error> {
+fn charge_memory(context: &SystemContext<'_>, row: Vec<Value>) -> Result<Vec<Value>, Error> {
     match memory::add_constant(arrow_conversion::row_bytes(&row)) {
-        Some(Err(error)) => Err(told(error, world.state)),
+        Some(Err(error)) => Err(planning_error(error, context.state)),
         _ => Ok(row),
     }
 }
@@ -215,7 +216,7 @@ fn count(number: usize) -> Value {
     Value::BigInt(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-pub(crate) fn natural(number: u64) -> Value {
+pub(crate) fn unsigned(number: u64) -> Value {
     Value::BigInt(i64::try_from(number).unwrap_or(i64::MAX))
 }
 

@@ -13,13 +13,13 @@ use kalam_engine::{PendingRows, Table};
 use kalam_link_core::SeqId;
 use kalam_model::topic::{TopicDef, TopicRejection};
 use kalam_model::{
-    Caller, IndexDef, IndexValues, Mutation, Purpose, Row, RowKey, Scope, TableDef, TableKind,
-    TableNumber, TableWrite, Timestamp,
+    Caller, IndexDef, IndexValues, Mutation, PolicyPurpose, Row, RowKey, Scope, TableDef,
+    TableKind, TableNumber, TableWrite, Timestamp,
 };
-use kalam_store::index::Entries;
+use kalam_store::index::IndexEntries;
 use kalam_store::{Lookup, Slice, SliceReader, Snapshot};
 
-use crate::context::read_view::Moment;
+use crate::context::read_view::ReadView;
 use crate::error::Error;
 use row_authors::Authors;
 
@@ -27,18 +27,18 @@ use row_authors::Authors;
 /// subscriptions catch up from storage.
 const OLD_BYTES_MAX: usize = 1 << 20;
 
-const READS_NOTHING: Error = Error::internal("a write set without a read view tried to read");
+const NO_READ_VIEW: Error = Error::internal("a write set without a read view tried to read");
 
 /// The unit that a write set covers. In a transaction, later statements must be able to find the earlier writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Extent {
+pub(crate) enum WriteUnit {
     OneStatement,
     Transaction,
 }
 
 /// The replaced row versions whose keys and old values a command includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Carried {
+pub(crate) enum OldRows {
     Cold,
     /// All versions, used after an attempt was rejected as stale. A flush may have happened between the read and the
     /// apply, and on a busy table that would happen on every attempt.
@@ -46,24 +46,24 @@ pub(crate) enum Carried {
 }
 
 /// The pending writes of one statement or transaction, grouped by slice.
-pub(crate) struct Work {
-    extent: Extent,
+pub(crate) struct WriteSet {
+    unit: WriteUnit,
     /// The view that all statements read, or `None` if they look up no rows.
-    moment: Option<Moment>,
-    slices: Vec<SliceWork>,
-    budget: Budget,
+    read_view: Option<ReadView>,
+    slices: Vec<SliceWrites>,
+    budget: WriteBudget,
     /// The names of the unique indexes that ON CONFLICT has checked.
     pub arbiters: BTreeSet<String>,
 }
 
 /// The bytes of row data that a command may still hold.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Budget {
+pub(crate) struct WriteBudget {
     bytes: usize,
     bytes_max: usize,
 }
 
-impl Budget {
+impl WriteBudget {
     /// Fails if `more` additional bytes would exceed the limit.
     pub fn check(&self, more: usize) -> Result<(), Error> {
         if self.bytes + more > self.bytes_max {
@@ -81,7 +81,7 @@ impl Budget {
 }
 
 /// The pending writes to one slice.
-struct SliceWork {
+struct SliceWrites {
     table: Arc<Table>,
     scope: Scope,
     slice: Slice,
@@ -95,7 +95,7 @@ struct SliceWork {
     authors: Authors,
 }
 
-impl SliceWork {
+impl SliceWrites {
     /// Returns a reader for the slice. The time is irrelevant, because it only reads rows by key, and those never
     /// expire.
     fn reader(&self, snapshot: &Snapshot) -> SliceReader {
@@ -108,7 +108,7 @@ impl SliceWork {
     }
 
     fn stored(&mut self) -> Result<&mut Lookup, Error> {
-        self.stored.as_mut().ok_or(READS_NOTHING)
+        self.stored.as_mut().ok_or(NO_READ_VIEW)
     }
 
     fn pending(&self, key: &RowKey) -> Option<&Entry> {
@@ -129,7 +129,7 @@ struct Entry {
 
 /// A handle to a pending row, used to find its sequence number after the commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ticket {
+pub(crate) struct PendingRowId {
     slice: usize,
     entry: usize,
 }
@@ -140,13 +140,13 @@ pub(crate) struct SliceId(usize);
 
 /// A live row that a lookup found, either stored or pending.
 #[derive(Clone, Debug)]
-pub(crate) struct Found {
+pub(crate) struct FoundRow {
     /// The row's sequence number, or `None` if this write set wrote the row.
     pub seq: Option<SeqId>,
     pub row: Row,
 }
 
-impl Found {
+impl FoundRow {
     pub fn stored((seq, row): (SeqId, Row)) -> Self {
         Self {
             seq: Some(seq),
@@ -168,24 +168,24 @@ impl Found {
 
 /// A key whose current version the write set depends on.
 #[derive(Clone, Debug)]
-pub(crate) struct Guard {
+pub(crate) struct KeyDependency {
     pub slice: Slice,
     pub key: RowKey,
 }
 
 /// The final writes of a command, and the position of each pending row in it.
-pub(crate) struct Sealed {
+pub(crate) struct SealedWrites {
     pub writes: Vec<TableWrite>,
     tables: Vec<Arc<Table>>,
     offsets: Vec<Vec<Option<u64>>>,
 }
 
-impl Sealed {
+impl SealedWrites {
     /// Returns the position of a row's mutation in the command, or `None` if the row was not written in the end.
-    pub fn offset(&self, ticket: Ticket) -> Option<u64> {
+    pub fn offset(&self, row_id: PendingRowId) -> Option<u64> {
         self.offsets
-            .get(ticket.slice)?
-            .get(ticket.entry)
+            .get(row_id.slice)?
+            .get(row_id.entry)
             .copied()
             .flatten()
     }
@@ -204,42 +204,43 @@ impl Sealed {
     }
 }
 
-impl Work {
-    pub fn new(extent: Extent, moment: Option<Moment>, bytes_max: usize) -> Self {
+impl WriteSet {
+    pub fn new(unit: WriteUnit, read_view: Option<ReadView>, bytes_max: usize) -> Self {
         Self {
-            extent,
-            moment,
+            unit,
+            read_view,
             slices: Vec::new(),
             arbiters: BTreeSet::new(),
-            budget: Budget {
+            budget: WriteBudget {
                 bytes: 0,
                 bytes_max,
             },
         }
     }
 
-    pub fn extent(&self) -> Extent {
-        self.extent
+    pub fn unit(&self) -> WriteUnit {
+        self.unit
     }
 
     /// Returns a copy of the budget, for rows that are built before they are added. Using a copy avoids charging them
     /// twice.
-    pub fn budget(&self) -> Budget {
+    pub fn budget(&self) -> WriteBudget {
         self.budget
     }
 
-    pub fn moment(&self) -> Option<&Moment> {
-        self.moment.as_ref()
+    pub fn read_view(&self) -> Option<&ReadView> {
+        self.read_view.as_ref()
     }
 
     /// Returns the id for the slice of `table` in `scope`, adding the slice if it is new.
     pub fn slice(&mut self, table: &Arc<Table>, scope: &Scope) -> SliceId {
-        let known =
-            |work: &SliceWork| work.table.def.number == table.def.number && work.scope == *scope;
+        let known = |writes: &SliceWrites| {
+            writes.table.def.number == table.def.number && writes.scope == *scope
+        };
         if let Some(index) = self.slices.iter().position(known) {
             return SliceId(index);
         }
-        let mut work = SliceWork {
+        let mut writes = SliceWrites {
             slice: Slice::new(table.def.number, scope),
             table: Arc::clone(table),
             scope: scope.clone(),
@@ -249,11 +250,11 @@ impl Work {
             cold: BTreeMap::new(),
             authors: Authors::default(),
         };
-        work.stored = self
-            .moment
+        writes.stored = self
+            .read_view
             .as_ref()
-            .map(|moment| Lookup::new(work.reader(&moment.snapshot)));
-        self.slices.push(work);
+            .map(|read_view| Lookup::new(writes.reader(&read_view.snapshot)));
+        self.slices.push(writes);
         SliceId(self.slices.len() - 1)
     }
 
@@ -265,13 +266,14 @@ impl Work {
     /// write the table itself, or a membership table that its policies read.
     pub fn has_changed(&self, caller: &Caller, table: &Table) -> bool {
         let is_written = |number| self.entries_of(number).next().is_some();
-        let mut queries = table.def.member_queries(Purpose::Read);
+        let mut queries = table.def.member_queries(PolicyPurpose::Read);
         is_written(table.def.number)
-            || (caller.needs_permit(&table.def) && queries.any(|query| is_written(query.table)))
+            || (caller.is_subject_to_policies(&table.def)
+                && queries.any(|query| is_written(query.table)))
     }
 
     /// Returns the pending writes to the membership tables that the table's policies for `purpose` read.
-    pub fn pending_members(&self, table: &TableDef, purpose: Purpose) -> PendingRows<'_> {
+    pub fn pending_members(&self, table: &TableDef, purpose: PolicyPurpose) -> PendingRows<'_> {
         let mut pending = PendingRows::new();
         for query in table.member_queries(purpose) {
             for entry in self.entries_of(query.table) {
@@ -286,20 +288,20 @@ impl Work {
         let slices = self
             .slices
             .iter()
-            .filter(move |work| work.table.def.number == table);
-        slices.flat_map(|work| &work.entries)
+            .filter(move |writes| writes.table.def.number == table);
+        slices.flat_map(|writes| &writes.entries)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.slices.iter().all(|work| work.entries.is_empty())
+        self.slices.iter().all(|writes| writes.entries.is_empty())
     }
 
     /// Adds a new row. `apply` checks for duplicate keys. In a transaction the key is also checked here, because the
     /// row may be updated or deleted again before `apply` sees it.
-    pub fn insert(&mut self, id: SliceId, row: Row) -> Result<Ticket, Error> {
-        let extent = self.extent;
-        let work = &self.slices[id.0];
-        if extent == Extent::OneStatement || work.table.def.kind == TableKind::Stream {
+    pub fn insert(&mut self, id: SliceId, row: Row) -> Result<PendingRowId, Error> {
+        let unit = self.unit;
+        let writes = &self.slices[id.0];
+        if unit == WriteUnit::OneStatement || writes.table.def.kind == TableKind::Stream {
             return self.push(
                 id,
                 Entry {
@@ -310,7 +312,7 @@ impl Work {
                 },
             );
         }
-        let key = key_of(&work.table, &row)?;
+        let key = key_of(&writes.table, &row)?;
         if self.has(id, &key)? {
             return Err(Error::PrimaryKey {
                 table: self.slices[id.0].table.def.id.to_string(),
@@ -331,15 +333,15 @@ impl Work {
         self.budget.add(row.encoded_bytes())?;
         self.slices[id.0].entries[entry].row = Some(row);
         self.authors(id).touch(entry);
-        Ok(Ticket { slice: id.0, entry })
+        Ok(PendingRowId { slice: id.0, entry })
     }
 
     /// Returns whether a live row has this key. It reads no segment file.
     pub fn has(&mut self, id: SliceId, key: &RowKey) -> Result<bool, Error> {
-        let work = &mut self.slices[id.0];
-        match work.pending(key) {
+        let writes = &mut self.slices[id.0];
+        match writes.pending(key) {
             Some(entry) => Ok(entry.row.is_some()),
-            None => Ok(work.stored()?.reader().seq_of(key)?.is_some()),
+            None => Ok(writes.stored()?.reader().seq_of(key)?.is_some()),
         }
     }
 
@@ -363,14 +365,15 @@ impl Work {
         index: &IndexDef,
         values: &IndexValues,
     ) -> Result<Option<RowKey>, Error> {
-        let (work, moment) = (
+        let (writes, read_view) = (
             &self.slices[id.0],
-            self.moment.as_ref().ok_or(READS_NOTHING)?,
+            self.read_view.as_ref().ok_or(NO_READ_VIEW)?,
         );
-        let found =
-            Entries::new(&work.slice, index.number).find(&moment.snapshot, values, |entry| {
-                work.pending(&entry.key).is_none()
-            })?;
+        let found = IndexEntries::new(&writes.slice, index.number).find(
+            &read_view.snapshot,
+            values,
+            |entry| writes.pending(&entry.key).is_none(),
+        )?;
         Ok(found.map(|entry| entry.key))
     }
 
@@ -381,16 +384,16 @@ impl Work {
         id: SliceId,
         key: &RowKey,
         upcoming: &[RowKey],
-    ) -> Result<Option<Found>, Error> {
-        let work = &mut self.slices[id.0];
-        if let Some(entry) = work.pending(key) {
-            return Ok(entry.row.clone().map(|row| Found { seq: None, row }));
+    ) -> Result<Option<FoundRow>, Error> {
+        let writes = &mut self.slices[id.0];
+        if let Some(entry) = writes.pending(key) {
+            return Ok(entry.row.clone().map(|row| FoundRow { seq: None, row }));
         }
-        Ok(work
+        Ok(writes
             .stored()?
             .by_key(key, upcoming)
             .await?
-            .map(Found::stored))
+            .map(FoundRow::stored))
     }
 
     /// Replaces whatever [`find`](Self::find) returned for the key: nothing, a stored version or a pending row. A `row`
@@ -401,13 +404,13 @@ impl Work {
         key: RowKey,
         base: Option<SeqId>,
         row: Option<Row>,
-    ) -> Result<Ticket, Error> {
+    ) -> Result<PendingRowId, Error> {
         if let Some(&entry) = self.slices[id.0].by_key.get(&key) {
             self.budget
                 .add(row.as_ref().map_or(0, Row::encoded_bytes))?;
             self.slices[id.0].entries[entry].row = row;
             self.authors(id).touch(entry);
-            return Ok(Ticket { slice: id.0, entry });
+            return Ok(PendingRowId { slice: id.0, entry });
         }
         self.push(
             id,
@@ -421,7 +424,7 @@ impl Work {
     }
 
     /// Deletes a row of a STREAM table by sequence number, because such rows are not stored by key.
-    pub fn remove_seq(&mut self, id: SliceId, seq: SeqId) -> Result<Ticket, Error> {
+    pub fn remove_seq(&mut self, id: SliceId, seq: SeqId) -> Result<PendingRowId, Error> {
         self.push(
             id,
             Entry {
@@ -433,42 +436,42 @@ impl Work {
         )
     }
 
-    fn push(&mut self, id: SliceId, entry: Entry) -> Result<Ticket, Error> {
+    fn push(&mut self, id: SliceId, entry: Entry) -> Result<PendingRowId, Error> {
         self.budget
             .add(entry.row.as_ref().map_or(SEQ_BYTES, Row::encoded_bytes))?;
-        let work = &mut self.slices[id.0];
-        let index = work.entries.len();
+        let writes = &mut self.slices[id.0];
+        let index = writes.entries.len();
         if let Some(key) = &entry.key {
-            work.by_key.insert(key.clone(), index);
+            writes.by_key.insert(key.clone(), index);
         }
-        work.entries.push(entry);
-        work.authors.touch(index);
-        Ok(Ticket {
+        writes.entries.push(entry);
+        writes.authors.touch(index);
+        Ok(PendingRowId {
             slice: id.0,
             entry: index,
         })
     }
 
     /// Returns the keys whose versions the write set depends on.
-    pub fn guards(&self) -> Vec<Guard> {
-        let of_slice = |work: &'_ SliceWork| {
+    pub fn key_dependencies(&self) -> Vec<KeyDependency> {
+        let of_slice = |writes: &'_ SliceWrites| {
             let guard = |entry: &Entry| {
                 let key = entry.key.clone().filter(|_| entry.conditional)?;
-                Some(Guard {
-                    slice: work.slice.clone(),
+                Some(KeyDependency {
+                    slice: writes.slice.clone(),
                     key,
                 })
             };
-            work.entries.iter().filter_map(guard).collect::<Vec<_>>()
+            writes.entries.iter().filter_map(guard).collect::<Vec<_>>()
         };
         self.slices.iter().flat_map(of_slice).collect()
     }
 
     /// Returns whether every version that the write set depends on is still the live version.
     pub fn is_still_live(&self, snapshot: &Snapshot) -> Result<bool, Error> {
-        for work in &self.slices {
-            let reader = work.reader(snapshot);
-            for entry in work.entries.iter().filter(|entry| entry.conditional) {
+        for writes in &self.slices {
+            let reader = writes.reader(snapshot);
+            for entry in writes.entries.iter().filter(|entry| entry.conditional) {
                 if let Some(key) = &entry.key
                     && reader.seq_of(key)? != entry.base
                 {
@@ -481,19 +484,19 @@ impl Work {
 
     /// Fetches the old values of replaced cold rows. Subscriptions and topics need old values, and `apply` reads no
     /// segment files, so the command has to include them.
-    pub async fn fetch_old_rows(&mut self, carried: Carried) -> Result<(), Error> {
+    pub async fn fetch_old_rows(&mut self, old_rows: OldRows) -> Result<(), Error> {
         let mut bytes = 0;
-        for work in &mut self.slices {
-            let Some(stored) = &mut work.stored else {
+        for writes in &mut self.slices {
+            let Some(stored) = &mut writes.stored else {
                 continue;
             };
             // Unlike subscriptions, topics cannot catch up from storage.
-            let needs_all = work.authors.needs_old_rows;
-            let keyed = work.entries.iter().filter(|entry| entry.key.is_some());
+            let needs_all = writes.authors.needs_old_rows;
+            let keyed = writes.entries.iter().filter(|entry| entry.key.is_some());
             let versions = keyed.filter_map(|entry| entry.base);
-            let cold = match carried {
-                Carried::Cold => stored.cold_of(versions)?,
-                Carried::All => versions.collect(),
+            let cold = match old_rows {
+                OldRows::Cold => stored.cold_of(versions)?,
+                OldRows::All => versions.collect(),
             };
             for (index, &seq) in cold.iter().enumerate() {
                 let row = if needs_all || bytes <= OLD_BYTES_MAX {
@@ -505,7 +508,8 @@ impl Work {
                 if needs_all && bytes > TopicDef::COMMAND_BYTES_MAX {
                     return Err(kalam_engine::Error::from(TopicRejection::MessagesTooLarge).into());
                 }
-                work.cold
+                writes
+                    .cold
                     .insert(seq, row.filter(|_| needs_all || bytes <= OLD_BYTES_MAX));
             }
         }
@@ -513,19 +517,19 @@ impl Work {
     }
 
     /// Converts the pending rows to mutations, ordered by slice and then by when each row was first written.
-    pub fn seal(self) -> Sealed {
-        let mut sealed = Sealed {
+    pub fn seal(self) -> SealedWrites {
+        let mut sealed = SealedWrites {
             writes: Vec::new(),
             tables: Vec::new(),
             offsets: Vec::new(),
         };
         let mut next = 0;
-        for mut work in self.slices {
-            let omits_old_rows = work.cold.values().any(Option::is_none);
-            let mut mutations = Vec::with_capacity(work.entries.len());
-            let mut offsets = Vec::with_capacity(work.entries.len());
-            for entry in work.entries {
-                let cold = entry.base.and_then(|base| work.cold.remove(&base));
+        for mut writes in self.slices {
+            let omits_old_rows = writes.cold.values().any(Option::is_none);
+            let mut mutations = Vec::with_capacity(writes.entries.len());
+            let mut offsets = Vec::with_capacity(writes.entries.len());
+            for entry in writes.entries {
+                let cold = entry.base.and_then(|base| writes.cold.remove(&base));
                 let (key, old) = (entry.key.filter(|_| cold.is_some()), cold.flatten());
                 let mutation = match (entry.base, entry.row) {
                     (None, Some(row)) => Mutation::Insert { row },
@@ -540,20 +544,20 @@ impl Work {
                 next += 1;
                 mutations.push(mutation);
             }
-            let authors = work.authors.seal(&offsets);
+            let authors = writes.authors.seal(&offsets);
             sealed.offsets.push(offsets);
             if mutations.is_empty() {
                 continue;
             }
             sealed.writes.push(TableWrite {
-                table: work.table.def.number,
-                schema_version: work.table.def.schema_version,
-                scope: work.scope,
+                table: writes.table.def.number,
+                schema_version: writes.table.def.schema_version,
+                scope: writes.scope,
                 omits_old_rows,
                 mutations,
                 authors,
             });
-            sealed.tables.push(work.table);
+            sealed.tables.push(writes.table);
         }
         sealed
     }

@@ -15,7 +15,7 @@ impl Wake for Unpark {
 }
 
 /// Blocks the current thread until the future completes.
-pub fn wait<T>(future: impl Future<Output = T>) -> T {
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut future = pin!(future);
     loop {
@@ -27,12 +27,12 @@ pub fn wait<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Blocks until all futures complete. They run concurrently, so their waits for storage overlap.
-pub fn wait_all<T>(futures: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
-    wait(futures::future::join_all(futures))
+pub fn block_on_all<T>(futures: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
+    block_on(futures::future::join_all(futures))
 }
 
 /// Yields once, so that other tasks on this thread can run.
-pub async fn give_way() {
+pub async fn yield_now() {
     let mut has_waited = false;
     let once = std::future::poll_fn(|context| {
         if std::mem::replace(&mut has_waited, true) {

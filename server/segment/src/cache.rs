@@ -19,9 +19,9 @@ enum Entry {
 
 /// Weighs cache entries by their size in memory.
 #[derive(Clone)]
-struct ByBytes;
+struct SizeWeighter;
 
-impl quick_cache::Weighter<Key, Entry> for ByBytes {
+impl quick_cache::Weighter<Key, Entry> for SizeWeighter {
     fn weight(&self, _: &Key, entry: &Entry) -> u64 {
         let bytes = match entry {
             Entry::Footer { bytes, .. } => *bytes,
@@ -32,7 +32,7 @@ impl quick_cache::Weighter<Key, Entry> for ByBytes {
 }
 
 /// The segment cache that all storages share.
-pub(crate) struct Cache(quick_cache::sync::Cache<Key, Entry, ByBytes>);
+pub(crate) struct Cache(quick_cache::sync::Cache<Key, Entry, SizeWeighter>);
 
 impl Cache {
     pub fn new(bytes_max: usize) -> Self {
@@ -42,7 +42,7 @@ impl Cache {
         Self(quick_cache::sync::Cache::with_weighter(
             entries,
             bytes_max as u64,
-            ByBytes,
+            SizeWeighter,
         ))
     }
 
@@ -57,7 +57,7 @@ impl Cache {
         }
     }
 
-    pub fn keep_footer(&self, segment: &Segment, footer: Arc<Footer>) {
+    pub fn insert_footer(&self, segment: &Segment, footer: Arc<Footer>) {
         let bytes = footer.memory_bytes();
         self.0
             .insert(key(segment, None), Entry::Footer { footer, bytes });
@@ -70,7 +70,7 @@ impl Cache {
         }
     }
 
-    pub fn keep_block(&self, segment: &Segment, number: usize, block: Bytes) {
+    pub fn insert_block(&self, segment: &Segment, number: usize, block: Bytes) {
         self.0
             .insert(key(segment, Some(number)), Entry::Block(block));
     }

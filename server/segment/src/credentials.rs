@@ -56,7 +56,7 @@ impl Credentials {
             StorageKind::S3 => (
                 serde_json::from_slice(json)
                     .ok()
-                    .filter(AccessKeys::fit_into_headers)
+                    .filter(AccessKeys::are_valid_in_headers)
                     .map(Self::S3),
                 r#"{"access_key_id": "…", "secret_access_key": "…"}, optionally with "session_token""#,
             ),
@@ -74,7 +74,7 @@ impl Credentials {
 }
 
 impl AccessKeys {
-    fn fit_into_headers(&self) -> bool {
+    fn are_valid_in_headers(&self) -> bool {
         let mut texts = self.session_token.iter().chain([&self.access_key_id]);
         texts.all(|text| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()))
     }
@@ -86,7 +86,7 @@ pub(crate) fn seal(secret: &[u8], def: &StorageDef, json: &str) -> Result<Vec<u8
     key(secret)
         .seal_in_place_append_tag(
             Nonce::assume_unique_for_key(nonce),
-            purpose(def),
+            associated_data(def),
             &mut sealed,
         )
         .expect("a statement is shorter than 64 GB");
@@ -101,7 +101,7 @@ pub(crate) fn unseal(secret: &[u8], def: &StorageDef, sealed: &[u8]) -> Result<C
     let mut rest = rest.to_vec();
     let json = key(secret).open_in_place(
         Nonce::assume_unique_for_key(*nonce),
-        purpose(def),
+        associated_data(def),
         &mut rest,
     );
     Credentials::parse(def.kind, json.map_err(|_| wrong_key())?)
@@ -120,6 +120,6 @@ fn key(secret: &[u8]) -> LessSafeKey {
     LessSafeKey::new(key.expect("the hash is as long as a key"))
 }
 
-fn purpose(def: &StorageDef) -> Aad<Vec<u8>> {
+fn associated_data(def: &StorageDef) -> Aad<Vec<u8>> {
     Aad::from(record::encode(&(&def.id, &def.config.endpoint)))
 }

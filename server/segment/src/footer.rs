@@ -22,7 +22,7 @@ const CHECKSUMS_KEY: &str = "kalamdb.crc32c";
 
 /// A range of consecutive rows in one row group.
 #[derive(Clone, Debug)]
-pub struct Run {
+pub struct RowRun {
     /// The row positions in the row group.
     pub rows: Range<usize>,
     /// A range that contains the sequence numbers of all these rows.
@@ -31,13 +31,13 @@ pub struct Run {
 
 /// The extent to which a set of values is NULL. `Unknown` also covers a mix of NULL and other values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Nulls {
+pub enum NullPresence {
     None,
     Unknown,
     All,
 }
 
-impl Nulls {
+impl NullPresence {
     #[must_use]
     pub fn of(nulls: u64, rows: u64) -> Self {
         match nulls {
@@ -52,7 +52,7 @@ impl Nulls {
 pub struct ColumnBounds {
     pub min: ArrayRef,
     pub max: ArrayRef,
-    pub nulls: Vec<Nulls>,
+    pub nulls: Vec<NullPresence>,
 }
 
 /// Returns whether min/max statistics are usable for this type. They are not for floats: Parquet leaves NaN out of the
@@ -90,10 +90,13 @@ pub(crate) fn parse(tail: &Bytes, file_bytes: u64) -> Result<(ParquetMetaData, V
             .map(|digits| u32::from_str_radix(digits, 16).ok())
             .collect()
     });
-    Ok((metadata, checksums.ok_or_else(|| lacks("checksums"))?))
+    Ok((
+        metadata,
+        checksums.ok_or_else(|| missing_from_footer("checksums"))?,
+    ))
 }
 
-fn lacks(what: &str) -> ParquetError {
+fn missing_from_footer(what: &str) -> ParquetError {
     ParquetError::General(format!("the footer has no {what}"))
 }
 
@@ -102,7 +105,7 @@ pub(crate) struct Footer {
     pub arrow: ArrowReaderMetadata,
     pub checksums: Vec<u32>,
     /// For each row group, the pages of `_seq`.
-    pub groups: Vec<Vec<Run>>,
+    pub groups: Vec<Vec<RowRun>>,
 }
 
 impl Footer {
@@ -121,7 +124,7 @@ impl Footer {
             let seq = |seqs: &ArrayRef, page| {
                 SeqId(seqs.as_primitive::<Int64Type>().value(page).cast_unsigned())
             };
-            let run = |(page, rows)| Run {
+            let run = |(page, rows)| RowRun {
                 rows,
                 seqs: SeqRange::new(seq(&bounds.min, page), seq(&bounds.max, page)),
             };
@@ -151,7 +154,7 @@ impl Footer {
         &self,
         group: usize,
         columns: &[Option<usize>],
-    ) -> Result<(Vec<Run>, Vec<Option<ColumnBounds>>)> {
+    ) -> Result<(Vec<RowRun>, Vec<Option<ColumnBounds>>)> {
         let is_bounded =
             |column: &usize| has_bounds(self.arrow.schema().field(*column).data_type());
         let pages = columns.iter().map(|column| {
@@ -187,7 +190,7 @@ impl Footer {
         let bounds = pages
             .into_iter()
             .map(|pages| pages.map(of_runs).transpose());
-        let runs = self.ranges(group, &starts).into_iter().map(|rows| Run {
+        let runs = self.ranges(group, &starts).into_iter().map(|rows| RowRun {
             seqs: of_seq[of_seq.partition_point(|page| page.rows.end <= rows.start)].seqs,
             rows,
         });
@@ -200,7 +203,7 @@ impl Footer {
         let (values, offsets) = metadata
             .column_index()
             .zip(metadata.offset_index())
-            .ok_or_else(|| lacks("page index"))?;
+            .ok_or_else(|| missing_from_footer("page index"))?;
         let pages = offsets[group][column].page_locations().iter();
         let starts: Vec<usize> = pages.map(|page| page.first_row_index as usize).collect();
         let rows = self.ranges(group, &starts);
@@ -209,7 +212,9 @@ impl Footer {
             StatisticsConverter::from_column_index(column, field, self.arrow.parquet_schema())?;
         let nulls = statistics.data_page_null_counts(values, offsets, [&group])?;
         let nulls = nulls.iter().zip(&rows).map(|(nulls, rows)| {
-            nulls.map_or(Nulls::Unknown, |nulls| Nulls::of(nulls, rows.len() as u64))
+            nulls.map_or(NullPresence::Unknown, |nulls| {
+                NullPresence::of(nulls, rows.len() as u64)
+            })
         });
         let bounds = ColumnBounds {
             min: statistics.data_page_mins(values, offsets, [&group])?,

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::credentials::random;
 use crate::error::Error;
-use crate::storage::{Storage, Versioned};
+use crate::storage::{Storage, VersionedFile};
 
 /// The name of the lease file at the root of a storage.
 pub const FILE: &str = "kalamdb.lease";
@@ -21,7 +21,7 @@ pub const FILE: &str = "kalamdb.lease";
 /// The renewal interval. A lease lasts three intervals, which is how long a server waits after a crash before it writes
 /// again.
 pub const RENEWAL_MS: u64 = 60_000;
-pub const LIFE_MS: u64 = 3 * RENEWAL_MS;
+pub const DURATION_MS: u64 = 3 * RENEWAL_MS;
 
 /// The contents of the lease file.
 #[derive(Serialize, Deserialize)]
@@ -35,7 +35,7 @@ struct Lease {
 /// The lease tokens that the database records. The storage holds `next` if the last write succeeded, and `seen`
 /// otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Numbers {
+pub struct LeaseTokens {
     pub seen: Option<u64>,
     pub next: u64,
 }
@@ -44,35 +44,35 @@ pub struct Numbers {
 #[derive(Clone, Copy)]
 pub enum Claim {
     /// A normal request, with the tokens that the database has recorded, if any.
-    Known(Option<Numbers>),
+    Known(Option<LeaseTokens>),
     /// The data directory is a copy, so the tokens in its database belong to the original.
     Copied,
     /// An administrator has confirmed with TAKE LEASE that no other server uses the storage.
-    Ordered,
+    Forced,
 }
 
 /// A prepared lease renewal. It may be written once its tokens are durable in the database.
 pub struct Renewal {
-    pub numbers: Numbers,
+    pub numbers: LeaseTokens,
     holder: u64,
-    seen: Option<Versioned>,
+    seen: Option<VersionedFile>,
 }
 
 /// Returns a random number for use as a holder id or a lease token.
-pub fn draw() -> Result<u64, Error> {
+pub fn random_token() -> Result<u64, Error> {
     random().map(u64::from_be_bytes)
 }
 
 impl Renewal {
     /// Reads the lease file and checks that this server may take or renew the lease.
-    pub async fn ask(
+    pub async fn prepare(
         storage: &Storage,
         holder: u64,
         claim: Claim,
         now: Timestamp,
     ) -> Result<Self, Error> {
         if matches!(claim, Claim::Copied) {
-            return Err(refused(
+            return Err(no_lease(
                 storage,
                 "this data directory is a copy, and the original may still need the files",
             ));
@@ -87,17 +87,17 @@ impl Renewal {
             };
             match &lease {
                 None if known.is_some_and(|known| known.seen.is_some()) => {
-                    return Err(refused(
+                    return Err(no_lease(
                         storage,
                         "its lease file is missing, possibly because the disk is not mounted",
                     ));
                 }
-                Some(Err(_)) => return Err(refused(storage, "its lease file cannot be read")),
+                Some(Err(_)) => return Err(no_lease(storage, "its lease file cannot be read")),
                 Some(Ok(lease)) if !knows(lease.number) => {
-                    return Err(refused(storage, "another server has used it"));
+                    return Err(no_lease(storage, "another server has used it"));
                 }
                 Some(Ok(lease)) if lease.holder != holder && now < lease.expires_at => {
-                    return Err(refused(
+                    return Err(no_lease(
                         storage,
                         "its lease is held by another server, or by this server before a crash, and expires within 3 minutes",
                     ));
@@ -105,9 +105,9 @@ impl Renewal {
                 _ => {}
             }
         }
-        let numbers = Numbers {
+        let numbers = LeaseTokens {
             seen: lease.and_then(Result::ok).map(|lease| lease.number),
-            next: draw()?,
+            next: random_token()?,
         };
         Ok(Self {
             numbers,
@@ -129,11 +129,11 @@ impl Renewal {
         {
             return Ok(());
         }
-        Err(refused(storage, "its lease changed during renewal"))
+        Err(no_lease(storage, "its lease changed during renewal"))
     }
 }
 
-fn refused(storage: &Storage, reason: &'static str) -> Error {
+fn no_lease(storage: &Storage, reason: &'static str) -> Error {
     Error::NoLease {
         storage: storage.id.clone(),
         reason,
@@ -143,19 +143,19 @@ fn refused(storage: &Storage, reason: &'static str) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{FileOptions, Files, wait};
+    use crate::{FileOptions, StorageRegistry, block_on};
 
     #[test]
-    fn of_two_copies_the_first_to_renew_shuts_the_other_out() {
+    fn the_first_of_two_copies_to_renew_locks_the_other_out() {
         let folder = tempfile::tempdir().unwrap();
         for local in [None, Some(folder.path().to_owned())] {
-            let storage = Files::new(FileOptions {
+            let storage = StorageRegistry::new(FileOptions {
                 local,
                 ..FileOptions::default()
             })
             .local();
             let ask = |holder, claim, now_ms| {
-                wait(Renewal::ask(
+                block_on(Renewal::prepare(
                     &storage,
                     holder,
                     claim,
@@ -164,28 +164,29 @@ mod tests {
             };
             let write = |renewal: Renewal| {
                 let known = Claim::Known(Some(renewal.numbers));
-                wait(renewal.write(&storage, Timestamp::from_unix_ms(LIFE_MS))).map(|()| known)
+                block_on(renewal.write(&storage, Timestamp::from_unix_ms(DURATION_MS)))
+                    .map(|()| known)
             };
             let copied = write(ask(1, Claim::Known(None), 0).unwrap()).unwrap();
             assert!(ask(2, copied, 1).is_err(), "the lease lasts");
             assert!(
-                ask(2, Claim::Known(None), LIFE_MS).is_err(),
+                ask(2, Claim::Known(None), DURATION_MS).is_err(),
                 "another database"
             );
 
             let (first, second) = (
-                ask(2, copied, LIFE_MS).unwrap(),
-                ask(3, copied, LIFE_MS).unwrap(),
+                ask(2, copied, DURATION_MS).unwrap(),
+                ask(3, copied, DURATION_MS).unwrap(),
             );
             let kept = write(first).unwrap();
             assert!(write(second).is_err());
-            assert!(ask(1, copied, 9 * LIFE_MS).is_err());
+            assert!(ask(1, copied, 9 * DURATION_MS).is_err());
 
             let never_written = Claim::Known(Some(ask(2, kept, 0).unwrap().numbers));
             let kept = write(ask(2, never_written, 0).unwrap()).unwrap();
-            let ordered = write(ask(3, Claim::Ordered, 0).unwrap()).unwrap();
+            let ordered = write(ask(3, Claim::Forced, 0).unwrap()).unwrap();
             assert!(ask(2, kept, 0).is_err());
-            wait(storage.remove(FILE)).unwrap();
+            block_on(storage.remove(FILE)).unwrap();
             assert!(ask(3, ordered, 0).is_err());
         }
     }

@@ -17,10 +17,10 @@ mod storage_registry;
 mod validate_storage;
 mod write;
 
-pub use block_on::{give_way, wait, wait_all};
+pub use block_on::{block_on, block_on_all, yield_now};
 pub use error::Error;
-pub use footer::{ColumnBounds, Nulls, Run};
-pub use read::{Picked, Reader, verify};
+pub use footer::{ColumnBounds, NullPresence, RowRun};
+pub use read::{Reader, SelectedRows, verify};
 pub use storage::{Probe, Storage, Warning};
-pub use storage_registry::{FileOptions, Files};
-pub use write::{Writer, Written, file_field};
+pub use storage_registry::{FileOptions, StorageRegistry};
+pub use write::{EncodedSegment, Writer, file_field};

@@ -27,7 +27,7 @@ struct Document {
     table: String,
     user: Option<UserId>,
     columns: Vec<String>,
-    files: Vec<Listed>,
+    files: Vec<FileEntry>,
     /// The schema versions and segments in the database's record encoding, as base64. Plain JSON would lose a default
     /// such as NaN.
     records: String,
@@ -36,7 +36,7 @@ struct Document {
 
 /// An entry in the manifest's list of files.
 #[derive(Serialize, Deserialize)]
-struct Listed {
+struct FileEntry {
     file: String,
     rows: u64,
     bytes: u64,
@@ -56,7 +56,7 @@ impl Manifest {
         let (segments, dead): (Vec<_>, Vec<_>) = self.segments.into_iter().unzip();
         let records = record::encode(&(&self.versions, &segments));
         let table = self.versions.last().expect("a table has a current version");
-        let listed = |(segment, dead_seqs): (Segment, _)| Listed {
+        let listed = |(segment, dead_seqs): (Segment, _)| FileEntry {
             file: names::file(segment.name),
             rows: segment.rows,
             bytes: segment.bytes,

@@ -1,7 +1,7 @@
 //! Directory and file names in a storage. Any user or table name maps to a distinct directory inside the storage, even
 //! on a case-insensitive file system.
 
-use kalam_model::{Place, Scope, SeqId, TableId, Templates};
+use kalam_model::{PathTemplates, Scope, SeqId, StorageLocation, TableId};
 use ring::digest::{SHA256, digest};
 
 use crate::error::Error;
@@ -34,7 +34,7 @@ pub fn file(name: SeqId) -> String {
 
 /// Returns the path of a segment's file within its storage.
 #[must_use]
-pub fn path(place: &Place, name: SeqId) -> String {
+pub fn path(place: &StorageLocation, name: SeqId) -> String {
     format!("{}/{}", place.folder, file(name))
 }
 
@@ -58,8 +58,8 @@ pub fn segment_of(path: &str) -> Option<SeqId> {
 
 /// Returns the directory of a slice. No component ends with a dot, because Azure removes trailing dots.
 #[must_use]
-pub fn folder(templates: &Templates, table: &TableId, scope: &Scope) -> String {
-    let path = filled(templates, table, scope);
+pub fn directory(templates: &PathTemplates, table: &TableId, scope: &Scope) -> String {
+    let path = expand_template(templates, table, scope);
     let names = path.split('/').map(|name| match name.strip_suffix('.') {
         Some(start) => shortened(&format!("{start}%2E")),
         None => shortened(name),
@@ -69,12 +69,16 @@ pub fn folder(templates: &Templates, table: &TableId, scope: &Scope) -> String {
 
 /// Returns the directory that older versions used for a slice. A slice that has files there keeps using it.
 #[must_use]
-pub fn folder_with_trailing_dots(templates: &Templates, table: &TableId, scope: &Scope) -> String {
-    let path = filled(templates, table, scope);
+pub fn directory_with_trailing_dots(
+    templates: &PathTemplates,
+    table: &TableId,
+    scope: &Scope,
+) -> String {
+    let path = expand_template(templates, table, scope);
     path.split('/').map(shortened).collect::<Vec<_>>().join("/")
 }
 
-fn filled(templates: &Templates, table: &TableId, scope: &Scope) -> String {
+fn expand_template(templates: &PathTemplates, table: &TableId, scope: &Scope) -> String {
     let template = match scope {
         Scope::Shared => templates.shared.clone(),
         Scope::User(user) => templates.user.replace(USER, &escaped(user.as_str())),
@@ -128,7 +132,7 @@ pub(crate) fn is_plain_path(path: &str) -> bool {
 }
 
 /// Rejects templates that lack a placeholder needed to keep slices apart, or that contain anything but plain names.
-pub(crate) fn check_templates(templates: &Templates) -> Result<(), Error> {
+pub(crate) fn check_templates(templates: &PathTemplates) -> Result<(), Error> {
     check_template(
         "SHARED_TABLES_TEMPLATE",
         &templates.shared,
@@ -161,17 +165,17 @@ mod tests {
 
     use super::*;
 
-    fn folder_of(user: &str) -> String {
+    fn directory_of(user: &str) -> String {
         let table = TableId::new(Namespace::new("chat").unwrap(), "messages").unwrap();
-        folder(
-            &Templates::default(),
+        directory(
+            &PathTemplates::default(),
             &table,
             &Scope::User(UserId::new(user).unwrap()),
         )
     }
 
     #[test]
-    fn names_stay_inside_and_apart() {
+    fn directories_are_distinct_and_stay_inside_the_storage() {
         for (user, name) in [
             ("ann+x@example.org", "ann+x@example.org"),
             ("Ann", "%41nn"),
@@ -182,10 +186,10 @@ mod tests {
             ("manifest.json", "manifest%2Ejson"),
             ("{namespace}", "%7Bnamespace%7D"),
         ] {
-            assert_eq!(folder_of(user), format!("user/{name}/chat.messages"));
+            assert_eq!(directory_of(user), format!("user/{name}/chat.messages"));
         }
         assert_eq!(escaped("../x"), "%2E.%2Fx");
-        let long = |end: &str| folder_of(&format!("{}{end}", "ü".repeat(60)));
+        let long = |end: &str| directory_of(&format!("{}{end}", "ü".repeat(60)));
         assert_ne!(long("a"), long("b"));
         assert!(
             long("a")
@@ -195,11 +199,11 @@ mod tests {
     }
 
     #[test]
-    fn a_template_names_all_parts_and_leads_nowhere_else() {
+    fn a_template_needs_all_placeholders_and_cannot_leave_the_storage() {
         let check = |user: &str| {
-            check_templates(&Templates {
+            check_templates(&PathTemplates {
                 user: user.to_owned(),
-                ..Templates::default()
+                ..PathTemplates::default()
             })
         };
         check("{namespace}/{tableName}/user={userId}").unwrap();

@@ -17,10 +17,10 @@ use parquet::arrow::push_decoder::ParquetPushDecoderBuilder;
 
 use crate::cache::Cache;
 use crate::error::Error;
-use crate::footer::{self, BLOCK_BYTES, ColumnBounds, Footer, Run};
+use crate::footer::{self, BLOCK_BYTES, ColumnBounds, Footer, RowRun};
 use crate::names;
 use crate::storage::Storage;
-use crate::storage_registry::Files;
+use crate::storage_registry::StorageRegistry;
 
 /// A file up to this size is fetched with a single request.
 const WHOLE_BYTES_MAX: u64 = 256 << 10;
@@ -30,12 +30,12 @@ const SCAN_ROWS_MIN: usize = 4_096;
 const BLOCKS_AHEAD: usize = 8;
 
 /// A selection of rows in one row group.
-pub struct Picked {
+pub struct SelectedRows {
     group: usize,
     selection: RowSelection,
 }
 
-impl Picked {
+impl SelectedRows {
     #[must_use]
     pub fn rows(&self) -> usize {
         self.selection.row_count()
@@ -62,7 +62,7 @@ pub struct Reader {
 impl Reader {
     /// Opens a segment. `schema` returns the schema that the file was written with.
     pub async fn open(
-        files: &Files,
+        files: &StorageRegistry,
         storage: Arc<Storage>,
         segment: Segment,
         schema: impl FnOnce() -> SchemaRef,
@@ -83,17 +83,17 @@ impl Reader {
         };
         let (data, tail) = fetch_to_end(&storage, &segment, start).await?;
         let footer = Footer::new(&tail, segment.bytes, schema())
-            .map_err(|error| damaged(&segment, error))?;
+            .map_err(|error| corrupt(&segment, error))?;
         let reader = Self {
             segment,
             storage,
             cache,
             footer: Arc::new(footer),
         };
-        reader.keep_blocks(0, &data)?;
+        reader.cache_blocks(0, &data)?;
         reader
             .cache
-            .keep_footer(&reader.segment, Arc::clone(&reader.footer));
+            .insert_footer(&reader.segment, Arc::clone(&reader.footer));
         Ok(reader)
     }
 
@@ -104,7 +104,7 @@ impl Reader {
 
     /// Returns the pages of each row group.
     #[must_use]
-    pub fn groups(&self) -> &[Vec<Run>] {
+    pub fn groups(&self) -> &[Vec<RowRun>] {
         &self.footer.groups
     }
 
@@ -113,26 +113,30 @@ impl Reader {
         &self,
         group: usize,
         columns: &[Option<usize>],
-    ) -> Result<(Vec<Run>, Vec<Option<ColumnBounds>>), Error> {
+    ) -> Result<(Vec<RowRun>, Vec<Option<ColumnBounds>>), Error> {
         self.footer
             .bounded_runs(group, columns)
-            .map_err(|error| damaged(&self.segment, error))
+            .map_err(|error| corrupt(&self.segment, error))
     }
 
     /// Selects the rows of `runs`, which must be in order.
     #[must_use]
-    pub fn pick(&self, group: usize, runs: &[Run]) -> Picked {
+    pub fn select(&self, group: usize, runs: &[RowRun]) -> SelectedRows {
         let ranges = runs.iter().map(|run| run.rows.clone());
         let selection = RowSelection::from_consecutive_ranges(ranges, self.footer.rows_of(group));
-        Picked { group, selection }
+        SelectedRows { group, selection }
     }
 
     /// Decodes the selected rows, of which there must be at least one. `columns` are positions in the file.
-    pub async fn read(&self, picked: &Picked, columns: &[usize]) -> Result<Vec<ArrayRef>, Error> {
+    pub async fn read(
+        &self,
+        picked: &SelectedRows,
+        columns: &[usize],
+    ) -> Result<Vec<ArrayRef>, Error> {
         if columns.is_empty() {
             return Ok(Vec::new());
         }
-        let undecodable = |error| damaged(&self.segment, error);
+        let undecodable = |error| corrupt(&self.segment, error);
         let (arrow, rows) = (&self.footer.arrow, picked.rows());
         let mut decoder = ParquetPushDecoderBuilder::new_with_metadata(arrow.clone())
             .with_row_groups(vec![picked.group])
@@ -154,7 +158,10 @@ impl Reader {
             match decoder.try_decode().map_err(undecodable)? {
                 DecodeResult::NeedsData(ranges) => {
                     let blocks = self.blocks(&ranges, ahead).await?;
-                    let data = ranges.iter().map(|range| cut_out(&blocks, range)).collect();
+                    let data = ranges
+                        .iter()
+                        .map(|range| extract_range(&blocks, range))
+                        .collect();
                     decoder.push_ranges(ranges, data).map_err(undecodable)?;
                 }
                 DecodeResult::Data(batch) => batches.push(batch),
@@ -166,7 +173,7 @@ impl Reader {
             .and_then(|first| concat_batches(first.schema_ref(), &batches).ok());
         let whole = whole
             .filter(|batch| batch.num_rows() == rows)
-            .ok_or_else(|| damaged(&self.segment, "rows are missing"))?;
+            .ok_or_else(|| corrupt(&self.segment, "rows are missing"))?;
         // Columns are decoded in the order of the file.
         let decoded = Vec::from_iter(BTreeSet::from_iter(columns));
         let array =
@@ -183,7 +190,11 @@ impl Reader {
     ) -> Result<BTreeMap<usize, Bytes>, Error> {
         let mut blocks = BTreeMap::new();
         let mut missing: Vec<Range<usize>> = Vec::new();
-        for number in ranges.iter().flat_map(numbers_of).collect::<BTreeSet<_>>() {
+        for number in ranges
+            .iter()
+            .flat_map(block_numbers)
+            .collect::<BTreeSet<_>>()
+        {
             match (self.cache.block(&self.segment, number), missing.last_mut()) {
                 (Some(block), _) => drop(blocks.insert(number, block)),
                 (None, Some(run)) if number <= run.end => run.end = run.end.max(number + 1),
@@ -199,9 +210,9 @@ impl Reader {
                 (run.start * BLOCK_BYTES) as u64..end,
             ));
         }
-        let answers = try_join_all(requests).await?;
-        for (run, data) in missing.into_iter().zip(answers) {
-            let fetched = self.keep_blocks(run.start, &data)?;
+        let responses = try_join_all(requests).await?;
+        for (run, data) in missing.into_iter().zip(responses) {
+            let fetched = self.cache_blocks(run.start, &data)?;
             blocks.extend(run.zip(fetched));
         }
         Ok(blocks)
@@ -209,14 +220,15 @@ impl Reader {
 
     /// Verifies and caches blocks. Each block is copied, so that the cache does not retain a larger buffer than it
     /// accounts for.
-    fn keep_blocks(&self, first: usize, data: &[u8]) -> Result<Vec<Bytes>, Error> {
+    fn cache_blocks(&self, first: usize, data: &[u8]) -> Result<Vec<Bytes>, Error> {
         check_blocks(&self.segment, &self.footer.checksums[first..], data)?;
         let blocks: Vec<Bytes> = data
             .chunks(BLOCK_BYTES)
             .map(Bytes::copy_from_slice)
             .collect();
         for (number, block) in (first..).zip(&blocks) {
-            self.cache.keep_block(&self.segment, number, block.clone());
+            self.cache
+                .insert_block(&self.segment, number, block.clone());
         }
         Ok(blocks)
     }
@@ -226,7 +238,7 @@ impl Reader {
 pub async fn verify(storage: &Storage, segment: &Segment) -> Result<(), Error> {
     let (data, tail) = fetch_to_end(storage, segment, 0).await?;
     let (_, checksums) =
-        footer::parse(&tail, segment.bytes).map_err(|error| damaged(segment, error))?;
+        footer::parse(&tail, segment.bytes).map_err(|error| corrupt(segment, error))?;
     check_blocks(segment, &checksums, &data)
 }
 
@@ -238,7 +250,7 @@ async fn fetch_to_end(
 ) -> Result<(Bytes, Bytes), Error> {
     let mut data = fetch(storage, segment, start..segment.bytes).await?;
     let tail = data.split_off((data_bytes(segment) - start) as usize);
-    check_sum(segment, segment.tail_crc, &tail)?;
+    verify_checksum(segment, segment.tail_crc, &tail)?;
     Ok((data, tail))
 }
 
@@ -254,7 +266,7 @@ async fn fetch(storage: &Storage, segment: &Segment, range: Range<u64>) -> Resul
     }
     match found {
         Some(bytes) if bytes.len() as u64 == range.end - range.start => Ok(bytes),
-        Some(_) => Err(damaged(
+        Some(_) => Err(corrupt(
             segment,
             format!("it is shorter than {} bytes", segment.bytes),
         )),
@@ -272,20 +284,20 @@ fn data_bytes(segment: &Segment) -> u64 {
 fn check_blocks(segment: &Segment, checksums: &[u32], data: &[u8]) -> Result<(), Error> {
     data.chunks(BLOCK_BYTES)
         .zip(checksums)
-        .try_for_each(|(block, expected)| check_sum(segment, *expected, block))
+        .try_for_each(|(block, expected)| verify_checksum(segment, *expected, block))
 }
 
-fn check_sum(segment: &Segment, expected: u32, bytes: &[u8]) -> Result<(), Error> {
+fn verify_checksum(segment: &Segment, expected: u32, bytes: &[u8]) -> Result<(), Error> {
     match crc32c::crc32c(bytes) {
         found if found == expected => Ok(()),
-        found => Err(damaged(
+        found => Err(corrupt(
             segment,
             format!("checksum mismatch: found {found:08x}, expected {expected:08x}"),
         )),
     }
 }
 
-fn damaged(segment: &Segment, detail: impl ToString) -> Error {
+fn corrupt(segment: &Segment, detail: impl ToString) -> Error {
     Error::Damaged {
         storage: segment.place.storage.clone(),
         path: names::path(&segment.place, segment.name),
@@ -294,11 +306,11 @@ fn damaged(segment: &Segment, detail: impl ToString) -> Error {
 }
 
 /// Returns the numbers of the blocks that a byte range overlaps.
-fn numbers_of(range: &Range<u64>) -> Range<usize> {
+fn block_numbers(range: &Range<u64>) -> Range<usize> {
     range.start as usize / BLOCK_BYTES..(range.end as usize).div_ceil(BLOCK_BYTES)
 }
 
-fn cut_out(blocks: &BTreeMap<usize, Bytes>, range: &Range<u64>) -> Bytes {
+fn extract_range(blocks: &BTreeMap<usize, Bytes>, range: &Range<u64>) -> Bytes {
     let piece = |(number, block): (&usize, &Bytes)| {
         let within = |offset: u64| {
             (offset as usize)
@@ -308,7 +320,7 @@ fn cut_out(blocks: &BTreeMap<usize, Bytes>, range: &Range<u64>) -> Bytes {
         block.slice(within(range.start)..within(range.end))
     };
     match blocks
-        .range(numbers_of(range))
+        .range(block_numbers(range))
         .map(piece)
         .collect::<Vec<_>>()
         .as_slice()

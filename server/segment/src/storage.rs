@@ -12,7 +12,7 @@ use bytes::Bytes;
 use object_store::UpdateVersion;
 
 pub(crate) use bucket::Bucket;
-pub(crate) use filesystem::Folder;
+pub(crate) use filesystem::FilesystemBackend;
 pub use probe::{Probe, Warning};
 
 use crate::error::Error;
@@ -20,7 +20,7 @@ use crate::error::Error;
 /// The implementation behind a [`Storage`].
 pub(crate) enum Backend {
     /// A local directory. Its operations block the thread, as RocksDB reads do.
-    Folder(Folder),
+    Filesystem(FilesystemBackend),
     Bucket(Bucket),
 }
 
@@ -31,7 +31,7 @@ pub struct Storage {
 }
 
 /// The contents of a small file, with the version needed for a conditional write.
-pub(crate) struct Versioned {
+pub(crate) struct VersionedFile {
     pub bytes: Bytes,
     version: UpdateVersion,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Versioned {
 macro_rules! either {
     ($storage:ident.$method:ident($path:ident $(, $argument:expr)*)) => {
         match &$storage.backend {
-            Backend::Folder(folder) => folder.$method($path $(, $argument)*),
+            Backend::Filesystem(folder) => folder.$method($path $(, $argument)*),
             Backend::Bucket(bucket) => Box::pin(bucket.$method($path $(, $argument)*)).await,
         }
         .map_err(|cause| $storage.failure($path, &cause))
@@ -69,8 +69,8 @@ impl Storage {
     }
 
     /// Lists the files directly inside a directory. Reading rows never requires a listing.
-    pub async fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
-        either!(self.list(folder))
+    pub async fn list(&self, directory: &str) -> Result<Vec<String>, Error> {
+        either!(self.list(directory))
     }
 
     /// Reads a byte range. Returns fewer bytes if the file is too short, and `None` if it is missing.
@@ -83,7 +83,7 @@ impl Storage {
         Ok(self.get_versioned(path).await?.map(|file| file.bytes))
     }
 
-    pub(crate) async fn get_versioned(&self, path: &str) -> Result<Option<Versioned>, Error> {
+    pub(crate) async fn get_versioned(&self, path: &str) -> Result<Option<VersionedFile>, Error> {
         either!(self.get_versioned(path))
     }
 
@@ -92,7 +92,7 @@ impl Storage {
         &self,
         path: &str,
         bytes: Bytes,
-        seen: Option<&Versioned>,
+        seen: Option<&VersionedFile>,
     ) -> Result<bool, Error> {
         either!(self.put_if(path, &bytes, seen))
     }
@@ -100,7 +100,7 @@ impl Storage {
     /// Fails while a bucket's circuit breaker for writes is open after an outage.
     pub fn check_ready(&self) -> Result<(), Error> {
         match &self.backend {
-            Backend::Folder(_) => Ok(()),
+            Backend::Filesystem(_) => Ok(()),
             Backend::Bucket(bucket) => bucket
                 .check_ready()
                 .map_err(|cause| self.failure("new files", &cause)),
@@ -108,9 +108,9 @@ impl Storage {
     }
 
     /// Resets the circuit breakers, so that the next request is sent regardless of earlier failures.
-    pub fn forget_failures(&self) {
+    pub fn reset_circuit_breakers(&self) {
         if let Backend::Bucket(bucket) = &self.backend {
-            bucket.forget_failures();
+            bucket.reset_circuit_breakers();
         }
     }
 

@@ -14,11 +14,11 @@ use tokio::sync::watch;
 
 use crate::cache::Cache;
 use crate::error::Error;
-use crate::storage::{Backend, Bucket, Folder, Storage, client};
+use crate::storage::{Backend, Bucket, FilesystemBackend, Storage, client};
 use crate::{credentials, names, validate_storage};
 
 /// The time that requests get at shutdown. It is enough to write the last manifests and release a lease.
-const CLOSING_TIME: Duration = Duration::from_millis(1_500);
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(1_500);
 
 /// The options for accessing storages.
 pub struct FileOptions {
@@ -51,27 +51,27 @@ impl Default for FileOptions {
 }
 
 /// The storages of a server. Each is opened on first use.
-pub struct Files {
+pub struct StorageRegistry {
     options: FileOptions,
     cache: Arc<Cache>,
     local: Arc<Storage>,
-    opened: Mutex<BTreeMap<String, Opened>>,
+    opened: Mutex<BTreeMap<String, OpenStorage>>,
     closing: watch::Sender<Option<Instant>>,
 }
 
 /// An open storage, with the revision of the definition that it was opened from.
-struct Opened {
+struct OpenStorage {
     created_at: Timestamp,
     revision: u32,
     storage: Arc<Storage>,
 }
 
-impl Files {
+impl StorageRegistry {
     #[must_use]
     pub fn new(options: FileOptions) -> Self {
         let closing = watch::Sender::new(None);
         let backend = match options.local.clone() {
-            Some(root) => Backend::Folder(Folder {
+            Some(root) => Backend::Filesystem(FilesystemBackend {
                 root,
                 before_change: options.before_change,
             }),
@@ -100,7 +100,7 @@ impl Files {
     }
 
     #[must_use]
-    pub fn local_folder(&self) -> Option<&Path> {
+    pub fn local_directory(&self) -> Option<&Path> {
         self.options.local.as_deref()
     }
 
@@ -124,7 +124,7 @@ impl Files {
         });
         opened.insert(
             def.id.clone(),
-            Opened {
+            OpenStorage {
                 created_at,
                 revision,
                 storage: Arc::clone(&storage),
@@ -134,7 +134,7 @@ impl Files {
     }
 
     /// Validates a new or changed definition, and stores any new credentials in it, encrypted. Sends no request.
-    pub fn admit(
+    pub fn prepare_definition(
         &self,
         def: &mut StorageDef,
         new_credentials: Option<&str>,
@@ -142,11 +142,13 @@ impl Files {
     ) -> Result<(), Error> {
         names::check_templates(&def.templates)?;
         match def.kind {
-            StorageKind::Filesystem => validate_storage::check_folder(def, self.local_folder())?,
+            StorageKind::Filesystem => {
+                validate_storage::check_filesystem(def, self.local_directory())?
+            }
             _ => validate_storage::check_bucket(def)?,
         }
         for other in existing.iter().filter(|other| other.id != def.id) {
-            validate_storage::check_apart(def, other)?;
+            validate_storage::check_no_overlap(def, other)?;
         }
         if let Some(json) = new_credentials {
             def.sealed_credentials = Some(credentials::seal(&self.options.secret, def, json)?);
@@ -163,7 +165,7 @@ impl Files {
     /// Sets a short deadline for all requests to buckets, including those in flight.
     pub fn close(&self) {
         self.closing
-            .send_replace(Some(Instant::now() + CLOSING_TIME));
+            .send_replace(Some(Instant::now() + SHUTDOWN_GRACE));
     }
 
     pub(crate) fn cache(&self) -> &Arc<Cache> {
@@ -177,7 +179,7 @@ impl Files {
             .map(|sealed| credentials::unseal(&options.secret, def, sealed))
             .transpose()?;
         if def.kind == StorageKind::Filesystem {
-            return Ok(Backend::Folder(Folder {
+            return Ok(Backend::Filesystem(FilesystemBackend {
                 root: PathBuf::from(&def.base),
                 before_change: options.before_change,
             }));

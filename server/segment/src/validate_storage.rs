@@ -19,7 +19,7 @@ fn require(holds: bool, rule: &str) -> Result<(), Error> {
 
 /// Validates a filesystem storage. A storage deletes files that look like its own, so a new one needs a dedicated
 /// directory.
-pub(crate) fn check_folder(def: &StorageDef, local: Option<&Path>) -> Result<(), Error> {
+pub(crate) fn check_filesystem(def: &StorageDef, local: Option<&Path>) -> Result<(), Error> {
     require(
         def.config == BucketConfig::default(),
         "a filesystem storage does not take REGION or CONFIG",
@@ -55,7 +55,7 @@ pub(crate) fn check_folder(def: &StorageDef, local: Option<&Path>) -> Result<(),
 }
 
 /// Checks that two storages do not overlap, because each would delete the other's files.
-pub(crate) fn check_apart(def: &StorageDef, other: &StorageDef) -> Result<(), Error> {
+pub(crate) fn check_no_overlap(def: &StorageDef, other: &StorageDef) -> Result<(), Error> {
     let top = |def: &StorageDef| match def.kind {
         StorageKind::Filesystem => resolved(Path::new(&def.base)),
         _ => Path::new(&def.base).join(def.config.prefix.as_deref().unwrap_or_default()),
@@ -175,7 +175,7 @@ mod tests {
 
     /// Only validates strings, and opens no connection.
     #[test]
-    fn an_endpoint_is_a_plain_url_outside_of_link_local_networks() {
+    fn an_endpoint_must_be_a_plain_url_outside_link_local_networks() {
         let check = |endpoint| check_endpoint(endpoint, &BucketConfig::default());
         for endpoint in [
             "https://s3.example.com",

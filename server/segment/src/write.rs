@@ -31,7 +31,7 @@ const PAGE_BYTES_MAX: usize = 64 << 10;
 const DICTIONARY_BYTES_MAX: usize = 16 << 10;
 
 /// The page limits are checked after this many values.
-const VALUES_AT_ONCE: usize = 128;
+const WRITE_BATCH_VALUES: usize = 128;
 
 const BOUND_BYTES_MAX: usize = 32;
 const ZSTD_LEVEL: i32 = 3;
@@ -53,7 +53,7 @@ pub struct Writer {
 }
 
 /// A finished segment file, with the metadata that the database records for it.
-pub struct Written {
+pub struct EncodedSegment {
     pub bytes: Bytes,
     pub rows: u64,
     pub tail_bytes: u64,
@@ -100,7 +100,7 @@ impl Writer {
     }
 
     /// Finishes the file. Returns `None` if no rows were appended.
-    pub fn finish(mut self) -> Result<Option<Written>, Error> {
+    pub fn finish(mut self) -> Result<Option<EncodedSegment>, Error> {
         if self.rows == 0 {
             return Ok(None);
         }
@@ -113,7 +113,7 @@ impl Writer {
         let bytes = Bytes::from(std::mem::take(self.parquet.inner_mut()));
         let fields = self.schema.fields().iter().enumerate();
         let bounds = fields.map(|(index, field)| bounds(&metadata, index, field));
-        Ok(Some(Written {
+        Ok(Some(EncodedSegment {
             rows: self.rows,
             tail_bytes: (bytes.len() - data_bytes) as u64,
             tail_crc: crc32c::crc32c(&bytes[data_bytes..]),
@@ -131,7 +131,7 @@ fn properties(schema: &SchemaRef) -> Result<WriterProperties, ParquetError> {
         .set_data_page_row_count_limit(PAGE_ROWS_MAX)
         .set_data_page_size_limit(PAGE_BYTES_MAX)
         .set_dictionary_page_size_limit(DICTIONARY_BYTES_MAX)
-        .set_write_batch_size(VALUES_AT_ONCE)
+        .set_write_batch_size(WRITE_BATCH_VALUES)
         .set_statistics_truncate_length(Some(BOUND_BYTES_MAX))
         .set_column_index_truncate_length(Some(BOUND_BYTES_MAX));
     for field in schema.fields() {

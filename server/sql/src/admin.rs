@@ -9,7 +9,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
 use crate::statement::{AlterUser, CreateUser, NewAuthentication, Statement};
-use crate::token_reader::Input;
+use crate::token_reader::TokenReader;
 
 /// Replaces each parameter with a string literal in statements about users, API keys, saved queries and topic messages.
 pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) -> Result<(), Error> {
@@ -50,8 +50,8 @@ pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) ->
 }
 
 /// Parses the rest of `CREATE USER`.
-pub(crate) fn create_user(input: &mut Input<'_>) -> Result<Statement, Error> {
-    input.hide();
+pub(crate) fn create_user(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    input.redact_errors();
     if input.is("IF NOT EXISTS") {
         return Err(Error::unsupported("IF NOT EXISTS in CREATE USER"));
     }
@@ -85,7 +85,7 @@ pub(crate) fn create_user(input: &mut Input<'_>) -> Result<Statement, Error> {
     }))
 }
 
-fn authentication(input: &mut Input<'_>) -> Result<NewAuthentication, Error> {
+fn authentication(input: &mut TokenReader<'_>) -> Result<NewAuthentication, Error> {
     if input.eat("PASSWORD") {
         Ok(NewAuthentication::Password(input.string("a password")?))
     } else if input.eat("OAUTH") {
@@ -100,7 +100,7 @@ fn authentication(input: &mut Input<'_>) -> Result<NewAuthentication, Error> {
     }
 }
 
-fn read_identity(input: &mut Input<'_>) -> Result<String, Error> {
+fn read_identity(input: &mut TokenReader<'_>) -> Result<String, Error> {
     let identity = input.string("an identity")?;
     match serde_json::from_str(&identity) {
         Ok(Json::Object(_)) => Ok(identity),
@@ -110,7 +110,7 @@ fn read_identity(input: &mut Input<'_>) -> Result<String, Error> {
     }
 }
 
-fn read_role(input: &mut Input<'_>) -> Result<Role, Error> {
+fn read_role(input: &mut TokenReader<'_>) -> Result<Role, Error> {
     let expected = "a role: user, service, dba or system";
     let name = match input.token() {
         Token::SingleQuotedString(name) => name,
@@ -123,7 +123,7 @@ fn read_role(input: &mut Input<'_>) -> Result<Role, Error> {
     Ok(role)
 }
 
-fn read_impersonation(input: &mut Input<'_>) -> Option<Impersonation> {
+fn read_impersonation(input: &mut TokenReader<'_>) -> Option<Impersonation> {
     if input.eat("ALLOW IMPERSONATION") {
         Some(Impersonation::Allowed)
     } else {
@@ -133,15 +133,15 @@ fn read_impersonation(input: &mut Input<'_>) -> Option<Impersonation> {
     }
 }
 
-fn read_email(input: &mut Input<'_>) -> Result<String, Error> {
+fn read_email(input: &mut TokenReader<'_>) -> Result<String, Error> {
     // RFC 5321.
     const EMAIL_BYTES_MAX: usize = 254;
     let email = input.string("an e-mail address")?;
     let has_parts = email
         .split_once('@')
         .is_some_and(|(name, host)| !name.is_empty() && !host.is_empty());
-    let is_sound = has_parts && !email.chars().any(|c| c.is_control() || c.is_whitespace());
-    if is_sound && email.len() <= EMAIL_BYTES_MAX {
+    let is_valid = has_parts && !email.chars().any(|c| c.is_control() || c.is_whitespace());
+    if is_valid && email.len() <= EMAIL_BYTES_MAX {
         Ok(email)
     } else {
         Err(Error::invalid("invalid e-mail address"))
@@ -149,8 +149,8 @@ fn read_email(input: &mut Input<'_>) -> Result<String, Error> {
 }
 
 /// Parses the rest of `ALTER USER`.
-pub(crate) fn alter_user(input: &mut Input<'_>) -> Result<Statement, Error> {
-    input.hide();
+pub(crate) fn alter_user(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    input.redact_errors();
     let user = input.user()?;
     if let Some(setting) = read_impersonation(input) {
         let change = AlterUser::Impersonation(setting);
@@ -177,7 +177,7 @@ pub(crate) fn alter_user(input: &mut Input<'_>) -> Result<Statement, Error> {
 }
 
 /// Parses the rest of `DROP USER`.
-pub(crate) fn drop_user(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn drop_user(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let if_exists = input.if_exists();
     Ok(Statement::DropUser {
         user: input.user()?,
@@ -186,7 +186,7 @@ pub(crate) fn drop_user(input: &mut Input<'_>) -> Result<Statement, Error> {
 }
 
 /// Parses the rest of `SHOW`.
-pub(crate) fn show(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn show(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if input.eat("NAMESPACES") {
         Ok(Statement::ShowNamespaces)
     } else if input.eat("TABLES") {
@@ -211,7 +211,7 @@ pub(crate) fn show(input: &mut Input<'_>) -> Result<Statement, Error> {
 }
 
 /// Parses `[NAMESPACE] ns`.
-pub(crate) fn namespace_name(input: &mut Input<'_>) -> Result<String, Error> {
+pub(crate) fn namespace_name(input: &mut TokenReader<'_>) -> Result<String, Error> {
     if matches!(input.parser.peek_nth_token_ref(1).token, Token::Word(_)) {
         input.eat("NAMESPACE");
     }
@@ -219,7 +219,7 @@ pub(crate) fn namespace_name(input: &mut Input<'_>) -> Result<String, Error> {
 }
 
 /// Parses the rest of `DESCRIBE` or `DESC`.
-pub(crate) fn describe(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn describe(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if matches!(input.parser.peek_nth_token_ref(1).token, Token::Word(_))
         && !input.is("TABLE HISTORY")
     {
@@ -233,14 +233,14 @@ pub(crate) fn describe(input: &mut Input<'_>) -> Result<Statement, Error> {
 }
 
 /// Parses the rest of `KILL LIVE QUERY`.
-pub(crate) fn kill_live_query(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn kill_live_query(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     Ok(Statement::KillLiveQuery {
         id: input.string("the id of a live query")?,
     })
 }
 
 /// Skips the rest of a statement that this server does not implement, and returns [`Statement::Unsupported`].
-pub(crate) fn unsupported(input: &mut Input<'_>, what: &str) -> Result<Statement, Error> {
+pub(crate) fn unsupported(input: &mut TokenReader<'_>, what: &str) -> Result<Statement, Error> {
     while !input.is_at_end() {
         input.parser.advance_token();
     }
@@ -250,7 +250,9 @@ pub(crate) fn unsupported(input: &mut Input<'_>, what: &str) -> Result<Statement
 }
 
 /// Recognizes KalamDB statements that are not implemented yet. Returns `None` for any other statement.
-pub(crate) fn unbuilt(input: &mut Input<'_>) -> Option<Result<Statement, Error>> {
+pub(crate) fn unimplemented_statement(
+    input: &mut TokenReader<'_>,
+) -> Option<Result<Statement, Error>> {
     const FORMS: [&str; 13] = [
         "BACKUP DATABASE",
         "RESTORE DATABASE",
@@ -271,7 +273,7 @@ pub(crate) fn unbuilt(input: &mut Input<'_>) -> Option<Result<Statement, Error>>
 }
 
 /// Rejects statements from earlier KalamDB versions, with a hint that names the replacement.
-pub(crate) fn refuse_replaced(input: &Input<'_>) -> Result<(), Error> {
+pub(crate) fn reject_obsolete(input: &TokenReader<'_>) -> Result<(), Error> {
     let replaced = |what, hint| Err(Error::Replaced { what, hint });
     if input.is("CLUSTER PURGE") {
         return replaced(
@@ -295,7 +297,7 @@ pub(crate) fn refuse_replaced(input: &Input<'_>) -> Result<(), Error> {
 }
 
 /// The first keywords of other databases' statements. They fail with UNSUPPORTED instead of a syntax error.
-pub(crate) const FOREIGN: [&str; 48] = [
+pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 48] = [
     "ANALYZE",
     "ATTACH",
     "CALL",

@@ -5,7 +5,7 @@ use kalam_model::{ApiKey, Timestamp};
 use crate::coerce::time::parse_date_time;
 use crate::error::Error;
 use crate::statement::IfExists;
-use crate::token_reader::Input;
+use crate::token_reader::TokenReader;
 
 const NAME_BYTES_MAX: usize = 128;
 
@@ -25,7 +25,7 @@ pub enum ApiKeyStatement {
 }
 
 /// Parses an API key statement. Returns `None` for any other statement.
-pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<ApiKeyStatement>, Error> {
+pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<ApiKeyStatement>, Error> {
     Ok(Some(if input.eat("CREATE API KEY") {
         let name = name(input)?;
         input.expect("FOR")?;
@@ -46,7 +46,7 @@ pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<ApiKeyStatement>
     }))
 }
 
-fn name(input: &mut Input<'_>) -> Result<String, Error> {
+fn name(input: &mut TokenReader<'_>) -> Result<String, Error> {
     let name = input.string("the name of a key")?;
     // Names appear in results and in the audit log, so a secret key must not be accepted as a name.
     if name.starts_with(ApiKey::PREFIX) {
@@ -63,7 +63,7 @@ fn name(input: &mut Input<'_>) -> Result<String, Error> {
     Ok(name)
 }
 
-fn time(input: &mut Input<'_>) -> Result<Timestamp, Error> {
+fn time(input: &mut TokenReader<'_>) -> Result<Timestamp, Error> {
     let time = parse_date_time(&input.string("a time")?).ok_or_else(|| {
         Error::invalid("EXPIRES takes a time such as '2030-01-31' or '2030-01-31T12:00:00Z'")
     })?;

@@ -15,7 +15,7 @@ use crate::tokenize::PARAMETERS_MAX;
 
 /// The SQL text and parameters of a request after its array parameters have been expanded.
 #[derive(Debug)]
-pub struct Spread {
+pub struct ExpandedSql {
     pub sql: String,
     /// The original parameters, followed by the array elements.
     pub params: Vec<Json>,
@@ -24,7 +24,7 @@ pub struct Spread {
 }
 
 /// One occurrence of `= ANY($n)` or `<> ALL($n)` in the SQL text.
-struct Comparison<'a> {
+struct ArrayComparison<'a> {
     is_negated: bool,
     number: usize,
     /// The element type of a cast such as `$1::BIGINT[]`.
@@ -35,7 +35,7 @@ struct Comparison<'a> {
 
 /// Expands the array parameters of `sql`. Returns `None` if there is nothing to expand, or if the number of parameters
 /// is wrong, which the caller reports.
-pub fn spread_arrays(sql: &str, params: &[Json]) -> Result<Option<Spread>, Error> {
+pub fn expand_array_params(sql: &str, params: &[Json]) -> Result<Option<ExpandedSql>, Error> {
     if !params.iter().any(Json::is_array) {
         return Ok(None);
     }
@@ -45,7 +45,7 @@ pub fn spread_arrays(sql: &str, params: &[Json]) -> Result<Option<Spread>, Error
     {
         return Ok(None);
     }
-    let mut spread = Spread {
+    let mut expanded = ExpandedSql {
         sql: String::new(),
         params: params.to_vec(),
         elements: BTreeMap::new(),
@@ -53,13 +53,13 @@ pub fn spread_arrays(sql: &str, params: &[Json]) -> Result<Option<Spread>, Error
     let (mut at, mut copied, mut used_whole) = (0, 0, BTreeSet::new());
     while at < code.len() {
         // The `=` may be the second character of `<=`, `>=` or `!=`.
-        let comparison = Comparison::read(&code[at..])
+        let comparison = ArrayComparison::read(&code[at..])
             .filter(|_| at > 0 && !matches!(code[at - 1], "<" | ">" | "!"));
         if let Some(comparison) = comparison
             && let Some(array) = params[comparison.number - 1].as_array()
         {
-            spread.sql.push_str(&sql[copied..starts[at]]);
-            spread.write(&comparison, array, sql.len() + CODE_BYTES_MAX)?;
+            expanded.sql.push_str(&sql[copied..starts[at]]);
+            expanded.write(&comparison, array, sql.len() + CODE_BYTES_MAX)?;
             at += comparison.pieces;
             copied = starts[at - 1] + 1;
         } else {
@@ -67,15 +67,15 @@ pub fn spread_arrays(sql: &str, params: &[Json]) -> Result<Option<Spread>, Error
             at += 1;
         }
     }
-    spread.sql.push_str(&sql[copied..]);
-    for number in spread
+    expanded.sql.push_str(&sql[copied..]);
+    for number in expanded
         .elements
         .keys()
         .filter(|number| !used_whole.contains(number))
     {
-        spread.params[number - 1] = Json::Null;
+        expanded.params[number - 1] = Json::Null;
     }
-    Ok((copied > 0).then_some(spread))
+    Ok((copied > 0).then_some(expanded))
 }
 
 /// Returns the byte offsets and the text of all pieces other than whitespace and comments.
@@ -97,7 +97,7 @@ fn is_all(word: &str) -> bool {
     word.eq_ignore_ascii_case("ALL")
 }
 
-impl<'a> Comparison<'a> {
+impl<'a> ArrayComparison<'a> {
     fn read(code: &[&'a str]) -> Option<Self> {
         let (is_negated, inside) = match code {
             ["=", word, "(", inside @ ..] if is_any(word) => (false, inside),
@@ -122,10 +122,10 @@ impl<'a> Comparison<'a> {
     }
 }
 
-impl Spread {
+impl ExpandedSql {
     fn write(
         &mut self,
-        comparison: &Comparison<'_>,
+        comparison: &ArrayComparison<'_>,
         array: &[Json],
         bytes_max: usize,
     ) -> Result<(), Error> {
@@ -171,7 +171,7 @@ impl Spread {
 
     /// Maps a parameter number back to the one that the client used. An element maps to the number of its array.
     #[must_use]
-    pub fn given_number(&self, number: usize) -> usize {
+    pub fn original_number(&self, number: usize) -> usize {
         self.elements
             .iter()
             .find(|(_, elements)| elements.contains(&number))

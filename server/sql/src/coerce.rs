@@ -30,7 +30,7 @@ use crate::eval::cast::{decimal_of_float, invalid};
 
 pub(crate) mod time;
 
-use time::{DAY_MICROS, Form, parse_date, parse_date_time, parse_time};
+use time::{DAY_MICROS, TimePrecision, parse_date, parse_date_time, parse_time};
 
 /// 2^53: up to this magnitude, integers and DOUBLE values convert to each other exactly.
 const DOUBLE_EXACT_MAX: f64 = 9_007_199_254_740_992.0;
@@ -74,14 +74,14 @@ fn to_type(value: Value, target: DataType) -> Result<Value, Error> {
     match target {
         DataType::Boolean => match value {
             Value::Boolean(_) => Ok(value),
-            other => Err(unfit(&other, target)),
+            other => Err(type_mismatch(&other, target)),
         },
         DataType::SmallInt => to_integer(&value, target).map(Value::SmallInt),
         DataType::Int => to_integer(&value, target).map(Value::Int),
         DataType::BigInt => to_integer(&value, target).map(Value::BigInt),
         DataType::Float => to_float(&value).map(Value::Float),
         DataType::Double => {
-            to_double(&value, target).map(|number| Value::Double(canonical(number)))
+            to_double(&value, target).map(|number| Value::Double(normalize_f64(number)))
         }
         DataType::Decimal { precision, scale } => {
             to_decimal(&value, precision, scale).map(Value::Decimal)
@@ -89,7 +89,7 @@ fn to_type(value: Value, target: DataType) -> Result<Value, Error> {
         DataType::Text => match value {
             Value::Text(text) | Value::Json(text) => Ok(Value::Text(text)),
             Value::Uuid(_) => crate::eval::cast::to_text(&value).map(Value::Text),
-            other => Err(unfit(&other, target)),
+            other => Err(type_mismatch(&other, target)),
         },
         DataType::Timestamp | DataType::DateTime | DataType::Date | DataType::Time => {
             to_time(&value, target)
@@ -97,7 +97,7 @@ fn to_type(value: Value, target: DataType) -> Result<Value, Error> {
         DataType::Json => match value {
             Value::Json(_) => Ok(value),
             Value::Text(text) => check_json(&text).map(|()| Value::Json(text)),
-            other => Err(unfit(&other, target)),
+            other => Err(type_mismatch(&other, target)),
         },
         DataType::Bytes => to_bytes(value),
         DataType::Uuid => match value {
@@ -105,21 +105,21 @@ fn to_type(value: Value, target: DataType) -> Result<Value, Error> {
             Value::Text(text) => parse_uuid(&text)
                 .map(Value::Uuid)
                 .ok_or_else(|| invalid(&text, target)),
-            other => Err(unfit(&other, target)),
+            other => Err(type_mismatch(&other, target)),
         },
         DataType::Embedding(length) => match value {
             Value::Embedding(floats) if floats.len() == length as usize => Ok(Value::Embedding(
-                floats.into_iter().map(canonical_single).collect(),
+                floats.into_iter().map(normalize_f32).collect(),
             )),
             Value::Text(text) | Value::Json(text) => {
                 embedding_from_json(&text, length).map(Value::Embedding)
             }
-            other => Err(unfit(&other, target)),
+            other => Err(type_mismatch(&other, target)),
         },
     }
 }
 
-fn unfit(value: &Value, target: DataType) -> Error {
+fn type_mismatch(value: &Value, target: DataType) -> Error {
     match value.data_type() {
         // Every numeric literal arrives as a DECIMAL of maximum precision, so naming that type would mislead.
         Some(DataType::Decimal { .. }) => Error::Type {
@@ -145,7 +145,7 @@ fn to_integer<T: TryFrom<i64>>(value: &Value, target: DataType) -> Result<T, Err
         Value::Float(number) => integral(f64::from(*number)).ok_or_else(out_of_range)?,
         Value::Double(number) => integral(*number).ok_or_else(out_of_range)?,
         Value::Text(text) => text.parse().map_err(|_| invalid(text, target))?,
-        other => return Err(unfit(other, target)),
+        other => return Err(type_mismatch(other, target)),
     };
     T::try_from(number).map_err(|_| out_of_range())
 }
@@ -184,7 +184,7 @@ fn to_double(value: &Value, target: DataType) -> Result<f64, Error> {
                 _ => Err(invalid(text, target)),
             }
         }
-        other => Err(unfit(other, target)),
+        other => Err(type_mismatch(other, target)),
     }
 }
 
@@ -203,11 +203,11 @@ fn to_float(value: &Value) -> Result<f32, Error> {
     if lost || (narrowed.is_infinite() && wide.is_finite()) {
         return Err(out_of_range);
     }
-    Ok(canonical_single(narrowed))
+    Ok(normalize_f32(narrowed))
 }
 
 /// Normalizes NaN and negative zero. Equal values then have equal bits, so they group, join and sort together.
-pub(crate) fn canonical(number: f64) -> f64 {
+pub(crate) fn normalize_f64(number: f64) -> f64 {
     if number.is_nan() {
         f64::NAN
     } else {
@@ -215,7 +215,7 @@ pub(crate) fn canonical(number: f64) -> f64 {
     }
 }
 
-pub(crate) fn canonical_single(number: f32) -> f32 {
+pub(crate) fn normalize_f32(number: f32) -> f32 {
     if number.is_nan() {
         f32::NAN
     } else {
@@ -233,7 +233,7 @@ fn to_decimal(value: &Value, precision: u8, scale: u8) -> Result<Decimal, Error>
         Value::Float(number) => decimal_of_float(number, target)?,
         Value::Double(number) => Decimal::from_double(*number)?,
         Value::Text(text) => text.parse().map_err(|_| invalid(text, target))?,
-        other => return Err(unfit(other, target)),
+        other => return Err(type_mismatch(other, target)),
     };
     Ok(number.rescale(precision, scale)?)
 }
@@ -267,7 +267,7 @@ fn to_time(value: &Value, target: DataType) -> Result<Value, Error> {
             return Ok(value.clone());
         }
         (Value::Text(text), _) => text,
-        (other, _) => return Err(unfit(other, target)),
+        (other, _) => return Err(type_mismatch(other, target)),
     };
     time_from_text(text, target)
 }
@@ -277,10 +277,11 @@ pub(crate) fn time_from_text(text: &str, target: DataType) -> Result<Value, Erro
     let value = match target {
         DataType::Date => parse_date(text).map(Value::Date),
         DataType::Time => parse_time(text)
-            .filter(|time| time.form != Form::Finer)
+            .filter(|time| time.form != TimePrecision::SubMicrosecond)
             .map(|time| Value::Time(time.micros)),
         _ => {
-            let time = parse_date_time(text).filter(|time| time.form != Form::Finer);
+            let time =
+                parse_date_time(text).filter(|time| time.form != TimePrecision::SubMicrosecond);
             match target {
                 DataType::Timestamp => time
                     .filter(|time| matches!(time.offset_seconds, None | Some(0)))
@@ -306,7 +307,7 @@ fn to_bytes(value: Value) -> Result<Value, Error> {
             message: "a value of type TEXT cannot be assigned to BYTES".to_owned(),
             hint: Some("write bytes as X'00ff', or pass them as a parameter"),
         }),
-        other => Err(unfit(&other, DataType::Bytes)),
+        other => Err(type_mismatch(&other, DataType::Bytes)),
     }
 }
 
@@ -320,7 +321,7 @@ pub fn check_json(text: &str) -> Result<(), Error> {
 pub(crate) fn embedding_from_json(text: &str, length: u32) -> Result<Vec<f32>, Error> {
     let target = DataType::Embedding(length);
     match value_from_cell(&serde_json::Value::String(text.to_owned()), target) {
-        Ok(Value::Embedding(floats)) => Ok(floats.into_iter().map(canonical_single).collect()),
+        Ok(Value::Embedding(floats)) => Ok(floats.into_iter().map(normalize_f32).collect()),
         _ => Err(invalid(text, target)),
     }
 }

@@ -3,34 +3,34 @@
 use std::cmp::Ordering;
 
 use kalam_link_core::{DataType, Value};
-use kalam_model::{Allowed, Restriction, TableDef};
+use kalam_model::{AllowedValues, Restriction, TableDef};
 
 use crate::eval::Context;
 use crate::eval::compare::compare;
-use crate::eval::scan_budget::Effort;
-use crate::expr::{Comparison, Letters, Node, RowValues, Typed};
+use crate::eval::scan_budget::ScanBudget;
+use crate::expr::{CaseSensitivity, Comparison, Node, RowValues, TypedNode};
 use crate::point_filter::{KeyPart, equal_key};
 
 /// Returns the restrictions that `filter` places on the columns of `table`, which must be the leading columns of the
 /// filtered rows.
-pub(crate) fn restrictions(filter: &Typed, table: &TableDef) -> Vec<Restriction> {
-    Reader {
+pub(crate) fn restrictions(filter: &TypedNode, table: &TableDef) -> Vec<Restriction> {
+    RestrictionExtractor {
         table,
-        effort: Effort::new(Effort::TINY),
+        effort: ScanBudget::new(ScanBudget::TINY),
     }
     .condition(filter)
 }
 
 /// A visitor that collects the restrictions of one filter.
-struct Reader<'a> {
+struct RestrictionExtractor<'a> {
     table: &'a TableDef,
     /// The budget shared by all constants in the filter.
-    effort: Effort,
+    effort: ScanBudget,
 }
 
-impl Reader<'_> {
-    fn condition(&self, condition: &Typed) -> Vec<Restriction> {
-        let is = |input, value| self.restrict(input, |_| Some(Allowed::only(value)));
+impl RestrictionExtractor<'_> {
+    fn condition(&self, condition: &TypedNode) -> Vec<Restriction> {
+        let is = |input, value| self.restrict(input, |_| Some(AllowedValues::only(value)));
         match &condition.node {
             Node::And(operands) => operands
                 .iter()
@@ -45,7 +45,7 @@ impl Reader<'_> {
             Node::Is { input, truth } => is(input, truth.map_or(Value::Null, Value::Boolean)),
             Node::IsNull(input) => is(input, Value::Null),
             Node::Not(input) => match &input.node {
-                Node::IsNull(input) => self.restrict(input, |_| Some(Allowed::NotNull)),
+                Node::IsNull(input) => self.restrict(input, |_| Some(AllowedValues::NotNull)),
                 _ => is(input, Value::Boolean(false)),
             },
             Node::Compare { operator, operands } => match &**operands {
@@ -66,11 +66,11 @@ impl Reader<'_> {
             Node::Like {
                 operands,
                 escape,
-                letters: Letters::Exact,
+                letters: CaseSensitivity::Sensitive,
             } => self.restrict(&operands[0], |data_type| {
                 match (data_type, self.constant(&operands[1])) {
                     (DataType::Text, Some(Value::Text(pattern))) => {
-                        Allowed::like(&pattern, *escape)
+                        AllowedValues::like(&pattern, *escape)
                     }
                     _ => Vec::new(),
                 }
@@ -80,9 +80,9 @@ impl Reader<'_> {
     }
 
     /// Restricts `input` to the values that `allowed` returns for its type. Returns nothing unless `input` is a column.
-    fn restrict<A: IntoIterator<Item = Allowed>>(
+    fn restrict<A: IntoIterator<Item = AllowedValues>>(
         &self,
-        input: &Typed,
+        input: &TypedNode,
         allowed: impl FnOnce(DataType) -> A,
     ) -> Vec<Restriction> {
         let width = self.table.columns.len();
@@ -93,32 +93,37 @@ impl Reader<'_> {
         }
     }
 
-    fn comparison(&self, input: &Typed, operator: Comparison, other: &Typed) -> Vec<Restriction> {
+    fn comparison(
+        &self,
+        input: &TypedNode,
+        operator: Comparison,
+        other: &TypedNode,
+    ) -> Vec<Restriction> {
         self.restrict(input, |data_type| match operator {
             Comparison::Equal => self.one_of(std::slice::from_ref(other), data_type),
             Comparison::NotEqual => None,
-            Comparison::Less => self.bound(other, data_type).map(Allowed::Below),
-            Comparison::LessOrEqual => self.bound(other, data_type).map(Allowed::AtMost),
-            Comparison::Greater => self.bound(other, data_type).map(Allowed::Above),
-            Comparison::GreaterOrEqual => self.bound(other, data_type).map(Allowed::AtLeast),
+            Comparison::Less => self.bound(other, data_type).map(AllowedValues::Below),
+            Comparison::LessOrEqual => self.bound(other, data_type).map(AllowedValues::AtMost),
+            Comparison::Greater => self.bound(other, data_type).map(AllowedValues::Above),
+            Comparison::GreaterOrEqual => self.bound(other, data_type).map(AllowedValues::AtLeast),
         })
     }
 
-    fn one_of(&self, list: &[Typed], data_type: DataType) -> Option<Allowed> {
+    fn one_of(&self, list: &[TypedNode], data_type: DataType) -> Option<AllowedValues> {
         let mut values = Vec::with_capacity(list.len());
         for item in list {
             match equal_key(self.constant(item)?, data_type) {
                 KeyPart::Equals(value) => values.push(value),
                 KeyPart::Never => {}
-                KeyPart::Unsure => return None,
+                KeyPart::NeedsScan => return None,
             }
         }
-        Some(Allowed::OneOf(values))
+        Some(AllowedValues::OneOf(values))
     }
 
     /// Returns `other` as a range bound for a column of `data_type`. A UUID is compared with a string as text, so an
     /// upper-case UUID string is not a valid bound.
-    fn bound(&self, other: &Typed, data_type: DataType) -> Option<Value> {
+    fn bound(&self, other: &TypedNode, data_type: DataType) -> Option<Value> {
         let constant = self.constant(other)?;
         let KeyPart::Equals(value) = equal_key(constant.clone(), data_type) else {
             return None;
@@ -126,7 +131,7 @@ impl Reader<'_> {
         (compare(&value, &constant) == Ok(Some(Ordering::Equal))).then_some(value)
     }
 
-    fn constant(&self, expr: &Typed) -> Option<Value> {
+    fn constant(&self, expr: &TypedNode) -> Option<Value> {
         if expr.reads_row() {
             return None;
         }

@@ -13,19 +13,19 @@ use sqlparser::tokenizer::Token;
 use crate::dialect::call;
 use crate::error::Error;
 use crate::options;
-use crate::parse::{check_query_rereadable, check_rereadable};
+use crate::parse::{check_query_round_trip, check_round_trip};
 use crate::query_allowlist::{check_constant, check_query, check_stored};
 use crate::statement::{
     AlterTable, CreateTable, CreateView, IfExists, NewColumn, NewOptions, Statement, TableRef,
 };
-use crate::token_reader::Input;
+use crate::token_reader::TokenReader;
 use crate::types::column_type;
 
 /// The maximum number of columns in a table.
 pub const COLUMNS_MAX: usize = 1_000;
 
 /// Parses the rest of `CREATE NAMESPACE`.
-pub(crate) fn create_namespace(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn create_namespace(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let if_exists = input.if_not_exists();
     let name = input.name("the name of a namespace")?;
     Namespace::new_for_user(&name)?;
@@ -33,7 +33,7 @@ pub(crate) fn create_namespace(input: &mut Input<'_>) -> Result<Statement, Error
 }
 
 /// Parses the rest of `ALTER NAMESPACE`.
-pub(crate) fn alter_namespace(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn alter_namespace(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let name = input.name("the name of a namespace")?;
     input.expect("SET")?;
     if input.is("OPTIONS") {
@@ -54,7 +54,7 @@ pub(crate) fn alter_namespace(input: &mut Input<'_>) -> Result<Statement, Error>
 }
 
 /// Parses the rest of `DROP NAMESPACE`.
-pub(crate) fn drop_namespace(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn drop_namespace(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let if_exists = input.if_exists();
     let name = input.name("the name of a namespace")?;
     let cascade = input.eat("CASCADE");
@@ -67,7 +67,7 @@ pub(crate) fn drop_namespace(input: &mut Input<'_>) -> Result<Statement, Error> 
 
 /// Parses the rest of `CREATE [USER | SHARED | STREAM] TABLE`.
 pub(crate) fn create_table(
-    input: &mut Input<'_>,
+    input: &mut TokenReader<'_>,
     kind: Option<TableKind>,
 ) -> Result<Statement, Error> {
     let if_exists = input.if_not_exists();
@@ -85,7 +85,7 @@ pub(crate) fn create_table(
     } else {
         (None, NewOptions::default())
     };
-    options::refuse_old_suffix(input)?;
+    options::reject_obsolete_suffix(input)?;
     let kind = match (kind, written_kind) {
         (Some(kind), Some(other)) if kind != other => {
             return Err(Error::invalid(format!(
@@ -116,7 +116,7 @@ pub(crate) fn create_table(
 /// Rejects options that do not apply to the table type. Public because ALTER TABLE does not state the type, so the
 /// executor runs this check.
 pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error> {
-    let refuse = |present: bool, option: &str| match present {
+    let reject = |present: bool, option: &str| match present {
         true => Err(Error::OptionValue {
             option: option.to_owned(),
             reason: format!("it does not apply to a {kind} table"),
@@ -134,24 +134,24 @@ pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error>
         deletes_on_disconnect,
     } = options;
     let is_stream = kind == TableKind::Stream;
-    refuse(ttl_seconds.is_some() && !is_stream, "TTL_SECONDS")?;
-    refuse(*deletes_on_disconnect && !is_stream, "ON_DISCONNECT")?;
-    refuse(flush_policy.is_some() && is_stream, "FLUSH_POLICY")?;
+    reject(ttl_seconds.is_some() && !is_stream, "TTL_SECONDS")?;
+    reject(*deletes_on_disconnect && !is_stream, "ON_DISCONNECT")?;
+    reject(flush_policy.is_some() && is_stream, "FLUSH_POLICY")?;
     // In a STREAM table, tombstones expire together with the rows.
-    refuse(
+    reject(
         deleted_retention_hours.is_some() && is_stream,
         "DELETED_RETENTION_HOURS",
     )?;
-    refuse(
+    reject(
         *use_user_storage == Some(true) && kind != TableKind::User,
         "USE_USER_STORAGE",
     )?;
-    let is_meant = match (kind, access_level) {
+    let is_applicable = match (kind, access_level) {
         (TableKind::Shared, _) | (_, None | Some(AccessLevel::Private)) => true,
         (TableKind::Stream, Some(level)) => *level == AccessLevel::Public,
         (TableKind::User, Some(_)) => false,
     };
-    refuse(!is_meant, "ACCESS_LEVEL")
+    reject(!is_applicable, "ACCESS_LEVEL")
 }
 
 /// The column definitions and primary key inside the parentheses of CREATE TABLE.
@@ -162,7 +162,7 @@ struct Columns {
 }
 
 impl Columns {
-    fn read_element(&mut self, input: &mut Input<'_>) -> Result<(), Error> {
+    fn read_element(&mut self, input: &mut TokenReader<'_>) -> Result<(), Error> {
         if input.is("PRIMARY KEY") {
             input.expect("PRIMARY KEY")?;
             input.expect_token(&Token::LParen)?;
@@ -237,7 +237,7 @@ impl Columns {
 
 /// Returns the keyword of the unsupported table constraint that comes next, if any. A column may be named after such a
 /// keyword, so this looks further ahead.
-fn table_constraint(input: &Input<'_>) -> Option<String> {
+fn table_constraint(input: &TokenReader<'_>) -> Option<String> {
     let constraint = [
         "CONSTRAINT",
         "FOREIGN KEY",
@@ -271,18 +271,18 @@ fn table_constraint(input: &Input<'_>) -> Option<String> {
 }
 
 /// A column definition, and whether it has an inline PRIMARY KEY.
-struct ReadColumn {
+struct ParsedColumn {
     column: NewColumn,
     is_key: bool,
 }
 
 /// Parses `name TYPE clause…` in CREATE TABLE and ADD COLUMN.
-fn column(input: &mut Input<'_>) -> Result<ReadColumn, Error> {
+fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error> {
     let name = input.new_name("the name of a column")?;
     let (data_type, max_chars) = data_type(input)?;
-    let mut clauses = Clauses::default();
+    let mut clauses = ColumnClauses::default();
     while clauses.read(input)? {}
-    let Clauses {
+    let ColumnClauses {
         nullable,
         default,
         is_key,
@@ -300,7 +300,7 @@ fn column(input: &mut Input<'_>) -> Result<ReadColumn, Error> {
         });
     }
     let nullable = nullable.unwrap_or(true) && !is_key;
-    Ok(ReadColumn {
+    Ok(ParsedColumn {
         column: NewColumn {
             name,
             data_type,
@@ -312,27 +312,27 @@ fn column(input: &mut Input<'_>) -> Result<ReadColumn, Error> {
     })
 }
 
-fn data_type(input: &mut Input<'_>) -> Result<(DataType, Option<u32>), Error> {
+fn data_type(input: &mut TokenReader<'_>) -> Result<(DataType, Option<u32>), Error> {
     if !matches!(input.token(), Token::Word(_)) {
         return Err(input.expected("the type of a column"));
     }
     let written = input.parser.parse_data_type();
-    let column = column_type(&input.lift(written)?)?;
+    let column = column_type(&input.map_parser_error(written)?)?;
     Ok((column.data_type, column.max_chars))
 }
 
 /// The clauses that follow a column's type. Each may appear at most once.
 #[derive(Default)]
-struct Clauses {
+struct ColumnClauses {
     nullable: Option<bool>,
     default: Option<Expr>,
     is_key: bool,
     is_generated: bool,
 }
 
-impl Clauses {
+impl ColumnClauses {
     /// Parses one clause. Returns false if no clause follows.
-    fn read(&mut self, input: &mut Input<'_>) -> Result<bool, Error> {
+    fn read(&mut self, input: &mut TokenReader<'_>) -> Result<bool, Error> {
         if input.eat("PRIMARY KEY") {
             once(!self.is_key, "PRIMARY KEY")?;
             self.is_key = true;
@@ -387,15 +387,15 @@ fn once(is_first: bool, clause: &str) -> Result<(), Error> {
     }
 }
 
-fn default(input: &mut Input<'_>) -> Result<Expr, Error> {
+fn default(input: &mut TokenReader<'_>) -> Result<Expr, Error> {
     let mut expr = input.expr()?;
     check_constant(&mut expr)?;
-    check_rereadable(&expr)?;
+    check_round_trip(&expr)?;
     Ok(expr)
 }
 
 /// Recognizes the column clauses of other databases, so that the error names the clause instead of an unexpected token.
-fn unknown_clause(input: &Input<'_>) -> Option<String> {
+fn unknown_clause(input: &TokenReader<'_>) -> Option<String> {
     const KNOWN: [&str; 14] = [
         "UNIQUE",
         "CHECK",
@@ -419,7 +419,7 @@ fn unknown_clause(input: &Input<'_>) -> Option<String> {
 }
 
 /// Parses the rest of `ALTER TABLE`.
-pub(crate) fn alter_table(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn alter_table(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if input.is("IF EXISTS") {
         return Err(Error::unsupported("IF EXISTS in ALTER TABLE"));
     }
@@ -434,7 +434,7 @@ pub(crate) fn alter_table(input: &mut Input<'_>) -> Result<Statement, Error> {
     Ok(Statement::AlterTable { table, change })
 }
 
-fn alter_change(input: &mut Input<'_>) -> Result<AlterTable, Error> {
+fn alter_change(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     if input.eat("ADD") {
         add_column(input)
     } else if input.eat("DROP") {
@@ -468,7 +468,7 @@ fn alter_change(input: &mut Input<'_>) -> Result<AlterTable, Error> {
     }
 }
 
-fn add_column(input: &mut Input<'_>) -> Result<AlterTable, Error> {
+fn add_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     if !input.eat("COLUMN") {
         if input.is("PRIMARY KEY") {
             return Err(Error::unsupported("ADD PRIMARY KEY"));
@@ -478,7 +478,7 @@ fn add_column(input: &mut Input<'_>) -> Result<AlterTable, Error> {
         }
     }
     let if_exists = input.if_not_exists();
-    let ReadColumn { column, is_key } = column(input)?;
+    let ParsedColumn { column, is_key } = column(input)?;
     if is_key {
         return Err(Error::unsupported("PRIMARY KEY in ADD COLUMN"));
     }
@@ -488,7 +488,7 @@ fn add_column(input: &mut Input<'_>) -> Result<AlterTable, Error> {
     Ok(AlterTable::AddColumn { column, if_exists })
 }
 
-fn drop_column(input: &mut Input<'_>) -> Result<AlterTable, Error> {
+fn drop_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     if !input.eat("COLUMN")
         && let Some(what) = ["CONSTRAINT", "PRIMARY KEY", "INDEX"]
             .into_iter()
@@ -504,7 +504,7 @@ fn drop_column(input: &mut Input<'_>) -> Result<AlterTable, Error> {
     Ok(AlterTable::DropColumn { name, if_exists })
 }
 
-fn modify_column(input: &mut Input<'_>) -> Result<AlterTable, Error> {
+fn modify_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     input.eat("COLUMN");
     let name = input.name("the name of a column")?;
     let (data_type, max_chars) = data_type(input)?;
@@ -526,7 +526,7 @@ fn modify_column(input: &mut Input<'_>) -> Result<AlterTable, Error> {
     })
 }
 
-fn alter_column(input: &mut Input<'_>) -> Result<AlterTable, Error> {
+fn alter_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     input.eat("COLUMN");
     let name = input.name("the name of a column")?;
     if input.eat("SET NOT NULL") {
@@ -561,11 +561,11 @@ fn alter_column(input: &mut Input<'_>) -> Result<AlterTable, Error> {
 
 /// Parses the rest of `DROP [USER | SHARED | STREAM] TABLE`.
 pub(crate) fn drop_table(
-    input: &mut Input<'_>,
+    input: &mut TokenReader<'_>,
     kind: Option<TableKind>,
 ) -> Result<Statement, Error> {
     let if_exists = input.if_exists();
-    let table = dropped(input, "TABLE")?;
+    let table = drop_target(input, "TABLE")?;
     Ok(Statement::DropTable {
         table,
         kind,
@@ -573,7 +573,7 @@ pub(crate) fn drop_table(
     })
 }
 
-fn dropped(input: &mut Input<'_>, what: &str) -> Result<TableRef, Error> {
+fn drop_target(input: &mut TokenReader<'_>, what: &str) -> Result<TableRef, Error> {
     let name = input.table("a name")?;
     if *input.token() == Token::Comma {
         return Err(Error::unsupported(format!(
@@ -587,7 +587,7 @@ fn dropped(input: &mut Input<'_>, what: &str) -> Result<TableRef, Error> {
 }
 
 /// Parses the rest of `CREATE [OR REPLACE] VIEW`.
-pub(crate) fn create_view(input: &mut Input<'_>, replace: bool) -> Result<Statement, Error> {
+pub(crate) fn create_view(input: &mut TokenReader<'_>, replace: bool) -> Result<Statement, Error> {
     if input.is("IF NOT EXISTS") {
         return Err(Error::UnsupportedClause {
             clause: "CREATE VIEW IF NOT EXISTS".to_owned(),
@@ -613,7 +613,7 @@ pub(crate) fn create_view(input: &mut Input<'_>, replace: bool) -> Result<Statem
     let mut query = input.query()?;
     check_query(&mut query)?;
     check_stored(&query)?;
-    check_query_rereadable(&query)?;
+    check_query_round_trip(&query)?;
     Ok(Statement::CreateView(Box::new(CreateView {
         view,
         replace,
@@ -623,8 +623,8 @@ pub(crate) fn create_view(input: &mut Input<'_>, replace: bool) -> Result<Statem
 }
 
 /// Parses the rest of `DROP VIEW`.
-pub(crate) fn drop_view(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn drop_view(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let if_exists: IfExists = input.if_exists();
-    let view = dropped(input, "VIEW")?;
+    let view = drop_target(input, "VIEW")?;
     Ok(Statement::DropView { view, if_exists })
 }

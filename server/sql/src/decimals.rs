@@ -25,12 +25,12 @@ const HUGE_QUOTIENT_SCALE: u8 = 10;
 
 /// The precision and scale of a decimal type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Digits {
+pub struct PrecisionScale {
     pub precision: u8,
     pub scale: u8,
 }
 
-impl Digits {
+impl PrecisionScale {
     /// Returns the smallest type that holds `number` at its own scale.
     #[must_use]
     pub fn of(number: Decimal) -> Self {
@@ -66,16 +66,16 @@ impl Digits {
 
     /// Returns the number of digits before the decimal point.
     #[must_use]
-    pub const fn whole(self) -> u8 {
+    pub const fn integer_digits(self) -> u8 {
         self.precision.saturating_sub(self.scale)
     }
 
     /// Returns the common supertype of the two types.
     #[must_use]
     pub fn common(self, other: Self) -> Self {
-        self.fitted(
+        self.fit_precision(
             other,
-            self.whole().max(other.whole()),
+            self.integer_digits().max(other.integer_digits()),
             self.scale.max(other.scale),
         )
     }
@@ -83,7 +83,7 @@ impl Digits {
     /// Returns the result type of `self operator other`.
     #[must_use]
     pub fn result(self, operator: Arithmetic, other: Self) -> Self {
-        let (left, right) = (self.whole(), other.whole());
+        let (left, right) = (self.integer_digits(), other.integer_digits());
         let finer = self.scale.max(other.scale);
         let (whole, scale) = match operator {
             Arithmetic::Add | Arithmetic::Subtract => (left.max(right) + 1, finer),
@@ -95,12 +95,12 @@ impl Digits {
                 (whole, rounded_scale(whole).max(self.scale))
             }
         };
-        self.fitted(other, whole, scale)
+        self.fit_precision(other, whole, scale)
     }
 
     /// Returns the type closest to `whole` integer digits and `scale` that fits into 38 digits, for a result computed
     /// from `self` and `other`.
-    fn fitted(self, other: Self, whole: u8, scale: u8) -> Self {
+    fn fit_precision(self, other: Self, whole: u8, scale: u8) -> Self {
         if whole + scale < PRECISION_MAX {
             return Self {
                 precision: (whole + scale).max(1),
@@ -198,7 +198,7 @@ fn narrowed(unscaled: Option<I256>, scale: u8) -> Result<Decimal, Error> {
 }
 
 /// Rounds `number` to the nearest value of the type `target`.
-pub fn round(number: Decimal, target: Digits) -> Result<Decimal, Error> {
+pub fn round(number: Decimal, target: PrecisionScale) -> Result<Decimal, Error> {
     let unscaled = quotient(
         number.unscaled().into(),
         I256::ONE,
@@ -213,7 +213,10 @@ pub fn round(number: Decimal, target: Digits) -> Result<Decimal, Error> {
 
 /// Converts a float using its shortest decimal representation: 0.285 rounds to 0.29, although the DOUBLE is slightly
 /// less than 0.285.
-pub fn from_float(number: impl LowerExp + Display, target: Digits) -> Result<Decimal, Error> {
+pub fn from_float(
+    number: impl LowerExp + Display,
+    target: PrecisionScale,
+) -> Result<Decimal, Error> {
     // A tiny number has digits beyond the maximum scale, so fall back to 38 decimal places.
     let shown = format!("{number:e}")
         .parse()

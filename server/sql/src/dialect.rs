@@ -34,7 +34,7 @@ pub(crate) struct KalamDialect {
 
 impl KalamDialect {
     /// Resets the step budget for a statement of `tokens` tokens. A normal statement visits each token once or twice.
-    pub fn allow(&self, tokens: usize) {
+    pub fn reset_budget(&self, tokens: usize) {
         self.steps_left.set(20_000 + 4 * tokens);
     }
 

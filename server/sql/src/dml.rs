@@ -15,19 +15,19 @@ use crate::statement::{
     Assignment, Cell, ConflictAction, Delete, Insert, InsertSource, OnConflict, Statement,
     TableRef, Update,
 };
-use crate::token_reader::{Input, fold};
+use crate::token_reader::{TokenReader, fold};
 
 /// Parses an INSERT, starting at the keyword.
-pub(crate) fn insert(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn insert(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let token = input.parser.next_token();
     let result = input.parser.parse_insert(token);
-    match input.lift(result)? {
+    match input.map_parser_error(result)? {
         ast::Statement::Insert(insert) => convert_insert(insert),
         _ => Err(Error::unsupported("INSERT into a directory")),
     }
 }
 
-fn refuse(present: bool, clause: &str) -> Result<(), Error> {
+fn reject_if(present: bool, clause: &str) -> Result<(), Error> {
     if present {
         Err(Error::unsupported(clause))
     } else {
@@ -97,33 +97,33 @@ fn check_insert(insert: &ast::Insert) -> Result<(), Error> {
         multi_table_when_clauses,
         multi_table_else_clause,
     } = insert;
-    refuse(!optimizer_hints.is_empty(), "an optimizer hint")?;
+    reject_if(!optimizer_hints.is_empty(), "an optimizer hint")?;
     if or.is_some() || *replace_into {
         return Err(Error::UnsupportedClause {
             clause: "INSERT OR …".to_owned(),
             hint: Some(UPSERT_HINT),
         });
     }
-    refuse(*ignore, "INSERT IGNORE")?;
-    refuse(*overwrite, "INSERT OVERWRITE")?;
+    reject_if(*ignore, "INSERT IGNORE")?;
+    reject_if(*overwrite, "INSERT OVERWRITE")?;
     if !*into {
         return Err(Error::invalid("INSERT needs INTO"));
     }
-    refuse(*has_table_keyword, "TABLE after INSERT INTO")?;
-    refuse(
+    reject_if(*has_table_keyword, "TABLE after INSERT INTO")?;
+    reject_if(
         table_alias.is_some() || insert_alias.is_some(),
         "an alias in INSERT",
     )?;
-    refuse(!assignments.is_empty(), "INSERT … SET")?;
-    refuse(
+    reject_if(!assignments.is_empty(), "INSERT … SET")?;
+    reject_if(
         partitioned.is_some() || !after_columns.is_empty(),
         "PARTITION",
     )?;
-    refuse(output.is_some(), "OUTPUT")?;
-    refuse(priority.is_some(), "a priority modifier in INSERT")?;
-    refuse(settings.is_some(), "SETTINGS")?;
-    refuse(format_clause.is_some(), "FORMAT")?;
-    refuse(
+    reject_if(output.is_some(), "OUTPUT")?;
+    reject_if(priority.is_some(), "a priority modifier in INSERT")?;
+    reject_if(settings.is_some(), "SETTINGS")?;
+    reject_if(format_clause.is_some(), "FORMAT")?;
+    reject_if(
         multi_table_insert_type.is_some()
             || !multi_table_into_clauses.is_empty()
             || !multi_table_when_clauses.is_empty()
@@ -251,7 +251,7 @@ fn convert_returning(
 }
 
 /// Parses an UPDATE, starting at the keyword.
-pub(crate) fn update(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn update(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let token = input.parser.next_token();
     let result = input.parser.parse_update(token);
     let ast::Statement::Update(ast::Update {
@@ -266,16 +266,16 @@ pub(crate) fn update(input: &mut Input<'_>) -> Result<Statement, Error> {
         or,
         order_by,
         limit,
-    }) = input.lift(result)?
+    }) = input.map_parser_error(result)?
     else {
         return Err(Error::unsupported("this form of UPDATE"));
     };
-    refuse(!optimizer_hints.is_empty(), "an optimizer hint")?;
-    refuse(from.is_some(), "UPDATE … FROM")?;
-    refuse(output.is_some(), "OUTPUT")?;
-    refuse(or.is_some(), "UPDATE OR …")?;
-    refuse(!order_by.is_empty(), "ORDER BY in UPDATE")?;
-    refuse(limit.is_some(), "LIMIT in UPDATE")?;
+    reject_if(!optimizer_hints.is_empty(), "an optimizer hint")?;
+    reject_if(from.is_some(), "UPDATE … FROM")?;
+    reject_if(output.is_some(), "OUTPUT")?;
+    reject_if(or.is_some(), "UPDATE OR …")?;
+    reject_if(!order_by.is_empty(), "ORDER BY in UPDATE")?;
+    reject_if(limit.is_some(), "LIMIT in UPDATE")?;
     selection.as_mut().map_or(Ok(()), check_expr)?;
     let (table, alias) = target(table, "UPDATE")?;
     Ok(Statement::Update(Box::new(Update {
@@ -288,7 +288,7 @@ pub(crate) fn update(input: &mut Input<'_>) -> Result<Statement, Error> {
 }
 
 /// Parses a DELETE, starting at the keyword.
-pub(crate) fn delete(input: &mut Input<'_>) -> Result<Statement, Error> {
+pub(crate) fn delete(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let token = input.parser.next_token();
     let result = input.parser.parse_delete(token);
     let ast::Statement::Delete(ast::Delete {
@@ -302,16 +302,16 @@ pub(crate) fn delete(input: &mut Input<'_>) -> Result<Statement, Error> {
         output,
         order_by,
         limit,
-    }) = input.lift(result)?
+    }) = input.map_parser_error(result)?
     else {
         return Err(Error::unsupported("this form of DELETE"));
     };
-    refuse(!optimizer_hints.is_empty(), "an optimizer hint")?;
-    refuse(!tables.is_empty(), "DELETE from several tables")?;
-    refuse(using.is_some(), "DELETE … USING")?;
-    refuse(output.is_some(), "OUTPUT")?;
-    refuse(!order_by.is_empty(), "ORDER BY in DELETE")?;
-    refuse(limit.is_some(), "LIMIT in DELETE")?;
+    reject_if(!optimizer_hints.is_empty(), "an optimizer hint")?;
+    reject_if(!tables.is_empty(), "DELETE from several tables")?;
+    reject_if(using.is_some(), "DELETE … USING")?;
+    reject_if(output.is_some(), "OUTPUT")?;
+    reject_if(!order_by.is_empty(), "ORDER BY in DELETE")?;
+    reject_if(limit.is_some(), "LIMIT in DELETE")?;
     selection.as_mut().map_or(Ok(()), check_expr)?;
     let (ast::FromTable::WithFromKeyword(mut from) | ast::FromTable::WithoutKeyword(mut from)) =
         from;
@@ -333,7 +333,7 @@ pub(crate) fn target(
     table: TableWithJoins,
     statement: &str,
 ) -> Result<(TableRef, Option<String>), Error> {
-    refuse(!table.joins.is_empty(), &format!("JOIN in {statement}"))?;
+    reject_if(!table.joins.is_empty(), &format!("JOIN in {statement}"))?;
     let TableFactor::Table {
         name,
         alias,
@@ -351,20 +351,20 @@ pub(crate) fn target(
             "{statement} needs the name of a table"
         )));
     };
-    refuse(args.is_some(), &format!("a table function in {statement}"))?;
-    refuse(
+    reject_if(args.is_some(), &format!("a table function in {statement}"))?;
+    reject_if(
         !with_hints.is_empty() || !index_hints.is_empty(),
         "a table hint",
     )?;
-    refuse(version.is_some(), "a table version")?;
-    refuse(with_ordinality, "WITH ORDINALITY")?;
-    refuse(!partitions.is_empty(), "PARTITION")?;
-    refuse(json_path.is_some(), "a JSON path after a table name")?;
-    refuse(sample.is_some(), "TABLESAMPLE")?;
+    reject_if(version.is_some(), "a table version")?;
+    reject_if(with_ordinality, "WITH ORDINALITY")?;
+    reject_if(!partitions.is_empty(), "PARTITION")?;
+    reject_if(json_path.is_some(), "a JSON path after a table name")?;
+    reject_if(sample.is_some(), "TABLESAMPLE")?;
     let alias = match alias {
         None => None,
         Some(alias) => {
-            refuse(
+            reject_if(
                 !alias.columns.is_empty() || alias.at.is_some(),
                 &format!("column aliases in {statement}"),
             )?;

@@ -56,7 +56,7 @@ pub enum Error {
     /// The expression needs the planner, so the caller should fall back to DataFusion. Users see this error only where
     /// there is no fallback, such as where a constant is required.
     #[error("{0} cannot be evaluated here")]
-    NotSimple(String),
+    NeedsPlanner(String),
     #[error("column not found: `{column}`")]
     UnknownColumn { column: String },
     #[error("function not found: `{function}`")]
@@ -111,8 +111,8 @@ pub enum Error {
 impl Error {
     /// Returns whether the caller should retry the evaluation with the planner.
     #[must_use]
-    pub const fn is_for_planner(&self) -> bool {
-        matches!(self, Self::NotSimple(_) | Self::TooMuchText)
+    pub const fn needs_planner(&self) -> bool {
+        matches!(self, Self::NeedsPlanner(_) | Self::TooMuchText)
     }
 
     #[must_use]
@@ -125,7 +125,7 @@ impl Error {
             | Self::Invalid { .. }
             | Self::TooDeep { .. }
             | Self::TooMany { .. }
-            | Self::NotSimple(_)
+            | Self::NeedsPlanner(_)
             | Self::UnknownColumn { .. }
             | Self::UnknownFunction { .. }
             | Self::ArgumentCount { .. }
@@ -190,10 +190,10 @@ impl Error {
 
 impl From<Error> for ServerError {
     fn from(error: Error) -> Self {
-        let answer = Self::new(error.code(), error.to_string());
+        let server_error = Self::new(error.code(), error.to_string());
         match error.hint() {
-            Some(hint) => answer.with_hint(hint),
-            None => answer,
+            Some(hint) => server_error.with_hint(hint),
+            None => server_error,
         }
     }
 }

@@ -7,7 +7,9 @@ use kalam_link_core::{DataType, Value};
 
 use crate::error::Error;
 use crate::expr::concat::json_operands;
-use crate::expr::{Arithmetic, Comparison, EvalContext, Letters, Node, RowValues, Typed};
+use crate::expr::{
+    Arithmetic, CaseSensitivity, Comparison, EvalContext, Node, RowValues, TypedNode,
+};
 use crate::json::json_concat;
 use crate::params;
 
@@ -18,7 +20,7 @@ pub(crate) mod like;
 pub(crate) mod scan_budget;
 
 use compare::compare;
-use scan_budget::Effort;
+use scan_budget::ScanBudget;
 
 static NULL: Value = Value::Null;
 
@@ -30,32 +32,32 @@ pub const TEXT_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct Context<'c> {
     /// `None` during constant folding and in live query filters, whose expressions do not depend on the statement.
     pub statement: Option<&'c EvalContext<'c>>,
-    pub effort: &'c Effort,
+    pub budget: &'c ScanBudget,
 }
 
 impl<'c> Context<'c> {
-    pub const fn of(statement: &'c EvalContext<'c>) -> Self {
+    pub const fn for_statement(statement: &'c EvalContext<'c>) -> Self {
         Self {
             statement: Some(statement),
-            effort: &statement.effort,
+            budget: &statement.budget,
         }
     }
 
-    pub const fn without_statement(effort: &'c Effort) -> Self {
+    pub const fn without_statement(budget: &'c ScanBudget) -> Self {
         Self {
             statement: None,
-            effort,
+            budget,
         }
     }
 
     pub fn statement(self) -> Result<&'c EvalContext<'c>, Error> {
         self.statement.ok_or_else(|| {
-            Error::NotSimple("an expression that depends on the statement".to_owned())
+            Error::NeedsPlanner("an expression that depends on the statement".to_owned())
         })
     }
 }
 
-impl Typed {
+impl TypedNode {
     pub(crate) fn eval<'a>(
         &'a self,
         rows: &RowValues<'a>,
@@ -65,17 +67,17 @@ impl Typed {
             Node::Constant(value) => return Ok(Cow::Borrowed(value)),
             Node::Column(index) => {
                 let value = rows.current.get(*index).unwrap_or(&NULL);
-                context.effort.read(value)?;
+                context.budget.charge_for(value)?;
                 return Ok(Cow::Borrowed(value));
             }
             Node::Excluded(index) => {
                 let value = rows.excluded.get(*index).unwrap_or(&NULL);
-                context.effort.read(value)?;
+                context.budget.charge_for(value)?;
                 return Ok(Cow::Borrowed(value));
             }
             Node::Seq => Value::BigInt(i64::try_from(rows.seq.0).map_err(|_| Error::Overflow)?),
             Node::Parameter { index, data_type } => {
-                params::read_given(context.statement()?, *index, *data_type)?
+                params::read_checked(context.statement()?, *index, *data_type)?
             }
             Node::NumberParameter(index) => {
                 params::read_number(context.statement()?.params, *index)?
@@ -90,7 +92,7 @@ impl Typed {
                 }
                 cast::cast(input.eval(rows, context)?, *target, *on_failure)?
             }
-            Node::Shift { input, by } => by.after(&*input.eval(rows, context)?)?,
+            Node::AddInterval { input, by } => by.add_to_value(&*input.eval(rows, context)?)?,
             Node::Negate(input) => arithmetic::negate(&*input.eval(rows, context)?)?,
             Node::Arithmetic { operator, operands } => {
                 calculate(*operator, operands, rows, context)?
@@ -108,7 +110,7 @@ impl Typed {
                 arguments,
             } => {
                 let value = function.eval(arguments, rows, context)?;
-                context.effort.read(&value)?;
+                context.budget.charge_for(&value)?;
                 return Ok(value);
             }
             Node::Compare { .. }
@@ -124,7 +126,7 @@ impl Typed {
                 .truth(rows, context)?
                 .map_or(Value::Null, Value::Boolean),
         };
-        context.effort.read(&value)?;
+        context.budget.charge_for(&value)?;
         Ok(Cow::Owned(value))
     }
 
@@ -163,7 +165,7 @@ impl Typed {
 
 fn calculate(
     operator: Arithmetic,
-    operands: &[Typed; 2],
+    operands: &[TypedNode; 2],
     rows: &RowValues<'_>,
     context: Context<'_>,
 ) -> Result<Value, Error> {
@@ -196,7 +198,7 @@ impl Comparison {
 
 /// Evaluates AND or OR. `decisive` is the value that short-circuits: false for AND, true for OR.
 fn junction(
-    operands: &[Typed],
+    operands: &[TypedNode],
     decisive: bool,
     rows: &RowValues<'_>,
     context: Context<'_>,
@@ -213,8 +215,8 @@ fn junction(
 }
 
 fn ordered(
-    left: &Typed,
-    right: &Typed,
+    left: &TypedNode,
+    right: &TypedNode,
     rows: &RowValues<'_>,
     context: Context<'_>,
 ) -> Result<Option<Ordering>, Error> {
@@ -224,7 +226,7 @@ fn ordered(
 }
 
 fn is_distinct(
-    operands: &[Typed; 2],
+    operands: &[TypedNode; 2],
     rows: &RowValues<'_>,
     context: Context<'_>,
 ) -> Result<bool, Error> {
@@ -238,8 +240,8 @@ fn is_distinct(
 }
 
 fn in_list(
-    input: &Typed,
-    list: &[Typed],
+    input: &TypedNode,
+    list: &[TypedNode],
     rows: &RowValues<'_>,
     context: Context<'_>,
 ) -> Result<Option<bool>, Error> {
@@ -256,7 +258,7 @@ fn in_list(
 }
 
 fn between(
-    operands: &[Typed; 3],
+    operands: &[TypedNode; 3],
     rows: &RowValues<'_>,
     context: Context<'_>,
 ) -> Result<Option<bool>, Error> {
@@ -275,9 +277,9 @@ fn between(
 }
 
 fn like(
-    operands: &[Typed; 2],
+    operands: &[TypedNode; 2],
     escape: char,
-    letters: Letters,
+    letters: CaseSensitivity,
     rows: &RowValues<'_>,
     context: Context<'_>,
 ) -> Result<Option<bool>, Error> {
@@ -286,8 +288,8 @@ fn like(
     let pattern = text_of(pattern.eval(rows, context)?)?;
     Ok(match (input, pattern) {
         (Some(input), Some(pattern)) => {
-            let effort = context.effort;
-            Some(like::matches(&input, &pattern, escape, letters, effort)?)
+            let budget = context.budget;
+            Some(like::matches(&input, &pattern, escape, letters, budget)?)
         }
         _ => None,
     })
@@ -316,7 +318,7 @@ pub(crate) fn wrong_type(expected: &str, given: &Value) -> Error {
 }
 
 fn concat(
-    operands: &[Typed; 2],
+    operands: &[TypedNode; 2],
     rows: &RowValues<'_>,
     context: Context<'_>,
 ) -> Result<Value, Error> {
@@ -357,9 +359,9 @@ pub(crate) fn join(
 }
 
 fn case<'a>(
-    operand: Option<&'a Typed>,
-    branches: &'a [(Typed, Typed)],
-    otherwise: &'a Typed,
+    operand: Option<&'a TypedNode>,
+    branches: &'a [(TypedNode, TypedNode)],
+    otherwise: &'a TypedNode,
     rows: &RowValues<'a>,
     context: Context<'_>,
 ) -> Result<Cow<'a, Value>, Error> {

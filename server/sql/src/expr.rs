@@ -11,7 +11,7 @@ use crate::coerce::coerce;
 use crate::decimals;
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::scan_budget::Effort;
+use crate::eval::scan_budget::ScanBudget;
 use crate::params::bind_indexed;
 use crate::rounded_params::RoundedParams;
 
@@ -97,21 +97,21 @@ pub struct EvalContext<'a> {
     pub rounded: Option<&'a RoundedParams>,
     pub ids: &'a dyn IdSource,
     /// The budget shared by all evaluations that use this context.
-    pub effort: Effort,
+    pub budget: ScanBudget,
 }
 
 /// A compiled expression.
 #[derive(Clone, Debug)]
 pub struct Expr {
-    pub(crate) root: Typed,
-    uses: Uses,
+    pub(crate) root: TypedNode,
+    uses: Usage,
     /// The exact value, if the whole expression is a numeric literal, including one with an exponent.
     exact: Option<Decimal>,
 }
 
 /// A summary of the features that occur anywhere in an expression.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Uses {
+pub(crate) struct Usage {
     pub columns: bool,
     pub parameters: bool,
     pub volatile: bool,
@@ -130,13 +130,13 @@ impl Expr {
     /// out to need the planner.
     pub fn eval(&self, rows: &RowValues<'_>, context: &EvalContext<'_>) -> Result<Value, Error> {
         self.root
-            .eval(rows, Context::of(context))
+            .eval(rows, Context::for_statement(context))
             .map(std::borrow::Cow::into_owned)
     }
 
     /// Evaluates the expression for a result column. A decimal computed only from literals and integers is returned as
     /// a DOUBLE.
-    pub fn eval_shown(
+    pub fn eval_output(
         &self,
         rows: &RowValues<'_>,
         context: &EvalContext<'_>,
@@ -153,7 +153,7 @@ impl Expr {
 
     /// Returns the type of the value that [`eval_output`](Self::eval_output) returns.
     #[must_use]
-    pub const fn shown_type(&self) -> Option<DataType> {
+    pub const fn output_type(&self) -> Option<DataType> {
         match self.data_type() {
             Some(DataType::Decimal { .. }) if self.uses.declared_decimals == 0 => {
                 Some(DataType::Double)
@@ -164,7 +164,7 @@ impl Expr {
 
     /// Evaluates the expression as a filter, in which NULL counts as false.
     pub fn is_true(&self, rows: &RowValues<'_>, context: &EvalContext<'_>) -> Result<bool, Error> {
-        Ok(self.root.truth(rows, Context::of(context))? == Some(true))
+        Ok(self.root.truth(rows, Context::for_statement(context))? == Some(true))
     }
 
     /// Evaluates the expression for assignment to `column`. This is [`eval`](Self::eval) followed by [`coerce`], except
@@ -252,16 +252,18 @@ impl Expr {
 
 /// A node of an expression tree, with its type.
 #[derive(Clone, Debug)]
-pub(crate) struct Typed {
+pub(crate) struct TypedNode {
     pub node: Node,
     pub ty: Ty,
 }
 
-impl Typed {
+impl TypedNode {
     /// Calls `visit` for this node and all of its descendants.
     pub(crate) fn visit(&self, visit: &mut impl FnMut(&Node)) {
         visit(&self.node);
-        self.parts().into_iter().for_each(|part| part.visit(visit));
+        self.children()
+            .into_iter()
+            .for_each(|part| part.visit(visit));
     }
 
     pub(crate) const fn is_column(&self) -> bool {
@@ -269,11 +271,11 @@ impl Typed {
     }
 
     pub(crate) fn reads_row(&self) -> bool {
-        self.is_column() || self.parts().into_iter().any(Self::reads_row)
+        self.is_column() || self.children().into_iter().any(Self::reads_row)
     }
 
     /// Returns the child nodes in source order.
-    pub(crate) fn parts(&self) -> Vec<&Self> {
+    pub(crate) fn children(&self) -> Vec<&Self> {
         match &self.node {
             Node::Constant(_)
             | Node::Parameter { .. }
@@ -282,7 +284,7 @@ impl Typed {
             | Node::Excluded(_)
             | Node::Seq => Vec::new(),
             Node::Cast { input, .. }
-            | Node::Shift { input, .. }
+            | Node::AddInterval { input, .. }
             | Node::Negate(input)
             | Node::Not(input)
             | Node::IsNull(input)
@@ -328,61 +330,61 @@ pub(crate) enum Node {
     Excluded(usize),
     Seq,
     Cast {
-        input: Box<Typed>,
+        input: Box<TypedNode>,
         target: DataType,
         on_failure: OnFailure,
     },
     /// A date or timestamp plus an interval.
-    Shift {
-        input: Box<Typed>,
+    AddInterval {
+        input: Box<TypedNode>,
         by: interval::Interval,
     },
-    Negate(Box<Typed>),
+    Negate(Box<TypedNode>),
     Arithmetic {
         operator: Arithmetic,
-        operands: Box<[Typed; 2]>,
+        operands: Box<[TypedNode; 2]>,
     },
-    Concat(Box<[Typed; 2]>),
+    Concat(Box<[TypedNode; 2]>),
     Compare {
         operator: Comparison,
-        operands: Box<[Typed; 2]>,
+        operands: Box<[TypedNode; 2]>,
     },
-    IsDistinct(Box<[Typed; 2]>),
-    And(Vec<Typed>),
-    Or(Vec<Typed>),
-    Not(Box<Typed>),
-    IsNull(Box<Typed>),
+    IsDistinct(Box<[TypedNode; 2]>),
+    And(Vec<TypedNode>),
+    Or(Vec<TypedNode>),
+    Not(Box<TypedNode>),
+    IsNull(Box<TypedNode>),
     /// IS TRUE, IS FALSE, IS UNKNOWN.
     Is {
-        input: Box<Typed>,
+        input: Box<TypedNode>,
         truth: Option<bool>,
     },
     InList {
-        input: Box<Typed>,
-        list: Vec<Typed>,
+        input: Box<TypedNode>,
+        list: Vec<TypedNode>,
     },
     /// Value, lower and upper bound.
-    Between(Box<[Typed; 3]>),
+    Between(Box<[TypedNode; 3]>),
     Like {
-        operands: Box<[Typed; 2]>,
+        operands: Box<[TypedNode; 2]>,
         escape: char,
-        letters: Letters,
+        letters: CaseSensitivity,
     },
     Case {
-        operand: Option<Box<Typed>>,
-        branches: Vec<(Typed, Typed)>,
-        otherwise: Box<Typed>,
+        operand: Option<Box<TypedNode>>,
+        branches: Vec<(TypedNode, TypedNode)>,
+        otherwise: Box<TypedNode>,
     },
     Call {
         function: crate::functions::Function,
-        arguments: Vec<Typed>,
+        arguments: Vec<TypedNode>,
     },
 }
 
 impl Node {
     /// Finds a parameter whose value is the string `text` and that this node can return unchanged.
     fn parameter_with(&self, text: &str, context: &EvalContext<'_>) -> Option<usize> {
-        let search = |result: &Typed| result.node.parameter_with(text, context);
+        let search = |result: &TypedNode| result.node.parameter_with(text, context);
         match self {
             Self::Parameter { index, .. } => {
                 (context.params.get(*index)?.as_str() == Some(text)).then_some(*index)
@@ -433,10 +435,10 @@ pub(crate) enum Comparison {
 
 /// The case sensitivity of a pattern match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Letters {
-    Exact,
+pub(crate) enum CaseSensitivity {
+    Sensitive,
     /// ILIKE.
-    Folded,
+    Insensitive,
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::coerce::time::DAY_MICROS;
 use crate::error::Error;
 use crate::eval::{Context, arithmetic, compare::compare, join, text_of, wrong_type};
 use crate::expr::types::{comparison_type, is_integer, is_numeric, is_text};
-use crate::expr::{RowValues, Ty, Typed};
+use crate::expr::{RowValues, Ty, TypedNode};
 use crate::json::{JsonKey, json_text, json_value};
 use crate::vector::VectorMetric;
 
@@ -107,7 +107,7 @@ impl Function {
         })
     }
 
-    pub(crate) fn takes(self, count: usize) -> bool {
+    pub(crate) fn accepts_argument_count(self, count: usize) -> bool {
         match self {
             Self::Now
             | Self::CurrentDate
@@ -155,15 +155,15 @@ impl Function {
             Self::Abs if all(is_numeric) => arguments.first().copied().filter(|ty| *ty != Ty::Null),
             Self::Concat if all(has_plain_text_form) => known(DataType::Text),
             Self::Distance(_) => known(DataType::Double),
-            Self::JsonGet if looks_into_json(arguments) => known(DataType::Json),
-            Self::JsonGetText if looks_into_json(arguments) => known(DataType::Text),
+            Self::JsonGet if is_json_access(arguments) => known(DataType::Json),
+            Self::JsonGetText if is_json_access(arguments) => known(DataType::Text),
             _ => None,
         }
     }
 
     pub(crate) fn eval<'a>(
         self,
-        arguments: &'a [Typed],
+        arguments: &'a [TypedNode],
         rows: &RowValues<'a>,
         context: Context<'_>,
     ) -> Result<Cow<'a, Value>, Error> {
@@ -241,7 +241,7 @@ const fn has_plain_text_form(data_type: DataType) -> bool {
 }
 
 /// Returns whether the arguments are a JSON document and an object key or array index.
-fn looks_into_json(arguments: &[Ty]) -> bool {
+fn is_json_access(arguments: &[Ty]) -> bool {
     let is_key = |data_type| data_type == DataType::Text || is_integer(data_type);
     matches!(arguments, [Ty::Known(DataType::Json), key] if key.known().is_none_or(is_key))
 }
@@ -273,10 +273,10 @@ fn map_text(value: Cow<'_, Value>, map: impl FnOnce(&str) -> Value) -> Result<Va
 
 /// Evaluates `document -> key` and converts the JSON that it finds with `convert`.
 fn json_get(
-    arguments: &[Typed],
+    arguments: &[TypedNode],
     rows: &RowValues<'_>,
     context: Context<'_>,
-    give: impl FnOnce(&str) -> Result<Value, Error>,
+    convert: impl FnOnce(&str) -> Result<Value, Error>,
 ) -> Result<Value, Error> {
     let [document, key] = arguments else {
         return Ok(Value::Null);
@@ -285,20 +285,20 @@ fn json_get(
     let key = match &*key {
         Value::Null => return Ok(Value::Null),
         Value::Text(name) => JsonKey::Name(name),
-        Value::SmallInt(place) => JsonKey::Place((*place).into()),
-        Value::Int(place) => JsonKey::Place((*place).into()),
-        Value::BigInt(place) => JsonKey::Place(*place),
+        Value::SmallInt(index) => JsonKey::Index((*index).into()),
+        Value::Int(index) => JsonKey::Index((*index).into()),
+        Value::BigInt(index) => JsonKey::Index(*index),
         other => return Err(wrong_type("a key or an integer", other)),
     };
     let Some(document) = text_of(document.eval(rows, context)?)? else {
         return Ok(Value::Null);
     };
-    json_value(&document, key)?.map_or(Ok(Value::Null), give)
+    json_value(&document, key)?.map_or(Ok(Value::Null), convert)
 }
 
 fn distance(
     metric: VectorMetric,
-    arguments: &[Typed],
+    arguments: &[TypedNode],
     rows: &RowValues<'_>,
     context: Context<'_>,
 ) -> Result<Value, Error> {
@@ -309,14 +309,18 @@ fn distance(
     let (Value::Embedding(left), Value::Embedding(right)) = (&*left, &*right) else {
         return Ok(Value::Null);
     };
-    context.effort.spend(size_of_val(&left[..]))?;
+    context.budget.spend(size_of_val(&left[..]))?;
     Ok(metric
         .between(left, right)
         .map_or(Value::Null, Value::Double))
 }
 
 /// Evaluates CONCAT, which skips NULL arguments.
-fn concat(arguments: &[Typed], rows: &RowValues<'_>, context: Context<'_>) -> Result<Value, Error> {
+fn concat(
+    arguments: &[TypedNode],
+    rows: &RowValues<'_>,
+    context: Context<'_>,
+) -> Result<Value, Error> {
     let mut joined = String::new();
     for argument in arguments {
         let value = argument.eval(rows, context)?;
@@ -328,7 +332,7 @@ fn concat(arguments: &[Typed], rows: &RowValues<'_>, context: Context<'_>) -> Re
 }
 
 fn coalesce<'a>(
-    arguments: &'a [Typed],
+    arguments: &'a [TypedNode],
     rows: &RowValues<'a>,
     context: Context<'_>,
 ) -> Result<Cow<'a, Value>, Error> {
@@ -342,7 +346,7 @@ fn coalesce<'a>(
 }
 
 fn null_if<'a>(
-    arguments: &'a [Typed],
+    arguments: &'a [TypedNode],
     rows: &RowValues<'a>,
     context: Context<'_>,
 ) -> Result<Cow<'a, Value>, Error> {
@@ -360,7 +364,7 @@ fn null_if<'a>(
 
 /// Evaluates GREATEST or LEAST. NULLs are skipped, and the first of equal values wins.
 fn choose<'a>(
-    arguments: &'a [Typed],
+    arguments: &'a [TypedNode],
     wanted: Ordering,
     rows: &RowValues<'a>,
     context: Context<'_>,

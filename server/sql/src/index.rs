@@ -4,7 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::statement::{IfExists, TableRef};
-use crate::token_reader::Input;
+use crate::token_reader::TokenReader;
 
 /// A statement that manages indexes.
 #[derive(Clone, Debug, PartialEq)]
@@ -39,7 +39,7 @@ pub struct IndexedName {
 /// Parses an index statement. Returns `None` for any other statement, without consuming a token.
 ///
 /// CONCURRENTLY is accepted and ignored, because indexes are always built concurrently.
-pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<IndexStatement>, Error> {
+pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<IndexStatement>, Error> {
     Ok(Some(
         if input.is("CREATE INDEX") || input.is("CREATE UNIQUE") {
             IndexStatement::Create(create(input)?)
@@ -59,7 +59,7 @@ pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<IndexStatement>,
     ))
 }
 
-fn create(input: &mut Input<'_>) -> Result<CreateIndex, Error> {
+fn create(input: &mut TokenReader<'_>) -> Result<CreateIndex, Error> {
     input.expect("CREATE")?;
     let is_unique = input.eat("UNIQUE");
     input.expect("INDEX")?;
@@ -83,7 +83,7 @@ fn create(input: &mut Input<'_>) -> Result<CreateIndex, Error> {
     input.expect_token(&Token::LParen)?;
     let columns = input.comma_separated(column)?;
     input.expect_token(&Token::RParen)?;
-    refuse(
+    reject_clauses(
         input,
         &[
             "WHERE",
@@ -102,7 +102,7 @@ fn create(input: &mut Input<'_>) -> Result<CreateIndex, Error> {
     })
 }
 
-fn column(input: &mut Input<'_>) -> Result<IndexedName, Error> {
+fn column(input: &mut TokenReader<'_>) -> Result<IndexedName, Error> {
     if (0..2).any(|n| input.parser.peek_nth_token_ref(n).token == Token::LParen) {
         return Err(Error::UnsupportedClause {
             clause: "an expression index".to_owned(),
@@ -116,14 +116,14 @@ fn column(input: &mut Input<'_>) -> Result<IndexedName, Error> {
     } else {
         "NULLS LAST"
     });
-    refuse(input, &["NULLS FIRST", "NULLS LAST", "COLLATE"])?;
+    reject_clauses(input, &["NULLS FIRST", "NULLS LAST", "COLLATE"])?;
     Ok(IndexedName {
         name,
         is_descending,
     })
 }
 
-fn refuse(input: &Input<'_>, clauses: &[&str]) -> Result<(), Error> {
+fn reject_clauses(input: &TokenReader<'_>, clauses: &[&str]) -> Result<(), Error> {
     clauses
         .iter()
         .find(|words| input.is(words))

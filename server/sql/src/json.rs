@@ -22,14 +22,14 @@ pub enum JsonKey<'a> {
     /// An object key.
     Name(&'a str),
     /// A 0-based array index. A negative index counts from the end.
-    Place(i64),
+    Index(i64),
 }
 
 /// Returns the JSON at `key` in `document`, if it exists. Fails if the document is not valid JSON.
 pub fn json_value<'a>(document: &'a str, key: JsonKey<'_>) -> Result<Option<&'a str>, Error> {
     let found = match (key, document.trim_start().as_bytes().first()) {
         (JsonKey::Name(name), Some(b'{')) => member(document, name),
-        (JsonKey::Place(place), Some(b'[')) => item(document, place),
+        (JsonKey::Index(index), Some(b'[')) => item(document, index),
         _ => return Ok(None),
     };
     let found = found.map_err(|_| invalid(document, DataType::Json))?;
@@ -135,15 +135,15 @@ impl Visitor<'_> for IsName<'_> {
     }
 }
 
-fn item(array: &str, place: i64) -> serde_json::Result<Option<&RawValue>> {
+fn item(array: &str, index: i64) -> serde_json::Result<Option<&RawValue>> {
     let items: Vec<&RawValue> = serde_json::from_str(array)?;
-    let from_end = usize::try_from(place.unsigned_abs()).unwrap_or(usize::MAX);
-    let place = if place < 0 {
+    let from_end = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+    let index = if index < 0 {
         items.len().checked_sub(from_end)
     } else {
         Some(from_end)
     };
-    Ok(place.and_then(|place| items.get(place).copied()))
+    Ok(index.and_then(|index| items.get(index).copied()))
 }
 
 #[cfg(test)]
@@ -151,18 +151,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_cut_out_as_they_are_written() {
+    fn values_keep_their_original_formatting() {
         let document = r#" {"a": 1.50, "b\u0031": [null, "x", {"c": "\u00e9"}], "a": 2.0} "#;
         let at = |document, key| json_value(document, key).unwrap();
         assert_eq!(at(document, JsonKey::Name("a")), Some("2.0"));
         let list = at(document, JsonKey::Name("b1")).unwrap();
-        assert_eq!(at(list, JsonKey::Place(1)), Some(r#""x""#));
-        assert_eq!(at(list, JsonKey::Place(-3)), Some("null"));
-        for place in [3, -4, i64::MAX, i64::MIN] {
-            assert_eq!(at(list, JsonKey::Place(place)), None);
+        assert_eq!(at(list, JsonKey::Index(1)), Some(r#""x""#));
+        assert_eq!(at(list, JsonKey::Index(-3)), Some("null"));
+        for index in [3, -4, i64::MAX, i64::MIN] {
+            assert_eq!(at(list, JsonKey::Index(index)), None);
         }
         assert_eq!(at(list, JsonKey::Name("c")), None);
-        assert_eq!(at(document, JsonKey::Place(0)), None);
+        assert_eq!(at(document, JsonKey::Index(0)), None);
         assert!(json_value("{no json", JsonKey::Name("a")).is_err());
     }
 

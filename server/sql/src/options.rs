@@ -12,7 +12,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::statement::NewOptions;
-use crate::token_reader::Input;
+use crate::token_reader::TokenReader;
 
 /// The maximum TTL of a stream row and the maximum retention period: ten years.
 pub(crate) const HOURS_MAX: u32 = 10 * 366 * 24;
@@ -20,11 +20,11 @@ const SECONDS_MAX: u32 = HOURS_MAX * 3_600;
 
 /// Parses the options after WITH in CREATE TABLE. Also returns the table type, if TYPE is among them.
 pub(crate) fn create_options(
-    input: &mut Input<'_>,
+    input: &mut TokenReader<'_>,
 ) -> Result<(Option<TableKind>, NewOptions), Error> {
     let mut kind = None;
     let mut options = NewOptions::default();
-    each(
+    parse_options(
         input,
         |name, value| {
             match name {
@@ -37,7 +37,7 @@ pub(crate) fn create_options(
                 "ON_DISCONNECT" if value.as_str().eq_ignore_ascii_case("DELETE") => {
                     options.deletes_on_disconnect = true
                 }
-                "ON_DISCONNECT" => return Err(wrong(name, "expected 'DELETE'")),
+                "ON_DISCONNECT" => return Err(invalid_value(name, "expected 'DELETE'")),
                 _ => return set_property(&mut options, name, value),
             }
             Ok(true)
@@ -48,9 +48,9 @@ pub(crate) fn create_options(
 }
 
 /// Parses the options after SET TBLPROPERTIES, which are those that can change after creation.
-pub(crate) fn table_properties(input: &mut Input<'_>) -> Result<NewOptions, Error> {
+pub(crate) fn table_properties(input: &mut TokenReader<'_>) -> Result<NewOptions, Error> {
     let mut options = NewOptions::default();
-    each(
+    parse_options(
         input,
         |name, value| set_property(&mut options, name, value),
         "TBLPROPERTIES",
@@ -59,20 +59,20 @@ pub(crate) fn table_properties(input: &mut Input<'_>) -> Result<NewOptions, Erro
 }
 
 /// Parses the value after SET ACCESS LEVEL.
-pub(crate) fn access_level(input: &mut Input<'_>) -> Result<AccessLevel, Error> {
+pub(crate) fn access_level(input: &mut TokenReader<'_>) -> Result<AccessLevel, Error> {
     Value::read(input)?.parsed("ACCESS LEVEL")
 }
 
 /// Parses the options after OPTIONS in SUBSCRIBE TO.
-pub(crate) fn subscribe_options(input: &mut Input<'_>) -> Result<SubscribeOptions, Error> {
+pub(crate) fn subscribe_options(input: &mut TokenReader<'_>) -> Result<SubscribeOptions, Error> {
     let mut options = SubscribeOptions::default();
-    each(
+    parse_options(
         input,
         |name, value| {
             match name {
-                "LAST_ROWS" => options.last_rows = Some(value.whole(name, 0..=u64::MAX)?),
+                "LAST_ROWS" => options.last_rows = Some(value.integer(name, 0..=u64::MAX)?),
                 "BATCH_SIZE" => options.batch_size = Some(value.number(name, u32::MAX)?),
-                "FROM_SEQ_ID" => options.from = Some(SeqId(value.whole(name, 0..=u64::MAX)?)),
+                "FROM_SEQ_ID" => options.from = Some(SeqId(value.integer(name, 0..=u64::MAX)?)),
                 _ => return Ok(false),
             }
             Ok(true)
@@ -83,19 +83,20 @@ pub(crate) fn subscribe_options(input: &mut Input<'_>) -> Result<SubscribeOption
 }
 
 /// Parses the options after WITH in ADD SOURCE.
-pub(crate) fn source_payload(input: &mut Input<'_>) -> Result<Payload, Error> {
+pub(crate) fn source_payload(input: &mut TokenReader<'_>) -> Result<Payload, Error> {
     let mut payload = Payload::default();
-    each(
+    parse_options(
         input,
         |name, value| {
             if name != "PAYLOAD" {
                 return Ok(false);
             }
-            let is_meant = |known: &Payload| known.as_str().eq_ignore_ascii_case(value.as_str());
+            let matches_value =
+                |known: &Payload| known.as_str().eq_ignore_ascii_case(value.as_str());
             payload = Payload::ALL
                 .into_iter()
-                .find(is_meant)
-                .ok_or_else(|| wrong(name, "expected 'key', 'full' or 'diff'"))?;
+                .find(matches_value)
+                .ok_or_else(|| invalid_value(name, "expected 'key', 'full' or 'diff'"))?;
             Ok(true)
         },
         "ADD SOURCE",
@@ -116,8 +117,8 @@ fn set_property(options: &mut NewOptions, name: &str, value: &Value) -> Result<b
 }
 
 /// Parses `(name = value, …)` and rejects duplicate names. `set` returns false for an unknown name.
-fn each(
-    input: &mut Input<'_>,
+fn parse_options(
+    input: &mut TokenReader<'_>,
     mut set: impl FnMut(&str, &Value) -> Result<bool, Error>,
     of: &'static str,
 ) -> Result<(), Error> {
@@ -152,7 +153,7 @@ enum Value {
 }
 
 impl Value {
-    fn read(input: &mut Input<'_>) -> Result<Self, Error> {
+    fn read(input: &mut TokenReader<'_>) -> Result<Self, Error> {
         let value = match input.token() {
             Token::SingleQuotedString(text) => Self::Text(text.clone()),
             Token::Word(word) if word.quote_style.is_none() => Self::Word(word.value.clone()),
@@ -172,22 +173,22 @@ impl Value {
         self.as_str()
             .trim()
             .parse()
-            .map_err(|error: T::Err| wrong(option, error.to_string()))
+            .map_err(|error: T::Err| invalid_value(option, error.to_string()))
     }
 
     fn text(&self, option: &str) -> Result<String, Error> {
         match self {
             Self::Text(text) | Self::Word(text) if !text.trim().is_empty() => Ok(text.clone()),
-            _ => Err(wrong(option, "expected a name in single quotes")),
+            _ => Err(invalid_value(option, "expected a name in single quotes")),
         }
     }
 
     fn number(&self, option: &str, max: u32) -> Result<u32, Error> {
-        let number = self.whole(option, 1..=u64::from(max))?;
+        let number = self.integer(option, 1..=u64::from(max))?;
         Ok(u32::try_from(number).unwrap_or(max))
     }
 
-    fn whole(&self, option: &str, range: RangeInclusive<u64>) -> Result<u64, Error> {
+    fn integer(&self, option: &str, range: RangeInclusive<u64>) -> Result<u64, Error> {
         let number = self
             .as_str()
             .trim()
@@ -196,7 +197,7 @@ impl Value {
             .filter(|number| range.contains(number));
         number.ok_or_else(|| {
             let (min, max) = range.into_inner();
-            wrong(option, format!("expected a number from {min} to {max}"))
+            invalid_value(option, format!("expected a number from {min} to {max}"))
         })
     }
 
@@ -204,12 +205,12 @@ impl Value {
         match self.as_str().to_ascii_lowercase().as_str() {
             "true" => Ok(true),
             "false" => Ok(false),
-            _ => Err(wrong(option, "expected true or false")),
+            _ => Err(invalid_value(option, "expected true or false")),
         }
     }
 }
 
-fn wrong(option: &str, reason: impl Into<String>) -> Error {
+fn invalid_value(option: &str, reason: impl Into<String>) -> Error {
     Error::OptionValue {
         option: option.to_owned(),
         reason: reason.into(),
@@ -217,7 +218,7 @@ fn wrong(option: &str, reason: impl Into<String>) -> Error {
 }
 
 /// Rejects the clauses that earlier versions accepted after the column list, with a hint that names the replacement.
-pub(crate) fn refuse_old_suffix(input: &Input<'_>) -> Result<(), Error> {
+pub(crate) fn reject_obsolete_suffix(input: &TokenReader<'_>) -> Result<(), Error> {
     let Some(word) = input.word(0) else {
         return Ok(());
     };

@@ -8,11 +8,11 @@ use kalam_model::ColumnDef;
 use serde_json::{Number, Value as Json};
 use sqlparser::ast::{self, Visit};
 
-use crate::coerce::{canonical, canonical_single, check_length, in_column, time_from_text};
+use crate::coerce::{check_length, in_column, normalize_f32, normalize_f64, time_from_text};
 use crate::error::Error;
 use crate::eval::cast::invalid;
 use crate::expr::EvalContext;
-use crate::expr::literal::{BesideDecimal, beside_decimal};
+use crate::expr::literal::{DecimalRecovery, recover_decimal};
 use crate::expr::types::{is_integer, is_numeric};
 
 mod time_units;
@@ -81,7 +81,7 @@ pub(crate) fn bind_indexed(
 }
 
 /// Like [`read`], but rejects a DECIMAL parameter that lost digits when the request was parsed.
-pub(crate) fn read_given(
+pub(crate) fn read_checked(
     context: &EvalContext<'_>,
     index: usize,
     data_type: Option<DataType>,
@@ -102,7 +102,7 @@ pub(crate) fn read(
     match data_type {
         None => untyped_param(json),
         Some(DataType::Decimal { .. }) => decimal_param(json),
-        Some(number) if is_numeric(number) => beside_number(json, number),
+        Some(number) if is_numeric(number) => numeric_operand(json, number),
         Some(data_type) => read_cell(json, data_type),
     }
     .map_err(|error| in_parameter(error, index))
@@ -134,10 +134,10 @@ fn in_parameter(error: Error, index: usize) -> Error {
 pub fn decimal_param(json: &Json) -> Result<Value, Error> {
     let decimal = match json {
         Json::Number(number) => match number.as_f64().filter(|_| number.is_f64()) {
-            Some(float) => match beside_decimal(float) {
-                BesideDecimal::Exact(decimal, _) => Some(decimal),
-                BesideDecimal::Rounded => return Err(DecimalError::Rounded.into()),
-                BesideDecimal::Float => None,
+            Some(float) => match recover_decimal(float) {
+                DecimalRecovery::Exact(decimal, _) => Some(decimal),
+                DecimalRecovery::Rounded => return Err(DecimalError::Rounded.into()),
+                DecimalRecovery::Float => None,
             },
             None => number.to_string().parse().ok(),
         },
@@ -152,7 +152,7 @@ pub fn decimal_param(json: &Json) -> Result<Value, Error> {
 
 /// Converts a parameter that is combined with a number. A string is parsed, because that is the wire format of BIGINT.
 /// Next to a FLOAT, a number is rounded to FLOAT, so that 0.1 equals a value that is returned as 0.1.
-fn beside_number(json: &Json, number: DataType) -> Result<Value, Error> {
+fn numeric_operand(json: &Json, number: DataType) -> Result<Value, Error> {
     let data_type = if is_integer(number) {
         DataType::BigInt
     } else {
@@ -189,10 +189,10 @@ fn read_cell(json: &Json, data_type: DataType) -> Result<Value, Error> {
     }
     value_from_cell(json, data_type)
         .map(|value| match value {
-            Value::Double(number) => Value::Double(canonical(number)),
-            Value::Float(number) => Value::Float(canonical_single(number)),
+            Value::Double(number) => Value::Double(normalize_f64(number)),
+            Value::Float(number) => Value::Float(normalize_f32(number)),
             Value::Embedding(floats) => {
-                Value::Embedding(floats.into_iter().map(canonical_single).collect())
+                Value::Embedding(floats.into_iter().map(normalize_f32).collect())
             }
             other => other,
         })

@@ -13,7 +13,7 @@ use crate::dialect::KalamDialect;
 use crate::error::Error;
 use crate::query_allowlist::check_query;
 use crate::statement::Statement;
-use crate::token_reader::Input;
+use crate::token_reader::TokenReader;
 use crate::tokenize::Tokens;
 use crate::{admin, ddl, dml, subscribe};
 
@@ -76,7 +76,7 @@ pub fn parse_with(text: &str, params: &[Json]) -> Result<Vec<Parsed>, Error> {
             }
             Err(error) => {
                 let start = line_and_column(text, piece.start);
-                return Err(in_batch(moved(error, start), index, pieces.len()));
+                return Err(in_batch(offset_position(error, start), index, pieces.len()));
             }
         }
     }
@@ -95,7 +95,7 @@ fn in_batch(error: Error, index: usize, statements: usize) -> Error {
 }
 
 /// Makes the position of a syntax error relative to the start of the request instead of the statement.
-pub(crate) fn moved(error: Error, (start_line, start_column): (u64, u64)) -> Error {
+pub(crate) fn offset_position(error: Error, (start_line, start_column): (u64, u64)) -> Error {
     match error {
         Error::Syntax {
             message,
@@ -121,15 +121,15 @@ fn parse_piece(text: &str, params: &[Json]) -> Result<(Statement, usize), Error>
     let dialect = KalamDialect::default();
     let mut tokens = Tokens::read(&dialect, text)?;
     admin::bind_text_params(&mut tokens.list, params)?;
-    refuse_inline_user(&tokens.list)?;
-    let mut input = Input::new(&dialect, tokens.list);
+    reject_inline_user(&tokens.list)?;
+    let mut input = TokenReader::new(&dialect, tokens.list);
     let statement = statement(&mut input)?;
     input.expect_end()?;
     Ok((statement, tokens.parameters))
 }
 
 /// Rejects the obsolete suffix `AS USER 'name'`. These three tokens are valid only after EXECUTE.
-pub(crate) fn refuse_inline_user(tokens: &[TokenWithSpan]) -> Result<(), Error> {
+pub(crate) fn reject_inline_user(tokens: &[TokenWithSpan]) -> Result<(), Error> {
     let is = |token: &TokenWithSpan, keyword: Keyword| matches!(&token.token, Token::Word(word) if word.keyword == keyword);
     let found = tokens.windows(4).any(|window| {
         let [before, first, second, third] = window else {
@@ -152,7 +152,7 @@ pub(crate) fn refuse_inline_user(tokens: &[TokenWithSpan]) -> Result<(), Error> 
 /// Parses an expression, such as a stored default.
 pub fn parse_expr(text: &str) -> Result<Expr, Error> {
     let dialect = KalamDialect::default();
-    let mut input = Input::new(&dialect, Tokens::read(&dialect, text)?.list);
+    let mut input = TokenReader::new(&dialect, Tokens::read(&dialect, text)?.list);
     let mut expr = input.expr()?;
     input.expect_end()?;
     crate::query_allowlist::check_expr(&mut expr)?;
@@ -162,7 +162,7 @@ pub fn parse_expr(text: &str) -> Result<Expr, Error> {
 /// Parses a query, such as a stored view.
 pub fn parse_query(text: &str) -> Result<Box<Query>, Error> {
     let dialect = KalamDialect::default();
-    let mut input = Input::new(&dialect, Tokens::read(&dialect, text)?.list);
+    let mut input = TokenReader::new(&dialect, Tokens::read(&dialect, text)?.list);
     let query = checked_query(&mut input)?;
     input.expect_end()?;
     Ok(query)
@@ -172,7 +172,7 @@ pub fn parse_query(text: &str) -> Result<Box<Query>, Error> {
 #[must_use]
 pub fn canonical(expr: &Expr) -> String {
     let mut expr = expr.clone();
-    let _ = VisitMut::visit(&mut expr, &mut Rereadable);
+    let _ = VisitMut::visit(&mut expr, &mut RoundTripFixer);
     expr.to_string()
 }
 
@@ -180,24 +180,24 @@ pub fn canonical(expr: &Expr) -> String {
 #[must_use]
 pub fn canonical_query(query: &Query) -> String {
     let mut query = query.clone();
-    let _ = VisitMut::visit(&mut query, &mut Rereadable);
+    let _ = VisitMut::visit(&mut query, &mut RoundTripFixer);
     query.to_string()
 }
 
 /// Checks that an expression can be stored as text. Formatting adds parentheses, which may exceed the nesting limit.
-pub(crate) fn check_rereadable(expr: &Expr) -> Result<(), Error> {
+pub(crate) fn check_round_trip(expr: &Expr) -> Result<(), Error> {
     parse_expr(&canonical(expr)).map(|_| ())
 }
 
 /// Like [`check_round_trip`], for a query.
-pub(crate) fn check_query_rereadable(query: &Query) -> Result<(), Error> {
+pub(crate) fn check_query_round_trip(query: &Query) -> Result<(), Error> {
     parse_query(&canonical_query(query)).map(|_| ())
 }
 
 /// A visitor that rewrites the nodes that sqlparser would print as text with a different meaning.
-struct Rereadable;
+struct RoundTripFixer;
 
-impl VisitorMut for Rereadable {
+impl VisitorMut for RoundTripFixer {
     type Break = std::convert::Infallible;
 
     /// sqlparser prints `''` and `\'` in a string unchanged, because it assumes that they are already escaped. In an
@@ -224,19 +224,19 @@ impl VisitorMut for Rereadable {
     }
 }
 
-fn checked_query(input: &mut Input<'_>) -> Result<Box<Query>, Error> {
+fn checked_query(input: &mut TokenReader<'_>) -> Result<Box<Query>, Error> {
     let mut query = input.query()?;
     check_query(&mut query)?;
     Ok(query)
 }
 
-fn statement(input: &mut Input<'_>) -> Result<Statement, Error> {
+fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if *input.token() == Token::LParen {
         return checked_query(input).map(Statement::Select);
     }
-    admin::refuse_replaced(input)?;
-    if let Some(unbuilt) = admin::unbuilt(input) {
-        return unbuilt;
+    admin::reject_obsolete(input)?;
+    if let Some(unimplemented) = admin::unimplemented_statement(input) {
+        return unimplemented;
     }
     if let Some(statement) = statement_by_subject(input)? {
         return Ok(statement);
@@ -291,13 +291,15 @@ fn statement(input: &mut Input<'_>) -> Result<Statement, Error> {
             clause: "REPLACE".to_owned(),
             hint: Some("use INSERT … ON CONFLICT (key) DO UPDATE SET …"),
         }),
-        foreign if admin::FOREIGN.contains(&foreign) => Err(Error::unsupported(foreign)),
+        keyword if admin::UNSUPPORTED_KEYWORDS.contains(&keyword) => {
+            Err(Error::unsupported(keyword))
+        }
         _ => Err(input.expected("a statement")),
     }
 }
 
 /// Tries the modules that recognize their own statements.
-fn statement_by_subject(input: &mut Input<'_>) -> Result<Option<Statement>, Error> {
+fn statement_by_subject(input: &mut TokenReader<'_>) -> Result<Option<Statement>, Error> {
     Ok(if let Some(statement) = crate::storage::statement(input)? {
         Some(Statement::Storage(Box::new(statement)))
     } else if let Some(statement) = crate::api_key::statement(input)? {
@@ -313,7 +315,7 @@ fn statement_by_subject(input: &mut Input<'_>) -> Result<Option<Statement>, Erro
     })
 }
 
-fn explain(input: &mut Input<'_>) -> Result<Statement, Error> {
+fn explain(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.expect("EXPLAIN")?;
     if *input.token() == Token::LParen
         && !matches!(input.word(1).as_deref(), Some("SELECT" | "WITH" | "VALUES"))
@@ -340,7 +342,7 @@ fn explain(input: &mut Input<'_>) -> Result<Statement, Error> {
 }
 
 /// Parses `[USER | SHARED | STREAM] TABLE`. The inner option is the table type.
-fn table_kind(input: &mut Input<'_>) -> Option<Option<TableKind>> {
+fn table_kind(input: &mut TokenReader<'_>) -> Option<Option<TableKind>> {
     let kinds = [
         ("TABLE", None),
         ("USER TABLE", Some(TableKind::User)),
@@ -353,7 +355,7 @@ fn table_kind(input: &mut Input<'_>) -> Option<Option<TableKind>> {
         .map(|(_, kind)| kind)
 }
 
-fn create(input: &mut Input<'_>) -> Result<Statement, Error> {
+fn create(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.expect("CREATE")?;
     if let Some(kind) = table_kind(input) {
         return ddl::create_table(input, kind);
@@ -371,7 +373,7 @@ fn create(input: &mut Input<'_>) -> Result<Statement, Error> {
     }
 }
 
-fn alter(input: &mut Input<'_>) -> Result<Statement, Error> {
+fn alter(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.expect("ALTER")?;
     if input.eat("TABLE") {
         ddl::alter_table(input)
@@ -384,7 +386,7 @@ fn alter(input: &mut Input<'_>) -> Result<Statement, Error> {
     }
 }
 
-fn drop(input: &mut Input<'_>) -> Result<Statement, Error> {
+fn drop(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.expect("DROP")?;
     if let Some(kind) = table_kind(input) {
         return ddl::drop_table(input, kind);
@@ -401,7 +403,7 @@ fn drop(input: &mut Input<'_>) -> Result<Statement, Error> {
 }
 
 /// Returns the error for an object type that KalamDB does not have, naming it if other databases do.
-fn unknown_object(input: &Input<'_>, verb: &str) -> Error {
+fn unknown_object(input: &TokenReader<'_>, verb: &str) -> Error {
     const KNOWN: [&str; 26] = [
         "AGGREGATE",
         "CAST",
@@ -443,7 +445,7 @@ fn unknown_object(input: &Input<'_>, verb: &str) -> Error {
 }
 
 /// Returns the next words up to and including the first non-modifier, such as `OR REPLACE FUNCTION`.
-fn object_type(input: &Input<'_>) -> String {
+fn object_type(input: &TokenReader<'_>) -> String {
     const MODIFIERS: [&str; 9] = [
         "EXTERNAL",
         "FOREIGN",
@@ -466,7 +468,7 @@ fn object_type(input: &Input<'_>) -> String {
     words.join(" ")
 }
 
-fn transaction(input: &mut Input<'_>) -> Result<Statement, Error> {
+fn transaction(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let statement = if input.eat("START TRANSACTION") {
         return Ok(Statement::Begin);
     } else if input.eat("BEGIN") {
@@ -490,7 +492,7 @@ fn transaction(input: &mut Input<'_>) -> Result<Statement, Error> {
 }
 
 /// Parses the rest of `EXECUTE AS`.
-fn execute_as(input: &mut Input<'_>) -> Result<Statement, Error> {
+fn execute_as(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.eat("USER");
     let user = input.user()?;
     input.expect_token(&Token::LParen)?;

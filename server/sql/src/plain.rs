@@ -20,10 +20,10 @@ use kalam_link_core::{DataType, Field};
 use kalam_model::OrderColumn;
 use sqlparser::ast;
 
-pub use bound_query::{BoundQuery, Needed, RowOrder};
-pub use query_shape::{JoinKind, Shape, is_plain_wildcard};
+pub use bound_query::{BoundQuery, RequiredRows, RowOrder};
+pub use query_shape::{JoinKind, QueryShape, is_plain_wildcard};
 
-use crate::expr::{Comparison, Node, Typed};
+use crate::expr::{Comparison, Node, TypedNode};
 use crate::limit_clause::Limit;
 use aggregate::Aggregate;
 
@@ -44,21 +44,21 @@ pub struct PlainQuery {
     /// The total number of columns in all tables.
     width: usize,
     /// The expression of each field. For an aggregate, this is its argument.
-    outputs: Vec<Written>,
+    outputs: Vec<CompiledExpr>,
     /// The aggregate of each field, or empty if the query has no aggregates.
     aggregates: Vec<Aggregate>,
     joins: Vec<Join>,
-    filter: Option<Written>,
+    filter: Option<CompiledExpr>,
     order: Vec<OrderColumn>,
-    order_values: Vec<Written>,
+    order_values: Vec<CompiledExpr>,
     limit: Option<Limit>,
     offset: Option<Limit>,
 }
 
 /// A compiled expression with its AST.
 #[derive(Clone, Debug)]
-struct Written {
-    root: Typed,
+struct CompiledExpr {
+    root: TypedNode,
     /// The AST, for error messages during binding. `None` if the expression needs no binding, such as a column.
     ast: Option<Box<ast::Expr>>,
 }
@@ -67,7 +67,7 @@ struct Written {
 #[derive(Debug)]
 struct Join {
     kind: JoinKind,
-    on: Written,
+    on: CompiledExpr,
     /// The position of the table's first column in the working row.
     offset: usize,
     /// The index and type of each primary key column.
@@ -84,14 +84,14 @@ impl PlainQuery {
 
 impl Join {
     /// Returns the expression that `on` equates with each key column. They may refer only to preceding tables.
-    fn key_values<'a>(&self, on: &'a Typed) -> Option<Vec<(&'a Typed, DataType)>> {
+    fn key_values<'a>(&self, on: &'a TypedNode) -> Option<Vec<(&'a TypedNode, DataType)>> {
         self.key
             .iter()
             .map(|(column, data_type)| Some((self.equal_to(on, self.offset + column)?, *data_type)))
             .collect()
     }
 
-    fn equal_to<'a>(&self, condition: &'a Typed, column: usize) -> Option<&'a Typed> {
+    fn equal_to<'a>(&self, condition: &'a TypedNode, column: usize) -> Option<&'a TypedNode> {
         match &condition.node {
             Node::And(operands) => operands
                 .iter()

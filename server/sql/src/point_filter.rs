@@ -6,11 +6,11 @@ use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::TableDef;
 use sqlparser::ast::{self, BinaryOperator};
 
-use crate::coerce::{canonical, canonical_single, time};
+use crate::coerce::{normalize_f32, normalize_f64, time};
 use crate::error::Error;
-use crate::eval::cast::is_foreign_time;
+use crate::eval::cast::is_nonstandard_time;
 use crate::expr::compile::qualifies;
-use crate::expr::operand_types::takes_cells;
+use crate::expr::operand_types::determines_parameter_type;
 use crate::expr::{ColumnScope, EvalContext, Expr, RowValues, compile};
 use crate::params;
 
@@ -41,7 +41,7 @@ impl PointFilter {
                 match equal_key(constant_value(constant, *data_type, context)?, *data_type) {
                     KeyPart::Equals(value) => key.push(value),
                     KeyPart::Never => continue 'candidates,
-                    KeyPart::Unsure => return Ok(None),
+                    KeyPart::NeedsScan => return Ok(None),
                 }
             }
             keys.push(key);
@@ -66,8 +66,11 @@ fn constant_value(
     context: &EvalContext<'_>,
 ) -> Result<Value, Error> {
     match constant.parameter() {
-        Some(index) if takes_cells(data_type) || matches!(data_type, DataType::Decimal { .. }) => {
-            params::read_given(context, index, Some(data_type))
+        Some(index)
+            if determines_parameter_type(data_type)
+                || matches!(data_type, DataType::Decimal { .. }) =>
+        {
+            params::read_checked(context, index, Some(data_type))
         }
         _ => match (constant.exact_number(), data_type) {
             (Some(number), DataType::Decimal { .. }) => Ok(Value::Decimal(number)),
@@ -208,13 +211,13 @@ pub(crate) enum KeyPart {
     Equals(Value),
     /// No key can match: the constant is NULL or out of range.
     Never,
-    Unsure,
+    NeedsScan,
 }
 
 /// Returns the single value of type `data_type` that equals `constant` under SQL's comparison rules.
 pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
     use DataType as D;
-    let sure = |value: Option<Value>| value.map_or(KeyPart::Unsure, KeyPart::Equals);
+    let sure = |value: Option<Value>| value.map_or(KeyPart::NeedsScan, KeyPart::Equals);
     match (data_type, constant) {
         (_, Value::Null) => KeyPart::Never,
         (D::Boolean, constant @ Value::Boolean(_))
@@ -228,14 +231,14 @@ pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
                 Some(Some(key)) => KeyPart::Equals(key),
                 // A string is cast to the column's type, so a value out of range is an error instead of a mismatch.
                 Some(None) if !matches!(constant, Value::Text(_)) => KeyPart::Never,
-                _ => KeyPart::Unsure,
+                _ => KeyPart::NeedsScan,
             }
         }
-        (D::Double, Value::Double(number)) => KeyPart::Equals(Value::Double(canonical(number))),
+        (D::Double, Value::Double(number)) => KeyPart::Equals(Value::Double(normalize_f64(number))),
         (D::Double, Value::Decimal(number)) => {
             KeyPart::Equals(Value::Double(crate::decimals::to_double(number)))
         }
-        (D::Float, Value::Float(number)) => KeyPart::Equals(Value::Float(canonical_single(number))),
+        (D::Float, Value::Float(number)) => KeyPart::Equals(Value::Float(normalize_f32(number))),
         (D::Decimal { precision, scale }, constant) => sure(
             decimal(&constant)
                 .and_then(|number| number.rescale(precision, scale).ok().map(Value::Decimal)),
@@ -253,13 +256,13 @@ pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
         }
         (D::Timestamp | D::DateTime, Value::Date(days)) => i64::from(days)
             .checked_mul(time::DAY_MICROS)
-            .map_or(KeyPart::Unsure, |micros| {
+            .map_or(KeyPart::NeedsScan, |micros| {
                 equal_key(Value::Timestamp(micros), data_type)
             }),
         (D::Timestamp | D::DateTime | D::Date | D::Time, Value::Text(text)) => {
             sure(time_key(&text, data_type))
         }
-        _ => KeyPart::Unsure,
+        _ => KeyPart::NeedsScan,
     }
 }
 
@@ -298,7 +301,7 @@ fn decimal(constant: &Value) -> Option<Decimal> {
 }
 
 fn time_key(text: &str, data_type: DataType) -> Option<Value> {
-    if is_foreign_time(text, data_type) {
+    if is_nonstandard_time(text, data_type) {
         return None;
     }
     match data_type {

@@ -6,12 +6,12 @@ use kalam_model::PolicyCommand;
 use sqlparser::ast;
 use sqlparser::tokenizer::{Span, Token};
 
-pub use condition::{Conditions, condition_of};
+pub use condition::{ConditionContext, compile_condition};
 
 use crate::error::Error;
 use crate::query_allowlist::check_expr;
 use crate::statement::{IfExists, TableRef};
-use crate::token_reader::{Input, fold};
+use crate::token_reader::{TokenReader, fold};
 
 /// The maximum length of a policy name. A quoted name may be a whole sentence.
 const NAME_BYTES_MAX: usize = 128;
@@ -41,7 +41,7 @@ pub struct CreatePolicy {
 }
 
 /// Parses a policy statement. Returns `None` for any other statement, without consuming a token.
-pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<PolicyStatement>, Error> {
+pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<PolicyStatement>, Error> {
     Ok(Some(if input.eat("CREATE POLICY") {
         PolicyStatement::Create(Box::new(create(input)?))
     } else if input.eat("DROP POLICY") {
@@ -60,7 +60,7 @@ pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<PolicyStatement>
     }))
 }
 
-fn create(input: &mut Input<'_>) -> Result<CreatePolicy, Error> {
+fn create(input: &mut TokenReader<'_>) -> Result<CreatePolicy, Error> {
     let (if_exists, name, table) = (input.if_not_exists(), name(input)?, table(input)?);
     input.eat("AS PERMISSIVE");
     if input.is("AS RESTRICTIVE") {
@@ -104,7 +104,7 @@ fn create(input: &mut Input<'_>) -> Result<CreatePolicy, Error> {
     })
 }
 
-fn name(input: &mut Input<'_>) -> Result<String, Error> {
+fn name(input: &mut TokenReader<'_>) -> Result<String, Error> {
     let name = match input.token() {
         Token::Word(word) if !input.is("ON") => fold(&word.to_ident(Span::empty())),
         _ => return Err(input.expected("the name of a policy")),
@@ -118,12 +118,12 @@ fn name(input: &mut Input<'_>) -> Result<String, Error> {
     Ok(name)
 }
 
-fn table(input: &mut Input<'_>) -> Result<TableRef, Error> {
+fn table(input: &mut TokenReader<'_>) -> Result<TableRef, Error> {
     input.expect("ON")?;
     input.table("the name of a table")
 }
 
-fn command(input: &mut Input<'_>) -> Result<PolicyCommand, Error> {
+fn command(input: &mut TokenReader<'_>) -> Result<PolicyCommand, Error> {
     if !input.eat("FOR") {
         return Ok(PolicyCommand::All);
     }
@@ -133,7 +133,7 @@ fn command(input: &mut Input<'_>) -> Result<PolicyCommand, Error> {
     Ok(command)
 }
 
-fn clause(input: &mut Input<'_>, words: &str) -> Result<Option<ast::Expr>, Error> {
+fn clause(input: &mut TokenReader<'_>, words: &str) -> Result<Option<ast::Expr>, Error> {
     if !input.eat(words) {
         return Ok(None);
     }

@@ -7,7 +7,7 @@
 use std::cmp::Ordering;
 
 use kalam_link_core::{SeqId, UserId, Value};
-use kalam_model::{Allowed, Restriction, TableDef};
+use kalam_model::{AllowedValues, Restriction, TableDef};
 use serde_json::Value as Json;
 use sqlparser::ast;
 
@@ -15,9 +15,9 @@ use crate::column_restrictions::restrictions;
 use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::compare::compare;
-use crate::eval::scan_budget::Effort;
-use crate::expr::bind::Settle;
-use crate::expr::{ColumnScope, Comparison, Node, RowValues, Typed, compile};
+use crate::eval::scan_budget::ScanBudget;
+use crate::expr::bind::Binder;
+use crate::expr::{ColumnScope, Comparison, Node, RowValues, TypedNode, compile};
 use crate::functions::Function;
 use crate::point_filter::{KeyPart, equal_key};
 
@@ -33,7 +33,7 @@ enum Filter {
         column: usize,
         constant: Value,
     },
-    Any(Box<Typed>),
+    Any(Box<TypedNode>),
 }
 
 impl Predicate {
@@ -46,14 +46,14 @@ impl Predicate {
         user: &UserId,
     ) -> Result<Self, Error> {
         let compiled = compile(filter, &ColumnScope::Table { table, alias })?;
-        let settle = Settle {
+        let binder = Binder {
             params,
             user,
             now: None,
             ast: filter,
         };
-        let root = settle.filter(compiled.root)?;
-        Ok(Self(match compared(&root) {
+        let root = binder.filter(compiled.root)?;
+        Ok(Self(match column_equality(&root) {
             Some((column, constant)) => Filter::Equal {
                 column,
                 constant: constant.clone(),
@@ -64,11 +64,11 @@ impl Predicate {
 
     /// Like [`bind`](Self::bind), for a stored filter that applies to all users. It cannot use parameters or
     /// CURRENT_USER().
-    pub(crate) fn of_row_alone(filter: &ast::Expr, table: &TableDef) -> Result<Self, Error> {
+    pub(crate) fn bind_stored(filter: &ast::Expr, table: &TableDef) -> Result<Self, Error> {
         let scope = ColumnScope::Table { table, alias: None };
-        let mut is_of_statement = false;
+        let mut depends_on_statement = false;
         compile(filter, &scope)?.root.visit(&mut |node| {
-            is_of_statement |= matches!(
+            depends_on_statement |= matches!(
                 node,
                 Node::Parameter { .. }
                     | Node::NumberParameter(_)
@@ -78,8 +78,10 @@ impl Predicate {
                     }
             );
         });
-        if is_of_statement {
-            return Err(Error::NotSimple("a parameter or CURRENT_USER()".to_owned()));
+        if depends_on_statement {
+            return Err(Error::NeedsPlanner(
+                "a parameter or CURRENT_USER()".to_owned(),
+            ));
         }
         let unused = UserId::new("nobody").expect("a plain word is a valid user name");
         Self::bind(filter, table, None, &[], &unused)
@@ -96,8 +98,8 @@ impl Predicate {
                 Ok(compare(value, constant)? == Some(Ordering::Equal))
             }
             Filter::Any(root) => {
-                let effort = Effort::new(Effort::SMALL);
-                let context = Context::without_statement(&effort);
+                let budget = ScanBudget::new(ScanBudget::SMALL);
+                let context = Context::without_statement(&budget);
                 Ok(root.truth(&RowValues::new(row, seq), context)? == Some(true))
             }
         }
@@ -110,7 +112,7 @@ impl Predicate {
             Filter::Equal { .. } => {
                 Vec::from_iter(self.equality(table).map(|(column, value)| Restriction {
                     column,
-                    allowed: Allowed::only(value),
+                    allowed: AllowedValues::only(value),
                 }))
             }
             Filter::Any(root) => restrictions(root, table),
@@ -126,12 +128,15 @@ impl Predicate {
             table.columns[column].data_type,
         ) {
             KeyPart::Equals(value) => Some((column, value)),
-            KeyPart::Never | KeyPart::Unsure => None,
+            KeyPart::Never | KeyPart::NeedsScan => None,
         };
         match &self.0 {
             Filter::Equal { column, constant } => value_of((*column, constant)),
             Filter::Any(root) => match &root.node {
-                Node::And(operands) => operands.iter().filter_map(compared).find_map(value_of),
+                Node::And(operands) => operands
+                    .iter()
+                    .filter_map(column_equality)
+                    .find_map(value_of),
                 _ => None,
             },
         }
@@ -139,7 +144,7 @@ impl Predicate {
 }
 
 /// Returns the operands of `column = constant` or `constant = column`.
-fn compared(filter: &Typed) -> Option<(usize, &Value)> {
+fn column_equality(filter: &TypedNode) -> Option<(usize, &Value)> {
     let Node::Compare {
         operator: Comparison::Equal,
         operands,

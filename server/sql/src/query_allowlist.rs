@@ -31,14 +31,14 @@ const TABLE_FUNCTIONS: [&str; 3] = ["generate_series", "range", "unnest"];
 
 /// Checks a whole query.
 pub(crate) fn check_query(query: &mut Query) -> Result<(), Error> {
-    let _ = VisitMut::visit(query, &mut Unnests);
-    finish(Visit::visit(query, &mut Check::default()))
+    let _ = VisitMut::visit(query, &mut UnnestRewriter);
+    finish(Visit::visit(query, &mut AllowlistCheck::default()))
 }
 
 /// Checks an expression outside of a query.
 pub(crate) fn check_expr(expr: &mut Expr) -> Result<(), Error> {
-    let _ = VisitMut::visit(expr, &mut Unnests);
-    finish(Visit::visit(expr, &mut Check::default()))
+    let _ = VisitMut::visit(expr, &mut UnnestRewriter);
+    finish(Visit::visit(expr, &mut AllowlistCheck::default()))
 }
 
 /// Checks the list after RETURNING.
@@ -46,13 +46,13 @@ pub(crate) fn check_returning(items: &[SelectItem]) -> Result<(), Error> {
     items.iter().try_for_each(check_select_item)?;
     items
         .iter()
-        .try_for_each(|item| finish(item.visit(&mut Check::default())))
+        .try_for_each(|item| finish(item.visit(&mut AllowlistCheck::default())))
 }
 
 /// Checks that an expression has no columns, parameters or subqueries, so that it can be a column default.
 pub(crate) fn check_constant(expr: &mut Expr) -> Result<(), Error> {
     check_expr(expr)?;
-    finish(Visit::visit(expr, &mut Constant))
+    finish(Visit::visit(expr, &mut ConstantCheck))
 }
 
 /// Checks that a query has no parameters, so that it can be stored.
@@ -87,7 +87,7 @@ fn flow(result: Result<(), Error>) -> ControlFlow<Error> {
 }
 
 /// Rejects `clause` if it is present.
-fn refuse(present: bool, clause: &str) -> Result<(), Error> {
+fn reject_if(present: bool, clause: &str) -> Result<(), Error> {
     if present {
         Err(Error::unsupported(clause))
     } else {
@@ -96,9 +96,9 @@ fn refuse(present: bool, clause: &str) -> Result<(), Error> {
 }
 
 /// A visitor that rewrites `FROM unnest(…)` to an UNNEST node, which sqlparser produces only in its built-in dialects.
-struct Unnests;
+struct UnnestRewriter;
 
-impl VisitorMut for Unnests {
+impl VisitorMut for UnnestRewriter {
     type Break = std::convert::Infallible;
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Self::Break> {
@@ -130,9 +130,9 @@ impl VisitorMut for Unnests {
 }
 
 /// A visitor that rejects everything that a column default cannot contain.
-struct Constant;
+struct ConstantCheck;
 
-impl Visitor for Constant {
+impl Visitor for ConstantCheck {
     type Break = Error;
 
     fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<Error> {
@@ -179,11 +179,11 @@ struct Frame {
 
 /// A visitor that applies the allow-list and counts relations.
 #[derive(Default)]
-struct Check {
+struct AllowlistCheck {
     frames: Vec<Frame>,
 }
 
-impl Visitor for Check {
+impl Visitor for AllowlistCheck {
     type Break = Error;
 
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<Error> {
@@ -245,7 +245,7 @@ impl Visitor for Check {
     }
 }
 
-impl Check {
+impl AllowlistCheck {
     fn relations_behind(&self, name: &ObjectName) -> usize {
         let [ObjectNamePart::Identifier(name)] = name.0.as_slice() else {
             return 1;
@@ -300,7 +300,7 @@ fn check_query_clauses(query: &Query) -> Result<(), Error> {
             limit: _,
             offset: _,
             limit_by,
-        }) => refuse(!limit_by.is_empty(), "LIMIT … BY")?,
+        }) => reject_if(!limit_by.is_empty(), "LIMIT … BY")?,
         Some(LimitClause::OffsetCommaLimit { .. }) => {
             return Err(Error::UnsupportedClause {
                 clause: "LIMIT offset, count".to_owned(),
@@ -317,10 +317,10 @@ fn check_query_clauses(query: &Query) -> Result<(), Error> {
     if let Some(lock) = locks.first() {
         return Err(Error::unsupported(lock.to_string()));
     }
-    refuse(for_clause.is_some(), "FOR XML or FOR JSON")?;
-    refuse(settings.is_some(), "SETTINGS")?;
-    refuse(format_clause.is_some(), "FORMAT")?;
-    refuse(!pipe_operators.is_empty(), "|>")
+    reject_if(for_clause.is_some(), "FOR XML or FOR JSON")?;
+    reject_if(settings.is_some(), "SETTINGS")?;
+    reject_if(format_clause.is_some(), "FORMAT")?;
+    reject_if(!pipe_operators.is_empty(), "|>")
 }
 
 fn check_cte(cte: &Cte) -> Result<(), Error> {
@@ -332,8 +332,8 @@ fn check_cte(cte: &Cte) -> Result<(), Error> {
         closing_paren_token: _,
     } = cte;
     check_alias(alias)?;
-    refuse(from.is_some(), "FROM after WITH")?;
-    refuse(materialized.is_some(), "MATERIALIZED")
+    reject_if(from.is_some(), "FROM after WITH")?;
+    reject_if(materialized.is_some(), "MATERIALIZED")
 }
 
 /// Checks a query body. The recursion is safe because tokenization has already limited the number of set operations.
@@ -350,8 +350,8 @@ fn check_body(body: &SetExpr) -> Result<(), Error> {
             check_body(right)
         }
         SetExpr::Values(values) => {
-            refuse(values.explicit_row, "VALUES ROW (…)")?;
-            refuse(values.value_keyword, "VALUE (…)")
+            reject_if(values.explicit_row, "VALUES ROW (…)")?;
+            reject_if(values.value_keyword, "VALUE (…)")
         }
         SetExpr::Insert(_) => Err(Error::unsupported("INSERT inside a query")),
         SetExpr::Update(_) => Err(Error::unsupported("UPDATE inside a query")),
@@ -366,10 +366,10 @@ fn check_body(body: &SetExpr) -> Result<(), Error> {
 
 fn check_order_by(order_by: &OrderBy, body: &SetExpr) -> Result<(), Error> {
     let OrderBy { kind, interpolate } = order_by;
-    refuse(interpolate.is_some(), "INTERPOLATE")?;
+    reject_if(interpolate.is_some(), "INTERPOLATE")?;
     match kind {
         // The planner can expand ALL only for a bare SELECT.
-        OrderByKind::All(_) => refuse(
+        OrderByKind::All(_) => reject_if(
             !matches!(body, SetExpr::Select(_)),
             "ORDER BY ALL after UNION, INTERSECT, EXCEPT, VALUES or parentheses",
         ),
@@ -383,7 +383,7 @@ fn check_order_list(list: &[OrderByExpr]) -> Result<(), Error> {
              expr: _,
              options: _,
              with_fill,
-         }| refuse(with_fill.is_some(), "WITH FILL"),
+         }| reject_if(with_fill.is_some(), "WITH FILL"),
     )
 }
 
@@ -414,24 +414,24 @@ fn check_select(select: &Select) -> Result<(), Error> {
         value_table_mode,
         flavor,
     } = select;
-    refuse(!optimizer_hints.is_empty(), "an optimizer hint")?;
-    refuse(select_modifiers.is_some(), "a modifier after SELECT")?;
+    reject_if(!optimizer_hints.is_empty(), "an optimizer hint")?;
+    reject_if(select_modifiers.is_some(), "a modifier after SELECT")?;
     if top.is_some() {
         return Err(Error::UnsupportedClause {
             clause: "TOP".to_owned(),
             hint: Some("use LIMIT"),
         });
     }
-    refuse(exclude.is_some(), "EXCLUDE after the list of columns")?;
-    refuse(into.is_some(), "SELECT INTO")?;
-    refuse(!lateral_views.is_empty(), "LATERAL VIEW")?;
-    refuse(prewhere.is_some(), "PREWHERE")?;
-    refuse(!connect_by.is_empty(), "CONNECT BY")?;
-    refuse(!cluster_by.is_empty(), "CLUSTER BY")?;
-    refuse(!distribute_by.is_empty(), "DISTRIBUTE BY")?;
-    refuse(!sort_by.is_empty(), "SORT BY")?;
-    refuse(value_table_mode.is_some(), "SELECT AS")?;
-    refuse(*flavor != SelectFlavor::Standard, "FROM before SELECT")?;
+    reject_if(exclude.is_some(), "EXCLUDE after the list of columns")?;
+    reject_if(into.is_some(), "SELECT INTO")?;
+    reject_if(!lateral_views.is_empty(), "LATERAL VIEW")?;
+    reject_if(prewhere.is_some(), "PREWHERE")?;
+    reject_if(!connect_by.is_empty(), "CONNECT BY")?;
+    reject_if(!cluster_by.is_empty(), "CLUSTER BY")?;
+    reject_if(!distribute_by.is_empty(), "DISTRIBUTE BY")?;
+    reject_if(!sort_by.is_empty(), "SORT BY")?;
+    reject_if(value_table_mode.is_some(), "SELECT AS")?;
+    reject_if(*flavor != SelectFlavor::Standard, "FROM before SELECT")?;
     let (GroupByExpr::All(modifiers) | GroupByExpr::Expressions(_, modifiers)) = group_by;
     if let Some(modifier) = modifiers.first() {
         return Err(Error::unsupported(format!("GROUP BY … {modifier}")));
@@ -466,10 +466,10 @@ fn check_wildcard(options: &WildcardAdditionalOptions) -> Result<(), Error> {
         opt_rename,
         opt_alias,
     } = options;
-    refuse(opt_ilike.is_some(), "* ILIKE")?;
-    refuse(opt_except.is_some(), "* EXCEPT")?;
-    refuse(opt_rename.is_some(), "* RENAME")?;
-    refuse(opt_alias.is_some(), "an alias for *")
+    reject_if(opt_ilike.is_some(), "* ILIKE")?;
+    reject_if(opt_except.is_some(), "* EXCEPT")?;
+    reject_if(opt_rename.is_some(), "* RENAME")?;
+    reject_if(opt_alias.is_some(), "an alias for *")
 }
 
 fn check_joins(from: &TableWithJoins) -> Result<(), Error> {
@@ -479,7 +479,7 @@ fn check_joins(from: &TableWithJoins) -> Result<(), Error> {
              global,
              join_operator,
          }| {
-            refuse(*global, "GLOBAL JOIN")?;
+            reject_if(*global, "GLOBAL JOIN")?;
             match join_operator {
                 JoinOperator::Join(_)
                 | JoinOperator::Inner(_)
@@ -519,7 +519,7 @@ fn check_table_factor(factor: &TableFactor) -> Result<(), Error> {
             alias,
             sample,
         } => {
-            refuse(sample.is_some(), "TABLESAMPLE")?;
+            reject_if(sample.is_some(), "TABLESAMPLE")?;
             check_optional_alias(alias.as_ref())
         }
         TableFactor::Function {
@@ -529,7 +529,7 @@ fn check_table_factor(factor: &TableFactor) -> Result<(), Error> {
             with_ordinality,
             alias,
         } => {
-            refuse(*with_ordinality, "WITH ORDINALITY")?;
+            reject_if(*with_ordinality, "WITH ORDINALITY")?;
             check_table_function(name)?;
             check_optional_alias(alias.as_ref())
         }
@@ -540,15 +540,15 @@ fn check_table_factor(factor: &TableFactor) -> Result<(), Error> {
             with_offset_alias,
             with_ordinality,
         } => {
-            refuse(*with_offset || with_offset_alias.is_some(), "WITH OFFSET")?;
-            refuse(*with_ordinality, "WITH ORDINALITY")?;
+            reject_if(*with_offset || with_offset_alias.is_some(), "WITH OFFSET")?;
+            reject_if(*with_ordinality, "WITH ORDINALITY")?;
             check_optional_alias(alias.as_ref())
         }
         TableFactor::NestedJoin {
             table_with_joins,
             alias,
         } => {
-            refuse(alias.is_some(), "an alias for a parenthesized join")?;
+            reject_if(alias.is_some(), "an alias for a parenthesized join")?;
             check_joins(table_with_joins)
         }
         TableFactor::TableFunction { .. } => Err(Error::unsupported("TABLE (…)")),
@@ -578,15 +578,15 @@ fn check_named_table(factor: &TableFactor) -> Result<(), Error> {
     else {
         return Ok(());
     };
-    refuse(!with_hints.is_empty(), "WITH (…) after a table")?;
-    refuse(version.is_some(), "a table version")?;
-    refuse(*with_ordinality, "WITH ORDINALITY")?;
-    refuse(!partitions.is_empty(), "PARTITION")?;
-    refuse(json_path.is_some(), "a JSON path after a table name")?;
-    refuse(sample.is_some(), "TABLESAMPLE")?;
-    refuse(!index_hints.is_empty(), "an index hint")?;
+    reject_if(!with_hints.is_empty(), "WITH (…) after a table")?;
+    reject_if(version.is_some(), "a table version")?;
+    reject_if(*with_ordinality, "WITH ORDINALITY")?;
+    reject_if(!partitions.is_empty(), "PARTITION")?;
+    reject_if(json_path.is_some(), "a JSON path after a table name")?;
+    reject_if(sample.is_some(), "TABLESAMPLE")?;
+    reject_if(!index_hints.is_empty(), "an index hint")?;
     if let Some(args) = args {
-        refuse(args.settings.is_some(), "SETTINGS")?;
+        reject_if(args.settings.is_some(), "SETTINGS")?;
         check_table_function(name)?;
     } else {
         check_table_name(name)?;
@@ -653,8 +653,8 @@ fn check_alias(alias: &TableAlias) -> Result<(), Error> {
         columns,
         at,
     } = alias;
-    refuse(at.is_some(), "AT after an alias")?;
-    refuse(
+    reject_if(at.is_some(), "AT after an alias")?;
+    reject_if(
         columns.iter().any(|column| column.data_type.is_some()),
         "a column type in an alias",
     )

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use crate::error::Error;
-use crate::expr::literal::is_rounded_unseen;
+use crate::expr::literal::is_silently_rounded;
 
 /// The original text of the silently rounded parameters, keyed by 0-based index.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ impl RoundedParams {
         for (index, (json, written)) in params.iter().zip(written).enumerate() {
             if json.is_f64()
                 && let Some(number) = json.as_f64()
-                && is_rounded_unseen(written.get(), number)
+                && is_silently_rounded(written.get(), number)
             {
                 rounded.insert(index, written.get().into());
             }
@@ -60,7 +60,7 @@ impl RoundedParams {
 
     /// Replaces each rounded parameter with its original text as a string. A live query decodes that string as the type
     /// of the column that it is compared with.
-    pub fn write_out(&self, params: &mut [Json]) {
+    pub fn replace_with_strings(&self, params: &mut [Json]) {
         for (index, written) in &self.0 {
             if let Some(param) = params.get_mut(*index) {
                 *param = Json::String(String::from(&**written));
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_that_hide_what_was_written_are_found() {
+    fn silently_rounded_numbers_are_detected() {
         for (written, is_hidden) in [
             ("99999999999999.999", true),
             ("-99999999999999.999", true),

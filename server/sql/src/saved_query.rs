@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::statement::IfExists;
-use crate::token_reader::Input;
+use crate::token_reader::TokenReader;
 
 const NAME_CHARS_MAX: usize = 200;
 
@@ -23,7 +23,7 @@ pub enum SavedQueryStatement {
 }
 
 /// Parses a saved query statement. Returns `None` for any other statement.
-pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<SavedQueryStatement>, Error> {
+pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<SavedQueryStatement>, Error> {
     Ok(Some(if input.eat("SAVE QUERY") {
         let name = if input.eat("TO HISTORY") {
             None
@@ -51,7 +51,7 @@ pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<SavedQueryStatem
     }))
 }
 
-fn name(input: &mut Input<'_>) -> Result<String, Error> {
+fn name(input: &mut TokenReader<'_>) -> Result<String, Error> {
     let name = input.string("the name of a query")?;
     if name.trim().is_empty() || name.chars().count() > NAME_CHARS_MAX {
         return Err(Error::invalid(format!(
@@ -61,7 +61,7 @@ fn name(input: &mut Input<'_>) -> Result<String, Error> {
     Ok(name)
 }
 
-fn parameters(input: &mut Input<'_>) -> Result<String, Error> {
+fn parameters(input: &mut TokenReader<'_>) -> Result<String, Error> {
     let text = input.string("a JSON array")?;
     match serde_json::from_str(&text) {
         Ok(serde_json::Value::Array(_)) => Ok(text),

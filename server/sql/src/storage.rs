@@ -9,7 +9,7 @@ use sqlparser::tokenizer::Token;
 use crate::admin::namespace_name;
 use crate::error::Error;
 use crate::statement::{IfExists, TableRef};
-use crate::token_reader::Input;
+use crate::token_reader::TokenReader;
 
 /// The maximum size of a clause's value. For comparison, a service account key has about 2,400 bytes.
 const CLAUSE_BYTES_MAX: usize = 16 << 10;
@@ -75,7 +75,7 @@ pub enum Clause {
     Config,
 }
 
-const OF_CREATE: [(&str, Clause); 5] = [
+const CREATE_ONLY: [(&str, Clause); 5] = [
     ("TYPE", Clause::Type),
     ("PATH", Clause::Base),
     ("BASE_DIRECTORY", Clause::Base),
@@ -102,7 +102,11 @@ impl Clauses {
         self.0.get(&clause).map(String::as_str)
     }
 
-    fn read_one(&mut self, input: &mut Input<'_>, known: &[(&str, Clause)]) -> Result<(), Error> {
+    fn read_one(
+        &mut self,
+        input: &mut TokenReader<'_>,
+        known: &[(&str, Clause)],
+    ) -> Result<(), Error> {
         let Some(&(word, clause)) = known.iter().find(|(word, _)| input.eat(word)) else {
             return Err(input.expected(&format!(
                 "one of {}",
@@ -133,7 +137,7 @@ impl fmt::Debug for Clauses {
 }
 
 /// Parses a storage statement. Returns `None` for any other statement, without consuming a token.
-pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<StorageStatement>, Error> {
+pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<StorageStatement>, Error> {
     Ok(Some(if input.eat("STORAGE") {
         command(input)?
     } else if input.eat("CREATE STORAGE") {
@@ -162,7 +166,7 @@ pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<StorageStatement
 }
 
 /// Parses a storage id, which is a case-insensitive identifier or string.
-pub(crate) fn id(input: &mut Input<'_>) -> Result<String, Error> {
+pub(crate) fn id(input: &mut TokenReader<'_>) -> Result<String, Error> {
     const WHAT: &str = "the id of a storage";
     let id = match input.token() {
         Token::SingleQuotedString(_) => input.string(WHAT)?,
@@ -173,7 +177,7 @@ pub(crate) fn id(input: &mut Input<'_>) -> Result<String, Error> {
 }
 
 /// Parses the rest of a statement that starts with `STORAGE`.
-fn command(input: &mut Input<'_>) -> Result<StorageStatement, Error> {
+fn command(input: &mut TokenReader<'_>) -> Result<StorageStatement, Error> {
     if input.eat("FLUSH") {
         tables(input).map(StorageStatement::Flush)
     } else if input.eat("COMPACT") {
@@ -197,7 +201,7 @@ fn command(input: &mut Input<'_>) -> Result<StorageStatement, Error> {
     }
 }
 
-fn tables(input: &mut Input<'_>) -> Result<Tables, Error> {
+fn tables(input: &mut TokenReader<'_>) -> Result<Tables, Error> {
     if input.eat("TABLE") {
         input.table("the name of a table").map(Tables::One)
     } else if input.eat("ALL IN") {
@@ -209,10 +213,10 @@ fn tables(input: &mut Input<'_>) -> Result<Tables, Error> {
     }
 }
 
-fn create(input: &mut Input<'_>) -> Result<StorageStatement, Error> {
-    input.hide();
+fn create(input: &mut TokenReader<'_>) -> Result<StorageStatement, Error> {
+    input.redact_errors();
     let (if_exists, id) = (input.if_not_exists(), id(input)?);
-    let (mut clauses, known) = (Clauses::default(), [&OF_CREATE[..], &CHANGEABLE].concat());
+    let (mut clauses, known) = (Clauses::default(), [&CREATE_ONLY[..], &CHANGEABLE].concat());
     while input.word(0).is_some() {
         clauses.read_one(input, &known)?;
     }
@@ -224,8 +228,8 @@ fn create(input: &mut Input<'_>) -> Result<StorageStatement, Error> {
 }
 
 /// Parses the rest of `ALTER STORAGE`: an id, then `TAKE LEASE` or `SET clause [[,] [SET] clause …]`.
-fn alter(input: &mut Input<'_>) -> Result<StorageStatement, Error> {
-    input.hide();
+fn alter(input: &mut TokenReader<'_>) -> Result<StorageStatement, Error> {
+    input.redact_errors();
     let id = id(input)?;
     if input.eat("TAKE LEASE") {
         return Ok(StorageStatement::TakeLease { id });

@@ -17,10 +17,10 @@ use crate::expr::compile::shorten;
 use crate::limit_clause::Limit;
 use crate::options::subscribe_options;
 use crate::params::highest_parameter;
-use crate::parse::{CODE_BYTES_MAX, canonical, moved, refuse_inline_user};
+use crate::parse::{CODE_BYTES_MAX, canonical, offset_position, reject_inline_user};
 use crate::query_allowlist::{check_column, check_expr, check_query};
 use crate::statement::TableRef;
-use crate::token_reader::{Input, fold};
+use crate::token_reader::{TokenReader, fold};
 use crate::tokenize::Tokens;
 use crate::{dml, query_allowlist};
 
@@ -79,15 +79,16 @@ pub fn parse_subscription(text: &str) -> Result<Subscription, Error> {
             max: CODE_BYTES_MAX,
         });
     }
-    parse_piece(piece.text)
-        .map_err(|error| in_subscription(moved(error, line_and_column(text, piece.start))))
+    parse_piece(piece.text).map_err(|error| {
+        in_subscription(offset_position(error, line_and_column(text, piece.start)))
+    })
 }
 
 fn parse_piece(text: &str) -> Result<Subscription, Error> {
     let dialect = KalamDialect::default();
     let tokens = Tokens::read(&dialect, text)?;
-    refuse_inline_user(&tokens.list)?;
-    let mut input = Input::new(&dialect, tokens.list);
+    reject_inline_user(&tokens.list)?;
+    let mut input = TokenReader::new(&dialect, tokens.list);
     let subscription = match input.word(0).as_deref() {
         Some("SELECT") => select(&mut input)?,
         Some("SUBSCRIBE") => subscribe_to(&mut input)?,
@@ -98,7 +99,7 @@ fn parse_piece(text: &str) -> Result<Subscription, Error> {
 }
 
 /// Parses SUBSCRIBE TO, starting at the keyword.
-pub(crate) fn subscribe(input: &mut Input<'_>) -> Result<Subscription, Error> {
+pub(crate) fn subscribe(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
     subscribe_to(input).map_err(in_subscription)
 }
 
@@ -106,7 +107,7 @@ pub(crate) fn subscribe(input: &mut Input<'_>) -> Result<Subscription, Error> {
 pub(crate) fn in_subscription(error: Error) -> Error {
     use kalam_link_core::ErrorCode;
     match error {
-        Error::NotSimple(shown) => {
+        Error::NeedsPlanner(shown) => {
             Error::invalid(format!("{shown} cannot be evaluated in a subscription"))
         }
         other
@@ -124,19 +125,19 @@ pub(crate) fn in_subscription(error: Error) -> Error {
     }
 }
 
-fn refused(clause: impl std::fmt::Display) -> Error {
+fn unsupported_clause(clause: impl std::fmt::Display) -> Error {
     Error::invalid(format!("{clause} is not supported in a subscription"))
 }
 
-fn refuse(present: bool, clause: &str) -> Result<(), Error> {
+fn reject_if(present: bool, clause: &str) -> Result<(), Error> {
     if present {
-        Err(refused(clause))
+        Err(unsupported_clause(clause))
     } else {
         Ok(())
     }
 }
 
-fn subscribe_to(input: &mut Input<'_>) -> Result<Subscription, Error> {
+fn subscribe_to(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
     input.expect("SUBSCRIBE TO")?;
     let mut subscription = if input.is("SELECT") {
         input.options_follow();
@@ -151,7 +152,7 @@ fn subscribe_to(input: &mut Input<'_>) -> Result<Subscription, Error> {
 }
 
 /// Parses the short form `t [WHERE …]`.
-fn whole_rows(input: &mut Input<'_>) -> Result<Subscription, Error> {
+fn whole_rows(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
     let table = input.table("SELECT or the name of a table")?;
     let mut filter = None;
     if input.eat("WHERE") {
@@ -182,13 +183,13 @@ fn checked_filter(mut filter: Option<Expr>) -> Result<Option<Expr>, Error> {
     }
     if let Some(filter) = &mut filter {
         check_expr(filter)?;
-        refuse(filter.visit(&mut Subqueries).is_break(), "a subquery")?;
+        reject_if(filter.visit(&mut Subqueries).is_break(), "a subquery")?;
     }
     Ok(filter)
 }
 
 /// Parses the SELECT of a subscription, starting at the keyword.
-fn select(input: &mut Input<'_>) -> Result<Subscription, Error> {
+fn select(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
     let mut query = input.query()?;
     check_query(&mut query)?;
     // The allow-list has already rejected the remaining clauses.
@@ -199,12 +200,12 @@ fn select(input: &mut Input<'_>) -> Result<Subscription, Error> {
         limit_clause,
         ..
     } = *query;
-    refuse(with.is_some(), "WITH")?;
+    reject_if(with.is_some(), "WITH")?;
     let select = match *body {
         SetExpr::Select(select) => *select,
-        SetExpr::SetOperation { op, .. } => return Err(refused(op)),
-        SetExpr::Query(_) => return Err(refused("a query in parentheses")),
-        _ => return Err(refused("VALUES")),
+        SetExpr::SetOperation { op, .. } => return Err(unsupported_clause(op)),
+        SetExpr::Query(_) => return Err(unsupported_clause("a query in parentheses")),
+        _ => return Err(unsupported_clause("VALUES")),
     };
     check_select(&select)?;
     let (table, alias) = table(select.from)?;
@@ -234,18 +235,18 @@ fn select(input: &mut Input<'_>) -> Result<Subscription, Error> {
 /// Rejects the clauses that are valid in a query but not in a subscription.
 fn check_select(select: &ast::Select) -> Result<(), Error> {
     match &select.distinct {
-        Some(Distinct::On(_)) => return Err(refused("DISTINCT ON")),
-        Some(Distinct::Distinct) => return Err(refused("DISTINCT")),
+        Some(Distinct::On(_)) => return Err(unsupported_clause("DISTINCT ON")),
+        Some(Distinct::Distinct) => return Err(unsupported_clause("DISTINCT")),
         Some(Distinct::All) | None => {}
     }
     let groups = match &select.group_by {
         GroupByExpr::All(_) => true,
         GroupByExpr::Expressions(list, _) => !list.is_empty(),
     };
-    refuse(groups, "GROUP BY")?;
-    refuse(select.having.is_some(), "HAVING")?;
-    refuse(!select.named_window.is_empty(), "WINDOW")?;
-    refuse(select.qualify.is_some(), "QUALIFY")
+    reject_if(groups, "GROUP BY")?;
+    reject_if(select.having.is_some(), "HAVING")?;
+    reject_if(!select.named_window.is_empty(), "WINDOW")?;
+    reject_if(select.qualify.is_some(), "QUALIFY")
 }
 
 fn table(from: Vec<ast::TableWithJoins>) -> Result<(TableRef, Option<String>), Error> {
@@ -253,12 +254,12 @@ fn table(from: Vec<ast::TableWithJoins>) -> Result<(TableRef, Option<String>), E
     let table = from
         .next()
         .ok_or_else(|| Error::invalid("a subscription needs FROM and the name of a table"))?;
-    refuse(from.next().is_some(), "more than one table")?;
+    reject_if(from.next().is_some(), "more than one table")?;
     match &table.relation {
         TableFactor::Table { .. } => {}
-        TableFactor::Derived { .. } => return Err(refused("a subquery")),
-        TableFactor::NestedJoin { .. } => return Err(refused("JOIN")),
-        _ => return Err(refused("a table function")),
+        TableFactor::Derived { .. } => return Err(unsupported_clause("a subquery")),
+        TableFactor::NestedJoin { .. } => return Err(unsupported_clause("JOIN")),
+        _ => return Err(unsupported_clause("a table function")),
     }
     dml::target(table, "a subscription")
 }
@@ -269,7 +270,7 @@ fn selected(item: SelectItem) -> Result<SelectedName, Error> {
         SelectItem::ExprWithAlias { expr, alias } => {
             let column = column(&expr)?;
             if column.name != fold(&alias) {
-                return Err(refused(format!("the column alias {alias}")));
+                return Err(unsupported_clause(format!("the column alias {alias}")));
             }
             return Ok(SelectedName::Column(column));
         }
@@ -278,10 +279,10 @@ fn selected(item: SelectItem) -> Result<SelectedName, Error> {
             SelectItemQualifiedWildcardKind::ObjectName(name),
             options,
         ) => (query_allowlist::folded_parts(&name)?, options),
-        other => return Err(refused(format!("`{other}`"))),
+        other => return Err(unsupported_clause(format!("`{other}`"))),
     };
-    refuse(options.opt_exclude.is_some(), "* EXCLUDE")?;
-    refuse(options.opt_replace.is_some(), "* REPLACE")?;
+    reject_if(options.opt_exclude.is_some(), "* EXCLUDE")?;
+    reject_if(options.opt_replace.is_some(), "* REPLACE")?;
     Ok(SelectedName::All { qualifier })
 }
 
@@ -289,7 +290,12 @@ fn column(expr: &Expr) -> Result<ColumnName, Error> {
     let parts = match expr {
         Expr::Identifier(name) => std::slice::from_ref(name),
         Expr::CompoundIdentifier(parts) => parts.as_slice(),
-        other => return Err(refused(format!("the expression {}", shorten(other)))),
+        other => {
+            return Err(unsupported_clause(format!(
+                "the expression {}",
+                shorten(other)
+            )));
+        }
     };
     check_column(parts)?;
     let mut qualifier: Vec<String> = parts.iter().map(fold).collect();
@@ -299,14 +305,14 @@ fn column(expr: &Expr) -> Result<ColumnName, Error> {
 
 fn order(order_by: ast::OrderBy) -> Result<Vec<OrderName>, Error> {
     let OrderByKind::Expressions(terms) = order_by.kind else {
-        return Err(refused("ORDER BY ALL"));
+        return Err(unsupported_clause("ORDER BY ALL"));
     };
     terms
         .into_iter()
         .map(|term| {
             let column = match &term.expr {
                 Expr::Identifier(_) | Expr::CompoundIdentifier(_) => column(&term.expr)?,
-                other => return Err(refused(format!("ORDER BY {}", shorten(other)))),
+                other => return Err(unsupported_clause(format!("ORDER BY {}", shorten(other)))),
             };
             Ok(OrderName {
                 column,
@@ -319,9 +325,9 @@ fn order(order_by: ast::OrderBy) -> Result<Vec<OrderName>, Error> {
 
 fn limit(clause: LimitClause) -> Result<Option<Limit>, Error> {
     let LimitClause::LimitOffset { limit, offset, .. } = clause else {
-        return Err(refused("OFFSET"));
+        return Err(unsupported_clause("OFFSET"));
     };
-    refuse(offset.is_some(), "OFFSET")?;
+    reject_if(offset.is_some(), "OFFSET")?;
     let Some(limit) = limit else { return Ok(None) };
     let known = Limit::read(&limit)?.ok_or_else(|| {
         Error::invalid(format!(

@@ -8,7 +8,7 @@ use kalam_model::{
 use serde_json::Value as Json;
 
 use crate::error::Error;
-use crate::eval::scan_budget::Effort;
+use crate::eval::scan_budget::ScanBudget;
 use crate::expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
 
 pub(crate) fn column(name: &str, data_type: DataType) -> ColumnDef {
@@ -133,7 +133,7 @@ pub(crate) fn with_context<T>(params: &[Json], run: impl FnOnce(&EvalContext<'_>
         params,
         rounded: None,
         ids: &Ids,
-        effort: Effort::new(Effort::LARGE),
+        budget: ScanBudget::new(ScanBudget::LARGE),
     })
 }
 

@@ -14,17 +14,17 @@ use crate::statement::{IfExists, TableRef};
 use crate::tokenize::lower_first;
 
 /// A cursor over the tokens of one statement. It wraps sqlparser's parser for the hand-written parts of the grammar.
-pub(crate) struct Input<'a> {
+pub(crate) struct TokenReader<'a> {
     pub parser: Parser<'a>,
     dialect: &'a KalamDialect,
     /// The line and column after the last token.
     end: (u64, u64),
-    shown: Shown,
+    shown: Quotable,
 }
 
 /// The parts of a statement that an error message may quote.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Shown {
+enum Quotable {
     /// Everything but strings.
     Words,
     /// Nothing, because a password could be anywhere, even unquoted.
@@ -40,7 +40,7 @@ pub fn fold(ident: &Ident) -> String {
     }
 }
 
-impl<'a> Input<'a> {
+impl<'a> TokenReader<'a> {
     pub fn new(dialect: &'a KalamDialect, tokens: Vec<TokenWithSpan>) -> Self {
         let count = tokens.len();
         let end = tokens
@@ -49,12 +49,12 @@ impl<'a> Input<'a> {
         let parser = Parser::new(dialect)
             .with_recursion_limit(NESTING_MAX)
             .with_tokens_with_locations(tokens);
-        dialect.allow(count);
+        dialect.reset_budget(count);
         Self {
             parser,
             dialect,
             end,
-            shown: Shown::Words,
+            shown: Quotable::Words,
         }
     }
 
@@ -107,8 +107,8 @@ impl<'a> Input<'a> {
     }
 
     /// Stops later errors from quoting any part of the statement.
-    pub fn hide(&mut self) {
-        self.shown = Shown::Nothing;
+    pub fn redact_errors(&mut self) {
+        self.shown = Quotable::Nothing;
     }
 
     pub fn eat_token(&mut self, token: &Token) -> bool {
@@ -140,8 +140,8 @@ impl<'a> Input<'a> {
             (start.line, start.column)
         };
         let message = match self.shown {
-            Shown::Words => format!("expected {what}, found {found}"),
-            Shown::Nothing => format!("expected {what}"),
+            Quotable::Words => format!("expected {what}, found {found}"),
+            Quotable::Nothing => format!("expected {what}"),
         };
         Error::Syntax {
             message,
@@ -160,7 +160,7 @@ impl<'a> Input<'a> {
     }
 
     /// Converts a sqlparser error to this crate's error type.
-    pub fn lift<T>(&self, result: Result<T, ParserError>) -> Result<T, Error> {
+    pub fn map_parser_error<T>(&self, result: Result<T, ParserError>) -> Result<T, Error> {
         result.map_err(|error| match error {
             ParserError::RecursionLimitExceeded => Error::TooDeep { max: NESTING_MAX },
             ParserError::ParserError(text) | ParserError::TokenizerError(text) => {
@@ -199,12 +199,12 @@ impl<'a> Input<'a> {
 
     pub fn expr(&mut self) -> Result<Expr, Error> {
         let result = self.parser.parse_expr();
-        self.lift(result)
+        self.map_parser_error(result)
     }
 
     pub fn query(&mut self) -> Result<Box<Query>, Error> {
         let result = self.parser.parse_query();
-        self.lift(result)
+        self.map_parser_error(result)
     }
 
     /// Allows the next query to be followed by an OPTIONS clause.

@@ -42,9 +42,9 @@ impl Tokens {
         list.retain(|token| !matches!(token.token, Token::Whitespace(_)));
         let mut parameters = 0;
         for token in &mut list {
-            parameters = parameters.max(unify(token)?);
+            parameters = parameters.max(normalize(token)?);
         }
-        check_shape(&list)?;
+        check_complexity(&list)?;
         Ok(Self { list, parameters })
     }
 }
@@ -72,7 +72,7 @@ pub(crate) fn lower_first(text: &str) -> String {
 }
 
 /// Normalizes a string token and rejects ambiguous literals. Returns the number of a parameter, or 0 for other tokens.
-fn unify(token: &mut TokenWithSpan) -> Result<usize, Error> {
+fn normalize(token: &mut TokenWithSpan) -> Result<usize, Error> {
     match &mut token.token {
         Token::EscapedStringLiteral(text) => {
             token.token = Token::SingleQuotedString(std::mem::take(text))
@@ -161,7 +161,7 @@ impl Level {
 }
 
 /// A single pass over the tokens that estimates the depth of the tree and the amount of backtracking.
-struct Shape<'a> {
+struct ComplexityCheck<'a> {
     tokens: &'a [TokenWithSpan],
     levels: Vec<Level>,
     set_operations: usize,
@@ -169,9 +169,9 @@ struct Shape<'a> {
     alternatives: u64,
 }
 
-fn check_shape(tokens: &[TokenWithSpan]) -> Result<(), Error> {
+fn check_complexity(tokens: &[TokenWithSpan]) -> Result<(), Error> {
     let levels = vec![Level::default()];
-    let mut shape = Shape {
+    let mut check = ComplexityCheck {
         tokens,
         levels,
         set_operations: 0,
@@ -179,15 +179,15 @@ fn check_shape(tokens: &[TokenWithSpan]) -> Result<(), Error> {
         alternatives: 1,
     };
     for index in 0..tokens.len() {
-        shape.visit(index)?;
+        check.visit(index)?;
     }
-    while shape.levels.len() > 1 {
-        shape.close()?;
+    while check.levels.len() > 1 {
+        check.close()?;
     }
-    let mut whole = shape.levels.pop().unwrap_or_default();
+    let mut whole = check.levels.pop().unwrap_or_default();
     whole.end_element();
     check_depth(whole.element_max)?;
-    if shape.set_operations > SET_OPERATIONS_MAX {
+    if check.set_operations > SET_OPERATIONS_MAX {
         return Err(Error::TooMany {
             what: "set operations",
             max: SET_OPERATIONS_MAX,
@@ -206,7 +206,7 @@ fn check_depth(depth: usize) -> Result<(), Error> {
     }
 }
 
-impl Shape<'_> {
+impl ComplexityCheck<'_> {
     fn token(&self, index: usize) -> Option<&Token> {
         self.tokens.get(index).map(|token| &token.token)
     }

@@ -4,17 +4,17 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use kalam_model::topic::{
-    Acknowledged, GroupName, Incarnation, Operation, Payload, Start, TopicDef,
+    AckedOffsets, GroupName, Incarnation, Operation, Payload, StartPosition, TopicDef,
 };
 use kalam_model::{TableDef, Timestamp};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::options::{self, HOURS_MAX};
-use crate::parse::{canonical, check_rereadable, parse_expr};
+use crate::parse::{canonical, check_round_trip, parse_expr};
 use crate::predicate::Predicate;
 use crate::statement::{IfExists, TableRef};
-use crate::token_reader::Input;
+use crate::token_reader::TokenReader;
 
 pub const LIMIT_DEFAULT: usize = 100;
 /// The maximum number of messages in one result, and of offsets in one statement.
@@ -89,7 +89,7 @@ pub struct Consume {
     pub group: Option<GroupName>,
     /// The partition, or `None` for all partitions.
     pub partition: Option<u16>,
-    pub start: Start,
+    pub start: StartPosition,
     pub limit: usize,
     pub is_one_per_user: bool,
     pub wait: Duration,
@@ -107,7 +107,7 @@ pub struct ReportTarget {
 /// A consumer's report on leased messages: acknowledge them, nack them or extend their lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
-    Ack(Acknowledged),
+    Ack(AckedOffsets),
     Nack {
         offsets: Vec<u64>,
         delay_seconds: u32,
@@ -120,8 +120,8 @@ pub enum Report {
 
 /// Compiles a topic source's condition for this version of its table.
 pub fn bind_condition(condition: &str, table: &TableDef) -> Result<Predicate, Error> {
-    Predicate::of_row_alone(&parse_expr(condition)?, table).map_err(|error| match error {
-        Error::NotSimple(shown) => Error::invalid(format!(
+    Predicate::bind_stored(&parse_expr(condition)?, table).map_err(|error| match error {
+        Error::NeedsPlanner(shown) => Error::invalid(format!(
             "{shown} cannot be evaluated in the WHERE clause of a source"
         )),
         other => other,
@@ -129,7 +129,7 @@ pub fn bind_condition(condition: &str, table: &TableDef) -> Result<Predicate, Er
 }
 
 /// Parses a topic statement. Returns `None` for any other statement, without consuming a token.
-pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<TopicStatement>, Error> {
+pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<TopicStatement>, Error> {
     Ok(Some(if input.eat("CREATE TOPIC") {
         create(input)?
     } else if input.eat("ALTER TOPIC") {
@@ -155,17 +155,17 @@ pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<TopicStatement>,
             consume: consume(input)?,
         }
     } else if input.eat("ACK") {
-        reported(input, ack)?
+        report_statement(input, ack)?
     } else if input.eat("NACK") {
-        reported(input, nack)?
+        report_statement(input, nack)?
     } else if input.eat("KEEP") {
-        reported(input, keep)?
+        report_statement(input, keep)?
     } else {
         return Ok(None);
     }))
 }
 
-fn create(input: &mut Input<'_>) -> Result<TopicStatement, Error> {
+fn create(input: &mut TokenReader<'_>) -> Result<TopicStatement, Error> {
     Ok(TopicStatement::Create {
         if_exists: input.if_not_exists(),
         topic: input.new_table("the name of a topic")?,
@@ -175,7 +175,7 @@ fn create(input: &mut Input<'_>) -> Result<TopicStatement, Error> {
     })
 }
 
-fn change(input: &mut Input<'_>) -> Result<AlterTopic, Error> {
+fn change(input: &mut TokenReader<'_>) -> Result<AlterTopic, Error> {
     if input.eat("ADD SOURCE") {
         Ok(AlterTopic::AddSource {
             table: input.table("the name of a table")?,
@@ -204,7 +204,7 @@ fn change(input: &mut Input<'_>) -> Result<AlterTopic, Error> {
     }
 }
 
-fn operation(input: &mut Input<'_>) -> Result<Operation, Error> {
+fn operation(input: &mut TokenReader<'_>) -> Result<Operation, Error> {
     input.expect("ON")?;
     let found = [Operation::Insert, Operation::Update, Operation::Delete]
         .into_iter()
@@ -212,10 +212,10 @@ fn operation(input: &mut Input<'_>) -> Result<Operation, Error> {
     found.ok_or_else(|| input.expected("INSERT, UPDATE or DELETE"))
 }
 
-fn condition(input: &mut Input<'_>) -> Result<String, Error> {
+fn condition(input: &mut TokenReader<'_>) -> Result<String, Error> {
     let mut expr = input.expr()?;
     crate::query_allowlist::check_expr(&mut expr)?;
-    check_rereadable(&expr)?;
+    check_round_trip(&expr)?;
     let text = canonical(&expr);
     if text.len() > CONDITION_BYTES_MAX {
         return Err(Error::TooMany {
@@ -226,7 +226,7 @@ fn condition(input: &mut Input<'_>) -> Result<String, Error> {
     Ok(text)
 }
 
-fn consume(input: &mut Input<'_>) -> Result<Consume, Error> {
+fn consume(input: &mut TokenReader<'_>) -> Result<Consume, Error> {
     let consume = Consume {
         group: input.eat("GROUP").then(|| group(input)).transpose()?,
         partition: partition(input)?,
@@ -243,22 +243,22 @@ fn consume(input: &mut Input<'_>) -> Result<Consume, Error> {
     Ok(consume)
 }
 
-fn start(input: &mut Input<'_>) -> Result<Start, Error> {
+fn start(input: &mut TokenReader<'_>) -> Result<StartPosition, Error> {
     if !input.eat("FROM") || input.eat("LATEST") {
-        Ok(Start::Latest)
+        Ok(StartPosition::Latest)
     } else if input.eat("EARLIEST") {
-        Ok(Start::Earliest)
+        Ok(StartPosition::Earliest)
     } else if matches!(input.token(), Token::Number(..)) {
-        offset(input).map(Start::Offset)
+        offset(input).map(StartPosition::Offset)
     } else {
         Err(input.expected("LATEST, EARLIEST or an offset"))
     }
 }
 
 /// Parses the clauses that ACK, NACK and KEEP share, and then calls `rest`.
-fn reported(
-    input: &mut Input<'_>,
-    rest: fn(&mut Input<'_>) -> Result<Report, Error>,
+fn report_statement(
+    input: &mut TokenReader<'_>,
+    rest: fn(&mut TokenReader<'_>) -> Result<Report, Error>,
 ) -> Result<TopicStatement, Error> {
     let topic = topic(input)?;
     input.expect("GROUP")?;
@@ -274,24 +274,24 @@ fn reported(
     })
 }
 
-fn ack(input: &mut Input<'_>) -> Result<Report, Error> {
+fn ack(input: &mut TokenReader<'_>) -> Result<Report, Error> {
     Ok(Report::Ack(if input.eat("UPTO OFFSET") {
-        Acknowledged::UpTo(offset(input)?)
+        AckedOffsets::UpTo(offset(input)?)
     } else if input.is("OFFSETS") {
-        Acknowledged::Offsets(offsets(input)?)
+        AckedOffsets::Offsets(offsets(input)?)
     } else {
         return Err(input.expected("UPTO OFFSET or OFFSETS"));
     }))
 }
 
-fn nack(input: &mut Input<'_>) -> Result<Report, Error> {
+fn nack(input: &mut TokenReader<'_>) -> Result<Report, Error> {
     Ok(Report::Nack {
         offsets: offsets(input)?,
         delay_seconds: clause(input, "DELAY", 0..=HOLD_SECONDS_MAX)?.unwrap_or(0),
     })
 }
 
-fn keep(input: &mut Input<'_>) -> Result<Report, Error> {
+fn keep(input: &mut TokenReader<'_>) -> Result<Report, Error> {
     Ok(Report::Keep {
         offsets: offsets(input)?,
         seconds: clause(input, "FOR", 1..=HOLD_SECONDS_MAX)?.unwrap_or(KEEP_SECONDS_DEFAULT),
@@ -299,7 +299,7 @@ fn keep(input: &mut Input<'_>) -> Result<Report, Error> {
 }
 
 /// Parses `OFFSETS (…)`, sorted and deduplicated.
-fn offsets(input: &mut Input<'_>) -> Result<Vec<u64>, Error> {
+fn offsets(input: &mut TokenReader<'_>) -> Result<Vec<u64>, Error> {
     input.expect("OFFSETS")?;
     input.expect_token(&Token::LParen)?;
     let mut offsets = input.comma_separated(offset)?;
@@ -315,26 +315,26 @@ fn offsets(input: &mut Input<'_>) -> Result<Vec<u64>, Error> {
     Ok(offsets)
 }
 
-fn offset(input: &mut Input<'_>) -> Result<u64, Error> {
+fn offset(input: &mut TokenReader<'_>) -> Result<u64, Error> {
     number(input, "an offset", 0..=i64::MAX.unsigned_abs())
 }
 
-fn topic(input: &mut Input<'_>) -> Result<TableRef, Error> {
+fn topic(input: &mut TokenReader<'_>) -> Result<TableRef, Error> {
     input.table("the name of a topic")
 }
 
-fn group(input: &mut Input<'_>) -> Result<GroupName, Error> {
+fn group(input: &mut TokenReader<'_>) -> Result<GroupName, Error> {
     GroupName::new(input.string("the name of a group")?)
         .map_err(|error| Error::invalid(error.to_string()))
 }
 
-fn partition(input: &mut Input<'_>) -> Result<Option<u16>, Error> {
+fn partition(input: &mut TokenReader<'_>) -> Result<Option<u16>, Error> {
     clause(input, "PARTITION", 0..=TopicDef::PARTITIONS_MAX - 1)
 }
 
 /// Parses `word n`, if that keyword comes next.
-fn clause<N: Whole>(
-    input: &mut Input<'_>,
+fn clause<N: Integer>(
+    input: &mut TokenReader<'_>,
     word: &str,
     allowed: RangeInclusive<N>,
 ) -> Result<Option<N>, Error> {
@@ -342,8 +342,8 @@ fn clause<N: Whole>(
     is_there.then(|| number(input, word, allowed)).transpose()
 }
 
-fn number<N: Whole>(
-    input: &mut Input<'_>,
+fn number<N: Integer>(
+    input: &mut TokenReader<'_>,
     what: &str,
     allowed: RangeInclusive<N>,
 ) -> Result<N, Error> {
@@ -360,6 +360,6 @@ fn number<N: Whole>(
 }
 
 /// The integer types that these statements parse.
-trait Whole: std::str::FromStr + std::fmt::Display + PartialOrd {}
+trait Integer: std::str::FromStr + std::fmt::Display + PartialOrd {}
 
-impl<N: std::str::FromStr + std::fmt::Display + PartialOrd> Whole for N {}
+impl<N: std::str::FromStr + std::fmt::Display + PartialOrd> Integer for N {}

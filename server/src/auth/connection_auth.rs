@@ -6,25 +6,25 @@ use kalam_engine::live::Identity;
 use kalam_model::{Caller, Timestamp, UserId, UserRecord};
 use kalam_store::meta;
 
-use super::{Access, Auth, Means, Sponsor};
-use crate::http::Failure;
+use super::{Auth, AuthMethod, Authenticated, Grantor};
+use crate::http::RequestError;
 
 /// The identity of an authenticated connection, and everything whose revocation closes the connection.
-pub(crate) struct Proof {
+pub(crate) struct ConnectionAuth {
     pub identity: Identity,
     /// The token's session. Revoking it closes the connection. A password has no session.
     pub session: Option<Box<str>>,
     /// The API key used, or the account that requested the token. Revoking it also closes the connection.
-    pub sponsor: Option<Box<Sponsor>>,
+    pub grantor: Option<Box<Grantor>>,
     /// The expiry of the grantor's API key.
-    pub cut_off_at: Option<Timestamp>,
+    pub key_expires_at: Option<Timestamp>,
 }
 
-impl From<Access> for Proof {
-    fn from(access: Access) -> Self {
-        let (expires_at, session, sponsor) = match &access.means {
-            Means::Password => (None, None, None),
-            Means::Token { verified, .. } => {
+impl From<Authenticated> for ConnectionAuth {
+    fn from(access: Authenticated) -> Self {
+        let (expires_at, session, sponsor) = match &access.method {
+            AuthMethod::Password => (None, None, None),
+            AuthMethod::Token { verified, .. } => {
                 let claims = &verified.claims;
                 let session = Box::from(claims.family());
                 (
@@ -33,47 +33,60 @@ impl From<Access> for Proof {
                     claims.sponsor.clone(),
                 )
             }
-            Means::Key(key) => (key.expires_at, None, Some(access.as_sponsor())),
-            Means::Provider { expires_at } => (Some(*expires_at), None, None),
+            AuthMethod::Key(key) => (key.expires_at, None, Some(access.as_grantor())),
+            AuthMethod::Provider { expires_at } => (Some(*expires_at), None, None),
         };
         Self {
             identity: identity(&access.user, expires_at),
             session,
-            sponsor: sponsor.map(Box::new),
-            cut_off_at: access.key_expiry(),
+            grantor: sponsor.map(Box::new),
+            key_expires_at: access.key_expiry(),
         }
     }
 }
 
 impl Auth {
     /// Authenticates a connection with an access token or API key issued by this server.
-    pub(crate) fn proof_of_token(&self, token: &str) -> Result<Proof, Failure> {
-        self.access_of_own(token).map(Proof::from)
+    pub(crate) fn connect_with_local_token(
+        &self,
+        token: &str,
+    ) -> Result<ConnectionAuth, RequestError> {
+        self.authenticate_local_token(token)
+            .map(ConnectionAuth::from)
     }
 
     /// Authenticates a connection with any Bearer token, including an OIDC token.
-    pub(crate) async fn proof_of_bearer(&self, token: &str) -> Result<Proof, Failure> {
-        self.access_of_bearer(token).await.map(Proof::from)
+    pub(crate) async fn connect_with_bearer(
+        &self,
+        token: &str,
+    ) -> Result<ConnectionAuth, RequestError> {
+        self.authenticate_bearer(token)
+            .await
+            .map(ConnectionAuth::from)
     }
 
-    pub(crate) async fn proof_of_password(
+    pub(crate) async fn connect_with_password(
         &self,
         name: &str,
         password: &str,
         from: IpAddr,
-    ) -> Result<Proof, Failure> {
-        let user = self.user_of_password(name, password, from).await?;
-        let means = Means::Password;
-        Ok(Proof::from(Access { user, means }))
+    ) -> Result<ConnectionAuth, RequestError> {
+        let user = self.verify_password(name, password, from).await?;
+        let method = AuthMethod::Password;
+        Ok(ConnectionAuth::from(Authenticated { user, method }))
     }
 
     /// Returns the account's current identity. Returns `None` if the account was dropped, the session was revoked or
     /// the lookup failed.
-    pub(crate) fn account(&self, user: &UserId, session: Option<&str>) -> Option<Identity> {
+    pub(crate) fn current_identity(
+        &self,
+        user: &UserId,
+        session: Option<&str>,
+    ) -> Option<Identity> {
         let found = self.engine.users().active(user).and_then(|account| {
             let ended = match session {
                 None => false,
-                Some(session) => self.was_ended(session)?,
+                Some(session) => self.is_session_revoked(session)?,
             };
             Ok(account.filter(|_| !ended))
         });
@@ -88,9 +101,9 @@ impl Auth {
 
     /// Returns whether the session was explicitly revoked. A session that merely expired and was purged does not close
     /// its sockets, because not every client can renew it.
-    fn was_ended(&self, session: &str) -> Result<bool, kalam_engine::Error> {
+    fn is_session_revoked(&self, session: &str) -> Result<bool, kalam_engine::Error> {
         // Check memory first: the session's record may be purged before its sockets recheck it.
-        if self.ended.read().contains_key(session) {
+        if self.revoked_sessions.read().contains_key(session) {
             return Ok(true);
         }
         let family = meta::REFRESH_FAMILIES.get(&self.engine.snapshot(), session)?;

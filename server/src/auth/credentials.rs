@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn both_schemes_are_read_and_others_are_malformed() {
+    fn parses_bearer_and_basic_and_treats_other_schemes_as_malformed() {
         let basic = Authorization::Basic {
             user: "al".to_owned(),
             password: "a:b ü".to_owned(),

@@ -6,8 +6,8 @@ use kalam_link_core::{ErrorCode, Role, UserId};
 use kalam_model::{RefreshFamily, Timestamp, UserRecord};
 use serde::{Deserialize, Serialize};
 
-use super::Sponsor;
-use crate::http::Failure;
+use super::Grantor;
+use crate::http::RequestError;
 
 /// The purpose of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub(crate) struct Claims {
     pub jti: String,
     /// The account that requested the token on the user's behalf, if any.
     #[serde(rename = "act", default, skip_serializing_if = "Option::is_none")]
-    pub sponsor: Option<Sponsor>,
+    pub sponsor: Option<Grantor>,
 }
 
 impl Claims {
@@ -56,11 +56,11 @@ impl Claims {
         Timestamp::from_unix_ms(self.exp.saturating_mul(1_000))
     }
 
-    pub(crate) fn check_time(&self, now: Timestamp) -> Result<(), Failure> {
+    pub(crate) fn check_expiry(&self, now: Timestamp) -> Result<(), RequestError> {
         if self.exp > now.unix_ms() / 1_000 {
             Ok(())
         } else {
-            Err(Failure::new(
+            Err(RequestError::new(
                 ErrorCode::TokenExpired,
                 "the token has expired",
             ))
@@ -70,13 +70,13 @@ impl Claims {
 
 /// A signed token and its expiry.
 #[derive(Clone, Debug)]
-pub(crate) struct Issued {
+pub(crate) struct IssuedToken {
     pub token: String,
     pub expires_at: Timestamp,
 }
 
 /// The signer and verifier of this server's tokens, with their configured lifetimes.
-pub(crate) struct Tokens {
+pub(crate) struct TokenSigner {
     signing: EncodingKey,
     verifying: DecodingKey,
     validation: Validation,
@@ -84,7 +84,7 @@ pub(crate) struct Tokens {
     refresh_seconds: u64,
 }
 
-impl Tokens {
+impl TokenSigner {
     pub(crate) fn new(secret: &[u8], access_seconds: u64, refresh_seconds: u64) -> Self {
         let mut validation = Validation::new(Algorithm::HS256);
         validation.set_required_spec_claims(&["exp", "sub"]);
@@ -100,11 +100,11 @@ impl Tokens {
     }
 
     pub(crate) fn access_expiry(&self, now: Timestamp) -> Timestamp {
-        after(now, self.access_seconds)
+        expiry_after(now, self.access_seconds)
     }
 
     pub(crate) fn refresh_expiry(&self, now: Timestamp) -> Timestamp {
-        after(now, self.refresh_seconds)
+        expiry_after(now, self.refresh_seconds)
     }
 
     /// Issues a token for the session's current generation.
@@ -114,7 +114,7 @@ impl Tokens {
         user: &UserRecord,
         family: &RefreshFamily,
         now: Timestamp,
-    ) -> Result<Issued, Failure> {
+    ) -> Result<IssuedToken, RequestError> {
         let expires_at = match kind {
             TokenKind::Access => self.access_expiry(now),
             TokenKind::Refresh => family.expires_at,
@@ -123,39 +123,39 @@ impl Tokens {
     }
 
     /// Issues the only token of a session that another account requested on the user's behalf.
-    pub(crate) fn issue_for(
+    pub(crate) fn issue_on_behalf(
         &self,
-        sponsor: Sponsor,
+        sponsor: Grantor,
         user: &UserRecord,
         family: &RefreshFamily,
         now: Timestamp,
-    ) -> Result<Issued, Failure> {
+    ) -> Result<IssuedToken, RequestError> {
         self.sign(&Claims {
             sponsor: Some(sponsor),
             ..claims(TokenKind::Access, user, family, now, family.expires_at)
         })
     }
 
-    fn sign(&self, claims: &Claims) -> Result<Issued, Failure> {
+    fn sign(&self, claims: &Claims) -> Result<IssuedToken, RequestError> {
         let expires_at = claims.expires_at();
         let token =
             encode(&Header::new(Algorithm::HS256), claims, &self.signing).map_err(|error| {
                 tracing::error!(%error, "failed to sign a token");
-                Failure::new(ErrorCode::InternalError, "internal error")
+                RequestError::new(ErrorCode::InternalError, "internal error")
             })?;
-        Ok(Issued { token, expires_at })
+        Ok(IssuedToken { token, expires_at })
     }
 
     /// Verifies the signature and returns the claims. Does not check the expiry.
-    pub(crate) fn verify(&self, token: &str) -> Result<Claims, Failure> {
+    pub(crate) fn verify(&self, token: &str) -> Result<Claims, RequestError> {
         match decode::<Claims>(token, &self.verifying, &self.validation) {
             Ok(data) => Ok(data.claims),
             Err(error) => Err(match error.kind() {
-                ErrorKind::InvalidSignature => Failure::new(
+                ErrorKind::InvalidSignature => RequestError::new(
                     ErrorCode::InvalidSignature,
                     "the token was not signed by this server",
                 ),
-                _ => Failure::new(ErrorCode::InvalidCredentials, "the token is malformed"),
+                _ => RequestError::new(ErrorCode::InvalidCredentials, "the token is malformed"),
             }),
         }
     }
@@ -182,7 +182,7 @@ fn claims(
 
 /// Returns the time `seconds` after `now`, truncated to whole seconds so that the expiry reported to the client equals
 /// `exp`.
-fn after(now: Timestamp, seconds: u64) -> Timestamp {
+fn expiry_after(now: Timestamp, seconds: u64) -> Timestamp {
     let end_s = (now.unix_ms() / 1_000).saturating_add(seconds);
     Timestamp::from_unix_ms(end_s.min(SECONDS_MAX) * 1_000)
 }

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use kalam_link_core::ErrorCode;
 use kalam_model::{ApiKey, RefreshFamily, Timestamp, UserRecord};
 
-use super::jwt::{Claims, Issued, TokenKind};
-use super::{Auth, failure_of};
-use crate::http::Failure;
+use super::jwt::{Claims, IssuedToken, TokenKind};
+use super::{Auth, auth_failure};
+use crate::http::RequestError;
 
 /// The result of a login or refresh: the account and a new pair of tokens.
 pub(crate) struct Session {
     pub user: Arc<UserRecord>,
-    pub access: Issued,
-    pub refresh: Issued,
+    pub access: IssuedToken,
+    pub refresh: IssuedToken,
 }
 
 impl Auth {
@@ -23,13 +23,16 @@ impl Auth {
         name: &str,
         password: &str,
         from: IpAddr,
-    ) -> Result<Session, Failure> {
-        let user = self.user_of_password(name, password, from).await?;
+    ) -> Result<Session, RequestError> {
+        let user = self.verify_password(name, password, from).await?;
         self.start_session(user).await
     }
 
     /// Starts a session for a user who has been authenticated.
-    pub(super) async fn start_session(&self, user: Arc<UserRecord>) -> Result<Session, Failure> {
+    pub(super) async fn start_session(
+        &self,
+        user: Arc<UserRecord>,
+    ) -> Result<Session, RequestError> {
         let now = Timestamp::now();
         let expires_at = self.tokens.refresh_expiry(now);
         let family = self
@@ -37,27 +40,27 @@ impl Auth {
             .users()
             .start_refresh(&user, expires_at)
             .await
-            .map_err(failure_of)?;
+            .map_err(auth_failure)?;
         self.session(user, &family, now)
     }
 
     /// Exchanges a refresh token for new tokens. Reusing a refresh token revokes its session.
-    pub(crate) async fn refresh(self: &Arc<Self>, token: &str) -> Result<Session, Failure> {
+    pub(crate) async fn refresh(self: &Arc<Self>, token: &str) -> Result<Session, RequestError> {
         self.require_session(token)?;
         let verified = self.verify(token, Timestamp::now())?;
         let claims = &verified.claims;
         let (TokenKind::Refresh, Some(generation)) = (claims.kind, claims.generation()) else {
-            return Err(Failure::new(
+            return Err(RequestError::new(
                 ErrorCode::InvalidCredentials,
                 "the token is not a refresh token",
             ));
         };
-        self.user_of(claims)?;
+        self.session_user(claims)?;
         let auth = Arc::clone(self);
-        to_its_end(async move { auth.rotate(&verified.claims, generation).await }).await
+        run_to_completion(async move { auth.rotate(&verified.claims, generation).await }).await
     }
 
-    async fn rotate(&self, claims: &Claims, generation: u32) -> Result<Session, Failure> {
+    async fn rotate(&self, claims: &Claims, generation: u32) -> Result<Session, RequestError> {
         let now = Timestamp::now();
         let expires_at = self.tokens.refresh_expiry(now);
         let rotated = self
@@ -67,41 +70,41 @@ impl Auth {
             .await;
         let (_, family) = rotated.map_err(|error| {
             if matches!(error, kalam_engine::Error::InvalidRefreshToken) {
-                self.end(claims.family());
+                self.mark_revoked(claims.family());
             }
-            failure_of(error)
+            auth_failure(error)
         })?;
         // Check again, because a logout or an account change may have happened during the rotation.
-        let user = self.user_of(claims)?;
+        let user = self.session_user(claims)?;
         self.session(user, &family, now)
     }
 
     /// Revokes the session of an access or refresh token. Expired tokens are accepted, because the session may outlive
     /// them.
-    pub(crate) async fn logout(self: &Arc<Self>, token: &str) -> Result<(), Failure> {
+    pub(crate) async fn logout(self: &Arc<Self>, token: &str) -> Result<(), RequestError> {
         self.require_session(token)?;
         let claims = self.tokens.verify(token)?;
         self.check_family(&claims)?;
         // Not `session_user`, which checks `revoked_sessions`: a client must be able to retry if storing the revocation
         // failed.
-        self.account_of(&claims)?;
-        self.end(claims.family());
+        self.unchanged_account(&claims)?;
+        self.mark_revoked(claims.family());
         let auth = Arc::clone(self);
-        to_its_end(async move { auth.engine.users().revoke_refresh(claims.family()).await })
+        run_to_completion(async move { auth.engine.users().revoke_refresh(claims.family()).await })
             .await
-            .map_err(failure_of)
+            .map_err(auth_failure)
     }
 
     /// Rejects API keys and OIDC tokens with a specific message. Signature verification would only call them malformed.
-    fn require_session(&self, token: &str) -> Result<(), Failure> {
+    fn require_session(&self, token: &str) -> Result<(), RequestError> {
         let message = if token.starts_with(ApiKey::PREFIX) {
             "an API key has no session: revoke it with DROP API KEY"
-        } else if self.is_of_provider(token) {
+        } else if self.is_oidc_token(token) {
             "an OIDC token has no session on this server: its provider renews and revokes it"
         } else {
             return Ok(());
         };
-        Err(Failure::new(ErrorCode::InvalidCredentials, message))
+        Err(RequestError::new(ErrorCode::InvalidCredentials, message))
     }
 
     fn session(
@@ -109,7 +112,7 @@ impl Auth {
         user: Arc<UserRecord>,
         family: &RefreshFamily,
         now: Timestamp,
-    ) -> Result<Session, Failure> {
+    ) -> Result<Session, RequestError> {
         let access = self.tokens.issue(TokenKind::Access, &user, family, now)?;
         let refresh = self.tokens.issue(TokenKind::Refresh, &user, family, now)?;
         Ok(Session {
@@ -122,7 +125,7 @@ impl Auth {
 
 /// Runs `work` to completion even if the caller is cancelled, so that a client disconnect cannot leave a session half
 /// revoked.
-pub(super) async fn to_its_end<T: Send + 'static>(
+pub(super) async fn run_to_completion<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> T {
     match tokio::spawn(work).await {

@@ -23,36 +23,36 @@ use quick_cache::sync::Cache;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use super::login::to_its_end;
+use super::login::run_to_completion;
 use super::rate_limit::RateLimit;
-use super::{Access, Auth, Means, Session, VERIFIED_MAX, failure_of};
+use super::{Auth, AuthMethod, Authenticated, Session, VERIFIED_MAX, auth_failure};
 use crate::config::{OidcConfig, ProviderSetting};
 use crate::error::Error;
-use crate::http::Failure;
-use key_cache::{Edition, Keys};
+use crate::http::RequestError;
+use key_cache::{KeyCache, KeySetVersion};
 use rejection_log::{RejectionLog, quoted};
-use token::{Claims, Signed};
+use token::{Claims, SignedToken};
 
 /// The configured OIDC providers, with a cache of verified tokens.
 pub(crate) struct Providers {
     all: Vec<Provider>,
     /// Verified tokens, keyed by SHA-256 because tokens can be long.
-    verified: Cache<[u8; 32], Arc<Verified>>,
+    verified: Cache<[u8; 32], Arc<VerifiedOidcToken>>,
     rejections: RejectionLog,
 }
 
 /// One provider's configuration and cached signing keys.
 struct Provider {
     setting: ProviderSetting,
-    keys: Keys,
+    keys: KeyCache,
 }
 
 /// An OIDC token whose signature and audience have been verified.
-struct Verified {
+struct VerifiedOidcToken {
     /// The provider's index in `Providers::all`.
     provider: usize,
     /// The version of the key set that verified the token. The token is verified again after the next fetch.
-    edition: Edition,
+    key_set_version: KeySetVersion,
     claims: Claims,
 }
 
@@ -61,7 +61,7 @@ impl Providers {
     pub(crate) fn new(config: &OidcConfig) -> Result<Self, Error> {
         let provider = |setting: &ProviderSetting| {
             Ok(Provider {
-                keys: Keys::new(setting, config).map_err(Error::ProviderClient)?,
+                keys: KeyCache::new(setting, config).map_err(Error::ProviderClient)?,
                 setting: setting.clone(),
             })
         };
@@ -74,36 +74,41 @@ impl Providers {
     }
 
     /// Keeps the keys of all providers up to date. Must run for as long as tokens are verified.
-    pub(crate) async fn keep_keys(&self) {
-        join_all(self.all.iter().map(|provider| provider.keys.keep())).await;
+    pub(crate) async fn refresh_keys(&self) {
+        join_all(
+            self.all
+                .iter()
+                .map(|provider| provider.keys.refresh_forever()),
+        )
+        .await;
     }
 
     /// Verifies a token's issuer, signature and audience. May wait for the provider's keys to be fetched.
-    async fn verify(&self, token: &str) -> Result<Arc<Verified>, Failure> {
+    async fn verify(&self, token: &str) -> Result<Arc<VerifiedOidcToken>, RequestError> {
         let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
         if let Some(known) = self.verified.get(&digest)
-            && self.all[known.provider].keys.edition() == known.edition
+            && self.all[known.provider].keys.version() == known.key_set_version
         {
             return Ok(known);
         }
-        let (signed, claims) = Signed::read(token)?;
+        let (signed, claims) = SignedToken::read(token)?;
         let issuer = claims.issuer.as_str();
         let mut providers = self.all.iter();
-        let Some(place) = providers.position(|provider| provider.setting.has_issuer(issuer)) else {
+        let Some(index) = providers.position(|provider| provider.setting.has_issuer(issuer)) else {
             let reason = format!(
                 "the token's issuer is not in `oidc.providers`: {}",
                 quoted(issuer)
             );
             return Err(self.rejections.reject(issuer, &reason));
         };
-        let provider = &self.all[place];
-        let edition = provider.keys.verify(&signed).await?;
+        let provider = &self.all[index];
+        let key_set_version = provider.keys.verify(&signed).await?;
         claims
             .check_audience(&provider.setting)
             .map_err(|reason| self.rejections.reject(issuer, &reason))?;
-        let verified = Arc::new(Verified {
-            provider: place,
-            edition,
+        let verified = Arc::new(VerifiedOidcToken {
+            provider: index,
+            key_set_version,
             claims,
         });
         self.verified.insert(digest, Arc::clone(&verified));
@@ -113,7 +118,7 @@ impl Providers {
 
 impl Auth {
     /// Returns whether the token must be verified as an OIDC token.
-    pub(crate) fn is_of_provider(&self, token: &str) -> bool {
+    pub(crate) fn is_oidc_token(&self, token: &str) -> bool {
         !self.verified.contains_key(token) && token::is_asymmetric(token)
     }
 
@@ -122,31 +127,34 @@ impl Auth {
         &self,
         token: &str,
         rate: Option<&RateLimit>,
-    ) -> Result<Session, Failure> {
+    ) -> Result<Session, RequestError> {
         // An access token or an API key must not be able to extend its own lifetime.
-        if !self.is_of_provider(token) {
-            return Err(refused("only an OIDC token can be exchanged"));
+        if !self.is_oidc_token(token) {
+            return Err(invalid_credentials("only an OIDC token can be exchanged"));
         }
         let provider = self.providers.verify(token).await?.provider;
         if !self.providers.all[provider].setting.allow_exchange {
-            return Err(Failure::new(
+            return Err(RequestError::new(
                 ErrorCode::PermissionDenied,
                 "permission denied: set `allow_exchange` for this provider in `oidc.providers`",
             ));
         }
-        let Access { user, .. } = self.access_of_provider(token).await?;
+        let Authenticated { user, .. } = self.authenticate_oidc_token(token).await?;
         if let Some(rate) = rate {
             rate.check(&user.id, 1)?;
         }
         self.start_session(user).await
     }
 
-    pub(super) async fn access_of_provider(&self, token: &str) -> Result<Access, Failure> {
+    pub(super) async fn authenticate_oidc_token(
+        &self,
+        token: &str,
+    ) -> Result<Authenticated, RequestError> {
         let verified = self.providers.verify(token).await?;
         let (claims, now) = (&verified.claims, Timestamp::now());
         claims.check_time(now)?;
         let setting = &self.providers.all[verified.provider].setting;
-        let user = match self.user_of_subject(setting, claims)? {
+        let user = match self.find_user_by_subject(setting, claims)? {
             Some(user) => user,
             None => self.sign_up(setting, claims).await?,
         };
@@ -155,30 +163,30 @@ impl Auth {
         }
         let changed_at = user.authentication.link().and_then(|link| link.changed_at);
         if changed_at.is_some_and(|at| claims.is_older_than(at)) {
-            return Err(refused(
+            return Err(invalid_credentials(
                 "the account has changed since the token was issued: get a new one from the provider",
             ));
         }
-        self.engine.users().saw(&user.id, now);
+        self.engine.users().record_activity(&user.id, now);
         let expires_at = claims.expires_at();
-        Ok(Access {
+        Ok(Authenticated {
             user,
-            means: Means::Provider { expires_at },
+            method: AuthMethod::Provider { expires_at },
         })
     }
 
     /// Finds the account of the token's subject. Tries the issuer and its aliases in their configured order, so that
     /// the result does not depend on which of them the token uses.
-    fn user_of_subject(
+    fn find_user_by_subject(
         &self,
         setting: &ProviderSetting,
         claims: &Claims,
-    ) -> Result<Option<Arc<UserRecord>>, Failure> {
+    ) -> Result<Option<Arc<UserRecord>>, RequestError> {
         let users = self.engine.users();
         let found = setting
             .issuers()
-            .find_map(|issuer| users.of_subject(issuer, &claims.subject).transpose());
-        found.transpose().map_err(failure_of)
+            .find_map(|issuer| users.find_by_subject(issuer, &claims.subject).transpose());
+        found.transpose().map_err(auth_failure)
     }
 
     /// Creates an account for a subject that has none, if the provider has a `sign_up_prefix`.
@@ -186,10 +194,11 @@ impl Auth {
         &self,
         setting: &ProviderSetting,
         claims: &Claims,
-    ) -> Result<Arc<UserRecord>, Failure> {
+    ) -> Result<Arc<UserRecord>, RequestError> {
         let prefix = setting.sign_up_prefix.as_ref().ok_or_else(no_account)?;
-        let id = UserId::new(format!("{prefix}{}", claims.subject))
-            .ok_or_else(|| refused("the token's subject cannot be used in a user name"))?;
+        let id = UserId::new(format!("{prefix}{}", claims.subject)).ok_or_else(|| {
+            invalid_credentials("the token's subject cannot be used in a user name")
+        })?;
         let identity = json!({"issuer": setting.issuer, "subject": claims.subject});
         let user = NewUser {
             id,
@@ -197,13 +206,15 @@ impl Auth {
             email: None,
             credential: Credential::OAuth(Some(identity.to_string())),
         };
-        match to_its_end(create(Arc::clone(&self.engine), user)).await {
+        match run_to_completion(create(Arc::clone(&self.engine), user)).await {
             // Either a concurrent request created this user first, or the name belongs to another account.
             Err(error) if error.code() == ErrorCode::AlreadyExists => {
-                let user = self.user_of_subject(setting, claims)?;
-                user.ok_or_else(|| refused("the user name for the new account is already taken"))
+                let user = self.find_user_by_subject(setting, claims)?;
+                user.ok_or_else(|| {
+                    invalid_credentials("the user name for the new account is already taken")
+                })
             }
-            other => other.map_err(failure_of),
+            other => other.map_err(auth_failure),
         }
     }
 }
@@ -229,10 +240,10 @@ async fn create(
     Ok(user)
 }
 
-fn no_account() -> Failure {
-    refused("no account matches the token's issuer and subject")
+fn no_account() -> RequestError {
+    invalid_credentials("no account matches the token's issuer and subject")
 }
 
-fn refused(message: &str) -> Failure {
-    Failure::new(ErrorCode::InvalidCredentials, message)
+fn invalid_credentials(message: &str) -> RequestError {
+    RequestError::new(ErrorCode::InvalidCredentials, message)
 }

@@ -6,7 +6,7 @@ use governor::clock::{Clock as _, DefaultClock};
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use kalam_link_core::{ErrorCode, UserId};
 
-use crate::http::Failure;
+use crate::http::RequestError;
 
 /// A limiter of statements per second, with a separate quota for each user.
 pub(crate) struct RateLimit {
@@ -26,7 +26,7 @@ impl RateLimit {
 
     /// Charges `statements` to the user's quota, all or nothing. A request with more statements than the limit always
     /// fails.
-    pub(crate) fn check(&self, user: &UserId, statements: u32) -> Result<(), Failure> {
+    pub(crate) fn check(&self, user: &UserId, statements: u32) -> Result<(), RequestError> {
         let Some(statements) = NonZeroU32::new(statements) else {
             return Ok(());
         };
@@ -41,15 +41,15 @@ impl RateLimit {
                     "a request of {statements} statements exceeds the limit of {} per second: split it",
                     self.per_second
                 );
-                return Err(Failure::new(ErrorCode::RateLimitExceeded, message));
+                return Err(RequestError::new(ErrorCode::RateLimitExceeded, message));
             }
         };
         let message = format!("more than {} statements per second", self.per_second);
-        Err(Failure::new(ErrorCode::RateLimitExceeded, message).with_retry_after(wait))
+        Err(RequestError::new(ErrorCode::RateLimitExceeded, message).with_retry_after(wait))
     }
 
     /// Removes the state of users that have been idle for a while.
-    pub(crate) fn tidy(&self) {
+    pub(crate) fn evict_idle(&self) {
         self.limiter.retain_recent();
     }
 }
@@ -59,18 +59,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_user_has_a_limit_of_their_own() {
+    fn each_user_has_a_separate_limit() {
         let limit = RateLimit::new(NonZeroU32::new(3).unwrap());
         let (alice, bob) = (UserId::new("alice").unwrap(), UserId::new("bob").unwrap());
         assert!(limit.check(&alice, 0).is_ok());
         assert!(limit.check(&alice, 3).is_ok());
-        let refused = limit.check(&alice, 1).unwrap_err();
+        let rejected = limit.check(&alice, 1).unwrap_err();
         assert_eq!(
-            (refused.error.code, refused.retry_after_s),
+            (rejected.error.code, rejected.retry_after_s),
             (ErrorCode::RateLimitExceeded, Some(1))
         );
         assert!(limit.check(&bob, 1).is_ok());
         assert_eq!(limit.check(&bob, 4).unwrap_err().retry_after_s, None);
-        limit.tidy();
+        limit.evict_idle();
     }
 }

@@ -7,14 +7,14 @@ use kalam_link_core::ErrorCode;
 use kalam_model::{ApiKeyStatus, AuditRecord, Role, Timestamp, UserId, UserRecord};
 use serde::{Deserialize, Serialize};
 
-use super::jwt::Issued;
-use super::{Access, Auth, Means, failure_of};
-use crate::http::Failure;
+use super::jwt::IssuedToken;
+use super::{Auth, AuthMethod, Authenticated, auth_failure};
+use crate::http::RequestError;
 
 /// The account, and optionally its API key, that a token or connection derives its authority from. The token or
 /// connection becomes invalid when the account changes or the key is revoked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Sponsor {
+pub(crate) struct Grantor {
     #[serde(rename = "sub")]
     pub user: UserId,
     #[serde(rename = "ver")]
@@ -25,22 +25,24 @@ pub(crate) struct Sponsor {
 }
 
 /// A request for a token on behalf of a user.
-pub(crate) struct Asked<'a> {
-    pub by: &'a Access,
+pub(crate) struct UserTokenRequest<'a> {
+    pub requester: &'a Authenticated,
     pub user: &'a UserId,
     pub from: IpAddr,
     pub request_id: &'a str,
 }
 
-impl Access {
+impl Authenticated {
     /// Returns this account, and the API key that authenticated it, as a grantor.
-    pub(super) fn as_sponsor(&self) -> Sponsor {
-        Sponsor {
+    pub(super) fn as_grantor(&self) -> Grantor {
+        Grantor {
             user: self.user.id.clone(),
             user_version: self.user.version,
-            key: match &self.means {
-                Means::Key(key) => Some(key.id.clone()),
-                Means::Password | Means::Token { .. } | Means::Provider { .. } => None,
+            key: match &self.method {
+                AuthMethod::Key(key) => Some(key.id.clone()),
+                AuthMethod::Password | AuthMethod::Token { .. } | AuthMethod::Provider { .. } => {
+                    None
+                }
             },
         }
     }
@@ -49,91 +51,99 @@ impl Access {
 impl Auth {
     /// Issues an access token for an account with the role `user`. The requester needs the role `service` or higher.
     /// The token is returned only after its audit record is written.
-    pub(crate) async fn token_for(
+    pub(crate) async fn issue_user_token(
         &self,
-        asked: &Asked<'_>,
-    ) -> Result<(Arc<UserRecord>, Issued), Failure> {
-        let user = match self.user_asked_for(asked) {
+        request: &UserTokenRequest<'_>,
+    ) -> Result<(Arc<UserRecord>, IssuedToken), RequestError> {
+        let user = match self.target_user(request) {
             Ok(user) => user,
             Err(failure) => {
-                self.audit(asked, "denied").await?;
+                self.audit(request, "denied").await?;
                 return Err(failure);
             }
         };
         let now = Timestamp::now();
         let expires_at = self.tokens.access_expiry(now);
-        let expires_at = asked
-            .by
+        let expires_at = request
+            .requester
             .key_expiry()
             .map_or(expires_at, |end| end.min(expires_at));
         // Start a session without a refresh token, so that a logout has something to revoke. The session and the audit
         // record share a commit.
         let (family, audited) = tokio::join!(
             self.engine.users().start_refresh(&user, expires_at),
-            self.audit(asked, "success"),
+            self.audit(request, "success"),
         );
         audited?;
-        let family = family.map_err(failure_of)?;
-        let issued = self
-            .tokens
-            .issue_for(asked.by.as_sponsor(), &user, &family, now)?;
+        let family = family.map_err(auth_failure)?;
+        let issued =
+            self.tokens
+                .issue_on_behalf(request.requester.as_grantor(), &user, &family, now)?;
         Ok((user, issued))
     }
 
     /// Checks the requester's role and returns the target account. A missing account and an account with another role
     /// produce the same error.
-    fn user_asked_for(&self, asked: &Asked<'_>) -> Result<Arc<UserRecord>, Failure> {
-        if !asked.by.caller().may_act_as(Role::User) {
-            return Err(Failure::new(
+    fn target_user(&self, request: &UserTokenRequest<'_>) -> Result<Arc<UserRecord>, RequestError> {
+        if !request.requester.caller().may_act_as(Role::User) {
+            return Err(RequestError::new(
                 ErrorCode::PermissionDenied,
                 "permission denied: only the roles service, dba and system can request user tokens",
             ));
         }
-        let user = self.engine.users().active(asked.user).map_err(failure_of)?;
+        let user = self
+            .engine
+            .users()
+            .active(request.user)
+            .map_err(auth_failure)?;
         user.filter(|user| user.role == Role::User).ok_or_else(|| {
-            let message = format!("account with role user not found: `{}`", asked.user);
-            Failure::new(ErrorCode::NotFound, message)
+            let message = format!("account with role user not found: `{}`", request.user);
+            RequestError::new(ErrorCode::NotFound, message)
         })
     }
 
-    async fn audit(&self, asked: &Asked<'_>, result: &str) -> Result<(), Failure> {
-        let key = asked.by.as_sponsor().key;
+    async fn audit(
+        &self,
+        request: &UserTokenRequest<'_>,
+        result: &str,
+    ) -> Result<(), RequestError> {
+        let key = request.requester.as_grantor().key;
         let record = AuditRecord {
             at: Timestamp::now(),
-            actor: asked.by.user.id.clone(),
+            actor: request.requester.user.id.clone(),
             as_user: None,
             action: "ISSUE_TOKEN".to_owned(),
-            target: asked.user.to_string(),
+            target: request.user.to_string(),
             result: result.to_owned(),
             details: key.map(|id| format!("key_id {id}")),
-            request_id: Some(asked.request_id.to_owned()),
-            address: Some(asked.from.to_string()),
+            request_id: Some(request.request_id.to_owned()),
+            address: Some(request.from.to_string()),
         };
-        self.engine.audit(record).await.map_err(failure_of)
+        self.engine.audit(record).await.map_err(auth_failure)
     }
 
     /// Fails if the grantor's account has changed or its API key is no longer active. Otherwise returns the key's
     /// expiry, if any.
-    pub(crate) fn check_sponsor(
+    pub(crate) fn check_grantor(
         &self,
-        sponsor: &Sponsor,
+        grantor: &Grantor,
         now: Timestamp,
-    ) -> Result<Option<Timestamp>, Failure> {
+    ) -> Result<Option<Timestamp>, RequestError> {
         let ended = || {
-            Failure::new(
+            RequestError::new(
                 ErrorCode::InvalidCredentials,
                 "the account or API key that requested the token is no longer valid",
             )
         };
         let users = self.engine.users();
-        let account = users.active(&sponsor.user).map_err(failure_of)?;
+        let account = users.active(&grantor.user).map_err(auth_failure)?;
         let account = account
-            .filter(|account| account.version == sponsor.user_version)
+            .filter(|account| account.version == grantor.user_version)
             .ok_or_else(ended)?;
-        let Some(id) = &sponsor.key else {
+        let Some(id) = &grantor.key else {
             return Ok(None);
         };
-        let key = users.api_key_by_id(id).map_err(failure_of)?;
+        let key = users.api_key_by_id(id).map_err(auth_failure)?;
         key.filter(|key| key.status(Some(&account), now) == ApiKeyStatus::Active)
             .map(|key| key.expires_at)
             .ok_or_else(ended)

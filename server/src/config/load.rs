@@ -112,11 +112,12 @@ fn syntax_error(path: &Path, text: &str, mut error: toml::de::Error) -> ConfigEr
     let start = error.span().map_or(0, |span| span.start);
     let before = &text.as_bytes()[..start.min(text.len().saturating_sub(1))];
     error.set_input(None);
-    let said = error.to_string().trim_end().replace('\n', " ");
-    let is_about_value = said.starts_with("invalid type: ") || said.starts_with("invalid value: ");
-    let reason = match said.rsplit_once(", expected ") {
+    let message = error.to_string().trim_end().replace('\n', " ");
+    let is_about_value =
+        message.starts_with("invalid type: ") || message.starts_with("invalid value: ");
+    let reason = match message.rsplit_once(", expected ") {
         Some((_, expected)) if is_about_value => format!("expected {expected}"),
-        _ => said,
+        _ => message,
     };
     ConfigError::Syntax {
         path: path.to_owned(),

@@ -16,9 +16,9 @@ const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
 /// The OIDC providers whose tokens sign users in. No issuer or issuer alias occurs twice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "Vec<Written>")]
+#[serde(try_from = "Vec<RawProvider>")]
 pub struct ProviderList {
-    written: Vec<Written>,
+    written: Vec<RawProvider>,
     checked: Vec<ProviderSetting>,
 }
 
@@ -90,7 +90,7 @@ impl KeySource {
 /// One provider as it appears in the configuration, before validation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct RawProvider {
     issuer: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     issuer_aliases: Vec<String>,
@@ -135,10 +135,10 @@ impl ProviderList {
     }
 }
 
-impl TryFrom<Vec<Written>> for ProviderList {
+impl TryFrom<Vec<RawProvider>> for ProviderList {
     type Error = String;
 
-    fn try_from(written: Vec<Written>) -> Result<Self, String> {
+    fn try_from(written: Vec<RawProvider>) -> Result<Self, String> {
         if written.len() > PROVIDERS_MAX {
             return Err(format!("more than {PROVIDERS_MAX} providers"));
         }
@@ -151,7 +151,7 @@ impl TryFrom<Vec<Written>> for ProviderList {
     }
 }
 
-impl Written {
+impl RawProvider {
     fn check(&self, others: &[ProviderSetting]) -> Result<ProviderSetting, String> {
         check_issuer("`issuer`", &self.issuer, others)?;
         for alias in &self.issuer_aliases {
@@ -181,18 +181,20 @@ impl Written {
             (Some(_), Some(_)) => {
                 Err("set either `jwks_url` or `discovery_url`, not both".to_owned())
             }
-            (Some(url), None) => self.address("jwks_url", url).map(KeySource::Jwks),
-            (None, Some(url)) => self.address("discovery_url", url).map(KeySource::Discovery),
+            (Some(url), None) => self.parse_url("jwks_url", url).map(KeySource::Jwks),
+            (None, Some(url)) => self
+                .parse_url("discovery_url", url)
+                .map(KeySource::Discovery),
             (None, None) => {
                 let url = format!("{}{DISCOVERY_PATH}", self.issuer.trim_end_matches('/'));
-                self.address("issuer", &url).map(KeySource::Discovery)
+                self.parse_url("issuer", &url).map(KeySource::Discovery)
             }
         }
     }
 
     /// Parses a provider URL. Non-loopback hosts need TLS by default, because anyone who can replace the keys in
     /// transit can sign in as any user.
-    fn address(&self, name: &str, text: &str) -> Result<Url, String> {
+    fn parse_url(&self, name: &str, text: &str) -> Result<Url, String> {
         let is_valid = |url: &Url| {
             matches!(url.scheme(), "http" | "https")
                 && url.username().is_empty()
@@ -246,7 +248,7 @@ fn is_loopback(url: &Url) -> bool {
 impl Setting for ProviderList {
     /// Parses a JSON array.
     fn from_text(text: &str) -> Result<Self, String> {
-        let written: Vec<Written> = serde_json::from_str(text)
+        let written: Vec<RawProvider> = serde_json::from_str(text)
             .map_err(|error| format!("not a JSON array of providers: {error}"))?;
         Self::try_from(written)
     }

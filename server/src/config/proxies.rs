@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::Deserialize;
 
-use super::value_types::{Setting, list, toml_list};
+use super::value_types::{Setting, split_list, toml_list};
 
 /// The IP addresses and networks of proxies whose `X-Forwarded-For` header is trusted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -72,7 +72,7 @@ impl TryFrom<Vec<String>> for Proxies {
 impl Setting for Proxies {
     /// Parses a comma-separated list.
     fn from_text(text: &str) -> Result<Self, String> {
-        Self::new(&list(text))
+        Self::new(&split_list(text))
     }
 
     fn to_toml(&self) -> Option<String> {
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proxy_is_known_by_its_address_or_its_network() {
+    fn a_proxy_matches_by_address_or_network() {
         let proxies = Proxies::from_text("127.0.0.1, 10.1.2.3/8,2001:db8::/32").unwrap();
         let contains = |address: &str| proxies.contains(address.parse().unwrap());
         for inside in [

@@ -20,7 +20,7 @@ fn failure(file: &str, environment: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn the_later_source_wins() {
+fn later_sources_take_precedence() {
     let config = load(
         "durability = 'relaxed'\n[server]\nport = 1\nhost = '::1'\n",
         &[
@@ -57,7 +57,7 @@ fn the_later_source_wins() {
 }
 
 #[test]
-fn the_variables_of_the_contract_exist() {
+fn the_released_environment_variables_exist() {
     let variables: Vec<String> = Config::default()
         .entries()
         .iter()
@@ -83,7 +83,7 @@ fn the_variables_of_the_contract_exist() {
 }
 
 #[test]
-fn wrong_settings_are_named() {
+fn errors_name_the_invalid_setting() {
     assert!(failure("[server]\nprot = 1\n", &[]).contains("prot"));
     assert!(failure("[sever]\n", &[]).contains("sever"));
     assert!(failure("[server]\nport = 'x'\n", &[]).contains("port"));
@@ -133,7 +133,7 @@ fn printed_configuration_reads_back_and_hides_secrets() {
 }
 
 #[test]
-fn what_is_wrong_with_a_file_is_said_without_its_secrets() {
+fn file_errors_do_not_reveal_secrets() {
     for (file, line, name) in [
         ("[jwt]\nsecert = 'hunter2-hunter2'\n", "line 2", "`secert`"),
         ("[jwt]\n\nsecret = hunter2-hunter2\n", "line 3", ""),
@@ -141,20 +141,20 @@ fn what_is_wrong_with_a_file_is_said_without_its_secrets() {
         ("[root]\npassword = 20241231\n", "line 2", "`root.password`"),
         ("jwt = 'hunter2, expected hunter2'\n", "line 1", "`jwt`"),
     ] {
-        let refusal = failure(file, &[]);
+        let message = failure(file, &[]);
         assert!(
-            refusal.contains(line) && refusal.contains(name),
-            "{refusal}"
+            message.contains(line) && message.contains(name),
+            "{message}"
         );
         assert!(
-            !refusal.contains("hunter2") && !refusal.contains("20241231"),
-            "{refusal}"
+            !message.contains("hunter2") && !message.contains("20241231"),
+            "{message}"
         );
     }
 }
 
 #[test]
-fn an_empty_variable_leaves_the_secret_of_the_file() {
+fn an_empty_variable_does_not_override_a_secret_from_the_file() {
     let secret = "0123456789abcdef0123456789abcdef";
     let secret_of = |file: &str| {
         let config = load(file, &[("KALAMDB_JWT_SECRET", "")]).unwrap();
@@ -166,7 +166,7 @@ fn an_empty_variable_leaves_the_secret_of_the_file() {
 }
 
 #[test]
-fn an_origin_is_found_as_browsers_send_it() {
+fn origins_are_normalized_to_the_form_browsers_send() {
     let written = [
         "https://App.example:443",
         "http://a.example:80",
@@ -184,22 +184,22 @@ fn an_origin_is_found_as_browsers_send_it() {
 }
 
 #[test]
-fn a_secret_as_it_is_printed_is_none() {
+fn the_redaction_placeholder_is_rejected_as_a_secret() {
     for (section, key) in [
         ("root", "password"),
         ("jwt", "secret"),
         ("metrics", "token"),
     ] {
-        let refusal = failure(&format!("[{section}]\n{key} = '***'\n"), &[]);
+        let message = failure(&format!("[{section}]\n{key} = '***'\n"), &[]);
         assert!(
-            refusal.contains(&format!("{section}.{key}")) && refusal.contains("`***`"),
-            "{refusal}"
+            message.contains(&format!("{section}.{key}")) && message.contains("`***`"),
+            "{message}"
         );
     }
 }
 
 #[test]
-fn durabilities_have_a_window() {
+fn relaxed_durability_parses_its_interval() {
     assert_eq!(
         "relaxed".parse(),
         Ok(DurabilitySetting::Relaxed { window_ms: 100 })

@@ -242,9 +242,9 @@ const ANY_PORT: &str = ":*";
 impl Origins {
     pub fn new(origins: Vec<String>) -> Result<Self, String> {
         for origin in &origins {
-            let sound = origin
+            let is_valid = origin
                 .split_once("://")
-                .filter(|(scheme, _)| is_scheme_of_pages(scheme))
+                .filter(|(scheme, _)| is_web_app_scheme(scheme))
                 .is_some_and(|(_, host)| {
                     let host = host.strip_suffix(ANY_PORT).unwrap_or(host);
                     !host.is_empty()
@@ -252,7 +252,7 @@ impl Origins {
                             .chars()
                             .all(|c| c.is_ascii_graphic() && !"/*?#@".contains(c))
                 });
-            if !sound {
+            if !is_valid {
                 return Err(format!(
                     "`{origin}` is not an origin such as `https://app.example.com`"
                 ));
@@ -261,7 +261,7 @@ impl Origins {
         Ok(Self(
             origins
                 .into_iter()
-                .map(|origin| as_browsers_send(&origin))
+                .map(|origin| normalize_origin(&origin))
                 .collect(),
         ))
     }
@@ -279,7 +279,7 @@ impl Origins {
 
 /// Returns whether a web app can be served from this scheme. Hybrid apps and extensions have their own, such as
 /// `capacitor`, `tauri` and `chrome-extension`.
-fn is_scheme_of_pages(scheme: &str) -> bool {
+fn is_web_app_scheme(scheme: &str) -> bool {
     scheme.starts_with(|c: char| c.is_ascii_alphabetic())
         && scheme
             .chars()
@@ -296,7 +296,7 @@ pub(crate) fn without_port(address: &str) -> &str {
 }
 
 /// Converts an origin to lower case and strips the scheme's default port, as browsers do.
-fn as_browsers_send(origin: &str) -> String {
+fn normalize_origin(origin: &str) -> String {
     let origin = origin.to_ascii_lowercase();
     let port = match origin.split_once(':') {
         Some(("https", _)) => ":443",
@@ -317,7 +317,7 @@ impl TryFrom<Vec<String>> for Origins {
 impl Setting for Origins {
     /// Parses a comma-separated list.
     fn from_text(text: &str) -> Result<Self, String> {
-        Self::new(list(text))
+        Self::new(split_list(text))
     }
 
     fn to_toml(&self) -> Option<String> {
@@ -326,7 +326,7 @@ impl Setting for Origins {
 }
 
 /// Splits a comma-separated list, dropping empty items.
-pub(super) fn list(text: &str) -> Vec<String> {
+pub(super) fn split_list(text: &str) -> Vec<String> {
     let words = text.split(',').map(str::trim);
     let words = words.filter(|word| !word.is_empty());
     words.map(str::to_owned).collect()

@@ -5,7 +5,7 @@ use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
 use kalam_link_core::{BytesEncoding, ErrorCode};
 
-use super::Failure;
+use super::RequestError;
 
 /// Returns each media range with its parameters, in order.
 pub(super) fn media_ranges(headers: &HeaderMap) -> impl Iterator<Item = &str> {
@@ -17,7 +17,7 @@ pub(super) fn media_ranges(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the encoding in the first `bytes` parameter, as in `application/json; bytes=base64`.
-pub(super) fn bytes_encoding(headers: &HeaderMap) -> Result<BytesEncoding, Failure> {
+pub(super) fn bytes_encoding(headers: &HeaderMap) -> Result<BytesEncoding, RequestError> {
     let requested = media_ranges(headers)
         .flat_map(|range| range.split(';').skip(1))
         .filter_map(|parameter| parameter.split_once('='))
@@ -25,7 +25,7 @@ pub(super) fn bytes_encoding(headers: &HeaderMap) -> Result<BytesEncoding, Failu
     match requested.map(|(_, value)| value.trim().trim_matches('"')) {
         None | Some("array") => Ok(BytesEncoding::Array),
         Some("base64") => Ok(BytesEncoding::Base64),
-        Some(_) => Err(Failure::new(
+        Some(_) => Err(RequestError::new(
             ErrorCode::InvalidInput,
             "`bytes` in the Accept header must be `array` or `base64`",
         )),

@@ -15,14 +15,14 @@ use kalam_model::{Timestamp, UserRecord};
 use serde_json::json as object;
 
 use super::body::BodyLimits;
-use super::cors::check_page;
-use super::error::{Failure, json};
+use super::cors::check_browser_origin;
+use super::error::{RequestError, json};
 use super::serve::Peer;
-use super::{Reach, openapi};
+use super::{Exposure, openapi};
 use crate::auth::credentials::{Authorization, authorization, cookie};
-use crate::auth::jwt::Issued;
+use crate::auth::jwt::IssuedToken;
 use crate::auth::rate_limit::RateLimit;
-use crate::auth::{Access, Auth, Session};
+use crate::auth::{Auth, Authenticated, Session};
 use crate::config::Origins;
 use crate::metrics::Metrics;
 
@@ -37,7 +37,7 @@ pub(crate) struct AuthState {
     pub bodies: BodyLimits,
     pub rate: Option<Arc<RateLimit>>,
     pub origins: Arc<Origins>,
-    pub reach: Reach,
+    pub exposure: Exposure,
 }
 
 /// Logs in with a user name and password, and returns an access token and a refresh token.
@@ -56,8 +56,8 @@ pub(crate) async fn login(
     let (parts, mut body) = request.into_parts();
     // Without an origin check, any website could lock accounts with wrong passwords or log the browser in as someone
     // else.
-    if let Err(failure) = check_page(&parts.headers, &state.origins, state.reach) {
-        return failure.answer_auth();
+    if let Err(failure) = check_browser_origin(&parts.headers, &state.origins, state.exposure) {
+        return failure.into_auth_response();
     }
     let session = match state
         .bodies
@@ -70,7 +70,7 @@ pub(crate) async fn login(
         Err(failure) => Err(failure),
     };
     state.metrics.login(session.is_ok());
-    answer_session(&state, session)
+    session_response(&state, session)
 }
 
 /// Exchanges an OIDC provider's token for a refreshable session.
@@ -83,20 +83,20 @@ pub(crate) async fn login(
 ))]
 pub(crate) async fn exchange(State(state): State<AuthState>, headers: HeaderMap) -> Response {
     // The response sets cookies, so the origin is checked as for a login.
-    if let Err(failure) = check_page(&headers, &state.origins, state.reach) {
-        return failure.answer_auth();
+    if let Err(failure) = check_browser_origin(&headers, &state.origins, state.exposure) {
+        return failure.into_auth_response();
     }
     let session = match authorization(&headers) {
         Some(Authorization::Bearer(token)) => {
             state.auth.exchange(token, state.rate.as_deref()).await
         }
-        _ => Err(Failure::new(
+        _ => Err(RequestError::new(
             ErrorCode::MissingAuthorization,
             "send the provider's token as `Authorization: Bearer <token>`",
         )),
     };
     state.metrics.login(session.is_ok());
-    answer_session(&state, session)
+    session_response(&state, session)
 }
 
 /// Exchanges a refresh token for new tokens. Reusing a refresh token revokes its session.
@@ -112,7 +112,7 @@ pub(crate) async fn refresh(State(state): State<AuthState>, headers: HeaderMap) 
         Ok(token) => state.auth.refresh(token).await,
         Err(failure) => Err(failure),
     };
-    answer_session(&state, session)
+    session_response(&state, session)
 }
 
 /// Revokes the session of an access or refresh token.
@@ -132,11 +132,11 @@ pub(crate) async fn logout(State(state): State<AuthState>, headers: HeaderMap) -
         Ok(()) => {
             let mut response = json(StatusCode::OK, &object!({"message": "Logged out"}));
             for name in [ACCESS_COOKIE, REFRESH_COOKIE] {
-                set_cookie(&mut response, name, "", 0, state.reach);
+                set_cookie(&mut response, name, "", 0, state.exposure);
             }
             response
         }
-        Err(failure) => failure.answer_auth(),
+        Err(failure) => failure.into_auth_response(),
     }
 }
 
@@ -150,18 +150,18 @@ pub(crate) async fn logout(State(state): State<AuthState>, headers: HeaderMap) -
 )]
 pub(crate) async fn me(State(state): State<AuthState>, headers: HeaderMap) -> Response {
     let access = match token(&headers, &[ACCESS_COOKIE]) {
-        Ok(token) => state.auth.access_of_bearer(token).await,
+        Ok(token) => state.auth.authenticate_bearer(token).await,
         Err(failure) => Err(failure),
     };
     match access {
-        Ok(Access { user, .. }) => {
+        Ok(Authenticated { user, .. }) => {
             let body = MeResponse {
                 user: user_info(&user),
                 admin_ui_access: user.role.is_admin(),
             };
             json(StatusCode::OK, &body)
         }
-        Err(failure) => failure.answer_auth(),
+        Err(failure) => failure.into_auth_response(),
     }
 }
 
@@ -177,19 +177,19 @@ pub(crate) async fn status() -> Response {
 /// Always fails with 409. Exists for clients that try to set the initial password of a new server.
 #[utoipa::path(post, path = "/v1/api/auth/setup", tag = "auth", responses((status = 409, body = openapi::AuthError)))]
 pub(crate) async fn setup() -> Response {
-    Failure::new(
+    RequestError::new(
         ErrorCode::AlreadyExists,
         "the server is already configured: log in as root",
     )
-    .with_word("already_configured")
-    .answer_auth()
+    .with_auth_code("already_configured")
+    .into_auth_response()
 }
 
 /// Returns the request's Bearer token or, without an `Authorization` header, the first of `cookies` that is present.
-fn token<'a>(headers: &'a HeaderMap, cookies: &[&str]) -> Result<&'a str, Failure> {
+fn token<'a>(headers: &'a HeaderMap, cookies: &[&str]) -> Result<&'a str, RequestError> {
     match authorization(headers) {
         Some(Authorization::Bearer(token)) => Ok(token),
-        Some(_) => Err(Failure::new(
+        Some(_) => Err(RequestError::new(
             ErrorCode::InvalidCredentials,
             "send the token as `Authorization: Bearer <token>`",
         )),
@@ -197,7 +197,7 @@ fn token<'a>(headers: &'a HeaderMap, cookies: &[&str]) -> Result<&'a str, Failur
             .iter()
             .find_map(|name| cookie(headers, name))
             .ok_or_else(|| {
-                Failure::new(
+                RequestError::new(
                     ErrorCode::MissingAuthorization,
                     "missing token: send it as Bearer or as a cookie",
                 )
@@ -205,14 +205,14 @@ fn token<'a>(headers: &'a HeaderMap, cookies: &[&str]) -> Result<&'a str, Failur
     }
 }
 
-fn answer_session(state: &AuthState, session: Result<Session, Failure>) -> Response {
+fn session_response(state: &AuthState, session: Result<Session, RequestError>) -> Response {
     let Session {
         user,
         access,
         refresh,
     } = match session {
         Ok(session) => session,
-        Err(failure) => return failure.answer_auth(),
+        Err(failure) => return failure.into_auth_response(),
     };
     let body = LoginResponse {
         user: user_info(&user),
@@ -229,7 +229,7 @@ fn answer_session(state: &AuthState, session: Result<Session, Failure>) -> Respo
             name,
             &issued.token,
             seconds_left(issued),
-            state.reach,
+            state.exposure,
         );
     }
     response
@@ -252,7 +252,7 @@ pub(super) fn rfc3339(time: Timestamp) -> String {
         .to_rfc3339_opts(SecondsFormat::AutoSi, true)
 }
 
-fn seconds_left(issued: &Issued) -> u64 {
+fn seconds_left(issued: &IssuedToken) -> u64 {
     issued
         .expires_at
         .unix_ms()
@@ -260,10 +260,10 @@ fn seconds_left(issued: &Issued) -> u64 {
         / 1_000
 }
 
-fn set_cookie(response: &mut Response, name: &str, value: &str, max_age_s: u64, reach: Reach) {
+fn set_cookie(response: &mut Response, name: &str, value: &str, max_age_s: u64, reach: Exposure) {
     let secure = match reach {
-        Reach::Loopback => "",
-        Reach::Network => "; Secure",
+        Exposure::Loopback => "",
+        Exposure::Network => "; Secure",
     };
     let cookie = format!(
         "{name}={value}; Path=/v1/api/auth; Max-Age={max_age_s}; HttpOnly; SameSite=Strict{secure}"

@@ -13,7 +13,7 @@ use http_body_util::BodyExt as _;
 use kalam_link_core::ErrorCode;
 use serde::de::DeserializeOwned;
 
-use super::error::Failure;
+use super::error::RequestError;
 
 /// The size and time limits of a request body.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +28,7 @@ impl BodyLimits {
         self,
         headers: &HeaderMap,
         body: &mut (impl HttpBody<Data = Bytes> + Unpin),
-    ) -> Result<T, Failure> {
+    ) -> Result<T, RequestError> {
         parse(&self.text(headers, body).await?)
     }
 
@@ -37,7 +37,7 @@ impl BodyLimits {
         self,
         headers: &HeaderMap,
         body: &mut (impl HttpBody<Data = Bytes> + Unpin),
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<Bytes, RequestError> {
         check_content_type(headers)?;
         self.read(headers, body).await
     }
@@ -47,15 +47,15 @@ impl BodyLimits {
         self,
         headers: &HeaderMap,
         body: &mut (impl HttpBody<Data = Bytes> + Unpin),
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<Bytes, RequestError> {
         let mut reading = pin!(self.collect(headers, body));
-        if let Some(result) = soon(reading.as_mut()).await {
+        if let Some(result) = poll_twice(reading.as_mut()).await {
             return result;
         }
         // Boxed, so that the timer does not enlarge the future of requests whose body has already arrived.
         match Box::pin(tokio::time::timeout(self.timeout, reading)).await {
             Ok(result) => result,
-            Err(_) => Err(Failure::new(
+            Err(_) => Err(RequestError::new(
                 ErrorCode::InvalidInput,
                 format!(
                     "the request body did not arrive within {} ms",
@@ -69,7 +69,7 @@ impl BodyLimits {
         self,
         headers: &HeaderMap,
         body: &mut (impl HttpBody<Data = Bytes> + Unpin),
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<Bytes, RequestError> {
         let announced = headers
             .get(CONTENT_LENGTH)
             .and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
@@ -98,16 +98,16 @@ impl BodyLimits {
         Ok(whole.freeze())
     }
 
-    fn too_large(self) -> Failure {
+    fn too_large(self) -> RequestError {
         let message = format!("the request body is larger than {} bytes", self.bytes_max);
-        Failure::new(ErrorCode::BodyTooLarge, message)
+        RequestError::new(ErrorCode::BodyTooLarge, message)
     }
 }
 
 /// Parses a JSON body. Unknown fields are ignored, unless `T` rejects them.
-pub(super) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Failure> {
+pub(super) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, RequestError> {
     serde_json::from_slice(text).map_err(|error| {
-        Failure::new(
+        RequestError::new(
             ErrorCode::InvalidInput,
             format!("invalid request body: {error}"),
         )
@@ -116,13 +116,13 @@ pub(super) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Failure> {
 
 /// Polls `future` at most twice, yielding in between. Most bodies arrive together with their headers and are ready on
 /// the second poll, so they need no timer.
-async fn soon<F: Future>(mut future: Pin<&mut F>) -> Option<F::Output> {
-    let mut asked = false;
+async fn poll_twice<F: Future>(mut future: Pin<&mut F>) -> Option<F::Output> {
+    let mut polled = false;
     poll_fn(|context| match future.as_mut().poll(context) {
         Poll::Ready(output) => Poll::Ready(Some(output)),
-        Poll::Pending if asked => Poll::Ready(None),
+        Poll::Pending if polled => Poll::Ready(None),
         Poll::Pending => {
-            asked = true;
+            polled = true;
             context.waker().wake_by_ref();
             Poll::Pending
         }
@@ -132,10 +132,11 @@ async fn soon<F: Future>(mut future: Pin<&mut F>) -> Option<F::Output> {
 
 async fn next_data(
     body: &mut (impl HttpBody<Data = Bytes> + Unpin),
-) -> Result<Option<Bytes>, Failure> {
+) -> Result<Option<Bytes>, RequestError> {
     while let Some(frame) = body.frame().await {
-        let frame = frame
-            .map_err(|_| Failure::new(ErrorCode::InvalidInput, "the request body is incomplete"))?;
+        let frame = frame.map_err(|_| {
+            RequestError::new(ErrorCode::InvalidInput, "the request body is incomplete")
+        })?;
         if let Ok(data) = frame.into_data() {
             return Ok(Some(data));
         }
@@ -145,7 +146,7 @@ async fn next_data(
 
 /// Accepts the content types that simple clients use for JSON (`curl -d` sends `application/x-www-form-urlencoded`).
 /// Rejects other types with a specific message.
-fn check_content_type(headers: &HeaderMap) -> Result<(), Failure> {
+fn check_content_type(headers: &HeaderMap) -> Result<(), RequestError> {
     const LENIENT: [&str; 4] = [
         "application/json",
         "text/json",
@@ -169,12 +170,12 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), Failure> {
         return Ok(());
     }
     if essence.starts_with("multipart/") {
-        return Err(Failure::new(
+        return Err(RequestError::new(
             ErrorCode::Unsupported,
             format!("`{essence}` is not supported, nor are FILE values: send application/json"),
         ));
     }
-    Err(Failure::new(
+    Err(RequestError::new(
         ErrorCode::InvalidInput,
         format!("unsupported content type `{essence}`: send application/json"),
     ))

@@ -13,16 +13,20 @@ pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarde
 /// Each proxy appends its own peer to `X-Forwarded-For`. The header is therefore read from right to left, up to the
 /// first address that is not a trusted proxy; anything further left may be forged. The port is 0 if the address comes
 /// from the header.
-pub(super) fn client(peer: SocketAddr, headers: &HeaderMap, proxies: &Proxies) -> SocketAddr {
+pub(super) fn client_address(
+    peer: SocketAddr,
+    headers: &HeaderMap,
+    proxies: &Proxies,
+) -> SocketAddr {
     if !proxies.contains(peer.ip()) {
         // Skip the header lookup, which is measurable when a request takes microseconds.
         return peer;
     }
     let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
-    let mut said = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
+    let mut forwarded = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
     let mut client = peer;
     while proxies.contains(client.ip())
-        && let Some(address) = said.next().and_then(address)
+        && let Some(address) = forwarded.next().and_then(address)
     {
         client = SocketAddr::new(address, 0);
     }
@@ -49,11 +53,11 @@ mod tests {
         }
         let proxies = ["10.0.0.0/8".to_owned(), "::1".to_owned()];
         let proxies = Proxies::new(&proxies).unwrap();
-        client(peer.parse().unwrap(), &headers, &proxies).to_string()
+        client_address(peer.parse().unwrap(), &headers, &proxies).to_string()
     }
 
     #[test]
-    fn the_client_is_the_last_address_that_is_no_proxy() {
+    fn the_client_is_the_last_address_that_is_not_a_proxy() {
         for (peer, lines, expected) in [
             ("203.0.113.7:80", &["198.51.100.1"][..], "203.0.113.7:80"),
             ("10.0.0.1:80", &[], "10.0.0.1:80"),

@@ -10,7 +10,7 @@ use kalam_link_core::ErrorCode;
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
 use super::middleware::REQUEST_ID;
-use super::{Failure, Reach};
+use super::{Exposure, RequestError};
 use crate::config::{Origins, without_port};
 
 const PREFLIGHT_SECONDS: u64 = 600;
@@ -18,7 +18,7 @@ const PREFLIGHT_SECONDS: u64 = 600;
 /// The header in which a browser says whether a request is same-origin. It is reliable even if a proxy rewrites `Host`.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-pub(crate) fn layer(origins: Origins, reach: Reach) -> CorsLayer {
+pub(crate) fn layer(origins: Origins, reach: Exposure) -> CorsLayer {
     let allowed = move |origin: &HeaderValue, _: &request::Parts| {
         origin
             .to_str()
@@ -33,17 +33,17 @@ pub(crate) fn layer(origins: Origins, reach: Reach) -> CorsLayer {
         .max_age(Duration::from_secs(PREFLIGHT_SECONDS))
 }
 
-pub(crate) fn is_allowed(origin: &str, origins: &Origins, reach: Reach) -> bool {
-    origins.contains(origin) || (reach == Reach::Loopback && is_loopback_page(origin))
+pub(crate) fn is_allowed(origin: &str, origins: &Origins, reach: Exposure) -> bool {
+    origins.contains(origin) || (reach == Exposure::Loopback && is_loopback_origin(origin))
 }
 
 /// Rejects a browser request from a disallowed origin. CORS alone only hides the response from that origin; it does not
 /// stop the request from being executed.
-pub(crate) fn check_page(
+pub(crate) fn check_browser_origin(
     headers: &HeaderMap,
     origins: &Origins,
-    reach: Reach,
-) -> Result<(), Failure> {
+    reach: Exposure,
+) -> Result<(), RequestError> {
     let is_own = |site: &HeaderValue| site == "same-origin" || site == "none";
     let is_known = |origin: &HeaderValue| {
         origin
@@ -53,18 +53,18 @@ pub(crate) fn check_page(
     if headers.get(FETCH_SITE).is_none_or(is_own) || headers.get(ORIGIN).is_some_and(is_known) {
         Ok(())
     } else {
-        Err(foreign_page())
+        Err(origin_not_allowed())
     }
 }
 
-pub(crate) fn foreign_page() -> Failure {
-    Failure::new(
+pub(crate) fn origin_not_allowed() -> RequestError {
+    RequestError::new(
         ErrorCode::PermissionDenied,
         "permission denied: this origin is not in `security.allowed_origins`",
     )
 }
 
-fn is_loopback_page(origin: &str) -> bool {
+fn is_loopback_origin(origin: &str) -> bool {
     let Some(authority) = origin
         .strip_prefix("http://")
         .or_else(|| origin.strip_prefix("https://"))
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_the_port_alone() {
+    fn a_wildcard_matches_only_the_port() {
         let origins = Origins::new(vec!["http://localhost:*".to_owned()]).unwrap();
         for page in ["http://localhost:5173", "http://localhost"] {
             assert!(origins.contains(page), "{page}");
@@ -109,10 +109,10 @@ mod tests {
     }
 
     #[test]
-    fn only_named_origins_and_loopback_pages_are_allowed() {
+    fn only_configured_and_loopback_origins_are_allowed() {
         let origins = Origins::new(vec!["https://app.example.com".to_owned()]).unwrap();
         let check = |origin: &str, reach| is_allowed(origin, &origins, reach);
-        for reach in [Reach::Loopback, Reach::Network] {
+        for reach in [Exposure::Loopback, Exposure::Network] {
             assert!(check("https://app.example.com", reach));
             for other in [
                 "http://app.example.com",
@@ -131,8 +131,8 @@ mod tests {
             "http://127.0.0.2:5173",
             "http://[::1]:80",
         ] {
-            assert!(check(page, Reach::Loopback), "{page}");
-            assert!(!check(page, Reach::Network), "{page}");
+            assert!(check(page, Exposure::Loopback), "{page}");
+            assert!(!check(page, Exposure::Network), "{page}");
         }
         for page in [
             "http://localhost.evil.org",
@@ -143,7 +143,7 @@ mod tests {
             "http://127.0.0.1.evil.org",
             "ftp://localhost",
         ] {
-            assert!(!check(page, Reach::Loopback), "{page}");
+            assert!(!check(page, Exposure::Loopback), "{page}");
         }
     }
 }

@@ -26,10 +26,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// A request body shared between its handler and the middleware, which drains whatever the handler leaves unread.
 #[derive(Clone)]
-pub(super) struct Unread(Arc<Mutex<Reading>>);
+pub(super) struct SharedBody(Arc<Mutex<TrackedBody>>);
 
 /// A body and how far it has been read.
-struct Reading {
+struct TrackedBody {
     body: Body,
     state: State,
 }
@@ -38,24 +38,24 @@ struct Reading {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     /// The client sent `Expect: 100-continue` and sends nothing until the first read.
-    Withheld,
+    AwaitingContinue,
     Open,
     Ended,
 }
 
-impl Unread {
+impl SharedBody {
     /// Replaces the request's body with a shared one and returns a handle to it. Returns `None` if the body is empty.
-    pub(super) fn of(request: &mut Request) -> Option<Self> {
+    pub(super) fn wrap(request: &mut Request) -> Option<Self> {
         if request.body().is_end_stream() {
             return None;
         }
         let expect = request.headers().get(EXPECT);
         let is_withheld =
             expect.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
-        let reading = Reading {
+        let reading = TrackedBody {
             body: std::mem::take(request.body_mut()),
             state: if is_withheld {
-                State::Withheld
+                State::AwaitingContinue
             } else {
                 State::Open
             },
@@ -89,7 +89,7 @@ pub(super) async fn discard(body: &mut (impl HttpBody<Data = Bytes> + Unpin), li
     let _ = tokio::time::timeout(limits.timeout, discarding).await;
 }
 
-impl HttpBody for Unread {
+impl HttpBody for SharedBody {
     type Data = Bytes;
     type Error = axum::Error;
 

@@ -14,10 +14,10 @@ const HEADERS: usize = 3;
 
 /// An error that rejects a request outside of statement execution. It can be rendered in the format of any route.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub(crate) struct RequestError {
     pub error: ServerError,
     /// The `error` field of `/v1/api/auth/*` responses. If unset, it is derived from the error code.
-    pub word: Option<&'static str>,
+    pub auth_code: Option<&'static str>,
     pub retry_after_s: Option<u64>,
 }
 
@@ -30,23 +30,23 @@ pub(crate) struct TopicError {
     code: String,
 }
 
-impl From<ServerError> for Failure {
+impl From<ServerError> for RequestError {
     fn from(error: ServerError) -> Self {
         Self {
             error,
-            word: None,
+            auth_code: None,
             retry_after_s: None,
         }
     }
 }
 
-impl Failure {
+impl RequestError {
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self::from(ServerError::new(code, message))
     }
 
-    pub(crate) fn with_word(mut self, word: &'static str) -> Self {
-        self.word = Some(word);
+    pub(crate) fn with_auth_code(mut self, word: &'static str) -> Self {
+        self.auth_code = Some(word);
         self
     }
 
@@ -56,18 +56,18 @@ impl Failure {
     }
 
     /// Renders the error in the format of the route at `path`.
-    pub(crate) fn answer_at(self, path: &str) -> Response {
+    pub(crate) fn into_response_for(self, path: &str) -> Response {
         if path.starts_with("/v1/api/auth/") {
-            self.answer_auth()
+            self.into_auth_response()
         } else if path.starts_with("/v1/api/topics/") {
-            self.answer_topics()
+            self.into_topics_response()
         } else {
-            self.answer_sql(0.0)
+            self.into_sql_response(0.0)
         }
     }
 
     /// Renders the error in the format of `/v1/api/sql`.
-    pub(crate) fn answer_sql(self, took_ms: f64) -> Response {
+    pub(crate) fn into_sql_response(self, took_ms: f64) -> Response {
         let (status, retry_after_s) = (self.status(), self.retry_after_s);
         let envelope: SqlResponse<Box<RawValue>> = SqlResponse {
             status: Status::Error,
@@ -79,16 +79,16 @@ impl Failure {
     }
 
     /// Renders the error in the format of `/v1/api/auth/*`.
-    pub(crate) fn answer_auth(self) -> Response {
+    pub(crate) fn into_auth_response(self) -> Response {
         let body = AuthError {
-            error: self.word().to_owned(),
+            error: self.auth_code().to_owned(),
             message: self.error.message.clone(),
         };
         with_headers(json(self.status(), &body), self.retry_after_s)
     }
 
     /// Renders the error in the format of `/v1/api/topics/*`.
-    pub(crate) fn answer_topics(self) -> Response {
+    pub(crate) fn into_topics_response(self) -> Response {
         let code = match self.error.code {
             ErrorCode::PermissionDenied => "FORBIDDEN",
             code => code.as_str(),
@@ -104,8 +104,8 @@ impl Failure {
         status_of(self.error.code)
     }
 
-    fn word(&self) -> &'static str {
-        if let Some(word) = self.word {
+    fn auth_code(&self) -> &'static str {
+        if let Some(word) = self.auth_code {
             return word;
         }
         match self.error.code {
@@ -147,7 +147,7 @@ fn with_headers(mut response: Response, retry_after_s: Option<u64>) -> Response 
 
 /// Builds a JSON response with `Cache-Control: no-store`.
 pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
-    json_answer(status, json_text(body, 256).into())
+    json_response(status, json_text(body, 256).into())
 }
 
 /// Serializes a body whose size is expected to be about `bytes`.
@@ -159,7 +159,7 @@ pub(crate) fn json_text(body: &impl Serialize, bytes: usize) -> Vec<u8> {
 }
 
 /// Builds a response as [`json`] does, from a body that is already serialized.
-pub(crate) fn json_answer(status: StatusCode, body: Body) -> Response {
+pub(crate) fn json_response(status: StatusCode, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
@@ -176,11 +176,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_word_of_the_auth_routes_is_documented() {
+    fn every_auth_error_code_is_documented() {
         let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap());
         let page = std::fs::read_to_string(package.join("../docs/api/api.md")).unwrap();
         for code in ErrorCode::ALL {
-            let row = format!("| `{}` | ", Failure::new(*code, "").word());
+            let row = format!("| `{}` | ", RequestError::new(*code, "").auth_code());
             assert!(page.contains(&row), "docs/api/api.md lacks {row}");
         }
     }

@@ -11,9 +11,9 @@ use kalam_engine::Engine;
 use kalam_link_core::ErrorCode;
 use subtle::ConstantTimeEq as _;
 
-use super::Reach;
+use super::Exposure;
 use super::client_ip::FORWARDED_FOR;
-use super::error::Failure;
+use super::error::RequestError;
 use crate::auth::Auth;
 use crate::auth::credentials::{Authorization, authorization};
 use crate::metrics::Metrics;
@@ -25,7 +25,7 @@ pub(crate) struct MetricsState {
     pub auth: Arc<Auth>,
     pub metrics: Arc<Metrics>,
     pub token: Option<Arc<str>>,
-    pub reach: Reach,
+    pub exposure: Exposure,
 }
 
 /// Returns metrics in the Prometheus text format.
@@ -36,7 +36,7 @@ pub(crate) struct MetricsState {
 ))]
 pub(crate) async fn show(State(state): State<MetricsState>, headers: HeaderMap) -> Response {
     if let Err(failure) = check(&state, &headers).await {
-        return failure.answer_sql(0.0);
+        return failure.into_sql_response(0.0);
     }
     let text = state.metrics.render(&state.engine);
     (
@@ -46,14 +46,14 @@ pub(crate) async fn show(State(state): State<MetricsState>, headers: HeaderMap) 
         .into_response()
 }
 
-async fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), Failure> {
+async fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), RequestError> {
     // Detects a proxy that the operator did not declare with `server.behind_proxy`.
     let is_forwarded = headers.contains_key(FORWARDED) || headers.contains_key(FORWARDED_FOR);
-    if state.reach == Reach::Loopback && state.token.is_none() && !is_forwarded {
+    if state.exposure == Exposure::Loopback && state.token.is_none() && !is_forwarded {
         return Ok(());
     }
     let Some(Authorization::Bearer(given)) = authorization(headers) else {
-        return Err(Failure::new(
+        return Err(RequestError::new(
             ErrorCode::MissingAuthorization,
             "reading metrics requires a Bearer token",
         ));
@@ -65,7 +65,7 @@ async fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), Failure>
     if is_token
         || state
             .auth
-            .access_of_bearer(given)
+            .authenticate_bearer(given)
             .await?
             .user
             .role
@@ -73,7 +73,7 @@ async fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), Failure>
     {
         Ok(())
     } else {
-        Err(Failure::new(
+        Err(RequestError::new(
             ErrorCode::PermissionDenied,
             "permission denied: only administrators can read metrics",
         ))

@@ -16,8 +16,8 @@ use futures::FutureExt as _;
 use kalam_link_core::ErrorCode;
 
 use super::body::BodyLimits;
-use super::drain_body::Unread;
-use super::error::Failure;
+use super::drain_body::SharedBody;
+use super::error::RequestError;
 use crate::metrics::Metrics;
 use crate::shutdown::Lifecycle;
 
@@ -41,53 +41,55 @@ impl RequestId {
 }
 
 /// Returns whether a client-supplied request id is safe to log.
-pub(crate) fn is_sound_id(id: &[u8]) -> bool {
+pub(crate) fn is_valid_request_id(id: &[u8]) -> bool {
     (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic)
 }
 
 /// The state of the middleware, shared by the router and the SQL fast path.
-pub(crate) struct Edge {
+pub(crate) struct Middleware {
     metrics: Arc<Metrics>,
     lifecycle: Lifecycle,
     pub(super) bodies: BodyLimits,
     /// A random prefix for generated ids, so that ids from different processes do not collide in a log.
-    run: String,
+    id_prefix: String,
     next: AtomicU64,
 }
 
 /// The id and start time of a request in flight.
-pub(super) struct Passage {
+pub(super) struct InFlightRequest {
     pub id: RequestId,
     started: Instant,
 }
 
-impl Edge {
+impl Middleware {
     pub(crate) fn new(metrics: Arc<Metrics>, lifecycle: Lifecycle, bodies: BodyLimits) -> Self {
         let run = getrandom::u64().unwrap_or_else(|_| u64::from(std::process::id()));
         Self {
             metrics,
             lifecycle,
             bodies,
-            run: format!("{run:016x}-"),
+            id_prefix: format!("{run:016x}-"),
             next: AtomicU64::new(0),
         }
     }
 
     fn request_id(&self, headers: &HeaderMap) -> RequestId {
         let given = headers.get(REQUEST_ID);
-        if let Some(value) = given.filter(|value| is_sound_id(value.as_bytes())) {
+        if let Some(value) = given.filter(|value| is_valid_request_id(value.as_bytes())) {
             return RequestId(value.clone());
         }
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let mut made = String::with_capacity(2 * self.run.len());
-        made.push_str(&self.run);
-        let _ = write!(made, "{number:x}");
-        RequestId(HeaderValue::try_from(made).expect("hexadecimal digits are valid in a header"))
+        let mut generated = String::with_capacity(2 * self.id_prefix.len());
+        generated.push_str(&self.id_prefix);
+        let _ = write!(generated, "{number:x}");
+        RequestId(
+            HeaderValue::try_from(generated).expect("hexadecimal digits are valid in a header"),
+        )
     }
 
     /// Starts tracking a request.
-    pub(super) fn enter(&self, headers: &HeaderMap) -> Passage {
-        Passage {
+    pub(super) fn start_request(&self, headers: &HeaderMap) -> InFlightRequest {
+        InFlightRequest {
             started: Instant::now(),
             id: self.request_id(headers),
         }
@@ -99,34 +101,39 @@ impl Edge {
         &self,
         path: &str,
         id: &RequestId,
-        answering: impl Future<Output = Response>,
+        handler: impl Future<Output = Response>,
     ) -> Response {
         if self.lifecycle.is_stopping() && !WHILE_STOPPING.contains(&path) {
-            return Failure::new(ErrorCode::ShuttingDown, "the server is shutting down")
-                .answer_at(path);
+            return RequestError::new(ErrorCode::ShuttingDown, "the server is shutting down")
+                .into_response_for(path);
         }
         // Unwind safety: only commands modify shared state, so a panic cannot leave it inconsistent for later requests.
-        match AssertUnwindSafe(answering).catch_unwind().await {
+        match AssertUnwindSafe(handler).catch_unwind().await {
             Ok(response) => response,
             Err(_) => {
                 self.metrics.panicked();
                 tracing::error!(request_id = id.as_str(), "a request panicked");
-                Failure::new(
+                RequestError::new(
                     ErrorCode::InternalError,
                     "internal error: search the server log for the request id",
                 )
-                .answer_at(path)
+                .into_response_for(path)
             }
         }
     }
 
     /// Records a finished request under its route, and adds the request id to the response.
-    pub(super) fn leave(&self, passage: Passage, route: &str, mut response: Response) -> Response {
+    pub(super) fn finish_request(
+        &self,
+        in_flight: InFlightRequest,
+        route: &str,
+        mut response: Response,
+    ) -> Response {
         let status = response.status().as_u16();
-        let took = passage.started.elapsed();
+        let took = in_flight.started.elapsed();
         self.metrics.request(route, status, took);
         tracing::debug!(
-            request_id = passage.id.as_str(),
+            request_id = in_flight.id.as_str(),
             route,
             status,
             took_us = took.as_micros(),
@@ -136,26 +143,28 @@ impl Edge {
         if self.lifecycle.is_stopping() {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        headers.insert(REQUEST_ID, passage.id.0);
+        headers.insert(REQUEST_ID, in_flight.id.0);
         response
     }
 }
 
 /// Applies the middleware to a request that goes through the router.
-pub(crate) async fn pass(
-    State(edge): State<Arc<Edge>>,
+pub(crate) async fn handle(
+    State(middleware): State<Arc<Middleware>>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let passage = edge.enter(request.headers());
+    let in_flight = middleware.start_request(request.headers());
     let route = request.extensions().get::<MatchedPath>().cloned();
     let path = request.uri().path().to_owned();
-    request.extensions_mut().insert(passage.id.clone());
-    let unread = Unread::of(&mut request);
-    let response = edge.guard(&path, &passage.id, next.run(request)).await;
+    request.extensions_mut().insert(in_flight.id.clone());
+    let unread = SharedBody::wrap(&mut request);
+    let response = middleware
+        .guard(&path, &in_flight.id, next.run(request))
+        .await;
     if let Some(unread) = unread {
-        unread.discard(edge.bodies).await;
+        unread.discard(middleware.bodies).await;
     }
     let route = route.as_ref().map_or("none", MatchedPath::as_str);
-    edge.leave(passage, route, response)
+    middleware.finish_request(in_flight, route, response)
 }

@@ -20,16 +20,16 @@ use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
 use crate::config::ServerConfig;
-use crate::http::Front;
+use crate::http::Dispatcher;
 use crate::metrics::Metrics;
 use crate::open_file_limit::connections_max;
 use crate::shutdown::{Lifecycle, Signal};
-use crate::ws::Opening;
+use crate::ws::PendingSocket;
 
 /// The `TCP_USER_TIMEOUT`: how long a peer may leave data unacknowledged or keep its receive window closed. Without it,
 /// a client that stops reading would keep its result in memory forever.
 #[cfg(target_os = "linux")]
-const UNREAD_MS_MAX: libc::c_uint = 60_000;
+const TCP_USER_TIMEOUT_MS: libc::c_uint = 60_000;
 
 /// How long connections accepted during shutdown get to read their 503.
 const LATE_GRACE: Duration = Duration::from_secs(1);
@@ -43,15 +43,15 @@ pub(crate) struct Peer(pub SocketAddr);
 
 /// The slot in which the upgrade handler leaves a pending WebSocket for the connection's task to pick up.
 #[derive(Clone, Default)]
-pub(crate) struct Handover(Arc<Mutex<Option<(OnUpgrade, Opening)>>>);
+pub(crate) struct UpgradeSlot(Arc<Mutex<Option<(OnUpgrade, PendingSocket)>>>);
 
-impl Handover {
+impl UpgradeSlot {
     /// Stores the pending WebSocket. The handler must then respond with `101 Switching Protocols`.
-    pub(crate) fn put(&self, on_upgrade: OnUpgrade, opening: Opening) {
+    pub(crate) fn put(&self, on_upgrade: OnUpgrade, opening: PendingSocket) {
         *self.0.lock() = Some((on_upgrade, opening));
     }
 
-    fn take(&self) -> Option<(OnUpgrade, Opening)> {
+    fn take(&self) -> Option<(OnUpgrade, PendingSocket)> {
         self.0.lock().take()
     }
 }
@@ -74,7 +74,7 @@ struct Connections {
 impl Server {
     pub(crate) fn start(
         listener: TcpListener,
-        front: Front,
+        dispatcher: Dispatcher,
         config: &ServerConfig,
         lifecycle: Lifecycle,
         metrics: Arc<Metrics>,
@@ -85,7 +85,7 @@ impl Server {
             permits: Arc::new(Semaphore::new(connections_max(config.connections_max))),
             connections: connections.clone(),
             protocol: Arc::new(protocol(config)),
-            front: Arc::new(front),
+            front: Arc::new(dispatcher),
             lifecycle: lifecycle.clone(),
             metrics,
         };
@@ -136,7 +136,7 @@ struct Acceptor {
     permits: Arc<Semaphore>,
     connections: Connections,
     protocol: Arc<http1::Builder>,
-    front: Arc<Front>,
+    front: Arc<Dispatcher>,
     lifecycle: Lifecycle,
     metrics: Arc<Metrics>,
 }
@@ -159,7 +159,7 @@ impl Acceptor {
     }
 
     fn serve(&self, stream: TcpStream, peer: SocketAddr, permit: OwnedSemaphorePermit) {
-        prepare(&stream);
+        set_tcp_options(&stream);
         let connection = Connection {
             front: Arc::clone(&self.front),
             protocol: Arc::clone(&self.protocol),
@@ -171,7 +171,7 @@ impl Acceptor {
         } else {
             &self.connections.early
         };
-        let open = Open::new(Arc::clone(&self.metrics), permit);
+        let open = ConnectionGuard::new(Arc::clone(&self.metrics), permit);
         let sockets = tracker.clone();
         tracker.spawn(async move {
             if let Some(upgraded) = connection.run(stream, peer, late).await {
@@ -184,12 +184,12 @@ impl Acceptor {
 }
 
 /// A guard that counts an open connection in the metrics and against the connection limit.
-struct Open {
+struct ConnectionGuard {
     metrics: Arc<Metrics>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Open {
+impl ConnectionGuard {
     fn new(metrics: Arc<Metrics>, permit: OwnedSemaphorePermit) -> Self {
         metrics.connection_opened();
         Self {
@@ -199,7 +199,7 @@ impl Open {
     }
 }
 
-impl Drop for Open {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.metrics.connection_closed();
         if std::thread::panicking() {
@@ -210,21 +210,21 @@ impl Drop for Open {
 
 /// The state needed to serve HTTP on one connection.
 struct Connection {
-    front: Arc<Front>,
+    front: Arc<Dispatcher>,
     protocol: Arc<http1::Builder>,
     lifecycle: Lifecycle,
 }
 
 /// A connection that has been upgraded to a WebSocket.
-struct Upgraded {
+struct UpgradedConnection {
     stream: TcpStream,
-    opening: Opening,
+    opening: PendingSocket,
     /// The bytes that were already read after the upgrade request.
     read: bytes::Bytes,
 }
 
-impl Upgraded {
-    fn run(self, open: Open) -> impl Future<Output = ()> + Send + 'static {
+impl UpgradedConnection {
+    fn run(self, open: ConnectionGuard) -> impl Future<Output = ()> + Send + 'static {
         let socket = self.opening.run(self.stream, &self.read);
         async move {
             let _open = open;
@@ -236,9 +236,14 @@ impl Upgraded {
 impl Connection {
     /// Serves HTTP until the connection closes or is upgraded. A disconnect drops the running request, which cancels
     /// its statement.
-    async fn run(&self, stream: TcpStream, peer: SocketAddr, late: bool) -> Option<Upgraded> {
-        let handover = Handover::default();
-        let service = service_fn(|request| self.front.answer(request, Peer(peer), &handover));
+    async fn run(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        late: bool,
+    ) -> Option<UpgradedConnection> {
+        let upgrade_slot = UpgradeSlot::default();
+        let service = service_fn(|request| self.front.dispatch(request, Peer(peer), &upgrade_slot));
         let mut connection = pin!(
             self.protocol
                 .serve_connection(TokioIo::new(stream), service)
@@ -261,16 +266,16 @@ impl Connection {
             tracing::debug!(%error, "a connection closed with an error");
             return None;
         }
-        upgraded(handover.take()?).await
+        upgraded(upgrade_slot.take()?).await
     }
 }
 
-async fn upgraded((on_upgrade, opening): (OnUpgrade, Opening)) -> Option<Upgraded> {
+async fn upgraded((on_upgrade, opening): (OnUpgrade, PendingSocket)) -> Option<UpgradedConnection> {
     // The HTTP connection has finished, so this resolves immediately. If the upgrade failed, the stream is already
     // closed.
     let upgraded = on_upgrade.await.ok()?;
     let Parts { io, read_buf, .. } = upgraded.downcast::<TokioIo<TcpStream>>().ok()?;
-    Some(Upgraded {
+    Some(UpgradedConnection {
         stream: io.into_inner(),
         opening,
         read: read_buf,
@@ -278,7 +283,7 @@ async fn upgraded((on_upgrade, opening): (OnUpgrade, Opening)) -> Option<Upgrade
 }
 
 /// Sets the TCP options that send responses without delay and detect peers that are dead or not reading.
-fn prepare(stream: &TcpStream) {
+fn set_tcp_options(stream: &TcpStream) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "failed to set TCP_NODELAY");
     }
@@ -298,7 +303,7 @@ fn bound_unread(stream: &TcpStream) {
             stream.as_raw_fd(),
             libc::IPPROTO_TCP,
             libc::TCP_USER_TIMEOUT,
-            std::ptr::from_ref(&UNREAD_MS_MAX).cast(),
+            std::ptr::from_ref(&TCP_USER_TIMEOUT_MS).cast(),
             size,
         )
     };

@@ -14,11 +14,11 @@ use bytes::Bytes;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
 use kalam_model::Caller;
-use kalam_query::{RequestMeta, RoundedParams, Unsent, WsOrigin, rounded_params};
+use kalam_query::{RequestMeta, ResponseReservation, RoundedParams, WsOrigin, rounded_params};
 
 use super::accept::bytes_encoding;
 use super::body::{BodyLimits, parse};
-use super::error::{Failure, json_answer, json_text, status_of};
+use super::error::{RequestError, json_response, json_text, status_of};
 use super::middleware::RequestId;
 use super::openapi;
 use super::serve::Peer;
@@ -26,7 +26,9 @@ use super::stream::{self, Format};
 use crate::auth::Auth;
 use crate::auth::credentials::authorization;
 use crate::metrics::RunningSql;
-use crate::statement_runner::{Answer, Statements, milliseconds, rows_bytes, take_unsent};
+use crate::statement_runner::{
+    EncodedResponse, StatementRunner, milliseconds, rows_bytes, take_unsent,
+};
 
 pub(super) const PATH: &str = "/v1/api/sql";
 
@@ -36,7 +38,7 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 /// The state of the SQL route.
 #[derive(Clone)]
 pub(crate) struct SqlState {
-    pub statements: Statements,
+    pub statements: StatementRunner,
     pub auth: Arc<Auth>,
     pub bodies: BodyLimits,
 }
@@ -69,11 +71,11 @@ pub(crate) async fn run(
     request: Request,
 ) -> Response {
     let (parts, mut body) = request.into_parts();
-    answer(&state, &id, peer, &parts, &mut body).await
+    handle(&state, &id, peer, &parts, &mut body).await
 }
 
 /// Handles a request whose headers have been read. Both the router and the fast path call it.
-pub(super) async fn answer(
+pub(super) async fn handle(
     state: &SqlState,
     id: &RequestId,
     Peer(peer): Peer,
@@ -82,13 +84,13 @@ pub(super) async fn answer(
 ) -> Response {
     let statements = &state.statements;
     let mut running = RunningSql::begin(&statements.metrics);
-    let format = stream::wanted(&parts.headers);
+    let format = stream::requested_format(&parts.headers);
     let (caller, sql, rounded, bytes) = match admit(state, peer.ip(), parts, body).await {
         Ok(admitted) => admitted,
         Err(failure) => {
             statements.metrics.statement_failed(failure.error.code);
-            running.end();
-            return failure.answer_sql(milliseconds(&running));
+            running.finish();
+            return failure.into_sql_response(milliseconds(&running));
         }
     };
     let meta = RequestMeta {
@@ -135,13 +137,13 @@ async fn admit(
         Option<Box<RoundedParams>>,
         BytesEncoding,
     ),
-    Failure,
+    RequestError,
 > {
     let authorization = authorization(&parts.headers);
     let caller = state.auth.caller(authorization, from).await?;
-    if parts.version < Version::HTTP_11 && stream::wanted(&parts.headers).is_some() {
+    if parts.version < Version::HTTP_11 && stream::requested_format(&parts.headers).is_some() {
         // An HTTP/1.0 body ends when the connection closes, so a truncated stream would look complete (I13).
-        return Err(Failure::new(
+        return Err(RequestError::new(
             ErrorCode::Unsupported,
             "streaming requires HTTP/1.1: use it, or request application/json",
         ));
@@ -155,7 +157,7 @@ async fn admit(
 }
 
 async fn run_streaming(
-    statements: &Statements,
+    statements: &StatementRunner,
     caller: &Caller,
     sql: &SqlRequest,
     meta: RequestMeta<'_>,
@@ -163,50 +165,50 @@ async fn run_streaming(
     mut running: RunningSql,
 ) -> Response {
     let metrics = &statements.metrics;
-    let begun = match statements.executor.stream(caller, sql, meta).await {
+    let started = match statements.executor.stream(caller, sql, meta).await {
         Ok(rows) => stream::begin(rows, format, meta.bytes).await,
         Err(error) => Err(error),
     };
-    match begun {
-        Ok(begun) => begun.answer(Arc::clone(metrics), running),
+    match started {
+        Ok(started) => started.into_response(Arc::clone(metrics), running),
         Err(error) => {
             metrics.statement_failed(error.code);
-            running.end();
-            Failure::from(ServerError {
+            running.finish();
+            RequestError::from(ServerError {
                 details: None,
                 ..error
             })
-            .answer_sql(milliseconds(&running))
+            .into_sql_response(milliseconds(&running))
         }
     }
 }
 
 /// A response body that counts against `limits.unsent_answers_bytes` until it has been sent.
-struct Counted {
+struct TrackedResponseBody {
     text: Vec<u8>,
-    _unsent: Vec<Unsent>,
+    _unsent: Vec<ResponseReservation>,
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for TrackedResponseBody {
     fn as_ref(&self) -> &[u8] {
         &self.text
     }
 }
 
-fn encode(mut answer: Answer) -> Response {
-    let status = answer
+fn encode(mut response: EncodedResponse) -> Response {
+    let status = response
         .error
         .as_ref()
         .map_or(StatusCode::OK, |error| status_of(error.code));
-    let text = json_text(&answer, rows_bytes(&answer) + 512);
-    let unsent = take_unsent(&mut answer);
+    let text = json_text(&response, rows_bytes(&response) + 512);
+    let unsent = take_unsent(&mut response);
     let body = if unsent.is_empty() {
         Body::from(text)
     } else {
-        Body::from(Bytes::from_owner(Counted {
+        Body::from(Bytes::from_owner(TrackedResponseBody {
             text,
             _unsent: unsent,
         }))
     };
-    json_answer(status, body)
+    json_response(status, body)
 }

@@ -16,58 +16,61 @@ use axum::response::Response;
 use hyper::body::Incoming;
 use tower::ServiceExt as _;
 
-use super::client_ip::client;
+use super::client_ip::client_address;
 use super::drain_body;
-use super::middleware::Edge;
-use super::serve::{Handover, Peer};
+use super::middleware::Middleware;
+use super::serve::{Peer, UpgradeSlot};
 use super::sql::{self, SqlState};
 use crate::config::Proxies;
 
 /// The service that sends each request to the SQL fast path or to the router.
-pub(crate) struct Front {
+pub(crate) struct Dispatcher {
     pub(super) router: Router,
     pub(super) sql: SqlState,
-    pub(super) edge: Arc<Edge>,
+    pub(super) middleware: Arc<Middleware>,
     pub(super) proxies: Proxies,
 }
 
-impl Front {
+impl Dispatcher {
     /// Handles one request. A WebSocket upgrade leaves its pending socket in `upgrade_slot`.
-    pub(crate) async fn answer(
+    pub(crate) async fn dispatch(
         &self,
         mut request: Request<Incoming>,
         Peer(peer): Peer,
-        handover: &Handover,
+        upgrade_slot: &UpgradeSlot,
     ) -> Result<Response, Infallible> {
-        let peer = Peer(client(peer, request.headers(), &self.proxies));
-        if is_sql_of_a_program(&request) {
+        let peer = Peer(client_address(peer, request.headers(), &self.proxies));
+        if can_use_fast_path(&request) {
             // Boxed, so that an idle keep-alive connection does not reserve memory for this future.
-            return Ok(Box::pin(self.answer_sql(request, peer)).await);
+            return Ok(Box::pin(self.handle_sql(request, peer)).await);
         }
         request.extensions_mut().insert(peer);
-        request.extensions_mut().insert(handover.clone());
+        request.extensions_mut().insert(upgrade_slot.clone());
         self.router.clone().oneshot(request).await
     }
 
-    async fn answer_sql(&self, request: Request<Incoming>, peer: Peer) -> Response {
+    async fn handle_sql(&self, request: Request<Incoming>, peer: Peer) -> Response {
         let (parts, mut body) = request.into_parts();
-        let passage = self.edge.enter(&parts.headers);
+        let in_flight = self.middleware.start_request(&parts.headers);
         let response = {
             let state = &self.sql;
             // Pinned here, because the future is too large to move cheaply.
-            let answering = pin!(sql::answer(state, &passage.id, peer, &parts, &mut body));
-            self.edge.guard(sql::PATH, &passage.id, answering).await
+            let handler = pin!(sql::handle(state, &in_flight.id, peer, &parts, &mut body));
+            self.middleware
+                .guard(sql::PATH, &in_flight.id, handler)
+                .await
         };
         if !body.is_end_stream() {
-            drain_body::discard(&mut body, self.edge.bodies).await;
+            drain_body::discard(&mut body, self.middleware.bodies).await;
         }
-        self.edge.leave(passage, sql::PATH, response)
+        self.middleware
+            .finish_request(in_flight, sql::PATH, response)
     }
 }
 
 /// Returns whether a request can skip the router. Requests with `Origin` need the router's CORS layer, and requests
 /// with `Expect` need its handling of `100 Continue`.
-fn is_sql_of_a_program(request: &Request<Incoming>) -> bool {
+fn can_use_fast_path(request: &Request<Incoming>) -> bool {
     request.uri().path() == sql::PATH
         && request.method() == Method::POST
         && !request.headers().contains_key(ORIGIN)

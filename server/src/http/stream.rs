@@ -38,7 +38,7 @@ impl Format {
 
 /// Returns the first streaming format in the `Accept` header, or `None` if there is none or `application/json` comes
 /// first.
-pub(crate) fn wanted(headers: &HeaderMap) -> Option<Format> {
+pub(crate) fn requested_format(headers: &HeaderMap) -> Option<Format> {
     for range in media_ranges(headers) {
         let essence = range.split(';').next().unwrap_or_default().trim();
         if essence.eq_ignore_ascii_case("application/json") {
@@ -54,14 +54,14 @@ pub(crate) fn wanted(headers: &HeaderMap) -> Option<Format> {
 }
 
 /// A stream whose first batch is ready. Errors up to this point are returned in the normal JSON envelope.
-pub(crate) struct Begun {
+pub(crate) struct StartedStream {
     format: Format,
     first: Bytes,
-    rest: Option<Rest>,
+    rest: Option<RemainingRows>,
 }
 
 /// The part of a result that follows the first batch.
-struct Rest {
+struct RemainingRows {
     encoder: Encoder,
     rows: RowStream,
 }
@@ -71,19 +71,19 @@ pub(crate) async fn begin(
     mut rows: RowStream,
     format: Format,
     bytes: BytesEncoding,
-) -> Result<Begun, ServerError> {
+) -> Result<StartedStream, ServerError> {
     let mut encoder = Encoder::new(format, bytes, &rows.schema)?;
     match rows.batches.next().await {
         Some(batch) => {
             encoder.write(&batch?)?;
             let first = encoder.take();
-            Ok(Begun {
+            Ok(StartedStream {
                 format,
                 first,
-                rest: Some(Rest { encoder, rows }),
+                rest: Some(RemainingRows { encoder, rows }),
             })
         }
-        None => Ok(Begun {
+        None => Ok(StartedStream {
             format,
             first: encoder.finish()?,
             rest: None,
@@ -91,8 +91,8 @@ pub(crate) async fn begin(
     }
 }
 
-impl Begun {
-    pub(crate) fn answer(self, metrics: Arc<Metrics>, running: RunningSql) -> Response {
+impl StartedStream {
+    pub(crate) fn into_response(self, metrics: Arc<Metrics>, running: RunningSql) -> Response {
         let headers = [
             (
                 CONTENT_TYPE,
@@ -109,30 +109,30 @@ impl Begun {
         running: RunningSql,
     ) -> impl Stream<Item = Result<Bytes, ServerError>> + Send + 'static {
         let first = stream::iter((!self.first.is_empty()).then_some(Ok(self.first)));
-        let state = Ending { metrics, running };
-        let rest = stream::unfold((self.rest, state), |(rest, mut ending)| async move {
+        let state = StreamMetrics { metrics, running };
+        let rest = stream::unfold((self.rest, state), |(rest, mut outcome)| async move {
             let Some(mut rest) = rest else {
-                ending.done();
+                outcome.done();
                 return None;
             };
             match rest.next().await {
-                Ok(Some(chunk)) => Some((Ok(chunk), (Some(rest), ending))),
+                Ok(Some(chunk)) => Some((Ok(chunk), (Some(rest), outcome))),
                 Ok(None) => match rest.encoder.finish() {
                     Ok(end) if end.is_empty() => {
-                        ending.done();
+                        outcome.done();
                         None
                     }
-                    Ok(end) => Some((Ok(end), (None, ending))),
-                    Err(error) => Some(ending.broken(error)),
+                    Ok(end) => Some((Ok(end), (None, outcome))),
+                    Err(error) => Some(outcome.fail(error)),
                 },
-                Err(error) => Some(ending.broken(error)),
+                Err(error) => Some(outcome.fail(error)),
             }
         });
         first.chain(rest)
     }
 }
 
-impl Rest {
+impl RemainingRows {
     async fn next(&mut self) -> Result<Option<Bytes>, ServerError> {
         while let Some(batch) = self.rows.batches.next().await {
             self.encoder.write(&batch?)?;
@@ -146,24 +146,27 @@ impl Rest {
 }
 
 /// The recorder of a stream's outcome in the metrics.
-struct Ending {
+struct StreamMetrics {
     metrics: Arc<Metrics>,
     running: RunningSql,
 }
 
 /// The next chunk and the next state of the body stream.
-type Step = (Result<Bytes, ServerError>, (Option<Rest>, Ending));
+type Step = (
+    Result<Bytes, ServerError>,
+    (Option<RemainingRows>, StreamMetrics),
+);
 
-impl Ending {
+impl StreamMetrics {
     fn done(&mut self) {
-        self.running.end();
+        self.running.finish();
         self.metrics.statements_done(1);
     }
 
     /// Records an error and yields it, which makes hyper close the connection without the final chunk.
-    fn broken(mut self, error: ServerError) -> Step {
-        self.running.end();
-        self.metrics.stream_broke(error.code);
+    fn fail(mut self, error: ServerError) -> Step {
+        self.running.finish();
+        self.metrics.stream_failed(error.code);
         tracing::warn!(
             code = error.code.as_str(),
             "a streamed result ended with an error"

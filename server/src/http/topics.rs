@@ -11,12 +11,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kalam_engine::Engine;
 use kalam_engine::topics::{
-    Consume, Delivery, LIMIT_DEFAULT, LIMIT_MAX, Report, ReportTarget, Reported, WAIT_SECONDS_MAX,
+    Consume, Delivery, LIMIT_DEFAULT, LIMIT_MAX, Report, ReportOutcome, ReportTarget,
+    WAIT_SECONDS_MAX,
 };
 use kalam_link_core::ErrorCode;
 use kalam_model::name::DEFAULT_NAMESPACE;
 use kalam_model::topic::{
-    self, Acknowledged, GroupName, Incarnation, Message, Operation, TopicDef,
+    self, AckedOffsets, GroupName, Incarnation, Message, Operation, TopicDef,
 };
 use kalam_model::{Action, Caller, Namespace, TableId, Timestamp};
 use serde::de::DeserializeOwned;
@@ -25,7 +26,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::error::{Failure, TopicError, json};
+use super::error::{RequestError, TopicError, json};
 use super::serve::Peer;
 use super::sql::SqlState;
 use crate::auth::credentials::authorization;
@@ -136,7 +137,7 @@ async fn consume(
     Extension(peer): Extension<Peer>,
     request: Request,
 ) -> Response {
-    answer(state.consume(peer, request).await)
+    respond(state.consume(peer, request).await)
 }
 
 /// Acknowledges the messages of one partition up to an offset.
@@ -154,18 +155,20 @@ async fn ack(
     Extension(peer): Extension<Peer>,
     request: Request,
 ) -> Response {
-    answer(state.ack(peer, request).await)
+    respond(state.ack(peer, request).await)
 }
 
-fn answer(outcome: Result<impl Serialize, Failure>) -> Response {
-    outcome.map_or_else(Failure::answer_topics, |body| json(StatusCode::OK, &body))
+fn respond(outcome: Result<impl Serialize, RequestError>) -> Response {
+    outcome.map_or_else(RequestError::into_topics_response, |body| {
+        json(StatusCode::OK, &body)
+    })
 }
 
 impl TopicsState {
-    async fn consume(&self, peer: Peer, request: Request) -> Result<ConsumeResponse, Failure> {
-        let (caller, asked): (_, ConsumeRequest) = self.admit(peer, request).await?;
-        let def = self.topic(&asked.topic_id)?;
-        let consume = asked.checked()?;
+    async fn consume(&self, peer: Peer, request: Request) -> Result<ConsumeResponse, RequestError> {
+        let (caller, params): (_, ConsumeRequest) = self.admit(peer, request).await?;
+        let def = self.topic(&params.topic_id)?;
+        let consume = params.validate()?;
         let consumed = self.engine.consume(&def, &caller, None, &consume).await;
         let consumed = consumed.map_err(failure)?;
         let deliveries = consumed.deliveries.into_iter();
@@ -177,7 +180,7 @@ impl TopicsState {
         })
     }
 
-    async fn ack(&self, peer: Peer, request: Request) -> Result<AckResponse, Failure> {
+    async fn ack(&self, peer: Peer, request: Request) -> Result<AckResponse, RequestError> {
         let (_, ack): (_, AckRequest) = self.admit(peer, request).await?;
         let (def, group) = (self.topic(&ack.topic_id)?, group(ack.group_id)?);
         let target = ReportTarget {
@@ -185,10 +188,10 @@ impl TopicsState {
             partition: ack.partition_id.unwrap_or(0),
             incarnation: ack.incarnation.map(|number| Incarnation(Timestamp(number))),
         };
-        let report = Report::Ack(Acknowledged::UpTo(ack.upto_offset));
+        let report = Report::Ack(AckedOffsets::UpTo(ack.upto_offset));
         let reported = self.engine.report(&def, &target, None, &report).await;
         Ok(AckResponse {
-            success: reported.map_err(failure)? == Reported::Acknowledged,
+            success: reported.map_err(failure)? == ReportOutcome::Acknowledged,
             acknowledged_offset: ack.upto_offset,
         })
     }
@@ -198,7 +201,7 @@ impl TopicsState {
         &self,
         Peer(peer): Peer,
         request: Request,
-    ) -> Result<(Caller, T), Failure> {
+    ) -> Result<(Caller, T), RequestError> {
         let (parts, mut body) = request.into_parts();
         let credentials = authorization(&parts.headers);
         let caller = self.sql.auth.caller(credentials, peer.ip()).await?;
@@ -208,11 +211,11 @@ impl TopicsState {
         if !caller.may(Action::Consume) {
             return Err(failure(kalam_engine::Error::MayNotConsume));
         }
-        let asked = self.sql.bodies.json(&parts.headers, &mut body).await?;
-        Ok((caller, asked))
+        let params = self.sql.bodies.json(&parts.headers, &mut body).await?;
+        Ok((caller, params))
     }
 
-    fn topic(&self, name: &str) -> Result<Arc<TopicDef>, Failure> {
+    fn topic(&self, name: &str) -> Result<Arc<TopicDef>, RequestError> {
         let (namespace, topic) = name.split_once('.').unwrap_or((DEFAULT_NAMESPACE, name));
         let id = Namespace::new(namespace).and_then(|namespace| TableId::new(namespace, topic));
         let malformed = |_| kalam_engine::Error::NotFound {
@@ -225,11 +228,11 @@ impl TopicsState {
 }
 
 impl ConsumeRequest {
-    fn checked(self) -> Result<Consume, Failure> {
+    fn validate(self) -> Result<Consume, RequestError> {
         let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
         let wait_seconds = self.timeout_seconds.unwrap_or(0);
         if !(1..=LIMIT_MAX).contains(&limit) || wait_seconds > WAIT_SECONDS_MAX {
-            return Err(Failure::new(
+            return Err(RequestError::new(
                 ErrorCode::InvalidInput,
                 format!(
                     "`limit` must be 1 to {LIMIT_MAX}, and `timeout_seconds` at most {WAIT_SECONDS_MAX}"
@@ -240,9 +243,9 @@ impl ConsumeRequest {
             group: self.group_id.map(group).transpose()?,
             partition: Some(self.partition_id.unwrap_or(0)),
             start: match self.start {
-                None | Some(Start::Latest) => topic::Start::Latest,
-                Some(Start::Earliest) => topic::Start::Earliest,
-                Some(Start::Offset(offset)) => topic::Start::Offset(offset),
+                None | Some(Start::Latest) => topic::StartPosition::Latest,
+                Some(Start::Earliest) => topic::StartPosition::Earliest,
+                Some(Start::Offset(offset)) => topic::StartPosition::Offset(offset),
             },
             limit,
             is_one_per_user: false,
@@ -259,8 +262,9 @@ fn poll_wait(timeout_seconds: u32) -> Duration {
     timeout.saturating_sub(MARGIN).max(timeout / 2)
 }
 
-fn group(name: String) -> Result<GroupName, Failure> {
-    GroupName::new(name).map_err(|error| Failure::new(ErrorCode::InvalidInput, error.to_string()))
+fn group(name: String) -> Result<GroupName, RequestError> {
+    GroupName::new(name)
+        .map_err(|error| RequestError::new(ErrorCode::InvalidInput, error.to_string()))
 }
 
 fn message(def: &TopicDef, delivery: Delivery) -> TopicMessage {
@@ -287,7 +291,7 @@ fn payload(message: &Message) -> String {
     format!(r#"{fields},"_deleted":{is_deleted},"_table":{table}}}"#)
 }
 
-fn failure(error: kalam_engine::Error) -> Failure {
+fn failure(error: kalam_engine::Error) -> RequestError {
     kalam_query::Error::from(error).to_server_error().into()
 }
 
@@ -296,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_poll_ends_before_the_timeout_of_the_client() {
+    fn an_empty_poll_returns_before_the_client_times_out() {
         let waits = [0, 1, 3, 4, 5, 30].map(|seconds| poll_wait(seconds).as_millis());
         assert_eq!(waits, [0, 500, 1_500, 2_000, 3_000, 28_000]);
     }

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::auth::{AuthState, rfc3339, user_info};
-use super::error::{Failure, json};
+use super::error::{RequestError, json};
 use super::middleware::RequestId;
 use super::openapi;
 use super::serve::Peer;
-use crate::auth::Asked;
+use crate::auth::UserTokenRequest;
 use crate::auth::credentials::authorization;
 
 /// A request for a user's access token.
@@ -61,7 +61,7 @@ pub(crate) async fn token(
 ) -> Response {
     match issue(&state, &id, peer, request).await {
         Ok(body) => json(StatusCode::OK, &body),
-        Err(failure) => failure.answer_auth(),
+        Err(failure) => failure.into_auth_response(),
     }
 }
 
@@ -70,26 +70,26 @@ async fn issue(
     id: &RequestId,
     Peer(peer): Peer,
     request: Request,
-) -> Result<TokenResponse, Failure> {
+) -> Result<TokenResponse, RequestError> {
     let (parts, mut body) = request.into_parts();
     let from = peer.ip();
-    let by = state
+    let requester = state
         .auth
-        .access(authorization(&parts.headers), from)
+        .authenticate(authorization(&parts.headers), from)
         .await?;
     if let Some(rate) = &state.rate {
-        rate.check(&by.user.id, 1)?;
+        rate.check(&requester.user.id, 1)?;
     }
     let TokenRequest { user } = state.bodies.json(&parts.headers, &mut body).await?;
     let user = UserId::new(user)
-        .ok_or_else(|| Failure::new(ErrorCode::InvalidInput, "invalid user name"))?;
-    let asked = Asked {
-        by: &by,
+        .ok_or_else(|| RequestError::new(ErrorCode::InvalidInput, "invalid user name"))?;
+    let token_request = UserTokenRequest {
+        requester: &requester,
         user: &user,
         from,
         request_id: id.as_str(),
     };
-    let (user, issued) = state.auth.token_for(&asked).await?;
+    let (user, issued) = state.auth.issue_user_token(&token_request).await?;
     Ok(TokenResponse {
         user: user_info(&user),
         access_token: issued.token,

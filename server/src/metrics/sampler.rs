@@ -5,20 +5,20 @@ use std::time::Instant;
 
 use kalam_engine::Engine;
 use kalam_model::Timestamp;
-use kalam_query::{MetricsSample, Recent};
+use kalam_query::{MetricsSample, RingBuffer};
 
 use super::{Metrics, resident_bytes};
 
 /// The producer of `system.metrics` rows. It remembers the previous sample in order to compute rates.
 pub(crate) struct Sampler {
-    samples: Recent<MetricsSample>,
+    samples: RingBuffer<MetricsSample>,
     database: PathBuf,
     sampled_at: Instant,
     rows_written: u64,
 }
 
 impl Sampler {
-    pub(crate) fn new(samples: Recent<MetricsSample>, database: PathBuf) -> Self {
+    pub(crate) fn new(samples: RingBuffer<MetricsSample>, database: PathBuf) -> Self {
         Self {
             samples,
             database,
@@ -49,16 +49,15 @@ impl Sampler {
             subscriptions: engine.live().subscriptions(),
             sockets: engine.live().connections(),
             memory_bytes: resident_bytes(),
-            disk_bytes: folder_bytes(&self.database),
+            disk_bytes: dir_bytes(&self.database),
         });
     }
 }
 
 /// Returns the total size of the files in a directory. Files that are deleted during the scan are skipped.
-fn folder_bytes(folder: &Path) -> Option<u64> {
+fn dir_bytes(dir: &Path) -> Option<u64> {
     Some(
-        folder
-            .read_dir()
+        dir.read_dir()
             .ok()?
             .filter_map(|file| Some(file.ok()?.metadata().ok()?.len()))
             .sum(),

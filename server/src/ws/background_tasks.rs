@@ -6,15 +6,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use kalam_engine::live::{LoadJob, Loaded};
+use kalam_engine::live::{LoadJob, LoadResult};
 use kalam_model::Timestamp;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
 
-use super::query_result::Answered;
-use crate::auth::Proof;
-use crate::http::Failure;
+use super::query_result::QueryResultFrame;
+use crate::auth::ConnectionAuth;
+use crate::http::RequestError;
 
 /// Maximum concurrent statements per socket. At the limit, the socket reads no further messages.
 const QUERIES_MAX: usize = 128;
@@ -25,85 +25,90 @@ const LOADS_MAX: usize = 4;
 
 /// Maximum started loads across all sockets. Each occupies a blocking thread, even while it is paused. The limit is far
 /// below the size of the runtime's thread pool, so a load with a permit always gets a thread.
-const LOADS_BEGUN_MAX: usize = 64;
+const LOADS_STARTED_MAX: usize = 64;
 
 /// Concurrently running loads per CPU. Loads spend more time waiting for the disk than computing.
-const LOADS_PER_PROCESSOR: usize = 2;
+const LOADS_PER_CPU: usize = 2;
 
 /// The server-wide limits on started and running loads.
-pub(super) struct Turns {
-    begun: Arc<Semaphore>,
+pub(super) struct LoadLimiter {
+    started: Arc<Semaphore>,
     running: Arc<Semaphore>,
 }
 
-impl Turns {
+impl LoadLimiter {
     pub(super) fn new() -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
-            begun: Arc::new(Semaphore::new(LOADS_BEGUN_MAX)),
-            running: Arc::new(Semaphore::new(LOADS_PER_PROCESSOR * processors)),
+            started: Arc::new(Semaphore::new(LOADS_STARTED_MAX)),
+            running: Arc::new(Semaphore::new(LOADS_PER_CPU * processors)),
         }
     }
 }
 
 /// Acquires a permit. Waiters are served in FIFO order.
-async fn permit(of: &Arc<Semaphore>) -> OwnedSemaphorePermit {
-    let permit = Arc::clone(of).acquire_owned().await;
+async fn permit(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    let permit = Arc::clone(semaphore).acquire_owned().await;
     permit.expect("the semaphore is never closed")
 }
 
 /// The outcome of a background task.
-pub(super) enum Done {
-    Authenticated(Result<Proof, Failure>),
-    Loaded(Loaded),
-    Answered(Answered),
+pub(super) enum TaskOutcome {
+    Authenticated(Result<ConnectionAuth, RequestError>),
+    Loaded(LoadResult),
+    QueryFinished(QueryResultFrame),
     /// The task panicked, so the connection's state can no longer be trusted.
     Panicked,
 }
 
 /// The background tasks of one socket. It allocates nothing while no task is running.
 #[derive(Default)]
-pub(super) struct Jobs(Option<Box<Running>>);
+pub(super) struct BackgroundTasks(Option<Box<RunningTasks>>);
 
 /// The running tasks of a socket, and their counts by kind.
 #[derive(Default)]
-struct Running {
-    jobs: JoinSet<Done>,
+struct RunningTasks {
+    jobs: JoinSet<TaskOutcome>,
     logins: usize,
     queries: usize,
     loads: usize,
     /// Loads queued behind `LOADS_MAX`. There is at most one per subscription.
-    waiting: VecDeque<(LoadJob, Arc<Turns>)>,
+    waiting: VecDeque<(LoadJob, Arc<LoadLimiter>)>,
 }
 
-impl Jobs {
+impl BackgroundTasks {
     pub(super) fn login(
         &mut self,
-        login: impl Future<Output = Result<Proof, Failure>> + Send + 'static,
+        login: impl Future<Output = Result<ConnectionAuth, RequestError>> + Send + 'static,
     ) {
         let running = self.running();
         running.logins += 1;
         running
             .jobs
-            .spawn(async { Done::Authenticated(login.await) });
+            .spawn(async { TaskOutcome::Authenticated(login.await) });
     }
 
-    pub(super) fn query(&mut self, answer: impl Future<Output = Answered> + Send + 'static) {
+    pub(super) fn query(
+        &mut self,
+        response: impl Future<Output = QueryResultFrame> + Send + 'static,
+    ) {
         let running = self.running();
         running.queries += 1;
-        running.jobs.spawn(async { Done::Answered(answer.await) });
+        running
+            .jobs
+            .spawn(async { TaskOutcome::QueryFinished(response.await) });
     }
 
-    pub(super) fn load(&mut self, job: LoadJob, turns: Arc<Turns>) {
+    pub(super) fn load(&mut self, job: LoadJob, limiter: Arc<LoadLimiter>) {
         let running = self.running();
         // Drop obsolete loads. Otherwise a client that keeps resubscribing with the same id could fill the memory with
         // them.
         running.waiting.retain(|(waiting, _)| waiting.is_wanted());
-        running.waiting.push_back((job, turns));
-        running.begin_loads();
+        running.waiting.push_back((job, limiter));
+        running.start_loads();
     }
 
-    fn running(&mut self) -> &mut Running {
+    fn running(&mut self) -> &mut RunningTasks {
         self.0.get_or_insert_default()
     }
 
@@ -114,14 +119,14 @@ impl Jobs {
 
     /// Returns whether the socket may read another message. It may not during a login, which can change the
     /// serialization of later messages.
-    pub(super) fn takes_more(&self) -> bool {
+    pub(super) fn accepts_messages(&self) -> bool {
         self.0
             .as_ref()
             .is_none_or(|running| running.logins == 0 && running.queries < QUERIES_MAX)
     }
 
     /// Polls for the next finished task.
-    pub(super) fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Done> {
+    pub(super) fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<TaskOutcome> {
         let Some(running) = &mut self.0 else {
             return Poll::Pending;
         };
@@ -133,54 +138,55 @@ impl Jobs {
     }
 }
 
-impl Running {
-    fn begin_loads(&mut self) {
+impl RunningTasks {
+    fn start_loads(&mut self) {
         while self.loads < LOADS_MAX
-            && let Some((job, turns)) = self.waiting.pop_front()
+            && let Some((job, limiter)) = self.waiting.pop_front()
         {
             self.loads += 1;
-            self.jobs.spawn(load(job, turns));
+            self.jobs.spawn(load(job, limiter));
         }
     }
 
-    fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Done> {
+    fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<TaskOutcome> {
         let joined = ready!(self.jobs.poll_join_next(cx)).expect("at least one task is running");
         let done = joined.unwrap_or_else(|error: JoinError| {
             debug_assert!(
                 error.is_panic(),
                 "tasks are only aborted when their set is dropped"
             );
-            Done::Panicked
+            TaskOutcome::Panicked
         });
         match done {
-            Done::Authenticated(_) => self.logins -= 1,
-            Done::Answered(_) => self.queries -= 1,
-            Done::Loaded(_) => {
+            TaskOutcome::Authenticated(_) => self.logins -= 1,
+            TaskOutcome::QueryFinished(_) => self.queries -= 1,
+            TaskOutcome::Loaded(_) => {
                 self.loads -= 1;
-                self.begin_loads();
+                self.start_loads();
             }
-            Done::Panicked => {}
+            TaskOutcome::Panicked => {}
         }
         Poll::Ready(done)
     }
 }
 
-async fn load(job: LoadJob, turns: Arc<Turns>) -> Done {
+async fn load(job: LoadJob, limiter: Arc<LoadLimiter>) -> TaskOutcome {
     // A load keeps running for a while after its socket closes, so the blocking task owns the permits.
-    let begun = permit(&turns.begun).await;
-    let turn = permit(&turns.running).await;
+    let started_permit = permit(&limiter.started).await;
+    let running_permit = permit(&limiter.running).await;
     let load = tokio::task::spawn_blocking(move || {
-        let _begun = begun;
-        let turn = Cell::new(Some(turn));
+        let _begun = started_permit;
+        let running_permit = Cell::new(Some(running_permit));
         let runtime = Handle::current();
         let pause = |meanwhile: &mut dyn FnMut()| {
-            drop(turn.take());
+            drop(running_permit.take());
             meanwhile();
-            turn.set(Some(runtime.block_on(permit(&turns.running))));
+            running_permit.set(Some(runtime.block_on(permit(&limiter.running))));
         };
         job.run_with(&pause, &Timestamp::now)
     });
-    load.await.map_or(Done::Panicked, Done::Loaded)
+    load.await
+        .map_or(TaskOutcome::Panicked, TaskOutcome::Loaded)
 }
 
 #[cfg(test)]

@@ -69,12 +69,12 @@ pub(super) struct Reader {
     /// The buffered input. The first `taken` bytes have been consumed.
     input: Vec<u8>,
     taken: usize,
-    frame: Option<Begun>,
-    message: Option<Message>,
+    frame: Option<PartialFrame>,
+    message: Option<PartialMessage>,
 }
 
 /// A frame whose header has been parsed and whose payload is still being read.
-struct Begun {
+struct PartialFrame {
     opcode: OpCode,
     is_final: bool,
     mask: [u8; 4],
@@ -84,14 +84,14 @@ struct Begun {
 }
 
 /// A message that has been received in part.
-struct Message {
+struct PartialMessage {
     is_text: bool,
     bytes: Vec<u8>,
 }
 
 impl Reader {
     /// Returns the input buffer, with spare capacity for the next read.
-    pub(super) fn room(&mut self) -> &mut Vec<u8> {
+    pub(super) fn read_buffer(&mut self) -> &mut Vec<u8> {
         self.input.reserve(READ_BYTES);
         &mut self.input
     }
@@ -107,22 +107,22 @@ impl Reader {
         loop {
             let mut frame = match self.frame.take() {
                 Some(frame) => frame,
-                None => match self.begin(bytes_max)? {
+                None => match self.read_header(bytes_max)? {
                     Some(frame) => frame,
-                    None => return Ok(self.wait()),
+                    None => return Ok(self.need_more_input()),
                 },
             };
             if let OpCode::Control(control) = frame.opcode {
                 let Some(payload) = self.control_payload(&frame) else {
                     self.frame = Some(frame);
-                    return Ok(self.wait());
+                    return Ok(self.need_more_input());
                 };
                 return incoming(control, payload).map(Some);
             }
             self.take_data(&mut frame);
             if frame.remaining > 0 {
                 self.frame = Some(frame);
-                return Ok(self.wait());
+                return Ok(self.need_more_input());
             }
             if frame.is_final {
                 let message = self.message.take().expect("a data frame has its message");
@@ -132,7 +132,7 @@ impl Reader {
     }
 
     /// Parses a frame header. The length is checked before any of the payload is buffered.
-    fn begin(&mut self, bytes_max: usize) -> Result<Option<Begun>, Violation> {
+    fn read_header(&mut self, bytes_max: usize) -> Result<Option<PartialFrame>, Violation> {
         let mut cursor = Cursor::new(&self.input[self.taken..]);
         let Some((header, length)) = FrameHeader::parse(&mut cursor)
             .map_err(|_| Violation::Protocol("the opcode is reserved"))?
@@ -142,7 +142,7 @@ impl Reader {
         self.taken += usize::try_from(cursor.position()).expect("a header is short");
         let remaining = usize::try_from(length).unwrap_or(usize::MAX);
         self.check(&header, remaining, bytes_max)?;
-        Ok(Some(Begun {
+        Ok(Some(PartialFrame {
             opcode: header.opcode,
             is_final: header.is_final,
             mask: header
@@ -162,7 +162,7 @@ impl Reader {
         if header.rsv1 || header.rsv2 || header.rsv3 {
             return Err(Violation::Protocol("a reserved bit is set"));
         }
-        let begin = |is_text| Message {
+        let begin = |is_text| PartialMessage {
             is_text,
             bytes: Vec::new(),
         };
@@ -199,7 +199,7 @@ impl Reader {
     }
 
     /// Returns the payload of a control frame once all of it has arrived.
-    fn control_payload(&mut self, frame: &Begun) -> Option<Vec<u8>> {
+    fn control_payload(&mut self, frame: &PartialFrame) -> Option<Vec<u8>> {
         let mut payload = self
             .input
             .get(self.taken..self.taken + frame.remaining)?
@@ -210,27 +210,27 @@ impl Reader {
     }
 
     /// Appends the available part of a frame's payload to its message.
-    fn take_data(&mut self, frame: &mut Begun) {
-        let there = &self.input[self.taken..];
-        let there = &there[..there.len().min(frame.remaining)];
+    fn take_data(&mut self, frame: &mut PartialFrame) {
+        let available = &self.input[self.taken..];
+        let available = &available[..available.len().min(frame.remaining)];
         let message = self.message.as_mut().expect("a data frame has its message");
         let start = message.bytes.len();
-        message.bytes.extend_from_slice(there);
+        message.bytes.extend_from_slice(available);
         unmask(&mut message.bytes[start..], frame.mask, frame.taken);
-        self.taken += there.len();
-        frame.taken += there.len();
-        frame.remaining -= there.len();
+        self.taken += available.len();
+        frame.taken += available.len();
+        frame.remaining -= available.len();
     }
 
     /// Shrinks the input buffer while waiting for more input. Always returns `None`.
-    fn wait(&mut self) -> Option<Incoming> {
+    fn need_more_input(&mut self) -> Option<Incoming> {
         self.input = self.input[self.taken..].to_vec();
         self.taken = 0;
         None
     }
 }
 
-impl Message {
+impl PartialMessage {
     fn complete(self) -> Result<Incoming, Violation> {
         Ok(Incoming::Message(if self.is_text {
             Frame::Text(String::from_utf8(self.bytes).map_err(|_| Violation::NotUtf8)?)
@@ -278,7 +278,7 @@ fn unmask(bytes: &mut [u8], mut mask: [u8; 4], offset: usize) {
 
 /// The type of an outgoing frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum FrameKind {
     Text,
     Binary,
     Ping,
@@ -287,23 +287,23 @@ pub(super) enum Kind {
 }
 
 /// Returns the header of an unfragmented frame, and the header's length.
-pub(super) fn header(kind: Kind, payload_bytes: usize) -> ([u8; HEADER_BYTES_MAX], usize) {
+pub(super) fn header(kind: FrameKind, payload_bytes: usize) -> ([u8; HEADER_BYTES_MAX], usize) {
     let header = FrameHeader {
         opcode: match kind {
-            Kind::Text => OpCode::Data(Data::Text),
-            Kind::Binary => OpCode::Data(Data::Binary),
-            Kind::Ping => OpCode::Control(Control::Ping),
-            Kind::Pong => OpCode::Control(Control::Pong),
-            Kind::Close => OpCode::Control(Control::Close),
+            FrameKind::Text => OpCode::Data(Data::Text),
+            FrameKind::Binary => OpCode::Data(Data::Binary),
+            FrameKind::Ping => OpCode::Control(Control::Ping),
+            FrameKind::Pong => OpCode::Control(Control::Pong),
+            FrameKind::Close => OpCode::Control(Control::Close),
         },
         ..FrameHeader::default()
     };
     let mut bytes = [0; HEADER_BYTES_MAX];
-    let mut room = bytes.as_mut_slice();
+    let mut unwritten = bytes.as_mut_slice();
     header
-        .format(payload_bytes as u64, &mut room)
+        .format(payload_bytes as u64, &mut unwritten)
         .expect("the buffer fits the longest header");
-    let left = room.len();
+    let left = unwritten.len();
     (bytes, HEADER_BYTES_MAX - left)
 }
 

@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_gains_is_compressed() {
+    fn only_messages_that_shrink_are_compressed() {
         assert_eq!(gzip(&[b'x'; BYTES_MIN - 1]), None);
         let small = gzip(&[b'x'; BYTES_MIN]).unwrap();
         assert!(is_gzip(&small) && small.len() < 64);
@@ -79,7 +79,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_compressed_inflates_to_itself(
+        fn compression_round_trips(
             words in prop::collection::vec("[a-e]{1,8}|.{1,4}", 0..2_000)
         ) {
             let message = words.concat().into_bytes();

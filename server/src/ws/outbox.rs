@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
-use kalam_query::Unsent;
+use kalam_query::ResponseReservation;
 
-use super::frames::{HEADER_BYTES_MAX, Kind, header};
+use super::frames::{FrameKind, HEADER_BYTES_MAX, header};
 
 /// Maximum number of slices in one vectored write. Each frame takes two: header and payload.
 pub(super) const SLICES_MAX: usize = 64;
@@ -27,7 +27,7 @@ struct Outgoing {
     header_bytes: u8,
     payload: Vec<u8>,
     /// The guards that count a query result against `limits.unsent_answers_bytes`.
-    unsent: Vec<Unsent>,
+    unsent: Vec<ResponseReservation>,
 }
 
 impl Outgoing {
@@ -41,7 +41,7 @@ impl Outgoing {
 }
 
 impl Outbox {
-    pub(super) fn push(&mut self, kind: Kind, payload: Vec<u8>) {
+    pub(super) fn push(&mut self, kind: FrameKind, payload: Vec<u8>) {
         let (header, header_bytes) = header(kind, payload.len());
         let frame = Outgoing {
             header,
@@ -55,7 +55,7 @@ impl Outbox {
 
     /// Attaches memory guards to the last frame, so that they are released when it has been sent. Waiting for an empty
     /// outbox would not work, because later frames may keep it from ever being empty.
-    pub(super) fn keep(&mut self, unsent: Vec<Unsent>) {
+    pub(super) fn attach_guards(&mut self, unsent: Vec<ResponseReservation>) {
         if let Some(last) = self.frames.back_mut() {
             last.unsent.extend(unsent);
         }

@@ -11,32 +11,32 @@ use kalam_link_core::http::{QueryResult, SqlRequest, Status};
 use kalam_link_core::message::{Query, Serialization};
 use kalam_link_core::{BytesEncoding, ErrorCode, Field, JsonText, ServerError};
 use kalam_model::Caller;
-use kalam_query::{EncodedColumns, EncodedRows, RequestMeta, RoundedParams, Unsent};
+use kalam_query::{EncodedColumns, EncodedRows, RequestMeta, ResponseReservation, RoundedParams};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::http::Failure;
-use crate::http::middleware::is_sound_id;
+use crate::http::RequestError;
+use crate::http::middleware::is_valid_request_id;
 use crate::metrics::RunningSql;
-use crate::statement_runner::{Answer, Statements, rows_bytes, take_unsent};
+use crate::statement_runner::{EncodedResponse, StatementRunner, rows_bytes, take_unsent};
 
 /// An encoded `query_result`, with the guards that count its memory until it is sent.
-pub(super) struct Answered {
+pub(super) struct QueryResultFrame {
     pub frame: Frame,
-    pub unsent: Vec<Unsent>,
+    pub unsent: Vec<ResponseReservation>,
 }
 
 /// Runs a `query` and encodes its result. Dropping the future cancels the statement. `rounded` holds the parameters
 /// that JSON parsing rounded.
-pub(super) async fn answer(
-    statements: Statements,
+pub(super) async fn run_query(
+    statements: StatementRunner,
     caller: Caller,
     query: Query,
     rounded: Option<Box<RoundedParams>>,
     presence: Arc<Presence>,
     client_ip: IpAddr,
     (serialization, bytes): (Serialization, BytesEncoding),
-) -> Answered {
+) -> QueryResultFrame {
     let request = SqlRequest {
         sql: query.sql,
         params: query.params,
@@ -44,7 +44,7 @@ pub(super) async fn answer(
         request_id: query.request_id,
     };
     let meta = RequestMeta {
-        x_request_id: is_sound_id(query.id.as_bytes()).then_some(query.id.as_str()),
+        x_request_id: is_valid_request_id(query.id.as_bytes()).then_some(query.id.as_str()),
         client_ip: Some(client_ip),
         ws_origin: None,
         rounded: rounded.as_deref(),
@@ -55,7 +55,7 @@ pub(super) async fn answer(
     if let Err(failure) = statements.check_rate(&caller, &request) {
         return encode(
             query.id,
-            statements.refused(&failure, running),
+            statements.rejected(&failure, running),
             serialization,
         );
     }
@@ -63,25 +63,25 @@ pub(super) async fn answer(
     let ran = AssertUnwindSafe(statements.run(&caller, &request, meta, running))
         .catch_unwind()
         .await;
-    let answer = ran.unwrap_or_else(|_| {
+    let response = ran.unwrap_or_else(|_| {
         statements.metrics.panicked();
         tracing::error!(query_id = meta.x_request_id, "a statement panicked");
-        let failure = Failure::new(ErrorCode::InternalError, "internal error");
-        statements.refused(&failure, RunningSql::begin(&statements.metrics))
+        let failure = RequestError::new(ErrorCode::InternalError, "internal error");
+        statements.rejected(&failure, RunningSql::begin(&statements.metrics))
     });
-    encode(query.id, answer, serialization)
+    encode(query.id, response, serialization)
 }
 
 /// Encodes the result of a `query` that is rejected without being run.
-pub(super) fn refuse(
-    statements: &Statements,
+pub(super) fn reject_query(
+    statements: &StatementRunner,
     id: String,
     error: ServerError,
     serialization: Serialization,
 ) -> Frame {
     let running = RunningSql::begin(&statements.metrics);
-    let answer = statements.refused(&Failure::from(error), running);
-    encode(id, answer, serialization).frame
+    let response = statements.rejected(&RequestError::from(error), running);
+    encode(id, response, serialization).frame
 }
 
 /// The wire format of a `query_result`.
@@ -97,14 +97,18 @@ struct Message<Rows, Columns> {
     error: Option<ServerError>,
 }
 
-fn encode(id: String, mut answer: Answer, serialization: Serialization) -> Answered {
-    let unsent = take_unsent(&mut answer);
+fn encode(
+    id: String,
+    mut response: EncodedResponse,
+    serialization: Serialization,
+) -> QueryResultFrame {
+    let unsent = take_unsent(&mut response);
     let frame = match serialization {
         Serialization::Json => {
-            let mut text = Vec::with_capacity(rows_bytes(&answer) + 512);
+            let mut text = Vec::with_capacity(rows_bytes(&response) + 512);
             serde_json::to_writer(
                 &mut text,
-                &message(id, answer, |rows| rows, |columns| columns),
+                &message(id, response, |rows| rows, |columns| columns),
             )
             .expect("messages are plain data, and writing to memory does not fail");
             Frame::from_bytes(text, serialization)
@@ -112,15 +116,15 @@ fn encode(id: String, mut answer: Answer, serialization: Serialization) -> Answe
         Serialization::Msgpack => {
             let rows = |rows: EncodedRows| JsonText::from(Box::<RawValue>::from(rows));
             let columns = |columns: EncodedColumns| columns.to_vec();
-            Frame::encode(&message(id, answer, rows, columns), serialization)
+            Frame::encode(&message(id, response, rows, columns), serialization)
         }
     };
-    Answered { frame, unsent }
+    QueryResultFrame { frame, unsent }
 }
 
 fn message<Rows, Columns>(
     id: String,
-    answer: Answer,
+    response: EncodedResponse,
     rows: impl Fn(EncodedRows) -> Rows,
     columns: impl Fn(EncodedColumns) -> Columns,
 ) -> Message<Rows, Columns> {
@@ -134,10 +138,10 @@ fn message<Rows, Columns>(
     };
     Message {
         id,
-        status: answer.status,
-        results: answer.results.into_iter().map(result).collect(),
-        took: answer.took,
-        error: answer.error,
+        status: response.status,
+        results: response.results.into_iter().map(result).collect(),
+        took: response.took,
+        error: response.error,
     }
 }
 

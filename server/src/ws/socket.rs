@@ -25,14 +25,14 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::WaitForCancellationFuture;
 
-use super::background_tasks::{Done, Jobs};
-use super::frames::{Incoming, Kind, Reader, Violation, close, close_payload};
+use super::background_tasks::{BackgroundTasks, TaskOutcome};
+use super::frames::{FrameKind, Incoming, Reader, Violation, close, close_payload};
 use super::gzip;
 use super::outbox::{Outbox, SLICES_MAX};
-use super::query_result::{Answered, answer, refuse};
-use super::{Opening, Sockets};
-use crate::auth::{Proof, Sponsor};
-use crate::http::Failure;
+use super::query_result::{QueryResultFrame, reject_query, run_query};
+use super::{PendingSocket, SocketContext};
+use crate::auth::{ConnectionAuth, Grantor};
+use crate::http::RequestError;
 use crate::shutdown::Lifecycle;
 
 /// The outbox size at which backpressure starts. A congested socket starts no new work, so a slow reader delays only
@@ -63,33 +63,33 @@ struct Socket {
     reader: Reader,
     outbox: Outbox,
     conn: Conn,
-    jobs: Jobs,
-    sockets: Arc<Sockets>,
+    jobs: BackgroundTasks,
+    sockets: Arc<SocketContext>,
     address: IpAddr,
     /// The protocol requested in the query string. It is applied when the client authenticates.
-    asked: Option<Box<Protocol>>,
+    requested_protocol: Option<Box<Protocol>>,
     /// The session of the token that authenticated the socket.
     session: Option<Box<str>>,
     /// The API key that authenticated the socket, or the account that requested its token.
-    sponsor: Option<Box<Sponsor>>,
+    grantor: Option<Box<Grantor>>,
     /// The parameters of the last message that JSON parsing rounded. One slot is enough, because no other message is
     /// read until `conn` has output that query.
     rounded: Option<Box<RoundedParams>>,
     /// The socket's presence state, created at its first statement.
     presence: Option<Arc<Presence>>,
     /// Whether all buffered input has been parsed.
-    hungry: bool,
+    needs_input: bool,
     /// Whether the last write returned `WouldBlock`.
     blocked: bool,
     /// Whether the connection's queue has signalled events that have not been processed yet.
     has_events: bool,
     stopping: bool,
-    ended: Option<Ended>,
+    ended: Option<SocketEnd>,
 }
 
 /// The way in which a socket ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ended {
+enum SocketEnd {
     /// A close frame is in the outbox, and the peer gets time to read the remaining frames.
     Closed,
     /// The connection was lost, or the server stopped waiting for it.
@@ -97,7 +97,7 @@ enum Ended {
 }
 
 /// The futures that a socket waits on, besides its stream and its background tasks.
-struct Waits<'a, 's, E, N> {
+struct WakeSources<'a, 's, E, N> {
     lifecycle: &'s Lifecycle,
     /// The next shutdown phase: first stop, then abort.
     stop: Pin<&'a mut WaitForCancellationFuture<'s>>,
@@ -109,7 +109,7 @@ struct Waits<'a, 's, E, N> {
     alarm_at: Option<Timestamp>,
 }
 
-impl Opening {
+impl PendingSocket {
     /// Runs the socket on `stream` until it closes. `read` holds the bytes that were already read after the upgrade
     /// request.
     pub(crate) fn run(
@@ -122,14 +122,14 @@ impl Opening {
         // An async block stores its captures once. An `async fn` would store its arguments twice.
         async move {
             let sockets = Arc::clone(&socket.sockets);
-            let ended = socket.live(&sockets.lifecycle).await;
+            let ended = socket.run_until_closed(&sockets.lifecycle).await;
             let timeout = if socket.stopping {
                 CLOSE_TIMEOUT_STOPPING
             } else {
                 CLOSE_TIMEOUT
             };
-            let (stream, outbox) = socket.into_remains();
-            if ended == Ended::Closed {
+            let (stream, outbox) = socket.into_stream_and_outbox();
+            if ended == SocketEnd::Closed {
                 let finished = tokio::time::timeout(timeout, finish(stream, outbox));
                 tokio::select! {
                     _ = Box::pin(finished) => {}
@@ -158,24 +158,24 @@ impl Opening {
             reader: Reader::default(),
             outbox: Outbox::default(),
             conn,
-            jobs: Jobs::default(),
+            jobs: BackgroundTasks::default(),
             address: self.peer.ip(),
             sockets: self.sockets,
-            asked: self.protocol.map(Box::new),
+            requested_protocol: self.protocol.map(Box::new),
             session: None,
-            sponsor: None,
+            grantor: None,
             rounded: None,
             presence: None,
-            hungry: false,
+            needs_input: false,
             blocked: false,
             has_events: false,
             stopping: false,
             ended: None,
         };
-        if let Some(proof) = self.proof {
-            let identity = socket.rest_on(proof);
-            let asked = socket.asked.take().map(|asked| *asked);
-            socket.conn.upgraded(identity, asked);
+        if let Some(proof) = self.auth {
+            let identity = socket.bind_credentials(proof);
+            let requested = socket.requested_protocol.take().map(|requested| *requested);
+            socket.conn.upgraded(identity, requested);
         }
         socket
     }
@@ -220,14 +220,14 @@ fn write_some(stream: &TcpStream, outbox: &mut Outbox) -> io::Result<usize> {
 
 impl Socket {
     /// Returns the stream and the unsent frames. Dropping the rest cancels the subscriptions and background tasks.
-    fn into_remains(self) -> (TcpStream, Outbox) {
+    fn into_stream_and_outbox(self) -> (TcpStream, Outbox) {
         (self.stream, self.outbox)
     }
 
-    async fn live(&mut self, lifecycle: &Lifecycle) -> Ended {
+    async fn run_until_closed(&mut self, lifecycle: &Lifecycle) -> SocketEnd {
         let queue = Arc::clone(self.conn.queue());
         let next_event = || queue.notified();
-        let mut waits = Waits {
+        let mut waits = WakeSources {
             lifecycle,
             stop: pin!(lifecycle.stopping()),
             event: pin!(next_event()),
@@ -239,7 +239,11 @@ impl Socket {
     }
 
     /// Does all available work, then waits for more. The output of several rounds is flushed together.
-    fn poll<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut Waits<'_, '_, E, N>) -> Poll<Ended>
+    fn poll<E, N>(
+        &mut self,
+        cx: &mut Context<'_>,
+        waits: &mut WakeSources<'_, '_, E, N>,
+    ) -> Poll<SocketEnd>
     where
         E: Future<Output = ()>,
         N: Fn() -> E,
@@ -249,11 +253,11 @@ impl Socket {
             if self.ended.is_none() && self.work(cx, waits) {
                 continue;
             }
-            let room_made = self.flush(cx);
+            let uncongested = self.flush(cx);
             if let Some(ended) = self.ended {
                 return Poll::Ready(ended);
             }
-            if !self.ring(cx, waits) && !room_made {
+            if !self.poll_timer(cx, waits) && !uncongested {
                 return Poll::Pending;
             }
         }
@@ -263,7 +267,7 @@ impl Socket {
     }
 
     /// Polls each source of work once. Returns false if none had any.
-    fn work<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut Waits<'_, '_, E, N>) -> bool
+    fn work<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut WakeSources<'_, '_, E, N>) -> bool
     where
         E: Future<Output = ()>,
         N: Fn() -> E,
@@ -278,7 +282,7 @@ impl Socket {
             return worked;
         }
         if let Poll::Ready(done) = self.jobs.poll_done(cx) {
-            self.done(done);
+            self.handle_outcome(done);
             self.drain(CONGESTED_BYTES);
             worked = true;
         }
@@ -306,10 +310,10 @@ impl Socket {
 
     fn recheck(&mut self, user: &UserId) {
         let auth = &self.sockets.auth;
-        let stands = |sponsor: &Sponsor| auth.check_sponsor(sponsor, Timestamp::now()).is_ok();
+        let is_valid = |grantor: &Grantor| auth.check_grantor(grantor, Timestamp::now()).is_ok();
         let account = auth
-            .account(user, self.session.as_deref())
-            .filter(|_| self.sponsor.as_deref().is_none_or(stands));
+            .current_identity(user, self.session.as_deref())
+            .filter(|_| self.grantor.as_deref().is_none_or(is_valid));
         self.conn.rechecked(account);
     }
 
@@ -318,11 +322,11 @@ impl Socket {
     }
 
     /// Advances the shutdown: lets running statements finish, then closes the socket. Returns whether it made progress.
-    fn stop<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut Waits<'_, '_, E, N>) -> bool {
+    fn stop<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut WakeSources<'_, '_, E, N>) -> bool {
         let mut stepped = false;
         if waits.stop.as_mut().poll(cx).is_ready() {
             if self.stopping {
-                self.ended = Some(Ended::Gone);
+                self.ended = Some(SocketEnd::Gone);
                 return true;
             }
             self.stopping = true;
@@ -338,30 +342,34 @@ impl Socket {
 
     /// Fires the connection's timer if it is due, and re-arms it for the next deadline. Returns whether a deadline was
     /// reached.
-    fn ring<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut Waits<'_, '_, E, N>) -> bool {
-        let rang = waits.alarm_at.is_some() && waits.alarm.as_mut().poll(cx).is_ready();
-        if rang {
+    fn poll_timer<E, N>(
+        &mut self,
+        cx: &mut Context<'_>,
+        waits: &mut WakeSources<'_, '_, E, N>,
+    ) -> bool {
+        let fired = waits.alarm_at.is_some() && waits.alarm.as_mut().poll(cx).is_ready();
+        if fired {
             waits.alarm_at = None;
             if !self.may_read() {
                 // The server is not reading, so the silence is not the peer's fault. If the peer is dead while data is
                 // waiting for it, TCP detects that.
-                self.conn.heard(Timestamp::now());
+                self.conn.frame_received(Timestamp::now());
             }
             self.conn.timer(Timestamp::now());
             // Ignore congestion, because a close frame must always reach the outbox.
             self.drain(usize::MAX);
         }
         let Some(deadline) = self.conn.deadline() else {
-            return rang;
+            return fired;
         };
         // Re-arm only for an earlier deadline. Most deadlines move later with every message, and those are picked up
         // when the timer fires.
         if waits.alarm_at.is_none_or(|at| deadline < at) {
             waits.alarm.as_mut().reset(Instant::now() + until(deadline));
             waits.alarm_at = Some(deadline);
-            return rang || waits.alarm.as_mut().poll(cx).is_ready();
+            return fired || waits.alarm.as_mut().poll(cx).is_ready();
         }
-        rang
+        fired
     }
 
     /// Writes until the outbox is empty or the write would block. Returns true if that ended the congestion.
@@ -374,20 +382,20 @@ impl Socket {
                     if std::mem::take(&mut self.blocked) {
                         // The send buffer has space again, so the peer has acknowledged earlier data. It is slow but
                         // alive.
-                        self.conn.heard(Timestamp::now());
+                        self.conn.frame_received(Timestamp::now());
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.blocked = true;
                     match self.stream.poll_write_ready(cx) {
                         Poll::Ready(Ok(())) => {}
-                        Poll::Ready(Err(_)) => self.ended = Some(Ended::Gone),
+                        Poll::Ready(Err(_)) => self.ended = Some(SocketEnd::Gone),
                         Poll::Pending => break,
                     }
                 }
-                Err(_) => self.ended = Some(Ended::Gone),
+                Err(_) => self.ended = Some(SocketEnd::Gone),
             }
-            if self.ended == Some(Ended::Gone) {
+            if self.ended == Some(SocketEnd::Gone) {
                 break;
             }
         }
@@ -395,32 +403,35 @@ impl Socket {
     }
 
     fn may_read(&self) -> bool {
-        self.ended.is_none() && !self.stopping && !self.is_congested() && self.jobs.takes_more()
+        self.ended.is_none()
+            && !self.stopping
+            && !self.is_congested()
+            && self.jobs.accepts_messages()
     }
 
     /// Reads once and handles the buffered messages. Returns false if there was nothing to read.
     fn read(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.hungry {
+        if self.needs_input {
             match self.poll_read(cx) {
                 Poll::Pending => return false,
                 Poll::Ready(Err(_) | Ok(0)) => {
-                    self.ended = Some(Ended::Gone);
+                    self.ended = Some(SocketEnd::Gone);
                     return true;
                 }
                 Poll::Ready(Ok(_)) => {
-                    self.conn.heard(Timestamp::now());
-                    self.hungry = false;
+                    self.conn.frame_received(Timestamp::now());
+                    self.needs_input = false;
                 }
             }
         }
         while self.may_read() {
             match self.reader.next(self.bytes_max()) {
                 Ok(Some(incoming)) => {
-                    self.take(incoming);
+                    self.handle_incoming(incoming);
                     self.drain(CONGESTED_BYTES);
                 }
                 Ok(None) => {
-                    self.hungry = true;
+                    self.needs_input = true;
                     break;
                 }
                 Err(violation) => self.fail(violation),
@@ -432,7 +443,7 @@ impl Socket {
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         // Check readiness first, so that an idle socket allocates no read buffer.
         ready!(self.stream.poll_read_ready(cx))?;
-        pin!(self.stream.read_buf(self.reader.room())).poll(cx)
+        pin!(self.stream.read_buf(self.reader.read_buffer())).poll(cx)
     }
 
     fn bytes_max(&self) -> usize {
@@ -443,31 +454,31 @@ impl Socket {
         }
     }
 
-    fn take(&mut self, incoming: Incoming) {
+    fn handle_incoming(&mut self, incoming: Incoming) {
         match incoming {
-            Incoming::Message(frame) => self.message(&frame),
-            Incoming::Ping(payload) => self.outbox.push(Kind::Pong, payload),
+            Incoming::Message(frame) => self.handle_message(&frame),
+            Incoming::Ping(payload) => self.outbox.push(FrameKind::Pong, payload),
             Incoming::Pong => {}
             Incoming::Close(code) => {
                 let payload = code.map_or_else(Vec::new, |code| close_payload(code, ""));
-                self.outbox.push(Kind::Close, payload);
-                self.ended = Some(Ended::Closed);
+                self.outbox.push(FrameKind::Close, payload);
+                self.ended = Some(SocketEnd::Closed);
             }
         }
     }
 
-    fn message(&mut self, frame: &Frame) {
+    fn handle_message(&mut self, frame: &Frame) {
         self.sockets.metrics.socket_message_in();
         match decode_client(frame, self.conn.serialization()) {
             Ok(mut message) => {
                 self.rounded = rounded(&mut message, frame);
                 if let ClientMessage::Authenticate(authenticate) = &mut message {
-                    let asked = self.asked.take().map(|asked| *asked);
-                    authenticate.protocol = authenticate.protocol.take().or(asked);
+                    let requested = self.requested_protocol.take().map(|requested| *requested);
+                    authenticate.protocol = authenticate.protocol.take().or(requested);
                     match requested_bytes(frame) {
                         Ok(Some(bytes)) => self.conn.set_bytes_encoding(bytes),
                         Ok(None) => {}
-                        Err(message) => return self.conn.auth_refused(message),
+                        Err(message) => return self.conn.auth_failed(message),
                     }
                 }
                 self.conn.handle_message(message, Timestamp::now());
@@ -487,21 +498,22 @@ impl Socket {
     }
 
     fn close(&mut self, code: u16, reason: &str) {
-        self.outbox.push(Kind::Close, close_payload(code, reason));
-        self.ended = Some(Ended::Closed);
+        self.outbox
+            .push(FrameKind::Close, close_payload(code, reason));
+        self.ended = Some(SocketEnd::Closed);
     }
 
-    fn done(&mut self, done: Done) {
+    fn handle_outcome(&mut self, done: TaskOutcome) {
         match done {
-            Done::Authenticated(result) => self.proved(result),
-            Done::Loaded(loaded) => self.conn.loaded(loaded, Timestamp::now()),
-            Done::Answered(Answered { frame, unsent }) => {
+            TaskOutcome::Authenticated(result) => self.finish_authentication(result),
+            TaskOutcome::Loaded(loaded) => self.conn.loaded(loaded, Timestamp::now()),
+            TaskOutcome::QueryFinished(QueryResultFrame { frame, unsent }) => {
                 self.conn.send(frame);
                 // The socket was not congested, so this drain moves the result into the outbox as its last frame.
                 self.drain(CONGESTED_BYTES);
-                self.outbox.keep(unsent);
+                self.outbox.attach_guards(unsent);
             }
-            Done::Panicked => {
+            TaskOutcome::Panicked => {
                 self.sockets.metrics.panicked();
                 tracing::error!("a background task of a socket panicked");
                 self.close(close::INTERNAL, "internal error");
@@ -515,11 +527,11 @@ impl Socket {
             && self.outbox.bytes() < bytes_max
             && let Some(output) = self.conn.poll_output()
         {
-            self.carry_out(output);
+            self.perform(output);
         }
     }
 
-    fn carry_out(&mut self, output: Output) {
+    fn perform(&mut self, output: Output) {
         match output {
             Output::Send(frame) => self.send(frame, self.conn.compression()),
             Output::SendPlain(frame) => self.send(frame, Compression::None),
@@ -527,12 +539,12 @@ impl Socket {
             Output::Recheck(user) => self.recheck(&user),
             Output::Load(job) => self.jobs.load(job, Arc::clone(&self.sockets.loads)),
             Output::Query(query) => self.query(query),
-            Output::RefuseQuery { id, error } => {
+            Output::RejectQuery { id, error } => {
                 let serialization = self.conn.serialization();
-                let frame = refuse(&self.sockets.statements, id, error, serialization);
+                let frame = reject_query(&self.sockets.statements, id, error, serialization);
                 self.send(frame, self.conn.compression());
             }
-            Output::Ping => self.outbox.push(Kind::Ping, Vec::new()),
+            Output::Ping => self.outbox.push(FrameKind::Ping, Vec::new()),
             Output::Close { code, reason } => self.close(code, &reason),
         }
     }
@@ -545,50 +557,54 @@ impl Socket {
         };
         match (compressed, frame) {
             (Some(bytes), _) | (None, Frame::Binary(bytes)) => {
-                self.outbox.push(Kind::Binary, bytes);
+                self.outbox.push(FrameKind::Binary, bytes);
             }
-            (None, Frame::Text(text)) => self.outbox.push(Kind::Text, text.into_bytes()),
+            (None, Frame::Text(text)) => self.outbox.push(FrameKind::Text, text.into_bytes()),
         }
     }
 
     fn authenticate(&mut self, credentials: Credentials) {
         match credentials {
-            Credentials::Jwt { token } if self.sockets.auth.is_of_provider(&token) => {
+            Credentials::Jwt { token } if self.sockets.auth.is_oidc_token(&token) => {
                 let auth = Arc::clone(&self.sockets.auth);
                 self.jobs
-                    .login(async move { auth.proof_of_bearer(&token).await });
+                    .login(async move { auth.connect_with_bearer(&token).await });
             }
-            Credentials::Jwt { token } => self.proved(self.sockets.auth.proof_of_token(&token)),
+            Credentials::Jwt { token } => {
+                self.finish_authentication(self.sockets.auth.connect_with_local_token(&token))
+            }
             Credentials::Basic { username, password } => {
                 let (auth, from) = (Arc::clone(&self.sockets.auth), self.address);
-                self.jobs
-                    .login(async move { auth.proof_of_password(&username, &password, from).await });
+                self.jobs.login(async move {
+                    auth.connect_with_password(&username, &password, from).await
+                });
             }
         }
     }
 
-    fn proved(&mut self, proof: Result<Proof, Failure>) {
+    fn finish_authentication(&mut self, proof: Result<ConnectionAuth, RequestError>) {
         match proof {
             Ok(proof) => {
-                let identity = self.rest_on(proof);
+                let identity = self.bind_credentials(proof);
                 self.conn.authenticated(identity);
             }
             // Clients do not retry rejected credentials. These could not be checked, so tell the client to try again.
             Err(failure) if failure.error.code == ErrorCode::StorageUnavailable => {
                 self.close(close::TRY_AGAIN, &failure.error.message);
             }
-            Err(failure) => self.conn.auth_refused(&failure.error.message),
+            Err(failure) => self.conn.auth_failed(&failure.error.message),
         }
     }
 
     /// Ties the socket to its credentials, so that it closes when they are revoked.
-    fn rest_on(&mut self, proof: Proof) -> Identity {
-        if self.sponsor.is_some() || proof.sponsor.is_some() {
-            let account = proof.sponsor.as_ref().map(|sponsor| sponsor.user.clone());
-            self.conn.rest_on(account, proof.cut_off_at);
+    fn bind_credentials(&mut self, proof: ConnectionAuth) -> Identity {
+        if self.grantor.is_some() || proof.grantor.is_some() {
+            let account = proof.grantor.as_ref().map(|grantor| grantor.user.clone());
+            self.conn
+                .set_credential_dependencies(account, proof.key_expires_at);
         }
         self.session = proof.session;
-        self.sponsor = proof.sponsor;
+        self.grantor = proof.grantor;
         proof.identity
     }
 
@@ -601,7 +617,7 @@ impl Socket {
         let presence = self.presence.get_or_insert_with(|| {
             Presence::new(Arc::clone(&self.sockets.engine), Handle::current())
         });
-        self.jobs.query(answer(
+        self.jobs.query(run_query(
             statements,
             caller,
             query,

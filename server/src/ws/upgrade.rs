@@ -16,20 +16,20 @@ use serde::de::IntoDeserializer as _;
 use serde::de::value::Error as ValueError;
 use tungstenite::handshake::server::create_response_with_body;
 
-use super::Sockets;
-use crate::auth::Proof;
+use super::SocketContext;
+use crate::auth::ConnectionAuth;
 use crate::auth::credentials::{Authorization, authorization};
-use crate::http::Failure;
-use crate::http::cors::{foreign_page, is_allowed};
+use crate::http::RequestError;
+use crate::http::cors::{is_allowed, origin_not_allowed};
 use crate::http::openapi;
-use crate::http::serve::{Handover, Peer};
+use crate::http::serve::{Peer, UpgradeSlot};
 
 /// An accepted handshake, waiting for its connection to be upgraded.
-pub(crate) struct Opening {
-    pub(super) sockets: Arc<Sockets>,
+pub(crate) struct PendingSocket {
+    pub(super) sockets: Arc<SocketContext>,
     pub(super) peer: SocketAddr,
     /// The authentication from a Bearer token on the upgrade request.
-    pub(super) proof: Option<Proof>,
+    pub(super) auth: Option<ConnectionAuth>,
     /// The protocol that the query string requests.
     pub(super) protocol: Option<Protocol>,
     pub(super) bytes: BytesEncoding,
@@ -53,39 +53,39 @@ pub(crate) struct Opening {
     ),
 )]
 pub(crate) async fn open(
-    State(sockets): State<Arc<Sockets>>,
+    State(sockets): State<Arc<SocketContext>>,
     peer: Option<Extension<Peer>>,
-    handover: Option<Extension<Handover>>,
+    upgrade_slot: Option<Extension<UpgradeSlot>>,
     mut request: Request,
 ) -> Response {
-    let answer = match create_response_with_body(&request, Body::empty) {
-        Ok(answer) => answer,
+    let response = match create_response_with_body(&request, Body::empty) {
+        Ok(response) => response,
         Err(error) => return no_upgrade(&error.to_string()),
     };
-    let (Some(Extension(Peer(peer))), Some(Extension(handover))) = (peer, handover) else {
+    let (Some(Extension(Peer(peer))), Some(Extension(upgrade_slot))) = (peer, upgrade_slot) else {
         return no_upgrade("this connection cannot be upgraded");
     };
     let on_upgrade = hyper::upgrade::on(&mut request);
     let (parts, _) = request.into_parts();
     match admit(&sockets, &parts.headers, &parts.uri).await {
-        Ok((proof, protocol, bytes)) => {
-            let opening = Opening {
+        Ok((auth, protocol, bytes)) => {
+            let opening = PendingSocket {
                 sockets,
                 peer: canonical(peer),
-                proof,
+                auth,
                 protocol,
                 bytes,
             };
-            handover.put(on_upgrade, opening);
-            answer
+            upgrade_slot.put(on_upgrade, opening);
+            response
         }
-        Err(failure) => failure.answer_sql(0.0),
+        Err(failure) => failure.into_sql_response(0.0),
     }
 }
 
 fn no_upgrade(reason: &str) -> Response {
     let message = format!("not a WebSocket upgrade: {reason}");
-    let mut response = Failure::new(ErrorCode::InvalidInput, message).answer_sql(0.0);
+    let mut response = RequestError::new(ErrorCode::InvalidInput, message).into_sql_response(0.0);
     *response.status_mut() = StatusCode::UPGRADE_REQUIRED;
     let headers = response.headers_mut();
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
@@ -101,17 +101,17 @@ fn canonical(peer: SocketAddr) -> SocketAddr {
 /// Validates the upgrade request. The origin is checked first, so that a disallowed origin learns nothing about a
 /// token's validity.
 async fn admit(
-    sockets: &Sockets,
+    sockets: &SocketContext,
     headers: &HeaderMap,
     uri: &Uri,
-) -> Result<(Option<Proof>, Option<Protocol>, BytesEncoding), Failure> {
+) -> Result<(Option<ConnectionAuth>, Option<Protocol>, BytesEncoding), RequestError> {
     check_origin(sockets, headers)?;
     let protocol = protocol(uri)?;
     let bytes = query_string(uri)?.bytes.unwrap_or_default();
     let proof = match authorization(headers) {
-        Some(Authorization::Bearer(token)) => Some(sockets.auth.proof_of_bearer(token).await?),
+        Some(Authorization::Bearer(token)) => Some(sockets.auth.connect_with_bearer(token).await?),
         Some(Authorization::Malformed) => {
-            return Err(Failure::new(
+            return Err(RequestError::new(
                 ErrorCode::InvalidCredentials,
                 "the Authorization header is not `Bearer <token>`",
             ));
@@ -123,18 +123,22 @@ async fn admit(
 }
 
 /// Checks the `Origin` header, if there is one. Non-browser clients do not send it.
-fn check_origin(sockets: &Sockets, headers: &HeaderMap) -> Result<(), Failure> {
+fn check_origin(sockets: &SocketContext, headers: &HeaderMap) -> Result<(), RequestError> {
     let Some(origin) = headers.get(ORIGIN) else {
         return Ok(());
     };
     let allowed = origin.to_str().is_ok_and(|origin| {
-        is_allowed(origin, &sockets.origins, sockets.reach) || is_own(origin, headers)
+        is_allowed(origin, &sockets.origins, sockets.exposure) || is_same_origin(origin, headers)
     });
-    if allowed { Ok(()) } else { Err(foreign_page()) }
+    if allowed {
+        Ok(())
+    } else {
+        Err(origin_not_allowed())
+    }
 }
 
 /// Returns whether the origin is this server itself, under whichever host name the browser used.
-fn is_own(origin: &str, headers: &HeaderMap) -> bool {
+fn is_same_origin(origin: &str, headers: &HeaderMap) -> bool {
     let Some(authority) = origin
         .strip_prefix("http://")
         .or_else(|| origin.strip_prefix("https://"))
@@ -148,7 +152,7 @@ fn is_own(origin: &str, headers: &HeaderMap) -> bool {
 
 /// The parameters of the query string.
 #[derive(Default, Deserialize)]
-struct Asked {
+struct UpgradeParams {
     serialization: Option<Serialization>,
     compression: Option<Compression>,
     /// A parameter of older clients. Only `false` has a meaning, and no compression is the default anyway.
@@ -157,23 +161,23 @@ struct Asked {
     bytes: Option<BytesEncoding>,
 }
 
-fn query_string(uri: &Uri) -> Result<Asked, Failure> {
-    let Query(asked) = Query::<Asked>::try_from_uri(uri)
-        .map_err(|error| Failure::new(ErrorCode::InvalidInput, error.body_text()))?;
-    Ok(asked)
+fn query_string(uri: &Uri) -> Result<UpgradeParams, RequestError> {
+    let Query(params) = Query::<UpgradeParams>::try_from_uri(uri)
+        .map_err(|error| RequestError::new(ErrorCode::InvalidInput, error.body_text()))?;
+    Ok(params)
 }
 
 /// Returns the protocol that the query string requests, if any.
-fn protocol(uri: &Uri) -> Result<Option<Protocol>, Failure> {
-    let asked = query_string(uri)?;
-    let negotiated = asked.serialization.is_some()
-        || asked.compression.is_some()
-        || asked.compress.is_some()
-        || asked.features.is_some();
+fn protocol(uri: &Uri) -> Result<Option<Protocol>, RequestError> {
+    let params = query_string(uri)?;
+    let negotiated = params.serialization.is_some()
+        || params.compression.is_some()
+        || params.compress.is_some()
+        || params.features.is_some();
     Ok(negotiated.then(|| Protocol {
-        serialization: asked.serialization.unwrap_or_default(),
-        compression: asked.compression.unwrap_or_default(),
-        features: features(asked.features.as_deref().unwrap_or_default()),
+        serialization: params.serialization.unwrap_or_default(),
+        compression: params.compression.unwrap_or_default(),
+        features: features(params.features.as_deref().unwrap_or_default()),
     }))
 }
 
@@ -194,7 +198,7 @@ fn features(list: &str) -> Vec<Feature> {
 mod tests {
     use super::*;
 
-    fn asked(query: &str) -> Result<Option<Protocol>, ErrorCode> {
+    fn negotiate(query: &str) -> Result<Option<Protocol>, ErrorCode> {
         let uri = format!("/v1/ws{query}").parse().unwrap();
         protocol(&uri).map_err(|failure| failure.error.code)
     }
@@ -212,14 +216,14 @@ mod tests {
     }
 
     #[test]
-    fn a_query_string_that_says_nothing_negotiates_nothing() {
+    fn a_query_string_without_protocol_parameters_negotiates_nothing() {
         for query in ["", "?", "?other=1"] {
-            assert_eq!(asked(query), Ok(None), "{query}");
+            assert_eq!(negotiate(query), Ok(None), "{query}");
         }
     }
 
     #[test]
-    fn each_part_of_the_query_string_negotiates() {
+    fn any_protocol_parameter_starts_negotiation() {
         let plain = protocol_of(Serialization::Json, Compression::None, &[]);
         for query in [
             "?serialization=json",
@@ -229,10 +233,12 @@ mod tests {
             "?features=",
             "?features=time_travel",
         ] {
-            assert_eq!(asked(query), plain, "{query}");
+            assert_eq!(negotiate(query), plain, "{query}");
         }
         assert_eq!(
-            asked("?serialization=msgpack&compression=gzip&features=pong,%20seq,new,resync&x=y"),
+            negotiate(
+                "?serialization=msgpack&compression=gzip&features=pong,%20seq,new,resync&x=y"
+            ),
             protocol_of(
                 Serialization::Msgpack,
                 Compression::Gzip,
@@ -240,15 +246,15 @@ mod tests {
             )
         );
         for query in ["?serialization=xml", "?compression=zstd", "?compression="] {
-            assert_eq!(asked(query), Err(ErrorCode::InvalidInput), "{query}");
+            assert_eq!(negotiate(query), Err(ErrorCode::InvalidInput), "{query}");
         }
     }
 
     #[test]
-    fn the_own_page_is_known_by_the_host_that_it_was_asked_for() {
+    fn same_origin_is_detected_from_the_host_header() {
         let headers = HeaderMap::from_iter([(HOST, HeaderValue::from_static("Db.example:8080"))]);
-        assert!(is_own("http://db.example:8080", &headers));
-        assert!(is_own("https://db.example:8080", &headers));
+        assert!(is_same_origin("http://db.example:8080", &headers));
+        assert!(is_same_origin("https://db.example:8080", &headers));
         for origin in [
             "http://db.example",
             "http://evil.example:8080",
@@ -257,8 +263,8 @@ mod tests {
             "null",
             "",
         ] {
-            assert!(!is_own(origin, &headers), "{origin}");
+            assert!(!is_same_origin(origin, &headers), "{origin}");
         }
-        assert!(!is_own("http://", &HeaderMap::new()));
+        assert!(!is_same_origin("http://", &HeaderMap::new()));
     }
 }

@@ -9,7 +9,7 @@ use crate::error::Error;
 
 /// The error for a value that is valid in its Arrow type but not in the column type.
 #[derive(Debug, thiserror::Error)]
-pub enum InvalidCell {
+pub enum InvalidArrowValue {
     #[error("decimal out of range")]
     Decimal,
     #[error("`{0}` is not a valid UUID")]
@@ -17,14 +17,14 @@ pub enum InvalidCell {
 }
 
 /// A function that reads the value at a row index from one array.
-pub type CellReader = Box<dyn Fn(usize) -> Result<Value, InvalidCell>>;
+pub type ValueReader = Box<dyn Fn(usize) -> Result<Value, InvalidArrowValue>>;
 
 /// Iterates over the values of a column that was read from a segment.
 pub(crate) fn stored_values(
     data_type: DataType,
     column: &ArrayRef,
 ) -> impl Iterator<Item = Result<Value, Error>> {
-    let read = cell_reader(data_type, column);
+    let read = value_reader(data_type, column);
     (0..column.len()).map(move |row| {
         if column.is_null(row) {
             return Ok(Value::Null);
@@ -35,7 +35,7 @@ pub(crate) fn stored_values(
 
 /// Returns a reader for the non-NULL values of `column`, which must have exactly the Arrow type of `data_type`.
 #[must_use]
-pub fn cell_reader(data_type: DataType, column: &ArrayRef) -> CellReader {
+pub fn value_reader(data_type: DataType, column: &ArrayRef) -> ValueReader {
     macro_rules! primitive {
         ($type:ty, $variant:ident) => {{
             let array = column.as_primitive::<$type>().clone();
@@ -61,7 +61,7 @@ pub fn cell_reader(data_type: DataType, column: &ArrayRef) -> CellReader {
             Box::new(move |row| {
                 Decimal::new(array.value(row), scale)
                     .map(Value::Decimal)
-                    .ok_or(InvalidCell::Decimal)
+                    .ok_or(InvalidArrowValue::Decimal)
             })
         }
         DataType::Text | DataType::Json | DataType::Uuid => {
@@ -87,11 +87,11 @@ pub fn cell_reader(data_type: DataType, column: &ArrayRef) -> CellReader {
     }
 }
 
-fn text_value(data_type: DataType, text: &str) -> Result<Value, InvalidCell> {
+fn text_value(data_type: DataType, text: &str) -> Result<Value, InvalidArrowValue> {
     Ok(match data_type {
         DataType::Json => Value::Json(text.to_owned()),
         DataType::Uuid => {
-            let bytes = parse_uuid(text).ok_or_else(|| InvalidCell::Uuid(text.to_owned()))?;
+            let bytes = parse_uuid(text).ok_or_else(|| InvalidArrowValue::Uuid(text.to_owned()))?;
             Value::Uuid(bytes)
         }
         _ => Value::Text(text.to_owned()),

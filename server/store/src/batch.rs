@@ -12,7 +12,7 @@ use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
 use crate::db::{
     FORMAT_VERSION, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES, FORMAT_WITHOUT_INDEXES, Family,
-    Inner, Reader, Visit,
+    Reader, StoreState, Visit,
 };
 use crate::error::Error;
 use crate::{meta, wal};
@@ -33,7 +33,7 @@ pub enum Sync {
 /// Batches do not detect conflicts. Only the store's single writer may use them, or code that has exclusive use of the
 /// keys it writes.
 pub struct Batch {
-    inner: Arc<Inner>,
+    inner: Arc<StoreState>,
     overlays: [Overlay; Family::ALL.len()],
     /// The undo log since the savepoint, oldest change first. `None` if the batch was empty at the savepoint.
     undo: Option<Vec<Undo>>,
@@ -62,7 +62,7 @@ enum Undo {
 }
 
 impl Batch {
-    pub(crate) fn new(inner: Arc<Inner>) -> Self {
+    pub(crate) fn new(inner: Arc<StoreState>) -> Self {
         Self {
             inner,
             overlays: Default::default(),
@@ -243,7 +243,7 @@ impl Batch {
             .write_opt(writes, &options)
             .map_err(Error::from_write)?;
         if sync == Sync::Yes {
-            self.inner.note_synced(reached);
+            self.inner.record_synced(reached);
         }
         Ok(())
     }

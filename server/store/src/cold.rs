@@ -19,11 +19,11 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use kalam_model::{
-    GroupId, Scope, Segment, SeqId, SeqRange, SliceFolder, TableNumber, TableOptions,
+    GroupId, Scope, Segment, SeqId, SeqRange, SliceDirectory, TableNumber, TableOptions,
 };
 use kalam_segment::Storage;
 
-pub use build_segment::{Made, Maker};
+pub use build_segment::{BuiltSegment, SegmentBuilder};
 
 use crate::batch::Batch;
 use crate::db::{Family, Reader};
@@ -31,7 +31,7 @@ use crate::error::Error;
 use crate::hot;
 use crate::key::{self, Slice};
 use crate::layout::Layouts;
-use crate::meta::{self, DEAD, Dead, SEGMENTS};
+use crate::meta::{self, DEAD, DeadRow, SEGMENTS};
 use crate::snapshot::Snapshot;
 
 /// Returns the storage with this id.
@@ -80,16 +80,16 @@ pub fn segments(
 }
 
 /// Returns the directories in which a slice has segments.
-pub fn folders_of(
+pub fn directories_of(
     reader: &impl Reader,
     table: TableNumber,
     scope: &Scope,
-) -> Result<Vec<SliceFolder>, Error> {
+) -> Result<Vec<SliceDirectory>, Error> {
     let segments = segments(reader, &Slice::new(table, scope), SeqRange::ALL)?;
     let places = BTreeSet::from_iter(segments.into_iter().map(|segment| segment.place));
     Ok(places
         .into_iter()
-        .map(|place| SliceFolder {
+        .map(|place| SliceDirectory {
             table,
             scope: scope.clone(),
             place,
@@ -107,7 +107,7 @@ pub fn hot_part(seqs: SeqRange, segments: &[Segment]) -> SeqRange {
 
 /// The range, count and size of a run of consecutive hot rows.
 #[derive(Clone, Copy, Debug)]
-pub struct HotRows {
+pub struct HotRun {
     pub seqs: SeqRange,
     pub rows: u64,
     pub bytes: u64,
@@ -119,8 +119,8 @@ pub fn hot_rows(
     reader: &impl Reader,
     slice: &Slice,
     seqs: SeqRange,
-    enough: impl Fn(&HotRows) -> bool,
-) -> Result<Option<HotRows>, Error> {
+    enough: impl Fn(&HotRun) -> bool,
+) -> Result<Option<HotRun>, Error> {
     let mut found = None;
     if seqs.is_empty() {
         return Ok(found);
@@ -128,7 +128,7 @@ pub fn hot_rows(
     let (from, to) = hot::seq_bounds(slice, seqs.first..=seqs.last);
     reader.scan(Family::Rows, &from..&to, &mut |key, row| {
         let seq = key::seq_of(key)?;
-        let hot = found.get_or_insert(HotRows {
+        let hot = found.get_or_insert(HotRun {
             seqs: SeqRange::new(seq, seq),
             rows: 0,
             bytes: 0,
@@ -147,7 +147,7 @@ pub fn hot_rows(
 
 /// Marks a row of the segment `name` as dead. The segment may still be pending.
 pub fn mark_dead(batch: &mut Batch, slice: &Slice, name: SeqId, seq: SeqId) {
-    DEAD.put(batch, &(slice.clone(), name, seq), &Dead {});
+    DEAD.put(batch, &(slice.clone(), name, seq), &DeadRow {});
 }
 
 pub(crate) fn is_dead(
@@ -185,7 +185,7 @@ pub fn dead_rows(reader: &impl Reader, slice: &Slice, segment: &Segment) -> Resu
     Ok(dead(reader, slice, segment.name, segment.seqs)?.len() as u64)
 }
 
-pub fn forget_dead(batch: &mut Batch, slice: &Slice, name: SeqId) -> Result<(), Error> {
+pub fn clear_dead_rows(batch: &mut Batch, slice: &Slice, name: SeqId) -> Result<(), Error> {
     batch.clear(Family::Meta, key::prefix_range(&DEAD.key(&(slice, name))))
 }
 
@@ -199,7 +199,7 @@ pub fn take_segments(
     let old = segments(batch, slice, seqs)?;
     for segment in &old {
         SEGMENTS.delete(batch, &(slice.clone(), segment.seqs.last));
-        forget_dead(batch, slice, segment.name)?;
+        clear_dead_rows(batch, slice, segment.name)?;
     }
     Ok(old)
 }
@@ -222,7 +222,7 @@ pub fn replace(
 }
 
 /// Statistics about the segments of a slice.
-pub struct Summary {
+pub struct ColdSummary {
     /// The segments, each with its number of dead rows.
     pub segments: Vec<(Segment, u64)>,
     pub live_rows: u64,
@@ -232,7 +232,7 @@ pub struct Summary {
     pub hot: SeqRange,
 }
 
-impl Summary {
+impl ColdSummary {
     pub fn of(reader: &impl Reader, slice: &Slice) -> Result<Self, Error> {
         let all = segments(reader, slice, SeqRange::ALL)?;
         let hot = hot_part(SeqRange::ALL, &all);

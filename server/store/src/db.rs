@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use kalam_model::SeqId;
-use kalam_segment::{FileOptions, Files};
+use kalam_segment::{FileOptions, StorageRegistry};
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DBCompressionType,
     DBWithThreadMode, Env, FlushOptions, InfoLogger, LogLevel, Options, SingleThreaded, properties,
@@ -20,8 +20,8 @@ use crate::error::Error;
 use crate::key::Slice;
 use crate::meta::{self, AtRisk};
 use crate::snapshot::Snapshot;
-use crate::sync_marker::SyncedMark;
-use crate::wal::{self, Damage};
+use crate::sync_marker::SyncMarker;
+use crate::wal::{self, LogCorruption};
 
 /// The RocksDB handle. Column families are created once at startup, so looking one up needs no lock.
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
@@ -171,26 +171,26 @@ pub trait Reader {
 /// An open database. Cheap to clone.
 #[derive(Clone)]
 pub struct Store {
-    inner: Arc<Inner>,
+    inner: Arc<StoreState>,
 }
 
 /// The state that a store shares with its batches and snapshots.
-pub(crate) struct Inner {
+pub(crate) struct StoreState {
     pub(crate) database: Database,
     cache: Cache,
     /// The `SYNCED` file. `None` if the database is in memory or read-only.
-    synced: Option<SyncedMark>,
-    files: OnceLock<Files>,
+    synced: Option<SyncMarker>,
+    files: OnceLock<StorageRegistry>,
     /// Set before any snapshot can contain a segment. While it is false, readers skip looking for segments.
     pub(crate) may_have_segments: AtomicBool,
 }
 
-impl Inner {
-    pub(crate) fn files(&self) -> Result<&Files, Error> {
+impl StoreState {
+    pub(crate) fn files(&self) -> Result<&StorageRegistry, Error> {
         self.files.get().ok_or(Error::NoFiles)
     }
 
-    pub(crate) fn note_synced(&self, sequence: u64) {
+    pub(crate) fn record_synced(&self, sequence: u64) {
         if let Some(synced) = &self.synced {
             synced.raise(sequence);
         }
@@ -219,8 +219,8 @@ impl Store {
     /// Fails if the write-ahead log has lost synced commits. Changes nothing on disk, so that the log can still be
     /// restored from a copy.
     fn check_log(dir: &Path, options: &StoreOptions) -> Result<(), Error> {
-        let synced = SyncedMark::read(dir).map_err(|source| folder_error(dir, source))?;
-        let log = wal::inspect(dir).map_err(|source| folder_error(dir, source))?;
+        let synced = SyncMarker::read(dir).map_err(|source| directory_error(dir, source))?;
+        let log = wal::inspect(dir).map_err(|source| directory_error(dir, source))?;
         if log.damage.is_none() && log.last_sequence >= synced {
             return Ok(());
         }
@@ -228,17 +228,17 @@ impl Store {
         let replayed = Self::open_read_only(dir, options)?;
         let is_short = replayed.inner.database.latest_sequence_number() < synced;
         if let Some(damage) = log.damage {
-            let at_risk = meta::AT_RISK.get(&replayed.snapshot(), &meta::Whole)?;
+            let at_risk = meta::AT_RISK.get(&replayed.snapshot(), &meta::EmptyKey)?;
             // When the machine crashes, unsynced writes can reach the disk out of order and leave holes in the log.
             let was_at_risk = match at_risk.unwrap_or_default() {
                 AtRisk::Nothing => false,
                 AtRisk::Streams | AtRisk::Everything => !damage.was_synced,
             };
-            let Damage { path, offset, .. } = damage;
+            let LogCorruption { path, offset, .. } = damage;
             if was_at_risk && !is_short {
                 tracing::warn!(path = %path.display(), offset, "the write-ahead log ends here; later commits were never synced");
             } else {
-                return Err(Error::DamagedLog { path, offset });
+                return Err(Error::CorruptLog { path, offset });
             }
         }
         if is_short {
@@ -257,14 +257,14 @@ impl Store {
         let store = match opened {
             Err(Error::MissingLog { .. }) => {
                 // RocksDB would otherwise continue with the next log file and ignore the gap.
-                wal::remove(dir).map_err(|source| folder_error(dir, source))?;
+                wal::remove(dir).map_err(|source| directory_error(dir, source))?;
                 settings.set_track_and_verify_wals_in_manifest(false);
                 Self::open_in(dir, options, &settings)?
             }
             opened => opened?,
         };
         let mut batch = store.batch();
-        meta::AT_RISK.put(&mut batch, &meta::Whole, &AtRisk::Everything);
+        meta::AT_RISK.put(&mut batch, &meta::EmptyKey, &AtRisk::Everything);
         batch.commit(Sync::Yes)?;
         Ok(store)
     }
@@ -281,9 +281,9 @@ impl Store {
         Ok(Self::new(database, cache, None))
     }
 
-    fn new(database: Database, cache: Cache, synced: Option<SyncedMark>) -> Self {
+    fn new(database: Database, cache: Cache, synced: Option<SyncMarker>) -> Self {
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(StoreState {
                 database,
                 cache,
                 synced,
@@ -296,17 +296,19 @@ impl Store {
     /// Configures the storages that hold segments. Only the first call has an effect.
     #[must_use]
     pub fn with_files(self, options: FileOptions) -> Self {
-        self.inner.files.get_or_init(|| Files::new(options));
+        self.inner
+            .files
+            .get_or_init(|| StorageRegistry::new(options));
         self
     }
 
-    pub fn files(&self) -> Result<&Files, Error> {
+    pub fn files(&self) -> Result<&StorageRegistry, Error> {
         self.inner.files()
     }
 
     /// Returns the database directory, or `None` for an in-memory database.
     pub(crate) fn directory(&self) -> Option<&Path> {
-        let Inner {
+        let StoreState {
             database, synced, ..
         } = &*self.inner;
         synced.as_ref().map(|_| database.path())
@@ -330,8 +332,8 @@ impl Store {
 
     fn open_in(dir: &Path, options: &StoreOptions, settings: &Options) -> Result<Self, Error> {
         let (database, cache) = open_database(dir, options, settings)?;
-        let synced = SyncedMark::begin(dir, database.latest_sequence_number())
-            .map_err(|source| folder_error(dir, source))?;
+        let synced = SyncMarker::begin(dir, database.latest_sequence_number())
+            .map_err(|source| directory_error(dir, source))?;
         let store = Self::new(database, cache, Some(synced));
         store.check_format(dir)?;
         Ok(store)
@@ -374,7 +376,7 @@ impl Store {
         let database = &self.inner.database;
         let reached = database.latest_sequence_number();
         database.flush_wal(true).map_err(Error::from_write)?;
-        self.inner.note_synced(reached);
+        self.inner.record_synced(reached);
         Ok(())
     }
 
@@ -458,18 +460,18 @@ const FIRST_MANIFEST: &[u8] = b"MANIFEST-000001\n";
 /// Without `CURRENT`, RocksDB treats the directory as empty and clears it. It also treats a missing log as an empty
 /// one.
 fn check_files(dir: &Path) -> Result<(), Error> {
-    let folder = |source| folder_error(dir, source);
-    std::fs::create_dir_all(dir).map_err(folder)?;
+    let to_error = |source| directory_error(dir, source);
+    std::fs::create_dir_all(dir).map_err(to_error)?;
     let (mut has_logs, mut has_tables) = (false, false);
-    for entry in std::fs::read_dir(dir).map_err(folder)? {
-        let path = entry.map_err(folder)?.path();
+    for entry in std::fs::read_dir(dir).map_err(to_error)? {
+        let path = entry.map_err(to_error)?.path();
         has_logs |= path.extension().is_some_and(|end| end == "log");
         has_tables |= path.extension().is_some_and(|end| end == "sst");
     }
     let path = dir.to_owned();
     match std::fs::read(dir.join("CURRENT")) {
         Ok(manifest) if !has_logs && manifest != FIRST_MANIFEST => Err(Error::MissingLog { path }),
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(folder(error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(to_error(error)),
         // The first start creates `CURRENT` before any log or SST file.
         Err(_) if has_logs || has_tables => Err(Error::Incomplete { path }),
         _ => Ok(()),
@@ -570,8 +572,8 @@ fn family_options(family: Family, options: &StoreOptions, cache: &Cache) -> Opti
     settings
 }
 
-pub(crate) fn folder_error(dir: &Path, source: io::Error) -> Error {
-    Error::Folder {
+pub(crate) fn directory_error(dir: &Path, source: io::Error) -> Error {
+    Error::Directory {
         path: dir.to_owned(),
         source,
     }

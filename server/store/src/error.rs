@@ -12,7 +12,7 @@ pub enum Error {
     #[error("data directory {path} was written by a newer version of KalamDB")]
     NewerVersion { path: PathBuf },
     #[error("data directory {path} cannot be created or read")]
-    Folder {
+    Directory {
         path: PathBuf,
         #[source]
         source: std::io::Error,
@@ -28,7 +28,7 @@ pub enum Error {
          or start with --recover, which discards everything written after that point",
         path.display()
     )]
-    DamagedLog { path: PathBuf, offset: u64 },
+    CorruptLog { path: PathBuf, offset: u64 },
     #[error(
         "data directory {} is missing part of the write-ahead log, including acknowledged writes; restore it from a copy, \
          or start with --recover, which discards the whole log",
@@ -60,7 +60,7 @@ pub enum Error {
         manifests[0].display(),
         manifests[1].display()
     )]
-    RivalTables { manifests: [PathBuf; 2] },
+    ConflictingTables { manifests: [PathBuf; 2] },
     #[error(transparent)]
     Files(#[from] kalam_segment::Error),
     #[error("no storage for segments is configured")]
@@ -100,7 +100,7 @@ impl Error {
         match self {
             Self::InUse { .. }
             | Self::NewerVersion { .. }
-            | Self::Folder { .. }
+            | Self::Directory { .. }
             | Self::Options { .. }
             | Self::Open { .. } => ErrorCode::StorageUnavailable,
             Self::Read(source) | Self::Write(source) => match source.kind() {
@@ -109,13 +109,13 @@ impl Error {
             },
             Self::Files(error) => error.code(),
             Self::DiskFull(_) => ErrorCode::DiskFull,
-            Self::DamagedLog { .. }
+            Self::CorruptLog { .. }
             | Self::MissingLog { .. }
             | Self::ShortLog { .. }
             | Self::Incomplete { .. }
             | Self::DatabaseLost { .. }
             | Self::Unrecoverable { .. }
-            | Self::RivalTables { .. }
+            | Self::ConflictingTables { .. }
             | Self::Corrupt { .. }
             | Self::UnknownSchema { .. } => ErrorCode::DataCorrupt,
             Self::NoFiles | Self::Filter(_) | Self::RowMismatch { .. } | Self::RowLength { .. } => {

@@ -218,7 +218,7 @@ fn i11_families_of_the_first_release_are_laid_out_the_same() {
         requests::put(batch, &request, Timestamp(77), outcome);
         meta::next_number(batch, meta::TABLE_COUNTER).unwrap();
         meta::LAST_SEQ.put(batch, &GroupId::LOCAL, &seq);
-        meta::AT_RISK.put(batch, &meta::Whole, &meta::AtRisk::Streams);
+        meta::AT_RISK.put(batch, &meta::EmptyKey, &meta::AtRisk::Streams);
         meta::RESUME_FLOOR.put(batch, &GroupId::LOCAL, &seq);
         let floors = meta::TableFloors {
             tombstones: seq,

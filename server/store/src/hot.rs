@@ -10,7 +10,7 @@ use crate::db::{Family, Reader};
 use crate::error::Error;
 use crate::index;
 use crate::key::{self, Slice};
-use crate::slice::Permitted;
+use crate::slice::PolicyCheck;
 use crate::snapshot::{Cursor, Item, Snapshot};
 
 /// The first byte of every value in `keys` and `tombstones`.
@@ -58,26 +58,26 @@ pub struct KeyRange {
 
 impl KeyRange {
     /// Restricts the range to keys that start with `prefix` or sort after it.
-    pub fn at_least(&mut self, beginning: &RowKey) {
-        self.raise(beginning.0.clone());
+    pub fn at_least(&mut self, prefix: &RowKey) {
+        self.raise(prefix.0.clone());
     }
 
     /// Restricts the range to keys that sort after all keys starting with `prefix`.
-    pub fn above(&mut self, beginning: &RowKey) {
-        match key::after_prefix(&beginning.0) {
+    pub fn above(&mut self, prefix: &RowKey) {
+        match key::after_prefix(&prefix.0) {
             Some(from) => self.raise(from),
             None => self.to = Some(Vec::new()),
         }
     }
 
     /// Restricts the range to keys that sort before all keys starting with `prefix`.
-    pub fn below(&mut self, beginning: &RowKey) {
-        self.lower(beginning.0.clone());
+    pub fn below(&mut self, prefix: &RowKey) {
+        self.lower(prefix.0.clone());
     }
 
     /// Restricts the range to keys that start with `prefix` or sort before it.
-    pub fn at_most(&mut self, beginning: &RowKey) {
-        if let Some(to) = key::after_prefix(&beginning.0) {
+    pub fn at_most(&mut self, prefix: &RowKey) {
+        if let Some(to) = key::after_prefix(&prefix.0) {
             self.lower(to);
         }
     }
@@ -201,11 +201,17 @@ pub fn replace(
 pub fn remove(batch: &mut Batch, slice: &Slice, old_seq: SeqId, delete_seq: SeqId, key: &RowKey) {
     batch.delete(Family::Rows, slice.seq_key(old_seq));
     batch.delete(Family::Keys, slice.index_key(key));
-    bury(batch, slice, old_seq, delete_seq, key);
+    put_tombstone(batch, slice, old_seq, delete_seq, key);
 }
 
 /// Writes a tombstone. For a table without a primary key, `key` is empty.
-pub fn bury(batch: &mut Batch, slice: &Slice, old_seq: SeqId, delete_seq: SeqId, key: &RowKey) {
+pub fn put_tombstone(
+    batch: &mut Batch,
+    slice: &Slice,
+    old_seq: SeqId,
+    delete_seq: SeqId,
+    key: &RowKey,
+) {
     let mut value = encode_seq(old_seq);
     value.extend_from_slice(&key.0);
     batch.put(Family::Tombstones, slice.seq_key(delete_seq), value);
@@ -409,21 +415,21 @@ impl Slots {
 }
 
 /// A lazy, ordered scan over a key range in one column family.
-struct Walk {
+struct RangeScan {
     cursor: Cursor,
     direction: Direction,
-    position: Position,
+    position: ScanState,
 }
 
 /// The state of a [`RangeScan`].
-enum Position {
+enum ScanState {
     /// Not started. The first entry is found by seeking to this key.
     Start(Vec<u8>),
     Entry,
     End,
 }
 
-impl Walk {
+impl RangeScan {
     /// Creates a scan from the key `from` up to, but excluding, `to`.
     fn new(
         snapshot: &Snapshot,
@@ -441,30 +447,30 @@ impl Walk {
         Self {
             cursor,
             direction,
-            position: Position::Start(start),
+            position: ScanState::Start(start),
         }
     }
 
     fn next(&mut self) -> Result<Option<Item<'_>>, Error> {
         match (&self.position, self.direction) {
-            (Position::Start(key), Direction::Forward) => self.cursor.seek(key),
-            (Position::Start(key), Direction::Reverse) => self.cursor.seek_back(key),
-            (Position::Entry, Direction::Forward) => self.cursor.next(),
-            (Position::Entry, Direction::Reverse) => self.cursor.previous(),
-            (Position::End, _) => return Ok(None),
+            (ScanState::Start(key), Direction::Forward) => self.cursor.seek(key),
+            (ScanState::Start(key), Direction::Reverse) => self.cursor.seek_back(key),
+            (ScanState::Entry, Direction::Forward) => self.cursor.next(),
+            (ScanState::Entry, Direction::Reverse) => self.cursor.previous(),
+            (ScanState::End, _) => return Ok(None),
         }
         let item = self.cursor.item()?;
         self.position = if item.is_some() {
-            Position::Entry
+            ScanState::Entry
         } else {
-            Position::End
+            ScanState::End
         };
         Ok(item)
     }
 }
 
 /// A lazy scan over a slice's hot rows in sequence number order.
-pub struct Scan(Walk);
+pub struct Scan(RangeScan);
 
 impl Scan {
     #[must_use]
@@ -475,7 +481,7 @@ impl Scan {
         direction: Direction,
     ) -> Self {
         let bounds = seq_bounds(slice, seqs);
-        Self(Walk::new(snapshot, Family::Rows, bounds, direction))
+        Self(RangeScan::new(snapshot, Family::Rows, bounds, direction))
     }
 
     /// Returns the next row's sequence number and bytes.
@@ -490,22 +496,22 @@ impl Scan {
 
 /// A lazy scan over primary key or index entries in key order. It yields their sequence numbers.
 pub(crate) struct KeyScan {
-    walk: Walk,
+    walk: RangeScan,
     prefix_bytes: usize,
-    permitted: Option<Permitted>,
+    permitted: Option<PolicyCheck>,
 }
 
 impl KeyScan {
     pub fn new(snapshot: &Snapshot, prefix: &[u8], range: &KeyRange, direction: Direction) -> Self {
         Self {
-            walk: Walk::new(snapshot, Family::Keys, range.under(prefix), direction),
+            walk: RangeScan::new(snapshot, Family::Keys, range.under(prefix), direction),
             prefix_bytes: prefix.len(),
             permitted: None,
         }
     }
 
     /// Makes the scan skip the entries that policies hide.
-    pub fn within(self, permitted: Option<Permitted>) -> Self {
+    pub fn with_policy_check(self, permitted: Option<PolicyCheck>) -> Self {
         Self { permitted, ..self }
     }
 
@@ -519,7 +525,7 @@ impl KeyScan {
                 key if key_bytes.is_empty() => key,
                 entry => index::split_entry(entry, key_bytes)?.1,
             };
-            if permitted.admits_key(&RowKey(key.to_vec()))? {
+            if permitted.allows_key(&RowKey(key.to_vec()))? {
                 return Ok(Some(seq));
             }
         }

@@ -40,12 +40,12 @@ pub fn drop_index(batch: &mut Batch, index: IndexNumber) -> Result<(), Error> {
 }
 
 /// The entries of one index in one slice.
-pub struct Entries<'a> {
+pub struct IndexEntries<'a> {
     slice: &'a Slice,
     prefix: Vec<u8>,
 }
 
-impl<'a> Entries<'a> {
+impl<'a> IndexEntries<'a> {
     #[must_use]
     pub fn new(slice: &'a Slice, index: IndexNumber) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl<'a> Entries<'a> {
     }
 
     /// Returns whether the entry refers to the live version of its row.
-    pub fn counts(&self, reader: &impl Reader, entry: &IndexEntry) -> Result<bool, Error> {
+    pub fn is_live(&self, reader: &impl Reader, entry: &IndexEntry) -> Result<bool, Error> {
         Ok(hot::live_seq(reader, self.slice, &entry.key)? == Some(entry.seq))
     }
 
@@ -92,13 +92,13 @@ impl<'a> Entries<'a> {
         &self,
         reader: &impl Reader,
         values: &IndexValues,
-        is_meant: impl Fn(&IndexEntry) -> bool,
+        predicate: impl Fn(&IndexEntry) -> bool,
     ) -> Result<Option<IndexEntry>, Error> {
         let range = key::prefix_range(&key::joined(&self.prefix, &values.bytes));
         let mut found = None;
         reader.scan(Family::Keys, &range.start..&range.end, &mut |key, value| {
             let entry = self.decode(key, value)?;
-            if is_meant(&entry) && self.counts(reader, &entry)? {
+            if predicate(&entry) && self.is_live(reader, &entry)? {
                 found = Some(entry);
                 return Ok(ControlFlow::Break(()));
             }

@@ -18,7 +18,7 @@ use std::ops::Range;
 
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
 use kalam_model::{
-    IndexColumn, IndexNumber, RowKey, Scope, SliceFolder, Slot, TableNumber, Timestamp, slot_of,
+    IndexColumn, IndexNumber, RowKey, Scope, SliceDirectory, Slot, TableNumber, Timestamp, slot_of,
 };
 
 use crate::error::Error;
@@ -70,7 +70,7 @@ impl Slice {
 
     /// Returns the slice that a directory belongs to.
     #[must_use]
-    pub fn of(folder: &SliceFolder) -> Self {
+    pub fn of(folder: &SliceDirectory) -> Self {
         Self::new(folder.table, &folder.scope)
     }
 
@@ -124,7 +124,7 @@ pub(crate) fn table_prefix(slot: Slot, table: TableNumber) -> Vec<u8> {
 
 /// Parses the slot and table from a key in `rows`, `keys`, `tombstones` or `stream`.
 pub(crate) fn slot_and_table(key: &[u8]) -> Result<(Slot, TableNumber), Error> {
-    let mut rest = Input(key);
+    let mut rest = KeyParser(key);
     Ok((
         Slot(u16::from_be_bytes(rest.array()?)),
         TableNumber(u32::from_be_bytes(rest.array()?)),
@@ -133,7 +133,7 @@ pub(crate) fn slot_and_table(key: &[u8]) -> Result<(Slot, TableNumber), Error> {
 
 /// Parses the scope from a key in `rows`, `keys` or `tombstones`.
 pub(crate) fn scope_of(key: &[u8]) -> Result<Scope, Error> {
-    let mut rest = Input(key.get(TABLE_BYTES..).ok_or(SHORT)?);
+    let mut rest = KeyParser(key.get(TABLE_BYTES..).ok_or(SHORT)?);
     match rest.array()? {
         [SCOPE_SHARED] => Ok(Scope::Shared),
         [SCOPE_USER] => UserId::new(rest.string()?)
@@ -187,7 +187,7 @@ pub(crate) fn stream_key(slice: &Slice, bucket: Bucket, seq: SeqId) -> Vec<u8> {
 
 /// Parses the bucket from a key in `stream`.
 pub(crate) fn bucket_of(key: &[u8]) -> Result<Bucket, Error> {
-    let mut rest = Input(key.get(TABLE_BYTES..).ok_or(SHORT)?);
+    let mut rest = KeyParser(key.get(TABLE_BYTES..).ok_or(SHORT)?);
     let [exponent] = rest.array()?;
     Ok(Bucket {
         exponent,
@@ -286,7 +286,7 @@ pub fn encode_key(values: &[&Value]) -> Option<RowKey> {
 
 /// Decodes a primary key whose columns have these types.
 pub fn decode_key(key: &RowKey, types: &[DataType]) -> Result<Vec<Value>, Error> {
-    let mut rest = Input(&key.0);
+    let mut rest = KeyParser(&key.0);
     let values = types
         .iter()
         .map(|data_type| rest.value(*data_type))
@@ -431,9 +431,9 @@ fn push_decimal(bytes: &mut Vec<u8>, number: Decimal) {
 const SHORT: Error = Error::corrupt("key", "is too short");
 
 /// A parser over the remaining bytes of a key.
-pub(crate) struct Input<'a>(pub(crate) &'a [u8]);
+pub(crate) struct KeyParser<'a>(pub(crate) &'a [u8]);
 
-impl Input<'_> {
+impl KeyParser<'_> {
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let (head, rest) = self.0.split_first_chunk::<N>().ok_or(SHORT)?;
         self.0 = rest;

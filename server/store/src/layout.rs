@@ -25,9 +25,9 @@ pub struct Layouts {
 pub(crate) struct StoredLayout {
     pub(crate) def: Arc<TableDef>,
     /// The location of each column of this version.
-    pub(crate) cells: Vec<Cell>,
+    pub(crate) cells: Vec<ColumnLayout>,
     /// The location of each column of the current version, or `None` if this version does not have the column.
-    pub(crate) sources: Vec<Option<Cell>>,
+    pub(crate) sources: Vec<Option<ColumnLayout>>,
     pub(crate) bitmap_bytes: usize,
     pub(crate) fixed_bytes: usize,
     pub(crate) var_cells: usize,
@@ -35,16 +35,16 @@ pub(crate) struct StoredLayout {
 
 /// The location and type of one column's value in a stored row.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cell {
+pub(crate) struct ColumnLayout {
     /// The index of the bitmap bit that is set if the value is NULL.
     pub(crate) null_bit: usize,
-    pub(crate) place: Place,
+    pub(crate) place: ValuePosition,
     pub(crate) data_type: DataType,
 }
 
 /// The position of a value in a row's fixed or variable area.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Place {
+pub(crate) enum ValuePosition {
     Fixed {
         offset: usize,
         length: usize,
@@ -164,7 +164,7 @@ impl Layouts {
 impl StoredLayout {
     fn new(def: Arc<TableDef>, current: &TableDef) -> Self {
         let (mut fixed_bytes, mut var_cells) = (0, 0);
-        let cells: Vec<Cell> = def
+        let cells: Vec<ColumnLayout> = def
             .columns
             .iter()
             .enumerate()
@@ -172,19 +172,19 @@ impl StoredLayout {
                 let place = match fixed_length(column.data_type) {
                     Some(length) => {
                         fixed_bytes += length;
-                        Place::Fixed {
+                        ValuePosition::Fixed {
                             offset: fixed_bytes - length,
                             length,
                         }
                     }
                     None => {
                         var_cells += 1;
-                        Place::Var {
+                        ValuePosition::Var {
                             index: var_cells - 1,
                         }
                     }
                 };
-                Cell {
+                ColumnLayout {
                     null_bit: position + 1,
                     place,
                     data_type: column.data_type,

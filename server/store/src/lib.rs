@@ -39,8 +39,9 @@ pub use key::Slice;
 pub use layout::{Layouts, widens};
 pub use row_codec::ColumnBuilders;
 pub use slice::{
-    Batches, Bounds, ColdPart, Columns, Filter, FilterError, Finder, FirstRows, LISTED_ROWS_MAX,
-    Listed, Lookup, Route, RowSearch, Rows, SliceReader, Via, Wanted,
+    AccessMethod, BatchScan, CandidateRows, ColdPart, ColumnBatch, FilterError, IndexSelector,
+    LISTED_ROWS_MAX, Lookup, PruningBounds, RowScan, RowSearch, ScanFilter, ScanRequest,
+    SliceReader, TopNScan, TopNStrategy,
 };
 pub use snapshot::Snapshot;
 pub use stream::Scan as StreamScan;

@@ -6,7 +6,7 @@ use kalam_model::{SLOTS, Scope, SeqId, Slot, TableNumber};
 use crate::db::Family;
 use crate::error::Error;
 use crate::key::{self, Slice};
-use crate::meta::{DEAD, SEGMENTS, Whole};
+use crate::meta::{DEAD, EmptyKey, SEGMENTS};
 use crate::snapshot::Snapshot;
 
 /// A page ends after this many slices, or with the slice in which the count reaches `PAGE_KEYS`.
@@ -15,7 +15,7 @@ const PAGE_KEYS: u64 = 50_000;
 
 /// The kind of record that a slice must have to be listed. The same records are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Having {
+pub enum SlicesWith {
     /// Primary key entries, which cover live rows in both tiers. [`ListedSlice::first`] is meaningless for them.
     Keys,
     HotRows,
@@ -25,7 +25,7 @@ pub enum Having {
 
 /// A slice found by a [`SliceLister`].
 #[derive(Debug)]
-pub struct Counted {
+pub struct ListedSlice {
     pub scope: Scope,
     pub count: u64,
     /// The sequence number of the first counted record.
@@ -33,7 +33,7 @@ pub struct Counted {
 }
 
 /// A paginated listing of a table's slices. Each page may use a different snapshot.
-pub struct Census {
+pub struct SliceLister {
     table: TableNumber,
     family: Family,
     /// The bytes that precede the slice prefix in each key.
@@ -43,14 +43,14 @@ pub struct Census {
     slot: Slot,
 }
 
-impl Census {
+impl SliceLister {
     #[must_use]
-    pub fn new(table: TableNumber, having: Having) -> Self {
+    pub fn new(table: TableNumber, having: SlicesWith) -> Self {
         let (family, space) = match having {
-            Having::Keys => (Family::Keys, Vec::new()),
-            Having::HotRows => (Family::Rows, Vec::new()),
-            Having::Segments => (Family::Meta, SEGMENTS.key(&Whole)),
-            Having::DeadRows => (Family::Meta, DEAD.key(&Whole)),
+            SlicesWith::Keys => (Family::Keys, Vec::new()),
+            SlicesWith::HotRows => (Family::Rows, Vec::new()),
+            SlicesWith::Segments => (Family::Meta, SEGMENTS.key(&EmptyKey)),
+            SlicesWith::DeadRows => (Family::Meta, DEAD.key(&EmptyKey)),
         };
         Self {
             table,
@@ -73,7 +73,7 @@ impl Census {
     }
 
     /// Returns the next page of slices, which is empty at the end.
-    pub fn next_page(&mut self, snapshot: &Snapshot) -> Result<Vec<Counted>, Error> {
+    pub fn next_page(&mut self, snapshot: &Snapshot) -> Result<Vec<ListedSlice>, Error> {
         self.count_page(snapshot, 1)
     }
 
@@ -82,7 +82,7 @@ impl Census {
         &mut self,
         snapshot: &Snapshot,
         count_max: u64,
-    ) -> Result<Vec<Counted>, Error> {
+    ) -> Result<Vec<ListedSlice>, Error> {
         let end = key::joined(&self.space, &SLOTS.to_be_bytes());
         let mut cursor = snapshot.uncached_cursor(self.family, &self.next..&end);
         cursor.seek(&self.next);
@@ -117,7 +117,7 @@ impl Census {
                 }
             }
             keys += count;
-            page.push(Counted {
+            page.push(ListedSlice {
                 scope,
                 count,
                 first,

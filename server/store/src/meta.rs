@@ -8,9 +8,10 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::{SeqId, UserId};
 use kalam_model::{
-    ApiKey, AuditRecord, Begun, FileWork, GroupId, IndexDef, IndexNumber, Namespace, NamespaceDef,
-    Place, QueryList, RecordError, RefreshFamily, SavedQuery, Scope, Segment, SliceFolder,
-    StorageDef, TableDef, TableId, TableNumber, Timestamp, UserRecord, ViewDef, record,
+    ApiKey, AuditRecord, FileTask, GroupId, IndexDef, IndexNumber, Namespace, NamespaceDef,
+    PendingSegment, QueryList, RecordError, RefreshFamily, SavedQuery, Scope, Segment,
+    SliceDirectory, StorageDef, StorageLocation, TableDef, TableId, TableNumber, Timestamp,
+    UserRecord, ViewDef, record,
 };
 use kalam_segment::lease;
 use serde::de::DeserializeOwned;
@@ -22,7 +23,7 @@ use crate::db::{Family, Reader};
 use crate::error::Error;
 use crate::key::{self, Slice};
 
-const FORMAT: Space<Whole, u32> = Space::new(1, "format version");
+const FORMAT: Space<EmptyKey, u32> = Space::new(1, "format version");
 
 /// Namespaces by name.
 pub const NAMESPACES: Space<Namespace, NamespaceDef> = Space::new(2, "namespace");
@@ -51,7 +52,7 @@ pub const SCHEMAS: Space<(GroupId, TableNumber, u32), TableDef> = Space::new(11,
 /// The last sequence number that each group assigned (I1).
 pub const LAST_SEQ: Space<GroupId, SeqId> = Space::new(12, "last sequence number");
 /// The commits that a machine crash could lose during the current run. A graceful shutdown resets it to `Nothing`.
-pub const AT_RISK: Space<Whole, AtRisk> = Space::new(13, "at-risk marker");
+pub const AT_RISK: Space<EmptyKey, AtRisk> = Space::new(13, "at-risk marker");
 /// The resume floor of each group. Changes below it are no longer known, so a subscriber that resumes there must resync
 /// (I6).
 pub const RESUME_FLOOR: Space<GroupId, SeqId> = Space::new(14, "resume floor");
@@ -66,20 +67,20 @@ pub const GAPS: Space<GroupId, Vec<Gap>> = Space::new(16, "gaps");
 pub(crate) const SEGMENTS: Space<(Slice, SeqId), Segment> = Space::new(17, "segment");
 /// Dead rows, which were updated or deleted after their segment was started. Keyed by segment name and row sequence
 /// number.
-pub(crate) const DEAD: Space<(Slice, SeqId, SeqId), Dead> = Space::new(18, "dead row");
+pub(crate) const DEAD: Space<(Slice, SeqId, SeqId), DeadRow> = Space::new(18, "dead row");
 /// The pending segment of each slice.
-pub const BEGUN: Space<Slice, Begun> = Space::new(19, "pending segment");
+pub const PENDING_SEGMENTS: Space<Slice, PendingSegment> = Space::new(19, "pending segment");
 /// Queued file tasks, each with the sequence number at which it was requested. A task that is requested again while it
 /// runs gets a new key, so it stays queued.
-pub const FILE_WORK: Space<(FileWork, SeqId), (FileWork, SeqId)> = Space::new(20, "file task");
+pub const FILE_TASKS: Space<(FileTask, SeqId), (FileTask, SeqId)> = Space::new(20, "file task");
 /// Storages by id.
 pub const STORAGES: Space<str, StorageDef> = Space::new(21, "storage");
 /// The slice that owns each storage directory, from its first segment until it is empty.
-pub const FOLDERS: Space<Place, SliceFolder> = Space::new(22, "directory");
+pub const DIRECTORIES: Space<StorageLocation, SliceDirectory> = Space::new(22, "directory");
 /// Replaced files that await deletion, oldest first.
-pub const REPLACED: Space<(Timestamp, SeqId), Replaced> = Space::new(23, "replaced file");
+pub const REPLACED: Space<(Timestamp, SeqId), ReplacedFile> = Space::new(23, "replaced file");
 /// The tokens that this database last wrote to each storage's lease.
-pub const LEASES: Space<str, lease::Numbers> = Space::new(24, "lease");
+pub const LEASES: Space<str, lease::LeaseTokens> = Space::new(24, "lease");
 /// The data directory that may take the lease of each storage.
 pub(crate) const STORAGE_OWNERS: Space<str, DirectoryId> = Space::new(48, "storage owner");
 /// Indexes by table.
@@ -144,14 +145,14 @@ pub struct Sweep {
 /// The value of a dead row record. It is empty because the key holds all the information, and a struct so that fields
 /// can be added.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Dead {}
+pub(crate) struct DeadRow {}
 
 /// A file that no segment refers to any more, and that awaits deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replaced {
+pub struct ReplacedFile {
     pub name: SeqId,
     /// The file's original directory.
-    pub place: Place,
+    pub place: StorageLocation,
     /// The user whose rows the file contains.
     pub user: Option<UserId>,
     pub at: Timestamp,
@@ -191,7 +192,7 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
 
     /// Returns every record, in key order.
     pub fn all(&self, reader: &impl Reader) -> Result<Vec<V>, Error> {
-        self.under(reader, &Whole)
+        self.under(reader, &EmptyKey)
     }
 
     /// Returns the records whose keys start with `first`, in key order.
@@ -222,7 +223,7 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
         cursor: &mut Vec<u8>,
         limit: usize,
     ) -> Result<Vec<V>, Error> {
-        let all = key::prefix_range(&self.key(&Whole));
+        let all = key::prefix_range(&self.key(&EmptyKey));
         let from = match cursor.as_slice() {
             [] => all.start,
             // The smallest key above a key is that key followed by a zero byte.
@@ -291,7 +292,7 @@ pub fn next_number(batch: &mut Batch, counter: &str) -> Result<u64, Error> {
 
 /// Removes audit records older than `before`.
 pub fn purge_audit(batch: &mut Batch, before: Timestamp) -> Result<(), Error> {
-    let old = AUDIT.key(&Whole)..AUDIT.key(&(before, 0_u64));
+    let old = AUDIT.key(&EmptyKey)..AUDIT.key(&(before, 0_u64));
     batch.delete_used_range(Family::Meta, old)
 }
 
@@ -311,11 +312,11 @@ pub fn purge_refresh_families(
 }
 
 pub(crate) fn format_version(reader: &impl Reader) -> Result<Option<u32>, Error> {
-    FORMAT.get(reader, &Whole)
+    FORMAT.get(reader, &EmptyKey)
 }
 
 pub(crate) fn put_format_version(batch: &mut Batch, version: u32) {
-    FORMAT.put(batch, &Whole, &version);
+    FORMAT.put(batch, &EmptyKey, &version);
 }
 
 pub(crate) fn decode<V: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<V, Error> {
@@ -334,13 +335,13 @@ pub trait MetaKey {
 pub trait PrefixOf<K: ?Sized>: MetaKey {}
 
 /// The empty key. It is a prefix of every key, and the key of a space that has a single record.
-pub struct Whole;
+pub struct EmptyKey;
 
-impl MetaKey for Whole {
+impl MetaKey for EmptyKey {
     fn push_to(&self, _: &mut Vec<u8>) {}
 }
 
-impl<K: ?Sized> PrefixOf<K> for Whole {}
+impl<K: ?Sized> PrefixOf<K> for EmptyKey {}
 
 impl MetaKey for str {
     fn push_to(&self, bytes: &mut Vec<u8>) {
@@ -451,17 +452,17 @@ impl MetaKey for Slice {
     }
 }
 
-impl MetaKey for Place {
+impl MetaKey for StorageLocation {
     fn push_to(&self, bytes: &mut Vec<u8>) {
         (self.storage.as_str(), self.folder.as_str()).push_to(bytes);
     }
 }
 
-impl MetaKey for FileWork {
+impl MetaKey for FileTask {
     fn push_to(&self, bytes: &mut Vec<u8>) {
         match self {
             Self::DroppedTable(table) => (0_u32, table).push_to(bytes),
-            Self::Folder(folder) => (WorkOf(&Slice::of(folder)), &folder.place).push_to(bytes),
+            Self::Folder(folder) => (FileTasksOf(&Slice::of(folder)), &folder.place).push_to(bytes),
             Self::AlteredTable(table) => (1_u32, table).push_to(bytes),
             Self::PurgedUser(user) => (3_u32, user).push_to(bytes),
         }
@@ -469,18 +470,18 @@ impl MetaKey for FileWork {
 }
 
 /// The key prefix of the file tasks for one slice's directories.
-pub struct WorkOf<'a>(pub &'a Slice);
+pub struct FileTasksOf<'a>(pub &'a Slice);
 
-impl MetaKey for WorkOf<'_> {
+impl MetaKey for FileTasksOf<'_> {
     fn push_to(&self, bytes: &mut Vec<u8>) {
         (2_u32, self.0).push_to(bytes);
     }
 }
 
-impl PrefixOf<(FileWork, SeqId)> for WorkOf<'_> {}
+impl PrefixOf<(FileTask, SeqId)> for FileTasksOf<'_> {}
 
 /// A storage id is a prefix of the locations in that storage.
-impl PrefixOf<Place> for &str {}
+impl PrefixOf<StorageLocation> for &str {}
 
 impl<T: MetaKey + ?Sized> MetaKey for &T {
     fn push_to(&self, bytes: &mut Vec<u8>) {

@@ -18,7 +18,7 @@ use kalam_model::{Row, RowKey};
 
 use crate::error::Error;
 use crate::key;
-use crate::layout::{Cell, Layouts, Place, StoredLayout, widen};
+use crate::layout::{ColumnLayout, Layouts, StoredLayout, ValuePosition, widen};
 
 mod columns;
 
@@ -66,11 +66,11 @@ pub fn encode(layouts: &Layouts, row: &Row) -> Result<Vec<u8>, Error> {
             set_bit(&mut bytes[bitmap..], cell.null_bit);
         }
         let written = match cell.place {
-            Place::Fixed { offset, length } => {
+            ValuePosition::Fixed { offset, length } => {
                 let start = fixed + offset;
                 write_fixed(&mut bytes[start..start + length], cell.data_type, value)
             }
-            Place::Var { index } => {
+            ValuePosition::Var { index } => {
                 let written = write_var(&mut bytes, cell.data_type, value);
                 let end = bytes.len() - data;
                 write_end(&mut bytes[ends..data], index, wide, end);
@@ -86,7 +86,7 @@ pub fn encode(layouts: &Layouts, row: &Row) -> Result<Vec<u8>, Error> {
 
 /// Decodes a row of any version into the current columns.
 pub fn decode(layouts: &Layouts, bytes: &[u8]) -> Result<Row, Error> {
-    let stored = Stored::parse(layouts, bytes)?;
+    let stored = StoredRow::parse(layouts, bytes)?;
     let columns = 0..layouts.current().columns.len();
     columns
         .map(|column| stored.value(layouts, column))
@@ -101,7 +101,7 @@ pub(crate) fn decode_partly(
     columns: &[usize],
 ) -> Result<Row, Error> {
     let (stored, width) = (
-        Stored::parse(layouts, bytes)?,
+        StoredRow::parse(layouts, bytes)?,
         layouts.current().columns.len(),
     );
     let mut row = Vec::with_capacity(width);
@@ -119,7 +119,7 @@ pub fn decode_columns(
     bytes: &[u8],
     projection: &[usize],
 ) -> Result<Vec<Value>, Error> {
-    let stored = Stored::parse(layouts, bytes)?;
+    let stored = StoredRow::parse(layouts, bytes)?;
     projection
         .iter()
         .map(|column| stored.value(layouts, *column))
@@ -137,7 +137,7 @@ pub fn key_of(layouts: &Layouts, bytes: &[u8]) -> Result<Option<RowKey>, Error> 
 }
 
 /// A stored row, split into its areas.
-struct Stored<'a> {
+struct StoredRow<'a> {
     layout: &'a StoredLayout,
     bitmap: &'a [u8],
     fixed: &'a [u8],
@@ -146,7 +146,7 @@ struct Stored<'a> {
     wide: bool,
 }
 
-impl<'a> Stored<'a> {
+impl<'a> StoredRow<'a> {
     #[inline]
     fn parse(layouts: &'a Layouts, bytes: &'a [u8]) -> Result<Self, Error> {
         let Some((&VERSION, rest)) = bytes.split_first() else {
@@ -194,16 +194,20 @@ impl<'a> Stored<'a> {
 
     /// Returns the bytes of a value, or `None` if it is NULL.
     #[inline]
-    fn bytes(&self, cell: &Cell) -> Result<Option<&'a [u8]>, Error> {
+    fn bytes(&self, cell: &ColumnLayout) -> Result<Option<&'a [u8]>, Error> {
         if bit(self.bitmap, cell.null_bit) {
             return Ok(None);
         }
         match cell.place {
-            Place::Fixed { offset, length } => Ok(Some(&self.fixed[offset..offset + length])),
-            Place::Var { index } => match self.data.get(self.end(index)..self.end(index + 1)) {
-                Some(value) => Ok(Some(value)),
-                None => Err(corrupt("values overlap")),
-            },
+            ValuePosition::Fixed { offset, length } => {
+                Ok(Some(&self.fixed[offset..offset + length]))
+            }
+            ValuePosition::Var { index } => {
+                match self.data.get(self.end(index)..self.end(index + 1)) {
+                    Some(value) => Ok(Some(value)),
+                    None => Err(corrupt("values overlap")),
+                }
+            }
         }
     }
 
@@ -300,10 +304,10 @@ fn split(bytes: &[u8], at: usize) -> Result<(&[u8], &[u8]), Error> {
 }
 
 /// Returns the number of bytes that the value takes in the variable area.
-fn length_of(cell: &Cell, value: &Value) -> usize {
+fn length_of(cell: &ColumnLayout, value: &Value) -> usize {
     match cell.place {
-        Place::Fixed { .. } => 0,
-        Place::Var { .. } => value.heap_bytes(),
+        ValuePosition::Fixed { .. } => 0,
+        ValuePosition::Var { .. } => value.heap_bytes(),
     }
 }
 

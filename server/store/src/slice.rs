@@ -24,16 +24,18 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use kalam_model::{
-    Permit, Row, RowKey, Segment, SeqId, SeqRange, TableKind, TableOptions, Timestamp,
+    PolicyFilter, Row, RowKey, Segment, SeqId, SeqRange, TableKind, TableOptions, Timestamp,
 };
 
-pub use index_selection::{Finder, LISTED_ROWS_MAX, Listed, Route, Via};
+pub use index_selection::{
+    AccessMethod, CandidateRows, IndexSelector, LISTED_ROWS_MAX, TopNStrategy,
+};
 pub use lookup::Lookup;
-pub(crate) use policy_check::Permitted;
+pub(crate) use policy_check::PolicyCheck;
 pub use row_search::RowSearch;
-pub use scan::{Batches, Rows};
-pub use scan_request::{Bounds, Columns, Filter, FilterError, Wanted};
-pub use top_n::FirstRows;
+pub use scan::{BatchScan, RowScan};
+pub use scan_request::{ColumnBatch, FilterError, PruningBounds, ScanFilter, ScanRequest};
+pub use top_n::TopNScan;
 
 use crate::error::Error;
 use crate::hot::{Direction, KeyRange, KeyScan, Tombstone};
@@ -57,7 +59,7 @@ const PART_ROWS: u64 = 65_536;
 
 /// The number of hot rows fetched in one multi-get. Their blocks stay pinned in memory meanwhile, however large they
 /// are.
-const SEARCHED_AT_ONCE: usize = 64;
+const MULTI_GET_ROWS: usize = 64;
 
 /// The maximum number of candidate rows for a reader with a policy filter, which is 8 MB of sequence numbers. Beyond
 /// that, a table scan costs about the same.
@@ -73,7 +75,7 @@ pub struct SliceReader {
     stream_floor: Option<SeqId>,
     /// The columns to decode when rows are read one by one. `None` means all columns.
     columns: Option<Arc<[usize]>>,
-    permitted: Option<Permitted>,
+    permitted: Option<PolicyCheck>,
 }
 
 impl SliceReader {
@@ -95,17 +97,17 @@ impl SliceReader {
     /// Restricts the reader to the rows that `filter` allows, if there is one. Lookups by sequence number are not
     /// checked, so callers must only pass sequence numbers that this reader returned.
     #[must_use]
-    pub fn within(mut self, permit: Option<Arc<Permit>>) -> Self {
-        self.permitted = permit.map(|permit| Permitted {
-            permit,
+    pub fn with_policy_filter(mut self, filter: Option<Arc<PolicyFilter>>) -> Self {
+        self.permitted = filter.map(|filter| PolicyCheck {
+            filter,
             layouts: Arc::clone(&self.layouts),
         });
         self
     }
 
     #[must_use]
-    pub fn permit(&self) -> Option<&Permit> {
-        self.permitted.as_ref().map(|permitted| &*permitted.permit)
+    pub fn policy_filter(&self) -> Option<&PolicyFilter> {
+        self.permitted.as_ref().map(|permitted| &*permitted.filter)
     }
 
     /// Returns the largest number of candidate rows for which listing them is cheaper than a scan.
@@ -135,14 +137,14 @@ impl SliceReader {
     /// Returns the sequence number of the live row with this key. Keys are always in RocksDB, so no segment is read.
     pub fn seq_of(&self, key: &RowKey) -> Result<Option<SeqId>, Error> {
         match crate::hot::live_seq(&self.snapshot, &self.slice, key)? {
-            Some(_) if !self.admits_key(key)? => Ok(None),
+            Some(_) if !self.allows_key(key)? => Ok(None),
             seq => Ok(seq),
         }
     }
 
     /// Counts the slice's rows if there are at most `rows_max`. Always returns `None` for a STREAM table, which has no
     /// keys to count, and for a reader with a policy filter.
-    pub fn few_rows(&self, rows_max: usize) -> Result<Option<usize>, Error> {
+    pub fn count_rows_up_to(&self, rows_max: usize) -> Result<Option<usize>, Error> {
         if self.permitted.is_some() {
             return Ok(None);
         }
@@ -178,7 +180,7 @@ impl SliceReader {
     /// Returns whether the range has more than `rows` hot rows, without decoding any. Rows of STREAM tables are not
     /// counted.
     pub fn has_more_hot_rows(&self, seqs: SeqRange, rows: usize) -> Result<bool, Error> {
-        let are_more = |hot: &crate::cold::HotRows| hot.rows > rows as u64;
+        let are_more = |hot: &crate::cold::HotRun| hot.rows > rows as u64;
         Ok(
             crate::cold::hot_rows(&self.snapshot, &self.slice, seqs, are_more)?
                 .as_ref()
@@ -195,7 +197,7 @@ impl SliceReader {
             let is_last = page.len() < limit;
             for tombstone in page {
                 after = tombstone.seq;
-                if found.len() < limit && self.admits_key(&tombstone.key)? {
+                if found.len() < limit && self.allows_key(&tombstone.key)? {
                     found.push(tombstone);
                 }
             }
@@ -215,7 +217,7 @@ impl SliceReader {
         bytes_max: usize,
     ) -> Result<Option<Vec<Option<Row>>>, Error> {
         let (mut rows, mut others, mut bytes) = (Vec::with_capacity(seqs.len()), Vec::new(), 0);
-        for seqs in seqs.chunks(SEARCHED_AT_ONCE) {
+        for seqs in seqs.chunks(MULTI_GET_ROWS) {
             for (seq, stored) in
                 seqs.iter()
                     .zip(crate::hot::get_many(&self.snapshot, &self.slice, seqs)?)
@@ -241,19 +243,19 @@ impl SliceReader {
     }
 
     /// Scans a range row by row.
-    pub fn rows(&self, seqs: SeqRange, direction: Direction) -> Result<Rows, Error> {
+    pub fn rows(&self, seqs: SeqRange, direction: Direction) -> Result<RowScan, Error> {
         self.rows_among(None, seqs, direction)
     }
 
     /// Scans a range row by row. Rows that are not in `listed` may be skipped.
     pub fn rows_among(
         &self,
-        listed: Option<&Listed>,
+        listed: Option<&CandidateRows>,
         seqs: SeqRange,
         direction: Direction,
-    ) -> Result<Rows, Error> {
-        Ok(Rows::new(self.batches(
-            self.wanted(),
+    ) -> Result<RowScan, Error> {
+        Ok(RowScan::new(self.batches(
+            self.scan_request(),
             listed,
             seqs,
             direction,
@@ -263,26 +265,26 @@ impl SliceReader {
     /// Scans a range in columnar batches, with the projection and filter of `request`.
     pub fn batches(
         &self,
-        wanted: Arc<Wanted>,
-        listed: Option<&Listed>,
+        request: Arc<ScanRequest>,
+        listed: Option<&CandidateRows>,
         seqs: SeqRange,
         direction: Direction,
-    ) -> Result<Batches, Error> {
-        Batches::new(self, wanted, listed, seqs, direction)
+    ) -> Result<BatchScan, Error> {
+        BatchScan::new(self, request, listed, seqs, direction)
     }
 
     /// Splits `seqs` into ordered ranges that can be scanned in parallel and together cover all its rows. The hot rows
     /// are split into `hot_parts` ranges. Not for STREAM tables.
     pub fn parts(
         &self,
-        wanted: &Wanted,
+        request: &ScanRequest,
         seqs: SeqRange,
         hot_parts: u64,
     ) -> Result<Vec<SeqRange>, Error> {
         let segments = self.segments(seqs)?;
         let mut parts = Vec::new();
         for segment in &segments {
-            let count = if wanted.only_counts() {
+            let count = if request.only_counts() {
                 1
             } else {
                 segment.rows.div_ceil(PART_ROWS)
@@ -301,22 +303,24 @@ impl SliceReader {
         Ok(parts)
     }
 
-    fn admits_key(&self, key: &RowKey) -> Result<bool, Error> {
+    fn allows_key(&self, key: &RowKey) -> Result<bool, Error> {
         let permitted = self.permitted.as_ref();
-        permitted.map_or(Ok(true), |permitted| permitted.admits_key(key))
+        permitted.map_or(Ok(true), |permitted| permitted.allows_key(key))
     }
 
-    fn admits_stored(&self, bytes: &[u8]) -> Result<bool, Error> {
+    fn allows_stored(&self, bytes: &[u8]) -> Result<bool, Error> {
         let permitted = self.permitted.as_ref();
-        permitted.map_or(Ok(true), |permitted| permitted.admits_stored(bytes))
+        permitted.map_or(Ok(true), |permitted| permitted.allows_stored(bytes))
     }
 
     /// Returns the scan request for reading rows: the reader's columns, followed by `_seq`.
-    fn wanted(&self) -> Arc<Wanted> {
+    fn scan_request(&self) -> Arc<ScanRequest> {
         let table = self.layouts.current();
         match &self.columns {
-            Some(columns) => Wanted::of_columns([&columns[..], &[table.columns.len()]].concat()),
-            None => Wanted::everything(table),
+            Some(columns) => {
+                ScanRequest::of_columns([&columns[..], &[table.columns.len()]].concat())
+            }
+            None => ScanRequest::everything(table),
         }
     }
 

@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use kalam_segment::Files;
+use kalam_segment::StorageRegistry;
 use rocksdb::{DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
 
-use crate::db::{Database, Family, Inner, Reader, Visit};
+use crate::db::{Database, Family, Reader, StoreState, Visit};
 use crate::error::Error;
 
 /// The state of the database at one point in time. Cheap to clone. Its files and memory stay pinned until the last
@@ -23,11 +23,11 @@ struct Pinned {
     reading: ReadOptions,
     /// The snapshot borrows from `inner`. It is declared first, so that it is dropped first.
     snapshot: SnapshotWithThreadMode<'static, Database>,
-    inner: Arc<Inner>,
+    inner: Arc<StoreState>,
 }
 
 impl Snapshot {
-    pub(crate) fn new(inner: Arc<Inner>) -> Self {
+    pub(crate) fn new(inner: Arc<StoreState>) -> Self {
         let database = std::ptr::from_ref(&inner.database);
         // SAFETY: the database is inside the `Arc`, so it neither moves nor is freed before `inner` is dropped, and
         // `Pinned` drops the snapshot before `inner`. The reference does not escape.
@@ -43,7 +43,7 @@ impl Snapshot {
         }
     }
 
-    pub(crate) fn files(&self) -> Result<&Files, Error> {
+    pub(crate) fn files(&self) -> Result<&StorageRegistry, Error> {
         self.pinned.inner.files()
     }
 
@@ -177,7 +177,7 @@ impl Cursor {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn snapshots_and_scans_go_to_other_threads() {
+    fn snapshots_and_scans_are_send_and_sync() {
         fn check<T: Send + Sync + 'static>() {}
         check::<super::Snapshot>();
         check::<crate::Store>();

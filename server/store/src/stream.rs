@@ -71,7 +71,7 @@ pub fn take(
 }
 
 /// The key and bytes of a row.
-type Stored = (Vec<u8>, Vec<u8>);
+type KeyAndRow = (Vec<u8>, Vec<u8>);
 
 /// Finds a row with point reads. Scanning for the existing bucket widths would step over every row that the same batch
 /// has removed.
@@ -80,7 +80,7 @@ fn find(
     slice: &Slice,
     ttls: impl IntoIterator<Item = u32>,
     seq: SeqId,
-) -> Result<Option<Stored>, Error> {
+) -> Result<Option<KeyAndRow>, Error> {
     for exponent in ttls.into_iter().map(exponent_of).collect::<BTreeSet<_>>() {
         let key = key::stream_key(slice, bucket_at(exponent, seq), seq);
         if let Some(row) = reader.get(Family::Stream, &key)? {
@@ -175,7 +175,7 @@ fn exponents(reader: &impl Reader, slot: Slot, table: TableNumber) -> Result<Vec
 
 /// A lazy, ordered scan over a slice's rows at or above a sequence number.
 pub struct Scan {
-    lanes: Vec<Lane>,
+    cursors: Vec<BucketCursor>,
     direction: Direction,
     /// The cursor that returned the last row and must advance next.
     last: Option<usize>,
@@ -189,14 +189,14 @@ impl Scan {
         floor: SeqId,
         direction: Direction,
     ) -> Result<Self, Error> {
-        let mut lanes = Vec::new();
+        let mut cursors = Vec::new();
         for exponent in exponents(snapshot, slice.slot(), slice.table())? {
-            let mut lane = Lane::new(snapshot, slice, exponent, floor);
-            lane.start(direction)?;
-            lanes.push(lane);
+            let mut bucket_cursor = BucketCursor::new(snapshot, slice, exponent, floor);
+            bucket_cursor.start(direction)?;
+            cursors.push(bucket_cursor);
         }
         Ok(Self {
-            lanes,
+            cursors,
             direction,
             last: None,
         })
@@ -206,13 +206,13 @@ impl Scan {
     #[allow(clippy::should_implement_trait)] // the result borrows from the scan
     pub fn next(&mut self) -> Result<Option<(SeqId, &[u8])>, Error> {
         if let Some(last) = self.last.take() {
-            self.lanes[last].step(self.direction)?;
+            self.cursors[last].step(self.direction)?;
         }
         let waiting = self
-            .lanes
+            .cursors
             .iter()
             .enumerate()
-            .filter_map(|(i, lane)| Some((lane.seq?, i)));
+            .filter_map(|(i, bucket_cursor)| Some((bucket_cursor.seq?, i)));
         let first = match self.direction {
             Direction::Forward => waiting.min(),
             Direction::Reverse => waiting.max(),
@@ -221,12 +221,15 @@ impl Scan {
             return Ok(None);
         };
         self.last = Some(index);
-        Ok(self.lanes[index].cursor.item()?.map(|(_, row)| (seq, row)))
+        Ok(self.cursors[index]
+            .cursor
+            .item()?
+            .map(|(_, row)| (seq, row)))
     }
 }
 
 /// A cursor over a slice's rows in buckets of one width.
-struct Lane {
+struct BucketCursor {
     cursor: Cursor,
     slice: Slice,
     floor: SeqId,
@@ -235,7 +238,7 @@ struct Lane {
     seq: Option<SeqId>,
 }
 
-impl Lane {
+impl BucketCursor {
     fn new(snapshot: &Snapshot, slice: &Slice, exponent: u8, floor: SeqId) -> Self {
         let (slot, table) = (slice.slot(), slice.table());
         let from = key::bucket_prefix(slot, table, bucket_at(exponent, floor));

@@ -16,13 +16,13 @@ pub(crate) const FILE_NAME: &str = "SYNCED";
 const VERSION: u8 = 1;
 
 /// The open `SYNCED` file of a writable database.
-pub(crate) struct SyncedMark {
+pub(crate) struct SyncMarker {
     file: File,
     /// The number in the file. It never decreases.
     sequence: Mutex<u64>,
 }
 
-impl SyncedMark {
+impl SyncMarker {
     /// Reads the number that the previous run recorded. Returns 0 if there is no file or it did not reach the disk.
     pub fn read(dir: &Path) -> io::Result<u64> {
         match std::fs::read(dir.join(FILE_NAME)) {
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn i11_version_1_is_read_and_a_torn_file_says_nothing() {
+    fn i11_version_1_is_read_and_a_torn_file_is_ignored() {
         let fixture = include_bytes!("../fixtures/v1/SYNCED");
         assert_eq!(decode(fixture), Some(4711));
         assert_eq!(decode(&fixture[..12]), None);

@@ -177,7 +177,7 @@ pub(crate) fn values(types: &[DataType]) -> BoxedStrategy<Vec<Value>> {
 }
 
 /// Generates a value of the type, or NULL.
-pub(crate) fn cell(data_type: DataType) -> BoxedStrategy<Value> {
+pub(crate) fn nullable_value(data_type: DataType) -> BoxedStrategy<Value> {
     prop_oneof![1 => Just(Value::Null), 4 => value(data_type)].boxed()
 }
 

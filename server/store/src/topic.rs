@@ -22,17 +22,17 @@ use crate::meta::{self, MetaKey, PrefixOf, Space};
 pub const TOPICS: Space<TableId, TopicDef> = Space::new(30, "topic");
 /// Each data group's copies of topic definitions.
 pub const COPIES: Space<(GroupId, TopicNumber), TopicDef> = Space::new(31, "topic copy");
-const EXTENTS: Space<Partition, Extent> = Space::new(32, "partition extent");
+const EXTENTS: Space<Partition, PartitionExtent> = Space::new(32, "partition extent");
 const MESSAGES: Space<(Partition, u64), Message> = Space::new(33, "message");
 /// The offsets of each user's messages, used to purge an account.
-const OF_USERS: Space<(TopicNumber, UserId, u64), u64> = Space::new(34, "user message offset");
+const USER_OFFSETS: Space<(TopicNumber, UserId, u64), u64> = Space::new(34, "user message offset");
 
 /// The entry in [`meta::COUNTERS`] for the next topic number.
 pub const TOPIC_COUNTER: &str = "topic";
 
 /// The range of offsets in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Extent {
+pub struct PartitionExtent {
     /// The first retained offset. Messages below it have expired or were cleared.
     pub first: u64,
     /// The offset of the next message.
@@ -43,7 +43,7 @@ pub struct Extent {
 
 /// The fields of a [`Message`] that identify its user and age. Decoding only these skips the payload.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Head {
+pub struct MessageHeader {
     pub offset: u64,
     pub at: Timestamp,
     pub user: UserId,
@@ -52,7 +52,7 @@ pub struct Head {
     pub is_shared: Option<bool>,
 }
 
-pub fn extent(reader: &impl Reader, partition: Partition) -> Result<Extent, Error> {
+pub fn extent(reader: &impl Reader, partition: Partition) -> Result<PartitionExtent, Error> {
     Ok(EXTENTS.get(reader, &partition)?.unwrap_or_default())
 }
 
@@ -62,7 +62,7 @@ pub fn append(batch: &mut Batch, partition: Partition, mut message: Message) -> 
     let offset = extent.end;
     message.offset = offset;
     MESSAGES.put(batch, &(partition, offset), &message);
-    OF_USERS.put(batch, &(partition.topic, message.user, offset), &offset);
+    USER_OFFSETS.put(batch, &(partition.topic, message.user, offset), &offset);
     extent.end += 1;
     extent.messages += 1;
     EXTENTS.put(batch, &partition, &extent);
@@ -79,12 +79,12 @@ pub fn message(
 
 /// Returns up to `limit` message headers starting at offset `from`, and fewer if the messages are large. The result is
 /// empty only at the end of the partition.
-pub fn heads(
+pub fn headers(
     reader: &impl Reader,
     partition: Partition,
     from: u64,
     limit: usize,
-) -> Result<Vec<Head>, Error> {
+) -> Result<Vec<MessageHeader>, Error> {
     page(reader, partition, from, limit)
 }
 
@@ -121,9 +121,9 @@ fn page<T: DeserializeOwned>(
 }
 
 /// Returns the header of a partition's oldest message.
-pub fn oldest(reader: &impl Reader, partition: Partition) -> Result<Option<Head>, Error> {
+pub fn oldest(reader: &impl Reader, partition: Partition) -> Result<Option<MessageHeader>, Error> {
     let first = extent(reader, partition)?.first;
-    Ok(heads(reader, partition, first, 1)?.pop())
+    Ok(headers(reader, partition, first, 1)?.pop())
 }
 
 /// Removes up to one page of the oldest messages, stopping at the first that is not older than `before`. Returns the
@@ -135,16 +135,21 @@ pub fn expire(
     limit: usize,
 ) -> Result<usize, Error> {
     let mut extent = extent(batch, partition)?;
-    let mut expired = heads(batch, partition, extent.first, limit)?;
-    expired.truncate(expired.iter().take_while(|head| head.at < before).count());
+    let mut expired = headers(batch, partition, extent.first, limit)?;
+    expired.truncate(
+        expired
+            .iter()
+            .take_while(|header| header.at < before)
+            .count(),
+    );
     let Some(last) = expired.last() else {
         return Ok(0);
     };
     let (first, count) = (last.offset + 1, expired.len());
-    progress::pass(batch, partition, first)?;
-    for head in expired {
-        MESSAGES.delete(batch, &(partition, head.offset));
-        OF_USERS.delete(batch, &(partition.topic, head.user, head.offset));
+    progress::advance_all(batch, partition, first)?;
+    for header in expired {
+        MESSAGES.delete(batch, &(partition, header.offset));
+        USER_OFFSETS.delete(batch, &(partition.topic, header.user, header.offset));
     }
     extent.first = first;
     extent.messages -= count as u64;
@@ -156,8 +161,8 @@ pub fn expire(
 pub fn clear(batch: &mut Batch, topic: &TopicDef) -> Result<(), Error> {
     for partition in topic.all_partitions() {
         let end = extent(batch, partition)?.end;
-        progress::pass(batch, partition, end)?;
-        let empty = Extent {
+        progress::advance_all(batch, partition, end)?;
+        let empty = PartitionExtent {
             first: end,
             end,
             messages: 0,
@@ -165,32 +170,32 @@ pub fn clear(batch: &mut Batch, topic: &TopicDef) -> Result<(), Error> {
         EXTENTS.put(batch, &partition, &empty);
     }
     clear_under(batch, MESSAGES.key(&topic.number))?;
-    clear_under(batch, OF_USERS.key(&topic.number))
+    clear_under(batch, USER_OFFSETS.key(&topic.number))
 }
 
 /// Removes all of the data group's records for a topic, except its definition.
-pub fn forget(batch: &mut Batch, topic: TopicNumber) -> Result<(), Error> {
+pub fn delete_topic(batch: &mut Batch, topic: TopicNumber) -> Result<(), Error> {
     clear_under(batch, EXTENTS.key(&topic))?;
     clear_under(batch, MESSAGES.key(&topic))?;
-    clear_under(batch, OF_USERS.key(&topic))?;
-    progress::forget_all(batch, topic)
+    clear_under(batch, USER_OFFSETS.key(&topic))?;
+    progress::delete_all(batch, topic)
 }
 
 /// Removes the messages of one user.
 pub fn purge_user(batch: &mut Batch, topic: &TopicDef, user: &UserId) -> Result<(), Error> {
-    let offsets = OF_USERS.under(batch, &(topic.number, user))?;
+    let offsets = USER_OFFSETS.under(batch, &(topic.number, user))?;
     if offsets.is_empty() {
         return Ok(());
     }
     let partition = topic.partition_of(user);
-    progress::excuse(batch, partition, &offsets)?;
+    progress::acknowledge_for_all(batch, partition, &offsets)?;
     for offset in &offsets {
         MESSAGES.delete(batch, &(partition, *offset));
     }
     let mut extent = extent(batch, partition)?;
     extent.messages -= offsets.len() as u64;
     EXTENTS.put(batch, &partition, &extent);
-    clear_under(batch, OF_USERS.key(&(topic.number, user)))
+    clear_under(batch, USER_OFFSETS.key(&(topic.number, user)))
 }
 
 fn clear_under(batch: &mut Batch, prefix: Vec<u8>) -> Result<(), Error> {

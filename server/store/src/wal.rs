@@ -26,16 +26,16 @@ const LOG_DATA: u8 = 3;
 const MASK: u32 = 0xa282_ead8;
 
 /// The result of inspecting a database's logs.
-pub(crate) struct Findings {
+pub(crate) struct LogInspection {
     /// The first corruption, if any.
-    pub damage: Option<Damage>,
+    pub damage: Option<LogCorruption>,
     /// The last sequence number of the last complete commit, or 0 if there is none.
     pub last_sequence: u64,
 }
 
 /// The location of an invalid record that is followed by valid commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Damage {
+pub(crate) struct LogCorruption {
     pub path: PathBuf,
     pub offset: u64,
     /// True if a later fsync completed, which proves that the record was once intact on disk.
@@ -71,7 +71,7 @@ fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 }
 
 /// Inspects the logs in `dir`. It reads all of them, which is no more than a replay reads.
-pub(crate) fn inspect(dir: &Path) -> io::Result<Findings> {
+pub(crate) fn inspect(dir: &Path) -> io::Result<LogInspection> {
     let logs = logs(dir)?;
     let mut reader = LogReader::default();
     for (log, (_, path)) in logs.iter().enumerate() {
@@ -82,13 +82,13 @@ pub(crate) fn inspect(dir: &Path) -> io::Result<Findings> {
             Err(error) => return Err(error),
         }
     }
-    let damage = reader.missing.map(|place| Damage {
-        path: logs[place.log].1.clone(),
-        offset: place.offset,
+    let damage = reader.missing.map(|position| LogCorruption {
+        path: logs[position.log].1.clone(),
+        offset: position.offset,
         was_synced: reader.was_synced,
     });
     let last_sequence = reader.next.unwrap_or(0).saturating_sub(1);
-    Ok(Findings {
+    Ok(LogInspection {
         damage,
         last_sequence,
     })
@@ -96,7 +96,7 @@ pub(crate) fn inspect(dir: &Path) -> io::Result<Findings> {
 
 /// The start of a record: the index of its log, and its byte offset.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct RecordPosition {
     log: usize,
     offset: u64,
 }
@@ -108,11 +108,11 @@ struct LogReader {
     /// the next log continues with it.
     next: Option<u64>,
     /// The first invalid record since the last complete commit. It may turn out to be the end of the log.
-    broken: Option<Place>,
+    broken: Option<RecordPosition>,
     /// A commit whose last record is still to come, with the part of its header read so far.
-    open: Option<(Place, Vec<u8>)>,
+    open: Option<(RecordPosition, Vec<u8>)>,
     /// The first invalid record that is followed by commits.
-    missing: Option<Place>,
+    missing: Option<RecordPosition>,
     /// True if the last commit comes after `missing` and was meant to be synced. The machine may have crashed during
     /// that fsync.
     syncing: bool,
@@ -135,7 +135,7 @@ impl LogReader {
             Read::by_ref(&mut file)
                 .take(BLOCK_BYTES as u64)
                 .read_to_end(&mut block)?;
-            self.read_block(&block, Place { log, offset: start });
+            self.read_block(&block, RecordPosition { log, offset: start });
             // Stop at a partial block. Anything that a running server appends meanwhile would not start at a block
             // boundary.
             if block.len() < BLOCK_BYTES {
@@ -145,23 +145,23 @@ impl LogReader {
         }
     }
 
-    fn read_block(&mut self, block: &[u8], start: Place) {
+    fn read_block(&mut self, block: &[u8], start: RecordPosition) {
         let mut at = 0;
         while block.len() - at >= HEADER_BYTES {
-            let place = Place {
+            let position = RecordPosition {
                 offset: start.offset + at as u64,
                 ..start
             };
             let (length, record) = record(&block[at..]);
             at += length;
             let Some(record) = record else {
-                self.broken.get_or_insert(place);
+                self.broken.get_or_insert(position);
                 self.open = None;
                 continue;
             };
-            if let Some(header) = self.header_of_commit(&record, place) {
+            if let Some(header) = self.header_of_commit(&record, position) {
                 self.was_synced |= self.syncing;
-                let broken = self.missing_before(&header, place);
+                let broken = self.missing_before(&header, position);
                 self.missing = self.missing.or(broken);
                 self.syncing = self.missing.is_some() && header.last() == Some(&LOG_DATA);
             }
@@ -169,7 +169,11 @@ impl LogReader {
     }
 
     /// Returns the commit's header if this record completes a commit.
-    fn header_of_commit(&mut self, record: &Record<'_>, place: Place) -> Option<Vec<u8>> {
+    fn header_of_commit(
+        &mut self,
+        record: &Record<'_>,
+        position: RecordPosition,
+    ) -> Option<Vec<u8>> {
         const WHOLE: u8 = 1;
         const FIRST: u8 = 2;
         const MIDDLE: u8 = 3;
@@ -180,7 +184,7 @@ impl LogReader {
                 if let Some((begun, _)) = self.open.take() {
                     self.broken.get_or_insert(begun);
                 }
-                self.open = Some((place, part(COMMIT_HEADER_BYTES)));
+                self.open = Some((position, part(COMMIT_HEADER_BYTES)));
             }
             MIDDLE | LAST => {
                 // If the first fragment is missing, it has already been recorded as invalid.
@@ -197,7 +201,11 @@ impl LogReader {
     }
 
     /// Returns the invalid record if this commit does not continue where the last complete one ended.
-    fn missing_before(&mut self, header: &[u8], place: Place) -> Option<Place> {
+    fn missing_before(
+        &mut self,
+        header: &[u8],
+        position: RecordPosition,
+    ) -> Option<RecordPosition> {
         let (sequence, rest) = header.split_first_chunk()?;
         let (count, _) = rest.split_first_chunk()?;
         let (sequence, count) = (u64::from_le_bytes(*sequence), u32::from_le_bytes(*count));
@@ -206,7 +214,7 @@ impl LogReader {
         let is_missing = match expected {
             Some(expected) => sequence > expected,
             // No earlier commit is known. An invalid record in the same log must still have been a commit.
-            None => broken.log == place.log,
+            None => broken.log == position.log,
         };
         is_missing.then_some(broken)
     }

@@ -17,8 +17,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, ROOT_PASSWORD, TestNode, USER_PASSWORD};
-use crate::ws::client::{Client, Ending};
+use crate::harness::{ROOT_PASSWORD, TestNode, TestResponse, USER_PASSWORD};
+use crate::ws::client::{Client, CloseStatus};
 
 /// A known signing secret, for tests that forge tokens.
 const JWT_SECRET: &str = "a-secret-of-the-tests-with-enough-bytes";
@@ -26,9 +26,9 @@ const JWT_SECRET: &str = "a-secret-of-the-tests-with-enough-bytes";
 const INVALID: &str = "INVALID_CREDENTIALS";
 
 /// The close code of a socket whose credentials expired or were revoked.
-const ENDED: Ending = Ending(Some(4401));
+const ENDED: CloseStatus = CloseStatus(Some(4401));
 
-async fn log_in(node: &TestNode, user: &str) -> Answer {
+async fn log_in(node: &TestNode, user: &str) -> TestResponse {
     let password = if user == "root" {
         ROOT_PASSWORD
     } else {
@@ -37,16 +37,16 @@ async fn log_in(node: &TestNode, user: &str) -> Answer {
     log_in_with(node, user, password).await
 }
 
-async fn log_in_with(node: &TestNode, user: &str, password: &str) -> Answer {
-    Answer::of(
+async fn log_in_with(node: &TestNode, user: &str, password: &str) -> TestResponse {
+    TestResponse::of(
         node.post("/v1/api/auth/login")
             .json(&json!({"user": user, "password": password})),
     )
     .await
 }
 
-fn field(answer: &Answer, name: &str) -> String {
-    let body = answer.json();
+fn field(response: &TestResponse, name: &str) -> String {
+    let body = response.json();
     body[name]
         .as_str()
         .unwrap_or_else(|| panic!("no {name}: {body}"))
@@ -58,27 +58,27 @@ async fn session(node: &TestNode, user: &str) -> (String, String) {
     tokens(&log_in(node, user).await)
 }
 
-fn tokens(answer: &Answer) -> (String, String) {
+fn tokens(response: &TestResponse) -> (String, String) {
     (
-        field(answer, "access_token"),
-        field(answer, "refresh_token"),
+        field(response, "access_token"),
+        field(response, "refresh_token"),
     )
 }
 
-async fn refresh(node: &TestNode, token: &str) -> Answer {
-    Answer::of(node.post("/v1/api/auth/refresh").bearer_auth(token)).await
+async fn refresh(node: &TestNode, token: &str) -> TestResponse {
+    TestResponse::of(node.post("/v1/api/auth/refresh").bearer_auth(token)).await
 }
 
-async fn me(node: &TestNode, token: &str) -> Answer {
-    Answer::of(node.get("/v1/api/auth/me").bearer_auth(token)).await
+async fn me(node: &TestNode, token: &str) -> TestResponse {
+    TestResponse::of(node.get("/v1/api/auth/me").bearer_auth(token)).await
 }
 
-async fn log_out(node: &TestNode, token: &str) -> Answer {
-    Answer::of(node.post("/v1/api/auth/logout").bearer_auth(token)).await
+async fn log_out(node: &TestNode, token: &str) -> TestResponse {
+    TestResponse::of(node.post("/v1/api/auth/logout").bearer_auth(token)).await
 }
 
-async fn sql_with(node: &TestNode, token: &str) -> Answer {
-    Answer::of(
+async fn sql_with(node: &TestNode, token: &str) -> TestResponse {
+    TestResponse::of(
         node.post("/v1/api/sql")
             .bearer_auth(token)
             .json(&json!({"sql": "SELECT CURRENT_USER()"})),
@@ -87,10 +87,10 @@ async fn sql_with(node: &TestNode, token: &str) -> Answer {
 }
 
 /// Returns the user that a token authenticates, or the error code with which it is rejected.
-async fn who(node: &TestNode, token: &str) -> String {
-    let answer = sql_with(node, token).await;
-    let user = answer.json()["results"][0]["rows"][0][0].clone();
-    user.as_str().map_or_else(|| answer.code(), str::to_owned)
+async fn user_or_error_code(node: &TestNode, token: &str) -> String {
+    let response = sql_with(node, token).await;
+    let user = response.json()["results"][0]["rows"][0][0].clone();
+    user.as_str().map_or_else(|| response.code(), str::to_owned)
 }
 
 /// Opens a socket that negotiates no features, so the expiry of its token does not close it.
@@ -120,25 +120,25 @@ async fn until(holds: impl AsyncFn() -> bool) {
 }
 
 /// Asserts that every route rejects the token.
-async fn assert_void(node: &TestNode, token: &str) {
-    for answer in [
+async fn assert_revoked(node: &TestNode, token: &str) {
+    for response in [
         me(node, token).await,
         refresh(node, token).await,
         log_out(node, token).await,
     ] {
         assert_eq!(
-            (answer.status, &answer.json()["error"]),
+            (response.status, &response.json()["error"]),
             (401, &json!("unauthorized")),
             "{}",
-            answer.text()
+            response.text()
         );
     }
-    let answer = sql_with(node, token).await;
+    let response = sql_with(node, token).await;
     assert_eq!(
-        answer.refusal(),
+        response.status_and_code(),
         (401, "INVALID_CREDENTIALS".to_owned()),
         "{}",
-        answer.text()
+        response.text()
     );
 }
 

@@ -29,8 +29,8 @@ fn insert(first: u32, last: u32) -> String {
     format!("INSERT INTO t (id, n) SELECT value, 1 FROM generate_series({first}, {last})")
 }
 
-fn last_rows(answer: &Value) -> Value {
-    answer["results"].as_array().unwrap().last().unwrap()["rows"].clone()
+fn last_rows(response: &Value) -> Value {
+    response["results"].as_array().unwrap().last().unwrap()["rows"].clone()
 }
 
 /// Runs statements as root and returns the rows of the last one.
@@ -39,10 +39,10 @@ async fn run(node: &TestNode, statements: &[&str]) -> Value {
 }
 
 /// Runs a statement that must fail with `code`, and returns the error message.
-async fn refusal(node: &TestNode, sql: &str, code: &str) -> String {
-    let answer = node.sql("root", sql).await;
-    assert_eq!(answer["error"]["code"], code, "{sql}: {answer}");
-    answer["error"]["message"].as_str().unwrap().to_owned()
+async fn error_message(node: &TestNode, sql: &str, code: &str) -> String {
+    let response = node.sql("root", sql).await;
+    assert_eq!(response["error"]["code"], code, "{sql}: {response}");
+    response["error"]["message"].as_str().unwrap().to_owned()
 }
 
 /// Waits until a statement succeeds with these rows.
@@ -53,17 +53,17 @@ async fn until(node: &TestNode, sql: &str, rows: Value) {
 }
 
 /// Returns the segments in a directory, oldest first, and checks that they match its manifest.
-fn segments_in(folder: &Path) -> Vec<PathBuf> {
+fn segments_in(dir: &Path) -> Vec<PathBuf> {
     let manifest: Value =
-        serde_json::from_slice(&fs::read(folder.join("manifest.json")).unwrap()).unwrap();
+        serde_json::from_slice(&fs::read(dir.join("manifest.json")).unwrap()).unwrap();
     let listed = manifest["files"]
         .as_array()
         .unwrap()
         .iter()
-        .map(|listed| folder.join(listed["file"].as_str().unwrap()));
+        .map(|listed| dir.join(listed["file"].as_str().unwrap()));
     let listed: Vec<_> = listed.collect();
     assert!(listed.iter().all(|file| file.exists()));
-    assert_eq!(fs::read_dir(folder).unwrap().count(), listed.len() + 1);
+    assert_eq!(fs::read_dir(dir).unwrap().count(), listed.len() + 1);
     listed
 }
 
@@ -80,7 +80,7 @@ fn replace_by_copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_policy_moves_all_but_the_newest_tenth_and_dead_rows_leave() {
+async fn a_flush_policy_keeps_the_newest_tenth_hot_and_dead_rows_are_compacted() {
     let node = TestNode::start().await;
     run(&node, &[TABLE, &insert(1, 100)]).await;
     node.create_user("idle", "user").await;
@@ -106,7 +106,7 @@ async fn a_policy_moves_all_but_the_newest_tenth_and_dead_rows_leave() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_interval_empties_a_shared_table_also_after_a_restart() {
+async fn an_interval_policy_flushes_a_shared_table_even_after_a_restart() {
     let node = TestNode::start().await;
     run(
         &node,
@@ -165,7 +165,7 @@ async fn files_follow_the_storage_of_their_user() {
         &local.join("inside"),
         &node.data().join("db/inside"),
     ] {
-        refusal(&node, &create(taken), "INVALID_INPUT").await;
+        error_message(&node, &create(taken), "INVALID_INPUT").await;
     }
     let table = format!("{TABLE} WITH (USE_USER_STORAGE=true)");
     run(
@@ -183,7 +183,7 @@ async fn files_follow_the_storage_of_their_user() {
 
     run(&node, &["ALTER USER root SET STORAGE local"]).await;
     assert!(
-        refusal(&node, "DROP STORAGE disk", "INVALID_INPUT")
+        error_message(&node, "DROP STORAGE disk", "INVALID_INPUT")
             .await
             .contains("STORAGE COMPACT")
     );
@@ -201,7 +201,7 @@ async fn files_follow_the_storage_of_their_user() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i10_a_long_update_gets_through_while_its_rows_go_cold() {
+async fn i10_a_long_update_succeeds_while_its_rows_are_flushed() {
     let node = TestNode::start().await;
     run(&node, &[TABLE, &insert(1, 3_000)]).await;
     let flushing = async {
@@ -223,9 +223,9 @@ async fn i10_a_long_update_gets_through_while_its_rows_go_cold() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_file_goes_beneath_an_unmounted_disk_or_over_those_of_another_database() {
-    let folder = tempfile::tempdir().unwrap();
-    let (disk, away) = (folder.path().join("disk"), folder.path().join("away"));
+async fn no_file_is_written_to_an_unmounted_disk_or_over_another_database() {
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, away) = (dir.path().join("disk"), dir.path().join("away"));
     let create = format!(
         "CREATE STORAGE disk TYPE 'filesystem' PATH '{}'; {TABLE} WITH (STORAGE_ID='disk')",
         disk.display()
@@ -235,7 +235,7 @@ async fn no_file_goes_beneath_an_unmounted_disk_or_over_those_of_another_databas
     let theirs = segments_in(&disk.join("user/root/default.t"));
     fs::rename(&disk, &away).unwrap();
     assert!(
-        refusal(&node, FLUSH, "STORAGE_UNAVAILABLE")
+        error_message(&node, FLUSH, "STORAGE_UNAVAILABLE")
             .await
             .contains("not mounted")
     );
@@ -262,7 +262,7 @@ async fn no_file_goes_beneath_an_unmounted_disk_or_over_those_of_another_databas
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_flush_no_folder_holds_a_dropped_table() {
+async fn a_flush_removes_the_files_of_a_dropped_table() {
     let node = TestNode::start_with(&[("KALAMDB_STORAGE_KEEP_REPLACED_HOURS", "0")]).await;
     let export = node.data().join("storage/user/root");
     for rows in 1..=3 {
@@ -282,7 +282,7 @@ async fn after_a_flush_no_folder_holds_a_dropped_table() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_file_is_named_stops_nothing_else_and_can_be_given_up() {
+async fn a_damaged_file_is_reported_isolated_and_can_be_discarded() {
     let node = TestNode::start().await;
     run(
         &node,
@@ -298,7 +298,7 @@ async fn a_damaged_file_is_named_stops_nothing_else_and_can_be_given_up() {
     fs::write(&files[0], bytes).unwrap();
 
     assert!(
-        refusal(&node, TOTALS, "DATA_CORRUPT")
+        error_message(&node, TOTALS, "DATA_CORRUPT")
             .await
             .contains(damaged)
     );
@@ -311,7 +311,7 @@ async fn a_damaged_file_is_named_stops_nothing_else_and_can_be_given_up() {
         (&findings[2][2], &findings[3]),
         (&json!(damaged), &Value::Null)
     );
-    refusal(
+    error_message(
         &node,
         &format!("STORAGE DISCARD local FILE '{sound}'"),
         "INVALID_INPUT",
@@ -319,7 +319,7 @@ async fn a_damaged_file_is_named_stops_nothing_else_and_can_be_given_up() {
     .await;
 
     run(&node, &[&insert(13, 40)]).await;
-    refusal(&node, FLUSH, "DATA_CORRUPT").await;
+    error_message(&node, FLUSH, "DATA_CORRUPT").await;
     assert_eq!(run(&node, &[TIERS]).await, json!([[0, 40, 0]]));
     assert_eq!(
         run(
@@ -371,7 +371,7 @@ async fn an_older_backup_of_the_database_finds_its_files() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_folders_alone_give_back_what_was_flushed() {
+async fn flushed_rows_are_recovered_from_the_segments_alone() {
     let mut server = ServerProcess::start(&[]).await;
     let hers = format!(
         "CREATE USER 'Ann' WITH PASSWORD 'correct horse'; EXECUTE AS USER 'Ann' ({})",
@@ -403,7 +403,7 @@ async fn the_folders_alone_give_back_what_was_flushed() {
     }
     server.kill();
     fs::rename(server.data().join("db"), server.data().join("lost")).unwrap();
-    assert!(server.refused_start().contains("--recover"));
+    assert!(server.failed_start().contains("--recover"));
 
     let server = server.start_again_with(&["--recover"]).await;
     for (sql, rows) in [
@@ -434,8 +434,8 @@ async fn the_folders_alone_give_back_what_was_flushed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovery_does_not_choose_between_two_tables_of_one_name() {
     let node = TestNode::start().await;
-    let folder = tempfile::tempdir().unwrap();
-    let (database, local) = (folder.path().join("db"), folder.path().join("storage"));
+    let dir = tempfile::tempdir().unwrap();
+    let (database, local) = (dir.path().join("db"), dir.path().join("storage"));
     fs::create_dir(&local).unwrap();
     for (name, rows) in [("older", 5), ("newer", 2)] {
         run(
@@ -448,10 +448,10 @@ async fn recovery_does_not_choose_between_two_tables_of_one_name() {
     node.stop().await;
 
     let rebuild = || recover::rebuild(&database, &local, "root", Timestamp::now());
-    let refused = rebuild().unwrap_err().to_string();
+    let rejected = rebuild().unwrap_err().to_string();
     assert!(
-        refused.contains("older/") && refused.contains("newer/"),
-        "{refused}"
+        rejected.contains("older/") && rejected.contains("newer/"),
+        "{rejected}"
     );
     fs::remove_dir_all(local.join("newer")).unwrap();
     assert_eq!(rebuild().unwrap().rows, 5);

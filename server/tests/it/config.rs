@@ -9,24 +9,24 @@ use std::process::{Child, Command, Output, Stdio};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::harness::{Answer, ROOT_PASSWORD, ServerProcess, TestNode, client};
+use crate::harness::{ROOT_PASSWORD, ServerProcess, TestNode, TestResponse, client};
 
-fn program(folder: &Path) -> Command {
-    let mut command = crate::harness::program(folder);
+fn program(dir: &Path) -> Command {
+    let mut command = crate::harness::program(dir);
     command
-        .current_dir(folder)
+        .current_dir(dir)
         .env("KALAMDB_ROOT_PASSWORD", ROOT_PASSWORD)
         .stdin(Stdio::null());
     command
 }
 
-fn folder() -> TempDir {
+fn temp_dir() -> TempDir {
     tempfile::tempdir().unwrap()
 }
 
 /// Runs the binary until it exits.
-fn run(folder: &Path, arguments: &[&str]) -> Output {
-    program(folder).args(arguments).output().unwrap()
+fn run(dir: &Path, arguments: &[&str]) -> Output {
+    program(dir).args(arguments).output().unwrap()
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -49,32 +49,29 @@ fn check_failure(output: &Output, reasons: &[&str]) {
 }
 
 #[test]
-fn a_port_that_is_taken_is_named_and_no_data_is_touched() {
-    let folder = folder();
+fn a_port_in_use_is_reported_and_no_data_is_touched() {
+    let dir = temp_dir();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
-    let output = run(folder.path(), &["--port", &port, "--data-dir", "data"]);
+    let output = run(dir.path(), &["--port", &port, "--data-dir", "data"]);
     check_failure(&output, &["cannot listen on", &format!("127.0.0.1:{port}")]);
-    assert!(!folder.path().join("data").exists());
+    assert!(!dir.path().join("data").exists());
 }
 
 #[test]
-fn an_address_of_no_use_is_named() {
-    let folder = folder();
-    let output = run(folder.path(), &["--host", "192.0.2.1", "--port", "0"]);
+fn an_unusable_address_is_reported() {
+    let dir = temp_dir();
+    let output = run(dir.path(), &["--host", "192.0.2.1", "--port", "0"]);
     check_failure(&output, &["cannot listen on 192.0.2.1:0"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_folder_in_use_is_named_and_left_alone() {
+async fn a_data_directory_in_use_is_reported_and_left_untouched() {
     let node = TestNode::start().await;
     let data = node.data().to_str().unwrap().to_owned();
     let output = tokio::task::spawn_blocking(move || {
-        let folder = folder();
-        (
-            run(folder.path(), &["--port", "0", "--data-dir", &data]),
-            data,
-        )
+        let dir = temp_dir();
+        (run(dir.path(), &["--port", "0", "--data-dir", &data]), data)
     });
     let (output, data) = output.await.unwrap();
     check_failure(&output, &["in use", &data]);
@@ -83,18 +80,18 @@ async fn a_data_folder_in_use_is_named_and_left_alone() {
 }
 
 #[test]
-fn a_data_folder_that_cannot_be_made_is_named() {
-    let folder = folder();
-    std::fs::write(folder.path().join("file"), "").unwrap();
-    let output = run(folder.path(), &["--port", "0", "--data-dir", "file/data"]);
+fn a_data_directory_that_cannot_be_created_is_reported() {
+    let dir = temp_dir();
+    std::fs::write(dir.path().join("file"), "").unwrap();
+    let output = run(dir.path(), &["--port", "0", "--data-dir", "file/data"]);
     check_failure(&output, &["cannot use the data directory file/data"]);
 }
 
 #[test]
-fn an_unreadable_configuration_is_named() {
-    let folder = folder();
+fn an_unreadable_configuration_is_reported() {
+    let dir = temp_dir();
     let write =
-        |name: &str, content: &[u8]| std::fs::write(folder.path().join(name), content).unwrap();
+        |name: &str, content: &[u8]| std::fs::write(dir.path().join(name), content).unwrap();
     write("binary.toml", &[0xff, 0xfe]);
     write("broken.toml", b"[server]\nport = \n");
     write("unknown.toml", b"[server]\nprot = 1\n");
@@ -115,29 +112,29 @@ fn an_unreadable_configuration_is_named() {
         ("value.toml", &["node.number", "must be below 1024"]),
     ] {
         for also in [&[][..], &["--check-config"], &["--print-config"]] {
-            let output = run(folder.path(), &[&["--config", file], also].concat());
+            let output = run(dir.path(), &[&["--config", file], also].concat());
             check_failure(&output, reasons);
         }
     }
-    assert!(!folder.path().join("data").exists());
+    assert!(!dir.path().join("data").exists());
 }
 
 #[test]
-fn a_wrong_variable_is_named() {
-    let folder = folder();
+fn an_invalid_environment_variable_is_reported() {
+    let dir = temp_dir();
     for (name, value) in [
         ("KALAMDB_SERVER_PORT", "70000"),
         ("KALAMDB_DURABILITY", "sometimes"),
         ("KALAMDB_LOG_LEVEL", "loud"),
     ] {
-        let output = program(folder.path())
+        let output = program(dir.path())
             .env(name, value)
             .arg("--check-config")
             .output()
             .unwrap();
         check_failure(&output, &[name, value]);
     }
-    let output = program(folder.path())
+    let output = program(dir.path())
         .env("KALAMDB_JWT_SECRET", "too-short-a-secret")
         .output()
         .unwrap();
@@ -149,9 +146,9 @@ fn a_wrong_variable_is_named() {
 }
 
 #[test]
-fn a_weak_first_password_is_refused() {
-    let folder = folder();
-    let mut command = program(folder.path());
+fn a_weak_initial_password_is_rejected() {
+    let dir = temp_dir();
+    let mut command = program(dir.path());
     let output = command
         .env("KALAMDB_ROOT_PASSWORD", "short")
         .args(["--port", "0"])
@@ -164,12 +161,12 @@ fn a_weak_first_password_is_refused() {
 }
 
 #[test]
-fn arguments_that_do_not_exist_are_refused() {
-    let folder = folder();
-    let output = run(folder.path(), &["--prot", "1"]);
+fn unknown_arguments_are_rejected() {
+    let dir = temp_dir();
+    let output = run(dir.path(), &["--prot", "1"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(text(&output.stderr).contains("--prot"));
-    let version = run(folder.path(), &["--version"]);
+    let version = run(dir.path(), &["--version"]);
     assert_eq!(
         text(&version.stdout).trim(),
         format!("kalamdb-server {}", env!("CARGO_PKG_VERSION"))
@@ -178,12 +175,12 @@ fn arguments_that_do_not_exist_are_refused() {
 
 #[test]
 fn a_valid_configuration_is_checked_and_printed_without_a_start() {
-    let folder = folder();
+    let dir = temp_dir();
     let file = "durability = 'relaxed:50ms'\n[log]\nlevel = 'warn'\n[security]\nallowed_origins = ['https://a.example']\n";
-    std::fs::write(folder.path().join("server.toml"), file).unwrap();
+    std::fs::write(dir.path().join("server.toml"), file).unwrap();
     let secret = "0123456789abcdef0123456789abcdef";
     let run = |arguments: &[&str]| {
-        let mut command = program(folder.path());
+        let mut command = program(dir.path());
         command
             .env("KALAMDB_JWT_SECRET", secret)
             .env("KALAMDB_LOG_FORMAT", "json");
@@ -218,7 +215,7 @@ fn a_valid_configuration_is_checked_and_printed_without_a_start() {
         );
     }
     assert!(!printed.contains(secret) && !printed.contains(ROOT_PASSWORD));
-    std::fs::write(folder.path().join("again.toml"), &printed).unwrap();
+    std::fs::write(dir.path().join("again.toml"), &printed).unwrap();
     let values = |text: &str| {
         let lines = text
             .lines()
@@ -231,11 +228,11 @@ fn a_valid_configuration_is_checked_and_printed_without_a_start() {
         values(&printed),
         "what is printed is a configuration"
     );
-    assert!(!folder.path().join("data").exists());
+    assert!(!dir.path().join("data").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_variable_that_is_no_setting_is_worth_a_warning() {
+async fn an_unknown_environment_variable_logs_a_warning() {
     let server = ServerProcess::start(&[
         ("KALAMDB_LOG_LEVLE", "debug"),
         ("KALAMDB_LOG_FORMAT", "json"),
@@ -253,9 +250,9 @@ async fn a_variable_that_is_no_setting_is_worth_a_warning() {
 }
 
 #[test]
-fn a_check_names_variables_that_are_no_settings() {
-    let folder = folder();
-    let output = program(folder.path())
+fn check_config_lists_unknown_environment_variables() {
+    let dir = temp_dir();
+    let output = program(dir.path())
         .env("KALAMDB_LOG_LEVLE", "debug")
         .arg("--check-config")
         .output()
@@ -268,9 +265,9 @@ fn a_check_names_variables_that_are_no_settings() {
 }
 
 /// A running server process, which is killed when it is dropped.
-struct Running(Child);
+struct RunningServer(Child);
 
-impl Drop for Running {
+impl Drop for RunningServer {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -278,12 +275,12 @@ impl Drop for Running {
 }
 
 /// Starts the binary without a root password in the environment, and returns its output up to the ready line.
-fn start(folder: &Path) -> (Running, Vec<String>) {
-    let mut command = program(folder);
+fn start(dir: &Path) -> (RunningServer, Vec<String>) {
+    let mut command = program(dir);
     command
         .env_remove("KALAMDB_ROOT_PASSWORD")
         .args(["--port", "0", "--data-dir", "data"]);
-    let mut running = Running(
+    let mut running = RunningServer(
         command
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -304,9 +301,9 @@ fn start(folder: &Path) -> (Running, Vec<String>) {
 }
 
 #[test]
-fn a_server_stops_in_order_from_the_moment_that_it_is_ready() {
-    let folder = folder();
-    let (mut running, _) = start(folder.path());
+fn a_server_shuts_down_gracefully_as_soon_as_it_is_ready() {
+    let dir = temp_dir();
+    let (mut running, _) = start(dir.path());
     let pid = i32::try_from(running.0.id()).unwrap();
     // SAFETY: the child has not been reaped, so its pid cannot have been reused.
     unsafe { libc::kill(pid, libc::SIGTERM) };
@@ -318,10 +315,10 @@ fn mode(path: &Path) -> u32 {
     std::fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
-async fn log_in(said: &[String], password: &str) -> Answer {
+async fn log_in(said: &[String], password: &str) -> TestResponse {
     let (_, url) = said.last().unwrap().split_once(" is ready at ").unwrap();
     let body = json!({"user": "root", "password": password});
-    Answer::of(
+    TestResponse::of(
         client()
             .post(format!("{url}/v1/api/auth/login"))
             .json(&body),
@@ -330,16 +327,16 @@ async fn log_in(said: &[String], password: &str) -> Answer {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_password_is_shown_once_and_kept_for_its_owner() {
-    let folder = folder();
-    let path = folder.path().to_owned();
+async fn the_initial_password_is_shown_once_and_stored_privately() {
+    let dir = temp_dir();
+    let path = dir.path().to_owned();
     let starting = || {
         let path = path.clone();
         tokio::task::spawn_blocking(move || start(&path))
     };
     let (running, said) = starting().await.unwrap();
     assert_eq!(said.len(), 2, "{said:?}");
-    let file = folder.path().join("data/root-credential");
+    let file = dir.path().join("data/root-credential");
     let password = std::fs::read_to_string(&file).unwrap().trim().to_owned();
     assert!(password.len() >= 16);
     assert!(
@@ -347,8 +344,8 @@ async fn the_first_password_is_shown_once_and_kept_for_its_owner() {
         "{said:?}"
     );
     assert_eq!(mode(&file), 0o600);
-    assert_eq!(mode(&folder.path().join("data/jwt-secret")), 0o600);
-    assert_eq!(mode(&folder.path().join("data")), 0o700);
+    assert_eq!(mode(&dir.path().join("data/jwt-secret")), 0o600);
+    assert_eq!(mode(&dir.path().join("data")), 0o700);
     assert_eq!(log_in(&said, &password).await.status, 200);
     drop(running);
 

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::{Value, json};
 
 use crate::harness::ServerProcess;
-use crate::text_generator::Numbers;
+use crate::text_generator::SeededRng;
 
 const WRITERS: u64 = 8;
 /// The number of kills by default. `KALAMDB_LONG_TESTS=1` raises it to thirty.
 const KILLS: u64 = 5;
 const KILLS_LONG: u64 = 30;
 /// The number of acknowledged writes that each round waits for before the kill.
-const WRITES_OF_A_ROUND: u64 = 200;
+const WRITES_PER_ROUND: u64 = 200;
 
 /// One writer's record of its writes. `rows` has the acknowledged value of each id, or `None` after an acknowledged
 /// delete. `in_doubt` is the write that got no response.
@@ -77,7 +77,7 @@ async fn write_until_killed(
         })
         .collect();
     counts
-        .wait_for(|count| *count >= WRITES_OF_A_ROUND)
+        .wait_for(|count| *count >= WRITES_PER_ROUND)
         .await
         .unwrap();
     server.kill();
@@ -97,19 +97,19 @@ async fn write(
     acknowledged: &tokio::sync::watch::Sender<u64>,
     stopped: &AtomicBool,
 ) -> Ledger {
-    let mut numbers = Numbers::seeded(round * WRITERS + writer + 1);
+    let mut rng = SeededRng::seeded(round * WRITERS + writer + 1);
     let mut next = ledger.rows.len() as u64;
     while !stopped.load(Ordering::Relaxed) {
-        let known = numbers.below(next.max(1));
+        let known = rng.below(next.max(1));
         let id = writer * 1_000_000 + known;
-        let (id, sql, body) = match numbers.below(4) {
+        let (id, sql, body) = match rng.below(4) {
             0 if matches!(ledger.rows.get(&id), Some(Some(_))) => {
                 (id, "DELETE FROM app.t WHERE id = $1", None)
             }
             1 if matches!(ledger.rows.get(&id), Some(Some(_))) => (
                 id,
                 "UPDATE app.t SET body = $2 WHERE id = $1",
-                Some(format!("updated in {round}: {}", numbers.next())),
+                Some(format!("updated in {round}: {}", rng.next())),
             ),
             _ => {
                 let id = writer * 1_000_000 + next;
@@ -127,8 +127,11 @@ async fn write(
         };
         ledger.in_doubt = Some((id, body.clone()));
         match session.try_sql(sql, params).await {
-            Some(answer) => {
-                assert_eq!(answer["results"][0]["row_count"], 1, "{sql} {id}: {answer}");
+            Some(response) => {
+                assert_eq!(
+                    response["results"][0]["row_count"], 1,
+                    "{sql} {id}: {response}"
+                );
                 ledger.rows.insert(id, body);
                 ledger.in_doubt = None;
                 acknowledged.send_modify(|count| *count += 1);
@@ -141,10 +144,10 @@ async fn write(
 
 /// Compares the table with the ledgers, resolves the in-doubt writes, and returns the highest sequence number.
 async fn check(server: &ServerProcess, ledgers: &mut [Ledger], last_seq: u64) -> u64 {
-    let answer = server.sql_ok("SELECT id, body, _seq FROM app.t").await;
+    let response = server.sql_ok("SELECT id, body, _seq FROM app.t").await;
     let mut stored: BTreeMap<u64, String> = BTreeMap::new();
     let mut highest = 0;
-    for row in answer["results"][0]["rows"].as_array().unwrap() {
+    for row in response["results"][0]["rows"].as_array().unwrap() {
         let text = |at: usize| row[at].as_str().unwrap();
         let replaced = stored.insert(text(0).parse().unwrap(), text(1).to_owned());
         assert!(replaced.is_none(), "row {} stands twice", text(0));
@@ -183,7 +186,7 @@ async fn check(server: &ServerProcess, ledgers: &mut [Ledger], last_seq: u64) ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i12_a_damaged_log_is_no_shorter_one() {
+async fn i12_a_damaged_log_is_not_silently_truncated() {
     let mut server = ServerProcess::start(&[("KALAMDB_DURABILITY", "sync")]).await;
     server.sql_ok("CREATE NAMESPACE app").await;
     server
@@ -210,14 +213,14 @@ async fn i12_a_damaged_log_is_no_shorter_one() {
     bytes[place.unwrap()] ^= 1;
     std::fs::write(&log, bytes).unwrap();
 
-    let said = server.refused_start();
+    let said = server.failed_start();
     assert!(
         said.contains("is corrupt at byte") && said.contains("--recover"),
         "{said}"
     );
     let server = server.start_again_with(&["--recover"]).await;
-    let answer = server.sql_ok("SELECT count(*), max(id) FROM app.t").await;
-    assert_eq!(answer["results"][0]["rows"], json!([["60", "59"]]));
+    let response = server.sql_ok("SELECT count(*), max(id) FROM app.t").await;
+    assert_eq!(response["results"][0]["rows"], json!([["60", "59"]]));
     server.sql_ok("INSERT INTO app.t (id) VALUES (1000)").await;
     let server = server.start_again().await;
     server.sql_ok("SELECT id FROM app.t WHERE id = 1000").await;
@@ -225,7 +228,7 @@ async fn i12_a_damaged_log_is_no_shorter_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i12_a_failed_fdatasync_stops_writes_at_once() {
+async fn i12_a_failed_fdatasync_stops_writes_immediately() {
     let server = ServerProcess::start(&[("KALAMDB_DURABILITY", "sync")]).await;
     server.sql_ok("CREATE NAMESPACE app").await;
     server
@@ -250,17 +253,20 @@ async fn i12_a_failed_fdatasync_stops_writes_at_once() {
         .await
         .unwrap();
     for id in 2..5 {
-        let answer = server
+        let response = server
             .sql(&format!("INSERT INTO app.t VALUES ({id})"))
             .await;
-        assert_eq!(answer["error"]["code"], "STORAGE_UNAVAILABLE", "{answer}");
+        assert_eq!(
+            response["error"]["code"], "STORAGE_UNAVAILABLE",
+            "{response}"
+        );
     }
     strace.kill().unwrap();
     strace.wait().unwrap();
-    let answer = server.sql("INSERT INTO app.t VALUES (9)").await;
+    let response = server.sql("INSERT INTO app.t VALUES (9)").await;
     assert_eq!(
-        answer["error"]["code"], "STORAGE_UNAVAILABLE",
-        "writes went on after a failed sync: {answer}"
+        response["error"]["code"], "STORAGE_UNAVAILABLE",
+        "writes went on after a failed sync: {response}"
     );
     let read: Value = server.sql_ok("SELECT id FROM app.t WHERE id = 1").await;
     assert_eq!(read["results"][0]["row_count"], 1);

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use crate::harness::{Answer, TestNode};
-use crate::package_folder;
+use crate::harness::{TestNode, TestResponse};
+use crate::package_dir;
 
 /// A fenced SQL block.
 struct Block {
@@ -47,14 +47,14 @@ fn blocks(text: &str) -> Vec<Block> {
 
 /// Returns every page that contains SQL, with its blocks.
 fn documents() -> Vec<(PathBuf, Vec<Block>)> {
-    let root = package_folder().parent().unwrap().to_owned();
+    let root = package_dir().parent().unwrap().to_owned();
     let mut paths = vec![root.join("README.md")];
-    let mut folders = vec![root.join("docs")];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).unwrap() {
+    let mut dirs = vec![root.join("docs")];
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "md") {
                 paths.push(path);
             }
@@ -74,16 +74,19 @@ fn documents() -> Vec<(PathBuf, Vec<Block>)> {
 
 /// Compares the names and types of the served metrics with those in `docs/operations.md`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_are_those_of_the_document() {
+async fn served_metrics_match_the_documentation() {
     let node = TestNode::start().await;
     node.sql_ok("root", "SELECT 1").await;
-    let text = Answer::of(node.get("/metrics")).await.text().to_owned();
+    let text = TestResponse::of(node.get("/metrics"))
+        .await
+        .text()
+        .to_owned();
     node.stop().await;
     let served: BTreeSet<(&str, &str)> = text
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '))
         .collect();
-    let path = package_folder().join("../docs/operations.md");
+    let path = package_dir().join("../docs/operations.md");
     let page = fs::read_to_string(path).unwrap();
     let documented: BTreeSet<(&str, &str)> = page
         .lines()
@@ -96,22 +99,22 @@ async fn metrics_are_those_of_the_document() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sql_of_the_documents_runs() {
+async fn sql_in_the_documentation_runs() {
     let documents = documents();
     assert!(documents.len() >= 3, "the documentation has moved");
     let mut failures = Vec::new();
     for (path, blocks) in documents {
         let node = TestNode::start().await;
         for block in blocks {
-            let answer = node.post_sql("root", &json!({"sql": block.sql})).await;
-            let code = answer["error"]["code"].as_str().map(str::to_owned);
+            let response = node.post_sql("root", &json!({"sql": block.sql})).await;
+            let code = response["error"]["code"].as_str().map(str::to_owned);
             if code != block.error {
                 let wanted = block.error.as_deref().unwrap_or("success");
                 failures.push(format!(
                     "{}:{}: wanted {wanted}, got {}",
                     path.display(),
                     block.line,
-                    answer["error"]
+                    response["error"]
                 ));
             }
         }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 pub use process::{ServerProcess, Session, program};
-pub use response::Answer;
+pub use response::TestResponse;
 
 pub const ROOT_PASSWORD: &str = "root-password-of-tests";
 
@@ -30,7 +30,7 @@ const DATA: &str = "data";
 /// An in-process server.
 pub struct TestNode {
     node: Node,
-    folder: TempDir,
+    dir: TempDir,
     settings: BTreeMap<String, String>,
     client: reqwest::Client,
     /// The cached access token of each user.
@@ -57,13 +57,13 @@ impl TestNode {
         Self::start_in(tempfile::tempdir().unwrap(), settings, routes).await
     }
 
-    async fn start_in(folder: TempDir, settings: BTreeMap<String, String>, routes: Router) -> Self {
-        let node = Node::start_with(config(&folder, &settings), routes)
+    async fn start_in(dir: TempDir, settings: BTreeMap<String, String>, routes: Router) -> Self {
+        let node = Node::start_with(config(&dir, &settings), routes)
             .await
             .unwrap();
         Self {
             node,
-            folder,
+            dir,
             settings,
             client: client(),
             tokens: Mutex::default(),
@@ -84,14 +84,14 @@ impl TestNode {
     pub async fn restart_after(self, work: impl FnOnce(&Path)) -> Self {
         let Self {
             node,
-            folder,
+            dir,
             settings,
             users,
             ..
         } = self;
         node.stop().await;
-        work(&folder.path().join(DATA));
-        let again = Self::start_in(folder, settings, Router::new()).await;
+        work(&dir.path().join(DATA));
+        let again = Self::start_in(dir, settings, Router::new()).await;
         *again.users.lock().unwrap() = users.into_inner().unwrap();
         again
     }
@@ -105,7 +105,7 @@ impl TestNode {
     }
 
     pub fn data(&self) -> PathBuf {
-        self.folder.path().join(DATA)
+        self.dir.path().join(DATA)
     }
 
     pub fn get(&self, path: &str) -> RequestBuilder {
@@ -124,8 +124,8 @@ impl TestNode {
     }
 
     /// Sends a SQL request body and returns the full HTTP response.
-    pub async fn answer(&self, user: &str, body: &Value) -> Answer {
-        Answer::of(self.sql_request(user, body).await).await
+    pub async fn sql_response(&self, user: &str, body: &Value) -> TestResponse {
+        TestResponse::of(self.sql_request(user, body).await).await
     }
 
     /// Creates an account unless the harness has already done so.
@@ -154,9 +154,9 @@ impl TestNode {
 
     /// Runs a statement that must succeed, and returns the response body.
     pub async fn sql_ok(&self, user: &str, sql: &str) -> Value {
-        let answer = self.sql(user, sql).await;
-        assert_eq!(answer["status"], "success", "{sql}: {answer}");
-        answer
+        let response = self.sql(user, sql).await;
+        assert_eq!(response["status"], "success", "{sql}: {response}");
+        response
     }
 
     /// Sends a SQL request body and returns the response body.
@@ -200,7 +200,7 @@ impl TestNode {
     }
 }
 
-fn config(folder: &TempDir, settings: &BTreeMap<String, String>) -> Config {
+fn config(dir: &TempDir, settings: &BTreeMap<String, String>) -> Config {
     let environment = |name: &str| match name {
         "KALAMDB_ROOT_PASSWORD" => Some(ROOT_PASSWORD.to_owned()),
         name => settings.get(name).cloned(),
@@ -208,7 +208,7 @@ fn config(folder: &TempDir, settings: &BTreeMap<String, String>) -> Config {
     let overrides = Overrides {
         host: None,
         port: Some(0),
-        data_dir: Some(folder.path().join(DATA)),
+        data_dir: Some(dir.path().join(DATA)),
     };
     Config::load(None, environment, &overrides).unwrap()
 }
@@ -236,7 +236,7 @@ pub fn client() -> reqwest::Client {
 
 async fn login(client: &reqwest::Client, url: &str, user: &str, password: &str) -> String {
     let body = json!({"user": user, "password": password});
-    let answer: Value = client
+    let response: Value = client
         .post(format!("{url}/v1/api/auth/login"))
         .json(&body)
         .send()
@@ -245,8 +245,8 @@ async fn login(client: &reqwest::Client, url: &str, user: &str, password: &str) 
         .json()
         .await
         .unwrap();
-    answer["access_token"]
+    response["access_token"]
         .as_str()
-        .unwrap_or_else(|| panic!("login of {user}: {answer}"))
+        .unwrap_or_else(|| panic!("login of {user}: {response}"))
         .to_owned()
 }

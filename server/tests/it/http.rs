@@ -13,7 +13,7 @@ mod streams;
 
 use serde_json::Value;
 
-use crate::harness::{Answer, TestNode};
+use crate::harness::{TestNode, TestResponse};
 
 /// Returns the sorted keys of a JSON object.
 fn keys(object: &Value) -> Vec<&str> {
@@ -29,12 +29,12 @@ fn keys(object: &Value) -> Vec<&str> {
 
 /// Returns the value of a metric, given its name with labels.
 async fn metric(node: &TestNode, name: &str) -> f64 {
-    let answer = Answer::of(node.get("/metrics")).await;
-    let value = answer
+    let response = TestResponse::of(node.get("/metrics")).await;
+    let value = response
         .text()
         .lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
-    value.unwrap_or_else(|| panic!("no {name}: {}", answer.text()))
+    value.unwrap_or_else(|| panic!("no {name}: {}", response.text()))
 }
 
 /// Waits until a metric satisfies a condition.

@@ -9,11 +9,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::harness::{ServerProcess, Session};
-use crate::text_generator::Numbers;
+use crate::text_generator::SeededRng;
 
 const ROWS: u64 = 100_000;
 const ROWS_LONG: u64 = 1_000_000;
-const ROWS_AT_ONCE: u64 = 50_000;
+const ROWS_PER_INSERT: u64 = 50_000;
 const ROOMS: u64 = 400;
 const WRITERS: u64 = 8;
 
@@ -29,14 +29,14 @@ async fn filled(count: u64) -> ServerProcess {
     server
         .sql_ok("CREATE SHARED TABLE t (id BIGINT PRIMARY KEY, room BIGINT)")
         .await;
-    for first in (0..count).step_by(ROWS_AT_ONCE as usize) {
+    for first in (0..count).step_by(ROWS_PER_INSERT as usize) {
         if first == count / 2 {
             server.sql_ok("STORAGE FLUSH TABLE t").await;
         }
         server
             .sql_ok(&format!(
                 "INSERT INTO t SELECT value, value % {ROOMS} FROM range({first}, {})",
-                first + ROWS_AT_ONCE
+                first + ROWS_PER_INSERT
             ))
             .await;
     }
@@ -69,24 +69,24 @@ async fn write(session: Session, seed: u64, count: u64, stop: watch::Receiver<bo
         "UPDATE t SET room = $2 WHERE id = $1",
         "DELETE FROM t WHERE id = $1 AND room <> $2",
     ];
-    let (mut numbers, mut written) = (Numbers::seeded(seed + 1), 0);
+    let (mut numbers, mut written) = (SeededRng::seeded(seed + 1), 0);
     while !*stop.borrow()
-        && let Some(answer) = session
+        && let Some(response) = session
             .try_sql(
                 WRITES[numbers.below(3) as usize],
                 json!([numbers.below(count * 3 / 2), numbers.below(ROOMS)]),
             )
             .await
     {
-        written += answer["results"][0]["row_count"]
+        written += response["results"][0]["row_count"]
             .as_u64()
-            .unwrap_or_else(|| panic!("{answer}"));
+            .unwrap_or_else(|| panic!("{response}"));
     }
     written
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i15_an_index_built_beside_writers_and_across_a_kill_lacks_no_row() {
+async fn i15_an_index_built_during_writes_and_across_a_kill_is_complete() {
     let count = std::env::var_os("KALAMDB_LONG_TESTS").map_or(ROWS, |_| ROWS_LONG);
     let (mut server, (stop, stopped)) = (filled(count).await, watch::channel(false));
     let writers = |server: &ServerProcess, first: u64| {

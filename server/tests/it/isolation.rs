@@ -124,8 +124,8 @@ async fn i8_same_text_gives_each_user_only_their_own_rows() {
                 let other = if me == "alice" { "bob" } else { "alice" };
                 // The two users' statements differ only in their markers, and most have none.
                 let sql = form.replace("{me}", me).replace("{other}", other);
-                let answer = node.sql_in(me, "app", &sql).await;
-                assert_no_trace(&answer, me, other, &sql);
+                let response = node.sql_in(me, "app", &sql).await;
+                assert_no_trace(&response, me, other, &sql);
             }
         }
         for me in order {
@@ -145,8 +145,8 @@ async fn i8_same_text_gives_each_user_only_their_own_rows() {
     }
 }
 
-fn assert_no_trace(answer: &Value, me: &str, other: &str, sql: &str) {
-    let mut shown = answer.clone();
+fn assert_no_trace(response: &Value, me: &str, other: &str, sql: &str) {
+    let mut shown = response.clone();
     if let Some(message) = shown.pointer_mut("/error/message") {
         // An error may repeat what the caller wrote, such as the name of the other user.
         *message = json!(message.as_str().unwrap_or_default().replace(other, ""));
@@ -242,7 +242,7 @@ const PROBES: &[&str] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i8_missing_and_forbidden_answers_are_byte_equal() {
+async fn i8_missing_and_forbidden_objects_get_identical_responses() {
     let node = TestNode::start().await;
     prepare(&node).await;
     for sql in [
@@ -254,14 +254,14 @@ async fn i8_missing_and_forbidden_answers_are_byte_equal() {
         node.sql_ok("root", sql).await;
     }
     for probe in PROBES {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for table in ["hidden", "absent"] {
-            let mut answer = node.sql("alice", &probe.replace("{t}", table)).await;
-            answer["took"] = json!(0);
-            answers.push(answer.to_string().replace(table, "{t}"));
+            let mut response = node.sql("alice", &probe.replace("{t}", table)).await;
+            response["took"] = json!(0);
+            responses.push(response.to_string().replace(table, "{t}"));
         }
-        assert_eq!(answers[0], answers[1], "{probe}");
-        assert!(!answers[0].contains("CANARY"), "{probe}");
+        assert_eq!(responses[0], responses[1], "{probe}");
+        assert!(!responses[0].contains("CANARY"), "{probe}");
     }
     node.stop().await;
 }

@@ -23,6 +23,6 @@ mod ws;
 
 /// Returns the directory of the server's `Cargo.toml`. It is read at run time, so that a test binary compiled in
 /// another clone of the repository does not read that clone's files.
-fn package_folder() -> std::path::PathBuf {
+fn package_dir() -> std::path::PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").unwrap().into()
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::ServerProcess;
-use crate::text_generator::{Numbers, message};
+use crate::text_generator::{SeededRng, message};
 
 /// The number of inputs by default. `KALAMDB_LONG_TESTS=1` sends ten times as many.
 const INPUTS: u64 = 10_000;
@@ -126,7 +126,7 @@ const WORDS: &[&str] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn malformed_input_gets_typed_errors_and_leaves_the_server_as_it_was() {
+async fn malformed_input_gets_typed_errors_and_does_not_harm_the_server() {
     let server = ServerProcess::start(&[]).await;
     server.sql_ok("CREATE NAMESPACE app").await;
     server.sql_ok("CREATE TABLE app.t (id BIGINT PRIMARY KEY, body TEXT, n INT, j JSON, b BYTES, d DECIMAL(10,2))").await;
@@ -134,10 +134,10 @@ async fn malformed_input_gets_typed_errors_and_leaves_the_server_as_it_was() {
     let before = server.memory_kib();
     let long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
     let inputs = if long { INPUTS * 10 } else { INPUTS };
-    let mut numbers = Numbers::seeded(42);
+    let mut numbers = SeededRng::seeded(42);
     for n in 0..inputs {
         let (body, token) = input(&mut numbers, server.token());
-        let answer = server
+        let response = server
             .client()
             .post(format!("{}/v1/api/sql", server.url()))
             .header("authorization", token)
@@ -146,7 +146,7 @@ async fn malformed_input_gets_typed_errors_and_leaves_the_server_as_it_was() {
             .send()
             .await
             .unwrap_or_else(|error| panic!("input {n} ended the connection: {error}: {body:?}"));
-        check_answer(answer, &body).await;
+        check_response(response, &body).await;
     }
     assert_eq!(
         server.sql_ok("SELECT 1").await["results"][0]["rows"],
@@ -161,9 +161,9 @@ async fn malformed_input_gets_typed_errors_and_leaves_the_server_as_it_was() {
     server.stop().await;
 }
 
-async fn check_answer(answer: reqwest::Response, body: &[u8]) {
-    let status = answer.status().as_u16();
-    let text = answer.text().await.unwrap();
+async fn check_response(response: reqwest::Response, body: &[u8]) {
+    let status = response.status().as_u16();
+    let text = response.text().await.unwrap();
     let shown = String::from_utf8_lossy(body);
     let envelope: Value = serde_json::from_str(&text)
         .unwrap_or_else(|_| panic!("no JSON: {status} {text} for {shown}"));
@@ -185,7 +185,7 @@ async fn check_answer(answer: reqwest::Response, body: &[u8]) {
 }
 
 /// Generates a request body and the value of its Authorization header.
-fn input(numbers: &mut Numbers, token: &str) -> (Vec<u8>, String) {
+fn input(numbers: &mut SeededRng, token: &str) -> (Vec<u8>, String) {
     let bearer = format!("Bearer {token}");
     match numbers.below(10) {
         0 => ((0..numbers.below(200)).map(|_| numbers.next().to_le_bytes()[0]).collect(), bearer),
@@ -200,11 +200,11 @@ fn input(numbers: &mut Numbers, token: &str) -> (Vec<u8>, String) {
     }
 }
 
-fn pick<'a>(numbers: &mut Numbers, from: &[&'a str]) -> &'a str {
+fn pick<'a>(numbers: &mut SeededRng, from: &[&'a str]) -> &'a str {
     from[usize::try_from(numbers.below(from.len() as u64)).unwrap()]
 }
 
-fn mutated(numbers: &mut Numbers, sound: &[u8]) -> Vec<u8> {
+fn mutated(numbers: &mut SeededRng, sound: &[u8]) -> Vec<u8> {
     let mut bytes = sound.to_vec();
     for _ in 0..=numbers.below(4) {
         let at = usize::try_from(numbers.below(bytes.len() as u64)).unwrap();
@@ -223,7 +223,7 @@ fn mutated(numbers: &mut Numbers, sound: &[u8]) -> Vec<u8> {
 }
 
 /// Generates a header value that is legal in HTTP but is not a valid token.
-fn wrong_token(numbers: &mut Numbers, bearer: &str) -> String {
+fn wrong_token(numbers: &mut SeededRng, bearer: &str) -> String {
     match numbers.below(5) {
         0 => "Bearer ".into(),
         1 => "Basic !!!".into(),
@@ -233,7 +233,7 @@ fn wrong_token(numbers: &mut Numbers, bearer: &str) -> String {
     }
 }
 
-fn with_params(numbers: &mut Numbers) -> Vec<u8> {
+fn with_params(numbers: &mut SeededRng) -> Vec<u8> {
     const STATEMENTS: &[&str] = &[
         "INSERT INTO t (id, body, n, j, b, d) VALUES ($1, $2, $3, $4, $5, $6)",
         "SELECT * FROM t WHERE id = $1 AND body = $2",
@@ -273,7 +273,7 @@ fn with_params(numbers: &mut Numbers) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn statements_without_end_get_typed_errors() {
+async fn unbounded_statements_get_typed_errors() {
     let server = ServerProcess::start(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "2000")]).await;
     server.sql_ok("CREATE NAMESPACE app").await;
     server
@@ -319,12 +319,12 @@ async fn statements_without_end_get_typed_errors() {
         "SELECT lpad('x', 2000000000, 'y')".into(),
     ];
     for sql in &statements {
-        let answer = server.sql(sql).await;
+        let response = server.sql(sql).await;
         let shown: String = sql.chars().take(80).collect();
-        if answer["status"] == "error" {
-            let code = answer["error"]["code"]
+        if response["status"] == "error" {
+            let code = response["error"]["code"]
                 .as_str()
-                .unwrap_or_else(|| panic!("{shown}: {answer}"));
+                .unwrap_or_else(|| panic!("{shown}: {response}"));
             assert!(
                 [
                     "INVALID_SQL",
@@ -335,10 +335,10 @@ async fn statements_without_end_get_typed_errors() {
                     "UNSUPPORTED"
                 ]
                 .contains(&code),
-                "{shown}: {answer}"
+                "{shown}: {response}"
             );
         } else {
-            assert_eq!(answer["status"], "success", "{shown}: {answer}");
+            assert_eq!(response["status"], "success", "{shown}: {response}");
         }
     }
     assert_eq!(

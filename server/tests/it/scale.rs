@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::harness::TestNode;
-use crate::text_generator::{Numbers, message};
+use crate::text_generator::{SeededRng, message};
 
 const USERS: u64 = 1_000;
-const MESSAGES_OF_A_USER: u64 = 100;
+const MESSAGES_PER_USER: u64 = 100;
 /// The number of rows per INSERT.
 const BATCH: u64 = 50;
 
@@ -18,12 +18,12 @@ fn name(user: u64) -> String {
 
 /// Returns the ids and texts that a user writes.
 fn messages_of(user: u64) -> BTreeMap<i64, String> {
-    let mut numbers = Numbers::seeded(user + 1);
-    (0..MESSAGES_OF_A_USER)
+    let mut rng = SeededRng::seeded(user + 1);
+    (0..MESSAGES_PER_USER)
         .map(|n| {
             (
                 i64::try_from(user * 1_000_000 + n).unwrap(),
-                message(&mut numbers),
+                message(&mut rng),
             )
         })
         .collect()
@@ -63,24 +63,24 @@ async fn write_all(node: &TestNode, user: u64) {
             .iter()
             .flat_map(|(id, text)| [json!(id.to_string()), json!(text)])
             .collect();
-        let answer = node.sql_params(&name(user), &sql, json!(params)).await;
+        let response = node.sql_params(&name(user), &sql, json!(params)).await;
         assert_eq!(
-            answer["results"][0]["row_count"],
+            response["results"][0]["row_count"],
             json!(batch.len()),
-            "{answer}"
+            "{response}"
         );
     }
 }
 
 async fn check_all(node: &TestNode) {
     for user in 0..USERS {
-        let answer = node
+        let response = node
             .sql_ok(
                 &name(user),
                 "SELECT id, content FROM chat.messages ORDER BY id",
             )
             .await;
-        let read: BTreeMap<i64, String> = answer["results"][0]["rows"]
+        let read: BTreeMap<i64, String> = response["results"][0]["rows"]
             .as_array()
             .unwrap()
             .iter()
@@ -109,7 +109,7 @@ async fn check_all(node: &TestNode) {
         .sum();
     assert_eq!(
         counted["results"][0]["rows"][0],
-        json!([MESSAGES_OF_A_USER.to_string(), characters.to_string()])
+        json!([MESSAGES_PER_USER.to_string(), characters.to_string()])
     );
     let foreign = node
         .sql_ok("root", "SELECT count(*) FROM chat.messages")

@@ -3,7 +3,7 @@
 //!
 //! In a form, `_` matches one word, string or number, and `…` matches anything. Matching is case-insensitive.
 
-use crate::package_folder;
+use crate::package_dir;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -277,7 +277,7 @@ const REPLACED: &[&str] = &[
 ];
 
 /// The error codes that nothing returns yet, each with the reason.
-const CODES_NOT_GIVEN: &[(ErrorCode, &str)] = &[
+const UNUSED_CODES: &[(ErrorCode, &str)] = &[
     (ErrorCode::NotLeader, "comes with clusters"),
     (ErrorCode::ClusterUnavailable, "comes with clusters"),
     (ErrorCode::LeaderNotAvailable, "comes with clusters"),
@@ -360,7 +360,7 @@ fn expectation(record: &SqlRecord) -> Option<(&str, Result<(), String>)> {
 }
 
 #[test]
-fn every_form_of_the_contract_has_a_record() {
+fn every_documented_form_has_a_record() {
     let files = files();
     let records: Vec<_> = files
         .iter()
@@ -375,7 +375,7 @@ fn every_form_of_the_contract_has_a_record() {
             .collect()
     };
     let mut missing: Vec<&str> = Vec::new();
-    let refused = |code: ErrorCode| Err(code.as_str().to_owned());
+    let rejected = |code: ErrorCode| Err(code.as_str().to_owned());
     let mut look_for = |forms: &[&'static str], expected: Result<(), String>| {
         let sql = sql_of(&expected);
         missing.extend(
@@ -386,10 +386,10 @@ fn every_form_of_the_contract_has_a_record() {
         );
     };
     look_for(SUPPORTED, Ok(()));
-    look_for(UNSUPPORTED, refused(ErrorCode::Unsupported));
-    look_for(REPLACED, refused(ErrorCode::InvalidSql));
+    look_for(UNSUPPORTED, rejected(ErrorCode::Unsupported));
+    look_for(REPLACED, rejected(ErrorCode::InvalidSql));
     for (form, code) in WITHOUT_OBJECT {
-        look_for(&[form], refused(*code));
+        look_for(&[form], rejected(*code));
     }
     assert!(
         missing.is_empty(),
@@ -399,7 +399,7 @@ fn every_form_of_the_contract_has_a_record() {
 }
 
 #[test]
-fn every_refusal_is_recorded_with_its_code() {
+fn every_expected_error_names_its_code() {
     let mut unnamed = Vec::new();
     for (path, records) in files() {
         for (sql, expected) in records.iter().filter_map(expectation) {
@@ -433,9 +433,7 @@ fn every_error_code_has_a_test() {
         let spellings = [format!("\"{code}\""), format!("ErrorCode::{code:?}")];
         let named = |text: &String| spellings.iter().any(|spelling| text.contains(spelling));
         let tested = given.contains(code.as_str()) || tests.iter().any(named);
-        let open = CODES_NOT_GIVEN
-            .iter()
-            .any(|(not_given, _)| not_given == code);
+        let open = UNUSED_CODES.iter().any(|(not_given, _)| not_given == code);
         if tested == open {
             missing.push(code.as_str());
         }
@@ -449,15 +447,15 @@ fn every_error_code_has_a_test() {
 
 /// Returns the Rust test files of all server crates, except this file.
 fn rust_tests() -> Vec<PathBuf> {
-    let mut folders = vec![package_folder()];
+    let mut dirs = vec![package_dir()];
     let mut found = Vec::new();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).unwrap() {
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();
             let is_test = path.ends_with("tests.rs")
                 || path.components().any(|part| part.as_os_str() == "tests");
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if is_test
                 && path.extension().is_some_and(|extension| extension == "rs")
                 && !path.ends_with("sql_coverage.rs")

@@ -18,7 +18,7 @@ use serde_json::{Value as Json, json};
 use sqllogictest::{AsyncDB, Connection, DBOutput, DefaultColumnType, Record, Runner};
 
 use crate::harness::TestNode;
-use crate::package_folder;
+use crate::package_dir;
 
 pub(crate) type SqlRecord = Record<DefaultColumnType>;
 
@@ -26,13 +26,13 @@ const ROOT: &str = "root";
 
 /// Returns every file with its records, sorted by path.
 pub(crate) fn files() -> Vec<(PathBuf, Vec<SqlRecord>)> {
-    let mut folders = vec![package_folder().join("tests/sql")];
+    let mut dirs = vec![package_dir().join("tests/sql")];
     let mut paths = BTreeSet::new();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).unwrap() {
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "slt") {
                 paths.insert(path);
             }
@@ -105,7 +105,7 @@ async fn check(mode: Mode) {
 }
 
 fn namespace_of(path: &Path) -> String {
-    let root = package_folder().join("tests/sql");
+    let root = package_dir().join("tests/sql");
     let relative = path.strip_prefix(root).unwrap().with_extension("");
     format!(
         "slt_{}",
@@ -128,7 +128,7 @@ async fn run_file(
             user: user.lock().unwrap().clone(),
             namespace: namespace.to_owned(),
         };
-        async move { Ok::<_, Refused>(session) }
+        async move { Ok::<_, RecordError>(session) }
     };
     let mut runner = Runner::new(make);
     runner.with_column_validator(sqllogictest::strict_column_validator);
@@ -170,25 +170,25 @@ struct Session {
 
 /// A SQL error, displayed with its code first so that records can match it.
 #[derive(Debug)]
-struct Refused {
+struct RecordError {
     code: String,
     message: String,
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for RecordError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.code, self.message)
     }
 }
-impl std::error::Error for Refused {}
+impl std::error::Error for RecordError {}
 
 #[async_trait]
 impl AsyncDB for Session {
-    type Error = Refused;
+    type Error = RecordError;
     type ColumnType = DefaultColumnType;
 
-    async fn run(&mut self, sql: &str) -> Result<DBOutput<DefaultColumnType>, Refused> {
-        self.make_user().await;
+    async fn run(&mut self, sql: &str) -> Result<DBOutput<DefaultColumnType>, RecordError> {
+        self.ensure_user().await;
         let (sql, params) = match sql.rsplit_once("-- params: ") {
             Some((sql, params)) => (sql, Some(serde_json::from_str::<Json>(params).unwrap())),
             None => (sql, None),
@@ -197,21 +197,21 @@ impl AsyncDB for Session {
         if let Some(params) = params {
             body["params"] = params;
         }
-        let answer = self.node.post_sql(&self.user, &body).await;
-        if answer["status"] == "success" {
+        let response = self.node.post_sql(&self.user, &body).await;
+        if response["status"] == "success" {
             Ok(output_of(
-                answer["results"]
+                response["results"]
                     .as_array()
                     .and_then(|results| results.last()),
             ))
         } else {
             let text = |field: &str| {
-                answer["error"][field]
+                response["error"][field]
                     .as_str()
                     .unwrap_or_default()
                     .to_owned()
             };
-            Err(Refused {
+            Err(RecordError {
                 code: text("code"),
                 message: text("message"),
             })
@@ -226,7 +226,7 @@ impl AsyncDB for Session {
 }
 
 impl Session {
-    async fn make_user(&self) {
+    async fn ensure_user(&self) {
         if self.user != ROOT {
             let role = ["service", "dba"]
                 .into_iter()
@@ -256,7 +256,7 @@ fn output_of(result: Option<&Json>) -> DBOutput<DefaultColumnType> {
         .unwrap_or_default();
     let rows = rows
         .iter()
-        .map(|row| row.as_array().unwrap().iter().map(shown).collect())
+        .map(|row| row.as_array().unwrap().iter().map(format_value).collect())
         .collect();
     DBOutput::Rows { types, rows }
 }
@@ -273,7 +273,7 @@ fn column_type(data_type: &Json) -> DefaultColumnType {
     }
 }
 
-fn shown(cell: &Json) -> String {
+fn format_value(cell: &Json) -> String {
     match cell {
         Json::Null => "NULL".to_owned(),
         Json::String(text) if text.is_empty() => "(empty)".to_owned(),

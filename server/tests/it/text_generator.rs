@@ -1,9 +1,9 @@
 //! Generates realistic message text: short and long, with emoji, right-to-left scripts, JSON and code.
 
 /// A deterministic random number generator (xorshift64*, Vigna 2014). A seed produces the same text on every platform.
-pub struct Numbers(u64);
+pub struct SeededRng(u64);
 
-impl Numbers {
+impl SeededRng {
     pub fn seeded(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
     }
@@ -67,36 +67,36 @@ const CODE: &[&str] = &[
 ];
 
 /// Generates a message of 1 to 4,000 characters. Most are short, as in a real chat.
-pub fn message(numbers: &mut Numbers) -> String {
-    let limit = match numbers.below(100) {
+pub fn message(rng: &mut SeededRng) -> String {
+    let limit = match rng.below(100) {
         0 => 4_000,
         1..=9 => 600,
         _ => 80,
     };
-    let wanted = usize::try_from(1 + numbers.below(limit)).unwrap();
-    let style = numbers.below(10);
+    let wanted = usize::try_from(1 + rng.below(limit)).unwrap();
+    let style = rng.below(10);
     if style == 0 {
-        return json(numbers, wanted);
+        return json(rng, wanted);
     }
     let mut text = String::new();
     while text.chars().count() < wanted {
         text.push_str(match style {
-            1 | 2 => numbers.pick(EMOJI),
-            3 | 4 => numbers.pick(RIGHT_TO_LEFT),
-            5 => numbers.pick(CODE),
-            _ => numbers.pick(WORDS),
+            1 | 2 => rng.pick(EMOJI),
+            3 | 4 => rng.pick(RIGHT_TO_LEFT),
+            5 => rng.pick(CODE),
+            _ => rng.pick(WORDS),
         });
         text.push(' ');
     }
     text.chars().take(wanted).collect()
 }
 
-fn json(numbers: &mut Numbers, wanted: usize) -> String {
+fn json(rng: &mut SeededRng, wanted: usize) -> String {
     let mut items = Vec::new();
     let mut length = 0;
     while length < wanted {
         let item = serde_json::json!({
-            "id": numbers.next(), "text": numbers.pick(WORDS), "nested": {"emoji": numbers.pick(EMOJI), "n": null}
+            "id": rng.next(), "text": rng.pick(WORDS), "nested": {"emoji": rng.pick(EMOJI), "n": null}
         })
         .to_string();
         length += item.chars().count();

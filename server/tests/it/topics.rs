@@ -53,7 +53,7 @@ async fn write(node: &TestNode, first: u32, users: &[&str]) {
 }
 
 /// Returns columns of `system.topics` for the group `g` of `ai.news`, or null if the group does not exist yet.
-async fn of_group(node: &TestNode, columns: &str) -> Value {
+async fn group_columns(node: &TestNode, columns: &str) -> Value {
     let sql = format!(
         "SELECT {columns} FROM system.topics WHERE topic_id = 'ai.news' AND group_id = 'g'"
     );
@@ -61,7 +61,7 @@ async fn of_group(node: &TestNode, columns: &str) -> Value {
 }
 
 async fn until_group_has(node: &TestNode, column: &str, value: u64) {
-    while of_group(node, column).await != json!([value.to_string()]) {
+    while group_columns(node, column).await != json!([value.to_string()]) {
         tokio::time::sleep(POLL).await;
     }
 }
@@ -73,12 +73,12 @@ async fn connect(node: &TestNode) -> Client {
 }
 
 async fn events(client: &Client, sql: &str) -> Vec<Event> {
-    let answer = client.query_over_socket(sql, &[]).await.unwrap();
-    Event::all_of(&answer.results[0]).unwrap()
+    let response = client.query_over_socket(sql, &[]).await.unwrap();
+    Event::all_of(&response.results[0]).unwrap()
 }
 
 /// Consumes as the group `g` and returns the offsets of the delivered messages.
-async fn take(client: &Client, clauses: &str) -> Vec<u64> {
+async fn consume_offsets(client: &Client, clauses: &str) -> Vec<u64> {
     let sql = format!("CONSUME FROM ai.news GROUP 'g' FROM EARLIEST {clauses}");
     let events = events(client, &sql).await;
     events.iter().map(|event| event.offset).collect()

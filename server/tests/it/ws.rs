@@ -15,7 +15,7 @@ mod proxy;
 mod raw_client;
 mod restarts;
 
-use crate::harness::{Answer, TestNode};
+use crate::harness::{TestNode, TestResponse};
 
 /// Starts a server, creates the namespace `app` and runs the statements.
 async fn prepared(statements: &[&str]) -> TestNode {
@@ -34,12 +34,12 @@ async fn prepared_with(settings: &[(&str, &str)], statements: &[&str]) -> TestNo
 /// Waits until a metric satisfies a condition.
 async fn wait_for_metric(node: &TestNode, name: &str, condition: impl Fn(f64) -> bool) {
     loop {
-        let answer = Answer::of(node.get("/metrics")).await;
-        let value = answer
+        let response = TestResponse::of(node.get("/metrics")).await;
+        let value = response
             .text()
             .lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
-        let value: f64 = value.unwrap_or_else(|| panic!("no {name}: {}", answer.text()));
+        let value: f64 = value.unwrap_or_else(|| panic!("no {name}: {}", response.text()));
         if condition(value) {
             return;
         }

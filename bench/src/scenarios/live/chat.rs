@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use super::writers::{Rows, Run, of_stack, ours};
-use super::{PENDING_MAX, Stage, Table};
+use super::writers::{RowDistribution, Run, write_to_server, write_to_stack};
+use super::{LiveFixture, PENDING_MAX, Table};
 use crate::Failure;
 use crate::peer::{Peer, Stack};
 use crate::report::Measurement;
-use crate::run_plan::Plan;
-use crate::subscribers::{Script, Start, Swarm, subscribe};
+use crate::run_plan::RunPlan;
+use crate::subscribers::{Start, SubscriberPool, SubscriberScript, subscribe};
 
 const USERS: usize = 1_000;
 
@@ -18,35 +18,35 @@ const USERS_PER_CONVERSATION: usize = 10;
 const TURNS: usize = 4;
 
 /// The `stack` peer with its open sockets and its results.
-struct Theirs<'a> {
+struct StackRun<'a> {
     stack: &'a Stack,
     peer: &'a Peer,
-    swarm: Swarm,
+    swarm: SubscriberPool,
     run: Run,
 }
 
-pub async fn run(plan: &Plan) -> Result<(), Failure> {
+pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
     let users = plan.sockets(USERS);
     let conversations = users.div_ceil(USERS_PER_CONVERSATION);
-    let mut stage = Stage::start(plan).await?;
+    let mut fixture = LiveFixture::start(plan).await?;
     let message = move |user, _| {
         let conversation = user % conversations;
         let sql = format!("SELECT * FROM bench.chat WHERE conversation_id = {conversation}");
         subscribe(&format!("k{conversation}"), &sql, Start::Nothing)
     };
-    let script = stage.script(users, 1, Arc::new(message)).await?;
-    let rows = Rows {
+    let script = fixture.script(users, 1, Arc::new(message)).await?;
+    let rows = RowDistribution {
         table: Table::Chat,
         targets: conversations as u64,
         targets_per_socket: 1,
         authorizations: Arc::clone(&script.authorizations),
     };
-    let swarm = Swarm::start()?;
-    swarm.open(&script, users, PENDING_MAX).await?;
+    let subscribers = SubscriberPool::start()?;
+    subscribers.open(&script, users, PENDING_MAX).await?;
     let mut theirs = Vec::new();
     for peer in &plan.peers {
         if let Peer::Stack(stack) = peer {
-            theirs.push(Theirs {
+            theirs.push(StackRun {
                 stack,
                 peer,
                 swarm: readers_of_stack(stack, users, conversations).await?,
@@ -57,13 +57,15 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     let mut all = Run::new()?;
     let mut memory = Vec::new();
     for _ in 0..TURNS {
-        let (run, _) = ours(&stage, &swarm, &rows, plan.writers, plan.duration).await?;
+        let (run, _) =
+            write_to_server(&fixture, &subscribers, &rows, plan.writers, plan.duration).await?;
         all.add(&run)?;
-        memory.push(stage.server.memory_mib()?);
+        memory.push(fixture.server.memory_mib()?);
         for theirs in &mut theirs {
             let cpu = || theirs.peer.cpu();
             let (writers, duration) = (plan.writers, plan.duration);
-            let run = of_stack(theirs.stack, &cpu, &theirs.swarm, &rows, writers, duration).await?;
+            let run =
+                write_to_stack(theirs.stack, &cpu, &theirs.swarm, &rows, writers, duration).await?;
             theirs.run.add(&run)?;
         }
     }
@@ -71,17 +73,17 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     let mut measurement = measurement(&all, &name);
     if let [first, .., last] = memory.as_slice() {
         measurement = measurement
-            .figure("RSS [MiB]", *last)
-            .figure("RSS ratio", last / first);
+            .metric("RSS [MiB]", *last)
+            .metric("RSS ratio", last / first);
     }
     for theirs in &theirs {
         measurement = measurement
-            .figure("rate / stack", all.per_second() / theirs.run.per_second())
-            .figure("CPU / stack", all.cpu_each() / theirs.run.cpu_each());
+            .metric("rate / stack", all.per_second() / theirs.run.per_second())
+            .metric("CPU / stack", all.cpu_per_row() / theirs.run.cpu_per_row());
     }
     plan.record(measurement);
     for theirs in &theirs {
-        plan.record(self::measurement(&theirs.run, &format!("stack: {name}")).beside());
+        plan.record(self::measurement(&theirs.run, &format!("stack: {name}")).into_reference());
     }
     Ok(())
 }
@@ -89,25 +91,25 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
 /// Builds the measurement. Latency is the time from sending a message until each reader receives it.
 fn measurement(run: &Run, name: &str) -> Measurement {
     let slowest = run.latency.value_at_quantile(0.99) as f64 / 1e3;
-    run.measurement("X1", name).figure("p99 [ms]", slowest)
+    run.measurement("X1", name).metric("p99 [ms]", slowest)
 }
 
 async fn readers_of_stack(
     stack: &Stack,
     users: usize,
     conversations: usize,
-) -> Result<Swarm, Failure> {
+) -> Result<SubscriberPool, Failure> {
     let message = move |user, _| {
         let conversation = user % conversations;
         format!(r#"{{"type":"subscribe","conversation":{conversation}}}"#)
     };
-    let script = Script {
+    let script = SubscriberScript {
         port: stack.port,
         authorizations: Arc::new(["Bearer anybody".to_owned()]),
         subscriptions: 1,
         message: Arc::new(message),
     };
-    let swarm = Swarm::start()?;
-    swarm.open(&script, users, PENDING_MAX).await?;
-    Ok(swarm)
+    let subscribers = SubscriberPool::start()?;
+    subscribers.open(&script, users, PENDING_MAX).await?;
+    Ok(subscribers)
 }

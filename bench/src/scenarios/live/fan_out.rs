@@ -5,17 +5,17 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use super::{Ids, PENDING_MAX, Stage, TURNS, Table, floor_answers, row, row_body};
+use super::{Ids, LiveFixture, PENDING_MAX, TURNS, Table, baseline_responses, row, row_body};
 use crate::Failure;
-use crate::baseline::sockets::{Control, FloorSockets, Order};
+use crate::baseline::sockets::{BaselineCommand, Control, SocketBaseline};
 use crate::http_client::Client;
 use crate::peer::{Peer, Stack, feed_row};
 use crate::report::Measurement;
 use crate::row_marker::{Marker, now_ns, stamp};
-use crate::run_plan::Plan;
-use crate::subscribers::{Opened, Script, Start, Swarm, subscribe};
+use crate::run_plan::RunPlan;
+use crate::subscribers::{OpenResult, Start, SubscriberPool, SubscriberScript, subscribe};
 use crate::websocket_client::Socket;
-use kalam_cli_common::text::counted;
+use kalam_cli_common::text::pluralize;
 
 /// Minimum number of rounds per run, even if they exceed the time limit.
 const ROUNDS_MIN: u64 = 3;
@@ -27,49 +27,62 @@ const WARM_UP_ROUNDS: u64 = 2;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Runs S1: one subscriber, with the INSERT sent over HTTP and over a WebSocket.
-pub async fn one(plan: &Plan) -> Result<(), Failure> {
-    let ways = [Way::Http, Way::Socket, Way::Floor { threads: 1 }];
-    measure(plan, "S1", 1, &ways, &plan.peers).await
+pub async fn one_subscriber(plan: &RunPlan) -> Result<(), Failure> {
+    let paths = [
+        WritePath::Http,
+        WritePath::Socket,
+        WritePath::Baseline { threads: 1 },
+    ];
+    measure(plan, "S1", 1, &paths, &plan.peers).await
 }
 
 /// Runs S2: 100 and 1,000 subscribers, including the peers that support that many.
-pub async fn many(plan: &Plan) -> Result<(), Failure> {
+pub async fn hundreds_of_subscribers(plan: &RunPlan) -> Result<(), Failure> {
     for subscribers in [100, 1_000] {
-        measure(plan, "S2", plan.sockets(subscribers), &FEW, &plan.peers).await?;
+        measure(
+            plan,
+            "S2",
+            plan.sockets(subscribers),
+            &FAN_OUT_PATHS,
+            &plan.peers,
+        )
+        .await?;
     }
     Ok(())
 }
 
 /// Runs S3: 10,000 subscribers.
-pub async fn crowd(plan: &Plan) -> Result<(), Failure> {
-    measure(plan, "S3", plan.sockets(10_000), &FEW, &[]).await
+pub async fn thousands_of_subscribers(plan: &RunPlan) -> Result<(), Failure> {
+    measure(plan, "S3", plan.sockets(10_000), &FAN_OUT_PATHS, &[]).await
 }
 
 /// The write paths of S2 and S3.
-const FEW: [Way; 3] = [
-    Way::Http,
-    Way::Floor { threads: 1 },
-    Way::Floor { threads: 2 },
+const FAN_OUT_PATHS: [WritePath; 3] = [
+    WritePath::Http,
+    WritePath::Baseline { threads: 1 },
+    WritePath::Baseline { threads: 2 },
 ];
 
 /// The path by which a round's row is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum WritePath {
     Http,
     Socket,
-    Floor { threads: u32 },
+    Baseline { threads: u32 },
 }
 
-impl Way {
-    const fn is_floor(self) -> bool {
-        matches!(self, Self::Floor { .. })
+impl WritePath {
+    const fn is_baseline(self) -> bool {
+        matches!(self, Self::Baseline { .. })
     }
 
     fn name(self) -> String {
         match self {
             Self::Http => "over HTTP".to_owned(),
             Self::Socket => "over a socket".to_owned(),
-            Self::Floor { threads } => format!("floor by {}", counted(threads.into(), "thread")),
+            Self::Baseline { threads } => {
+                format!("floor by {}", pluralize(threads.into(), "thread"))
+            }
         }
     }
 }
@@ -94,24 +107,27 @@ impl Rounds {
 }
 
 async fn measure(
-    plan: &Plan,
+    plan: &RunPlan,
     name: &str,
     subscribers: usize,
-    ways: &[Way],
+    paths: &[WritePath],
     peers: &[Peer],
 ) -> Result<(), Failure> {
-    let mut stage = Stage::start(plan).await?;
+    let mut fixture = LiveFixture::start(plan).await?;
     let message = subscribe("feed", "SELECT * FROM bench.feed", Start::Nothing);
-    let script = stage
+    let script = fixture
         .script(1, 1, Arc::new(move |_, _| message.clone()))
         .await?;
-    let swarm = Swarm::start()?;
+    let swarm = SubscriberPool::start()?;
     let mut measured = Vec::new();
-    for way in ways {
-        measured.push((*way, Rounds::new()?));
+    for path in paths {
+        measured.push((*path, Rounds::new()?));
     }
     let mut theirs = Vec::new();
-    for peer in peers.iter().filter(|peer| peer.reaches(subscribers)) {
+    for peer in peers
+        .iter()
+        .filter(|peer| peer.supports_subscribers(subscribers))
+    {
         theirs.push((peer, Rounds::new()?));
     }
     for _ in 0..TURNS {
@@ -120,11 +136,11 @@ async fn measure(
             duration: plan.duration / TURNS,
             subscribers: subscribers as u64,
         };
-        let (opened, sample) = ours(&stage, &script, &turn, &mut measured).await?;
-        stage.server.settle().await?;
-        floor(&script, &turn, &opened, &sample, &mut measured).await?;
+        let (opened, sample) = measure_server(&fixture, &script, &turn, &mut measured).await?;
+        fixture.server.wait_until_idle().await?;
+        measure_baseline(&script, &turn, &opened, &sample, &mut measured).await?;
         for (peer, rounds) in &mut theirs {
-            of_peer(peer, &turn, rounds).await?;
+            measure_peer(peer, &turn, rounds).await?;
         }
     }
     report(plan, name, subscribers, &measured, &theirs);
@@ -133,72 +149,72 @@ async fn measure(
 
 /// The subscribers and the duration of one run.
 pub struct Turn<'a> {
-    pub swarm: &'a Swarm,
+    pub swarm: &'a SubscriberPool,
     pub duration: Duration,
     pub subscribers: u64,
 }
 
 /// Measures KalamDB. Returns its handshake responses and a change frame, for the baseline to replay.
-async fn ours(
-    stage: &Stage,
-    script: &Script,
+async fn measure_server(
+    fixture: &LiveFixture,
+    script: &SubscriberScript,
     turn: &Turn<'_>,
-    measured: &mut [(Way, Rounds)],
-) -> Result<(Opened, Vec<u8>), Failure> {
+    measured: &mut [(WritePath, Rounds)],
+) -> Result<(OpenResult, Vec<u8>), Failure> {
     let count = usize::try_from(turn.subscribers)?;
     let opened = turn.swarm.open(script, count, PENDING_MAX).await?;
     let mut sample = Vec::new();
-    for (way, rounds) in measured.iter_mut().filter(|(way, _)| !way.is_floor()) {
-        let ids = stage.ids.clone();
-        let mut trigger = match way {
-            Way::Socket => {
-                let authorization = stage.root.authorization();
+    for (path, rounds) in measured.iter_mut().filter(|(path, _)| !path.is_baseline()) {
+        let ids = fixture.ids.clone();
+        let mut trigger = match path {
+            WritePath::Socket => {
+                let authorization = fixture.root.authorization();
                 Trigger::Socket(
-                    Socket::connect(stage.server.port, authorization).await?,
+                    Socket::connect(fixture.server.port, authorization).await?,
                     ids,
                 )
             }
-            _ => Trigger::Http(stage.client().await?, ids, Table::Feed, 0),
+            _ => Trigger::Http(fixture.client().await?, ids, Table::Feed, 0),
         };
         sample = turn
-            .run(&mut trigger, &|| stage.server.cpu(), rounds)
+            .run(&mut trigger, &|| fixture.server.cpu(), rounds)
             .await?;
     }
     turn.swarm.close().await?;
     Ok((opened, sample))
 }
 
-async fn floor(
-    script: &Script,
+async fn measure_baseline(
+    script: &SubscriberScript,
     turn: &Turn<'_>,
-    opened: &Opened,
+    opened: &OpenResult,
     sample: &[u8],
-    measured: &mut [(Way, Rounds)],
+    measured: &mut [(WritePath, Rounds)],
 ) -> Result<(), Failure> {
-    let process = FloorSockets::start(&floor_answers(opened)).await?;
-    let script = Script {
+    let process = SocketBaseline::start(&baseline_responses(opened)).await?;
+    let script = SubscriberScript {
         port: process.port,
         ..script.clone()
     };
     let count = usize::try_from(turn.subscribers)?;
     turn.swarm.open(&script, count, PENDING_MAX).await?;
-    for (way, rounds) in measured {
-        if let Way::Floor { threads } = way {
-            let order = Order::WriteAll { threads: *threads };
+    for (path, rounds) in measured {
+        if let WritePath::Baseline { threads } = path {
+            let order = BaselineCommand::WriteAll { threads: *threads };
             let control = process.control().await?;
-            let mut trigger = Trigger::Floor(control, order, sample.to_vec());
+            let mut trigger = Trigger::Baseline(control, order, sample.to_vec());
             turn.run(&mut trigger, &|| process.cpu(), rounds).await?;
         }
     }
     turn.swarm.close().await
 }
 
-async fn of_peer(peer: &Peer, turn: &Turn<'_>, rounds: &mut Rounds) -> Result<(), Failure> {
+async fn measure_peer(peer: &Peer, turn: &Turn<'_>, rounds: &mut Rounds) -> Result<(), Failure> {
     match peer {
         Peer::Postgres(_) => Ok(()),
         Peer::Stack(stack) => {
             // A message without a conversation subscribes to the whole feed.
-            let script = Script {
+            let script = SubscriberScript {
                 port: stack.port,
                 authorizations: Arc::new(["Bearer anybody".to_owned()]),
                 subscriptions: 1,
@@ -249,7 +265,7 @@ impl Turn<'_> {
     /// Returns the time until the last subscriber received the row, in µs.
     async fn round(&self, trigger: &mut Trigger) -> Result<u64, Failure> {
         self.swarm.expect(self.subscribers);
-        let (sent_ns, last_ns) = tokio::try_join!(trigger.fire(), self.swarm.reached())?;
+        let (sent_ns, last_ns) = tokio::try_join!(trigger.fire(), self.swarm.wait_for_expected())?;
         Ok((last_ns - sent_ns) / 1_000)
     }
 }
@@ -259,7 +275,7 @@ pub enum Trigger {
     /// Writes over HTTP. The last field is the conversation that the rows belong to.
     Http(Client, Ids, Table, u64),
     Socket(Socket, Ids),
-    Floor(Control, Order, Vec<u8>),
+    Baseline(Control, BaselineCommand, Vec<u8>),
     Stack(Client),
 }
 
@@ -281,9 +297,9 @@ impl Trigger {
                     .run(&format!(r#""sql":"{sql}","params":{params}"#))
                     .await?;
             }
-            Self::Floor(control, order, frame) => {
+            Self::Baseline(control, order, frame) => {
                 stamp(frame, sent_ns);
-                control.give(*order, frame).await?;
+                control.send(*order, frame).await?;
             }
             Self::Stack(client) => {
                 // The send time in nanoseconds is unique, so it serves as the row id.
@@ -296,42 +312,42 @@ impl Trigger {
 }
 
 fn report(
-    plan: &Plan,
+    plan: &RunPlan,
     name: &str,
     subscribers: usize,
-    measured: &[(Way, Rounds)],
+    measured: &[(WritePath, Rounds)],
     theirs: &[(&Peer, Rounds)],
 ) {
     let median = |rounds: &Rounds| rounds.last.value_at_quantile(0.5).max(1) as f64;
-    let each = counted(subscribers as u64, "subscriber");
-    let measurement = |way: &str, rounds: &Rounds| {
+    let each = pluralize(subscribers as u64, "subscriber");
+    let measurement = |path: &str, rounds: &Rounds| {
         let cpu = rounds.cpu.as_secs_f64() * 1e6 / rounds.each.len().max(1) as f64;
-        Measurement::new(name, format!("{each}, {way}"))
+        Measurement::new(name, format!("{each}, {path}"))
             .latency(&rounds.last)
-            .figure("CPU a delivery [µs]", cpu)
-            .figure("each p50 [µs]", rounds.each.value_at_quantile(0.5) as f64)
+            .metric("CPU a delivery [µs]", cpu)
+            .metric("each p50 [µs]", rounds.each.value_at_quantile(0.5) as f64)
     };
-    let floors = measured.iter().filter(|(way, _)| way.is_floor());
-    let fastest = floors.min_by_key(|(_, rounds)| rounds.last.value_at_quantile(0.5));
-    for (way, rounds) in measured {
-        let mut measurement = measurement(&way.name(), rounds);
-        if way.is_floor() {
-            measurement = measurement.beside();
+    let baselines = measured.iter().filter(|(path, _)| path.is_baseline());
+    let fastest = baselines.min_by_key(|(_, rounds)| rounds.last.value_at_quantile(0.5));
+    for (path, rounds) in measured {
+        let mut measurement = measurement(&path.name(), rounds);
+        if path.is_baseline() {
+            measurement = measurement.into_reference();
         }
-        if let Some((_, floor)) = fastest.filter(|_| !way.is_floor()) {
+        if let Some((_, floor)) = fastest.filter(|_| !path.is_baseline()) {
             measurement = measurement.ratios("", &rounds.last, &floor.last).ratios(
                 "each ",
                 &rounds.each,
                 &floor.each,
             );
         }
-        for (peer, theirs) in theirs.iter().filter(|_| !way.is_floor()) {
+        for (peer, theirs) in theirs.iter().filter(|_| !path.is_baseline()) {
             let ratio = median(rounds) / median(theirs);
-            measurement = measurement.figure(&format!("p50 / {}", peer.name()), ratio);
+            measurement = measurement.metric(&format!("p50 / {}", peer.name()), ratio);
         }
         plan.record(measurement);
     }
     for (peer, rounds) in theirs {
-        plan.record(measurement(peer.name(), rounds).beside());
+        plan.record(measurement(peer.name(), rounds).into_reference());
     }
 }

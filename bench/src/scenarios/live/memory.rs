@@ -3,44 +3,44 @@
 
 use std::sync::Arc;
 
-use super::{PENDING_MAX, Stage};
+use super::{LiveFixture, PENDING_MAX};
 use crate::Failure;
 use crate::report::Measurement;
-use crate::run_plan::Plan;
+use crate::run_plan::RunPlan;
 use crate::server_process::{Memory, ServerProcess};
-use crate::subscribers::{MakeMessage, Script, Start, Swarm, subscribe};
+use crate::subscribers::{MakeMessage, Start, SubscriberPool, SubscriberScript, subscribe};
 use crate::table_setup::{load_rows, message};
 
 /// Number of open sockets at which idle CPU usage is measured.
 const IDLE_SOCKETS: usize = 5_000;
 
 /// Runs M1: sockets with one subscription each.
-pub async fn sockets(plan: &Plan) -> Result<(), Failure> {
+pub async fn sockets(plan: &RunPlan) -> Result<(), Failure> {
     let count = plan.sockets(18_000);
     let few = IDLE_SOCKETS.min(count.div_ceil(2));
-    let mut stage = Stage::start(plan).await?;
+    let mut fixture = LiveFixture::start(plan).await?;
     let message = subscribe("feed", "SELECT * FROM bench.feed", Start::Nothing);
-    let script = stage
+    let script = fixture
         .script(1, 1, Arc::new(move |_, _| message.clone()))
         .await?;
-    let swarm = Swarm::start()?;
+    let subscribers = SubscriberPool::start()?;
     // The first socket triggers one-time setup in the server, which must not count as a per-socket cost.
-    swarm.open(&script, 1, 1).await?;
-    stage.server.settle().await?;
-    let none = stage.server.memory()?;
-    let opened = swarm.open(&script, few - 1, PENDING_MAX).await?;
+    subscribers.open(&script, 1, 1).await?;
+    fixture.server.wait_until_idle().await?;
+    let none = fixture.server.memory()?;
+    let opened = subscribers.open(&script, few - 1, PENDING_MAX).await?;
     let connected = Measurement::new("M1", format!("connecting {few} sockets"));
     plan.record(connected.rate(few as u64, opened.elapsed));
-    stage.server.settle().await?;
-    let some = stage.server.memory()?;
+    fixture.server.wait_until_idle().await?;
+    let some = fixture.server.memory()?;
     let growth = |name: String, before, after, count| {
         plan.record(growth("M1", name, "socket", before, after, count));
     };
     growth(format!("the first {few} sockets"), none, some, few - 1);
-    idle(plan, &stage.server, &swarm, few).await?;
-    swarm.open(&script, count - few, PENDING_MAX).await?;
-    stage.server.settle().await?;
-    let all = stage.server.memory()?;
+    idle(plan, &fixture.server, &subscribers, few).await?;
+    subscribers.open(&script, count - few, PENDING_MAX).await?;
+    fixture.server.wait_until_idle().await?;
+    let all = fixture.server.memory()?;
     growth(
         format!("{} further sockets", count - few),
         some,
@@ -48,28 +48,28 @@ pub async fn sockets(plan: &Plan) -> Result<(), Failure> {
         count - few,
     );
     growth(format!("all {count} sockets"), none, all, count - 1);
-    reaches(&stage, &swarm, 0, |_| 1).await
+    check_delivery(&fixture, &subscribers, 0, |_| 1).await
 }
 
 async fn idle(
-    plan: &Plan,
+    plan: &RunPlan,
     server: &ServerProcess,
-    swarm: &Swarm,
+    subscribers: &SubscriberPool,
     sockets: usize,
 ) -> Result<(), Failure> {
-    swarm.take().await?;
+    subscribers.take().await?;
     let before = server.cpu()?;
     tokio::time::sleep(plan.duration).await;
     let busy = (server.cpu()? - before).as_secs_f64() / plan.duration.as_secs_f64();
     let idle = Measurement::new("M1", format!("{sockets} idle sockets"))
-        .figure("idle CPU [%]", busy * 100.0)
-        .figure("pings", swarm.take().await?.pings as f64);
+        .metric("idle CPU [%]", busy * 100.0)
+        .metric("pings", subscribers.take().await?.pings as f64);
     plan.record(idle);
     Ok(())
 }
 
 /// Runs M2: additional subscriptions on sockets that already have one.
-pub async fn subscriptions(plan: &Plan) -> Result<(), Failure> {
+pub async fn subscriptions(plan: &RunPlan) -> Result<(), Failure> {
     let sockets = plan.sockets(1_000);
     let per_socket = plan.subscriptions;
     let same: MakeMessage = Arc::new(|_, number| {
@@ -92,75 +92,75 @@ pub async fn subscriptions(plan: &Plan) -> Result<(), Failure> {
 /// Measures additional subscriptions. `reached` returns the number of changes that a socket should receive for a row
 /// with target 0.
 async fn multiplexed(
-    plan: &Plan,
+    plan: &RunPlan,
     name: &str,
     sockets: usize,
     message: MakeMessage,
     reached: impl Fn(usize) -> u64,
 ) -> Result<(), Failure> {
     let further = plan.subscriptions.saturating_sub(1);
-    let mut stage = Stage::start(plan).await?;
-    let script = stage.script(1, 1, Arc::clone(&message)).await?;
-    let swarm = Swarm::start()?;
-    swarm.open(&script, sockets, PENDING_MAX).await?;
-    stage.server.settle().await?;
-    let before = stage.server.memory()?;
-    let script = Script {
+    let mut fixture = LiveFixture::start(plan).await?;
+    let script = fixture.script(1, 1, Arc::clone(&message)).await?;
+    let subscribers = SubscriberPool::start()?;
+    subscribers.open(&script, sockets, PENDING_MAX).await?;
+    fixture.server.wait_until_idle().await?;
+    let before = fixture.server.memory()?;
+    let script = SubscriberScript {
         subscriptions: further,
         message: Arc::new(move |socket, number| message(socket, number + 1)),
         ..script
     };
     // The limit is low because each socket sends all of its subscribe messages together.
     const SUBSCRIBING_MAX: usize = 8;
-    let opened = swarm.subscribe(&script, SUBSCRIBING_MAX).await?;
+    let opened = subscribers.subscribe(&script, SUBSCRIBING_MAX).await?;
     let count = sockets * further;
-    stage.server.settle().await?;
-    let after = stage.server.memory()?;
+    fixture.server.wait_until_idle().await?;
+    let after = fixture.server.memory()?;
     let name = format!("{name}, {count} further on {sockets} sockets");
     let growth = growth("M2", name, "subscription", before, after, count);
     plan.record(growth.rate(count as u64, opened.elapsed));
-    reaches(&stage, &swarm, 0, reached).await
+    check_delivery(&fixture, &subscribers, 0, reached).await
 }
 
 /// Runs M3: checks that memory stays flat while clients repeatedly connect and disconnect, on a server with many rows.
-pub async fn plateau(plan: &Plan) -> Result<(), Failure> {
+pub async fn plateau(plan: &RunPlan) -> Result<(), Failure> {
     const TIMES: usize = 3;
     let count = plan.sockets(18_000);
-    let mut stage = Stage::start(plan).await?;
-    load_rows(&mut stage.root, "bench.inbox", plan.rows, message).await?;
+    let mut fixture = LiveFixture::start(plan).await?;
+    load_rows(&mut fixture.root, "bench.inbox", plan.rows, message).await?;
     let all = subscribe("feed", "SELECT * FROM bench.feed", Start::Nothing);
-    let script = stage
+    let script = fixture
         .script(1, 1, Arc::new(move |_, _| all.clone()))
         .await?;
-    let swarm = Swarm::start()?;
+    let subscribers = SubscriberPool::start()?;
     let mut first = None;
     for time in 1..=TIMES {
-        let opened = swarm.open(&script, count, PENDING_MAX).await?;
-        swarm.close().await?;
-        stage.server.settle().await?;
-        let resident = stage.server.memory_mib()?;
+        let opened = subscribers.open(&script, count, PENDING_MAX).await?;
+        subscribers.close().await?;
+        fixture.server.wait_until_idle().await?;
+        let resident = fixture.server.memory_mib()?;
         let plateau = *first.get_or_insert(resident);
         let name = format!("{} rows, {count} sockets, time {time}", plan.rows);
         let measurement = Measurement::new("M3", name)
             .rate(count as u64, opened.elapsed)
-            .figure("RSS [MiB]", resident)
-            .figure("RSS ratio", resident / plateau);
+            .metric("RSS [MiB]", resident)
+            .metric("RSS ratio", resident / plateau);
         plan.record(measurement);
     }
     Ok(())
 }
 
 /// Inserts one row and checks that each socket receives the `expected` number of changes.
-async fn reaches(
-    stage: &Stage,
-    swarm: &Swarm,
+async fn check_delivery(
+    fixture: &LiveFixture,
+    subscribers: &SubscriberPool,
     target: u64,
     expected: impl Fn(usize) -> u64,
 ) -> Result<(), Failure> {
-    let sockets = swarm.take().await?.changes.len();
-    swarm.expect((0..sockets).map(&expected).sum());
-    tokio::try_join!(stage.insert(1, target), swarm.reached())?;
-    swarm.take().await?.check(expected)
+    let sockets = subscribers.take().await?.changes.len();
+    subscribers.expect((0..sockets).map(&expected).sum());
+    tokio::try_join!(fixture.insert(1, target), subscribers.wait_for_expected())?;
+    subscribers.take().await?.check(expected)
 }
 
 fn growth(
@@ -175,7 +175,7 @@ fn growth(
     let resident = each(before.resident_kib, after.resident_kib);
     let anonymous = each(before.anonymous_kib, after.anonymous_kib);
     Measurement::new(scenario, name)
-        .figure("RSS [MiB]", after.resident_kib / 1_024.0)
-        .figure(&format!("bytes/{unit}"), resident)
-        .figure("of them anonymous", anonymous)
+        .metric("RSS [MiB]", after.resident_kib / 1_024.0)
+        .metric(&format!("bytes/{unit}"), resident)
+        .metric("of them anonymous", anonymous)
 }

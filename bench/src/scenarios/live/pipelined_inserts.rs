@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use super::{Ids, Stage, TURNS, Table};
+use super::{Ids, LiveFixture, TURNS, Table};
 use crate::Failure;
-use crate::baseline::sockets::{FloorSockets, Order};
+use crate::baseline::sockets::{BaselineCommand, SocketBaseline};
 use crate::report::Measurement;
 use crate::row_marker::{TEXT, now_ns};
-use crate::run_plan::Plan;
-use crate::websocket_client::{ANSWER, ID_DIGITS, Socket};
+use crate::run_plan::RunPlan;
+use crate::websocket_client::{ID_DIGITS, RESPONSE_PREFIX, Socket};
 use crate::websocket_frame::{self, Side};
 
 /// Number of statements in flight.
@@ -44,28 +44,28 @@ impl Run {
     }
 }
 
-pub async fn run(plan: &Plan) -> Result<(), Failure> {
-    let stage = Stage::start(plan).await?;
-    let answers = floor_answers();
-    let (mut ours, mut floor) = (Run::new()?, Run::new()?);
+pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
+    let fixture = LiveFixture::start(plan).await?;
+    let responses = baseline_responses();
+    let (mut ours, mut baseline) = (Run::new()?, Run::new()?);
     for _ in 0..TURNS {
         let duration = plan.duration / TURNS;
-        let mut socket = Socket::connect(stage.server.port, stage.root.authorization()).await?;
-        let cpu = || stage.server.cpu();
-        pipeline(&mut socket, &stage.ids, duration, &cpu, &mut ours).await?;
+        let mut socket = Socket::connect(fixture.server.port, fixture.root.authorization()).await?;
+        let cpu = || fixture.server.cpu();
+        pipeline(&mut socket, &fixture.ids, duration, &cpu, &mut ours).await?;
         drop(socket);
-        let process = FloorSockets::start(&[
-            (Order::AnswerUpgrade, &answers[0]),
-            (Order::AnswerQuery, &answers[1]),
+        let process = SocketBaseline::start(&[
+            (BaselineCommand::SetUpgradeResponse, &responses[0]),
+            (BaselineCommand::SetQueryResponse, &responses[1]),
         ])
         .await?;
         let mut socket = Socket::connect(process.port, "").await?;
         let cpu = || process.cpu();
-        pipeline(&mut socket, &Ids::default(), duration, &cpu, &mut floor).await?;
+        pipeline(&mut socket, &Ids::default(), duration, &cpu, &mut baseline).await?;
     }
     let measurement = ours.measurement("INSERT over a socket, 64 in flight");
-    plan.record(measurement.figure("rate ratio", ours.per_second() / floor.per_second()));
-    plan.record(floor.measurement("floor").beside());
+    plan.record(measurement.metric("rate ratio", ours.per_second() / baseline.per_second()));
+    plan.record(baseline.measurement("floor").into_reference());
     Ok(())
 }
 
@@ -81,12 +81,12 @@ async fn pipeline(
     let mut sent_ns = [0; IN_FLIGHT];
     let mut free: Vec<usize> = (0..IN_FLIGHT).collect();
     let mut in_flight = 0;
-    let mut answered = Vec::new();
+    let mut completed = Vec::new();
     loop {
         if begun.elapsed() < duration {
             for id in free.drain(..) {
                 sent_ns[id] = now_ns();
-                socket.ask(id, &insert(ids.next()));
+                socket.enqueue(id, &insert(ids.next()));
                 in_flight += 1;
             }
         }
@@ -94,9 +94,9 @@ async fn pipeline(
         if in_flight == 0 {
             break;
         }
-        socket.answers(&mut answered).await?;
+        socket.read_responses(&mut completed).await?;
         let now_ns = now_ns();
-        for id in answered.drain(..) {
+        for id in completed.drain(..) {
             let sent_ns = sent_ns
                 .get(id)
                 .ok_or("received a response with an unknown id")?;
@@ -119,20 +119,20 @@ fn insert(id: u64) -> String {
 }
 
 /// Returns the baseline's responses: the upgrade with its `auth_success`, and the result of an INSERT.
-fn floor_answers() -> [Vec<u8>; 2] {
+fn baseline_responses() -> [Vec<u8>; 2] {
     let mut upgrade = b"HTTP/1.1 101 Switching Protocols\r\n\r\n".to_vec();
     let success = br#"{"type":"auth_success","user":"root"}"#;
     websocket_frame::append(&mut upgrade, Side::Server, websocket_frame::TEXT, success);
     let result = format!(
-        r#"{ANSWER}{:0ID_DIGITS$}","status":"success","results":[{{"row_count":1,"message":"Inserted 1 row(s)","as_user":"root","truncated":false}}],"took":0.100}}"#,
+        r#"{RESPONSE_PREFIX}{:0ID_DIGITS$}","status":"success","results":[{{"row_count":1,"message":"Inserted 1 row(s)","as_user":"root","truncated":false}}],"took":0.100}}"#,
         0
     );
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     websocket_frame::append(
-        &mut answer,
+        &mut response,
         Side::Server,
         websocket_frame::TEXT,
         result.as_bytes(),
     );
-    [upgrade, answer]
+    [upgrade, response]
 }

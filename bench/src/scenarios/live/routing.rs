@@ -2,76 +2,88 @@
 
 use std::sync::Arc;
 
-use super::writers::{Rows, Run, floor, ours};
-use super::{PENDING_MAX, Stage, TURNS, Table, floor_answers};
+use super::writers::{RowDistribution, Run, write_to_baseline, write_to_server};
+use super::{LiveFixture, PENDING_MAX, TURNS, Table, baseline_responses};
 use crate::Failure;
-use crate::baseline::sockets::FloorSockets;
-use crate::run_plan::Plan;
-use crate::subscribers::{Script, Start, Swarm, subscribe};
-use kalam_cli_common::text::counted;
+use crate::baseline::sockets::SocketBaseline;
+use crate::run_plan::RunPlan;
+use crate::subscribers::{Start, SubscriberPool, SubscriberScript, subscribe};
+use kalam_cli_common::text::pluralize;
 
 /// Number of distinct filters in S5.
 const CONVERSATIONS: usize = 10_000;
 
 /// Runs S4: each user has one socket and subscribes to their own rows.
-pub async fn users(plan: &Plan) -> Result<(), Failure> {
+pub async fn users(plan: &RunPlan) -> Result<(), Failure> {
     let count = plan.sockets(10_000);
-    let mut stage = Stage::start(plan).await?;
+    let mut fixture = LiveFixture::start(plan).await?;
     let message = |user, _| {
         let id = format!("k{user}");
         subscribe(&id, "SELECT * FROM bench.inbox", Start::Nothing)
     };
-    let script = stage.script(count, 1, Arc::new(message)).await?;
-    let rows = Rows {
+    let script = fixture.script(count, 1, Arc::new(message)).await?;
+    let rows = RowDistribution {
         table: Table::Inbox,
         targets: count as u64,
         targets_per_socket: 1,
         authorizations: Arc::clone(&script.authorizations),
     };
-    let swarm = Swarm::start()?;
-    let (mut all, mut all_floor) = (Run::new()?, Run::new()?);
+    let subscribers = SubscriberPool::start()?;
+    let (mut all, mut baseline_total) = (Run::new()?, Run::new()?);
     for _ in 0..TURNS {
         let duration = plan.duration / TURNS;
-        let opened = swarm.open(&script, count, PENDING_MAX).await?;
-        let (run, sample) = ours(&stage, &swarm, &rows, plan.writers, duration).await?;
+        let opened = subscribers.open(&script, count, PENDING_MAX).await?;
+        let (run, sample) =
+            write_to_server(&fixture, &subscribers, &rows, plan.writers, duration).await?;
         all.add(&run)?;
-        swarm.close().await?;
-        stage.server.settle().await?;
+        subscribers.close().await?;
+        fixture.server.wait_until_idle().await?;
 
-        let process = FloorSockets::start(&floor_answers(&opened)).await?;
-        let script = Script {
+        let process = SocketBaseline::start(&baseline_responses(&opened)).await?;
+        let script = SubscriberScript {
             port: process.port,
             ..script.clone()
         };
-        swarm.open(&script, count, PENDING_MAX).await?;
-        let run = floor(&process, &sample, &swarm, &rows, plan.writers, duration).await?;
-        all_floor.add(&run)?;
-        swarm.close().await?;
+        subscribers.open(&script, count, PENDING_MAX).await?;
+        let run = write_to_baseline(
+            &process,
+            &sample,
+            &subscribers,
+            &rows,
+            plan.writers,
+            duration,
+        )
+        .await?;
+        baseline_total.add(&run)?;
+        subscribers.close().await?;
     }
     let measurement = all
         .measurement("S4", &format!("{count} users"))
-        .figure("p99 [ms]", all.latency.value_at_quantile(0.99) as f64 / 1e3)
-        .figure("rows/s ratio", all.per_second() / all_floor.per_second())
-        .ratios("", &all.latency, &all_floor.latency);
+        .metric("p99 [ms]", all.latency.value_at_quantile(0.99) as f64 / 1e3)
+        .metric(
+            "rows/s ratio",
+            all.per_second() / baseline_total.per_second(),
+        )
+        .ratios("", &all.latency, &baseline_total.latency);
     plan.record(measurement);
-    plan.record(all_floor.measurement("S4", "floor").beside());
+    plan.record(baseline_total.measurement("S4", "floor").into_reference());
     Ok(())
 }
 
 /// One variant of S5: a number of sockets and of subscriptions per socket.
-struct Part {
+struct Variant {
     name: String,
     sockets: usize,
     per_socket: usize,
     run: Run,
 }
 
-impl Part {
+impl Variant {
     fn new(sockets: usize, per_socket: usize) -> Result<Self, Failure> {
         let name = format!(
             "{} on {}",
-            counted((sockets * per_socket) as u64, "condition"),
-            counted(sockets as u64, "socket")
+            pluralize((sockets * per_socket) as u64, "condition"),
+            pluralize(sockets as u64, "socket")
         );
         Ok(Self {
             name,
@@ -84,64 +96,64 @@ impl Part {
 
 /// Runs S5: many filters on one table, compared with the same sockets with one filter each. The number of sockets is
 /// kept equal because each socket costs its own write, regardless of the filters.
-pub async fn conversations(plan: &Plan) -> Result<(), Failure> {
+pub async fn conversations(plan: &RunPlan) -> Result<(), Failure> {
     let per_socket = plan.subscriptions;
     let sockets = plan.sockets(CONVERSATIONS.div_ceil(per_socket));
-    let mut stage = Stage::start(plan).await?;
-    let mut parts = [
-        Part::new(1, 1)?,
-        Part::new(1, sockets * per_socket)?,
-        Part::new(sockets, 1)?,
-        Part::new(sockets, per_socket)?,
+    let mut fixture = LiveFixture::start(plan).await?;
+    let mut variants = [
+        Variant::new(1, 1)?,
+        Variant::new(1, sockets * per_socket)?,
+        Variant::new(sockets, 1)?,
+        Variant::new(sockets, per_socket)?,
     ];
-    let authorizations = stage.accounts.create(&mut stage.root, 1).await?;
+    let authorizations = fixture.accounts.create(&mut fixture.root, 1).await?;
     for _ in 0..TURNS {
-        for part in &mut parts {
-            conversations_part(plan, &stage, &authorizations, part).await?;
+        for variant in &mut variants {
+            measure_variant(plan, &fixture, &authorizations, variant).await?;
         }
     }
-    for pair in parts.chunks(2) {
+    for pair in variants.chunks(2) {
         let [few, many] = pair else { continue };
         plan.record(few.run.measurement("S5", &few.name));
         let measurement = many
             .run
             .measurement("S5", &many.name)
-            .figure("CPU ratio", many.run.cpu_each() / few.run.cpu_each())
+            .metric("CPU ratio", many.run.cpu_per_row() / few.run.cpu_per_row())
             .ratios("", &many.run.latency, &few.run.latency);
         plan.record(measurement);
     }
     Ok(())
 }
 
-async fn conversations_part(
-    plan: &Plan,
-    stage: &Stage,
+async fn measure_variant(
+    plan: &RunPlan,
+    fixture: &LiveFixture,
     authorizations: &[String],
-    part: &mut Part,
+    variant: &mut Variant,
 ) -> Result<(), Failure> {
-    let (sockets, per_socket) = (part.sockets, part.per_socket);
+    let (sockets, per_socket) = (variant.sockets, variant.per_socket);
     let message = move |socket, number| {
         let conversation = socket + number * sockets;
         let sql = format!("SELECT * FROM bench.feed WHERE conversation_id = {conversation}");
         subscribe(&format!("k{conversation}"), &sql, Start::Nothing)
     };
-    let script = Script {
-        port: stage.server.port,
+    let script = SubscriberScript {
+        port: fixture.server.port,
         authorizations: authorizations.into(),
         subscriptions: per_socket,
         message: Arc::new(message),
     };
-    let rows = Rows {
+    let rows = RowDistribution {
         table: Table::Feed,
         targets: (sockets * per_socket) as u64,
         targets_per_socket: per_socket as u64,
         authorizations: Arc::default(),
     };
-    let swarm = Swarm::start()?;
-    swarm.open(&script, sockets, PENDING_MAX).await?;
+    let subscribers = SubscriberPool::start()?;
+    subscribers.open(&script, sockets, PENDING_MAX).await?;
     let duration = plan.duration / TURNS;
-    let (run, _) = ours(stage, &swarm, &rows, plan.writers, duration).await?;
-    part.run.add(&run)?;
-    swarm.close().await?;
-    stage.server.settle().await
+    let (run, _) = write_to_server(fixture, &subscribers, &rows, plan.writers, duration).await?;
+    variant.run.add(&run)?;
+    subscribers.close().await?;
+    fixture.server.wait_until_idle().await
 }

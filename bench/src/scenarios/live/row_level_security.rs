@@ -6,48 +6,48 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::fan_out::{Rounds, Trigger, Turn};
-use super::writers::{Rows, Run, ours};
-use super::{COLUMNS, PENDING_MAX, Stage, TURNS, Table};
+use super::writers::{RowDistribution, Run, write_to_server};
+use super::{COLUMNS, LiveFixture, PENDING_MAX, TURNS, Table};
 use crate::Failure;
 use crate::report::Measurement;
-use crate::run_plan::Plan;
-use crate::subscribers::{Script, Start, Swarm, subscribe};
+use crate::run_plan::RunPlan;
+use crate::subscribers::{Start, SubscriberPool, SubscriberScript, subscribe};
 
 /// Number of rooms per user. Most rooms have two members, so the total is half of this times the number of users.
 const ROOMS_EACH: usize = 200;
 
 /// The room that all users are members of. In addition, user n is the only member of room n.
-const HALL: usize = 1 << 30;
+const COMMON_ROOM: usize = 1 << 30;
 
 /// The recipients of a message, and the query that they subscribe to.
 #[derive(Clone, Copy)]
 enum Case {
     /// Every user receives it through a subscription to that room.
-    Hall,
+    AllViaRoom,
     /// Every user receives it through a subscription to all of their rooms.
-    HallAmongAll,
+    AllViaMemberships,
     /// One user receives it, so the write itself is most of the cost.
-    OneAmongAll,
+    OneViaMemberships,
 }
 
 impl Case {
     const fn name(self) -> &'static str {
         match self {
-            Self::Hall => "to all, who watch that room",
-            Self::HallAmongAll => "to all, who watch all their rooms",
-            Self::OneAmongAll => "to one, who watches all own rooms",
+            Self::AllViaRoom => "to all, who watch that room",
+            Self::AllViaMemberships => "to all, who watch all their rooms",
+            Self::OneViaMemberships => "to one, who watches all own rooms",
         }
     }
 
     /// Returns a user's subscribe message. Without policies, the query must name the active room.
     fn subscription(self, table: Table, user: usize) -> String {
         let (id, room) = match self {
-            Self::Hall | Self::HallAmongAll => ("room".to_owned(), HALL),
-            Self::OneAmongAll => (format!("k{user}"), user),
+            Self::AllViaRoom | Self::AllViaMemberships => ("room".to_owned(), COMMON_ROOM),
+            Self::OneViaMemberships => (format!("k{user}"), user),
         };
         let sql = match (table, self) {
             (Table::Open, _) => format!("SELECT * FROM bench.open WHERE conversation_id = {room}"),
-            (_, Self::Hall) => {
+            (_, Self::AllViaRoom) => {
                 format!("SELECT * FROM bench.private WHERE conversation_id = {room}")
             }
             _ => "SELECT * FROM bench.private".to_owned(),
@@ -56,17 +56,21 @@ impl Case {
     }
 }
 
-pub async fn run(plan: &Plan) -> Result<(), Failure> {
+pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
     let users = plan.sockets(1_000);
-    let mut stage = Stage::start(plan).await?;
-    let authorizations = stage.accounts.create(&mut stage.root, users).await?;
+    let mut fixture = LiveFixture::start(plan).await?;
+    let authorizations = fixture.accounts.create(&mut fixture.root, users).await?;
     let authorizations: Arc<[String]> = authorizations.into();
-    furnish(&mut stage, users).await?;
-    for case in [Case::Hall, Case::HallAmongAll, Case::OneAmongAll] {
+    set_up_rooms(&mut fixture, users).await?;
+    for case in [
+        Case::AllViaRoom,
+        Case::AllViaMemberships,
+        Case::OneViaMemberships,
+    ] {
         let mut runs = [(Table::Open, Run::new()?), (Table::Private, Run::new()?)];
         for _ in 0..TURNS {
             for (table, run) in &mut runs {
-                run.add(&turn(plan, &stage, &authorizations, case, *table).await?)?;
+                run.add(&turn(plan, &fixture, &authorizations, case, *table).await?)?;
             }
         }
         let [(_, open), (_, private)] = &runs;
@@ -74,19 +78,21 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
             let measurement = Measurement::new("S8", name)
                 .rate(run.rows, run.elapsed)
                 .latency(&run.latency);
-            measurement.figure("CPU a message [µs]", run.cpu_each())
+            measurement.metric("CPU a message [µs]", run.cpu_per_row())
         };
         let with_policies = measurement(private, format!("{users} users, {}", case.name()))
-            .figure("CPU ratio", private.cpu_each() / open.cpu_each())
+            .metric("CPU ratio", private.cpu_per_row() / open.cpu_per_row())
             .ratios("", &private.latency, &open.latency);
         plan.record(with_policies);
-        plan.record(measurement(open, format!("without policies, {}", case.name())).beside());
+        plan.record(
+            measurement(open, format!("without policies, {}", case.name())).into_reference(),
+        );
     }
     Ok(())
 }
 
 /// Creates the tables, the memberships and one message per room.
-async fn furnish(stage: &mut Stage, users: usize) -> Result<(), Failure> {
+async fn set_up_rooms(fixture: &mut LiveFixture, users: usize) -> Result<(), Failure> {
     const MINE: &str =
         "conversation_id IN (SELECT room_id FROM bench.members WHERE user_id = CURRENT_USER())";
     let (rooms, shared_each) = (users * ROOMS_EACH / 2, ROOMS_EACH - 2);
@@ -109,7 +115,7 @@ async fn furnish(stage: &mut Stage, users: usize) -> Result<(), Failure> {
         let shared = (0..shared_each)
             .map(|n| users + (user * ROOMS_EACH / 2 + n) % (rooms - users).max(shared_each));
         let rows = shared
-            .chain([user, HALL])
+            .chain([user, COMMON_ROOM])
             .map(|room| format!("('user{user}', {room})"));
         statements.push(format!(
             "INSERT INTO bench.members VALUES {}",
@@ -117,46 +123,48 @@ async fn furnish(stage: &mut Stage, users: usize) -> Result<(), Failure> {
         ));
     }
     for sql in statements {
-        stage.root.sql(&sql, json!(null)).await?;
+        fixture.root.sql(&sql, json!(null)).await?;
     }
     Ok(())
 }
 
 async fn turn(
-    plan: &Plan,
-    stage: &Stage,
+    plan: &RunPlan,
+    fixture: &LiveFixture,
     authorizations: &Arc<[String]>,
     case: Case,
     table: Table,
 ) -> Result<Run, Failure> {
     let (users, duration) = (authorizations.len(), plan.duration / TURNS);
-    let script = Script {
-        port: stage.server.port,
+    let script = SubscriberScript {
+        port: fixture.server.port,
         authorizations: Arc::clone(authorizations),
         subscriptions: 1,
         message: Arc::new(move |user, _| case.subscription(table, user)),
     };
-    let swarm = Swarm::start()?;
-    swarm.open(&script, users, PENDING_MAX).await?;
-    let run = if let Case::OneAmongAll = case {
-        let rows = Rows {
+    let subscribers = SubscriberPool::start()?;
+    subscribers.open(&script, users, PENDING_MAX).await?;
+    let run = if let Case::OneViaMemberships = case {
+        let rows = RowDistribution {
             table,
             targets: users as u64,
             targets_per_socket: 1,
             authorizations: Arc::clone(authorizations),
         };
-        ours(stage, &swarm, &rows, plan.writers, duration).await?.0
+        write_to_server(fixture, &subscribers, &rows, plan.writers, duration)
+            .await?
+            .0
     } else {
-        let mut client = stage.client().await?;
+        let mut client = fixture.client().await?;
         client.authorize(&authorizations[0]);
-        let mut trigger = Trigger::Http(client, stage.ids.clone(), table, HALL as u64);
+        let mut trigger = Trigger::Http(client, fixture.ids.clone(), table, COMMON_ROOM as u64);
         let turn = Turn {
-            swarm: &swarm,
+            swarm: &subscribers,
             duration,
             subscribers: users as u64,
         };
         let mut rounds = Rounds::new()?;
-        turn.run(&mut trigger, &|| stage.server.cpu(), &mut rounds)
+        turn.run(&mut trigger, &|| fixture.server.cpu(), &mut rounds)
             .await?;
         Run {
             rows: rounds.last.len(),
@@ -165,7 +173,7 @@ async fn turn(
             latency: rounds.last,
         }
     };
-    swarm.close().await?;
-    stage.server.settle().await?;
+    subscribers.close().await?;
+    fixture.server.wait_until_idle().await?;
     Ok(run)
 }

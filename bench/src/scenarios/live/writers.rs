@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use serde_json::json;
 
-use super::{Ids, Stage, Table, row_body};
+use super::{Ids, LiveFixture, Table, row_body};
 use crate::Failure;
-use crate::baseline::sockets::{Control, FloorSockets, Order};
+use crate::baseline::sockets::{BaselineCommand, Control, SocketBaseline};
 use crate::http_client::{Client, body};
 use crate::peer::{Stack, feed_row};
 use crate::report::Measurement;
 use crate::row_marker::{Marker, now_ns, stamp};
-use crate::subscribers::{Received, Swarm};
+use crate::subscribers::{ReceivedChanges, SubscriberPool};
 use crate::table_setup::PAGE_OF_CHAT;
 
 /// Determines the author and the target of the n-th row of a run.
 #[derive(Clone)]
-pub struct Rows {
+pub struct RowDistribution {
     pub table: Table,
     /// Number of targets. Row n goes to target n modulo this number.
     pub targets: u64,
@@ -30,7 +30,7 @@ pub struct Rows {
     pub authorizations: Arc<[String]>,
 }
 
-impl Rows {
+impl RowDistribution {
     /// Returns how many of the first `rows` rows a socket receives.
     fn of_socket(&self, socket: usize, rows: u64) -> u64 {
         let step = self.targets / self.targets_per_socket;
@@ -73,7 +73,7 @@ impl Run {
         self.rows as f64 / self.elapsed.as_secs_f64()
     }
 
-    pub fn cpu_each(&self) -> f64 {
+    pub fn cpu_per_row(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.rows.max(1) as f64
     }
 
@@ -88,12 +88,12 @@ impl Run {
 /// One client that writes rows to KalamDB, the baseline or the `stack` peer.
 enum Writer {
     Http(Box<Client>, Ids),
-    Floor(Control, Vec<u8>),
+    Baseline(Control, Vec<u8>),
     Stack(Box<Client>, Ids),
 }
 
 impl Writer {
-    async fn write(&mut self, rows: &Rows, number: u64) -> Result<(), Failure> {
+    async fn write(&mut self, rows: &RowDistribution, number: u64) -> Result<(), Failure> {
         let target = number % rows.targets;
         match self {
             Self::Http(client, ids) => {
@@ -122,10 +122,12 @@ impl Writer {
                 Stack::feed(client, row).await?;
                 Stack::page_of_feed(client, target).await?;
             }
-            Self::Floor(control, frame) => {
+            Self::Baseline(control, frame) => {
                 let index = u32::try_from(target)?;
                 stamp(frame, now_ns());
-                control.give(Order::WriteOne { index }, frame).await?;
+                control
+                    .send(BaselineCommand::WriteOne { index }, frame)
+                    .await?;
             }
         }
         Ok(())
@@ -133,48 +135,48 @@ impl Writer {
 }
 
 /// Runs writers against KalamDB. Returns the results and a sample change frame.
-pub async fn ours(
-    stage: &Stage,
-    swarm: &Swarm,
-    rows: &Rows,
+pub async fn write_to_server(
+    fixture: &LiveFixture,
+    subscribers: &SubscriberPool,
+    rows: &RowDistribution,
     writers: usize,
     duration: Duration,
 ) -> Result<(Run, Vec<u8>), Failure> {
     let mut list = Vec::new();
     for _ in 0..writers {
         list.push(Writer::Http(
-            Box::new(stage.client().await?),
-            stage.ids.clone(),
+            Box::new(fixture.client().await?),
+            fixture.ids.clone(),
         ));
     }
-    let (run, received) = run(list, swarm, rows, duration, &|| stage.server.cpu()).await?;
+    let (run, received) = run(list, subscribers, rows, duration, &|| fixture.server.cpu()).await?;
     received.check(|socket| rows.of_socket(socket, run.rows))?;
     Ok((run, received.sample))
 }
 
 /// Runs writers against the baseline, which only forwards `frame`.
-pub async fn floor(
-    process: &FloorSockets,
+pub async fn write_to_baseline(
+    process: &SocketBaseline,
     frame: &[u8],
-    swarm: &Swarm,
-    rows: &Rows,
+    subscribers: &SubscriberPool,
+    rows: &RowDistribution,
     writers: usize,
     duration: Duration,
 ) -> Result<Run, Failure> {
     let mut list = Vec::new();
     for _ in 0..writers {
-        list.push(Writer::Floor(process.control().await?, frame.to_vec()));
+        list.push(Writer::Baseline(process.control().await?, frame.to_vec()));
     }
-    let (run, _) = run(list, swarm, rows, duration, &|| process.cpu()).await?;
+    let (run, _) = run(list, subscribers, rows, duration, &|| process.cpu()).await?;
     Ok(run)
 }
 
 /// Runs writers against the `stack` peer.
-pub async fn of_stack(
+pub async fn write_to_stack(
     stack: &Stack,
     cpu: &(dyn Fn() -> Result<Duration, Failure> + Sync),
-    swarm: &Swarm,
-    rows: &Rows,
+    subscribers: &SubscriberPool,
+    rows: &RowDistribution,
     writers: usize,
     duration: Duration,
 ) -> Result<Run, Failure> {
@@ -185,20 +187,20 @@ pub async fn of_stack(
         let client = Client::connect(stack.port).await?;
         list.push(Writer::Stack(Box::new(client), ids.clone()));
     }
-    let (run, received) = run(list, swarm, rows, duration, cpu).await?;
+    let (run, received) = run(list, subscribers, rows, duration, cpu).await?;
     received.check(|socket| rows.of_socket(socket, run.rows))?;
     Ok(run)
 }
 
 async fn run(
     writers: Vec<Writer>,
-    swarm: &Swarm,
-    rows: &Rows,
+    subscribers: &SubscriberPool,
+    rows: &RowDistribution,
     duration: Duration,
     cpu: &(dyn Fn() -> Result<Duration, Failure> + Sync),
-) -> Result<(Run, Received), Failure> {
-    let sockets = swarm.take().await?.changes.len();
-    let arrived_before = swarm.arrived();
+) -> Result<(Run, ReceivedChanges), Failure> {
+    let sockets = subscribers.take().await?.changes.len();
+    let arrived_before = subscribers.arrived();
     let counter = Arc::new(AtomicU64::new(0));
     let (begun, begun_ns, cpu_before) = (Instant::now(), now_ns(), cpu()?);
     let tasks: Vec<_> = writers
@@ -221,10 +223,10 @@ async fn run(
     let expected = (0..sockets)
         .map(|socket| rows.of_socket(socket, written))
         .sum::<u64>();
-    swarm.expect_until(arrived_before + expected);
-    let last_ns = swarm.reached().await?;
+    subscribers.expect_until(arrived_before + expected);
+    let last_ns = subscribers.wait_for_expected().await?;
     let cpu = cpu()?.saturating_sub(cpu_before);
-    let received = swarm.take().await?;
+    let received = subscribers.take().await?;
     let total = received.total();
     if total != expected {
         return Err(format!("received {total} changes, expected {expected}").into());

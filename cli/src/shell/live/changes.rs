@@ -11,7 +11,7 @@ use kalam_link::{
 use nu_ansi_term::{Color, Style as Ansi};
 
 use crate::error::Error;
-use crate::output::{Format, Style, counted, shown};
+use crate::output::{Format, Style, display_text, pluralize};
 use crate::shell::live::qualified;
 use crate::shell::{Messages, Pager, Shell};
 
@@ -31,7 +31,7 @@ pub async fn follow(shell: &mut Shell, sql: &str) -> Result<(), Error> {
     let mut printer = Printer::default();
     let outcome = loop {
         let next = async { Ok(events.next().await) };
-        let event = match shell.interrupts.end(next).await {
+        let event = match shell.interrupts.interruptible(next).await {
             Ok(Some(Ok(event))) => event,
             Ok(Some(Err(error))) => break Err(error.into()),
             Ok(None) => break Ok(()),
@@ -43,7 +43,7 @@ pub async fn follow(shell: &mut Shell, sql: &str) -> Result<(), Error> {
     match outcome {
         Err(Error::Interrupted) if shell.is_prompt() => {
             // Start a new line, because the terminal has echoed ^C.
-            shell.say(&format!("\n-- {}", counted(printer.changes, "change")));
+            shell.print_message(&format!("\n-- {}", pluralize(printer.changes, "change")));
             Ok(())
         }
         other => other,
@@ -70,7 +70,7 @@ impl Printer {
             SubscriptionEvent::Batch { rows, .. } => {
                 for row in &rows {
                     self.rows += 1;
-                    self.line(shell, Kind::Row, &row.cells(), None)?;
+                    self.line(shell, EventKind::Row, &row.cells(), None)?;
                 }
             }
             SubscriptionEvent::Live => {
@@ -78,7 +78,7 @@ impl Printer {
                     shell,
                     &format!(
                         "live after {}; press Ctrl-C to stop",
-                        counted(self.rows, "row")
+                        pluralize(self.rows, "row")
                     ),
                 );
             }
@@ -105,20 +105,20 @@ impl Printer {
             (
                 ChangeType::Insert,
                 Some(ChangeReason::EnteredFilter | ChangeReason::EnteredWindow),
-            ) => Kind::Entered,
-            (ChangeType::Insert, _) => Kind::Insert,
-            (ChangeType::Update, _) => Kind::Update,
+            ) => EventKind::Entered,
+            (ChangeType::Insert, _) => EventKind::Insert,
+            (ChangeType::Update, _) => EventKind::Update,
             (ChangeType::Delete, Some(ChangeReason::LeftFilter | ChangeReason::LeftWindow)) => {
-                Kind::Left
+                EventKind::Left
             }
-            (ChangeType::Delete, _) => Kind::Delete,
+            (ChangeType::Delete, _) => EventKind::Delete,
         };
         let empty = RowObject::default();
         self.line(
             shell,
             kind,
             new.as_ref().or(old.as_ref()).unwrap_or(&empty),
-            old.as_ref().filter(|_| kind == Kind::Update),
+            old.as_ref().filter(|_| kind == EventKind::Update),
         )
     }
 
@@ -126,7 +126,7 @@ impl Printer {
     fn line(
         &self,
         shell: &mut Shell,
-        kind: Kind,
+        kind: EventKind,
         row: &RowObject,
         old: Option<&RowObject>,
     ) -> Result<(), Error> {
@@ -135,7 +135,7 @@ impl Printer {
             shell.style.format,
             Format::Table | Format::Expanded | Format::Markdown
         ) {
-            self.write_words(&shell.style, kind, row, old, &mut line)
+            self.write_text(&shell.style, kind, row, old, &mut line)
                 .map_err(Error::Output)?;
         } else {
             write_object(kind, row, old, &mut line).map_err(Error::Output)?;
@@ -145,10 +145,10 @@ impl Printer {
         shell.sink.flush()
     }
 
-    fn write_words(
+    fn write_text(
         &self,
         style: &Style,
-        kind: Kind,
+        kind: EventKind,
         row: &RowObject,
         old: Option<&RowObject>,
         out: &mut Vec<u8>,
@@ -156,10 +156,10 @@ impl Printer {
         let time = chrono::Local::now().format("%H:%M:%S%.3f");
         let word = style
             .paint
-            .apply(kind.style(), &format!("{:<7}", kind.word()));
+            .apply(kind.style(), &format!("{:<7}", kind.label()));
         write!(out, "{time}  {word}")?;
         for (name, data_type, cell) in self.cells(row) {
-            let text = |cell| shown(cell, &data_type, &style.null).replace('\n', "⏎");
+            let text = |cell| display_text(cell, &data_type, &style.null).replace('\n', "⏎");
             write!(
                 out,
                 " {}",
@@ -195,12 +195,12 @@ impl Printer {
 }
 
 fn write_object(
-    kind: Kind,
+    kind: EventKind,
     row: &RowObject,
     old: Option<&RowObject>,
     out: &mut Vec<u8>,
 ) -> io::Result<()> {
-    write!(out, "{{\"kind\":\"{}\",\"row\":", kind.word())?;
+    write!(out, "{{\"kind\":\"{}\",\"row\":", kind.label())?;
     serde_json::to_writer(&mut *out, row)?;
     if let Some(old) = old {
         out.extend_from_slice(b",\"old\":");
@@ -212,13 +212,13 @@ fn write_object(
 
 fn note(shell: &Shell, text: &str) {
     if shell.messages == Messages::Shown {
-        shell.say(&format!("-- {text}"));
+        shell.print_message(&format!("-- {text}"));
     }
 }
 
 /// The kind of event that a line shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum EventKind {
     /// A row of the initial snapshot.
     Row,
     Insert,
@@ -229,8 +229,8 @@ enum Kind {
     Left,
 }
 
-impl Kind {
-    fn word(self) -> &'static str {
+impl EventKind {
+    fn label(self) -> &'static str {
         match self {
             Self::Row => "row",
             Self::Insert => "insert",

@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 use crate::error::Error;
-use crate::output::{self, Format, Header, Paint, Rows, Style};
+use crate::output::{self, ColorMode, Format, Header, Rows, Style};
 use crate::shell::live::qualified;
 use crate::shell::{self, Shell};
 
@@ -33,7 +33,7 @@ const FRAME_LINES: usize = 4;
 ///
 /// [`Error::NoTerminal`], and server and network errors.
 pub async fn screen(shell: &mut Shell, sql: &str) -> Result<(), Error> {
-    if shell::screen().is_none() {
+    if shell::terminal_size().is_none() {
         return Err(Error::NoTerminal { name: "live" });
     }
     let sql = qualified(sql.trim().trim_end_matches(';'), shell)?;
@@ -50,7 +50,7 @@ pub async fn screen(shell: &mut Shell, sql: &str) -> Result<(), Error> {
                 _ = resized.recv() => Ok(None),
             }
         };
-        match shell.interrupts.end(turn).await {
+        match shell.interrupts.interruptible(turn).await {
             Ok(None) => {}
             Ok(Some(Some(Ok(snapshot)))) => view.update(snapshot),
             Ok(Some(Some(Err(error)))) => break Err(error.into()),
@@ -144,12 +144,12 @@ impl View {
 
     /// Redraws by overwriting each line, which avoids flicker.
     fn draw(&mut self, schema: &[Field]) -> Result<(), Error> {
-        let Some((columns, lines)) = shell::screen() else {
+        let Some((columns, lines)) = shell::terminal_size() else {
             return Ok(());
         };
-        let room = lines.saturating_sub(FRAME_LINES).max(1);
-        self.top = scrolled(self.top, room, self.rows.len(), &self.changed);
-        let shown = self.top..self.rows.len().min(self.top + room);
+        let height = lines.saturating_sub(FRAME_LINES).max(1);
+        self.top = scrolled(self.top, height, self.rows.len(), &self.changed);
+        let shown = self.top..self.rows.len().min(self.top + height);
         let text = self.table(schema, shown.clone())?;
         let mut out = String::from(HOME);
         push_line(
@@ -176,11 +176,11 @@ impl View {
             LiveStatus::Offline => "offline",
             LiveStatus::Failed => "failed",
         };
-        let all = self.rows.len();
-        let count = if shown.len() < all {
-            format!("rows {} to {} of {all}", shown.start + 1, shown.end)
+        let total = self.rows.len();
+        let count = if shown.len() < total {
+            format!("rows {} to {} of {total}", shown.start + 1, shown.end)
         } else {
-            output::counted(all as u64, "row")
+            output::pluralize(total as u64, "row")
         };
         format!(
             "{status}, {count} │ {} │ Ctrl-C to stop",
@@ -209,7 +209,7 @@ impl View {
 
     /// Prints the final rows on the normal screen.
     fn leave(&self, schema: &[Field]) -> Result<(), Error> {
-        let lines = shell::screen().map_or(0, |(_, lines)| lines);
+        let lines = shell::terminal_size().map_or(0, |(_, lines)| lines);
         let end = self.rows.len().min(self.top + lines);
         let text = self.table(schema, self.top.min(end)..end)?;
         write_out(text.as_bytes())
@@ -218,13 +218,15 @@ impl View {
 
 /// Returns the index of the first visible row. The view scrolls from `top` just far enough to show the changed rows, or
 /// the last of them if they do not all fit.
-fn scrolled(top: usize, room: usize, all: usize, changed: &BTreeSet<usize>) -> usize {
+fn scrolled(top: usize, height: usize, total: usize, changed: &BTreeSet<usize>) -> usize {
     let top = match (changed.first(), changed.last()) {
-        (_, Some(last)) if *last >= top + room => last + 1 - room,
-        (Some(first), Some(last)) if *first < top => (*first).max((last + 1).saturating_sub(room)),
+        (_, Some(last)) if *last >= top + height => last + 1 - height,
+        (Some(first), Some(last)) if *first < top => {
+            (*first).max((last + 1).saturating_sub(height))
+        }
         _ => top,
     };
-    top.min(all.saturating_sub(room))
+    top.min(total.saturating_sub(height))
 }
 
 fn cells(row: &Row, schema: &[Field]) -> Vec<Json> {
@@ -238,28 +240,28 @@ fn cells(row: &Row, schema: &[Field]) -> Vec<Json> {
 }
 
 /// Appends a line, truncated to the screen's width.
-fn push_line(out: &mut String, line: &str, columns: usize, paint: Paint, style: Option<Ansi>) {
-    let mut cut = String::new();
+fn push_line(out: &mut String, line: &str, columns: usize, paint: ColorMode, style: Option<Ansi>) {
+    let mut truncated = String::new();
     let mut width = 0;
     for c in line.chars() {
         width += c.width().unwrap_or(0);
         if width > columns {
             break;
         }
-        cut.push(c);
+        truncated.push(c);
     }
     match style {
         // Highlight the full width, which is easier to see than the text alone.
         Some(style) => {
-            cut.push_str(&" ".repeat(columns.saturating_sub(cut.width())));
-            let plain = if paint == Paint::Plain {
+            truncated.push_str(&" ".repeat(columns.saturating_sub(truncated.width())));
+            let plain = if paint == ColorMode::Plain {
                 Ansi::new().reverse()
             } else {
                 style
             };
-            out.push_str(&plain.paint(cut).to_string());
+            out.push_str(&plain.paint(truncated).to_string());
         }
-        None => out.push_str(&cut),
+        None => out.push_str(&truncated),
     }
     out.push_str(CLEAR_LINE);
     out.push_str("\r\n");
@@ -278,10 +280,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_changed_is_on_the_screen() {
-        let check = |top, all, changed: &[usize], expected| {
+    fn view_scrolls_to_the_changed_rows() {
+        let check = |top, total, changed: &[usize], expected| {
             let changed = changed.iter().copied().collect();
-            assert_eq!(scrolled(top, 10, all, &changed), expected, "{changed:?}");
+            assert_eq!(scrolled(top, 10, total, &changed), expected, "{changed:?}");
         };
         check(0, 5, &[4], 0);
         check(0, 30, &[], 0);

@@ -6,7 +6,7 @@ use kalam_link::{ChangeType, Event, Json, json};
 use nu_ansi_term::Style as Ansi;
 
 use crate::error::Error;
-use crate::output::{Format, Style, counted, harmless};
+use crate::output::{Format, Style, escape_for_terminal, pluralize};
 use crate::shell::{Messages, Pager, Shell};
 
 /// Prints each message and then acknowledges it. Ctrl-C returns to the prompt, or aborts a script.
@@ -20,7 +20,7 @@ pub async fn consume(shell: &mut Shell, topic: &str, group: &str) -> Result<(), 
         consumer = consumer.namespace(namespace);
     }
     if shell.messages == Messages::Shown {
-        shell.say(&format!(
+        shell.print_message(&format!(
             "-- consuming as group {group}; press Ctrl-C to stop"
         ));
     }
@@ -31,7 +31,7 @@ pub async fn consume(shell: &mut Shell, topic: &str, group: &str) -> Result<(), 
             output_failed.notified().await;
             Ok(())
         };
-        let _ = interrupts.end(failed).await;
+        let _ = interrupts.interruptible(failed).await;
     };
     let (mut printed, mut end) = (0, Error::Interrupted);
     let print = |event: Event| {
@@ -49,7 +49,7 @@ pub async fn consume(shell: &mut Shell, topic: &str, group: &str) -> Result<(), 
     consumer.run_until(stop, print).await?;
     if matches!(end, Error::Interrupted) && shell.is_prompt() {
         // Start a new line, because the terminal has echoed ^C.
-        shell.say(&format!("\n-- {}", counted(printed, "message")));
+        shell.print_message(&format!("\n-- {}", pluralize(printed, "message")));
         return Ok(());
     }
     Err(end)
@@ -68,10 +68,10 @@ fn line(style: &Style, event: &Event) -> String {
         style.format,
         Format::Table | Format::Expanded | Format::Markdown
     ) {
-        let place = format!("{partition}:{offset}");
-        let place = style.paint.apply(Ansi::new().dimmed(), &place);
+        let position = format!("{partition}:{offset}");
+        let position = style.paint.apply(Ansi::new().dimmed(), &position);
         let rest = format!("{op} {} by {user}  {row}", event.table);
-        return format!("{place}  {}\n", harmless(&rest));
+        return format!("{position}  {}\n", escape_for_terminal(&rest));
     }
     let object = json!({
         "partition_id": partition,

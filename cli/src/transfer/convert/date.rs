@@ -23,7 +23,7 @@ pub enum DateOrder {
 impl Convention for DateOrder {
     const OPTION: &str = "--date-order";
 
-    fn form(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::Dmy => "dates with the day first",
             Self::Mdy => "dates with the month first",
@@ -33,19 +33,19 @@ impl Convention for DateOrder {
 }
 
 /// A parsed date, time of day, or both.
-pub struct Written<'a> {
-    pub date: Option<Date<'a>>,
-    pub clock: Option<Clock>,
+pub struct ParsedDateTime<'a> {
+    pub date: Option<DateParts<'a>>,
+    pub clock: Option<TimeOfDay>,
     /// Whether the text is already in an ISO 8601 form that the server accepts.
     pub is_iso: bool,
 }
 
-impl<'a> Written<'a> {
+impl<'a> ParsedDateTime<'a> {
     pub fn read(text: &'a str) -> Option<Self> {
         let (before, clock) = match text.find(':') {
             Some(colon) => {
                 let before = text[..colon].trim_end_matches(|c: char| c.is_ascii_digit());
-                (before, Some(Clock::read(&text[before.len()..])?))
+                (before, Some(TimeOfDay::read(&text[before.len()..])?))
             }
             None => (text, None),
         };
@@ -63,7 +63,7 @@ impl<'a> Written<'a> {
         };
         let is_iso = is_clock_iso && date.len() == "2024-01-31".len() && begins_as_iso(date);
         Some(Self {
-            date: Some(Date::read(date)?),
+            date: Some(DateParts::read(date)?),
             clock,
             is_iso,
         })
@@ -79,14 +79,14 @@ pub fn begins_as_iso(text: &str) -> bool {
 
 /// The three parts of a date, in the order in which they were written.
 #[derive(Clone, Copy)]
-pub struct Date<'a> {
+pub struct DateParts<'a> {
     parts: [&'a str; 3],
     /// The order implied by a month name or a leading four-digit year.
-    pub own_order: Option<DateOrder>,
+    pub implied_order: Option<DateOrder>,
     has_dots: bool,
 }
 
-impl<'a> Date<'a> {
+impl<'a> DateParts<'a> {
     fn read(text: &'a str) -> Option<Self> {
         let parts = text
             .split(['-', '/', '.', ',', ' '])
@@ -94,7 +94,7 @@ impl<'a> Date<'a> {
         let mut rest =
             parts.skip_while(|part| !are_digits(part) && part.parse::<Weekday>().is_ok());
         let parts = [rest.next()?, rest.next()?, rest.next()?];
-        let own_order = match parts.map(are_digits) {
+        let implied_order = match parts.map(are_digits) {
             [true, true, _] if !text.contains(['-', '/', '.']) => return None,
             [false, ..] => Some(DateOrder::Mdy),
             _ if parts[0].len() == 4 => Some(DateOrder::Ymd),
@@ -104,14 +104,14 @@ impl<'a> Date<'a> {
         let is_whole = rest.next().is_none() && text.starts_with(char::is_alphanumeric);
         is_whole.then(|| Self {
             parts,
-            own_order,
+            implied_order,
             has_dots: text.contains('.'),
         })
     }
 
     /// Interprets the parts in the given order. Returns `None` if that date does not exist.
     pub fn in_order(&self, order: DateOrder) -> Option<NaiveDate> {
-        let [year, month, day] = match (self.own_order.unwrap_or(order), self.parts) {
+        let [year, month, day] = match (self.implied_order.unwrap_or(order), self.parts) {
             (DateOrder::Dmy, [day, month, year])
             | (DateOrder::Mdy, [month, day, year])
             | (DateOrder::Ymd, [year, month, day]) => [year, month, day],
@@ -150,16 +150,16 @@ impl<'a> Date<'a> {
 
 /// A parsed time of day with its optional UTC offset.
 #[derive(Clone, Copy, Default)]
-pub struct Clock {
+pub struct TimeOfDay {
     pub time: NaiveTime,
     /// The offset east of UTC, if the text has one.
     pub offset_seconds: Option<i64>,
     /// Whether digits below the microsecond were truncated.
-    pub is_cut: bool,
+    pub is_truncated: bool,
     is_iso: bool,
 }
 
-impl Clock {
+impl TimeOfDay {
     fn read(text: &str) -> Option<Self> {
         let end = text.find(|c: char| !matches!(c, '0'..='9' | ':' | '.' | ','));
         let (digits, rest) = text.split_at(end.unwrap_or(text.len()));
@@ -172,8 +172,8 @@ impl Clock {
         let (kept, finer) = fraction.split_at(fraction.len().min(MICROSECOND_DIGITS));
         let micros = number(kept, MICROSECOND_DIGITS)?
             * 10_u32.pow((MICROSECOND_DIGITS - kept.len()) as u32);
-        let (hours, zone) = of_24_hours(number(hour, 2)?, rest.trim_start())?;
-        let is_cut = finer.bytes().any(|digit| digit != b'0');
+        let (hours, zone) = to_24_hour(number(hour, 2)?, rest.trim_start())?;
+        let is_truncated = finer.bytes().any(|digit| digit != b'0');
         let is_zone_iso = matches!(
             rest.as_bytes(),
             [] | [b'Z' | b'z'] | [b'+' | b'-', ..] | [b' ', b'+' | b'-', ..]
@@ -190,14 +190,14 @@ impl Clock {
             } else {
                 Some(offset_seconds(zone)?)
             },
-            is_cut,
-            is_iso: hour.len() == 2 && !seconds.contains(',') && !is_cut && is_zone_iso,
+            is_truncated,
+            is_iso: hour.len() == 2 && !seconds.contains(',') && !is_truncated && is_zone_iso,
         })
     }
 }
 
 /// Converts an hour to the 24-hour clock if `rest` starts with AM or PM. Returns the hour and the remaining text.
-fn of_24_hours(hour: u32, rest: &str) -> Option<(u32, &str)> {
+fn to_24_hour(hour: u32, rest: &str) -> Option<(u32, &str)> {
     let (added, rest) = match rest.split_at_checked(2) {
         Some(("AM" | "am", rest)) => (0, rest),
         Some(("PM" | "pm", rest)) => (12, rest),
@@ -231,7 +231,7 @@ fn number(digits: &str, digits_max: usize) -> Option<u32> {
 }
 
 /// Parses a compact date such as `20240131` or `20240131235959` into microseconds since 1970.
-pub fn without_hyphens(text: &str) -> Option<i64> {
+pub fn parse_compact_date(text: &str) -> Option<i64> {
     if !matches!(text.len(), 8 | 12 | 14) || !are_digits(text) {
         return None;
     }

@@ -21,7 +21,7 @@ pub enum DecimalMark {
 impl Convention for DecimalMark {
     const OPTION: &str = "--decimal";
 
-    fn form(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::Point => "numbers with a decimal point",
             Self::Comma => "numbers with a decimal comma",
@@ -31,7 +31,7 @@ impl Convention for DecimalMark {
 
 /// The meaning of the point in `1.234`, as implied by the input format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum PointIs {
+pub enum PointMeaning {
     #[default]
     Decimal,
     /// A decimal point, unless other numbers show otherwise.
@@ -125,7 +125,7 @@ pub fn not_finite(text: &str) -> Option<&'static str> {
 
 /// Formats a number with the 15 digits that spreadsheets display. For example, 3 × 19.99 is displayed as 59.97 but
 /// saved as 59.970000000000006.
-pub fn as_shown(number: f64) -> String {
+pub fn spreadsheet_text(number: f64) -> String {
     if number.fract() == 0.0 {
         return number.to_string();
     }

@@ -7,7 +7,7 @@ use kalam_link::core::decimal::Decimal;
 use serde::{Deserialize, Serialize};
 
 use super::Convention;
-use super::date::without_hyphens;
+use super::date::parse_compact_date;
 use super::number::{DecimalMark, plain_number};
 use crate::transfer::reader::Cell;
 use crate::transfer::value_encoding::text_of;
@@ -24,7 +24,7 @@ const YEARS: Range<i128> = 1_000..2_101;
 pub const DAYS: Range<i128> = -719_162..2_932_897;
 /// The magnitudes that suggest each unit. They cover the years 1973 to 2286, except that microseconds extend to the
 /// year 9999 and nanoseconds start above that.
-const SIZES: [(Range<i128>, TimeUnit); 4] = [
+const UNIT_RANGES: [(Range<i128>, TimeUnit); 4] = [
     (100_000_000..10_000_000_000, TimeUnit::Seconds),
     (100_000_000_000..10_000_000_000_000, TimeUnit::Milliseconds),
     (
@@ -56,7 +56,7 @@ pub enum TimeUnit {
 impl Convention for TimeUnit {
     const OPTION: &str = "--time-unit";
 
-    fn form(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::Seconds => "seconds since 1970",
             Self::Milliseconds => "milliseconds since 1970",
@@ -69,7 +69,7 @@ impl Convention for TimeUnit {
 }
 
 impl TimeUnit {
-    pub fn of_protocol(data_type: DataType) -> Self {
+    pub fn protocol_default(data_type: DataType) -> Self {
         match data_type {
             DataType::Date => Self::Days,
             _ => Self::Microseconds,
@@ -89,7 +89,7 @@ impl TimeUnit {
 
 /// A number that represents a date or time.
 #[derive(Clone, Copy)]
-pub struct Count {
+pub struct NumericTime {
     number: Decimal,
     pub origin: Origin,
     /// The value in microseconds since 1970, if the digits also form a compact date such as `20240131`.
@@ -109,26 +109,26 @@ pub enum Origin {
 
 /// The interpretation that a number's magnitude suggests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Size {
+pub enum Magnitude {
     /// No evidence, because the number can be read without inferring a unit.
     Neutral,
     Of(TimeUnit),
     /// An unusual time if it is read in the protocol's unit.
     Unusual,
     /// More likely a year, or a date or time of day without separators.
-    NoCount,
+    NotACount,
     /// More likely an Excel serial date.
     Excel,
 }
 
-impl Count {
+impl NumericTime {
     /// Parses a value as a numeric time. Returns `None` if it is not a number.
-    pub fn of(cell: &Cell<'_>) -> Option<Self> {
+    pub fn from_cell(cell: &Cell<'_>) -> Option<Self> {
         match cell {
             Cell::Text(text) if text.starts_with('+') => Self::read(text, Origin::Signed),
             Cell::Text(text) => Self::read(text.trim(), Origin::Other),
             Cell::Number(digits) => Self::read(digits, Origin::Json),
-            Cell::Computed(number) => Self::read(&number.to_string(), Origin::Spreadsheet),
+            Cell::SpreadsheetNumber(number) => Self::read(&number.to_string(), Origin::Spreadsheet),
             Cell::Typed(value) if value.data_type().is_some_and(super::is_number) => {
                 Self::read(&text_of(value)?, Origin::Other)
             }
@@ -146,11 +146,11 @@ impl Count {
         Some(Self {
             number,
             origin,
-            as_date: without_hyphens(text),
+            as_date: parse_compact_date(text),
         })
     }
 
-    pub fn size(&self, data_type: DataType) -> Size {
+    pub fn magnitude(&self, data_type: DataType) -> Magnitude {
         let (digits, one) = self.fraction();
         let (whole, is_whole) = (digits / one, digits % one == 0);
         let last = if data_type == DataType::Date {
@@ -159,31 +159,33 @@ impl Count {
             i128::from(i64::MAX)
         };
         if digits == 0 || whole == last || whole == -last - 1 || self.origin == Origin::Signed {
-            return Size::Neutral;
+            return Magnitude::Neutral;
         }
         let is_json = self.origin == Origin::Json;
         if data_type == DataType::Time {
             return match whole {
                 // This is more milliseconds than a day has, so it must be microseconds.
-                86_400_000.. => Size::Of(TimeUnit::Microseconds),
-                ..100 if is_json && is_whole => Size::Unusual,
-                _ => Size::NoCount,
+                86_400_000.. => Magnitude::Of(TimeUnit::Microseconds),
+                ..100 if is_json && is_whole => Magnitude::Unusual,
+                _ => Magnitude::NotACount,
             };
         }
-        let by_size = SIZES.iter().find(|(sizes, _)| sizes.contains(&whole.abs()));
+        let by_size = UNIT_RANGES
+            .iter()
+            .find(|(sizes, _)| sizes.contains(&whole.abs()));
         match (by_size.map(|(_, unit)| *unit), data_type) {
             // Exports contain such values for dates long before the year 1.
-            (Some(_), DataType::Date) if (-last..0).contains(&whole) => Size::Unusual,
-            (Some(TimeUnit::Nanoseconds), _) if whole < 0 => Size::Unusual,
-            (Some(unit), _) => Size::Of(unit),
-            _ if !is_whole || self.origin == Origin::Spreadsheet => Size::Excel,
-            (_, DataType::Date) if EXCEL_DAYS.contains(&whole) && is_json => Size::Unusual,
-            _ if EXCEL_DAYS.contains(&whole) => Size::Excel,
+            (Some(_), DataType::Date) if (-last..0).contains(&whole) => Magnitude::Unusual,
+            (Some(TimeUnit::Nanoseconds), _) if whole < 0 => Magnitude::Unusual,
+            (Some(unit), _) => Magnitude::Of(unit),
+            _ if !is_whole || self.origin == Origin::Spreadsheet => Magnitude::Excel,
+            (_, DataType::Date) if EXCEL_DAYS.contains(&whole) && is_json => Magnitude::Unusual,
+            _ if EXCEL_DAYS.contains(&whole) => Magnitude::Excel,
             // `202401` and `31012024` are not day counts.
-            (_, DataType::Date) if whole >= EXCEL_DAYS.end && !is_json => Size::NoCount,
-            _ if YEARS.contains(&whole) && !is_json => Size::NoCount,
-            (_, DataType::Date) if DAYS.contains(&whole) => Size::Of(TimeUnit::Days),
-            _ => Size::Unusual,
+            (_, DataType::Date) if whole >= EXCEL_DAYS.end && !is_json => Magnitude::NotACount,
+            _ if YEARS.contains(&whole) && !is_json => Magnitude::NotACount,
+            (_, DataType::Date) if DAYS.contains(&whole) => Magnitude::Of(TimeUnit::Days),
+            _ => Magnitude::Unusual,
         }
     }
 
@@ -214,15 +216,15 @@ impl Count {
 
 /// Returns whether an import would misread this number, which is in the protocol's unit.
 pub fn is_mistakable(number: i64, data_type: DataType) -> bool {
-    let count = Count {
+    let count = NumericTime {
         number: Decimal::new(number.into(), 0).expect("an i64 has at most 19 digits"),
         origin: Origin::Json,
         as_date: None,
     };
-    match count.size(data_type) {
-        Size::Neutral => false,
-        Size::Unusual => without_hyphens(&number.to_string()).is_some(),
-        Size::Of(unit) => unit != TimeUnit::of_protocol(data_type),
-        Size::NoCount | Size::Excel => true,
+    match count.magnitude(data_type) {
+        Magnitude::Neutral => false,
+        Magnitude::Unusual => parse_compact_date(&number.to_string()).is_some(),
+        Magnitude::Of(unit) => unit != TimeUnit::protocol_default(data_type),
+        Magnitude::NotACount | Magnitude::Excel => true,
     }
 }

@@ -5,7 +5,7 @@ use super::*;
 /// Converts a value for a column whose numeric times use the protocol's unit.
 fn converted(cell: Cell<'_>, data_type: DataType) -> Result<Json, BadValue> {
     let mut converter = Converter::new(data_type, String::new());
-    converter.form.unit = Some(TimeUnit::of_protocol(data_type));
+    converter.format.unit = Some(TimeUnit::protocol_default(data_type));
     converter.parameter(cell)
 }
 
@@ -18,7 +18,7 @@ fn check_texts(data_type: DataType, texts: &[&str], expected: Option<Json>) {
 }
 
 #[test]
-fn numbers_are_read_with_their_thousands_and_never_rounded() {
+fn numbers_with_thousands_separators_are_parsed_without_rounding() {
     let same = [
         "-1,234,567",
         " -1 234 567 ",
@@ -54,7 +54,7 @@ fn numbers_are_read_with_their_thousands_and_never_rounded() {
 }
 
 #[test]
-fn dates_and_times_are_read_in_their_usual_forms() {
+fn common_date_and_time_formats_are_parsed() {
     let days = [
         "2024/1/31",
         "31 Jan 2024",
@@ -103,7 +103,7 @@ fn dates_and_times_are_read_in_their_usual_forms() {
 }
 
 #[test]
-fn digits_that_may_be_a_date_are_refused_as_a_number() {
+fn digits_that_could_be_a_date_are_rejected_as_a_number() {
     let check = |text: &str, data_type, expected: Option<Json>| {
         let found = converted(Cell::Text(text.into()), data_type);
         assert_eq!(found.ok(), expected, "{text}");
@@ -124,7 +124,7 @@ fn digits_that_may_be_a_date_are_refused_as_a_number() {
 }
 
 #[test]
-fn a_value_means_the_same_in_a_column_of_another_type() {
+fn typed_values_keep_their_meaning_in_another_column_type() {
     let check = |value: Value, column, expected: Option<Json>| {
         assert_eq!(
             converted(Cell::Typed(value.clone()), column).ok(),

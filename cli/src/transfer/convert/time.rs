@@ -4,9 +4,9 @@
 use chrono::NaiveDate;
 use kalam_link::{DataType, Json, Value};
 
-use super::date::{Date, DateOrder, Written, begins_as_iso};
-use super::numeric_time::{Count, DAY_MICROS, DAYS, Size};
-use super::{Converter, Origin, Remark, TimeUnit, other_form, shown};
+use super::date::{DateOrder, DateParts, ParsedDateTime, begins_as_iso};
+use super::numeric_time::{DAY_MICROS, DAYS, Magnitude, NumericTime};
+use super::{ConversionWarning, Converter, Origin, TimeUnit, format_mismatch, shown};
 use crate::transfer::reader::Cell;
 use crate::transfer::rejection::BadValue;
 use crate::transfer::value_encoding::{has_mistakable_number, json_of, time_text};
@@ -15,15 +15,15 @@ impl Converter {
     pub(super) fn time(&mut self, cell: &Cell<'_>) -> Result<Json, BadValue> {
         let is_clock = self.data_type == DataType::Time;
         let micros = match cell {
-            Cell::Text(text) if begins_as_iso(text) => return self.written(text.trim(), cell),
+            Cell::Text(text) if begins_as_iso(text) => return self.parse_text(text.trim(), cell),
             Cell::Typed(Value::Time(micros)) if is_clock => i128::from(*micros),
             Cell::Typed(Value::Timestamp(micros) | Value::DateTime(micros)) if !is_clock => {
                 i128::from(*micros)
             }
             Cell::Typed(Value::Date(days)) if !is_clock => i128::from(*days) * DAY_MICROS,
-            _ => match (Count::of(cell), cell) {
-                (Some(count), _) => self.counted(count, cell)?,
-                (None, Cell::Text(text)) => return self.written(text.trim(), cell),
+            _ => match (NumericTime::from_cell(cell), cell) {
+                (Some(count), _) => self.numeric_micros(count, cell)?,
+                (None, Cell::Text(text)) => return self.parse_text(text.trim(), cell),
                 (None, _) => return Err(self.invalid(cell)),
             },
         };
@@ -37,18 +37,20 @@ impl Converter {
     }
 
     /// Converts a numeric time to microseconds.
-    fn counted(&mut self, count: Count, cell: &Cell<'_>) -> Result<i128, BadValue> {
+    fn numeric_micros(&mut self, count: NumericTime, cell: &Cell<'_>) -> Result<i128, BadValue> {
         let data_type = self.data_type;
         if let Some(micros) = count.as_date.filter(|_| data_type != DataType::Time) {
-            match (self.form.is_unit_certain, self.form.order) {
+            match (self.format.is_unit_certain, self.format.order) {
                 (true, _) => {}
                 (false, Some(DateOrder::Ymd)) => return Ok(micros.into()),
                 (false, _) => return Err(BadValue::MayBeDate { shown: shown(cell) }),
             }
         }
-        let unit = match self.form.unit {
+        let unit = match self.format.unit {
             Some(unit) if count.origin != Origin::Signed => unit,
-            _ if count.size(data_type) == Size::Neutral => TimeUnit::of_protocol(data_type),
+            _ if count.magnitude(data_type) == Magnitude::Neutral => {
+                TimeUnit::protocol_default(data_type)
+            }
             _ => {
                 return Err(BadValue::NoUnit {
                     shown: shown(cell),
@@ -60,17 +62,18 @@ impl Converter {
             .nanoseconds(unit, data_type)
             .ok_or_else(|| self.invalid(cell))?;
         if nanoseconds % 1_000 != 0 {
-            self.remark(Remark::Cut);
+            self.warn(ConversionWarning::Truncated);
         }
         let micros = nanoseconds.div_euclid(1_000);
-        match unit == TimeUnit::of_protocol(data_type) || DAYS.contains(&(micros / DAY_MICROS)) {
+        match unit == TimeUnit::protocol_default(data_type) || DAYS.contains(&(micros / DAY_MICROS))
+        {
             true => Ok(micros),
-            false => Err(other_form(cell, unit)),
+            false => Err(format_mismatch(cell, unit)),
         }
     }
 
-    fn written(&mut self, text: &str, cell: &Cell<'_>) -> Result<Json, BadValue> {
-        let written = Written::read(text).ok_or_else(|| self.invalid(cell))?;
+    fn parse_text(&mut self, text: &str, cell: &Cell<'_>) -> Result<Json, BadValue> {
+        let written = ParsedDateTime::read(text).ok_or_else(|| self.invalid(cell))?;
         let clock = written.clock.unwrap_or_default();
         let day = match (written.date, self.data_type == DataType::Time) {
             (Some(date), false) => self.day(date, cell)?,
@@ -83,7 +86,7 @@ impl Converter {
             // A date with a time must be midnight in its own time zone, so the offset is ignored.
             DataType::Date => (written.clock.is_none(), 0),
             DataType::Timestamp if offset_seconds != 0 => {
-                self.remark(Remark::MovedToUtc);
+                self.warn(ConversionWarning::MovedToUtc);
                 (false, offset_seconds)
             }
             _ => (true, offset_seconds),
@@ -91,24 +94,24 @@ impl Converter {
         if written.is_iso && suits {
             return Ok(Json::from(text));
         }
-        if clock.is_cut {
-            self.remark(Remark::Cut);
+        if clock.is_truncated {
+            self.warn(ConversionWarning::Truncated);
         }
         let micros =
             day.and_time(clock.time).and_utc().timestamp_micros() - offset_seconds * 1_000_000;
         Ok(parameter(&self.time_value(micros.into(), cell)?))
     }
 
-    fn day(&mut self, date: Date<'_>, cell: &Cell<'_>) -> Result<NaiveDate, BadValue> {
-        let in_order = self.form.order.and_then(|order| date.in_order(order));
+    fn day(&mut self, date: DateParts<'_>, cell: &Cell<'_>) -> Result<NaiveDate, BadValue> {
+        let in_order = self.format.order.and_then(|order| date.in_order(order));
         let day = in_order
             .or_else(|| date.in_any_order())
             .ok_or_else(|| self.invalid(cell))?;
-        if let (Some(order), None) = (self.form.order, in_order) {
-            return Err(other_form(cell, order));
+        if let (Some(order), None) = (self.format.order, in_order) {
+            return Err(format_mismatch(cell, order));
         }
         if date.has_short_year() {
-            self.remark(Remark::ShortYear);
+            self.warn(ConversionWarning::ShortYear);
         }
         Ok(day)
     }

@@ -16,7 +16,7 @@ pub fn parameter_for(value: &Value, column: DataType) -> Result<Json, BadValue> 
     Ok(match (value, column) {
         (Value::Date(_) | Value::Time(_) | Value::Timestamp(_) | Value::DateTime(_), _) => {
             let text = time_text(value);
-            Json::String(text.ok_or(BadValue::FarYear { data_type: column })?)
+            Json::String(text.ok_or(BadValue::YearOutOfRange { data_type: column })?)
         }
         (Value::Bytes(bytes), DataType::Uuid) if bytes.len() == 16 => {
             let bytes = bytes.as_slice().try_into().expect("the length was checked");
@@ -42,7 +42,7 @@ pub fn parameter_for(value: &Value, column: DataType) -> Result<Json, BadValue> 
             DataType::Float | DataType::Double,
         )
         | (Value::Double(_), DataType::Float)
-            if !is_kept(value, column) =>
+            if !round_trips(value, column) =>
         {
             return Err(BadValue::Inexact {
                 shown: shown(),
@@ -70,7 +70,7 @@ fn integer_of(value: &Value) -> Option<i64> {
 
 /// Returns whether a number survives a round trip through FLOAT or DOUBLE. Either its exact value or its printed digits
 /// must match, since no float is exactly 0.1.
-fn is_kept(value: &Value, column: DataType) -> bool {
+fn round_trips(value: &Value, column: DataType) -> bool {
     let (Some(own), Ok(float)) = (value.data_type(), value_from_cell(&json_of(value), column))
     else {
         return false;

@@ -8,7 +8,7 @@ use arrow::datatypes::Schema;
 use kalam_link::Value;
 use kalam_link::core::cell::{append_cell, append_text};
 
-use super::Target;
+use super::ExportTarget;
 use crate::transfer::csv::{append_field, append_quoted};
 use crate::transfer::error::Error;
 use crate::transfer::file_format::{CsvOptions, Format};
@@ -18,8 +18,8 @@ use crate::transfer::value_encoding::{self, Column};
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
 /// A writer for the text formats.
-pub struct Text {
-    out: BufWriter<Target>,
+pub struct TextWriter {
+    out: BufWriter<ExportTarget>,
     columns: Vec<Column>,
     format: Format,
     csv: CsvOptions,
@@ -27,9 +27,9 @@ pub struct Text {
     line: Vec<u8>,
 }
 
-impl Text {
+impl TextWriter {
     pub fn begin(
-        target: Target,
+        target: ExportTarget,
         schema: &Schema,
         format: Format,
         csv: &CsvOptions,
@@ -64,7 +64,7 @@ impl Text {
     }
 
     pub fn write(&mut self, batch: &RecordBatch) -> Result<(), Error> {
-        let arrays = value_encoding::plain_arrays(batch, &self.columns)?;
+        let arrays = value_encoding::normalized_arrays(batch, &self.columns)?;
         for row in 0..batch.num_rows() {
             let columns = arrays.iter().zip(&self.columns);
             let values = columns
@@ -123,7 +123,7 @@ fn append_record(
         let text = text
             .as_deref()
             .map(|text| match csv.excel && !is_number(&value, text) {
-                true => formula_escape::guarded(text),
+                true => formula_escape::escape(text),
                 false => Cow::Borrowed(text),
             });
         match text.as_deref() {

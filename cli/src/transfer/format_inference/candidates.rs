@@ -9,12 +9,12 @@ use crate::transfer::input_options::word_for;
 
 /// A value that serves as evidence, with its line number.
 #[derive(Clone, Debug)]
-pub struct Witness {
+pub struct SampleValue {
     pub line: u64,
     pub shown: String,
 }
 
-impl fmt::Display for Witness {
+impl fmt::Display for SampleValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "'{}' on line {}", self.shown, self.line)
     }
@@ -22,17 +22,23 @@ impl fmt::Display for Witness {
 
 /// An ambiguity in a column that only the user can resolve.
 #[derive(Debug, thiserror::Error)]
-pub enum Question {
+pub enum Ambiguity {
     #[error("{value} is ambiguous, and the other values do not resolve it")]
-    Ambiguous { value: Witness, choices: Choices },
+    Ambiguous {
+        value: SampleValue,
+        choices: Choices,
+    },
     #[error("{first} and {second} use different formats")]
     Mixed {
-        first: Witness,
-        second: Witness,
+        first: SampleValue,
+        second: SampleValue,
         choices: Choices,
     },
     #[error("{value} is a number, not a {data_type}")]
-    NoUnit { value: Witness, data_type: DataType },
+    NoUnit {
+        value: SampleValue,
+        data_type: DataType,
+    },
 }
 
 /// An option and its candidate values, each with a description.
@@ -44,7 +50,9 @@ pub struct Choices {
 
 impl Choices {
     pub fn of<T: Convention>(values: &[T]) -> Self {
-        let values = values.iter().map(|value| (word_for(value), value.form()));
+        let values = values
+            .iter()
+            .map(|value| (word_for(value), value.description()));
         Self {
             option: T::OPTION,
             values: values.collect(),
@@ -63,15 +71,15 @@ impl fmt::Display for Choices {
     }
 }
 
-impl Question {
-    pub fn between<T: Convention>(values: &[T], value: &Witness) -> Self {
+impl Ambiguity {
+    pub fn between<T: Convention>(values: &[T], value: &SampleValue) -> Self {
         Self::Ambiguous {
             value: value.clone(),
             choices: Choices::of(values),
         }
     }
 
-    pub fn mixed<T: Convention>(first: &(T, Witness), second: &(T, Witness)) -> Self {
+    pub fn mixed<T: Convention>(first: &(T, SampleValue), second: &(T, SampleValue)) -> Self {
         let choices = Choices::of(&[first.0, second.0]);
         Self::Mixed {
             first: first.1.clone(),
@@ -81,7 +89,7 @@ impl Question {
     }
 
     /// Returns whether further values could resolve the ambiguity.
-    pub fn may_pass(&self) -> bool {
+    pub fn may_resolve(&self) -> bool {
         !matches!(self, Self::Mixed { .. })
     }
 
@@ -93,7 +101,7 @@ impl Question {
                 "write a time of day as 18:30, or use --time-unit to set the unit of the numbers since midnight".to_owned()
             }
             Self::NoUnit { data_type, .. } => {
-                let choices = Choices::of(&[TimeUnit::Excel, TimeUnit::of_protocol(*data_type)]);
+                let choices = Choices::of(&[TimeUnit::Excel, TimeUnit::protocol_default(*data_type)]);
                 format!("{choices}; a year needs its month and day")
             }
         }
@@ -103,57 +111,59 @@ impl Question {
 /// The conventions that are still possible for a column.
 pub struct Evidence<T> {
     /// The conventions under which every value so far is valid.
-    left: Vec<T>,
+    remaining: Vec<T>,
     /// Each value that ruled out a convention, with a convention under which it is valid.
-    witnesses: Vec<(T, Witness)>,
+    samples: Vec<(T, SampleValue)>,
 }
 
 /// The outcome of the evidence: one convention, several candidates, or a contradiction.
 pub enum Verdict<T> {
     Only(T),
-    Open(Vec<T>),
-    Mixed(Question),
+    Undecided(Vec<T>),
+    Mixed(Ambiguity),
 }
 
 impl<T: Convention> Evidence<T> {
     pub fn new() -> Self {
         Self {
-            left: T::all().collect(),
-            witnesses: Vec::new(),
+            remaining: T::all().collect(),
+            samples: Vec::new(),
         }
     }
 
     /// Rules out the conventions under which `read` fails for a value. Returns true if the value's meaning depends on
     /// the convention.
-    pub fn see<V: PartialEq>(
+    pub fn observe<V: PartialEq>(
         &mut self,
         read: impl Fn(T) -> Option<V>,
-        witness: impl Fn() -> Witness,
+        sample: impl Fn() -> SampleValue,
     ) -> bool {
-        let mut readings = T::all().filter_map(|way| Some((way, read(way)?)));
+        let mut readings = T::all().filter_map(|convention| Some((convention, read(convention)?)));
         // A value that is invalid under every convention is no evidence. Its row is rejected later.
-        let Some((way, first)) = readings.next() else {
+        let Some((convention, first)) = readings.next() else {
             return false;
         };
-        let before = self.left.len();
-        self.left
-            .retain(|left| *left == way || read(*left).is_some());
-        if self.left.len() < before {
-            self.witnesses
-                .push((self.left.first().copied().unwrap_or(way), witness()));
+        let before = self.remaining.len();
+        self.remaining
+            .retain(|left| *left == convention || read(*left).is_some());
+        if self.remaining.len() < before {
+            self.samples.push((
+                self.remaining.first().copied().unwrap_or(convention),
+                sample(),
+            ));
         }
         readings.any(|(_, other)| other != first)
     }
 
-    pub fn is_only(&self, way: T) -> bool {
-        self.left == [way]
+    pub fn is_only(&self, convention: T) -> bool {
+        self.remaining == [convention]
     }
 
     pub fn verdict(&self) -> Verdict<T> {
-        match (&self.left[..], &self.witnesses[..]) {
-            ([], [.., first, second]) => Verdict::Mixed(Question::mixed(first, second)),
+        match (&self.remaining[..], &self.samples[..]) {
+            ([], [.., first, second]) => Verdict::Mixed(Ambiguity::mixed(first, second)),
             ([only], _) => Verdict::Only(*only),
-            (left, _) => Verdict::Open(left.to_vec()),
+            (left, _) => Verdict::Undecided(left.to_vec()),
         }
     }
 }
@@ -162,6 +172,10 @@ impl<T: Convention> Evidence<T> {
 pub fn agreed<'a, T: Convention>(
     columns: impl Iterator<Item = &'a Evidence<T>> + Clone,
 ) -> Option<T> {
-    let mut ways = T::all().filter(|way| columns.clone().all(|column| column.left.contains(way)));
-    ways.next().filter(|_| ways.next().is_none())
+    let mut conventions = T::all().filter(|convention| {
+        columns
+            .clone()
+            .all(|column| column.remaining.contains(convention))
+    });
+    conventions.next().filter(|_| conventions.next().is_none())
 }

@@ -2,25 +2,25 @@
 
 use kalam_link::DataType;
 
-use super::Whole;
-use super::candidates::{Question, Witness};
-use crate::transfer::convert::{Convention as _, Count, Origin, Size, TimeUnit};
+use super::InputConventions;
+use super::candidates::{Ambiguity, SampleValue};
+use crate::transfer::convert::{Convention as _, Magnitude, NumericTime, Origin, TimeUnit};
 use crate::transfer::input_options::word_for;
-use crate::transfer::notices::Notes;
+use crate::transfer::notices::Notices;
 
 /// The evidence for the unit of a column's numeric times.
-pub struct Units {
+pub struct TimeUnitInference {
     data_type: DataType,
     /// Whether the column also has dates or times as text. If so, a number without a clear unit rejects only its row,
     /// not the whole import.
     pub has_written_times: bool,
     /// The first number of each magnitude.
-    sizes: Vec<(Size, Witness)>,
+    sizes: Vec<(Magnitude, SampleValue)>,
     /// Whether all numbers so far could come from a KalamDB export.
     may_be_export: bool,
 }
 
-impl Units {
+impl TimeUnitInference {
     pub fn new(data_type: DataType) -> Self {
         Self {
             data_type,
@@ -30,35 +30,39 @@ impl Units {
         }
     }
 
-    pub fn see(&mut self, count: Count, witness: impl Fn() -> Witness) {
-        let size = count.size(self.data_type);
-        if size == Size::Neutral || (count.as_date.is_some() && self.data_type != DataType::Time) {
+    pub fn observe(&mut self, count: NumericTime, sample: impl Fn() -> SampleValue) {
+        let size = count.magnitude(self.data_type);
+        if size == Magnitude::Neutral
+            || (count.as_date.is_some() && self.data_type != DataType::Time)
+        {
             return;
         }
         self.may_be_export &= count.origin == Origin::Json;
         if self.first(size).is_none() {
-            self.sizes.push((size, witness()));
+            self.sizes.push((size, sample()));
         }
     }
 
     /// Decides the unit and prints it. Returns `None` if there are no numbers or they are to be rejected.
     pub fn decide(
         &mut self,
-        whole: Option<Whole>,
+        conventions: Option<InputConventions>,
         column: &str,
-        notes: &mut Notes,
-    ) -> Result<Option<TimeUnit>, Question> {
+        notices: &mut Notices,
+    ) -> Result<Option<TimeUnit>, Ambiguity> {
         let data_type = self.data_type;
-        let usual = TimeUnit::of_protocol(data_type);
-        let ask = |value: &Witness| Question::NoUnit {
+        let usual = TimeUnit::protocol_default(data_type);
+        let ask = |value: &SampleValue| Ambiguity::NoUnit {
             value: value.clone(),
             data_type,
         };
         let units: Vec<_> = self.units().collect();
         let no_count = match units[..] {
-            [] => self.first(Size::Excel).or(self.first(Size::NoCount)),
+            [] => self
+                .first(Magnitude::Excel)
+                .or(self.first(Magnitude::NotACount)),
             // Excel serial dates before 1982 look like days since 1970.
-            [(TimeUnit::Days, _)] => self.first(Size::Excel),
+            [(TimeUnit::Days, _)] => self.first(Magnitude::Excel),
             _ => None,
         };
         if let Some(value) = no_count {
@@ -68,16 +72,16 @@ impl Units {
                 Err(ask(value))
             };
         }
-        let doubtful = match (&units[..], self.first(Size::Unusual)) {
+        let doubtful = match (&units[..], self.first(Magnitude::Unusual)) {
             ([], None) => return Ok(None),
-            ([], Some(value)) if whole.is_none() && data_type != DataType::Date => {
+            ([], Some(value)) if conventions.is_none() && data_type != DataType::Date => {
                 return Err(ask(value));
             }
             ([] | [(TimeUnit::Days, _)], Some(value)) => value,
             ([(TimeUnit::Days, value)], _) if !self.may_be_export => value,
             ([(unit, _)], _) if *unit == usual => return Ok(Some(usual)),
             ([(unit, _)], _) => {
-                notes.note(format_args!("{column}: {}", unit.form()));
+                notices.note(format_args!("{column}: {}", unit.description()));
                 // Rows from a pipe are now stored with this unit, so the decision must not change to microseconds
                 // later.
                 self.may_be_export = false;
@@ -85,7 +89,7 @@ impl Units {
             }
             // This is an export that has times in early 1970 as well as later ones.
             ([first, second, ..], _)
-                if self.may_be_export && self.first(Size::Of(usual)).is_some() =>
+                if self.may_be_export && self.first(Magnitude::Of(usual)).is_some() =>
             {
                 if first.0 == usual {
                     &second.1
@@ -93,14 +97,14 @@ impl Units {
                     &first.1
                 }
             }
-            ([first, second, ..], _) => return Err(Question::mixed(first, second)),
+            ([first, second, ..], _) => return Err(Ambiguity::mixed(first, second)),
         };
         let start = if data_type == DataType::Time {
             "midnight"
         } else {
             "1970"
         };
-        notes.warn(format_args!(
+        notices.warn(format_args!(
             "{column}: {doubtful} is read as {} since {start}; use --time-unit to choose another unit, such as excel",
             word_for(&usual)
         ));
@@ -111,15 +115,15 @@ impl Units {
         self.units().any(|(unit, _)| unit != TimeUnit::Days)
     }
 
-    fn units(&self) -> impl Iterator<Item = (TimeUnit, Witness)> {
-        self.sizes.iter().filter_map(|(size, witness)| match size {
-            Size::Of(unit) => Some((*unit, witness.clone())),
+    fn units(&self) -> impl Iterator<Item = (TimeUnit, SampleValue)> {
+        self.sizes.iter().filter_map(|(size, sample)| match size {
+            Magnitude::Of(unit) => Some((*unit, sample.clone())),
             _ => None,
         })
     }
 
-    fn first(&self, size: Size) -> Option<&Witness> {
+    fn first(&self, size: Magnitude) -> Option<&SampleValue> {
         let found = self.sizes.iter().find(|(own, _)| *own == size);
-        found.map(|(_, witness)| witness)
+        found.map(|(_, sample)| sample)
     }
 }

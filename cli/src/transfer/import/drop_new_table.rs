@@ -3,14 +3,14 @@
 use indicatif::ProgressBar;
 use kalam_link::Client;
 
-use crate::transfer::notices::Notes;
+use crate::transfer::notices::Notices;
 
 /// The name of the table that this run created, while a failure should still drop it.
 pub type NewTable = Option<String>;
 
 /// Drops the table. A failure is only a warning, because the import's own error matters more.
 pub async fn drop_table(name: &str, client: &Client, bar: &ProgressBar) {
-    let mut notes = Notes::new(bar.clone());
+    let mut notes = Notices::new(bar.clone());
     match client.query(format!("DROP TABLE {name}"), &[]).await {
         Ok(_) => notes.note(format_args!(
             "dropped the new table {name}, because the import did not succeed"

@@ -10,48 +10,48 @@ use tokio::sync::oneshot;
 
 use super::Args;
 use super::drop_new_table::NewTable;
-use crate::transfer::column_mapping::Mapping;
+use crate::transfer::column_mapping::ColumnMapping;
 use crate::transfer::error::Error;
-use crate::transfer::file_format::{CsvOptions, Place};
+use crate::transfer::file_format::{CsvOptions, Location};
 use crate::transfer::insert_batches::rows_that_fit;
-use crate::transfer::notices::Notes;
-use crate::transfer::reader::{Expected, Input};
-use crate::transfer::row_source::Source;
+use crate::transfer::notices::Notices;
+use crate::transfer::reader::{ExpectedColumns, Input};
+use crate::transfer::row_source::RowSource;
 use crate::transfer::schema_inference;
-use crate::transfer::state_file::{self, Plan, State, now_ms};
-use crate::transfer::target_table::{Table, table_name};
+use crate::transfer::state_file::{self, ImportPlan, ImportState, now_ms};
+use crate::transfer::target_table::{TargetTable, table_name};
 
 const SPINNER_STEP: Duration = Duration::from_millis(200);
 // The server's default retention of request ids.
 const REQUEST_HOURS: u64 = 24;
 
 /// An import that is ready to send its first batch.
-pub struct Begun {
-    pub source: Source,
-    pub table: Table,
-    pub state: State,
+pub struct PreparedImport {
+    pub source: RowSource,
+    pub table: TargetTable,
+    pub state: ImportState,
     /// The path of the state file, or `None` if the input is a pipe.
     pub state_path: Option<PathBuf>,
 }
 
-pub async fn begin(
+pub async fn prepare(
     args: &Args,
     input: Input,
     client: &Client,
     bar: &ProgressBar,
     new_table: &mut NewTable,
-) -> Result<Begun, Error> {
-    let mut notes = Notes::new(bar.clone());
+) -> Result<PreparedImport, Error> {
+    let mut notices = Notices::new(bar.clone());
     let name = table_name(args.namespace.as_deref(), &args.into)?;
-    let file = state_file::Input::of(&input.place)?;
-    let (resumed, state_path) = match (&input.place, &file) {
-        (Place::File(path), Some(file)) => {
+    let file = state_file::InputFingerprint::from_location(&input.location)?;
+    let (resumed, state_path) = match (&input.location, &file) {
+        (Location::File(path), Some(file)) => {
             let path = args
                 .state
                 .clone()
-                .unwrap_or_else(|| state_file::path_beside(path));
+                .unwrap_or_else(|| state_file::default_path(path));
             (
-                state_to_resume(args, &name, file, &path, &mut notes)?,
+                state_to_resume(args, &name, file, &path, &mut notices)?,
                 Some(path),
             )
         }
@@ -59,15 +59,15 @@ pub async fn begin(
         _ => (None, None),
     };
     let (mut source, table) = match args.create {
-        true => into_new_table(args, name, input, client, notes, new_table).await?,
-        false => into_table(args, name, input, client, notes).await?,
+        true => into_new_table(args, name, input, client, notices, new_table).await?,
+        false => into_table(args, name, input, client, notices).await?,
     };
     let mut plan = plan(args, &source, &table, file.unwrap_or_default());
     let Some((mut state, path)) = resumed.zip(state_path.as_ref()) else {
-        return Ok(Begun {
+        return Ok(PreparedImport {
             source,
             table,
-            state: State::new(plan)?,
+            state: ImportState::new(plan)?,
             state_path,
         });
     };
@@ -80,8 +80,8 @@ pub async fn begin(
         }
     }
     state.check(&plan, path)?;
-    state.ids_forgotten |= are_ids_forgotten(&state, client).await;
-    Ok(Begun {
+    state.ids_forgotten |= have_request_ids_expired(&state, client).await;
+    Ok(PreparedImport {
         source,
         table,
         state,
@@ -93,17 +93,17 @@ pub async fn begin(
 fn state_to_resume(
     args: &Args,
     table: &str,
-    file: &state_file::Input,
+    file: &state_file::InputFingerprint,
     path: &Path,
-    notes: &mut Notes,
-) -> Result<Option<State>, Error> {
+    notices: &mut Notices,
+) -> Result<Option<ImportState>, Error> {
     let source_name = args.file.display().to_string();
-    match (State::load(path)?, args.resume) {
+    match (ImportState::load(path)?, args.resume) {
         (None, true) => Err(Error::NothingToResume {
             state: path.to_owned(),
         }),
         (Some(state), false) if state.plan.input == *file || state.plan.table != table => {
-            Err(Error::BrokenOffBefore {
+            Err(Error::UnfinishedImport {
                 source_name,
                 rows: state.rows,
                 line: state.last_line,
@@ -111,12 +111,12 @@ fn state_to_resume(
             })
         }
         (
-            Some(State {
+            Some(ImportState {
                 rows, last_line, ..
             }),
             false,
         ) => {
-            notes.warn(format_args!(
+            notices.warn(format_args!(
                 "{source_name} has changed since its import was interrupted ({rows} rows were imported, up to line {last_line}); starting over"
             ));
             Ok(None)
@@ -130,18 +130,18 @@ async fn into_table(
     name: String,
     input: Input,
     client: &Client,
-    mut notes: Notes,
-) -> Result<(Source, Table), Error> {
-    let table = Table::load(client, name)
+    mut notices: Notices,
+) -> Result<(RowSource, TargetTable), Error> {
+    let table = TargetTable::load(client, name)
         .await
         .map_err(with_hint_to_create)?;
     // Check `--on-conflict` before the potentially long inference pass.
     table.conflict_clause(&[], args.sending.on_conflict)?;
-    let mapping = Mapping::new(&table.columns, table.choose(&args.columns)?);
+    let mapping = ColumnMapping::new(&table.columns, table.choose(&args.columns)?);
     let step_rows = Some(args.sending.batch_rows as usize);
-    let source = on_own_thread(spinner(&input, &notes), move || {
-        let reader = input.open(Expected::Columns(&mapping.fields), &mut notes)?;
-        Source::open(input, reader, mapping, step_rows, notes)
+    let source = on_own_thread(spinner(&input, &notices), move || {
+        let reader = input.open(ExpectedColumns::Columns(&mapping.fields), &mut notices)?;
+        RowSource::open(input, reader, mapping, step_rows, notices)
     });
     Ok((source.await?, table))
 }
@@ -162,30 +162,30 @@ async fn into_new_table(
     name: String,
     input: Input,
     client: &Client,
-    notes: Notes,
+    notices: Notices,
     new_table: &mut NewTable,
-) -> Result<(Source, Table), Error> {
-    if !args.resume && Table::load(client, name.clone()).await.is_ok() {
+) -> Result<(RowSource, TargetTable), Error> {
+    if !args.resume && TargetTable::load(client, name.clone()).await.is_ok() {
         return Err(Error::TableExists { name });
     }
     let (table, key) = (name.clone(), args.key.clone());
-    let opened = on_own_thread(spinner(&input, &notes), move || {
-        schema_inference::open(input, &table, &key, notes)
+    let opened = on_own_thread(spinner(&input, &notices), move || {
+        schema_inference::open(input, &table, &key, notices)
     });
     let (mut source, statement) = opened.await?;
     if !args.resume {
-        source.notes.say(statement.clone());
+        source.notices.print(statement.clone());
         client.query(statement, &[]).await?;
         *new_table = Some(name.clone());
     }
-    Ok((source, Table::load(client, name).await?))
+    Ok((source, TargetTable::load(client, name).await?))
 }
 
 /// Returns the spinner. It is hidden for standard input, where it would overwrite what the user types.
-fn spinner(input: &Input, notes: &Notes) -> ProgressBar {
-    match input.place {
-        Place::Standard => ProgressBar::hidden(),
-        Place::File(_) => notes.bar.clone(),
+fn spinner(input: &Input, notices: &Notices) -> ProgressBar {
+    match input.location {
+        Location::Standard => ProgressBar::hidden(),
+        Location::File(_) => notices.bar.clone(),
     }
 }
 
@@ -205,14 +205,19 @@ async fn on_own_thread<T: Send + 'static>(
     }
 }
 
-fn plan(args: &Args, source: &Source, table: &Table, input: state_file::Input) -> Plan {
+fn plan(
+    args: &Args,
+    source: &RowSource,
+    table: &TargetTable,
+    input: state_file::InputFingerprint,
+) -> ImportPlan {
     let columns = source.columns.filled().take(source.columns.leading);
     let format = source.input.format;
     let delimiter = source
         .outline
         .delimiter
         .or(Some(args.csv.delimiter_byte(format).into()));
-    Plan {
+    ImportPlan {
         server: table.server.clone(),
         user: table.user.clone(),
         table: table.name.clone(),
@@ -231,11 +236,11 @@ fn plan(args: &Args, source: &Source, table: &Table, input: state_file::Input) -
 
 /// Returns whether the server may have expired the request ids of the interrupted run. Only administrators can read the
 /// retention setting, so the default is assumed for other users.
-async fn are_ids_forgotten(state: &State, client: &Client) -> bool {
+async fn have_request_ids_expired(state: &ImportState, client: &Client) -> bool {
     let sql = "SELECT value FROM system.settings WHERE name = 'retention.request_hours'";
-    let answer = client.query(sql, &[]).await.ok();
-    let cell = answer.and_then(|answer| {
-        let rows = answer.results.into_iter().next()?.rows?;
+    let response = client.query(sql, &[]).await.ok();
+    let cell = response.and_then(|response| {
+        let rows = response.results.into_iter().next()?.rows?;
         rows.into_iter().next()?.into_iter().next()
     });
     let hours = cell.and_then(|cell| cell.as_str()?.parse().ok());

@@ -6,23 +6,23 @@ use std::io::BufRead;
 use std::ops::RangeInclusive;
 
 use super::encoding::{self, Decoder};
-use super::header::{self, Found, TopRow};
+use super::header::{self, HeadRow, HeaderMatch};
 use super::replay::{Replay, records_from};
-use super::text_stream::Text;
-use super::{Cell, Cells, Expected, Input, Outline, RawRow, Reader};
-use crate::transfer::convert::PointIs;
+use super::text_stream::TextStream;
+use super::{Cell, Cells, ExpectedColumns, Input, InputMetadata, RawRow, Reader};
+use crate::transfer::convert::PointMeaning;
 use crate::transfer::csv::{self, Dialect, Field};
 use crate::transfer::error::Error;
 use crate::transfer::file_format::{self, CsvOptions};
 use crate::transfer::formula_escape;
 use crate::transfer::line_reader::{LineEnd, Lines, Record};
-use crate::transfer::notices::Notes;
-use crate::transfer::rejection::Refusal;
+use crate::transfer::notices::Notices;
+use crate::transfer::rejection::Rejection;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 
 /// A reader for CSV and TSV.
-pub struct Delimited {
+pub struct DelimitedReader {
     records: Replay,
     decoder: Decoder,
     dialect: Dialect,
@@ -34,55 +34,59 @@ pub struct Delimited {
     widths: RangeInclusive<usize>,
     length: Option<u64>,
     /// The first line that seems to have a formula escaped by `kalam export --excel`.
-    guarded_line: Option<u64>,
+    escaped_formula_line: Option<u64>,
     /// The text of the last row read.
     text: String,
 }
 
-pub fn open(input: &Input, expected: Expected<'_>, notes: &mut Notes) -> Result<Delimited, Error> {
-    let mut text = Text::open(input)?;
+pub fn open(
+    input: &Input,
+    expected: ExpectedColumns<'_>,
+    notices: &mut Notices,
+) -> Result<DelimitedReader, Error> {
+    let mut text = TextStream::open(input)?;
     let mut look = |rows: usize| {
         let lines = rows.saturating_add(input.options.skip_lines.unwrap_or(0) as usize);
         let head = text
             .bytes
             .lines(lines)
             .map_err(|source| input.unreadable(source))?;
-        Top::best(head, input, expected)
+        HeadSample::best(head, input, expected)
     };
     // A pipe can be slow, so wait only for the first row if that is conclusive.
-    let mut top = look(if input.csv.no_header { 1 } else { 2 })?;
-    let is_even = top
+    let mut sample = look(if input.csv.no_header { 1 } else { 2 })?;
+    let is_even = sample
         .rows
         .windows(2)
         .all(|pair| pair[0].fields.len() == pair[1].fields.len());
-    if !is_even || !top.header.is_some_and(|found| found.is_certain) {
-        top = look(header::ROWS_MAX)?;
+    if !is_even || !sample.header.is_some_and(|found| found.is_certain) {
+        sample = look(header::ROWS_MAX)?;
     }
-    if top.rows.is_empty() && !input.csv.no_header {
-        return Err(why_no_row(text, top.layout, input));
+    if sample.rows.is_empty() && !input.csv.no_header {
+        return Err(empty_input_error(text, sample.layout, input));
     }
-    let (names, header_line) = header::take(&top.rows, input, expected, notes)?;
-    let (layout, name) = (top.layout, input.place.to_string());
-    Ok(Delimited {
+    let (names, header_line) = header::resolve(&sample.rows, input, expected, notices)?;
+    let (layout, name) = (sample.layout, input.location.to_string());
+    Ok(DelimitedReader {
         decoder: Decoder::new(text.encoding),
         length: text.length,
         records: Replay::new(input, text, move |stream| {
-            records_from(layout.cut(stream, name.clone()))
+            records_from(layout.records(stream, name.clone()))
         }),
         dialect: layout.dialect,
         options: input.csv.clone(),
-        widths: top.widths(&names, header_line),
+        widths: sample.widths(&names, header_line),
         names,
         header_line,
-        guarded_line: None,
+        escaped_formula_line: None,
         text: String::new(),
     })
 }
 
 /// Returns the reason why there are no rows: the first record is malformed, or the input is empty.
-fn why_no_row(text: Text, layout: Layout, input: &Input) -> Error {
-    let name = input.place.to_string();
-    let first = layout.cut(text.bytes.into_stream(), name.clone())();
+fn empty_input_error(text: TextStream, layout: Layout, input: &Input) -> Error {
+    let name = input.location.to_string();
+    let first = layout.records(text.bytes.into_stream(), name.clone())();
     first.err().unwrap_or(Error::Empty { name })
 }
 
@@ -96,7 +100,7 @@ struct Layout {
 }
 
 impl Layout {
-    fn cut(
+    fn records(
         self,
         bytes: impl BufRead,
         name: String,
@@ -110,15 +114,15 @@ impl Layout {
 }
 
 /// The first rows of the input, parsed with one layout.
-struct Top {
+struct HeadSample {
     layout: Layout,
-    rows: Vec<TopRow>,
-    header: Option<Found>,
+    rows: Vec<HeadRow>,
+    header: Option<HeaderMatch>,
 }
 
-impl Top {
+impl HeadSample {
     /// Returns the layout that fits best. Ties go to the most common delimiter.
-    fn best(head: &[u8], input: &Input, expected: Expected<'_>) -> Result<Self, Error> {
+    fn best(head: &[u8], input: &Input, expected: ExpectedColumns<'_>) -> Result<Self, Error> {
         let declared = declared_delimiter(head).filter(|_| !input.csv.no_header);
         let skipped = input
             .options
@@ -134,8 +138,8 @@ impl Top {
                 .chain(DELIMITERS.into_iter().filter(|other| *other != usual))
                 .collect(),
         };
-        let line_end = LineEnd::of(head);
-        let tops = delimiters.into_iter().map(|delimiter| {
+        let line_end = LineEnd::detect(head);
+        let samples = delimiters.into_iter().map(|delimiter| {
             let [plain, padded] = [false, true].map(|is_padded| {
                 let dialect = Dialect {
                     delimiter,
@@ -158,38 +162,39 @@ impl Top {
                 plain
             }
         });
-        let mut tops: Vec<Self> = tops.collect();
-        tops.sort_by_key(|top| Reverse(top.rank()));
+        let mut samples: Vec<Self> = samples.collect();
+        samples.sort_by_key(|sample| Reverse(sample.rank()));
         // Without a header or a table, the number of fields is unknown and a tie cannot be broken.
         if input.csv.no_header
             && expected.names().is_empty()
-            && let [first, second, ..] = &tops[..]
+            && let [first, second, ..] = &samples[..]
             && first
                 .rank()
                 .zip(second.rank())
                 .is_some_and(|((fit, _), (other, _))| fit == other)
         {
-            let [first, second] = [first, second].map(|top| top.layout.dialect.delimiter.into());
+            let [first, second] =
+                [first, second].map(|sample| sample.layout.dialect.delimiter.into());
             return Err(Error::TwoDelimiters { first, second });
         }
-        Ok(tops.swap_remove(0))
+        Ok(samples.swap_remove(0))
     }
 
     /// Returns the layout's score and its header's width, or `None` if it does not fit at all.
     fn rank(&self) -> Option<(usize, usize)> {
-        let found = self.header.filter(|found| found.fit > 0)?;
-        Some((found.fit, self.rows[found.place].width()))
+        let found = self.header.filter(|found| found.score > 0)?;
+        Some((found.score, self.rows[found.index].width()))
     }
 
-    fn read(head: &[u8], layout: Layout, input: &Input, expected: Expected<'_>) -> Self {
+    fn read(head: &[u8], layout: Layout, input: &Input, expected: ExpectedColumns<'_>) -> Self {
         let row = |Record { line, bytes }| {
-            let text = encoding::leniently(bytes);
+            let text = encoding::decode_leniently(bytes);
             let fields = csv::fields(&text, layout.dialect);
             let fields: Result<_, _> = fields
                 .map(|field| field.map(|field| field.text.into_owned()))
                 .collect();
             // A title line does not have to be valid CSV.
-            TopRow {
+            HeadRow {
                 line,
                 fields: fields.unwrap_or_else(|_| vec![text]),
             }
@@ -197,7 +202,7 @@ impl Top {
         let rows = records_of_head(head, layout)
             .map(row)
             .filter(|row| row.width() > 0);
-        let rows: Vec<TopRow> = rows.take(header::ROWS_MAX).collect();
+        let rows: Vec<HeadRow> = rows.take(header::ROWS_MAX).collect();
         let header = header::find(&rows, input, expected);
         Self {
             layout,
@@ -208,7 +213,7 @@ impl Top {
 
     /// Returns whether every delimiter in the header is followed by a space.
     fn has_spaces_in_header(&self, head: &[u8]) -> bool {
-        let Some(header) = self.header.map(|found| &self.rows[found.place]) else {
+        let Some(header) = self.header.map(|found| &self.rows[found.index]) else {
             return false;
         };
         let delimiter = self.layout.dialect.delimiter;
@@ -244,7 +249,7 @@ impl Top {
 /// Returns the records up to the first error, which may just be the end of the buffered head. A real error is reported
 /// later, when the rows are read.
 fn records_of_head(head: &[u8], layout: Layout) -> impl Iterator<Item = Record> {
-    let mut next = layout.cut(head, String::new());
+    let mut next = layout.records(head, String::new());
     std::iter::from_fn(move || next().ok()?)
 }
 
@@ -255,7 +260,7 @@ fn declared_delimiter(head: &[u8]) -> Option<char> {
     file_format::delimiter(line.strip_prefix("sep=")?).ok()
 }
 
-impl Reader for Delimited {
+impl Reader for DelimitedReader {
     fn next(&mut self) -> Result<Option<RawRow<'_>>, Error> {
         let (line, decoded) = loop {
             let Some(record) = self.records.next()? else {
@@ -268,8 +273,9 @@ impl Reader for Delimited {
                 break (line, decoded);
             }
         };
-        if !self.options.excel && self.guarded_line.is_none() && self.has_guarded_formula() {
-            self.guarded_line = Some(line);
+        if !self.options.excel && self.escaped_formula_line.is_none() && self.has_escaped_formula()
+        {
+            self.escaped_formula_line = Some(line);
         }
         let cells = decoded.and_then(|()| self.cells());
         Ok(Some(RawRow {
@@ -280,10 +286,10 @@ impl Reader for Delimited {
         }))
     }
 
-    fn rewind(&mut self, notes: &mut Notes) -> Result<(), Error> {
-        self.decoder.settle(notes)?;
-        if let Some(line) = self.guarded_line {
-            notes.note(format_args!(
+    fn rewind(&mut self, notices: &mut Notices) -> Result<(), Error> {
+        self.decoder.decide(notices)?;
+        if let Some(line) = self.escaped_formula_line {
+            notices.note(format_args!(
                 "line {line} has an apostrophe before what looks like a formula, which is kept; use --excel to remove it"
             ));
         }
@@ -298,31 +304,31 @@ impl Reader for Delimited {
         &self.names
     }
 
-    fn outline(&self) -> Outline {
+    fn outline(&self) -> InputMetadata {
         let point = match (self.options.delimiter, self.dialect.delimiter) {
-            (Some(_), _) | (_, b',') => PointIs::Decimal,
+            (Some(_), _) | (_, b',') => PointMeaning::Decimal,
             // Spreadsheets use semicolons in locales that have a decimal comma.
-            (None, b';') => PointIs::Unknown,
-            (None, _) => PointIs::LikelyDecimal,
+            (None, b';') => PointMeaning::Unknown,
+            (None, _) => PointMeaning::LikelyDecimal,
         };
         let delimiter = Some(char::from(self.dialect.delimiter));
-        Outline {
+        InputMetadata {
             length: self.length,
             delimiter,
             point,
-            ..Outline::default()
+            ..InputMetadata::default()
         }
     }
 }
 
-impl Delimited {
-    fn has_guarded_formula(&self) -> bool {
+impl DelimitedReader {
+    fn has_escaped_formula(&self) -> bool {
         let mut fields = csv::fields(&self.text, self.dialect).flatten();
         self.text.contains('\'')
-            && fields.any(|field| formula_escape::unguarded(&field.text).is_some())
+            && fields.any(|field| formula_escape::unescape(&field.text).is_some())
     }
 
-    fn cells(&self) -> Result<Cells<'_>, Refusal> {
+    fn cells(&self) -> Result<Cells<'_>, Rejection> {
         let wanted = self.names.len();
         let mut cells = Vec::with_capacity(wanted);
         let (mut found, mut filled) = (0, 0);
@@ -339,7 +345,7 @@ impl Delimited {
         match (self.widths.contains(&found) && filled <= wanted, filled) {
             (true, _) => Ok(cells),
             (false, 0) => Ok(Vec::new()),
-            (false, _) => Err(Refusal::FieldCount { found, wanted }),
+            (false, _) => Err(Rejection::FieldCount { found, wanted }),
         }
     }
 
@@ -348,7 +354,7 @@ impl Delimited {
             return Cell::Null;
         }
         if self.options.excel
-            && let Some(text) = formula_escape::unguarded(&field.text)
+            && let Some(text) = formula_escape::unescape(&field.text)
         {
             return Cell::Text(Cow::Owned(text.to_owned()));
         }

@@ -8,8 +8,8 @@ use encoding_rs::{Encoding, MACINTOSH, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use crate::transfer::error::Error;
 use crate::transfer::line_reader::Record;
-use crate::transfer::notices::{Notes, excerpt};
-use crate::transfer::rejection::Refusal;
+use crate::transfer::notices::{Notices, excerpt};
+use crate::transfer::rejection::Rejection;
 
 const SAMPLE_BYTES_MAX: usize = 64 << 10;
 // The detector takes a top-level domain as a hint. Without one, a few Western names would give a random result.
@@ -36,7 +36,7 @@ impl Decoder {
     }
 
     /// Decodes a record into `text`. Even a rejected record is decoded as far as possible, for the error report.
-    pub fn decode(&mut self, record: Record, text: &mut String) -> Result<(), Refusal> {
+    pub fn decode(&mut self, record: Record, text: &mut String) -> Result<(), Rejection> {
         let bytes = match String::from_utf8(record.bytes) {
             Ok(valid) => {
                 *text = valid;
@@ -47,7 +47,7 @@ impl Decoder {
         match self {
             Self::Known(encoding) => {
                 *text = String::from_utf8_lossy(&bytes).into_owned();
-                return Err(Refusal::NotText {
+                return Err(Rejection::NotText {
                     encoding: encoding.name(),
                 });
             }
@@ -67,7 +67,7 @@ impl Decoder {
         Ok(())
     }
 
-    fn check(&mut self, text: &str) -> Result<(), Refusal> {
+    fn check(&mut self, text: &str) -> Result<(), Rejection> {
         match self {
             Self::Ascii | Self::Other { .. } if !text.is_ascii() => *self = Self::Known(UTF_8),
             // Only Unicode encodings can contain U+FFFD. In any other encoding it marks invalid bytes.
@@ -75,7 +75,7 @@ impl Decoder {
                 if ![UTF_8, UTF_16LE, UTF_16BE].contains(encoding)
                     && text.contains(char::REPLACEMENT_CHARACTER) =>
             {
-                return Err(Refusal::NotText {
+                return Err(Rejection::NotText {
                     encoding: encoding.name(),
                 });
             }
@@ -85,7 +85,7 @@ impl Decoder {
     }
 
     /// Decides on the encoding from the records seen so far.
-    pub fn settle(&mut self, notes: &mut Notes) -> Result<(), Error> {
+    pub fn decide(&mut self, notices: &mut Notices) -> Result<(), Error> {
         let Self::Other { line, sample } = self else {
             return Ok(());
         };
@@ -105,7 +105,7 @@ impl Decoder {
         if !agrees(guess(Some(WESTERN_COUNTRY))) || is_garbled(&text) {
             // The detector does not know Mac Roman, which Excel uses on old Macs.
             let likely = if agrees(likely) { MACINTOSH } else { likely };
-            return Err(Error::OtherEncoding {
+            return Err(Error::UndetectedEncoding {
                 line,
                 likely: likely.name(),
                 word: first_word(likely),
@@ -116,8 +116,8 @@ impl Decoder {
             first_word(WINDOWS_1252)
         );
         match agrees(likely) {
-            true => notes.note(format_args!("{taken}; use --encoding to override")),
-            false => notes.warn(format_args!(
+            true => notices.note(format_args!("{taken}; use --encoding to override")),
+            false => notices.warn(format_args!(
                 "{taken}; if characters look wrong, try --encoding {}",
                 likely.name()
             )),
@@ -155,7 +155,7 @@ fn is_garbled(text: &str) -> bool {
 }
 
 /// Decodes bytes without ever failing, for header detection.
-pub fn leniently(bytes: Vec<u8>) -> String {
+pub fn decode_leniently(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap_or_else(|error| read_as(WINDOWS_1252, error.as_bytes()))
 }
 

@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
-use super::{Expected, Input};
-use crate::transfer::column_names::folded;
+use super::{ExpectedColumns, Input};
+use crate::transfer::column_names::normalized_name;
 use crate::transfer::error::Error;
-use crate::transfer::notices::{Notes, excerpt};
+use crate::transfer::notices::{Notices, excerpt};
 
 /// Number of rows that are searched for the header.
 pub const ROWS_MAX: usize = 50;
@@ -15,12 +15,12 @@ pub const COLUMNS_MAX: usize = 16_384;
 
 /// One of the first non-blank rows.
 #[derive(Clone)]
-pub struct TopRow {
+pub struct HeadRow {
     pub line: u64,
     pub fields: Vec<String>,
 }
 
-impl TopRow {
+impl HeadRow {
     pub fn filled(&self) -> impl Iterator<Item = &str> {
         self.fields
             .iter()
@@ -40,16 +40,16 @@ impl TopRow {
 
 /// The detected header, or the first row if the input has no header.
 #[derive(Clone, Copy)]
-pub struct Found {
+pub struct HeaderMatch {
     /// The header's index among the first rows.
-    pub place: usize,
+    pub index: usize,
     /// A score for comparing layouts of the same text. Higher is better.
-    pub fit: usize,
+    pub score: usize,
     /// Whether no later row and no other delimiter could be a better match.
     pub is_certain: bool,
 }
 
-pub fn find(rows: &[TopRow], input: &Input, expected: Expected<'_>) -> Option<Found> {
+pub fn find(rows: &[HeadRow], input: &Input, expected: ExpectedColumns<'_>) -> Option<HeaderMatch> {
     let first = rows.first()?;
     let is_first = input.csv.no_header || input.options.skip_lines.is_some();
     let candidates = if is_first { &rows[..1] } else { rows };
@@ -58,11 +58,11 @@ pub fn find(rows: &[TopRow], input: &Input, expected: Expected<'_>) -> Option<Fo
         return Some(by_shape(candidates, rows));
     }
     if input.csv.no_header {
-        let fits = |row: &&TopRow| row.fields.len() == names.len();
-        let fit = rows.iter().filter(fits).count();
-        return Some(Found {
-            place: 0,
-            fit,
+        let fits = |row: &&HeadRow| row.fields.len() == names.len();
+        let score = rows.iter().filter(fits).count();
+        return Some(HeaderMatch {
+            index: 0,
+            score,
             is_certain: fits(&first),
         });
     }
@@ -70,65 +70,65 @@ pub fn find(rows: &[TopRow], input: &Input, expected: Expected<'_>) -> Option<Fo
 }
 
 /// Finds the first row that contains the most column names.
-fn by_names(rows: &[TopRow], names: &[String]) -> Option<Found> {
-    let names: HashSet<String> = names.iter().map(|name| folded(name)).collect();
-    let rate = |(place, row): (usize, &TopRow)| {
-        let own: HashSet<String> = row.filled().map(folded).collect();
-        let fit = own.intersection(&names).count();
+fn by_names(rows: &[HeadRow], names: &[String]) -> Option<HeaderMatch> {
+    let names: HashSet<String> = names.iter().map(|name| normalized_name(name)).collect();
+    let rate = |(index, row): (usize, &HeadRow)| {
+        let own: HashSet<String> = row.filled().map(normalized_name).collect();
+        let score = own.intersection(&names).count();
         // A single matching name among other words could just be a value.
-        let fit_min = if place == 0 { 1 } else { own.len().clamp(1, 2) };
-        let is_certain = fit == names.len() || (fit > 1 && fit == row.fields.len());
-        (fit >= fit_min).then_some(Found {
-            place,
-            fit,
+        let fit_min = if index == 0 { 1 } else { own.len().clamp(1, 2) };
+        let is_certain = score == names.len() || (score > 1 && score == row.fields.len());
+        (score >= fit_min).then_some(HeaderMatch {
+            index,
+            score,
             is_certain,
         })
     };
     let rated = rows.iter().enumerate().filter_map(rate);
-    rated.min_by_key(|found| Reverse(found.fit))
+    rated.min_by_key(|found| Reverse(found.score))
 }
 
 /// Finds the first row that fills most of the typical width. If that row starts with a number, it is data, and the
 /// first row is used instead.
-fn by_shape(candidates: &[TopRow], rows: &[TopRow]) -> Found {
-    let median = |measure: fn(&TopRow) -> usize| {
+fn by_shape(candidates: &[HeadRow], rows: &[HeadRow]) -> HeaderMatch {
+    let median = |measure: fn(&HeadRow) -> usize| {
         let mut all: Vec<usize> = rows.iter().map(measure).collect();
         *all.select_nth_unstable(rows.len() / 2).1
     };
     let usual = median(|row| row.filled().count());
     // Data rows may have a trailing delimiter that the header lacks.
     let fields_min = median(|row| row.width().max(row.fields.len() - 1));
-    let is_full = |row: &TopRow| {
+    let is_full = |row: &HeadRow| {
         let filled = row.filled().count();
         // pandas leaves the name of its first column empty.
         let lacks_first = row.width() == usual && filled + 1 == usual;
         row.fields.len() >= fields_min && (2 * filled > usual || lacks_first)
     };
-    let begins_with_number = |row: &TopRow| row.fields[0].parse::<f64>().is_ok();
-    let place = candidates.iter().position(is_full);
-    let place = place
-        .filter(|place| !begins_with_number(&rows[*place]))
+    let begins_with_number = |row: &HeadRow| row.fields[0].parse::<f64>().is_ok();
+    let index = candidates.iter().position(is_full);
+    let index = index
+        .filter(|index| !begins_with_number(&rows[*index]))
         .unwrap_or(0);
-    let header = &rows[place];
+    let header = &rows[index];
     let suits =
-        |row: &&TopRow| row.fields.len() >= header.width() && row.width() <= header.fields.len();
-    let fit = match header.fields.len() {
+        |row: &&HeadRow| row.fields.len() >= header.width() && row.width() <= header.fields.len();
+    let score = match header.fields.len() {
         1 => 0,
-        _ => rows[place..].iter().filter(suits).count(),
+        _ => rows[index..].iter().filter(suits).count(),
     };
-    Found {
-        place,
-        fit,
+    HeaderMatch {
+        index,
+        score,
         is_certain: false,
     }
 }
 
 /// Returns the column names and the line after which the data starts. Prints a note about any skipped lines.
-pub fn take(
-    rows: &[TopRow],
+pub fn resolve(
+    rows: &[HeadRow],
     input: &Input,
-    expected: Expected<'_>,
-    notes: &mut Notes,
+    expected: ExpectedColumns<'_>,
+    notices: &mut Notices,
 ) -> Result<(Vec<String>, u64), Error> {
     if input.csv.no_header {
         let mut names = expected.names();
@@ -140,7 +140,7 @@ pub fn take(
         }
         return Ok((names, input.options.skip_lines.unwrap_or(0)));
     }
-    let name = input.place.to_string();
+    let name = input.location.to_string();
     let Some(first) = rows.first() else {
         return Err(Error::Empty { name });
     };
@@ -154,15 +154,15 @@ pub fn take(
             columns,
         });
     };
-    let header = &rows[found.place];
+    let header = &rows[found.index];
     if header.fields.len() > COLUMNS_MAX {
         return Err(Error::HeaderTooWide {
             line: header.line,
             fields_max: COLUMNS_MAX,
         });
     }
-    if found.place > 0 {
-        notes.note(format_args!(
+    if found.index > 0 {
+        notices.note(format_args!(
             "line {} is the header, and the lines above it are skipped ('{shown}'); use --skip-lines to override",
             header.line
         ));

@@ -11,16 +11,16 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::encoding::Decoder;
-use super::json_array::Elements;
+use super::json_array::ArrayElements;
 use super::non_finite;
 use super::replay::{Replay, records_from};
-use super::text_stream::{Stream, Text};
-use super::{Cell, Cells, Expected, Input, Outline, RawRow, Reader};
+use super::text_stream::{Stream, TextStream};
+use super::{Cell, Cells, ExpectedColumns, Input, InputMetadata, RawRow, Reader};
 use crate::transfer::error::Error;
 use crate::transfer::file_format::Format;
 use crate::transfer::line_reader::{LineEnd, Lines, RECORD_BYTES_MAX, Record};
-use crate::transfer::notices::Notes;
-use crate::transfer::rejection::Refusal;
+use crate::transfer::notices::Notices;
+use crate::transfer::rejection::Rejection;
 
 // Ten times the maximum number of columns in a table.
 const KEYS_MAX: usize = 10_000;
@@ -28,7 +28,7 @@ const KEYS_MAX: usize = 10_000;
 const LINES_BEFORE_ROW_MAX: u64 = 400_000;
 
 /// A reader for NDJSON and JSON arrays.
-pub struct JsonRows {
+pub struct JsonReader {
     records: Replay,
     decoder: Decoder,
     keys: Keys,
@@ -40,9 +40,9 @@ pub struct JsonRows {
     text: String,
 }
 
-pub fn open(input: &Input, expected: Expected<'_>) -> Result<JsonRows, Error> {
-    let name = input.place.to_string();
-    let mut text = Text::open(input)?;
+pub fn open(input: &Input, expected: ExpectedColumns<'_>) -> Result<JsonReader, Error> {
+    let name = input.location.to_string();
+    let mut text = TextStream::open(input)?;
     let head = text
         .bytes
         .until(|head| head.trim_ascii_start().contains(&b'\n'));
@@ -58,7 +58,7 @@ pub fn open(input: &Input, expected: Expected<'_>) -> Result<JsonRows, Error> {
     } else {
         LineEnd::Any
     };
-    Ok(JsonRows {
+    Ok(JsonReader {
         decoder: Decoder::new(text.encoding.or(Some(UTF_8))),
         keys: Keys::default(),
         in_order: expected.names(),
@@ -70,7 +70,7 @@ pub fn open(input: &Input, expected: Expected<'_>) -> Result<JsonRows, Error> {
                 let mut lines = Lines::new(stream, name.clone(), line_end);
                 return records_from(move || next_line(&mut lines));
             }
-            let mut elements = Elements::new(stream, name.clone());
+            let mut elements = ArrayElements::new(stream, name.clone());
             records_from(move || elements.next())
         }),
     })
@@ -78,12 +78,11 @@ pub fn open(input: &Input, expected: Expected<'_>) -> Result<JsonRows, Error> {
 
 /// Returns whether supposed NDJSON is really one array of objects. An NDJSON row can start with `[{` only if the first
 /// column is JSON.
-fn is_one_array(head: &[u8], expected: Expected<'_>) -> bool {
+fn is_one_array(head: &[u8], expected: ExpectedColumns<'_>) -> bool {
     let Some(rest) = head.strip_prefix(b"[") else {
         return false;
     };
-    let may_be_row =
-        matches!(expected, Expected::Columns([first, ..]) if first.data_type == DataType::Json);
+    let may_be_row = matches!(expected, ExpectedColumns::Columns([first, ..]) if first.data_type == DataType::Json);
     matches!(rest, [b'\r' | b'\n', ..])
         || (rest.trim_ascii_start().starts_with(b"{") && !may_be_row)
 }
@@ -115,7 +114,7 @@ fn next_line(lines: &mut Lines<Stream>) -> Result<Option<Record>, Error> {
     Ok(None)
 }
 
-impl Reader for JsonRows {
+impl Reader for JsonReader {
     fn next(&mut self) -> Result<Option<RawRow<'_>>, Error> {
         let Some(record) = self.records.next()? else {
             return Ok(None);
@@ -143,7 +142,7 @@ impl Reader for JsonRows {
         }))
     }
 
-    fn rewind(&mut self, _: &mut Notes) -> Result<(), Error> {
+    fn rewind(&mut self, _: &mut Notices) -> Result<(), Error> {
         self.records.rewind()
     }
 
@@ -155,22 +154,22 @@ impl Reader for JsonRows {
         &self.keys.names
     }
 
-    fn outline(&self) -> Outline {
-        Outline {
+    fn outline(&self) -> InputMetadata {
+        InputMetadata {
             length: self.length,
-            ..Outline::default()
+            ..InputMetadata::default()
         }
     }
 }
 
-fn cells<'a>(text: &'a str, in_order: &[String], keys: &mut Keys) -> Result<Cells<'a>, Refusal> {
+fn cells<'a>(text: &'a str, in_order: &[String], keys: &mut Keys) -> Result<Cells<'a>, Rejection> {
     let masked = non_finite::masked(text);
     let parsed = masked.as_deref().unwrap_or(text);
     let entries = if text.starts_with('[') {
         let values: Vec<&RawValue> = serde_json::from_str(parsed)?;
         let (found, wanted) = (values.len(), in_order.len());
         if found != wanted {
-            return Err(Refusal::CellCount { found, wanted });
+            return Err(Rejection::CellCount { found, wanted });
         }
         let names = in_order.iter().map(|name| JsonString(name.clone().into()));
         names.zip(values).collect()
@@ -185,7 +184,7 @@ fn cells<'a>(text: &'a str, in_order: &[String], keys: &mut Keys) -> Result<Cell
         // Masking keeps every position, so the same range of `text` is the value as it was written.
         let start = value.get().as_ptr().addr() - parsed.as_ptr().addr();
         let written = &text[start..start + value.get().len()];
-        cells.push((keys.place(&key.0, cells.len()), cell(written)?));
+        cells.push((keys.index_of(&key.0, cells.len()), cell(written)?));
     }
     Ok(cells)
 }
@@ -204,21 +203,21 @@ fn cell(json: &str) -> Result<Cell<'_>, serde_json::Error> {
 #[derive(Default)]
 struct Keys {
     names: Vec<String>,
-    places: HashMap<String, usize>,
+    indexes: HashMap<String, usize>,
     bytes: usize,
 }
 
 impl Keys {
     /// Returns a key's index, adding the key if it is new. `likely` is the index that it has if all objects have the
     /// same shape.
-    fn place(&mut self, key: &str, likely: usize) -> usize {
+    fn index_of(&mut self, key: &str, likely: usize) -> usize {
         if self.names.get(likely).is_some_and(|name| name == key) {
             return likely;
         }
-        if let Some(place) = self.places.get(key) {
+        if let Some(place) = self.indexes.get(key) {
             return *place;
         }
-        self.places.insert(key.to_owned(), self.names.len());
+        self.indexes.insert(key.to_owned(), self.names.len());
         self.names.push(key.to_owned());
         self.bytes += key.len();
         self.names.len() - 1

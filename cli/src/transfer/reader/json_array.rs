@@ -9,7 +9,7 @@ use crate::transfer::line_reader::{RECORD_BYTES_MAX, Record};
 use crate::transfer::notices::excerpt;
 
 /// A reader of array elements. It also accepts a sequence of objects without an enclosing array, as `jq` writes them.
-pub struct Elements<R> {
+pub struct ArrayElements<R> {
     input: R,
     name: String,
     line: u64,
@@ -17,7 +17,7 @@ pub struct Elements<R> {
     array_line: Option<u64>,
 }
 
-impl<R: BufRead> Elements<R> {
+impl<R: BufRead> ArrayElements<R> {
     pub fn new(input: R, name: String) -> Self {
         Self {
             input,
@@ -53,7 +53,7 @@ impl<R: BufRead> Elements<R> {
     fn element(&mut self) -> Result<Record, Error> {
         let line = self.line;
         let mut bytes = Vec::new();
-        let (mut strings, mut depth) = (Strings::Outside, 0_usize);
+        let (mut strings, mut depth) = (StringState::Outside, 0_usize);
         loop {
             let buffer = self.buffer()?;
             if buffer.is_empty() {
@@ -80,7 +80,7 @@ impl<R: BufRead> Elements<R> {
                 let line_ends = bytes.iter().filter(|byte| **byte == b'\n').count();
                 self.line += line_ends as u64;
                 let bytes = if line_ends > 0 || bytes.contains(&b'\r') {
-                    on_one_line(bytes)
+                    strip_whitespace(bytes)
                 } else {
                     bytes
                 };
@@ -98,8 +98,8 @@ impl<R: BufRead> Elements<R> {
 }
 
 /// Removes the file's indentation from an element, because a JSON column stores its text verbatim.
-fn on_one_line(bytes: Vec<u8>) -> Vec<u8> {
-    let mut strings = Strings::Outside;
+fn strip_whitespace(bytes: Vec<u8>) -> Vec<u8> {
+    let mut strings = StringState::Outside;
     let mut kept = Vec::with_capacity(bytes.len());
     let mut follows_space = false;
     let is_punctuation = |byte: &u8| b"{}[],:".contains(byte);
@@ -119,13 +119,13 @@ fn on_one_line(bytes: Vec<u8>) -> Vec<u8> {
 
 /// Tracks whether a byte of JSON is inside a string.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Strings {
+pub enum StringState {
     Outside,
     Inside,
     AfterBackslash,
 }
 
-impl Strings {
+impl StringState {
     pub fn is_outside_after(&mut self, byte: u8) -> bool {
         *self = match (*self, byte) {
             (Self::Outside, b'"') | (Self::AfterBackslash, _) => Self::Inside,

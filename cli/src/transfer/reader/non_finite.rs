@@ -1,6 +1,6 @@
 //! `NaN`, `Infinity` and `-Infinity` without quotes. They are not JSON, but Python's `json` module writes them.
 
-use super::json_array::Strings;
+use super::json_array::StringState;
 
 /// Replaces each such word with an empty array of the same length, so that a JSON parser accepts the text and every value
 /// keeps its position. Returns `None` if there is no such word.
@@ -22,7 +22,7 @@ fn replace_outside_strings(json: &str, replacements: &[(&str, &str)]) -> Option<
     if !replacements.iter().any(|(word, _)| json.contains(word)) {
         return None;
     }
-    let mut strings = Strings::Outside;
+    let mut strings = StringState::Outside;
     let mut replaced = String::new();
     let mut copied = 0;
     for (position, byte) in json.bytes().enumerate() {

@@ -14,21 +14,21 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 use self::file::ParquetFile;
 use self::segment::Manifest;
 use self::types::Destination;
-use super::{Cell, Expected, Input, Outline, RawRow, Reader};
-use crate::transfer::column_names::folded;
+use super::{Cell, ExpectedColumns, Input, InputMetadata, RawRow, Reader};
+use crate::transfer::column_names::normalized_name;
 use crate::transfer::error::Error;
-use crate::transfer::notices::Notes;
-use crate::transfer::rejection::Refusal;
-use crate::transfer::value_encoding::{self, Plain};
+use crate::transfer::notices::Notices;
+use crate::transfer::rejection::Rejection;
+use crate::transfer::value_encoding::{self, NormalizedArray};
 
 /// A reader for Parquet files.
-pub struct ParquetRows {
+pub struct ParquetReader {
     file: ParquetFile,
     names: Vec<String>,
     /// The columns that are imported. The others are not read.
     columns: Vec<Column>,
     batches: ParquetRecordBatchReader,
-    batch: Vec<Plain>,
+    batch: Vec<NormalizedArray>,
     /// The indexes of the unread rows in `batch`.
     unread: std::ops::Range<usize>,
     number: u64,
@@ -39,7 +39,7 @@ pub struct ParquetRows {
 /// One imported column of the file.
 struct Column {
     /// The column's index in the file.
-    place: usize,
+    index: usize,
     data_type: DataType,
     has_nanoseconds: bool,
     /// A second reader for an INT96 column, which reads it as nanoseconds.
@@ -48,23 +48,23 @@ struct Column {
 
 pub fn open(
     input: &Input,
-    expected: Expected<'_>,
-    notes: &mut Notes,
-) -> Result<ParquetRows, Error> {
+    expected: ExpectedColumns<'_>,
+    notices: &mut Notices,
+) -> Result<ParquetReader, Error> {
     let file = ParquetFile::open(input)?;
-    let manifest = Manifest::of(&file, notes)?;
+    let manifest = Manifest::load_for(&file, notices)?;
     let fields = file.fields().iter();
     let mut names: Vec<String> = fields.map(|field| field.name().clone()).collect();
     if segment::is_segment(&file) {
         names.pop_if(|name| *name == segment::SEQ_COLUMN && !input.columns.contains(name));
     }
     let mut columns = Vec::new();
-    for (place, name) in names.iter().enumerate() {
+    for (index, name) in names.iter().enumerate() {
         if let Some(destination) = destination(name, expected, &manifest) {
-            columns.push(Column::new(&file, place, destination)?);
+            columns.push(Column::new(&file, index, destination)?);
         }
     }
-    Ok(ParquetRows {
+    Ok(ParquetReader {
         batches: start_reading(&file, &mut columns)?,
         file,
         names,
@@ -77,16 +77,25 @@ pub fn open(
 }
 
 /// Returns `None` for a column that is not imported.
-fn destination(name: &str, expected: Expected<'_>, manifest: &Manifest) -> Option<Destination> {
-    let letters = folded(name);
+fn destination(
+    name: &str,
+    expected: ExpectedColumns<'_>,
+    manifest: &Manifest,
+) -> Option<Destination> {
+    let normalized = normalized_name(name);
     match expected {
-        Expected::Columns(fields) => {
+        ExpectedColumns::Columns(fields) => {
             let exact = fields.iter().find(|field| field.name == name);
-            let similar = || fields.iter().find(|field| folded(&field.name) == letters);
+            let similar = || {
+                fields
+                    .iter()
+                    .find(|field| normalized_name(&field.name) == normalized)
+            };
             Some(Destination::Existing(exact.or_else(similar)?.data_type))
         }
-        Expected::New(chosen) => {
-            let is_chosen = chosen.is_empty() || chosen.iter().any(|own| folded(own) == letters);
+        ExpectedColumns::New(chosen) => {
+            let is_chosen =
+                chosen.is_empty() || chosen.iter().any(|own| normalized_name(own) == normalized);
             let declared = manifest.declared_type(name);
             is_chosen.then_some(Destination::New { declared })
         }
@@ -99,35 +108,35 @@ fn start_reading(
 ) -> Result<ParquetRecordBatchReader, Error> {
     for column in columns
         .iter_mut()
-        .filter(|column| file.is_int96(column.place))
+        .filter(|column| file.is_int96(column.index))
     {
-        column.int96 = Some(file.read_int96(column.place)?);
+        column.int96 = Some(file.read_int96(column.index)?);
     }
-    file.read(columns.iter().map(|column| column.place).collect())
+    file.read(columns.iter().map(|column| column.index).collect())
 }
 
 impl Column {
-    fn new(file: &ParquetFile, place: usize, destination: Destination) -> Result<Self, Error> {
-        let field = &file.fields()[place];
-        let data_type = types::choose(file, place, destination)?;
+    fn new(file: &ParquetFile, index: usize, destination: Destination) -> Result<Self, Error> {
+        let field = &file.fields()[index];
+        let data_type = types::choose(file, index, destination)?;
         let is_nanoseconds = matches!(
             field.data_type(),
             ArrowType::Timestamp(TimeUnit::Nanosecond, _) | ArrowType::Time64(TimeUnit::Nanosecond)
         );
         Ok(Self {
-            place,
-            data_type: data_type.ok_or_else(|| Error::NoColumnFor {
+            index,
+            data_type: data_type.ok_or_else(|| Error::NoColumnType {
                 column: field.name().clone(),
                 kind: field.data_type().to_string(),
             })?,
-            has_nanoseconds: is_nanoseconds || file.is_int96(place),
+            has_nanoseconds: is_nanoseconds || file.is_int96(index),
             int96: None,
         })
     }
 
     /// Converts one batch of the column. Must be called once for each batch, in order.
-    fn convert(&mut self, array: &ArrayRef) -> Result<Plain, Error> {
-        let mut plain = Plain::of(array, self.data_type)?;
+    fn convert(&mut self, array: &ArrayRef) -> Result<NormalizedArray, Error> {
+        let mut plain = NormalizedArray::from_array(array, self.data_type)?;
         if let Some(batch) = self.int96.as_mut().and_then(Iterator::next) {
             let batch = batch.map_err(Error::Decode)?;
             plain.lost = Some(file::has_nanoseconds(array, batch.column(0)));
@@ -136,7 +145,7 @@ impl Column {
     }
 }
 
-impl ParquetRows {
+impl ParquetReader {
     /// Returns the index of the next row in `batch`, loading the next batch if needed.
     fn advance(&mut self) -> Result<Option<usize>, Error> {
         while self.unread.is_empty() {
@@ -150,13 +159,13 @@ impl ParquetRows {
             self.unread = 0..batch.num_rows();
         }
         self.number += 1;
-        let position = &self.file.input.watch.position;
+        let position = &self.file.input.monitor.position;
         position.store(self.number, Ordering::Relaxed);
         Ok(self.unread.next())
     }
 }
 
-impl Reader for ParquetRows {
+impl Reader for ParquetReader {
     fn next(&mut self) -> Result<Option<RawRow<'_>>, Error> {
         let Some(row) = self.advance()? else {
             return Ok(None);
@@ -171,10 +180,10 @@ impl Reader for ParquetRows {
         let cells = columns
             .zip(values)
             .map(|((plain, column), value)| match plain.is_lost(row) {
-                false => Ok((column.place, Cell::Typed(value))),
-                true if column.has_nanoseconds => Ok((column.place, Cell::Cut(value))),
-                true => Err(Refusal::Lost {
-                    column: self.names[column.place].clone(),
+                false => Ok((column.index, Cell::Typed(value))),
+                true if column.has_nanoseconds => Ok((column.index, Cell::Truncated(value))),
+                true => Err(Rejection::Lossy {
+                    column: self.names[column.index].clone(),
                 }),
             });
         Ok(Some(RawRow {
@@ -185,7 +194,7 @@ impl Reader for ParquetRows {
         }))
     }
 
-    fn rewind(&mut self, _: &mut Notes) -> Result<(), Error> {
+    fn rewind(&mut self, _: &mut Notices) -> Result<(), Error> {
         self.batches = start_reading(&self.file, &mut self.columns)?;
         (self.unread, self.number) = (0..0, 0);
         Ok(())
@@ -195,15 +204,15 @@ impl Reader for ParquetRows {
         &self.names
     }
 
-    fn outline(&self) -> Outline {
+    fn outline(&self) -> InputMetadata {
         let types = self
             .columns
             .iter()
-            .map(|column| (column.place, column.data_type));
-        Outline {
+            .map(|column| (column.index, column.data_type));
+        InputMetadata {
             length: Some(u64::try_from(self.file.footer().num_rows()).unwrap_or_default()),
             types: types.collect(),
-            ..Outline::default()
+            ..InputMetadata::default()
         }
     }
 }

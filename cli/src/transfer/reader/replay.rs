@@ -5,12 +5,12 @@ use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, Write as _};
 use tempfile::SpooledTempFile;
 
 use super::Input;
-use super::text_stream::{Stream, Text};
+use super::text_stream::{Stream, TextStream};
 use crate::transfer::error::Error;
 use crate::transfer::line_reader::Record;
 
-const HELD_IN_MEMORY_BYTES_MAX: usize = 8 << 20;
-const HELD_BYTES_MAX: u64 = 1 << 30;
+const SPOOL_MEMORY_BYTES_MAX: usize = 8 << 20;
+const SPOOL_BYTES_MAX: u64 = 1 << 30;
 
 pub type Records = Box<dyn Iterator<Item = Result<Record, Error>> + Send>;
 
@@ -24,63 +24,66 @@ pub fn records_from(
 /// A rewindable stream of records.
 pub struct Replay {
     records: Records,
-    way_back: WayBack,
+    rewind_strategy: RewindStrategy,
 }
 
 /// The way in which a stream is rewound.
-enum WayBack {
+enum RewindStrategy {
     Reopen(Box<dyn Fn() -> Result<Records, Error> + Send>),
-    Hold(Held),
+    Spool(RecordSpool),
 }
 
 impl Replay {
     /// Creates a stream over `text`, which is the opened `input`. `cut` splits its bytes into records.
     pub fn new(
         input: &Input,
-        text: Text,
+        text: TextStream,
         cut: impl Fn(Stream) -> Records + Send + 'static,
     ) -> Self {
         let records = cut(text.bytes.into_stream());
         let input = input.clone();
-        let reopen = move || Ok(cut(Text::open(&input)?.bytes.into_stream()));
-        let way_back = match text.length {
-            Some(_) => WayBack::Reopen(Box::new(reopen)),
-            None => WayBack::Hold(Held::default()),
+        let reopen = move || Ok(cut(TextStream::open(&input)?.bytes.into_stream()));
+        let rewind_strategy = match text.length {
+            Some(_) => RewindStrategy::Reopen(Box::new(reopen)),
+            None => RewindStrategy::Spool(RecordSpool::default()),
         };
-        Self { records, way_back }
+        Self {
+            records,
+            rewind_strategy,
+        }
     }
 
     pub fn next(&mut self) -> Result<Option<Record>, Error> {
-        let WayBack::Hold(held) = &mut self.way_back else {
+        let RewindStrategy::Spool(spool) = &mut self.rewind_strategy else {
             return self.records.next().transpose();
         };
-        if let Some(record) = held.next()? {
+        if let Some(record) = spool.next()? {
             return Ok(Some(record));
         }
         let record = self.records.next().transpose()?;
         if let Some(record) = &record {
-            held.push(record)?;
+            spool.push(record)?;
         }
         Ok(record)
     }
 
     pub fn rewind(&mut self) -> Result<(), Error> {
-        match &mut self.way_back {
-            WayBack::Reopen(reopen) => self.records = reopen()?,
-            WayBack::Hold(held) => held.rewind()?,
+        match &mut self.rewind_strategy {
+            RewindStrategy::Reopen(reopen) => self.records = reopen()?,
+            RewindStrategy::Spool(spool) => spool.rewind()?,
         }
         Ok(())
     }
 
     pub fn release(&mut self) {
-        if let WayBack::Hold(held) = &mut self.way_back {
-            *held = Held::default();
+        if let RewindStrategy::Spool(spool) = &mut self.rewind_strategy {
+            *spool = RecordSpool::default();
         }
     }
 }
 
 /// A buffer of records that are written once and can be read repeatedly. It spills to a temporary file.
-pub struct Held {
+pub struct RecordSpool {
     /// The storage, positioned at the first unread record or at the end.
     file: BufWriter<BufferedReads>,
     bytes: u64,
@@ -88,9 +91,9 @@ pub struct Held {
     unread: u64,
 }
 
-impl Default for Held {
+impl Default for RecordSpool {
     fn default() -> Self {
-        let file = BufReader::new(SpooledTempFile::new(HELD_IN_MEMORY_BYTES_MAX));
+        let file = BufReader::new(SpooledTempFile::new(SPOOL_MEMORY_BYTES_MAX));
         Self {
             file: BufWriter::new(BufferedReads(file)),
             bytes: 0,
@@ -100,7 +103,7 @@ impl Default for Held {
     }
 }
 
-impl Held {
+impl RecordSpool {
     /// Appends a record. All earlier records must have been read.
     pub fn push(&mut self, record: &Record) -> Result<(), Error> {
         let (line, length) = (record.line, record.bytes.len() as u64);
@@ -110,13 +113,13 @@ impl Held {
             &record.bytes,
         ] {
             self.bytes += part.len() as u64;
-            self.file.write_all(part).map_err(Error::Hold)?;
+            self.file.write_all(part).map_err(Error::Spool)?;
         }
         self.records += 1;
-        match self.bytes > HELD_BYTES_MAX {
-            true => Err(Error::TooMuchToHold {
+        match self.bytes > SPOOL_BYTES_MAX {
+            true => Err(Error::SpoolFull {
                 line,
-                bytes_max: HELD_BYTES_MAX,
+                bytes_max: SPOOL_BYTES_MAX,
             }),
             false => Ok(()),
         }
@@ -124,8 +127,8 @@ impl Held {
 
     pub fn rewind(&mut self) -> Result<(), Error> {
         self.unread = self.records;
-        self.file.flush().map_err(Error::Hold)?;
-        self.file.get_mut().0.rewind().map_err(Error::Hold)
+        self.file.flush().map_err(Error::Spool)?;
+        self.file.get_mut().0.rewind().map_err(Error::Spool)
     }
 
     pub fn next(&mut self) -> Result<Option<Record>, Error> {
@@ -133,7 +136,7 @@ impl Held {
             return Ok(None);
         }
         self.unread -= 1;
-        self.read().map(Some).map_err(Error::Hold)
+        self.read().map(Some).map_err(Error::Spool)
     }
 
     fn read(&mut self) -> io::Result<Record> {
@@ -165,16 +168,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn held_records_are_read_again_and_added_to_in_memory_and_on_disk() {
+    fn spool_supports_rereading_and_appending_in_memory_and_on_disk() {
         let record = |line: u64| Record {
             line,
-            bytes: vec![line as u8; HELD_IN_MEMORY_BYTES_MAX / 3],
+            bytes: vec![line as u8; SPOOL_MEMORY_BYTES_MAX / 3],
         };
-        let mut held = Held::default();
+        let mut spool = RecordSpool::default();
         for last in 1..=5 {
-            held.push(&record(last)).unwrap();
-            held.rewind().unwrap();
-            let read = std::iter::from_fn(|| held.next().unwrap());
+            spool.push(&record(last)).unwrap();
+            spool.rewind().unwrap();
+            let read = std::iter::from_fn(|| spool.next().unwrap());
             assert!(read.eq((1..=last).map(record)));
         }
     }

@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
-use super::{Input, Watch};
+use super::{Input, ReadMonitor};
 use crate::transfer::error::Error;
-use crate::transfer::file_format::Place;
+use crate::transfer::file_format::Location;
 
 const READ_BUFFER_BYTES: usize = 256 << 10;
 /// The maximum number of bytes to read ahead for header detection.
@@ -18,7 +18,7 @@ const HEAD_BYTES_MAX: usize = 1 << 20;
 const SIGNATURE_BYTES: usize = 4;
 const GZIP: &[u8] = b"\x1f\x8b";
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
-const NO_TEXT: [(&[u8], &str); 4] = [
+const BINARY_SIGNATURES: [(&[u8], &str); 4] = [
     (b"PK\x03\x04", "a workbook or a zip archive"),
     (b"\xd0\xcf\x11\xe0", "an Excel 97 workbook"),
     (b"\xfd7zX", "compressed with xz"),
@@ -29,7 +29,7 @@ type Bytes = Box<dyn Read + Send>;
 pub type Stream = BufReader<Chain<Cursor<Vec<u8>>, Bytes>>;
 
 /// An opened text input.
-pub struct Text {
+pub struct TextStream {
     pub bytes: Lookahead,
     /// The file's length, or `None` for a pipe.
     pub length: Option<u64>,
@@ -37,16 +37,20 @@ pub struct Text {
     pub encoding: Option<&'static Encoding>,
 }
 
-impl Text {
+impl TextStream {
     pub fn open(input: &Input) -> Result<Self, Error> {
         let unreadable = |source| input.unreadable(source);
-        let (inner, length) = open_place(&input.place).map_err(unreadable)?;
-        input.watch.position.store(0, Ordering::Relaxed);
-        let watch = Arc::clone(&input.watch);
-        let mut bytes = unpacked(Lookahead::new(Counted { inner, watch })).map_err(unreadable)?;
+        let (inner, length) = open_location(&input.location).map_err(unreadable)?;
+        input.monitor.position.store(0, Ordering::Relaxed);
+        let watch = Arc::clone(&input.monitor);
+        let mut bytes =
+            decompressed(Lookahead::new(CountingReader { inner, watch })).map_err(unreadable)?;
         let signature = bytes.signature().map_err(unreadable)?;
-        if let Some((_, kind)) = NO_TEXT.iter().find(|(own, _)| signature.starts_with(own)) {
-            let name = input.place.to_string();
+        if let Some((_, kind)) = BINARY_SIGNATURES
+            .iter()
+            .find(|(own, _)| signature.starts_with(own))
+        {
+            let name = input.location.to_string();
             return Err(Error::NotText { name, kind });
         }
         let (marked, mark_bytes) = Encoding::for_bom(signature).unzip();
@@ -68,8 +72,8 @@ impl Text {
     }
 }
 
-fn open_place(place: &Place) -> io::Result<(Bytes, Option<u64>)> {
-    let Place::File(path) = place else {
+fn open_location(location: &Location) -> io::Result<(Bytes, Option<u64>)> {
+    let Location::File(path) = location else {
         return Ok((Box::new(io::stdin()), None));
     };
     let mut file = std::fs::File::open(path)?;
@@ -82,7 +86,7 @@ fn open_place(place: &Place) -> io::Result<(Bytes, Option<u64>)> {
     Ok((Box::new(file), Some(metadata.len())))
 }
 
-fn unpacked(mut bytes: Lookahead) -> io::Result<Lookahead> {
+fn decompressed(mut bytes: Lookahead) -> io::Result<Lookahead> {
     let signature = bytes.signature()?;
     Ok(if signature.starts_with(GZIP) {
         Lookahead::new(flate2::bufread::MultiGzDecoder::new(bytes.into_stream()))
@@ -142,12 +146,12 @@ impl Lookahead {
 }
 
 /// A reader that counts the bytes read, for the progress bar.
-struct Counted {
+struct CountingReader {
     inner: Bytes,
-    watch: Arc<Watch>,
+    watch: Arc<ReadMonitor>,
 }
 
-impl Read for Counted {
+impl Read for CountingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let bytes = self.inner.read(buffer)?;
         self.watch

@@ -8,14 +8,14 @@ use std::sync::atomic::Ordering;
 use calamine::{DataRef, ExcelDateTime, Reader as _, SheetType, SheetVisible, Xlsx, XlsxError};
 use kalam_link::{Json, Value, json};
 
-use super::header::{self, TopRow};
-use super::replay::Held;
-use super::{Cell, Expected, Input, Outline, RawRow, Reader};
-use crate::transfer::convert::PointIs;
+use super::header::{self, HeadRow};
+use super::replay::RecordSpool;
+use super::{Cell, ExpectedColumns, Input, InputMetadata, RawRow, Reader};
+use crate::transfer::convert::PointMeaning;
 use crate::transfer::error::Error;
 use crate::transfer::line_reader::{RECORD_BYTES_MAX, Record};
-use crate::transfer::notices::{Notes, listed};
-use crate::transfer::rejection::Refusal;
+use crate::transfer::notices::{Notices, listed};
+use crate::transfer::rejection::Rejection;
 
 // All strings of a workbook are loaded into memory. A full sheet of ten columns takes about 400 MB.
 const UNPACKED_BYTES_MAX: u64 = 512 << 20;
@@ -25,9 +25,9 @@ const DAYS_MAX: f64 = 2_958_466.0;
 type Workbook = Xlsx<BufReader<File>>;
 
 /// A reader for one sheet of a workbook.
-pub struct Sheet {
+pub struct SheetReader {
     input: Input,
-    rows: HeldRows,
+    rows: SpooledRows,
     names: Vec<String>,
     /// The line of the header. The data starts after it.
     header_line: u64,
@@ -35,24 +35,28 @@ pub struct Sheet {
     text: String,
 }
 
-pub fn open(input: &Input, expected: Expected<'_>, notes: &mut Notes) -> Result<Sheet, Error> {
-    let file = input.whole_file()?;
+pub fn open(
+    input: &Input,
+    expected: ExpectedColumns<'_>,
+    notices: &mut Notices,
+) -> Result<SheetReader, Error> {
+    let file = input.open_seekable()?;
     if !is_small_enough(&file).map_err(|source| broken(input, source))? {
-        let name = input.place.to_string();
+        let name = input.location.to_string();
         return Err(Error::WorkbookTooLarge {
             name,
             bytes_max: UNPACKED_BYTES_MAX,
         });
     }
-    let file = BufReader::new(input.whole_file()?);
+    let file = BufReader::new(input.open_seekable()?);
     let mut workbook = Xlsx::new(file).map_err(|source| broken(input, source))?;
-    let sheet = choose_sheet(&workbook, input, notes)?;
-    let mut rows = HeldRows::read(&mut workbook, &sheet, input)?;
+    let sheet = choose_sheet(&workbook, input, notices)?;
+    let mut rows = SpooledRows::read(&mut workbook, &sheet, input)?;
     for row in &mut rows.top {
         row.fields.resize(rows.width, String::new());
     }
-    let (names, header_line) = header::take(&rows.top, input, expected, notes)?;
-    Ok(Sheet {
+    let (names, header_line) = header::resolve(&rows.top, input, expected, notices)?;
+    Ok(SheetReader {
         input: input.clone(),
         rows,
         names,
@@ -62,7 +66,7 @@ pub fn open(input: &Input, expected: Expected<'_>, notes: &mut Notes) -> Result<
 }
 
 fn broken(input: &Input, source: XlsxError) -> Error {
-    let (name, source) = (input.place.to_string(), Box::new(source));
+    let (name, source) = (input.location.to_string(), Box::new(source));
     Error::Workbook { name, source }
 }
 
@@ -72,14 +76,18 @@ fn is_small_enough(file: &File) -> Result<bool, XlsxError> {
     if archive.decompressed_size() > Some(UNPACKED_BYTES_MAX.into()) {
         return Ok(false);
     }
-    let mut room = UNPACKED_BYTES_MAX + 1;
+    let mut budget = UNPACKED_BYTES_MAX + 1;
     for index in 0..archive.len() {
-        room -= io::copy(&mut archive.by_index(index)?.take(room), &mut io::sink())?;
+        budget -= io::copy(&mut archive.by_index(index)?.take(budget), &mut io::sink())?;
     }
-    Ok(room > 0)
+    Ok(budget > 0)
 }
 
-fn choose_sheet(workbook: &Workbook, input: &Input, notes: &mut Notes) -> Result<String, Error> {
+fn choose_sheet(
+    workbook: &Workbook,
+    input: &Input,
+    notices: &mut Notices,
+) -> Result<String, Error> {
     let all = workbook.sheets_metadata().iter();
     let mut all = all.filter(|sheet| sheet.typ == SheetType::WorkSheet);
     let sheets: Vec<String> = all.clone().map(|sheet| sheet.name.clone()).collect();
@@ -93,12 +101,12 @@ fn choose_sheet(workbook: &Workbook, input: &Input, notes: &mut Notes) -> Result
     }
     let Some(first) = all.find(|sheet| sheet.visible == SheetVisible::Visible) else {
         return Err(Error::Empty {
-            name: input.place.to_string(),
+            name: input.location.to_string(),
         });
     };
     if sheets.len() > 1 {
         let (first, sheets) = (&first.name, listed(&sheets));
-        notes.note(format_args!(
+        notices.note(format_args!(
             "reading `{first}` of the sheets {sheets}; use --sheet to choose another"
         ));
     }
@@ -107,24 +115,24 @@ fn choose_sheet(workbook: &Workbook, input: &Input, notes: &mut Notes) -> Result
 
 /// The non-empty rows of a sheet.
 #[derive(Default)]
-struct HeldRows {
-    held: Held,
-    top: Vec<TopRow>,
+struct SpooledRows {
+    spool: RecordSpool,
+    top: Vec<HeadRow>,
     /// The width of the widest row.
     width: usize,
     last_line: u64,
 }
 
-impl HeldRows {
+impl SpooledRows {
     fn read(workbook: &mut Workbook, sheet: &str, input: &Input) -> Result<Self, Error> {
         let broken = |source| broken(input, source);
         let mut cells = workbook.worksheet_cells_reader(sheet).map_err(broken)?;
         let mut rows = Self::default();
         let (mut row, mut row_bytes) = (Vec::new(), 0);
         while let Some(cell) = cells.next_cell().map_err(broken)? {
-            input.watch.check()?;
-            let (line, place) = cell.get_position();
-            let (line, place) = (u64::from(line) + 1, place as usize);
+            input.monitor.check()?;
+            let (line, index) = cell.get_position();
+            let (line, index) = (u64::from(line) + 1, index as usize);
             let value = json_of(cell.get_value());
             if value.is_null() || Some(line) <= input.options.skip_lines {
                 continue;
@@ -140,16 +148,16 @@ impl HeldRows {
                     bytes_max: RECORD_BYTES_MAX,
                 });
             }
-            if place >= header::COLUMNS_MAX {
+            if index >= header::COLUMNS_MAX {
                 return Err(broken(XlsxError::Unexpected(
                     "a cell is beyond the last column",
                 )));
             }
-            row.resize(row.len().max(place + 1), Json::Null);
-            row[place] = value;
+            row.resize(row.len().max(index + 1), Json::Null);
+            row[index] = value;
         }
         rows.push(&row)?;
-        rows.held.rewind()?;
+        rows.spool.rewind()?;
         Ok(rows)
     }
 
@@ -167,13 +175,13 @@ impl HeldRows {
                     .as_f64()
                     .map_or_else(|| other.to_string(), |number| number.to_string()),
             });
-            self.top.push(TopRow {
+            self.top.push(HeadRow {
                 line,
                 fields: fields.collect(),
             });
         }
         let bytes = serde_json::to_vec(row).expect("cells are JSON");
-        self.held.push(&Record { line, bytes })
+        self.spool.push(&Record { line, bytes })
     }
 }
 
@@ -222,7 +230,7 @@ fn cell_of(value: Json, null: &str) -> Cell<'static> {
         return if error == null {
             Cell::Null
         } else {
-            Cell::Failed(error.to_owned())
+            Cell::FormulaError(error.to_owned())
         };
     }
     match value {
@@ -230,21 +238,21 @@ fn cell_of(value: Json, null: &str) -> Cell<'static> {
         Json::String(text) if text != null => Cell::Text(text.into()),
         other => {
             let number = other.as_f64().filter(|number| null.parse() != Ok(*number));
-            number.map_or(Cell::Null, Cell::Computed)
+            number.map_or(Cell::Null, Cell::SpreadsheetNumber)
         }
     }
 }
 
-impl Reader for Sheet {
+impl Reader for SheetReader {
     fn next(&mut self) -> Result<Option<RawRow<'_>>, Error> {
         let Record { line, bytes } = loop {
-            match self.rows.held.next()? {
+            match self.rows.spool.next()? {
                 None => return Ok(None),
                 Some(record) if record.line > self.header_line => break record,
                 Some(_) => {}
             }
         };
-        self.input.watch.position.store(line, Ordering::Relaxed);
+        self.input.monitor.position.store(line, Ordering::Relaxed);
         self.text = String::from_utf8(bytes).expect("the row was spooled as JSON");
         let values: Vec<Json> =
             serde_json::from_str(&self.text).expect("the row was spooled as JSON");
@@ -253,7 +261,7 @@ impl Reader for Sheet {
             .into_iter()
             .map(|value| cell_of(value, &self.input.csv.null));
         let cells = match found > wanted {
-            true => Err(Refusal::CellCount { found, wanted }),
+            true => Err(Rejection::CellCount { found, wanted }),
             false => Ok(cells.enumerate().collect()),
         };
         Ok(Some(RawRow {
@@ -264,19 +272,19 @@ impl Reader for Sheet {
         }))
     }
 
-    fn rewind(&mut self, _: &mut Notes) -> Result<(), Error> {
-        self.rows.held.rewind()
+    fn rewind(&mut self, _: &mut Notices) -> Result<(), Error> {
+        self.rows.spool.rewind()
     }
 
     fn names(&self) -> &[String] {
         &self.names
     }
 
-    fn outline(&self) -> Outline {
-        Outline {
+    fn outline(&self) -> InputMetadata {
+        InputMetadata {
             length: Some(self.rows.last_line),
-            point: PointIs::LikelyDecimal,
-            ..Outline::default()
+            point: PointMeaning::LikelyDecimal,
+            ..InputMetadata::default()
         }
     }
 }

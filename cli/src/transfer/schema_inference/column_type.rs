@@ -6,7 +6,7 @@ use kalam_link::core::cell::parse_uuid;
 use kalam_link::core::decimal::Decimal;
 use kalam_link::{DataType, Value};
 
-use crate::transfer::convert::date::Written;
+use crate::transfer::convert::date::ParsedDateTime;
 use crate::transfer::convert::number::{not_finite, plain_number};
 use crate::transfer::convert::{Convention as _, DecimalMark, is_among};
 use crate::transfer::file_format::Format;
@@ -19,7 +19,7 @@ const DOUBLE_DIGITS: u8 = 17;
 
 /// The type inferred for a column from the values so far.
 #[derive(Clone, Default)]
-pub struct Guess {
+pub struct TypeGuess {
     /// The type so far, or `None` before the first value. DOUBLE stands for every numeric type.
     kind: Option<DataType>,
     /// Digit statistics when the numbers are read with a decimal point and with a decimal comma.
@@ -41,19 +41,19 @@ struct Digits {
     has_unfit: bool,
 }
 
-impl Guess {
-    pub fn see(&mut self, cell: &Cell<'_>, format: Format) {
+impl TypeGuess {
+    pub fn observe(&mut self, cell: &Cell<'_>, format: Format) {
         if self.kind == Some(DataType::Text) || cell.is_blank() {
             return;
         }
         let kind = match cell {
             Cell::Text(text) if format.is_json() => kind_of_json_string(text.trim()),
             Cell::Text(text) => self.kind_of_text(text.trim()),
-            Cell::Number(_) | Cell::Computed(_) => {
+            Cell::Number(_) | Cell::SpreadsheetNumber(_) => {
                 let plain = cell.text();
                 self.digits
                     .iter_mut()
-                    .for_each(|digits| digits.see(Some(&plain)));
+                    .for_each(|digits| digits.observe(Some(&plain)));
                 // Among values that are not numbers, NaN marks a missing value.
                 if matches!(cell, Cell::Number("NaN")) {
                     return;
@@ -63,10 +63,10 @@ impl Guess {
             Cell::Nested(_) => DataType::Json,
             Cell::Typed(Value::Boolean(_)) => DataType::Boolean,
             // The row is rejected later.
-            Cell::Failed(_) => return,
+            Cell::FormulaError(_) => return,
             _ => DataType::Text,
         };
-        self.has_number |= format != Format::Xlsx || matches!(cell, Cell::Computed(_));
+        self.has_number |= format != Format::Xlsx || matches!(cell, Cell::SpreadsheetNumber(_));
         self.kind = Some(match (self.kind.unwrap_or(kind), kind) {
             (before, _) if before == kind => kind,
             (DataType::Date, time @ (DataType::Timestamp | DataType::DateTime))
@@ -81,7 +81,7 @@ impl Guess {
             DataType::Boolean
         } else if !is_code(text) && DecimalMark::all().any(|mark| number(mark).is_some()) {
             for mark in DecimalMark::all() {
-                self.digits[mark as usize].see(number(mark).as_deref());
+                self.digits[mark as usize].observe(number(mark).as_deref());
             }
             DataType::Double
         } else {
@@ -138,13 +138,13 @@ fn kind_of_string(text: &str) -> DataType {
 }
 
 fn kind_of_time(text: &str) -> Option<DataType> {
-    let written = Written::read(text)?;
+    let written = ParsedDateTime::read(text)?;
     let has_zone = written.clock.map(|clock| clock.offset_seconds.is_some());
     let Some(date) = written.date else {
         return (has_zone == Some(false)).then_some(DataType::Time);
     };
     // `1.2.10` is more likely a version than a date.
-    let is_other = date.has_short_year() && date.own_order.is_none() && !text.contains('/');
+    let is_other = date.has_short_year() && date.implied_order.is_none() && !text.contains('/');
     date.in_any_order()
         .filter(|_| !is_other)
         .map(|_| match has_zone {
@@ -155,7 +155,7 @@ fn kind_of_time(text: &str) -> Option<DataType> {
 }
 
 impl Digits {
-    fn see(&mut self, plain: Option<&str>) {
+    fn observe(&mut self, plain: Option<&str>) {
         let Some(plain) = plain else {
             self.has_unfit = true;
             return;

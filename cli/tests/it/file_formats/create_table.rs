@@ -22,7 +22,7 @@ async fn each_sample_gets_its_types() {
                 "- --format csv --create --key invoice_id",
                 format!("Invoices\n\n{INVOICES}"),
             )
-            .gives(without_header(INVOICES)),
+            .succeeds_with_rows(without_header(INVOICES)),
         "invoice_id BIGINT, client TEXT, issued_on DATE, paid_at TIMESTAMP, items BIGINT, amount DECIMAL(18,2), \
          settled BOOLEAN, PRIMARY KEY (invoice_id)",
     );
@@ -53,7 +53,7 @@ async fn codes_stay_text_and_headers_become_names() {
     assert_columns(
         table
             .import("in.csv --create --key Nr. --time-unit at=s", text)
-            .gives(
+            .succeeds_with_rows(
                 "1,01067,+4930,1234.0,1.2.10,7,2025-06-15T15:06:40\n2,10115,+331,2.5,1.3.11,a,\n",
             ),
         "nr BIGINT, zip TEXT, phone TEXT, grosse DECIMAL(18,1), x TEXT, select TEXT, at TIMESTAMP, PRIMARY KEY (nr)",
@@ -61,7 +61,7 @@ async fn codes_stay_text_and_headers_become_names() {
 }
 
 #[tokio::test]
-async fn an_open_question_makes_no_table_and_copy_takes_the_answer() {
+async fn ambiguous_input_creates_no_table_and_copy_accepts_the_option() {
     let table = Table::with("id INT PRIMARY KEY");
     let text = "id,day\n1,03/04/2024\n";
     table
@@ -77,18 +77,18 @@ async fn an_open_question_makes_no_table_and_copy_takes_the_answer() {
 }
 
 #[tokio::test]
-async fn header_and_delimiter_are_found_by_the_shape_of_the_rows() {
+async fn header_and_delimiter_are_detected_from_the_row_shape() {
     let table = Table::with("id INT PRIMARY KEY");
     for title in ["", "Report\n", "Report,,\n", "Exported:,today\n"] {
         let text = format!("{title}land,2023,2024\na|b,1,2\nc|d,3,4\n");
         table
             .import("in.csv --create --key land", text)
-            .gives("a|b,1,2\nc|d,3,4\n");
+            .succeeds_with_rows("a|b,1,2\nc|d,3,4\n");
     }
     let arguments = "in.csv --create --no-header --key column_1";
     table
         .import(arguments, "1;2,5\n2;3\n")
-        .gives("1,2.5\n2,3.0\n");
+        .succeeds_with_rows("1,2.5\n2,3.0\n");
     table
         .import(arguments, "1;2,5\n2;3,5\n")
         .fails("--delimiter");
@@ -104,7 +104,9 @@ async fn json_strings_stay_text() {
     assert_columns(
         table
             .import("in.json --create --key id", text)
-            .gives("1,2.1,10.100.200.250,NO,2024.1.15,1\n2,2.10,10.100.200.251,NO,2024.2.1,2.10\n"),
+            .succeeds_with_rows(
+                "1,2.1,10.100.200.250,NO,2024.1.15,1\n2,2.10,10.100.200.251,NO,2024.2.1,2.10\n",
+            ),
         "id BIGINT, version TEXT, host TEXT, country TEXT, build TEXT, mixed TEXT, PRIMARY KEY (id)",
     );
 }
@@ -113,7 +115,7 @@ async fn json_strings_stay_text() {
 async fn ip_addresses_in_csv_stay_text() {
     Table::with("id INT PRIMARY KEY")
         .import("in.csv --create --key id", "id,host\n1,10.100.200.250\n")
-        .gives("1,10.100.200.250\n");
+        .succeeds_with_rows("1,10.100.200.250\n");
 }
 
 #[tokio::test]
@@ -139,6 +141,8 @@ async fn the_table_stays_if_some_rows_are_stored_or_the_file_has_none() {
     table
         .import("in.csv --create --key id", "id,a\n1,x\n,y\n")
         .fails_with_rows("1,x\n");
-    table.import("in.csv --create --key id", "id,a\n").gives("");
+    table
+        .import("in.csv --create --key id", "id,a\n")
+        .succeeds_with_rows("");
     table.sql("SELECT * FROM t");
 }

@@ -37,15 +37,17 @@ async fn every_layout_gives_the_same_rows() {
         ),
         format!("Client\nAll \"open\" invoices; 2025,,\n,,\n{INVOICES}"),
     ] {
-        table.import("in.csv", &text).gives(rows);
-        table.import("- --format csv", &text).gives(rows);
+        table.import("in.csv", &text).succeeds_with_rows(rows);
+        table
+            .import("- --format csv", &text)
+            .succeeds_with_rows(rows);
     }
     table
         .import("in.csv", format!("Report\n{INVOICES}"))
-        .says("line 2 is the header");
+        .prints("line 2 is the header");
     table
         .import("in.csv --no-header --skip-lines 1", with_delimiter(";"))
-        .gives(rows);
+        .succeeds_with_rows(rows);
     table.import("in.csv", rows).fails("--no-header");
 }
 
@@ -55,30 +57,30 @@ async fn tsv_needs_no_quoting() {
         Table::with("id INT PRIMARY KEY, full_name TEXT, born DATE, wakes_at TIME, height DOUBLE");
     table
         .import("in.TSV", MEMBERS)
-        .gives(&without_header(MEMBERS).replace('\t', ","));
+        .succeeds_with_rows(&without_header(MEMBERS).replace('\t', ","));
     table
         .import("in.tsv", "id\tfull_name\n1\t5\" disk\n")
-        .gives("1,\"5\"\" disk\",,,\n");
+        .succeeds_with_rows("1,\"5\"\" disk\",,,\n");
 }
 
 #[tokio::test]
-async fn utf_16_and_windows_1252_are_found() {
+async fn utf_16_and_windows_1252_are_detected() {
     let table = Table::with(INVOICE_COLUMNS);
     let rows = without_header(INVOICES);
     for text in [INVOICES.to_owned(), format!("\u{feff}{INVOICES}")] {
         for order in [u16::to_le_bytes, u16::to_be_bytes] {
             let bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
-            table.import("in.csv", bytes).gives(rows);
+            table.import("in.csv", bytes).succeeds_with_rows(rows);
         }
     }
     table
         .import("in.csv", WINDOWS_1252.encode(INVOICES).0)
-        .gives(rows)
-        .says("Windows-1252 (line 2: 'Bäckerei')");
+        .succeeds_with_rows(rows)
+        .prints("Windows-1252 (line 2: 'Bäckerei')");
 }
 
 #[tokio::test]
-async fn other_encodings_have_to_be_named() {
+async fn other_encodings_must_be_specified() {
     let table = Table::with("id INT PRIMARY KEY, v TEXT");
     for (encoding, word) in [
         (WINDOWS_1251, "Нижний Новгород"),
@@ -93,28 +95,30 @@ async fn other_encodings_have_to_be_named() {
         table.import("in.csv", &bytes).fails("--encoding");
         table
             .import(&format!("in.csv --encoding {}", encoding.name()), &bytes)
-            .gives(without_header(&text));
+            .succeeds_with_rows(without_header(&text));
     }
     table
         .import("in.csv", b"id,v\n1,\xff\n2,\xc3\xa9\n")
         .fails_with_rows("2,é\n")
-        .says("line 2: the row is not valid UTF-8");
+        .prints("line 2: the row is not valid UTF-8");
     table
         .import("in.csv --encoding gbk", b"id,v\n1,\xff\n")
         .fails("not valid GBK");
 }
 
 #[tokio::test]
-async fn packed_files_are_unpacked_and_a_cut_one_stores_nothing() {
+async fn compressed_files_are_read_and_a_truncated_one_stores_nothing() {
     let table = Table::with(INVOICE_COLUMNS);
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(INVOICES.as_bytes()).unwrap();
     let zstd = zstd::encode_all(INVOICES.as_bytes(), 1).unwrap();
     for (name, bytes) in [("in.csv.gz", gzip.finish().unwrap()), ("in.csv.zst", zstd)] {
-        table.import(name, &bytes).gives(without_header(INVOICES));
+        table
+            .import(name, &bytes)
+            .succeeds_with_rows(without_header(INVOICES));
         table
             .import("- --format csv", &bytes)
-            .gives(without_header(INVOICES));
+            .succeeds_with_rows(without_header(INVOICES));
         table
             .import(name, &bytes[..bytes.len() - 4])
             .fails("cannot read");
@@ -129,27 +133,27 @@ async fn packed_files_are_unpacked_and_a_cut_one_stores_nothing() {
 }
 
 #[tokio::test]
-async fn nothing_is_left_out_or_shifted_without_a_word() {
+async fn skipped_or_shifted_data_is_always_reported() {
     let table = Table::with("id INT PRIMARY KEY, name TEXT, note TEXT");
     table
         .import("in.csv", "id,nmae,note\n1,a,b\n")
-        .gives("1,,b\n")
-        .says("no such column: `nmae`; the input has no values for `name`");
+        .succeeds_with_rows("1,,b\n")
+        .prints("no such column: `nmae`; the input has no values for `name`");
     table
         .import("in.csv", ",id\n0,1\n")
-        .gives("1,,\n")
-        .says("no name: column 1");
+        .succeeds_with_rows("1,,\n")
+        .prints("no name: column 1");
     table
         .import("in.csv", "_id,id\n7,1\n")
-        .gives("1,,\n")
-        .says("`_id`");
+        .succeeds_with_rows("1,,\n")
+        .prints("`_id`");
     table
         .import("in.csv", "id,name,Name\n1,a,b\n")
         .fails("`name` appears twice");
     table
         .import("in.csv", "id,name,note\n1,Doe, Jo,\n2, b ,\n")
         .fails_with_rows("2, b ,\n")
-        .says("line 2: 4 fields instead of 3");
+        .prints("line 2: 4 fields instead of 3");
     table
         .import("in.csv", "id,name,note\n1,Doe, Jo,\n")
         .fails("4 fields instead of 3");

@@ -8,19 +8,23 @@ fn exported(table: &Table, options: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn formulas_stay_text_for_excel_and_come_back_as_they_were() {
+async fn formulas_are_escaped_for_excel_and_round_trip() {
     let table = Table::with("id INT PRIMARY KEY, v TEXT, n DOUBLE");
     let rows = "1,=1+1,-2.5\n2,'@a,-Infinity\n3,'tis;=1,\n4,-1,\n";
-    table.import("in.csv --no-header", rows).gives(rows);
+    table
+        .import("in.csv --no-header", rows)
+        .succeeds_with_rows(rows);
     let file = exported(&table, &["--excel"]);
     assert_eq!(
         file,
         "\u{feff}id,v,n\r\n1,'=1+1,-2.5\r\n2,''@a,'-Infinity\r\n3,\"'tis;=1\",\r\n4,'-1,\r\n"
     );
-    table.import("in.csv --excel", &file).gives(rows);
+    table
+        .import("in.csv --excel", &file)
+        .succeeds_with_rows(rows);
     table
         .import("in.csv", &file)
-        .says("use --excel to remove it");
+        .prints("use --excel to remove it");
     let header = table
         .node
         .run(&["-c", r#"\copy (SELECT 1 AS "=a") to stdout (excel)"#])
@@ -36,12 +40,14 @@ async fn formulas_stay_text_for_excel_and_come_back_as_they_were() {
 }
 
 #[tokio::test]
-async fn values_that_look_like_other_units_come_back_equal() {
+async fn values_that_look_like_other_units_round_trip() {
     let table = Table::with(
         "id INT PRIMARY KEY, at TIMESTAMP, day DATE, clock TIME, n DECIMAL(6,3), v TEXT",
     );
     let rows = "1,1970-01-21T06:06:40,2095-06-17,00:00:00.001830,1.234, n/a;| \n";
-    table.import("in.csv --no-header", rows).gives(rows);
+    table
+        .import("in.csv --no-header", rows)
+        .succeeds_with_rows(rows);
     for file in [
         "out.csv",
         "out.tsv",
@@ -52,15 +58,15 @@ async fn values_that_look_like_other_units_come_back_equal() {
         exported(&table, &["--to", file]);
         table
             .import(file, std::fs::read(table.node.path(file)).unwrap())
-            .gives(rows);
+            .succeeds_with_rows(rows);
     }
 }
 
 #[tokio::test]
-async fn a_row_of_nulls_comes_back_where_the_table_holds_one() {
+async fn row_of_nulls_is_imported_if_the_table_allows_it() {
     let table = Table::with("id INT PRIMARY KEY DEFAULT 1, a TEXT, b INT");
     table
         .import("in.csv", "a,b\n,\n")
-        .gives("1,,\n")
-        .says("rows without any value");
+        .succeeds_with_rows("1,,\n")
+        .prints("rows without any value");
 }

@@ -3,7 +3,7 @@
 use super::{READINGS, RECIPES, Table};
 
 #[tokio::test]
-async fn lines_and_arrays_give_the_same_rows_under_either_name() {
+async fn ndjson_and_arrays_import_equally_with_either_extension() {
     let table = Table::with(
         "id INT PRIMARY KEY, station TEXT, at DATETIME, level DECIMAL(8,3), samples INT",
     );
@@ -17,13 +17,13 @@ async fn lines_and_arrays_give_the_same_rows_under_either_name() {
             .replace("\"2025-01-15T06:00:00Z\"", "1736920800000"),
         format!("[{}]", READINGS.trim().replace('\n', ",")),
     ] {
-        table.import("in.jsonl", &text).gives(rows);
-        table.import("in.json", &text).gives(rows);
+        table.import("in.jsonl", &text).succeeds_with_rows(rows);
+        table.import("in.json", &text).succeeds_with_rows(rows);
     }
 }
 
 #[tokio::test]
-async fn nested_values_go_into_json_columns_and_faults_have_their_line() {
+async fn nested_values_go_into_json_columns_and_errors_have_line_numbers() {
     let table = Table::with(
         "id INT PRIMARY KEY, title TEXT, steps TEXT, cost DECIMAL(6,2), added DATE, extras JSON",
     );
@@ -31,11 +31,11 @@ async fn nested_values_go_into_json_columns_and_faults_have_their_line() {
     let second = "2,Käsespätzle,\"Scrape, boil\nand bake.\",12.10,2025-09-03,\n";
     table
         .import("in.json", RECIPES)
-        .gives(&[first, second].concat());
+        .succeeds_with_rows(&[first, second].concat());
     table
         .import("in.json", RECIPES.replace("12.1", "12 1"))
         .fails_with_rows(first)
-        .says("line 10: ");
+        .prints("line 10: ");
     table
         .import("in.json", RECIPES.replace("\n]", ""))
         .fails("line 1: the bracket");
@@ -44,7 +44,7 @@ async fn nested_values_go_into_json_columns_and_faults_have_their_line() {
         .fails("jq .KEY");
     table
         .import("in.json", RECIPES.replace('\n', "\r"))
-        .gives(&[first, second].concat());
+        .succeeds_with_rows(&[first, second].concat());
     table.import("in.json", "[1]").fails("is not a JSON object");
 }
 
@@ -55,8 +55,8 @@ async fn objects_may_have_different_keys() {
     for arguments in ["in.jsonl", "- --format ndjson --batch-rows 1"] {
         table
             .import(arguments, text)
-            .gives("1,7,b\n2,,x\n3,,b\n")
-            .says("no such column: `c`");
+            .succeeds_with_rows("1,7,b\n2,,x\n3,,b\n")
+            .prints("no such column: `c`");
     }
     table
         .import("in.jsonl", "{\"id\":1,\"id\":2}")
@@ -68,16 +68,16 @@ async fn objects_may_have_different_keys() {
 }
 
 #[tokio::test]
-async fn the_numbers_of_the_protocol_keep_their_meaning() {
+async fn protocol_time_numbers_keep_their_meaning() {
     let table = Table::with("id INT PRIMARY KEY, at TIMESTAMP, day DATE");
     table
         .import(
             "in.jsonl",
             "[1,1750000000000000,20254]\n[2,172800000000,47482]\n",
         )
-        .gives("1,2025-06-15T15:06:40,2025-06-15\n2,1970-01-03T00:00:00,2100-01-01\n")
-        .says("at: '172800000000' on line 2 is read as microseconds")
-        .says("day: '47482' on line 2 is read as days");
+        .succeeds_with_rows("1,2025-06-15T15:06:40,2025-06-15\n2,1970-01-03T00:00:00,2100-01-01\n")
+        .prints("at: '172800000000' on line 2 is read as microseconds")
+        .prints("day: '47482' on line 2 is read as days");
 }
 
 #[tokio::test]
@@ -96,8 +96,8 @@ async fn pythons_nan_is_a_float_or_a_missing_value() {
     let table = Table::with("id INT PRIMARY KEY, x DOUBLE, n INT, word TEXT, day DATE, doc JSON");
     table
         .import("in.jsonl", text)
-        .gives(&rows(["", "2"]))
-        .says("n: NaN is stored as NULL (first on line 1)");
+        .succeeds_with_rows(&rows(["", "2"]))
+        .prints("n: NaN is stored as NULL (first on line 1)");
     for invalid in [
         r#"{"id": 1, "n": Infinity}"#,
         r#"{"id": 1, "word": 1NaN}"#,
@@ -107,5 +107,5 @@ async fn pythons_nan_is_a_float_or_a_missing_value() {
     }
     table
         .import("in.jsonl --create --key id", text)
-        .gives(&rows(["NaN", "2.0"]));
+        .succeeds_with_rows(&rows(["NaN", "2.0"]));
 }

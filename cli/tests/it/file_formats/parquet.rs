@@ -21,7 +21,7 @@ async fn every_codec_is_read() {
             CREATE,
             include_bytes!("../../samples/parquet/codecs.parquet"),
         )
-        .gives("1,none,snappy,gzip,brotli,lz4,zstd\n");
+        .succeeds_with_rows("1,none,snappy,gzip,brotli,lz4,zstd\n");
 }
 
 #[tokio::test]
@@ -33,7 +33,7 @@ async fn int96_timestamps_keep_every_year() {
                 arguments,
                 include_bytes!("../../samples/parquet/int96.parquet"),
             )
-            .gives("1,9999-12-31T23:59:59.999999\n2,0001-01-01T00:00:00\n3,\n");
+            .succeeds_with_rows("1,9999-12-31T23:59:59.999999\n2,0001-01-01T00:00:00\n3,\n");
         assert!(!outcome.ran.stderr.contains("warning"), "{outcome:?}");
     }
     table
@@ -41,23 +41,23 @@ async fn int96_timestamps_keep_every_year() {
             CREATE,
             include_bytes!("../../samples/parquet/int96-nanoseconds.parquet"),
         )
-        .gives("1,1970-01-01T00:00:00.000001Z\n2,1970-01-01T00:00:00.000002Z\n")
-        .says("at: digits below the microsecond are truncated (first on line 2)");
+        .succeeds_with_rows("1,1970-01-01T00:00:00.000001Z\n2,1970-01-01T00:00:00.000002Z\n")
+        .prints("at: digits below the microsecond are truncated (first on line 2)");
 }
 
 #[tokio::test]
 async fn logical_types_choose_the_column_types() {
     let file = include_bytes!("../../samples/parquet/logical-types.parquet");
     let table = Table::with("id INT PRIMARY KEY, uuid TEXT, unsigned TEXT, wide DECIMAL(4,2)");
-    table
-        .import("in.parquet", file)
-        .gives("1,67e55044-10b1-426f-9247-bb680e5fe0c8,18446744073709551615,12.50\n2,,,\n");
+    table.import("in.parquet", file).succeeds_with_rows(
+        "1,67e55044-10b1-426f-9247-bb680e5fe0c8,18446744073709551615,12.50\n2,,,\n",
+    );
     table.change_to("id INT PRIMARY KEY, uuid BYTES");
     table
         .import("in.parquet", file)
-        .gives("1,Z+VQRBCxQm+SR7toDl/gyA==\n2,\n");
+        .succeeds_with_rows("1,Z+VQRBCxQm+SR7toDl/gyA==\n2,\n");
     assert_columns(
-        table.import(CREATE, file).gives(
+        table.import(CREATE, file).succeeds_with_rows(
             "1,67e55044-10b1-426f-9247-bb680e5fe0c8,\"{\"\"a\"\":1}\",18446744073709551615,12.500000000000000000,1.5,\
              18:30:00,2024-06-01T10:00:00Z,red,\"[0.5,-1.0]\"\n2,,,,,,,,,\n",
         ),
@@ -84,7 +84,7 @@ async fn an_enum_is_text() {
     writer.close().unwrap();
     Table::with("id INT PRIMARY KEY")
         .import(CREATE, file)
-        .gives("open\n");
+        .succeeds_with_rows("open\n");
 }
 
 #[tokio::test]
@@ -95,9 +95,9 @@ async fn a_list_or_decimal_that_would_change_is_rejected() {
             include_bytes!("../../samples/parquet/lossy.parquet"),
         )
         .fails_with_rows("1,\"[1.0,2.0]\",\n")
-        .says("line 2: `vector`")
-        .says("line 3: `vector`")
-        .says("line 4: `wide`");
+        .prints("line 2: `vector`")
+        .prints("line 3: `vector`")
+        .prints("line 4: `wide`");
 }
 
 #[tokio::test]
@@ -113,21 +113,24 @@ async fn a_segment_imports_with_every_type() {
     let segment = copy_segment(&table);
     let content = std::fs::read(table.node.path(&segment)).unwrap();
 
-    let outcome = table.import(&segment, &content).gives(&rows);
+    let outcome = table.import(&segment, &content).succeeds_with_rows(&rows);
     assert!(!outcome.ran.stderr.contains("warning"), "{outcome:?}");
     let create = format!("{segment} --create --key id");
-    assert_columns(table.import(&create, &content).gives(&rows), EVERY_TYPE);
+    assert_columns(
+        table.import(&create, &content).succeeds_with_rows(&rows),
+        EVERY_TYPE,
+    );
 
     let manifest = table.node.path("manifest.json");
     let text = std::fs::read_to_string(&manifest).unwrap();
     std::fs::write(&manifest, text.replace("[]", "[7]")).unwrap();
     table
         .import(&segment, &content)
-        .gives(&rows)
-        .says("1 in `dead_seqs`");
+        .succeeds_with_rows(&rows)
+        .prints("1 in `dead_seqs`");
 
     std::fs::remove_file(manifest).unwrap();
-    table.import(&segment, &content).gives(&rows);
+    table.import(&segment, &content).succeeds_with_rows(&rows);
     assert_columns(
         table.import(&format!("{create} --columns id,j,e"), &content),
         "id BIGINT, j TEXT, e EMBEDDING(2), PRIMARY KEY (id)",

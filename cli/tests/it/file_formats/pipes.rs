@@ -5,7 +5,7 @@ use std::process::{Child, Stdio};
 use std::time::Instant;
 
 use super::Table;
-use crate::pseudo_terminal::PATIENCE;
+use crate::pseudo_terminal::WAIT_TIMEOUT;
 
 const COLUMNS: &str = "id INT PRIMARY KEY, day DATE, n DOUBLE, v TEXT";
 
@@ -37,7 +37,7 @@ fn fed_with(table: &Table, text: &str) -> Child {
 }
 
 #[tokio::test]
-async fn the_last_row_may_settle_how_all_are_read() {
+async fn last_row_can_decide_the_format_of_all_rows() {
     let table = Table::with(COLUMNS);
     let rows = |row: &str| {
         (0..3_000)
@@ -52,32 +52,32 @@ async fn the_last_row_may_settle_how_all_are_read() {
     for arguments in ["in.csv", "- --format csv"] {
         table
             .import(arguments, [text.as_bytes(), b"\xe9\n"].concat())
-            .gives(&expected);
+            .succeeds_with_rows(&expected);
     }
 }
 
 #[tokio::test]
-async fn a_late_contradiction_ends_a_pipe_and_says_what_is_in() {
+async fn late_contradiction_aborts_a_pipe_and_reports_the_progress() {
     let text = "id,day\n1,13/04/2024\n2,04/13/2024\n";
     Table::with(COLUMNS)
         .import("- --format csv --batch-rows 1", text)
         .fails_with_rows("1,2024-04-13,,\n")
-        .says("imported 1 row before the error");
+        .prints("imported 1 row before the error");
 }
 
 #[tokio::test]
-async fn rows_that_are_clear_are_stored_while_the_pipe_is_open() {
+async fn unambiguous_rows_are_stored_while_the_pipe_is_open() {
     let table = Table::with(COLUMNS);
     let mut child = fed_with(&table, "id,n\n1,1.234\n");
     let begun = Instant::now();
     while table.rows() != "1,,1.234,\n" {
-        assert!(begun.elapsed() < PATIENCE, "the row is not stored");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "the row is not stored");
     }
     assert!(child.wait().unwrap().success());
 }
 
 #[tokio::test]
-async fn ctrl_c_ends_the_wait_for_a_row_that_settles_a_question() {
+async fn ctrl_c_interrupts_the_wait_for_a_deciding_row() {
     let table = Table::with(COLUMNS);
     // This exceeds the pipe's buffer, so the import must be reading by the time it is all written.
     let mut child = fed_with(

@@ -4,13 +4,13 @@ use kalam_link::{Json, SqlRequest, Transport, json};
 
 use super::Table;
 
-const GIVING_UP: &str = "--max-rejects 0 --batch-rows 1 --in-flight 1";
+const ABORT_ON_FIRST_REJECT: &str = "--max-rejects 0 --batch-rows 1 --in-flight 1";
 
 #[tokio::test]
-async fn a_run_that_stored_nothing_leaves_no_state_and_a_mended_file_is_a_new_one() {
+async fn run_that_stored_nothing_leaves_no_state_and_a_fixed_file_starts_over() {
     let table = Table::with("id INT PRIMARY KEY, v VARCHAR(1)");
     let (arguments, state) = (
-        format!("in.csv {GIVING_UP}"),
+        format!("in.csv {ABORT_ON_FIRST_REJECT}"),
         table.node.path("in.csv.import-state"),
     );
     table
@@ -23,16 +23,16 @@ async fn a_run_that_stored_nothing_leaves_no_state_and_a_mended_file_is_a_new_on
     assert!(state.exists());
     table
         .import(&arguments, "id,v\n1,a\n2,b\n")
-        .gives("1,a\n2,b\n")
-        .says("starting over");
+        .succeeds_with_rows("1,a\n2,b\n")
+        .prints("starting over");
     assert!(!state.exists());
 }
 
 #[tokio::test]
-async fn a_state_without_options_for_reading_is_resumed_with_the_same_statements() {
+async fn state_without_reading_options_resumes_with_the_same_statements() {
     let table = Table::with("id INT PRIMARY KEY, day DATE");
     let text = "{\"id\":1,\"day\":1}\nbroken\n{\"id\":2,\"day\":2}\n";
-    let arguments = format!("in.jsonl {GIVING_UP}");
+    let arguments = format!("in.jsonl {ABORT_ON_FIRST_REJECT}");
     table
         .import(&arguments, text)
         .fails_with_rows("1,1970-01-02\n");

@@ -73,22 +73,22 @@ fn cell(text: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_first_or_the_named_sheet_gives_what_excel_shows() {
+async fn first_or_named_sheet_is_imported_as_excel_displays_it() {
     let table = Table::with(COLUMNS);
     let first = "Sales\n\n|ID|Name|At|Total\n|1|Zoé|@45823.6296296296|0.30000000000000004\n\n|2|42|@45823.99999999999";
     let book = workbook(&[first, "id|name\n3|#N/A\n4", "id|at\n5|45823"]);
     let rows = "1,Zoé,2025-06-15T15:06:40,0.30\n2,42,2025-06-16T00:00:00,\n";
     table
         .import("in.xlsx", &book)
-        .gives(rows)
-        .says("reading `S1`");
+        .succeeds_with_rows(rows)
+        .prints("reading `S1`");
     table
         .import("in.xlsx --sheet s2", &book)
         .fails_with_rows("4,,,\n")
-        .says("line 2: `name`: '#N/A'");
+        .prints("line 2: `name`: '#N/A'");
     table
         .import("in.xlsx --sheet s2 --null #N/A", &book)
-        .gives("3,,,\n4,,,\n");
+        .succeeds_with_rows("3,,,\n4,,,\n");
     table
         .import("in.xlsx --sheet S3", &book)
         .fails("--time-unit excel");
@@ -97,11 +97,11 @@ async fn the_first_or_the_named_sheet_gives_what_excel_shows() {
         .fails("its sheets are `S1`, `S2`, `S3`");
     table
         .import("in.xlsx --create --key id", &book)
-        .gives(&rows.replace("0.30", "0.3"));
+        .succeeds_with_rows(&rows.replace("0.30", "0.3"));
 }
 
 #[tokio::test]
-async fn what_is_no_workbook_or_too_large_is_refused() {
+async fn invalid_or_oversized_workbook_is_rejected() {
     let table = Table::with(COLUMNS);
     let mut book = workbook(&["id\n1"]);
     table.import("in.csv", &book).fails("--format xlsx");
@@ -124,5 +124,5 @@ async fn a_new_column_of_text_cells_stays_text() {
     let book = workbook(&["id|version\n1|'2.1\n2|'2.10"]);
     Table::with(COLUMNS)
         .import("in.xlsx --create --key id", book)
-        .gives("1,2.1\n2,2.10\n");
+        .succeeds_with_rows("1,2.1\n2,2.10\n");
 }

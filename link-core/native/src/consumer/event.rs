@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_spellings_of_an_operation_are_read() {
+    fn both_spellings_of_an_operation_are_parsed() {
         for op in ["update", "Update"] {
             let cells = json!({"partition_id": 0, "offset": "7", "user": "ann", "op": op,
                 "table_id": "a.t", "payload": "{}", "timestamp_ms": "1", "attempt": 1});

@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 /// The partition and offset that identify a message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct MessageId {
     pub(super) partition: Partition,
     pub(super) offset: u64,
 }
@@ -37,7 +37,7 @@ pub(super) struct Partition {
     incarnation: Option<u64>,
 }
 
-impl Place {
+impl MessageId {
     pub(super) const fn of(event: &Event) -> Self {
         Self {
             partition: Partition {
@@ -59,7 +59,7 @@ impl fmt::Display for Partition {
 }
 
 /// The pending result of a CONSUME.
-pub(super) type Asked = oneshot::Receiver<Result<Vec<Event>, Error>>;
+pub(super) type PendingFetch = oneshot::Receiver<Result<Vec<Event>, Error>>;
 
 /// A client's handle to one consumer group of a topic.
 #[derive(Clone)]
@@ -69,12 +69,12 @@ impl Group {
     /// Validates the topic name, which is interpolated into SQL.
     pub(super) fn new(consumer: Consumer) -> Result<Self, Error> {
         let is_name = |(piece, _): &(Piece, &str)| matches!(piece, Piece::Word | Piece::QuotedName);
-        let is_sound = match &Vec::from_iter(pieces(&consumer.topic))[..] {
+        let is_valid = match &Vec::from_iter(pieces(&consumer.topic))[..] {
             [name] => is_name(name),
             [namespace, (_, "."), name] => is_name(namespace) && is_name(name),
             _ => false,
         };
-        if is_sound {
+        if is_valid {
             Ok(Self(consumer))
         } else {
             Err(Error::TopicName(consumer.topic))
@@ -89,14 +89,14 @@ impl Group {
     ///
     /// A long poll cannot be cancelled on the server, so it runs in its own task, which nacks the messages if the
     /// receiver has been dropped. The task exits when the poll completes or the client closes.
-    pub(super) fn ask(&self, limit: usize) -> Asked {
+    pub(super) fn fetch(&self, limit: usize) -> PendingFetch {
         let (sender, receiver) = oneshot::channel();
         let group = self.clone();
         tokio::spawn(async move {
             if let Err(Ok(events)) = sender.send(group.consume(limit).await) {
                 for event in events {
                     // If the NACK fails, the lease expires after a minute anyway.
-                    let _ = group.give_back(Place::of(&event), 0).await;
+                    let _ = group.nack(MessageId::of(&event), 0).await;
                 }
             }
         });
@@ -129,14 +129,17 @@ impl Group {
     }
 
     /// Nacks a message. A lost NACK is not retried, because the message is redelivered anyway.
-    pub(super) async fn give_back(&self, place: Place, delay_seconds: u32) -> Result<(), Error> {
-        let Place { partition, offset } = place;
+    pub(super) async fn nack(&self, id: MessageId, delay_seconds: u32) -> Result<(), Error> {
+        let MessageId { partition, offset } = id;
         let rest = format!("{partition} OFFSETS ({offset}) DELAY {delay_seconds}");
         self.send("NACK", &rest, Duration::ZERO).await.map(drop)
     }
 
     /// Extends a message's lease. Returns false if the server reports that this consumer has lost it.
-    pub(super) async fn keep(&self, Place { partition, offset }: Place) -> Result<bool, Error> {
+    pub(super) async fn extend_lease(
+        &self,
+        MessageId { partition, offset }: MessageId,
+    ) -> Result<bool, Error> {
         let rest = format!("{partition} OFFSETS ({offset})");
         let kept = self.send("KEEP", &rest, Duration::ZERO).await?;
         Ok(kept.is_none_or(|result| result.row_count > 0))
@@ -157,7 +160,7 @@ impl Group {
         };
         match self.client().request_over_socket(request, wait).await {
             Ok(mut response) => Ok(response.results.pop()),
-            Err(error) if passes(&error) => {
+            Err(error) if is_transient(&error) => {
                 tracing::debug!(%error, verb, "consumer statement failed");
                 tokio::time::sleep(PAUSE).await;
                 Ok(None)
@@ -167,7 +170,7 @@ impl Group {
     }
 }
 
-fn passes(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     const UNAVAILABLE: u16 = 503;
     match error {
         Error::Server { error, .. } => {

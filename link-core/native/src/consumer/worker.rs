@@ -12,7 +12,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use kalam_link_core::UserId;
 
 use super::Event;
-use super::statements::{Asked, Group, Place};
+use super::statements::{Group, MessageId, PendingFetch};
 use crate::client::Link;
 use crate::error::Error;
 
@@ -26,10 +26,10 @@ const DELAY_SECONDS_MAX: u32 = 60;
 const ACK_OFFSETS_MAX: usize = 10_000;
 
 /// The outcome of a handler.
-enum Ended {
-    Done(Place),
+enum Outcome {
+    Done(MessageId),
     Failed {
-        place: Place,
+        place: MessageId,
         attempt: u32,
     },
     /// The message was reassigned to another consumer.
@@ -48,15 +48,15 @@ where
 {
     let mut stop = pin!(stop.fuse());
     let mut link = group.client().link();
-    let mut asking = Fuse::<Asked>::terminated();
-    let (mut handlers, mut running) = (FuturesUnordered::new(), Running::default());
+    let mut fetching = Fuse::<PendingFetch>::terminated();
+    let (mut handlers, mut running) = (FuturesUnordered::new(), RunningHandlers::default());
     let mut reports = Reports::new(group);
     loop {
         if stop.is_terminated() && handlers.is_empty() {
             return reports.finish().await;
         }
-        if !stop.is_terminated() && asking.is_terminated() && handlers.len() < concurrency {
-            asking = group.ask(concurrency - handlers.len()).fuse();
+        if !stop.is_terminated() && fetching.is_terminated() && handlers.len() < concurrency {
+            fetching = group.fetch(concurrency - handlers.len()).fuse();
         }
         tokio::select! {
             // Check the connection first, so that a lost connection does not cancel handlers started on its successor.
@@ -69,13 +69,13 @@ where
             }
             Some((number, ended)) = handlers.next() => {
                 running.forget(number);
-                reports.add(Result::unwrap_or(ended, Ok::<_, Error>(Ended::Cancelled))?);
+                reports.add(Result::unwrap_or(ended, Ok::<_, Error>(Outcome::Cancelled))?);
             }
             told = reports.next() => told?,
-            events = &mut asking, if !asking.is_terminated() => {
+            events = &mut fetching, if !fetching.is_terminated() => {
                 for event in events.map_err(|_| Error::Closed)?? {
                     let user = event.user.clone();
-                    let (place, attempt) = (Place::of(&event), event.attempt);
+                    let (place, attempt) = (MessageId::of(&event), event.attempt);
                     // This redelivery was caused by a lost ACK, which is already being retried.
                     if reports.done.contains(&place) {
                         continue;
@@ -85,7 +85,7 @@ where
                     handlers.push(handling.map(move |ended| (number, ended)));
                 }
             }
-            () = &mut stop, if !stop.is_terminated() => asking = Fuse::terminated(),
+            () = &mut stop, if !stop.is_terminated() => fetching = Fuse::terminated(),
         }
     }
 }
@@ -93,25 +93,25 @@ where
 /// Runs a handler and keeps extending its message's lease.
 async fn handle<E: Display>(
     group: &Group,
-    place: Place,
+    id: MessageId,
     attempt: u32,
     handling: impl Future<Output = Result<(), E>>,
-) -> Result<Ended, Error> {
+) -> Result<Outcome, Error> {
     let keeping = async {
         loop {
             tokio::time::sleep(KEEP_INTERVAL).await;
-            if !group.keep(place).await? {
-                return Ok(Ended::Cancelled);
+            if !group.extend_lease(id).await? {
+                return Ok(Outcome::Cancelled);
             }
         }
     };
     tokio::select! {
         ended = keeping => ended,
         outcome = handling => Ok(match outcome {
-            Ok(()) => Ended::Done(place),
+            Ok(()) => Outcome::Done(id),
             Err(error) => {
-                tracing::warn!(%error, offset = place.offset, attempt, "handler failed; the message will be redelivered");
-                Ended::Failed { place, attempt }
+                tracing::warn!(%error, offset = id.offset, attempt, "handler failed; the message will be redelivered");
+                Outcome::Failed { place: id, attempt }
             }
         }),
     }
@@ -119,12 +119,12 @@ async fn handle<E: Display>(
 
 /// The running handlers, keyed by a counter.
 #[derive(Default)]
-struct Running {
+struct RunningHandlers {
     handlers: BTreeMap<u64, (UserId, AbortHandle)>,
     begun: u64,
 }
 
-impl Running {
+impl RunningHandlers {
     /// Registers a handler. An earlier handler for the same user has lost its lease, so it is cancelled.
     fn begin(&mut self, user: UserId, abort: AbortHandle) -> u64 {
         for (_, earlier) in self.handlers.values().filter(|(other, _)| *other == user) {
@@ -149,9 +149,9 @@ impl Running {
 struct Reports<'a> {
     group: &'a Group,
     /// Messages that were handled, but whose ACK is not confirmed yet.
-    done: BTreeSet<Place>,
+    done: BTreeSet<MessageId>,
     /// At most one ACK in flight, so that later completions are batched. It yields the messages that it acknowledged.
-    acks: FuturesUnordered<BoxFuture<'a, Result<Vec<Place>, Error>>>,
+    acks: FuturesUnordered<BoxFuture<'a, Result<Vec<MessageId>, Error>>>,
     nacks: FuturesUnordered<BoxFuture<'a, Result<(), Error>>>,
 }
 
@@ -165,25 +165,25 @@ impl<'a> Reports<'a> {
         }
     }
 
-    fn add(&mut self, ended: Ended) {
+    fn add(&mut self, ended: Outcome) {
         match ended {
-            Ended::Done(place) => {
-                self.done.insert(place);
+            Outcome::Done(id) => {
+                self.done.insert(id);
             }
-            Ended::Failed { place, attempt } => {
+            Outcome::Failed { place: id, attempt } => {
                 let delay = 2_u32.saturating_pow(attempt.saturating_sub(1));
-                let nack = self.group.give_back(place, delay.min(DELAY_SECONDS_MAX));
+                let nack = self.group.nack(id, delay.min(DELAY_SECONDS_MAX));
                 self.nacks.push(nack.boxed());
             }
-            Ended::Cancelled => {}
+            Outcome::Cancelled => {}
         }
     }
 
     /// Waits for the next ACK or NACK to complete, or forever if there is none. This method is cancel safe.
     async fn next(&mut self) -> Result<(), Error> {
         if self.acks.is_empty() && !self.done.is_empty() {
-            let places = Vec::from_iter(self.done.iter().copied());
-            self.acks.push(acknowledge(self.group, places).boxed());
+            let ids = Vec::from_iter(self.done.iter().copied());
+            self.acks.push(acknowledge(self.group, ids).boxed());
         }
         tokio::select! {
             Some(acknowledged) = self.acks.next() => {
@@ -201,8 +201,8 @@ impl<'a> Reports<'a> {
     async fn finish(mut self) -> Result<(), Error> {
         self.acks.clear();
         acknowledge(self.group, Vec::from_iter(self.done)).await?;
-        while let Some(told) = self.nacks.next().await {
-            told?;
+        while let Some(reported) = self.nacks.next().await {
+            reported?;
         }
         Ok(())
     }
@@ -210,17 +210,17 @@ impl<'a> Reports<'a> {
 
 /// Acknowledges sorted messages, one statement per partition. Returns those that were confirmed before the first
 /// failure.
-async fn acknowledge(group: &Group, mut places: Vec<Place>) -> Result<Vec<Place>, Error> {
-    let mut told = 0;
-    while let Some(&Place { partition, .. }) = places.get(told) {
-        let next = places[told..].iter().take(ACK_OFFSETS_MAX);
-        let of_partition = next.take_while(|place| place.partition == partition);
-        let offsets = Vec::from_iter(of_partition.map(|place| place.offset));
+async fn acknowledge(group: &Group, mut ids: Vec<MessageId>) -> Result<Vec<MessageId>, Error> {
+    let mut reported = 0;
+    while let Some(&MessageId { partition, .. }) = ids.get(reported) {
+        let next = ids[reported..].iter().take(ACK_OFFSETS_MAX);
+        let of_partition = next.take_while(|id| id.partition == partition);
+        let offsets = Vec::from_iter(of_partition.map(|id| id.offset));
         if !group.acknowledge(partition, &offsets).await? {
             break;
         }
-        told += offsets.len();
+        reported += offsets.len();
     }
-    places.truncate(told);
-    Ok(places)
+    ids.truncate(reported);
+    Ok(ids)
 }

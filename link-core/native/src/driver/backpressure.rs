@@ -63,15 +63,15 @@ impl Feed {
     }
 
     /// Delivers an event to the reader. Returns the session input that applies backpressure, if it is needed.
-    pub fn take(&mut self, event: SubscriptionEvent) -> Option<Input> {
-        self.follow(&event);
+    pub fn deliver(&mut self, event: SubscriptionEvent) -> Option<Input> {
+        self.track_progress(&event);
         let rows = self.mailbox.push(event);
         let id = self.request.id.clone();
         if self.stage == Stage::Live && rows >= self.rows_max {
-            return self.hold(Source::Stopped, Input::Unsubscribe { id });
+            return self.throttle(Source::Stopped, Input::Unsubscribe { id });
         }
         if self.source == Source::Open && rows >= self.rows_max.div_ceil(2) {
-            return self.hold(Source::Paused, Input::Pause { id });
+            return self.throttle(Source::Paused, Input::Pause { id });
         }
         None
     }
@@ -94,11 +94,11 @@ impl Feed {
         }
     }
 
-    pub fn end(&self, error: Error) {
-        self.mailbox.end(error);
+    pub fn fail(&self, error: Error) {
+        self.mailbox.fail(error);
     }
 
-    fn hold(&mut self, source: Source, input: Input) -> Option<Input> {
+    fn throttle(&mut self, source: Source, input: Input) -> Option<Input> {
         // The reader may have drained the mailbox in the meantime.
         if !self.mailbox.await_level(self.rows_max / 4) {
             return None;
@@ -107,7 +107,7 @@ impl Feed {
         Some(input)
     }
 
-    fn follow(&mut self, event: &SubscriptionEvent) {
+    fn track_progress(&mut self, event: &SubscriptionEvent) {
         match event {
             SubscriptionEvent::Acknowledged { ack, .. } => {
                 self.resume = match ack.limit {

@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
     /// The subscription's handle was dropped.
-    SubscriptionOver(SubscriptionId),
+    SubscriptionDropped(SubscriptionId),
     /// The query's caller has stopped waiting.
-    QueryOver(QueryId),
+    QueryDropped(QueryId),
     /// The subscription's mailbox has drained to the level that the driver requested.
     Drained(SubscriptionId),
     Network(NetworkHint),
@@ -33,7 +33,9 @@ impl Signals {
             let mut waiting = self.lock();
             let repeated = match &signal {
                 Signal::Network(_) | Signal::Break | Signal::Close => waiting.contains(&signal),
-                Signal::SubscriptionOver(_) | Signal::QueryOver(_) | Signal::Drained(_) => false,
+                Signal::SubscriptionDropped(_) | Signal::QueryDropped(_) | Signal::Drained(_) => {
+                    false
+                }
             };
             if !repeated {
                 waiting.push(signal);

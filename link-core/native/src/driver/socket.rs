@@ -29,12 +29,12 @@ pub(super) struct Socket {
     /// Messages that are not written to the stream yet. The driver bounds this queue by taking no commands while it is
     /// full.
     outbox: VecDeque<Message>,
-    written: Written,
+    written: FlushState,
 }
 
 /// Whether the stream has unflushed data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Written {
+enum FlushState {
     Flushed,
     Buffered,
 }
@@ -52,7 +52,7 @@ impl Socket {
             connection,
             stream,
             outbox: VecDeque::new(),
-            written: Written::Flushed,
+            written: FlushState::Flushed,
         }
     }
 
@@ -80,14 +80,14 @@ impl Socket {
             code: code.into(),
             reason: reason.into(),
         });
-        let goodbye = async {
+        let handshake = async {
             poll_fn(|context| self.poll_send(context)).await?;
             (*self.stream).close(frame).await?;
             while self.stream.next().await.is_some_and(|item| item.is_ok()) {}
             Ok::<(), SocketError>(())
         };
         // The connection is dropped whether or not the handshake succeeds.
-        let _ = timeout(CLOSE_TIMEOUT, goodbye).await;
+        let _ = timeout(CLOSE_TIMEOUT, handshake).await;
     }
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Received> {
@@ -123,13 +123,13 @@ impl Socket {
         while !self.outbox.is_empty() {
             ready!(self.stream.poll_ready_unpin(context))?;
             if let Some(message) = self.outbox.pop_front() {
-                self.written = Written::Buffered;
+                self.written = FlushState::Buffered;
                 self.stream.start_send_unpin(message)?;
             }
         }
-        if self.written == Written::Buffered {
+        if self.written == FlushState::Buffered {
             ready!(std::pin::Pin::new(&mut self.stream).poll_flush(context))?;
-            self.written = Written::Flushed;
+            self.written = FlushState::Flushed;
         }
         Poll::Ready(Ok(()))
     }

@@ -10,13 +10,13 @@ use kalam_link::{
 use tokio::join;
 
 use crate::mock_server::{Server, row};
-use crate::{AT_ONCE, builder};
+use crate::{NO_BACKOFF, builder};
 
 fn signing_in(server: &Server) -> Client {
     let auth = Auth::basic("alice", "secret");
     Client::builder(&server.url)
         .auth(auth)
-        .backoff(AT_ONCE)
+        .backoff(NO_BACKOFF)
         .build()
         .unwrap()
 }
@@ -37,20 +37,20 @@ async fn refresh(server: &mut Server, used: &str, access: &str) {
     request.sign_in(access, &format!("{access}-refresh"));
 }
 
-async fn answer_sql(server: &mut Server, token: &str) {
+async fn accept_sql(server: &mut Server, token: &str) {
     let request = server.request().await;
     assert_eq!(request.authorization, format!("Bearer {token}"));
     request.succeed(&json!([]));
 }
 
-async fn refuse_sql(server: &mut Server, token: &str) {
+async fn reject_sql(server: &mut Server, token: &str) {
     let request = server.request().await;
     assert_eq!(request.authorization, format!("Bearer {token}"));
     request.fail(401, "TOKEN_EXPIRED");
 }
 
 #[tokio::test]
-async fn requests_at_the_same_time_sign_in_once() {
+async fn concurrent_requests_sign_in_once() {
     let mut server = Server::start().await;
     let client = signing_in(&server);
     let (one, two, ()) = join!(
@@ -58,8 +58,8 @@ async fn requests_at_the_same_time_sign_in_once() {
         client.query("SELECT 2", &[]),
         async {
             log_in(&mut server, "first").await;
-            answer_sql(&mut server, "first").await;
-            answer_sql(&mut server, "first").await;
+            accept_sql(&mut server, "first").await;
+            accept_sql(&mut server, "first").await;
         }
     );
     one.unwrap();
@@ -67,49 +67,49 @@ async fn requests_at_the_same_time_sign_in_once() {
 }
 
 #[tokio::test]
-async fn a_token_that_has_ended_is_renewed_and_the_statement_sent_again() {
+async fn an_expired_token_is_renewed_and_the_statement_retried() {
     let mut server = Server::start().await;
     let client = signing_in(&server);
     let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
         log_in(&mut server, "first").await;
-        refuse_sql(&mut server, "first").await;
+        reject_sql(&mut server, "first").await;
         refresh(&mut server, "first", "second").await;
-        answer_sql(&mut server, "second").await;
+        accept_sql(&mut server, "second").await;
     });
     answer.unwrap();
     // The client retries only once, and returns the second rejection.
     let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
-        refuse_sql(&mut server, "second").await;
+        reject_sql(&mut server, "second").await;
         refresh(&mut server, "second", "third").await;
-        refuse_sql(&mut server, "third").await;
+        reject_sql(&mut server, "third").await;
     });
     assert_eq!(answer.unwrap_err().code(), Some("TOKEN_EXPIRED"));
     assert!(server.is_idle());
 }
 
 #[tokio::test]
-async fn a_refresh_token_that_has_ended_leaves_the_password() {
+async fn an_expired_refresh_token_falls_back_to_the_password() {
     let mut server = Server::start().await;
     let client = signing_in(&server);
     let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
         log_in(&mut server, "first").await;
-        refuse_sql(&mut server, "first").await;
+        reject_sql(&mut server, "first").await;
         let request = server.request().await;
         assert_eq!(request.path, "/v1/api/auth/refresh");
-        request.refuse_sign_in(401, "unauthorized");
+        request.reject_sign_in(401, "unauthorized");
         log_in(&mut server, "second").await;
-        answer_sql(&mut server, "second").await;
+        accept_sql(&mut server, "second").await;
     });
     answer.unwrap();
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_said_to_be_one() {
+async fn a_wrong_password_is_reported() {
     let mut server = Server::start().await;
     let client = signing_in(&server);
     let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
         let request = server.request().await;
-        request.refuse_sign_in(401, "unauthorized");
+        request.reject_sign_in(401, "unauthorized");
     });
     let error = answer.unwrap_err();
     assert_eq!(error.code(), Some("unauthorized"));
@@ -117,7 +117,7 @@ async fn a_wrong_password_is_said_to_be_one() {
     // Every use of the WebSocket reports it too.
     let (answer, ()) = join!(client.query_over_socket("SELECT 1", &[]), async {
         let request = server.request().await;
-        request.refuse_sign_in(401, "unauthorized");
+        request.reject_sign_in(401, "unauthorized");
     });
     assert!(matches!(answer, Err(Error::SignIn { .. })), "{answer:?}");
     assert!(matches!(
@@ -127,21 +127,21 @@ async fn a_wrong_password_is_said_to_be_one() {
 }
 
 #[tokio::test]
-async fn a_login_that_is_locked_for_a_while_is_tried_again() {
+async fn a_temporarily_locked_login_is_retried() {
     let mut server = Server::start().await;
     let client = signing_in(&server);
     let (answer, ()) = join!(client.query_over_socket("SELECT 1", &[]), async {
         let request = server.request().await;
-        request.refuse_sign_in(429, "account_locked");
+        request.reject_sign_in(429, "account_locked");
         log_in(&mut server, "first").await;
         let mut peer = server.socket().await;
         assert_eq!(peer.authenticate().await, "first");
-        answer_over_socket(&mut peer).await;
+        respond_over_socket(&mut peer).await;
     });
     answer.unwrap();
 }
 
-async fn answer_over_socket(peer: &mut crate::mock_server::Peer) {
+async fn respond_over_socket(peer: &mut crate::mock_server::Peer) {
     let query = peer.receive().await;
     assert_eq!(query["type"], "query");
     let mut answer = crate::mock_server::success(&json!([]));
@@ -151,12 +151,12 @@ async fn answer_over_socket(peer: &mut crate::mock_server::Peer) {
 }
 
 #[tokio::test]
-async fn a_token_that_cannot_be_renewed_is_refused_for_good() {
+async fn a_token_that_cannot_be_renewed_fails_permanently() {
     let mut server = Server::start().await;
     let client = builder(&server).build().unwrap();
     let (answer, ()) = join!(
         client.query("SELECT 1", &[]),
-        refuse_sql(&mut server, "token")
+        reject_sql(&mut server, "token")
     );
     assert_eq!(answer.unwrap_err().code(), Some("TOKEN_EXPIRED"));
     let connect = builder(&server).connect();
@@ -164,7 +164,7 @@ async fn a_token_that_cannot_be_renewed_is_refused_for_good() {
         for _ in 0..2 {
             let mut peer = server.socket().await;
             assert_eq!(peer.token().await, "token");
-            peer.refuse().await;
+            peer.reject().await;
         }
     });
     match connected.unwrap_err() {
@@ -199,13 +199,13 @@ fn counting() -> (Auth, Arc<Mutex<Vec<CredentialsReason>>>) {
 }
 
 #[tokio::test]
-async fn a_provider_is_asked_before_each_connection_and_after_each_refusal() {
+async fn a_provider_is_called_before_each_connection_and_after_each_rejection() {
     let mut server = Server::start().await;
     let (auth, reasons) = counting();
     let (client, mut peer) = join!(builder(&server).auth(auth).connect(), async {
         let mut peer = server.socket().await;
         assert_eq!(peer.token().await, "1");
-        peer.refuse().await;
+        peer.reject().await;
         let mut peer = server.socket().await;
         assert_eq!(peer.authenticate().await, "2");
         peer
@@ -219,7 +219,7 @@ async fn a_provider_is_asked_before_each_connection_and_after_each_refusal() {
     let mut peer = server.socket().await;
     assert_eq!(peer.authenticate().await, "4");
     // HTTP uses the cached token.
-    let (answer, ()) = join!(client.query("SELECT 1", &[]), answer_sql(&mut server, "4"));
+    let (answer, ()) = join!(client.query("SELECT 1", &[]), accept_sql(&mut server, "4"));
     answer.unwrap();
     assert_eq!(
         *reasons.lock().unwrap(),
@@ -233,7 +233,7 @@ async fn a_provider_is_asked_before_each_connection_and_after_each_refusal() {
 }
 
 #[tokio::test]
-async fn a_provider_says_whether_to_ask_it_again() {
+async fn a_provider_error_determines_whether_it_is_retried() {
     let mut server = Server::start().await;
     let answers = Mutex::new(vec![
         Err(ProviderError::Permanent("gone".into())),
@@ -247,7 +247,7 @@ async fn a_provider_says_whether_to_ask_it_again() {
     let client = builder(&server).auth(auth).build().unwrap();
     let (answer, mut peer) = join!(client.query_over_socket("SELECT 1", &[]), async {
         let mut peer = server.ready().await;
-        answer_over_socket(&mut peer).await;
+        respond_over_socket(&mut peer).await;
         peer
     });
     answer.unwrap();
@@ -257,8 +257,8 @@ async fn a_provider_says_whether_to_ask_it_again() {
         .unwrap();
     peer.subscribe().await;
     drop(peer);
-    assert_eq!(crate::told(&mut subscription).await, "offline");
-    let words = crate::told_times(&mut subscription, 2).await;
+    assert_eq!(crate::next_summary(&mut subscription).await, "offline");
+    let words = crate::next_summaries(&mut subscription, 2).await;
     assert_eq!(words, ["error: the token provider failed: gone", "end"]);
 }
 
@@ -271,7 +271,7 @@ async fn a_live_query_resumes_once_the_provider_has_a_valid_token() {
     for _ in 0..4 {
         let mut peer = server.socket().await;
         peer.token().await;
-        peer.refuse().await;
+        peer.reject().await;
     }
     let error = live.next().await.unwrap().unwrap_err();
     assert!(matches!(
@@ -294,7 +294,7 @@ async fn a_live_query_ends_when_the_attempts_are_used_up() {
     let mut server = Server::start().await;
     let backoff = kalam_link::BackoffOptions {
         attempts_max: Some(1),
-        ..AT_ONCE
+        ..NO_BACKOFF
     };
     let settings = builder(&server).auth(counting().0).backoff(backoff);
     let client = settings.build().unwrap();
@@ -302,7 +302,7 @@ async fn a_live_query_ends_when_the_attempts_are_used_up() {
     for _ in 0..4 {
         let mut peer = server.socket().await;
         peer.token().await;
-        peer.refuse().await;
+        peer.reject().await;
     }
     while let Some(item) = live.next().await {
         item.unwrap_err();
@@ -319,15 +319,15 @@ async fn an_exchanged_token_is_sent_once_and_its_session_is_refreshed() {
         assert_eq!(request.path, "/v1/api/auth/exchange");
         assert_eq!(request.authorization, "Bearer id-token");
         request.sign_in("first", "first-refresh");
-        refuse_sql(&mut server, "first").await;
+        reject_sql(&mut server, "first").await;
         refresh(&mut server, "first", "second").await;
-        answer_sql(&mut server, "second").await;
+        accept_sql(&mut server, "second").await;
     });
     answer.unwrap();
 }
 
 #[tokio::test]
-async fn a_token_that_ends_under_a_subscription_is_replaced() {
+async fn a_token_that_expires_during_a_subscription_is_replaced() {
     let mut server = Server::start().await;
     let client = signing_in(&server);
     let subscribed = client.subscribe("SELECT * FROM t", &[], SubscribeOptions::default());
@@ -336,20 +336,20 @@ async fn a_token_that_ends_under_a_subscription_is_replaced() {
     let mut peer = server.socket().await;
     assert_eq!(peer.authenticate().await, "first");
     peer.serve(&[], 1).await;
-    crate::told_times(&mut subscription, 3).await;
+    crate::next_summaries(&mut subscription, 3).await;
     peer.close(4401).await;
     refresh(&mut server, "first", "second").await;
     let mut peer = server.socket().await;
     assert_eq!(peer.authenticate().await, "second");
     let (_, request) = peer.subscribe().await;
     assert_eq!(request["options"]["from"], 1);
-    assert_eq!(crate::told(&mut subscription).await, "offline");
+    assert_eq!(crate::next_summary(&mut subscription).await, "offline");
 }
 
 #[tokio::test]
-async fn a_token_goes_with_the_upgrade_where_that_is_wanted() {
+async fn a_token_can_be_sent_in_the_upgrade_request() {
     let mut server = Server::start().await;
-    server.refuse_upgrade(401);
+    server.reject_upgrade(401);
     let (auth, reasons) = counting();
     let connect = builder(&server)
         .auth(auth)
@@ -371,9 +371,9 @@ async fn a_token_goes_with_the_upgrade_where_that_is_wanted() {
 }
 
 #[tokio::test]
-async fn an_upgrade_that_is_refused_for_another_reason_names_it() {
+async fn an_upgrade_rejected_for_another_reason_reports_its_status() {
     let server = Server::start().await;
-    server.refuse_upgrade(503);
+    server.reject_upgrade(503);
     match builder(&server).connect().await.unwrap_err() {
         Error::Disconnected(DisconnectReason::Unreachable { status, .. }) => {
             assert_eq!(status, Some(503));

@@ -17,15 +17,15 @@ async fn start() -> String {
     tokio::spawn(async move {
         loop {
             match server.next().await {
-                Arrival::Request(request) => answer(request),
-                Arrival::Socket(peer) => drop(tokio::spawn(attend(peer))),
+                Arrival::Request(request) => respond(request),
+                Arrival::Socket(peer) => drop(tokio::spawn(serve_socket(peer))),
             }
         }
     });
     url
 }
 
-fn answer(request: Exchange) {
+fn respond(request: Exchange) {
     if request.path == "/v1/api/auth/login" {
         request.sign_in("token", "refresh");
     } else if request.body["sql"]
@@ -42,7 +42,7 @@ fn results() -> Json {
     json!([{"rows": [["1", "hi"]], "row_count": 1, "as_user": "alice"}])
 }
 
-async fn attend(mut peer: Box<Peer>) {
+async fn serve_socket(mut peer: Box<Peer>) {
     peer.authenticate().await;
     while let Some(message) = peer.next().await {
         match message["type"].as_str() {
@@ -217,14 +217,14 @@ async fn settings() -> Result<(), Error> {
 }
 
 /// Removes the differences that formatting causes.
-fn essence(code: &str) -> String {
+fn normalize(code: &str) -> String {
     let code: String = code.split_whitespace().collect();
     code.replace(",)", ")")
 }
 
 #[test]
-fn every_example_of_the_guide_is_one_of_these() {
-    let here = essence(include_str!("guide.rs"));
+fn every_example_in_the_guide_is_tested() {
+    let here = normalize(include_str!("guide.rs"));
     let guide = include_str!("../../../../docs/sdk/sdk.md");
     let mut examples = 0;
     for block in guide.split("```rust\n").skip(1) {
@@ -232,7 +232,7 @@ fn every_example_of_the_guide_is_one_of_these() {
         examples += 1;
         // The guide's imports are at the top of this file instead.
         if !example.starts_with("use ") {
-            assert!(here.contains(&essence(example)), "{example}");
+            assert!(here.contains(&normalize(example)), "{example}");
         }
     }
     assert!(examples > 0);

@@ -9,7 +9,7 @@ use crate::mock_server::{ClosedPort, Server};
 use crate::{builder, client};
 
 #[tokio::test]
-async fn a_statement_is_sent_with_its_parameters_and_answered_with_rows() {
+async fn a_statement_is_sent_with_its_parameters_and_returns_rows() {
     let mut server = Server::start().await;
     let client = client(&server);
     let params = [json!(7)];
@@ -32,7 +32,7 @@ async fn a_statement_is_sent_with_its_parameters_and_answered_with_rows() {
 }
 
 #[tokio::test]
-async fn a_request_says_everything_that_can_be_said() {
+async fn a_request_sends_all_of_its_fields() {
     let mut server = Server::start().await;
     let client = Client::builder(&server.url).build().unwrap();
     let request = SqlRequest {
@@ -55,7 +55,7 @@ async fn a_request_says_everything_that_can_be_said() {
 }
 
 #[tokio::test]
-async fn an_error_of_the_server_keeps_its_code_its_hint_and_what_was_completed() {
+async fn a_server_error_keeps_its_code_hint_and_completed_results() {
     let mut server = Server::start().await;
     let client = client(&server);
     let (answer, ()) = join!(client.query("SELECT 1; SELECT x", &[]), async {
@@ -75,7 +75,7 @@ async fn an_error_of_the_server_keeps_its_code_its_hint_and_what_was_completed()
 }
 
 #[tokio::test]
-async fn an_answer_that_no_server_of_ours_gives_is_shown() {
+async fn an_unexpected_response_is_included_in_the_error() {
     let mut server = Server::start().await;
     let client = client(&server);
     let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
@@ -96,7 +96,7 @@ async fn an_answer_that_no_server_of_ours_gives_is_shown() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_there_is_named() {
+async fn an_unreachable_server_is_named() {
     let port = ClosedPort::new();
     let client = Client::builder(&port.url).build().unwrap();
     match client.query("SELECT 1", &[]).await.unwrap_err() {
@@ -106,7 +106,7 @@ async fn a_server_that_is_not_there_is_named() {
 }
 
 #[tokio::test]
-async fn the_next_server_is_asked_if_one_cannot_be_reached() {
+async fn the_next_server_is_tried_if_one_is_unreachable() {
     let port = ClosedPort::new();
     let mut server = Server::start().await;
     let client = Client::builder(&port.url).url(&server.url).build().unwrap();
@@ -137,7 +137,7 @@ async fn a_request_that_may_have_been_executed_is_not_sent_to_another_server() {
 }
 
 #[tokio::test]
-async fn an_answer_that_takes_too_long_is_not_waited_for() {
+async fn a_slow_response_times_out() {
     let server = Server::start().await;
     let client = builder(&server)
         .request_timeout(Duration::from_millis(20))
@@ -151,7 +151,7 @@ async fn an_answer_that_takes_too_long_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn a_token_goes_to_nobody_but_its_server() {
+async fn redirects_are_not_followed() {
     let mut server = Server::start().await;
     let client = client(&server);
     let (answer, ()) = join!(client.query("SELECT 1", &[]), async {

@@ -63,7 +63,7 @@ async fn rows_are_shown_in_order_once_they_are_complete_and_after_each_change() 
 }
 
 #[tokio::test]
-async fn rows_stay_while_the_connection_is_sought() {
+async fn rows_are_kept_while_reconnecting() {
     let mut server = Server::start().await;
     let client = client(&server);
     let mut live = client.live(SQL, &[]).await.unwrap();
@@ -116,7 +116,7 @@ async fn the_last_rows_can_be_read_after_the_end() {
 }
 
 #[tokio::test]
-async fn nothing_is_shown_of_a_load_that_never_ends() {
+async fn an_incomplete_initial_snapshot_is_never_yielded() {
     let mut server = Server::start().await;
     let client = client(&server);
     let mut live = client.live(SQL, &[]).await.unwrap();
@@ -127,7 +127,7 @@ async fn nothing_is_shown_of_a_load_that_never_ends() {
         .await;
     assert_eq!(peer.receive().await["type"], "next_batch");
     // The first item is the error from closing the client.
-    let ((), code) = tokio::join!(client.close(), peer.gone());
+    let ((), code) = tokio::join!(client.close(), peer.wait_for_close());
     assert_eq!(code, Some(1000));
     assert!(matches!(
         live.next().await,

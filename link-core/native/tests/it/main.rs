@@ -23,7 +23,7 @@ use futures::StreamExt as _;
 use mock_server::Server;
 
 /// Reconnects without a delay, so that no test waits.
-const AT_ONCE: BackoffOptions = BackoffOptions {
+const NO_BACKOFF: BackoffOptions = BackoffOptions {
     delay_first_ms: 0,
     delay_max_ms: 0,
     attempts_max: None,
@@ -32,7 +32,7 @@ const AT_ONCE: BackoffOptions = BackoffOptions {
 fn builder(server: &Server) -> ClientBuilder {
     Client::builder(&server.url)
         .auth(Auth::jwt("token"))
-        .backoff(AT_ONCE)
+        .backoff(NO_BACKOFF)
 }
 
 fn client(server: &Server) -> Client {
@@ -40,15 +40,15 @@ fn client(server: &Server) -> Client {
 }
 
 /// Returns a summary of the subscription's next item.
-async fn told(subscription: &mut Subscription) -> String {
+async fn next_summary(subscription: &mut Subscription) -> String {
     match subscription.next().await {
         None => "end".to_owned(),
         Some(Err(error)) => format!("error: {error}"),
-        Some(Ok(event)) => in_short(&event),
+        Some(Ok(event)) => summarize(&event),
     }
 }
 
-fn in_short(event: &SubscriptionEvent) -> String {
+fn summarize(event: &SubscriptionEvent) -> String {
     match event {
         SubscriptionEvent::Acknowledged { load, .. } => format!("{load:?}").to_lowercase(),
         SubscriptionEvent::Batch { rows, .. } => format!("batch {}", rows.len()),
@@ -63,25 +63,25 @@ fn in_short(event: &SubscriptionEvent) -> String {
     }
 }
 
-async fn told_times(subscription: &mut Subscription, times: usize) -> Vec<String> {
+async fn next_summaries(subscription: &mut Subscription, times: usize) -> Vec<String> {
     let mut all = Vec::new();
     for _ in 0..times {
-        all.push(told(subscription).await);
+        all.push(next_summary(subscription).await);
     }
     all
 }
 
 /// The rows that a reader builds from events, keyed by `id`.
 #[derive(Default)]
-struct Copy(LiveRows);
+struct Replica(LiveRows);
 
-impl Copy {
+impl Replica {
     /// Applies events until one has the summary `last`.
     async fn read_until(&mut self, subscription: &mut Subscription, last: &str) {
         loop {
             let event: Result<_, Error> = subscription.next().await.expect("the stream continues");
             let event = event.unwrap();
-            let word = in_short(&event);
+            let word = summarize(&event);
             self.0.apply(event, kalam_link::core::time::Millis(0));
             if word == last {
                 return;

@@ -52,7 +52,7 @@ pub enum Arrival {
 
 /// The channels from the HTTP handlers to the test.
 #[derive(Clone)]
-struct Doors {
+struct Channels {
     requests: mpsc::UnboundedSender<Exchange>,
     sockets: mpsc::UnboundedSender<Peer>,
     refusals: Arc<Mutex<VecDeque<StatusCode>>>,
@@ -65,7 +65,7 @@ impl Server {
         let (requests, requests_in) = mpsc::unbounded_channel();
         let (sockets, sockets_in) = mpsc::unbounded_channel();
         let refusals = Arc::default();
-        let doors = Doors {
+        let channels = Channels {
             requests,
             sockets,
             refusals: Arc::clone(&refusals),
@@ -73,7 +73,7 @@ impl Server {
         let routes = Router::new()
             .route("/v1/ws", any(upgrade))
             .fallback(exchange)
-            .with_state(doors);
+            .with_state(channels);
         let task = tokio::spawn(async move { axum::serve(listener, routes).await.unwrap() });
         Self {
             url,
@@ -114,7 +114,7 @@ impl Server {
     }
 
     /// Fails the next upgrade request with `status`.
-    pub fn refuse_upgrade(&self, status: u16) {
+    pub fn reject_upgrade(&self, status: u16) {
         let status = StatusCode::from_u16(status).unwrap();
         self.refusals.lock().unwrap().push_back(status);
     }
@@ -126,14 +126,14 @@ impl Drop for Server {
     }
 }
 
-async fn exchange(State(doors): State<Doors>, request: Request) -> Response {
+async fn exchange(State(channels): State<Channels>, request: Request) -> Response {
     let path = request.uri().path().to_owned();
     let authorization = header(&request);
     let accept = request.headers().get(axum::http::header::ACCEPT);
     let accept = accept.map_or_else(String::new, |value| value.to_str().unwrap().to_owned());
     let body = axum::body::to_bytes(request.into_body(), 1 << 20).await;
     let (reply, answer) = oneshot::channel();
-    let _ = doors.requests.send(Exchange {
+    let _ = channels.requests.send(Exchange {
         path,
         authorization,
         accept,
@@ -146,9 +146,9 @@ async fn exchange(State(doors): State<Doors>, request: Request) -> Response {
     }
 }
 
-async fn upgrade(State(doors): State<Doors>, request: Request) -> Response {
+async fn upgrade(State(channels): State<Channels>, request: Request) -> Response {
     use axum::extract::FromRequest as _;
-    let refusal = doors.refusals.lock().unwrap().pop_front();
+    let refusal = channels.refusals.lock().unwrap().pop_front();
     if let Some(status) = refusal {
         return status.into_response();
     }
@@ -156,7 +156,7 @@ async fn upgrade(State(doors): State<Doors>, request: Request) -> Response {
     let query = request.uri().query().unwrap_or_default().to_owned();
     let upgrade = WebSocketUpgrade::from_request(request, &()).await.unwrap();
     upgrade.on_upgrade(move |socket| async move {
-        let _ = doors.sockets.send(Peer {
+        let _ = channels.sockets.send(Peer {
             socket,
             authorization,
             query,
@@ -203,7 +203,7 @@ impl Exchange {
         );
     }
 
-    pub fn refuse_sign_in(self, status: u16, word: &str) {
+    pub fn reject_sign_in(self, status: u16, word: &str) {
         self.reply(status, &json!({"error": word, "message": "no"}));
     }
 
@@ -288,7 +288,7 @@ impl Peer {
         .await;
     }
 
-    pub async fn refuse(mut self) {
+    pub async fn reject(mut self) {
         self.send(&json!({"type": "auth_error", "message": "invalid token"}))
             .await;
     }
@@ -316,7 +316,7 @@ impl Peer {
     }
 
     /// Waits for the client to disconnect. Returns its close code, if it sent one.
-    pub async fn gone(mut self) -> Option<u16> {
+    pub async fn wait_for_close(mut self) -> Option<u16> {
         let mut code = None;
         while let Some(Ok(frame)) = self.socket.recv().await {
             if let Message::Close(frame) = frame {

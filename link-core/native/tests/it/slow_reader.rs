@@ -3,7 +3,7 @@
 use kalam_link::{Client, SubscribeOptions, Subscription, json};
 
 use crate::mock_server::{Peer, Server, ack, batch, insert, row, window_ack};
-use crate::{Copy, builder, told_times, values};
+use crate::{Replica, builder, next_summaries, values};
 
 async fn subscribed(server: &Server) -> (Client, Subscription) {
     let client = builder(server).buffer_rows(4).build().unwrap();
@@ -16,8 +16,8 @@ async fn subscribed(server: &Server) -> (Client, Subscription) {
 
 /// Returns the messages that the client sends before a marker query. Anything that it was going to send comes before
 /// the marker.
-async fn said_until_query(client: &Client, peer: &mut Peer) -> Vec<String> {
-    let mut said = Vec::new();
+async fn sent_before_marker(client: &Client, peer: &mut Peer) -> Vec<String> {
+    let mut sent = Vec::new();
     let (answer, ()) = tokio::join!(client.query_over_socket("SELECT 1", &[]), async {
         loop {
             let message = peer.receive().await;
@@ -30,15 +30,15 @@ async fn said_until_query(client: &Client, peer: &mut Peer) -> Vec<String> {
                 .await;
                 return;
             }
-            said.push(message["type"].as_str().unwrap().to_owned());
+            sent.push(message["type"].as_str().unwrap().to_owned());
         }
     });
     answer.unwrap();
-    said
+    sent
 }
 
 #[tokio::test]
-async fn a_load_goes_on_only_when_the_reader_has_caught_up() {
+async fn a_load_continues_only_when_the_reader_has_caught_up() {
     let mut server = Server::start().await;
     let (client, mut subscription) = subscribed(&server).await;
     let mut peer = server.ready().await;
@@ -51,25 +51,28 @@ async fn a_load_goes_on_only_when_the_reader_has_caught_up() {
     peer.send(&batch(&id, &[row(3, "c", 3)], Some(3), true))
         .await;
     // The first marker's response follows the batch, so the client has processed the batch by the second marker.
-    said_until_query(&client, &mut peer).await;
-    assert_eq!(said_until_query(&client, &mut peer).await, [""; 0]);
-    let words = told_times(&mut subscription, 3).await;
+    sent_before_marker(&client, &mut peer).await;
+    assert_eq!(sent_before_marker(&client, &mut peer).await, [""; 0]);
+    let words = next_summaries(&mut subscription, 3).await;
     assert_eq!(words, ["fresh", "batch 2", "batch 1"]);
     assert_eq!(
         peer.receive().await,
         json!({"type": "next_batch", "subscription_id": id, "last_seq_id": 3})
     );
     peer.send(&batch(&id, &[], Some(4), false)).await;
-    assert_eq!(told_times(&mut subscription, 2).await, ["batch 0", "live"]);
+    assert_eq!(
+        next_summaries(&mut subscription, 2).await,
+        ["batch 0", "live"]
+    );
 }
 
 #[tokio::test]
-async fn changes_that_nobody_reads_stop_and_are_caught_up_with() {
+async fn unread_changes_pause_the_subscription_and_it_resumes() {
     let mut server = Server::start().await;
     let (_client, mut subscription) = subscribed(&server).await;
     let mut peer = server.ready().await;
     let id = peer.serve(&[], 10).await;
-    let mut copy = Copy::default();
+    let mut copy = Replica::default();
     copy.read_until(&mut subscription, "live").await;
     for seq in 11..=14 {
         peer.send(&insert(&id, seq, "a", seq)).await;
@@ -103,7 +106,7 @@ async fn changes_that_nobody_reads_stop_and_are_caught_up_with() {
 }
 
 #[tokio::test]
-async fn a_window_that_nobody_reads_is_loaded_again() {
+async fn an_unread_window_is_reloaded() {
     let mut server = Server::start().await;
     let (_client, mut subscription) = subscribed(&server).await;
     let mut peer = server.ready().await;
@@ -111,16 +114,16 @@ async fn a_window_that_nobody_reads_is_loaded_again() {
     peer.send(&window_ack(&id)).await;
     peer.send(&batch(&id, &[], Some(10), false)).await;
     assert_eq!(
-        told_times(&mut subscription, 3).await,
+        next_summaries(&mut subscription, 3).await,
         ["fresh", "batch 0", "live"]
     );
     for seq in 11..=14 {
         peer.send(&insert(&id, seq, "a", seq)).await;
     }
     assert_eq!(peer.receive().await["type"], "unsubscribe");
-    assert_eq!(told_times(&mut subscription, 4).await.len(), 4);
+    assert_eq!(next_summaries(&mut subscription, 4).await.len(), 4);
     let (again, request) = peer.subscribe().await;
     assert_eq!(request["options"], json!({}));
     peer.send(&window_ack(&again)).await;
-    assert_eq!(told_times(&mut subscription, 1).await, ["fresh"]);
+    assert_eq!(next_summaries(&mut subscription, 1).await, ["fresh"]);
 }

@@ -15,7 +15,7 @@ use kalam_link::{
 use tokio::join;
 
 use crate::mock_server::{ClosedPort, Peer, Server, ack, batch, failure, row, success};
-use crate::{AT_ONCE, builder, client, told, told_times};
+use crate::{NO_BACKOFF, builder, client, next_summaries, next_summary};
 
 fn result(id: &Json, mut response: Json) -> Json {
     response["type"] = json!("query_result");
@@ -34,7 +34,7 @@ async fn query(peer: &mut Peer, sql: &str) -> Json {
 }
 
 #[tokio::test]
-async fn answers_find_their_queries_in_any_order() {
+async fn responses_are_matched_to_queries_in_any_order() {
     let mut server = Server::start().await;
     let client = client(&server);
     let params = [json!("x")];
@@ -59,7 +59,7 @@ async fn answers_find_their_queries_in_any_order() {
 }
 
 #[tokio::test]
-async fn a_query_that_may_have_been_executed_ends_with_the_connection() {
+async fn a_query_in_flight_fails_when_the_connection_is_lost() {
     let mut server = Server::start().await;
     let client = client(&server);
     let (answer, ()) = join!(client.query_over_socket("DELETE FROM t", &[]), async {
@@ -73,7 +73,7 @@ async fn a_query_that_may_have_been_executed_ends_with_the_connection() {
 }
 
 #[tokio::test]
-async fn a_query_that_can_be_repeated_survives_the_connection() {
+async fn an_idempotent_query_survives_a_reconnect() {
     let mut server = Server::start().await;
     let client = client(&server);
     let request = SqlRequest {
@@ -94,7 +94,7 @@ async fn a_query_that_can_be_repeated_survives_the_connection() {
 }
 
 #[tokio::test]
-async fn an_answer_that_takes_too_long_is_not_waited_for() {
+async fn a_slow_response_times_out() {
     let server = Server::start().await;
     let client = builder(&server)
         .request_timeout(Duration::from_millis(20))
@@ -108,7 +108,7 @@ async fn an_answer_that_takes_too_long_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn an_answer_that_nobody_waits_for_is_taken_for_no_other_query() {
+async fn the_response_to_an_abandoned_query_is_ignored() {
     let mut server = Server::start().await;
     let client = client(&server);
     let asked = async {
@@ -128,11 +128,11 @@ async fn an_answer_that_nobody_waits_for_is_taken_for_no_other_query() {
     let (id, _) = peer.subscribe().await;
     peer.send(&result(&late, success(&json!([])))).await;
     peer.send(&ack(&id)).await;
-    assert_eq!(told(&mut subscription).await, "fresh");
+    assert_eq!(next_summary(&mut subscription).await, "fresh");
 }
 
 #[tokio::test]
-async fn messagepack_and_gzip_are_spoken_if_the_server_grants_them() {
+async fn messagepack_and_gzip_are_used_if_the_server_accepts_them() {
     let mut server = Server::start().await;
     let client = builder(&server)
         .serialization(Serialization::Msgpack)
@@ -165,7 +165,7 @@ async fn messagepack_and_gzip_are_spoken_if_the_server_grants_them() {
         .unwrap();
     peer.send_frame(Message::binary(gzip.finish().unwrap()))
         .await;
-    let words = told_times(&mut subscription, 3).await;
+    let words = next_summaries(&mut subscription, 3).await;
     assert_eq!(words, ["fresh", "batch 1", "live"]);
 }
 
@@ -175,7 +175,7 @@ fn packed(message: Json) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_frame_that_cannot_be_inflated_is_a_lost_connection() {
+async fn a_frame_that_cannot_be_decompressed_closes_the_connection() {
     let mut server = Server::start().await;
     let client = client(&server);
     let mut subscription = client
@@ -189,7 +189,7 @@ async fn a_frame_that_cannot_be_inflated_is_a_lost_connection() {
     let mut peer = server.ready().await;
     let (_, request) = peer.subscribe().await;
     assert_eq!(request["options"]["from"], 5);
-    let words = told_times(&mut subscription, 4).await;
+    let words = next_summaries(&mut subscription, 4).await;
     assert_eq!(words, ["fresh", "batch 0", "live", "offline"]);
 }
 
@@ -200,7 +200,7 @@ async fn the_next_server_is_dialled_if_one_cannot_be_reached() {
     let connect = Client::builder(&port.url)
         .url(&server.url)
         .auth(Auth::jwt("token"))
-        .backoff(AT_ONCE)
+        .backoff(NO_BACKOFF)
         .connect();
     let (client, _peer) = join!(connect, server.ready());
     match &*client.unwrap().link().borrow() {
@@ -217,7 +217,7 @@ async fn connecting_fails_when_every_server_was_tried() {
     let connected = Client::builder(&ports[0].url)
         .url(&ports[1].url)
         .auth(Auth::jwt("token"))
-        .backoff(AT_ONCE)
+        .backoff(NO_BACKOFF)
         .connect()
         .await;
     match connected {
@@ -227,7 +227,7 @@ async fn connecting_fails_when_every_server_was_tried() {
 }
 
 #[tokio::test]
-async fn a_silent_server_is_asked_and_left() {
+async fn a_silent_server_is_pinged_and_then_disconnected() {
     let mut server = Server::start().await;
     let connect = builder(&server)
         .heartbeat(HeartbeatOptions {
@@ -239,11 +239,11 @@ async fn a_silent_server_is_asked_and_left() {
     let _client = client.unwrap();
     assert_eq!(peer.receive().await, json!({"type": "ping"}));
     let _next = server.ready().await;
-    assert_eq!(peer.gone().await, Some(4408));
+    assert_eq!(peer.wait_for_close().await, Some(4408));
 }
 
 #[tokio::test]
-async fn a_hint_about_the_network_makes_the_client_ask() {
+async fn a_network_hint_triggers_a_ping() {
     let mut server = Server::start().await;
     let (client, mut peer) = join!(builder(&server).connect(), server.ready());
     let client = client.unwrap();
@@ -252,7 +252,7 @@ async fn a_hint_about_the_network_makes_the_client_ask() {
 }
 
 #[tokio::test]
-async fn closing_says_goodbye_and_ends_everything() {
+async fn close_is_graceful_and_ends_all_streams() {
     let mut server = Server::start().await;
     let client = client(&server);
     let mut subscription = client
@@ -261,10 +261,10 @@ async fn closing_says_goodbye_and_ends_everything() {
         .unwrap();
     let mut peer = server.ready().await;
     peer.serve(&[], 1).await;
-    assert_eq!(told_times(&mut subscription, 3).await.len(), 3);
-    let (code, ()) = join!(peer.gone(), client.close());
+    assert_eq!(next_summaries(&mut subscription, 3).await.len(), 3);
+    let (code, ()) = join!(peer.wait_for_close(), client.close());
     assert_eq!(code, Some(1000));
-    let words = told_times(&mut subscription, 3).await;
+    let words = next_summaries(&mut subscription, 3).await;
     assert_eq!(words, ["offline", "error: the client is closed", "end"]);
     assert!(matches!(&*client.link().borrow(), Link::Offline));
     let answer = client.query_over_socket("SELECT 1", &[]).await;
@@ -274,7 +274,7 @@ async fn closing_says_goodbye_and_ends_everything() {
 }
 
 #[tokio::test]
-async fn closing_ends_queries_that_wait() {
+async fn close_fails_pending_queries() {
     let server = Server::start().await;
     let port = ClosedPort::new();
     let client = Client::builder(&port.url)
@@ -297,22 +297,22 @@ async fn closing_ends_queries_that_wait() {
 }
 
 #[tokio::test]
-async fn a_client_that_nobody_holds_ends_its_connection() {
+async fn dropping_the_last_handle_closes_the_connection() {
     let mut server = Server::start().await;
     let (client, peer) = join!(builder(&server).connect(), server.ready());
     let client = client.unwrap();
     let other = client.clone();
     drop(client);
     drop(other);
-    assert_eq!(peer.gone().await, Some(1000));
+    assert_eq!(peer.wait_for_close().await, Some(1000));
 }
 
 #[tokio::test]
-async fn a_cut_connection_is_found_again() {
+async fn a_broken_connection_is_reopened() {
     let mut server = Server::start().await;
     let (client, peer) = join!(builder(&server).connect(), server.ready());
     let client = client.unwrap();
     client.break_connection();
     let _peer = server.ready().await;
-    assert_eq!(peer.gone().await, None);
+    assert_eq!(peer.wait_for_close().await, None);
 }

@@ -32,7 +32,7 @@ async fn rows_of(format: StreamFormat, answer: impl FnOnce(Exchange)) -> Result<
 }
 
 #[tokio::test]
-async fn a_streamed_answer_is_read_to_its_end() {
+async fn a_streamed_result_is_read_to_its_end() {
     for format in [StreamFormat::Arrow, StreamFormat::Ndjson] {
         let text = rows_of(format, |request| {
             request.stream(format.content_type(), &["[1]\n", "[2]\n"], true);
@@ -42,7 +42,7 @@ async fn a_streamed_answer_is_read_to_its_end() {
 }
 
 #[tokio::test]
-async fn i13_an_answer_that_breaks_off_is_an_error() {
+async fn i13_a_truncated_result_is_an_error() {
     let format = StreamFormat::Ndjson;
     let text = rows_of(format, |request| {
         request.stream(format.content_type(), &["[1]\n"], false);
@@ -52,7 +52,7 @@ async fn i13_an_answer_that_breaks_off_is_an_error() {
 }
 
 #[tokio::test]
-async fn what_is_refused_before_the_first_row_keeps_its_code() {
+async fn an_error_before_the_first_row_keeps_its_code() {
     let refused = rows_of(StreamFormat::Arrow, |request| {
         request.fail(404, "TABLE_NOT_FOUND");
     });
@@ -62,14 +62,14 @@ async fn what_is_refused_before_the_first_row_keeps_its_code() {
 }
 
 #[tokio::test]
-async fn rows_in_another_form_are_no_answer() {
+async fn rows_in_another_format_are_an_error() {
     let other = rows_of(StreamFormat::Arrow, |request| request.succeed(&json!([])));
     let error = other.await.unwrap_err();
     assert!(matches!(error, Error::UnexpectedAnswer { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn health_is_asked_for_without_credentials() {
+async fn the_health_check_sends_no_credentials() {
     let mut server = Server::start().await;
     let client = client(&server);
     let (health, ()) = join!(client.health(), async {

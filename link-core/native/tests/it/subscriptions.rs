@@ -3,12 +3,12 @@
 use kalam_link::{SeqId, SubscribeOptions, json};
 
 use crate::mock_server::{Server, ack, batch, delete, insert, row, window_ack};
-use crate::{Copy, client, told, told_times, values};
+use crate::{Replica, client, next_summaries, next_summary, values};
 
 const SQL: &str = "SELECT * FROM t";
 
 #[tokio::test]
-async fn a_load_is_asked_for_batch_by_batch_and_followed_by_changes() {
+async fn a_snapshot_is_requested_batch_by_batch_and_followed_by_changes() {
     let mut server = Server::start().await;
     let client = client(&server);
     let options = SubscribeOptions {
@@ -37,7 +37,7 @@ async fn a_load_is_asked_for_batch_by_batch_and_followed_by_changes() {
         .await;
     peer.send(&insert(&id, 1, "A", 10)).await;
     peer.send(&delete(&id, 2, 11)).await;
-    let mut copy = Copy::default();
+    let mut copy = Replica::default();
     copy.read_until(&mut subscription, "change 11").await;
     assert_eq!(copy.values(), values(&[("1", "A"), ("3", "c")]));
 }
@@ -63,8 +63,11 @@ async fn all_subscriptions_share_one_socket() {
     peer.send(&ack(&second)).await;
     peer.send(&batch(&second, &[], Some(1), false)).await;
     peer.send(&ack(&first)).await;
-    assert_eq!(told_times(&mut two, 3).await, ["fresh", "batch 0", "live"]);
-    assert_eq!(told(&mut one).await, "fresh");
+    assert_eq!(
+        next_summaries(&mut two, 3).await,
+        ["fresh", "batch 0", "live"]
+    );
+    assert_eq!(next_summary(&mut one).await, "fresh");
     // Dropping one subscription does not affect the other.
     one.close();
     assert_eq!(
@@ -73,7 +76,7 @@ async fn all_subscriptions_share_one_socket() {
     );
     peer.send(&insert(&first, 1, "late", 2)).await;
     peer.send(&insert(&second, 1, "b", 3)).await;
-    assert_eq!(told(&mut two).await, "change 3");
+    assert_eq!(next_summary(&mut two).await, "change 3");
 }
 
 #[tokio::test]
@@ -97,7 +100,7 @@ async fn i6_after_a_reconnect_each_change_comes_once() {
     ))
     .await;
     peer.send(&insert(&id, 3, "c", 7)).await;
-    let mut copy = Copy::default();
+    let mut copy = Replica::default();
     copy.read_until(&mut subscription, "change 7").await;
     drop(peer);
 
@@ -111,14 +114,14 @@ async fn i6_after_a_reconnect_each_change_comes_once() {
     // A duplicate, followed by a new change.
     peer.send(&insert(&id, 2, "wrong", 9)).await;
     peer.send(&insert(&id, 4, "d", 10)).await;
-    let words = told_times(&mut subscription, 2).await;
+    let words = next_summaries(&mut subscription, 2).await;
     assert_eq!(words, ["offline", "resumed"]);
     copy.read_until(&mut subscription, "change 10").await;
     assert_eq!(copy.values(), values(&[("2", "B"), ("3", "c"), ("4", "d")]));
 }
 
 #[tokio::test]
-async fn a_window_takes_every_change_of_one_commit_and_is_loaded_again_after_a_reconnect() {
+async fn a_window_receives_every_change_of_a_commit_and_is_reloaded_after_a_reconnect() {
     let mut server = Server::start().await;
     let client = client(&server);
     let mut subscription = client
@@ -137,14 +140,17 @@ async fn a_window_takes_every_change_of_one_commit_and_is_loaded_again_after_a_r
     .await;
     peer.send(&delete(&id, 1, 6)).await;
     peer.send(&insert(&id, 3, "c", 6)).await;
-    let words = told_times(&mut subscription, 5).await;
+    let words = next_summaries(&mut subscription, 5).await;
     assert_eq!(words, ["fresh", "batch 2", "live", "change 6", "change 6"]);
     drop(peer);
     let mut peer = server.ready().await;
     let (id, request) = peer.subscribe().await;
     assert_eq!(request["options"], json!({}));
     peer.send(&window_ack(&id)).await;
-    assert_eq!(told_times(&mut subscription, 2).await, ["offline", "fresh"]);
+    assert_eq!(
+        next_summaries(&mut subscription, 2).await,
+        ["offline", "fresh"]
+    );
 }
 
 #[tokio::test]
@@ -168,14 +174,14 @@ async fn a_resync_is_followed_by_a_fresh_load() {
     peer.send(&batch(&id, &[row(2, "b", 5)], Some(5), false))
         .await;
     // The application already has the rows before `from`.
-    let words = told_times(&mut subscription, 3).await;
+    let words = next_summaries(&mut subscription, 3).await;
     assert_eq!(words, ["resumed", "batch 1", "live"]);
-    let words = told_times(&mut subscription, 4).await;
+    let words = next_summaries(&mut subscription, 4).await;
     assert_eq!(words, ["resync", "fresh", "batch 1", "live"]);
 }
 
 #[tokio::test]
-async fn an_error_of_the_server_is_the_last_item() {
+async fn a_server_error_is_the_last_item() {
     let mut server = Server::start().await;
     let client = client(&server);
     let mut subscription = client
@@ -189,7 +195,7 @@ async fn an_error_of_the_server_is_the_last_item() {
         "message": "table not found: `t`"}),
     )
     .await;
-    let words = told_times(&mut subscription, 3).await;
+    let words = next_summaries(&mut subscription, 3).await;
     assert_eq!(
         words,
         ["error: NOT_FOUND: table not found: `t`", "end", "end"]
@@ -214,8 +220,8 @@ async fn a_subscription_keeps_its_client_alive() {
         .unwrap();
     let mut peer = server.ready().await;
     peer.serve(&[], 1).await;
-    assert_eq!(told_times(&mut subscription, 3).await.len(), 3);
+    assert_eq!(next_summaries(&mut subscription, 3).await.len(), 3);
     drop(subscription);
     // The client may or may not unsubscribe first, depending on timing, but it always disconnects.
-    assert_eq!(peer.gone().await, Some(1000));
+    assert_eq!(peer.wait_for_close().await, Some(1000));
 }

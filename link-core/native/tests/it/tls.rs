@@ -61,7 +61,7 @@ fn trusting(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> 
 }
 
 /// Reads a request up to the end of its JSON body, and responds to it.
-fn answer_sql(mut stream: Encrypted) -> String {
+fn respond_to_sql(mut stream: Encrypted) -> String {
     let mut request = Vec::new();
     while !request.ends_with(b"}") {
         let mut byte = [0];
@@ -83,7 +83,7 @@ fn answer_sql(mut stream: Encrypted) -> String {
 
 #[tokio::test]
 async fn statements_are_encrypted() {
-    let (url, server) = serve(answer_sql);
+    let (url, server) = serve(respond_to_sql);
     let client = Client::builder(url)
         .auth(Auth::jwt("secret"))
         .tls(trusting([certificate()]))
@@ -125,7 +125,7 @@ async fn sockets_are_encrypted() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_nobody_vouches_for_gets_no_token() {
+async fn no_token_is_sent_to_an_untrusted_certificate() {
     let (url, server) = serve(|mut stream| {
         let mut byte = [0];
         stream.read_exact(&mut byte).is_err()

@@ -114,7 +114,7 @@ fn cells_compare_by_the_type_of_their_column() {
 }
 
 #[test]
-fn nulls_stand_where_they_are_asked_to() {
+fn nulls_first_and_nulls_last_are_respected() {
     for descending in [false, true] {
         for nulls_first in [false, true] {
             let term = Term {
@@ -157,7 +157,7 @@ fn the_same_number_is_the_same_however_it_is_written() {
 }
 
 #[test]
-fn what_is_no_number_has_no_place_among_them() {
+fn malformed_numbers_are_rejected() {
     for text in [
         "",
         "-",

@@ -15,7 +15,7 @@ fn expiring() -> serde_json::Value {
     json!({"type": "auth_expiring", "expires_at": "2026-01-01T00:00:00Z"})
 }
 
-fn asked(bench: &mut Bench) -> Vec<CredentialsReason> {
+fn credential_requests(bench: &mut Harness) -> Vec<CredentialsReason> {
     bench
         .take()
         .into_iter()
@@ -27,8 +27,8 @@ fn asked(bench: &mut Bench) -> Vec<CredentialsReason> {
 }
 
 #[test]
-fn the_first_message_names_everything_that_the_session_understands() {
-    let mut bench = Bench::new();
+fn the_first_message_requests_all_features() {
+    let mut bench = Harness::new();
     bench.connect();
     assert_eq!(
         bench.sent(),
@@ -40,14 +40,14 @@ fn the_first_message_names_everything_that_the_session_understands() {
 }
 
 #[test]
-fn a_token_goes_with_the_upgrade_where_that_is_wanted() {
+fn a_token_can_be_sent_in_the_upgrade_request() {
     let options = SessionOptions {
         authenticate_by: AuthenticateBy::Upgrade,
         serialization: Serialization::Msgpack,
         compression: Compression::Gzip,
         ..SessionOptions::new("ws://server/v1/ws")
     };
-    let mut bench = Bench::with(options);
+    let mut bench = Harness::with(options);
     bench.input(Input::Connect);
     bench.input(credentials("secret"));
     match &bench.take()[..] {
@@ -72,15 +72,18 @@ fn a_token_goes_with_the_upgrade_where_that_is_wanted() {
 }
 
 #[test]
-fn c6_refused_credentials_are_asked_for_once_more() {
-    let mut bench = Bench::new();
+fn c6_rejected_credentials_are_requested_once_more() {
+    let mut bench = Harness::new();
     bench.input(Input::Connect);
     bench.input(credentials("stale"));
     let connection = bench.connection();
     bench.input(Input::Opened { connection });
     bench.take();
     bench.receive(&auth_error());
-    assert_eq!(asked(&mut bench), [CredentialsReason::Refused]);
+    assert_eq!(
+        credential_requests(&mut bench),
+        [CredentialsReason::Refused]
+    );
     bench.input(credentials("stale too"));
     let connection = bench.connection();
     bench.input(Input::Opened { connection });
@@ -97,8 +100,8 @@ fn c6_refused_credentials_are_asked_for_once_more() {
 }
 
 #[test]
-fn c6_a_failed_dial_between_two_refusals_does_not_start_the_count_anew() {
-    let mut bench = Bench::new();
+fn c6_a_failed_dial_between_two_rejections_does_not_reset_the_count() {
+    let mut bench = Harness::new();
     bench.input(Input::Connect);
     bench.input(credentials("stale"));
     let connection = bench.connection();
@@ -113,7 +116,10 @@ fn c6_a_failed_dial_between_two_refusals_does_not_start_the_count_anew() {
     });
     bench.take();
     bench.wait();
-    assert_eq!(asked(&mut bench), [CredentialsReason::Refused]);
+    assert_eq!(
+        credential_requests(&mut bench),
+        [CredentialsReason::Refused]
+    );
     bench.input(credentials("stale again"));
     let connection = bench.connection();
     bench.input(Input::Failed {
@@ -125,8 +131,8 @@ fn c6_a_failed_dial_between_two_refusals_does_not_start_the_count_anew() {
 }
 
 #[test]
-fn credentials_that_came_too_late_are_not_refused_credentials() {
-    let mut bench = Bench::new();
+fn an_authentication_timeout_is_not_a_rejection() {
+    let mut bench = Harness::new();
     bench.input(Input::Connect);
     bench.input(credentials("token"));
     let connection = bench.connection();
@@ -136,8 +142,8 @@ fn credentials_that_came_too_late_are_not_refused_credentials() {
 }
 
 #[test]
-fn a_token_is_renewed_on_the_same_socket_and_subscriptions_go_on() {
-    let mut bench = Bench::ready();
+fn a_token_is_renewed_on_the_same_socket_and_subscriptions_continue() {
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(subscribe()));
     bench.receive(&ack("s"));
     bench.receive(&batch("s", &[1], false, Some(5)));
@@ -145,33 +151,39 @@ fn a_token_is_renewed_on_the_same_socket_and_subscriptions_go_on() {
     bench.receive(&expiring());
     // Two warnings cause only one request.
     bench.receive(&expiring());
-    assert_eq!(asked(&mut bench), [CredentialsReason::Expiring]);
+    assert_eq!(
+        credential_requests(&mut bench),
+        [CredentialsReason::Expiring]
+    );
     bench.input(credentials("fresh"));
     assert_eq!(bench.sent()[0]["token"], "fresh");
     bench.receive(&auth_success());
     assert_eq!(bench.take(), []);
     bench.receive(&insert("s", 2, 6));
-    assert_eq!(bench.told(), ["change 6"]);
+    assert_eq!(bench.event_summaries(), ["change 6"]);
 }
 
 #[test]
-fn tokens_that_are_about_to_end_again_and_again_are_not_renewed_without_a_pause() {
-    let mut bench = Bench::ready();
+fn repeated_expiry_warnings_are_rate_limited() {
+    let mut bench = Harness::ready();
     bench.receive(&expiring());
     bench.input(credentials("short"));
     bench.receive(&auth_success());
     bench.take();
     bench.receive(&expiring());
-    assert_eq!(asked(&mut bench), []);
+    assert_eq!(credential_requests(&mut bench), []);
     bench.wait();
-    assert_eq!(asked(&mut bench), [CredentialsReason::Expiring]);
+    assert_eq!(
+        credential_requests(&mut bench),
+        [CredentialsReason::Expiring]
+    );
 }
 
 #[test]
 fn a_short_lived_token_is_renewed_after_half_of_its_life() {
     // {"iat":1000,"exp":1004}
     const FOUR_SECONDS: &str = "e30.eyJpYXQiOjEwMDAsImV4cCI6MTAwNH0.s";
-    let mut bench = Bench::ready();
+    let mut bench = Harness::ready();
     bench.receive(&expiring());
     bench.input(credentials(FOUR_SECONDS));
     bench.receive(&auth_success());
@@ -180,12 +192,15 @@ fn a_short_lived_token_is_renewed_after_half_of_its_life() {
     bench.take();
     bench.wait();
     assert_eq!(bench.now.since_ms(renewed), 2_000);
-    assert_eq!(asked(&mut bench), [CredentialsReason::Expiring]);
+    assert_eq!(
+        credential_requests(&mut bench),
+        [CredentialsReason::Expiring]
+    );
 }
 
 #[test]
-fn a_renewal_that_failed_for_a_while_is_tried_again() {
-    let mut bench = Bench::ready();
+fn a_temporarily_failed_renewal_is_retried() {
+    let mut bench = Harness::ready();
     bench.receive(&expiring());
     bench.input(Input::CredentialsFailed {
         failure: CredentialsFailure::Temporary,
@@ -193,25 +208,31 @@ fn a_renewal_that_failed_for_a_while_is_tried_again() {
     });
     bench.take();
     bench.wait();
-    assert_eq!(asked(&mut bench), [CredentialsReason::Expiring]);
+    assert_eq!(
+        credential_requests(&mut bench),
+        [CredentialsReason::Expiring]
+    );
 }
 
 #[test]
-fn an_ended_token_is_followed_by_a_fresh_one_at_once() {
-    let mut bench = Bench::ready();
+fn an_expired_token_is_replaced_immediately() {
+    let mut bench = Harness::ready();
     let connection = bench.connection();
     bench.input(Input::Closed {
         connection,
         code: Some(CLOSE_EXPIRED),
         reason: "token expired".into(),
     });
-    assert_eq!(asked(&mut bench), [CredentialsReason::Expiring]);
+    assert_eq!(
+        credential_requests(&mut bench),
+        [CredentialsReason::Expiring]
+    );
     assert_eq!(bench.session.state(), LinkState::Asking);
 }
 
 #[test]
-fn connections_that_all_end_with_an_ended_token_are_tried_with_a_pause() {
-    let mut bench = Bench::new();
+fn connections_that_keep_expiring_are_retried_with_backoff() {
+    let mut bench = Harness::new();
     bench.connect();
     let connection = bench.connection();
     bench.input(Input::Closed {
@@ -222,12 +243,15 @@ fn connections_that_all_end_with_an_ended_token_are_tried_with_a_pause() {
     assert_eq!(bench.session.state(), LinkState::Backoff);
     bench.take();
     bench.wait();
-    assert_eq!(asked(&mut bench), [CredentialsReason::Expiring]);
+    assert_eq!(
+        credential_requests(&mut bench),
+        [CredentialsReason::Expiring]
+    );
 }
 
 #[test]
-fn answers_that_nobody_asked_for_change_nothing() {
-    let mut bench = Bench::ready();
+fn unrequested_credentials_are_ignored() {
+    let mut bench = Harness::ready();
     bench.input(credentials("unasked"));
     assert_eq!(bench.take(), []);
     bench.input(Input::Disconnect);
@@ -242,7 +266,7 @@ fn messages_follow_the_serialization_that_was_granted() {
         serialization: Serialization::Msgpack,
         ..SessionOptions::new("ws://server/v1/ws")
     };
-    let mut bench = Bench::with(options);
+    let mut bench = Harness::with(options);
     bench.input(Input::Subscribe(subscribe()));
     bench.input(Input::Connect);
     bench.input(credentials("token"));
@@ -261,5 +285,5 @@ fn messages_follow_the_serialization_that_was_granted() {
     ));
     let frame = Frame::encode(&error("s", "NOT_FOUND"), Serialization::Msgpack);
     bench.input(Input::Frame { connection, frame });
-    assert_eq!(bench.told(), ["ended: NOT_FOUND: no"]);
+    assert_eq!(bench.event_summaries(), ["ended: NOT_FOUND: no"]);
 }

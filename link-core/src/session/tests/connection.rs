@@ -5,8 +5,8 @@ use super::*;
 use wasm_bindgen_test::wasm_bindgen_test as test;
 
 #[test]
-fn c3_nothing_from_a_socket_that_was_given_up_is_taken() {
-    let mut bench = Bench::ready();
+fn c3_events_from_an_old_socket_are_ignored() {
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(subscribe()));
     let old = bench.connection();
     bench.reconnect();
@@ -35,8 +35,8 @@ fn c3_nothing_from_a_socket_that_was_given_up_is_taken() {
 }
 
 #[test]
-fn c3_late_frames_of_a_subscription_are_not_taken_for_its_successor() {
-    let mut bench = Bench::ready();
+fn c3_late_frames_of_a_subscription_do_not_reach_its_successor() {
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(subscribe()));
     bench.input(Input::Unsubscribe {
         id: SubscriptionId::new("s"),
@@ -53,12 +53,12 @@ fn c3_late_frames_of_a_subscription_are_not_taken_for_its_successor() {
     bench.receive(&error("s", "NOT_FOUND"));
     assert_eq!(bench.take(), []);
     bench.receive(&ack("s~1"));
-    assert_eq!(bench.told(), ["fresh"]);
+    assert_eq!(bench.event_summaries(), ["fresh"]);
 }
 
 #[test]
 fn c3_nothing_comes_after_unsubscribe() {
-    let mut bench = Bench::ready();
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(subscribe()));
     bench.receive(&ack("s"));
     bench.input(Input::Unsubscribe {
@@ -79,7 +79,7 @@ fn c3_nothing_comes_after_unsubscribe() {
 
 #[test]
 fn an_id_in_use_is_replaced() {
-    let mut bench = Bench::ready();
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(subscribe()));
     bench.input(Input::Subscribe(subscribe()));
     let kinds: Vec<_> = bench
@@ -92,7 +92,7 @@ fn an_id_in_use_is_replaced() {
 
 #[test]
 fn an_error_ends_the_subscription_that_it_names() {
-    let mut bench = Bench::ready();
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(subscribe()));
     bench.take();
     bench.receive(&error("other", "NOT_FOUND"));
@@ -120,7 +120,7 @@ fn an_error_ends_the_subscription_that_it_names() {
 
 #[test]
 fn an_error_under_a_reserved_id_ends_no_subscription_of_that_name() {
-    let mut bench = Bench::ready();
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(Subscribe::new("protocol", "SELECT 1")));
     bench.take();
     bench.receive(&error("protocol", "PROTOCOL"));
@@ -132,18 +132,18 @@ fn an_error_under_a_reserved_id_ends_no_subscription_of_that_name() {
 
 #[test]
 fn c5_a_message_lost_to_the_rate_limit_is_not_waited_for() {
-    let mut bench = Bench::ready();
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(subscribe()));
     bench.receive(&error("rate_limit", "RATE_LIMIT_EXCEEDED"));
     assert_eq!(bench.session.state(), LinkState::Backoff);
 }
 
 #[test]
-fn what_the_server_would_refuse_for_its_size_is_not_sent() {
-    let mut bench = Bench::ready();
+fn oversized_messages_are_not_sent() {
+    let mut bench = Harness::ready();
     let large = "x".repeat(MESSAGE_BYTES_MAX);
     bench.input(Input::Subscribe(Subscribe::new("s", large)));
-    let ended = bench.told();
+    let ended = bench.event_summaries();
     assert!(
         ended[0].starts_with("ended: the subscription is longer"),
         "{ended:?}"
@@ -162,7 +162,7 @@ fn what_the_server_would_refuse_for_its_size_is_not_sent() {
 
 #[test]
 fn subscriptions_are_bounded() {
-    let mut bench = Bench::new();
+    let mut bench = Harness::new();
     for number in 0..=SUBSCRIPTIONS_MAX {
         bench.input(Input::Subscribe(Subscribe::new(
             number.to_string(),
@@ -179,8 +179,8 @@ fn subscriptions_are_bounded() {
 }
 
 #[test]
-fn a_silent_server_is_asked_and_then_given_up() {
-    let mut bench = Bench::new();
+fn a_silent_server_is_pinged_and_then_disconnected() {
+    let mut bench = Harness::new();
     bench.connect();
     bench.take();
     bench.wait();
@@ -206,7 +206,7 @@ fn addresses_are_tried_in_turn_until_the_attempts_are_used_up() {
     let mut options = SessionOptions::new("ws://one");
     options.urls.push("ws://two".into());
     options.backoff.attempts_max = Some(4);
-    let mut bench = Bench::with(options);
+    let mut bench = Harness::with(options);
     let mut dialled = Vec::new();
     bench.input(Input::Connect);
     while bench.session.state() != LinkState::Closed {
@@ -246,11 +246,11 @@ fn addresses_are_tried_in_turn_until_the_attempts_are_used_up() {
 }
 
 #[test]
-fn a_lost_connection_is_sought_as_often_as_attempts_are_allowed() {
+fn a_lost_connection_is_retried_up_to_the_attempt_limit() {
     for held_ms in [0, 6_000] {
         let mut options = SessionOptions::new("ws://one");
         options.backoff.attempts_max = Some(1);
-        let mut bench = Bench::with(options);
+        let mut bench = Harness::with(options);
         bench.connect();
         bench.now = bench.now.plus_ms(held_ms);
         // The second connection is lost before it becomes stable.
@@ -275,7 +275,7 @@ fn a_lost_connection_is_sought_as_often_as_attempts_are_allowed() {
 fn without_an_address_the_session_fails() {
     let mut options = SessionOptions::new("");
     options.urls.clear();
-    let mut bench = Bench::with(options);
+    let mut bench = Harness::with(options);
     bench.input(Input::Connect);
     assert_eq!(
         bench.events(),
@@ -284,13 +284,16 @@ fn without_an_address_the_session_fails() {
 }
 
 #[test]
-fn subscriptions_go_on_after_disconnect_and_connect() {
-    let mut bench = Bench::ready();
+fn subscriptions_resume_after_disconnect_and_connect() {
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(subscribe()));
     bench.receive(&ack("s"));
     bench.receive(&batch("s", &[1], false, Some(5)));
     bench.input(Input::Disconnect);
-    assert_eq!(bench.told(), ["fresh", "batch 1", "live", "offline"]);
+    assert_eq!(
+        bench.event_summaries(),
+        ["fresh", "batch 1", "live", "offline"]
+    );
     bench.connect();
     assert_eq!(bench.sent()[1]["subscription"]["options"]["from"], 5);
 }

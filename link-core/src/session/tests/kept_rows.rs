@@ -5,8 +5,8 @@ use crate::live_rows::LiveStatus;
 #[cfg(target_arch = "wasm32")]
 use wasm_bindgen_test::wasm_bindgen_test as test;
 
-fn live(ids: &[u64]) -> Bench {
-    let mut bench = Bench::ready();
+fn live(ids: &[u64]) -> Harness {
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(Subscribe {
         delivery: Delivery::Rows,
         ..subscribe()
@@ -18,12 +18,12 @@ fn live(ids: &[u64]) -> Bench {
 }
 
 #[test]
-fn the_application_is_told_that_rows_changed_and_reads_them() {
+fn the_application_is_notified_when_rows_change() {
     let mut bench = live(&[2, 1]);
     assert_eq!(bench.ids(), ["1", "2"]);
     assert_eq!(bench.status(), LiveStatus::Live);
     bench.receive(&insert("s", 3, 11));
-    assert_eq!(bench.told(), ["rows"]);
+    assert_eq!(bench.event_summaries(), ["rows"]);
     bench.receive(&delete("s", 1, 12));
     assert_eq!(bench.ids(), ["2", "3"]);
     bench.take();
@@ -33,7 +33,7 @@ fn the_application_is_told_that_rows_changed_and_reads_them() {
 }
 
 #[test]
-fn c4_rows_of_a_void_load_stay_until_the_next_is_complete() {
+fn c4_obsolete_rows_stay_until_the_next_snapshot_is_complete() {
     let mut bench = live(&[1, 2]);
     bench.receive(&resync("s"));
     bench.receive(&ack("s"));
@@ -52,7 +52,7 @@ fn c4_rows_of_a_void_load_stay_until_the_next_is_complete() {
     bench.take();
     bench.receive(&batch("s", &[7], false, Some(13)));
     assert_eq!(bench.ids(), ["5", "6", "7"]);
-    assert_eq!(bench.told(), ["live", "rows"]);
+    assert_eq!(bench.event_summaries(), ["live", "rows"]);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn c4_a_window_is_replaced_as_a_whole() {
 
 #[test]
 fn the_first_rows_are_shown_as_they_come() {
-    let mut bench = Bench::ready();
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(Subscribe {
         delivery: Delivery::Rows,
         ..subscribe()
@@ -119,10 +119,13 @@ fn the_first_rows_are_shown_as_they_come() {
 }
 
 #[test]
-fn rows_of_an_ended_subscription_stay_readable_until_it_is_forgotten() {
+fn rows_of_a_failed_subscription_stay_readable_until_unsubscribe() {
     let mut bench = live(&[1]);
     bench.receive(&error("s", "SUBSCRIPTION_KILLED"));
-    assert_eq!(bench.told(), ["ended: SUBSCRIPTION_KILLED: no", "rows"]);
+    assert_eq!(
+        bench.event_summaries(),
+        ["ended: SUBSCRIPTION_KILLED: no", "rows"]
+    );
     assert_eq!(
         (bench.ids(), bench.status()),
         (vec!["1".to_owned()], LiveStatus::Failed)
@@ -140,8 +143,8 @@ fn rows_of_an_ended_subscription_stay_readable_until_it_is_forgotten() {
 }
 
 #[test]
-fn rows_of_a_stream_end_by_the_servers_clock() {
-    let mut bench = Bench::ready();
+fn stream_rows_expire_by_the_server_clock() {
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(Subscribe {
         delivery: Delivery::Rows,
         ..subscribe()
@@ -157,7 +160,7 @@ fn rows_of_a_stream_end_by_the_servers_clock() {
     let begin = bench.now;
     bench.wait();
     assert_eq!(bench.now, begin.plus_ms(4_000));
-    assert_eq!(bench.told(), ["rows"]);
+    assert_eq!(bench.event_summaries(), ["rows"]);
     assert_eq!(bench.ids(), [""; 0]);
 }
 
@@ -167,7 +170,7 @@ fn partial(mut change: serde_json::Value) -> serde_json::Value {
 }
 
 #[test]
-fn a_commit_shows_when_all_of_it_has_come() {
+fn a_commit_is_visible_only_when_it_is_complete() {
     for end in [
         delete("s", 9, 13),
         serde_json::json!({"type": "commit", "subscription_id": "s"}),
@@ -178,12 +181,12 @@ fn a_commit_shows_when_all_of_it_has_come() {
         assert_eq!(bench.ids(), ["1", "2"]);
         bench.receive(&end);
         assert_eq!(bench.ids(), ["2", "3"]);
-        assert_eq!(bench.told(), ["rows"]);
+        assert_eq!(bench.event_summaries(), ["rows"]);
     }
 }
 
 #[test]
-fn a_commit_that_is_cut_shows_at_the_end_of_the_resume() {
+fn an_interrupted_commit_is_visible_after_the_resume() {
     let mut bench = live(&[1, 2]);
     bench.receive(&partial(delete("s", 1, 11)));
     bench.reconnect();
@@ -196,7 +199,7 @@ fn a_commit_that_is_cut_shows_at_the_end_of_the_resume() {
 }
 
 #[test]
-fn half_a_commit_is_void_with_its_load() {
+fn a_partial_commit_is_discarded_on_resync() {
     let mut bench = live(&[1]);
     bench.receive(&partial(insert("s", 2, 11)));
     bench.receive(&resync("s"));

@@ -18,7 +18,7 @@ fn result(wire: &str) -> serde_json::Value {
     json!({"type": "query_result", "id": wire, "status": "success", "results": [], "took": 1.0})
 }
 
-fn answers(bench: &mut Bench) -> Vec<(u64, Result<(), QueryError>)> {
+fn outcomes(bench: &mut Harness) -> Vec<(u64, Result<(), QueryError>)> {
     bench
         .events()
         .into_iter()
@@ -30,8 +30,8 @@ fn answers(bench: &mut Bench) -> Vec<(u64, Result<(), QueryError>)> {
 }
 
 #[test]
-fn a_query_waits_for_a_connection_and_gets_its_answer() {
-    let mut bench = Bench::new();
+fn a_query_waits_for_a_connection_and_gets_its_response() {
+    let mut bench = Harness::new();
     bench.input(query(7, None));
     bench.connect();
     assert_eq!(
@@ -39,14 +39,14 @@ fn a_query_waits_for_a_connection_and_gets_its_answer() {
         json!({"type": "query", "id": "1", "sql": "SELECT 1", "namespace_id": "chat"})
     );
     bench.receive(&result("1"));
-    assert_eq!(answers(&mut bench), [(7, Ok(()))]);
+    assert_eq!(outcomes(&mut bench), [(7, Ok(()))]);
     bench.receive(&result("1"));
     assert_eq!(bench.take(), []);
 }
 
 #[test]
-fn c7_a_query_that_was_sent_ends_with_its_connection_unless_it_can_be_repeated() {
-    let mut bench = Bench::ready();
+fn c7_a_query_in_flight_fails_with_its_connection_unless_it_is_idempotent() {
+    let mut bench = Harness::ready();
     bench.input(query(1, None));
     bench.input(query(2, Some("once")));
     bench.take();
@@ -56,18 +56,18 @@ fn c7_a_query_that_was_sent_ends_with_its_connection_unless_it_can_be_repeated()
         code: None,
         reason: "cut".into(),
     });
-    assert_eq!(answers(&mut bench), [(1, Err(QueryError::Interrupted))]);
+    assert_eq!(outcomes(&mut bench), [(1, Err(QueryError::Interrupted))]);
     bench.connect();
     let sent = bench.sent();
     assert_eq!(sent.len(), 2);
     assert_eq!(sent[1]["request_id"], "once");
     bench.receive(&result("2"));
-    assert_eq!(answers(&mut bench), [(2, Ok(()))]);
+    assert_eq!(outcomes(&mut bench), [(2, Ok(()))]);
 }
 
 #[test]
-fn the_answer_to_a_cancelled_query_is_not_taken_for_another() {
-    let mut bench = Bench::ready();
+fn the_response_to_a_cancelled_query_is_ignored() {
+    let mut bench = Harness::ready();
     bench.input(query(1, None));
     bench.input(Input::CancelQuery { id: QueryId(1) });
     bench.input(query(1, None));
@@ -75,25 +75,25 @@ fn the_answer_to_a_cancelled_query_is_not_taken_for_another() {
     bench.receive(&result("1"));
     assert_eq!(bench.take(), []);
     bench.receive(&result("2"));
-    assert_eq!(answers(&mut bench), [(1, Ok(()))]);
+    assert_eq!(outcomes(&mut bench), [(1, Ok(()))]);
 }
 
 #[test]
-fn every_query_ends_with_the_session() {
-    let mut bench = Bench::new();
+fn every_query_fails_with_the_session() {
+    let mut bench = Harness::new();
     bench.input(query(1, None));
     bench.input(Input::Connect);
     bench.input(Input::CredentialsFailed {
         failure: CredentialsFailure::Permanent,
         message: "no".into(),
     });
-    assert_eq!(answers(&mut bench), [(1, Err(QueryError::NotSent))]);
-    let mut bench = Bench::ready();
+    assert_eq!(outcomes(&mut bench), [(1, Err(QueryError::NotSent))]);
+    let mut bench = Harness::ready();
     bench.input(query(1, None));
     bench.input(query(2, Some("once")));
     bench.input(Input::Disconnect);
     assert_eq!(
-        answers(&mut bench),
+        outcomes(&mut bench),
         [
             (1, Err(QueryError::Interrupted)),
             (2, Err(QueryError::Interrupted))
@@ -103,12 +103,12 @@ fn every_query_ends_with_the_session() {
 
 #[test]
 fn queries_are_bounded() {
-    let mut bench = Bench::new();
+    let mut bench = Harness::new();
     for id in 0..=QUERIES_MAX {
         bench.input(query(id as u64, None));
     }
     assert_eq!(
-        answers(&mut bench),
+        outcomes(&mut bench),
         [(QUERIES_MAX as u64, Err(QueryError::TooMany))]
     );
 }

@@ -15,14 +15,14 @@ const STEPS: u64 = 120;
 
 /// The rows that an application builds from events, with the state for checking their order.
 #[derive(Default)]
-struct Copy {
+struct Replica {
     rows: LiveRows,
     /// The last sequence number seen on the current connection.
     last_seq: Option<u64>,
     is_live: bool,
 }
 
-impl Copy {
+impl Replica {
     fn apply(&mut self, view: View, event: SubscriptionEvent, now: Millis) {
         match &event {
             SubscriptionEvent::Acknowledged { .. } | SubscriptionEvent::Offline => {
@@ -86,10 +86,10 @@ fn run(seed: u64) {
     let mut wire = Wire::new(Session::new(options, seed), model, seed);
     wire.faults = Faults::many();
     wire.input(Input::Connect);
-    let mut copies: BTreeMap<SubscriptionId, (View, Copy)> = BTreeMap::new();
+    let mut copies: BTreeMap<SubscriptionId, (View, Replica)> = BTreeMap::new();
     for view in View::ALL {
         let id = SubscriptionId::new(view.name());
-        copies.insert(id.clone(), (view, Copy::default()));
+        copies.insert(id.clone(), (view, Replica::default()));
         wire.input(Input::Subscribe(Subscribe::new(id.as_str(), view.name())));
         wire.input(Input::Subscribe(Subscribe {
             delivery: Delivery::Rows,
@@ -124,7 +124,7 @@ fn run(seed: u64) {
 fn disturb(
     wire: &mut Wire<Model>,
     random: &mut Random,
-    copies: &mut BTreeMap<SubscriptionId, (View, Copy)>,
+    copies: &mut BTreeMap<SubscriptionId, (View, Replica)>,
 ) {
     match random.up_to(39) {
         0 => wire.peer.resync(),
@@ -147,7 +147,7 @@ fn disturb(
             let view = View::ALL[random.up_to(3) as usize];
             let id = SubscriptionId::new(view.name());
             wire.input(Input::Unsubscribe { id: id.clone() });
-            copies.insert(id.clone(), (view, Copy::default()));
+            copies.insert(id.clone(), (view, Replica::default()));
             wire.input(Input::Subscribe(Subscribe::new(id.as_str(), view.name())));
         }
         7 => {
@@ -164,7 +164,7 @@ fn disturb(
     }
 }
 
-fn take_events(wire: &mut Wire<Model>, copies: &mut BTreeMap<SubscriptionId, (View, Copy)>) {
+fn take_events(wire: &mut Wire<Model>, copies: &mut BTreeMap<SubscriptionId, (View, Replica)>) {
     let now = wire.now();
     for event in wire.take_events() {
         match event {
@@ -180,7 +180,7 @@ fn take_events(wire: &mut Wire<Model>, copies: &mut BTreeMap<SubscriptionId, (Vi
 }
 
 #[test]
-fn i6_c2_rows_are_those_of_the_server_whatever_was_lost() {
+fn i6_c2_rows_match_the_server_despite_faults() {
     for seed in 0..SEEDS {
         run(seed);
     }

@@ -5,18 +5,18 @@ use super::*;
 use wasm_bindgen_test::wasm_bindgen_test as test;
 
 /// Returns the options of the last `subscribe` message.
-fn options(bench: &mut Bench) -> serde_json::Value {
+fn options(bench: &mut Harness) -> serde_json::Value {
     let sent = bench.sent();
     let subscribe = sent.iter().rfind(|sent| sent["type"] == "subscribe");
     subscribe.expect("it subscribed")["subscription"]["options"].clone()
 }
 
-fn resume_point(bench: &Bench) -> Option<SeqId> {
+fn resume_point(bench: &Harness) -> Option<SeqId> {
     bench.session.resume_point(&SubscriptionId::new("s"))
 }
 
-fn subscribed(options: SubscribeOptions) -> Bench {
-    let mut bench = Bench::ready();
+fn subscribed(options: SubscribeOptions) -> Harness {
+    let mut bench = Harness::ready();
     bench.input(Input::Subscribe(Subscribe {
         options,
         ..subscribe()
@@ -24,7 +24,7 @@ fn subscribed(options: SubscribeOptions) -> Bench {
     bench
 }
 
-fn loading() -> Bench {
+fn loading() -> Harness {
     let mut bench = subscribed(SubscribeOptions {
         batch_size: Some(2),
         last_rows: Some(9),
@@ -42,7 +42,7 @@ fn ordered() -> serde_json::Value {
 }
 
 /// Reconnects to a server that does not support the `seq` feature.
-fn reconnect_without_seqs(bench: &mut Bench) {
+fn reconnect_without_seqs(bench: &mut Harness) {
     let connection = bench.connection();
     bench.input(Input::Closed {
         connection,
@@ -67,7 +67,7 @@ fn options_are_sent_even_if_there_are_none() {
 }
 
 #[test]
-fn without_a_batch_the_load_begins_again_as_it_was_asked_for() {
+fn without_a_batch_the_load_restarts_with_its_original_options() {
     let mut bench = loading();
     assert_eq!(
         options(&mut bench),
@@ -81,7 +81,7 @@ fn without_a_batch_the_load_begins_again_as_it_was_asked_for() {
 }
 
 #[test]
-fn i6_a_load_in_seq_order_goes_on_after_its_last_batch() {
+fn i6_a_load_in_seq_order_resumes_after_its_last_batch() {
     let mut bench = loading();
     bench.receive(&batch("s", &[1, 2], true, Some(2)));
     bench.receive(&batch("s", &[3, 4], true, Some(4)));
@@ -94,7 +94,7 @@ fn i6_a_load_in_seq_order_goes_on_after_its_last_batch() {
 }
 
 #[test]
-fn i6_a_live_subscription_goes_on_after_its_last_change() {
+fn i6_a_live_subscription_resumes_after_its_last_change() {
     let mut bench = loading();
     bench.receive(&batch("s", &[1, 2], false, Some(10)));
     bench.reconnect();
@@ -108,7 +108,7 @@ fn i6_a_live_subscription_goes_on_after_its_last_change() {
 }
 
 #[test]
-fn i6_a_change_that_was_received_is_not_taken_twice() {
+fn i6_a_duplicate_change_is_ignored() {
     let mut bench = loading();
     bench.receive(&batch("s", &[1], false, Some(10)));
     bench.receive(&insert("s", 2, 11));
@@ -116,9 +116,9 @@ fn i6_a_change_that_was_received_is_not_taken_twice() {
     for seq in [9, 10, 11] {
         bench.receive(&insert("s", 2, seq));
     }
-    assert_eq!(bench.told(), [""; 0]);
+    assert_eq!(bench.event_summaries(), [""; 0]);
     bench.receive(&insert("s", 2, 12));
-    assert_eq!(bench.told(), ["change 12"]);
+    assert_eq!(bench.event_summaries(), ["change 12"]);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn c1_deletes_of_a_resumed_load_do_not_move_the_resume_point() {
     bench.receive(&ack("s"));
     bench.take();
     bench.receive(&delete("s", 1, 18));
-    assert_eq!(bench.told(), ["change 18"]);
+    assert_eq!(bench.event_summaries(), ["change 18"]);
     assert_eq!(resume_point(&bench), Some(SeqId(10)));
     bench.reconnect();
     assert_eq!(options(&mut bench)["from"], 10);
@@ -142,7 +142,7 @@ fn c1_deletes_of_a_resumed_load_do_not_move_the_resume_point() {
 }
 
 #[test]
-fn c1_part_of_a_load_by_order_is_worth_nothing() {
+fn c1_a_partial_sorted_load_cannot_be_resumed() {
     let mut bench = loading();
     // A second acknowledgement means that the server has restarted the subscription.
     bench.receive(&ordered());
@@ -176,7 +176,7 @@ fn c1_part_of_a_load_by_order_is_worth_nothing() {
 }
 
 #[test]
-fn i6_a_window_is_always_loaded_afresh_and_takes_every_change() {
+fn i6_a_window_is_always_reloaded_and_receives_every_change() {
     let mut bench = loading();
     let mut window = ack("s");
     window["limit"] = json!(2);
@@ -186,7 +186,7 @@ fn i6_a_window_is_always_loaded_afresh_and_takes_every_change() {
     // In a single commit, one row leaves the window and an older row enters it.
     bench.receive(&delete("s", 1, 11));
     bench.receive(&insert("s", 3, 11));
-    assert_eq!(bench.told(), ["change 11", "change 11"]);
+    assert_eq!(bench.event_summaries(), ["change 11", "change 11"]);
     assert_eq!(resume_point(&bench), None);
     bench.reconnect();
     assert_eq!(
@@ -194,7 +194,7 @@ fn i6_a_window_is_always_loaded_afresh_and_takes_every_change() {
         json!({"batch_size": 2, "last_rows": 9})
     );
     bench.receive(&window);
-    assert_eq!(bench.told(), ["fresh"]);
+    assert_eq!(bench.event_summaries(), ["fresh"]);
 }
 
 #[test]
@@ -207,15 +207,15 @@ fn i6_without_initial_rows_the_acknowledgement_is_the_resume_point() {
     ready["batch_control"] =
         json!({"batch_num": 0, "has_more": false, "status": "ready", "last_seq_id": 30});
     bench.receive(&ready);
-    assert_eq!(bench.told(), ["fresh", "live"]);
+    assert_eq!(bench.event_summaries(), ["fresh", "live"]);
     bench.receive(&insert("s", 1, 30));
-    assert_eq!(bench.told(), [""; 0]);
+    assert_eq!(bench.event_summaries(), [""; 0]);
     bench.reconnect();
     assert_eq!(options(&mut bench), json!({"last_rows": 0, "from": 30}));
 }
 
 #[test]
-fn i6_a_load_from_a_seq_leaves_the_rows_before_it() {
+fn i6_a_load_from_a_seq_keeps_the_earlier_rows() {
     let from = SubscribeOptions {
         from: Some(SeqId(5)),
         last_rows: Some(9),
@@ -223,16 +223,16 @@ fn i6_a_load_from_a_seq_leaves_the_rows_before_it() {
     };
     let mut bench = subscribed(from);
     bench.receive(&ack("s"));
-    assert_eq!(bench.told(), ["resumed"]);
+    assert_eq!(bench.event_summaries(), ["resumed"]);
     // The connection is lost before anything arrives, so the subscription resumes from the same point.
     bench.reconnect();
     assert_eq!(options(&mut bench), json!({"last_rows": 9, "from": 5}));
     bench.receive(&ack("s"));
     bench.receive(&batch("s", &[6], false, Some(6)));
-    assert_eq!(bench.told(), ["resumed", "batch 1", "live"]);
+    assert_eq!(bench.event_summaries(), ["resumed", "batch 1", "live"]);
     // The server restarts the subscription on its own, which invalidates the resume point.
     bench.receive(&ack("s"));
-    assert_eq!(bench.told(), ["fresh"]);
+    assert_eq!(bench.event_summaries(), ["fresh"]);
     bench.reconnect();
     assert_eq!(options(&mut bench), json!({"last_rows": 9}));
 }
@@ -249,20 +249,20 @@ fn i6_after_a_resync_everything_is_loaded_again() {
     // This message is ignored because it precedes the acknowledgement.
     bench.receive(&insert("s", 1, 50));
     bench.receive(&batch("s", &[1], true, Some(50)));
-    assert_eq!(bench.told(), ["resync"]);
+    assert_eq!(bench.event_summaries(), ["resync"]);
     assert_eq!(resume_point(&bench), None);
     bench.reconnect();
     assert_eq!(options(&mut bench), json!({}));
     bench.receive(&resync("s"));
     bench.receive(&ack("s"));
     bench.receive(&batch("s", &[1], true, Some(3)));
-    assert_eq!(bench.told(), ["resync", "fresh", "batch 1"]);
+    assert_eq!(bench.event_summaries(), ["resync", "fresh", "batch 1"]);
     bench.reconnect();
     assert_eq!(options(&mut bench), json!({"from": 3}));
 }
 
 #[test]
-fn c1_a_server_that_does_not_promise_seqs_is_not_asked_to_go_on_from_one() {
+fn c1_from_is_not_sent_to_a_server_without_the_seq_feature() {
     let mut bench = subscribed(SubscribeOptions {
         from: Some(SeqId(5)),
         ..SubscribeOptions::default()
@@ -270,11 +270,11 @@ fn c1_a_server_that_does_not_promise_seqs_is_not_asked_to_go_on_from_one() {
     reconnect_without_seqs(&mut bench);
     assert_eq!(options(&mut bench), json!({}));
     bench.receive(&ack("s"));
-    assert_eq!(bench.told(), ["fresh"]);
+    assert_eq!(bench.event_summaries(), ["fresh"]);
 }
 
 #[test]
-fn c1_a_server_that_does_not_promise_seqs_is_never_resumed() {
+fn c1_a_server_without_the_seq_feature_is_never_resumed() {
     let mut bench = loading();
     bench.receive(&batch("s", &[1], false, Some(10)));
     reconnect_without_seqs(&mut bench);
@@ -288,11 +288,11 @@ fn c1_a_server_that_does_not_promise_seqs_is_never_resumed() {
     let mut change = insert("s", 1, 9);
     change.as_object_mut().unwrap().remove("seq");
     bench.receive(&change);
-    assert_eq!(bench.told(), ["change"]);
+    assert_eq!(bench.event_summaries(), ["change"]);
 }
 
 #[test]
-fn batches_are_asked_for_as_they_arrive() {
+fn the_next_batch_is_requested_when_one_arrives() {
     let mut bench = loading();
     bench.take();
     bench.receive(&batch("s", &[1], true, Some(1)));
@@ -305,7 +305,7 @@ fn batches_are_asked_for_as_they_arrive() {
 }
 
 #[test]
-fn c8_a_paused_load_goes_on_when_the_application_says_so() {
+fn c8_a_paused_load_continues_on_resume() {
     let id = SubscriptionId::new("s");
     let mut bench = loading();
     bench.input(Input::Pause { id: id.clone() });

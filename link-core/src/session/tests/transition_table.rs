@@ -17,8 +17,8 @@ const STATES: [LinkState; 7] = [
 ];
 
 /// Returns a session in `state` with one subscription. If the state has variants, picks the one that `input` needs.
-fn bench_in(state: LinkState, input: &str) -> Bench {
-    let mut bench = Bench::new();
+fn bench_in(state: LinkState, input: &str) -> Harness {
+    let mut bench = Harness::new();
     bench.input(Input::Subscribe(subscribe()));
     match state {
         LinkState::Offline => {}
@@ -66,7 +66,7 @@ fn failed_credentials(failure: CredentialsFailure) -> Input {
     }
 }
 
-fn feed(bench: &mut Bench, input: &str) {
+fn feed(bench: &mut Harness, input: &str) {
     let connection = bench.connection();
     let text = |message: serde_json::Value| Input::Frame {
         connection,
@@ -151,7 +151,7 @@ fn actions(outputs: &[Output]) -> String {
 }
 
 #[test]
-fn the_table_of_the_page_is_what_happens() {
+fn the_documented_transitions_match_the_session() {
     let (_, table) = PAGE.split_once("<!-- transitions -->").unwrap();
     let rows: Vec<Vec<&str>> = table
         .lines()

@@ -3,7 +3,7 @@
 use datafusion::sql::sqlparser::ast;
 
 /// Returns the name that an identifier refers to. Unquoted identifiers are folded to lower case, as in PostgreSQL.
-pub fn folded(ident: &ast::Ident) -> String {
+pub fn folded_name(ident: &ast::Ident) -> String {
     if ident.quote_style.is_some() {
         ident.value.clone()
     } else {

@@ -8,7 +8,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec};
 
 /// Returns whether `operator` is a comparison, including `IS [NOT] DISTINCT FROM`.
-pub fn compares(operator: Operator) -> bool {
+pub fn is_comparison(operator: Operator) -> bool {
     matches!(
         operator,
         Operator::Eq

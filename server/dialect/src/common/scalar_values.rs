@@ -48,7 +48,7 @@ pub fn scalar_of(value: &Value, data_type: DataType) -> ScalarValue {
 pub fn decimal_scalar(number: Decimal) -> ScalarValue {
     scalar_of(
         &Value::Decimal(number),
-        kalam_sql::decimals::Digits::of(number).data_type(),
+        kalam_sql::decimals::PrecisionScale::of(number).data_type(),
     )
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn embedding_scalar(floats: &[f32]) -> ScalarValue {
 
 /// Returns a column definition without a name, so that a parameter can be converted by the same rules as a column
 /// value.
-pub fn column(data_type: DataType) -> ColumnDef {
+pub fn unnamed_column(data_type: DataType) -> ColumnDef {
     ColumnDef {
         id: ColumnId(0),
         name: String::new(),

@@ -38,15 +38,15 @@ use datafusion::physical_plan::{
 };
 use parking_lot::Mutex;
 
-use join_lanes::Lanes;
-use window_operators::Kept;
+use join_lanes::JoinLanes;
+use window_operators::BufferedRows;
 
 /// The physical optimizer rule that adds the limits. It must run last, because other rules cannot tell a wrapper from
 /// the operator inside it.
 #[derive(Debug)]
-pub struct BoundedBatches;
+pub struct LimitBatchBytes;
 
-impl PhysicalOptimizerRule for BoundedBatches {
+impl PhysicalOptimizerRule for LimitBatchBytes {
     fn name(&self) -> &'static str {
         "bounded_batches"
     }
@@ -61,56 +61,65 @@ impl PhysicalOptimizerRule for BoundedBatches {
         _: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let wrapped = plan.transform_up(|node| {
-            let node = bounded(cancellation_checkpoints::in_join(node)?.data)?.data;
-            Ok(Transformed::yes(Bounded::over(node, Bound::Cancellable)))
+            let node = limit_operator(cancellation_checkpoints::in_join(node)?.data)?.data;
+            Ok(Transformed::yes(LimitedExec::wrap(
+                node,
+                BatchLimit::Cancellable,
+            )))
         })?;
         Ok(wrapped.data)
     }
 }
 
 /// Wraps `node` or its inputs in the limit that the operator needs, if any.
-fn bounded(node: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
+fn limit_operator(node: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
     let subqueries = subqueries(&node)?;
     if node.is::<HashJoinExec>() || node.is::<NestedLoopJoinExec>() || node.is::<CrossJoinExec>() {
         let grows = !subqueries.is_empty()
             || node
                 .children()
                 .iter()
-                .any(|side| value_sizes::varies(&side.schema()));
+                .any(|side| value_sizes::has_variable_size_rows(&side.schema()));
         return Ok(if grows {
-            Transformed::yes(Bounded::over(node, Bound::Lanes(subqueries)))
+            Transformed::yes(LimitedExec::wrap(node, BatchLimit::Lanes(subqueries)))
         } else {
             Transformed::no(node)
         });
     }
     let mut bounded = Transformed::no(node);
     if !subqueries.is_empty() {
-        bounded = Transformed::yes(with_input(bounded.data, &Bound::Beside(subqueries))?);
+        bounded = Transformed::yes(with_limited_inputs(
+            bounded.data,
+            &BatchLimit::SplitForSubqueries(subqueries),
+        )?);
     }
     let node = &bounded.data;
     if node.is::<WindowAggExec>() || node.is::<BoundedWindowAggExec>() {
-        let window = Bounded::over(Arc::clone(node), Bound::Windows);
+        let window = LimitedExec::wrap(Arc::clone(node), BatchLimit::Windows);
         return Ok(Transformed::yes(window));
     }
     if let Some(unnest) = node.downcast_ref::<UnnestExec>() {
         let lists = unnest.list_column_indices().to_vec();
         if !lists.is_empty() {
-            let unnest = with_input(Arc::clone(node), &Bound::Unnested(lists))?;
+            let unnest = with_limited_inputs(Arc::clone(node), &BatchLimit::SplitForUnnest(lists))?;
             return Ok(Transformed::yes(unnest));
         }
     }
-    if !value_sizes::varies(&node.schema()) {
+    if !value_sizes::has_variable_size_rows(&node.schema()) {
         return Ok(bounded);
     }
-    let ungathered: Arc<dyn ExecutionPlan> = if let Some(filter) = node.downcast_ref::<FilterExec>()
-    {
-        Arc::new(filter.with_batch_size(1)?)
-    } else if node.is::<RepartitionExec>() {
-        with_input(Arc::clone(node), &Bound::Endless)?
-    } else {
-        return Ok(bounded);
-    };
-    Ok(Transformed::yes(Bounded::over(ungathered, Bound::Gathered)))
+    let uncoalesced: Arc<dyn ExecutionPlan> =
+        if let Some(filter) = node.downcast_ref::<FilterExec>() {
+            Arc::new(filter.with_batch_size(1)?)
+        } else if node.is::<RepartitionExec>() {
+            with_limited_inputs(Arc::clone(node), &BatchLimit::DeclaredUnbounded)?
+        } else {
+            return Ok(bounded);
+        };
+    Ok(Transformed::yes(LimitedExec::wrap(
+        uncoalesced,
+        BatchLimit::Coalesced,
+    )))
 }
 
 /// Returns the scalar subqueries in the expressions of `node`.
@@ -128,10 +137,13 @@ fn subqueries(node: &Arc<dyn ExecutionPlan>) -> Result<Vec<Arc<dyn PhysicalExpr>
 }
 
 /// Returns `node` with `bound` applied to each of its inputs.
-fn with_input(node: Arc<dyn ExecutionPlan>, bound: &Bound) -> Result<Arc<dyn ExecutionPlan>> {
+fn with_limited_inputs(
+    node: Arc<dyn ExecutionPlan>,
+    bound: &BatchLimit,
+) -> Result<Arc<dyn ExecutionPlan>> {
     let inputs = node.children().into_iter();
     let inputs = inputs
-        .map(|input| Bounded::over(Arc::clone(input), bound.clone()))
+        .map(|input| LimitedExec::wrap(Arc::clone(input), bound.clone()))
         .collect();
     node.replace_children(
         inputs,
@@ -141,46 +153,46 @@ fn with_input(node: Arc<dyn ExecutionPlan>, bound: &Bound) -> Result<Arc<dyn Exe
 
 /// The treatment that a [`LimitedExec`] applies to the batches of its operator.
 #[derive(Clone)]
-enum Bound {
+enum BatchLimit {
     /// Makes a join produce smaller batches when rows are large. Holds the scalar subqueries of the join condition.
     Lanes(Vec<Arc<dyn PhysicalExpr>>),
     /// Coalesces small batches, up to a limit in bytes.
-    Gathered,
+    Coalesced,
     /// Declares the stream to be unbounded, which stops the parent operator from coalescing its batches.
-    Endless,
+    DeclaredUnbounded,
     /// Splits batches, because the parent operator repeats the possibly large values of these scalar subqueries for
     /// each row.
-    Beside(Vec<Arc<dyn PhysicalExpr>>),
+    SplitForSubqueries(Vec<Arc<dyn PhysicalExpr>>),
     /// Splits batches, because the parent operator repeats each row for every element of these lists.
-    Unnested(Vec<ListUnnest>),
+    SplitForUnnest(Vec<ListUnnest>),
     /// Accounts for the input and the results of a window operator.
     Windows,
     /// Accounts for the batches until the parent window operator no longer needs them.
-    Kept(Kept),
+    Buffered(BufferedRows),
     /// Passes batches through unchanged, but fails when the query is cancelled.
     Cancellable,
 }
 
 /// A wrapper that applies a [`BatchLimit`] to an operator. It has the operator's name, children and properties, so the
 /// plan can still be displayed, searched and re-executed.
-struct Bounded {
+struct LimitedExec {
     operator: Arc<dyn ExecutionPlan>,
-    bound: Bound,
+    bound: BatchLimit,
     properties: Arc<PlanProperties>,
-    lanes: Lanes,
+    lanes: JoinLanes,
     /// The metrics of a window operator's executions.
     metrics: Mutex<MetricsSet>,
 }
 
-impl Bounded {
-    fn over(operator: Arc<dyn ExecutionPlan>, bound: Bound) -> Arc<dyn ExecutionPlan> {
+impl LimitedExec {
+    fn wrap(operator: Arc<dyn ExecutionPlan>, bound: BatchLimit) -> Arc<dyn ExecutionPlan> {
         let properties = match bound {
-            Bound::Endless => {
-                let endless = Boundedness::Unbounded {
+            BatchLimit::DeclaredUnbounded => {
+                let unbounded = Boundedness::Unbounded {
                     requires_infinite_memory: false,
                 };
                 let properties = PlanProperties::clone(operator.properties());
-                Arc::new(properties.with_boundedness(endless))
+                Arc::new(properties.with_boundedness(unbounded))
             }
             _ => Arc::clone(operator.properties()),
         };
@@ -188,25 +200,25 @@ impl Bounded {
             operator,
             bound,
             properties,
-            lanes: Lanes::default(),
+            lanes: JoinLanes::default(),
             metrics: Mutex::default(),
         })
     }
 }
 
-impl fmt::Debug for Bounded {
+impl fmt::Debug for LimitedExec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.operator, f)
     }
 }
 
-impl DisplayAs for Bounded {
+impl DisplayAs for LimitedExec {
     fn fmt_as(&self, format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.operator.fmt_as(format, f)
     }
 }
 
-impl ExecutionPlan for Bounded {
+impl ExecutionPlan for LimitedExec {
     fn name(&self) -> &str {
         self.operator.name()
     }
@@ -240,7 +252,7 @@ impl ExecutionPlan for Bounded {
         options: ReplaceChildrenOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let operator = Arc::clone(&self.operator).replace_children(children, options)?;
-        Ok(Self::over(operator, self.bound.clone()))
+        Ok(Self::wrap(operator, self.bound.clone()))
     }
 
     fn with_new_children(
@@ -255,12 +267,12 @@ impl ExecutionPlan for Bounded {
 
     fn reset_state(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
         let operator = Arc::clone(&self.operator).reset_state()?;
-        Ok(Self::over(operator, self.bound.clone()))
+        Ok(Self::wrap(operator, self.bound.clone()))
     }
 
     fn with_new_state(&self, state: Arc<dyn Any + Send + Sync>) -> Option<Arc<dyn ExecutionPlan>> {
         let operator = self.operator.with_new_state(state)?;
-        Some(Self::over(operator, self.bound.clone()))
+        Some(Self::wrap(operator, self.bound.clone()))
     }
 
     fn execute(
@@ -268,36 +280,41 @@ impl ExecutionPlan for Bounded {
         partition: usize,
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
-        if let Bound::Cancellable = &self.bound {
+        if let BatchLimit::Cancellable = &self.bound {
             return cancellation_checkpoints::execute(&self.operator, partition, context);
         }
         let rows = context.session_config().batch_size();
-        if let Bound::Lanes(subqueries) = &self.bound {
+        if let BatchLimit::Lanes(subqueries) = &self.bound {
             let bytes = split::subquery_bytes(subqueries);
             let joined = self
                 .lanes
                 .execute(&self.operator, bytes, partition, context)?;
             // After a large row, the join produces small batches. Coalesce them so that parent operators do not slow
             // down.
-            return Ok(coalesce::gathered(joined, rows));
+            return Ok(coalesce::coalesce_batches(joined, rows));
         }
-        if let Bound::Windows = &self.bound {
+        if let BatchLimit::Windows = &self.bound {
             return window_operators::execute(&self.operator, partition, context, &self.metrics);
         }
         let batches = self.operator.execute(partition, context)?;
         Ok(match &self.bound {
-            Bound::Lanes(_) | Bound::Endless | Bound::Windows | Bound::Cancellable => batches,
-            Bound::Kept(kept) => kept.clone().read(batches),
-            Bound::Gathered => coalesce::gathered(batches, rows),
-            Bound::Beside(subqueries) => split::beside(split::subquery_bytes(subqueries), batches),
-            Bound::Unnested(lists) => split::for_unnesting(lists.clone(), batches),
+            BatchLimit::Lanes(_)
+            | BatchLimit::DeclaredUnbounded
+            | BatchLimit::Windows
+            | BatchLimit::Cancellable => batches,
+            BatchLimit::Buffered(kept) => kept.clone().track(batches),
+            BatchLimit::Coalesced => coalesce::coalesce_batches(batches, rows),
+            BatchLimit::SplitForSubqueries(subqueries) => {
+                split::for_added_bytes(split::subquery_bytes(subqueries), batches)
+            }
+            BatchLimit::SplitForUnnest(lists) => split::for_unnesting(lists.clone(), batches),
         })
     }
 
     fn metrics(&self) -> Option<MetricsSet> {
         match self.bound {
-            Bound::Lanes(_) => self.lanes.metrics(),
-            Bound::Windows => Some(self.metrics.lock().clone()),
+            BatchLimit::Lanes(_) => self.lanes.metrics(),
+            BatchLimit::Windows => Some(self.metrics.lock().clone()),
             _ => self.operator.metrics(),
         }
     }

@@ -32,8 +32,8 @@ pub struct CancellationHandle {
 /// Runs `work` with `token` as the current token. In nested calls, the outermost token applies.
 pub fn scope<T>(token: &CancellationToken, work: impl FnOnce() -> T) -> T {
     /// A guard that clears the current token, even after a panic, which the thread survives.
-    struct Leave;
-    impl Drop for Leave {
+    struct ScopeGuard;
+    impl Drop for ScopeGuard {
         fn drop(&mut self) {
             CURRENT.set(None);
         }
@@ -42,7 +42,7 @@ pub fn scope<T>(token: &CancellationToken, work: impl FnOnce() -> T) -> T {
         return work();
     }
     CURRENT.set(Some((token.clone(), Instant::now())));
-    let _leave = Leave;
+    let _leave = ScopeGuard;
     work()
 }
 

@@ -15,17 +15,17 @@ use datafusion::logical_expr::{
 };
 use std::sync::Arc;
 
-use super::regex_search_time::{STEPS_MAX, Search};
+use super::regex_search_time::{RegexSearch, STEPS_MAX};
 use super::{VALUES_BYTES_MAX, cancellation, memory};
 
 /// The number of computation steps that count as one byte of result.
 const STEPS_PER_BYTE: u64 = 16;
 
 /// Wraps `function` in its limit. Returns it unchanged if it needs no limit or already has one.
-pub(crate) fn bounded(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
+pub(crate) fn with_size_limit(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     match Growth::of(function.name()) {
-        Some(growth) if !function.inner().is::<Bounded>() => {
-            Arc::new(ScalarUDF::new_from_impl(Bounded {
+        Some(growth) if !function.inner().is::<SizeLimitedFunction>() => {
+            Arc::new(ScalarUDF::new_from_impl(SizeLimitedFunction {
                 inner: function,
                 growth,
             }))
@@ -226,11 +226,11 @@ fn series_bytes(args: &[Argument], row: usize) -> u64 {
 }
 
 /// Returns the number of steps that the regular expression search of one row may take.
-fn steps_of(search: &mut Search, args: &[Argument], row: usize) -> Result<u64> {
+fn steps_of(search: &mut RegexSearch, args: &[Argument], row: usize) -> Result<u64> {
     let text = |index: usize| args.get(index).and_then(|arg| arg.text(row));
     match (text(0), text(1)) {
         (Some(searched), Some(pattern)) => {
-            let flags = text(search.flags).unwrap_or_default();
+            let flags = text(search.flags_index).unwrap_or_default();
             search.steps(searched, pattern, flags)
         }
         _ => Ok(0),
@@ -239,13 +239,13 @@ fn steps_of(search: &mut Search, args: &[Argument], row: usize) -> Result<u64> {
 
 /// A wrapper that enforces the result size limit of a scalar function.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Bounded {
+struct SizeLimitedFunction {
     inner: Arc<ScalarUDF>,
     growth: Growth,
 }
 
-impl Bounded {
-    fn refused<T>(&self) -> Result<T> {
+impl SizeLimitedFunction {
+    fn too_large<T>(&self) -> Result<T> {
         exec_err!(
             "{}() returns more than {VALUES_BYTES_MAX} bytes",
             self.inner.name()
@@ -253,7 +253,11 @@ impl Bounded {
     }
 
     /// Splits the batch into parts that each stay within the limit, and returns the end row of each part.
-    fn parts(&self, args: &ScalarFunctionArgs, search: &mut Option<Search>) -> Result<Vec<usize>> {
+    fn parts(
+        &self,
+        args: &ScalarFunctionArgs,
+        search: &mut Option<RegexSearch>,
+    ) -> Result<Vec<usize>> {
         if self.growth == Growth::Copy {
             return Ok(vec![args.number_rows]);
         }
@@ -276,11 +280,11 @@ impl Bounded {
             };
             let more = self.growth.estimate(&known, row);
             if more > VALUES_BYTES_MAX as u64 {
-                return self.refused();
+                return self.too_large();
             }
             if bytes + more > VALUES_BYTES_MAX as u64 {
                 if self.growth == Growth::Work {
-                    return self.refused();
+                    return self.too_large();
                 }
                 ends.push(row);
                 (bytes, steps) = (0, 0);
@@ -297,7 +301,7 @@ impl Bounded {
     }
 }
 
-impl ScalarUDFImpl for Bounded {
+impl ScalarUDFImpl for SizeLimitedFunction {
     fn name(&self) -> &str {
         self.inner.name()
     }
@@ -324,10 +328,10 @@ impl ScalarUDFImpl for Bounded {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         cancellation::check()?;
-        let mut search = Search::begin(self.inner.name());
+        let mut search = RegexSearch::begin(self.inner.name());
         let (ends, rows) = (self.parts(&args, &mut search)?, args.number_rows);
         if ends.len() == 1 {
-            return memory::counted(self.inner.invoke_with_args(args)?, rows);
+            return memory::track_result(self.inner.invoke_with_args(args)?, rows);
         }
         let (mut parts, mut bytes, mut start) = (Vec::with_capacity(ends.len()), 0, 0);
         for end in ends {
@@ -347,7 +351,7 @@ impl ScalarUDFImpl for Bounded {
             let values = self.inner.invoke_with_args(part)?.to_array(end - start)?;
             bytes += values.get_array_memory_size();
             if bytes > 2 * VALUES_BYTES_MAX {
-                return self.refused();
+                return self.too_large();
             }
             parts.push(values);
             start = end;
@@ -357,7 +361,7 @@ impl ScalarUDFImpl for Bounded {
             }
         }
         let parts = parts.iter().map(AsRef::as_ref).collect::<Vec<_>>();
-        memory::counted(ColumnarValue::Array(concat(&parts)?), rows)
+        memory::track_result(ColumnarValue::Array(concat(&parts)?), rows)
     }
 }
 
@@ -366,7 +370,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn series_of_any_unit_are_counted() {
+    fn series_size_is_estimated_from_bounds_and_step() {
         let int = |n: i64| Argument::new(&ColumnarValue::Scalar(n.into()), 1).unwrap();
         assert_eq!(series_bytes(&[int(9)], 0), 80);
         assert_eq!(

@@ -30,7 +30,7 @@ struct Constants {
     memory: MemoryReservation,
     /// Whether a reservation has failed. The optimizer defers a failing constant expression to run time, but in this
     /// case planning must fail.
-    refused: bool,
+    exhausted: bool,
 }
 
 /// Returns an empty reservation in `pool` that does not belong to any DataFusion operator.
@@ -39,7 +39,7 @@ pub fn reservation(pool: &Arc<dyn MemoryPool>) -> MemoryReservation {
 }
 
 /// Makes the calling thread reserve memory in `pool` from now on.
-pub fn count_into(pool: &Arc<dyn MemoryPool>) {
+pub fn set_thread_pool(pool: &Arc<dyn MemoryPool>) {
     MEMORY.set(Some(reservation(pool)));
 }
 
@@ -51,13 +51,13 @@ pub fn with_constants<T>(
 ) -> (T, Result<MemoryReservation>) {
     CONSTANTS.set(Some(Constants {
         memory,
-        refused: false,
+        exhausted: false,
     }));
     let planned = plan();
     let constants = match CONSTANTS.take() {
         Some(Constants {
             memory,
-            refused: false,
+            exhausted: false,
         }) => Ok(memory),
         _ => Err(DataFusionError::ResourcesExhausted(
             "constants of the plan".to_owned(),
@@ -77,13 +77,13 @@ pub fn add_constant(bytes: usize) -> Option<Result<()>> {
     CONSTANTS.with_borrow_mut(|constants| {
         let constants = constants.as_mut()?;
         let counted = constants.memory.try_grow(bytes);
-        constants.refused |= counted.is_err();
+        constants.exhausted |= counted.is_err();
         Some(counted)
     })
 }
 
 /// Reserves memory for a function's result for `rows` rows, until the result is dropped.
-pub(crate) fn counted(value: ColumnarValue, rows: usize) -> Result<ColumnarValue> {
+pub(crate) fn track_result(value: ColumnarValue, rows: usize) -> Result<ColumnarValue> {
     let bytes = match &value {
         ColumnarValue::Array(array) => array.get_buffer_memory_size(),
         ColumnarValue::Scalar(value) => value.size(),
@@ -91,7 +91,7 @@ pub(crate) fn counted(value: ColumnarValue, rows: usize) -> Result<ColumnarValue
     if let Some(counted) = add_constant(bytes) {
         return counted.map(|()| value);
     }
-    let Some(memory) = nothing_reserved() else {
+    let Some(memory) = empty_reservation() else {
         return Ok(value);
     };
     let array = match value {
@@ -110,17 +110,17 @@ pub(crate) fn counted(value: ColumnarValue, rows: usize) -> Result<ColumnarValue
 }
 
 /// Returns an empty reservation in the query memory pool, or `None` if this thread does not run queries.
-pub(crate) fn nothing_reserved() -> Option<MemoryReservation> {
+pub(crate) fn empty_reservation() -> Option<MemoryReservation> {
     MEMORY.with_borrow(|memory| memory.as_ref().map(MemoryReservation::new_empty))
 }
 
 /// A buffer that releases its reservation when the last reference to it is dropped.
-struct Owned {
+struct TrackedBuffer {
     buffer: Buffer,
     _memory: Arc<MemoryReservation>,
 }
 
-impl AsRef<[u8]> for Owned {
+impl AsRef<[u8]> for TrackedBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.buffer
     }
@@ -129,7 +129,7 @@ impl AsRef<[u8]> for Owned {
 /// Attaches `memory` to every buffer of `data`, without copying the buffers.
 fn with_owner(data: &ArrayData, memory: &Arc<MemoryReservation>) -> Result<ArrayData> {
     let owned = |buffer: &Buffer| {
-        Buffer::from(Bytes::from_owner(Owned {
+        Buffer::from(Bytes::from_owner(TrackedBuffer {
             buffer: buffer.clone(),
             _memory: Arc::clone(memory),
         }))

@@ -18,7 +18,7 @@ const CELL_BYTES: usize = 8;
 
 /// Returns the batch size at which every node of the plan can repeat its constants within the limit. Returns `None` if
 /// `usual` is small enough.
-pub fn narrower_batch(plan: &Arc<dyn ExecutionPlan>, usual: usize) -> Result<Option<usize>> {
+pub fn reduced_batch_rows(plan: &Arc<dyn ExecutionPlan>, usual: usize) -> Result<Option<usize>> {
     let mut widest = 1;
     plan.apply(|node| {
         let (mut sum, mut largest) = (0, 0);

@@ -17,19 +17,19 @@ const TIME_MAX: Duration = Duration::from_secs(2);
 pub(super) const STEPS_MAX: u64 = 1 << 26;
 
 /// The deadline and the compiled pattern of one function call.
-pub(super) struct Search {
+pub(super) struct RegexSearch {
     function: &'static str,
     /// The index of the argument that holds the flags.
-    pub flags: usize,
-    until: Instant,
+    pub flags_index: usize,
+    deadline: Instant,
     /// The most recently compiled pattern, including its flags.
-    tried: Option<(String, Regex)>,
+    compiled: Option<(String, Regex)>,
 }
 
-impl Search {
+impl RegexSearch {
     /// Starts timing a call. Returns `None` for functions that search at most once.
     pub fn begin(function: &str) -> Option<Self> {
-        let (function, flags) = match function {
+        let (function, flags_index) = match function {
             "regexp_count" => ("regexp_count", 3),
             "regexp_instr" => ("regexp_instr", 4),
             "regexp_replace" => ("regexp_replace", 3),
@@ -37,14 +37,14 @@ impl Search {
         };
         Some(Self {
             function,
-            flags,
-            until: Instant::now() + TIME_MAX,
-            tried: None,
+            flags_index,
+            deadline: Instant::now() + TIME_MAX,
+            compiled: None,
         })
     }
 
     pub fn check_time(&self) -> Result<()> {
-        if Instant::now() > self.until {
+        if Instant::now() > self.deadline {
             return exec_err!("{}() took too long to search", self.function);
         }
         cancellation::check()
@@ -68,13 +68,13 @@ impl Search {
                     self.function
                 );
             }
-            self.try_out(text, pattern, flags)?;
+            self.trial_search(text, pattern, flags)?;
         }
         Ok(steps)
     }
 
     /// Runs the search and checks the deadline after each match.
-    fn try_out(&mut self, text: &str, pattern: &str, flags: &str) -> Result<()> {
+    fn trial_search(&mut self, text: &str, pattern: &str, flags: &str) -> Result<()> {
         let flags: String = flags.chars().filter(|flag| *flag != 'g').collect();
         let pattern = if flags.is_empty() {
             pattern.to_owned()
@@ -82,14 +82,14 @@ impl Search {
             format!("(?{flags}){pattern}")
         };
         if self
-            .tried
+            .compiled
             .as_ref()
             .is_none_or(|(known, _)| *known != pattern)
         {
             // An invalid pattern is ignored here, because the function itself reports it.
-            self.tried = Regex::new(&pattern).ok().map(|regex| (pattern, regex));
+            self.compiled = Regex::new(&pattern).ok().map(|regex| (pattern, regex));
         }
-        let Some((_, regex)) = &self.tried else {
+        let Some((_, regex)) = &self.compiled else {
             return Ok(());
         };
         for _ in regex.find_iter(text) {
@@ -104,15 +104,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_that_begins_anew_for_each_match_ends_in_time() {
+    fn a_search_that_rescans_for_each_match_times_out() {
         let text = "A".repeat(1 << 20);
-        let mut search = Search::begin("regexp_count").unwrap();
+        let mut search = RegexSearch::begin("regexp_count").unwrap();
         assert!(search.steps(&text, "b", "i").is_ok());
-        search.until = Instant::now();
+        search.deadline = Instant::now();
         let error = search.steps(&text, ".*[^A-Z]|[A-Z]", "").unwrap_err();
         assert!(error.to_string().contains("took too long to search"));
-        let mut replace = Search::begin("regexp_replace").unwrap();
-        replace.until = search.until;
+        let mut replace = RegexSearch::begin("regexp_replace").unwrap();
+        replace.deadline = search.deadline;
         assert!(replace.steps(&text, ".*[^A-Z]|[A-Z]", "i").is_ok());
         assert!(replace.steps(&text, ".*[^A-Z]|[A-Z]", "g").is_err());
     }

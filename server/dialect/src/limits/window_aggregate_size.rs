@@ -44,14 +44,14 @@ const SLOW: [&str; 6] = [
 const BYTES_COUNTED_MIN: usize = 64 << 10;
 
 /// Wraps a window aggregate if it is slow, or if its results or the values in its condition can be large.
-pub(crate) fn counted(mut call: Box<WindowFunction>) -> Transformed<Expr> {
+pub(crate) fn track_window_aggregate(mut call: Box<WindowFunction>) -> Transformed<Expr> {
     let aggregate = match &call.fun {
         WindowFunctionDefinition::AggregateUDF(aggregate)
-            if !aggregate.inner().is::<Counted>()
+            if !aggregate.inner().is::<TrackedAggregate>()
                 && (GROWING.contains(&aggregate.name())
                     || SLOW.contains(&aggregate.name())
                     || call.params.distinct
-                    || call.params.filter.as_deref().is_some_and(makes_values)) =>
+                    || call.params.filter.as_deref().is_some_and(computes_values)) =>
         {
             Arc::clone(aggregate)
         }
@@ -59,7 +59,7 @@ pub(crate) fn counted(mut call: Box<WindowFunction>) -> Transformed<Expr> {
     };
     let condition = call.params.filter.take();
     let frame = &call.params.window_frame;
-    let counted = Counted {
+    let counted = TrackedAggregate {
         signature: Signature::user_defined(aggregate.signature().volatility),
         inner: aggregate,
         is_filtered: condition.is_some(),
@@ -74,7 +74,7 @@ pub(crate) fn counted(mut call: Box<WindowFunction>) -> Transformed<Expr> {
 }
 
 /// Returns whether `condition` computes values, instead of only comparing columns with constants.
-fn makes_values(condition: &Expr) -> bool {
+fn computes_values(condition: &Expr) -> bool {
     let makes = condition.exists(|part| {
         Ok(matches!(
             part,
@@ -86,7 +86,7 @@ fn makes_values(condition: &Expr) -> bool {
 
 /// A wrapper around an aggregate function that reserves memory for its results and checks for cancellation.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Counted {
+struct TrackedAggregate {
     inner: Arc<AggregateUDF>,
     signature: Signature,
     /// Whether a FILTER condition follows the arguments of `inner`.
@@ -95,36 +95,36 @@ struct Counted {
     is_constant: bool,
 }
 
-impl Counted {
+impl TrackedAggregate {
     /// Returns the arguments of `inner`, without the condition.
-    fn own<'a, T>(&self, arguments: &'a [T]) -> &'a [T] {
+    fn inner_arguments<'a, T>(&self, arguments: &'a [T]) -> &'a [T] {
         match arguments.split_last() {
             Some((_condition, own)) if self.is_filtered => own,
             _ => arguments,
         }
     }
 
-    fn own_args<'a>(&self, args: AccumulatorArgs<'a>) -> AccumulatorArgs<'a> {
+    fn inner_accumulator_args<'a>(&self, args: AccumulatorArgs<'a>) -> AccumulatorArgs<'a> {
         AccumulatorArgs {
-            exprs: self.own(args.exprs),
-            expr_fields: self.own(args.expr_fields),
+            exprs: self.inner_arguments(args.exprs),
+            expr_fields: self.inner_arguments(args.expr_fields),
             ..args
         }
     }
 
-    fn counting(&self, inner: Box<dyn Accumulator>) -> Box<dyn Accumulator> {
-        Box::new(Counting {
+    fn tracked(&self, inner: Box<dyn Accumulator>) -> Box<dyn Accumulator> {
+        Box::new(TrackedAccumulator {
             inner,
             is_filtered: self.is_filtered,
             is_constant: self.is_constant,
             rows: 1,
-            memory: memory::nothing_reserved(),
+            memory: memory::empty_reservation(),
             uncounted: 0,
         })
     }
 }
 
-impl AggregateUDFImpl for Counted {
+impl AggregateUDFImpl for TrackedAggregate {
     fn name(&self) -> &str {
         self.inner.name()
     }
@@ -134,11 +134,11 @@ impl AggregateUDFImpl for Counted {
     }
 
     fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        self.inner.return_type(self.own(types))
+        self.inner.return_type(self.inner_arguments(types))
     }
 
     fn return_field(&self, fields: &[FieldRef]) -> Result<FieldRef> {
-        self.inner.return_field(self.own(fields))
+        self.inner.return_field(self.inner_arguments(fields))
     }
 
     fn is_nullable(&self) -> bool {
@@ -151,16 +151,18 @@ impl AggregateUDFImpl for Counted {
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        let inner = self.inner.accumulator(self.own_args(args))?;
-        Ok(self.counting(inner))
+        let inner = self.inner.accumulator(self.inner_accumulator_args(args))?;
+        Ok(self.tracked(inner))
     }
 
     fn create_sliding_accumulator(
         &self,
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn Accumulator>> {
-        let inner = self.inner.create_sliding_accumulator(self.own_args(args))?;
-        Ok(self.counting(inner))
+        let inner = self
+            .inner
+            .create_sliding_accumulator(self.inner_accumulator_args(args))?;
+        Ok(self.tracked(inner))
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
@@ -187,7 +189,7 @@ impl AggregateUDFImpl for Counted {
 
 /// The accumulator of a [`TrackedAggregate`].
 #[derive(Debug)]
-struct Counting {
+struct TrackedAccumulator {
     inner: Box<dyn Accumulator>,
     is_filtered: bool,
     is_constant: bool,
@@ -199,9 +201,9 @@ struct Counting {
     uncounted: usize,
 }
 
-impl Counting {
+impl TrackedAccumulator {
     /// Returns the arguments of the rows that satisfy the condition.
-    fn passing<'a>(&self, values: &'a [ArrayRef]) -> Result<Cow<'a, [ArrayRef]>> {
+    fn filtered_arguments<'a>(&self, values: &'a [ArrayRef]) -> Result<Cow<'a, [ArrayRef]>> {
         let Some((condition, arguments)) = values.split_last().filter(|_| self.is_filtered) else {
             return Ok(Cow::Borrowed(values));
         };
@@ -214,13 +216,13 @@ impl Counting {
     }
 }
 
-impl Accumulator for Counting {
+impl Accumulator for TrackedAccumulator {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         if self.is_constant {
             // With an unbounded frame, all rows of a window partition arrive in one call.
             self.rows = values.first().map_or(0, |argument| argument.len());
         }
-        let passing = self.passing(values)?;
+        let passing = self.filtered_arguments(values)?;
         self.inner.update_batch(&passing)
     }
 
@@ -251,7 +253,7 @@ impl Accumulator for Counting {
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        let passing = self.passing(values)?;
+        let passing = self.filtered_arguments(values)?;
         self.inner.retract_batch(&passing)
     }
 

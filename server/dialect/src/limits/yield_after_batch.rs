@@ -26,9 +26,9 @@ const GROWING: [&str; 8] = [
 
 /// The physical optimizer rule that wraps these operators in a `CooperativeExec`.
 #[derive(Debug)]
-pub struct Yielding;
+pub struct YieldAfterBatch;
 
-impl PhysicalOptimizerRule for Yielding {
+impl PhysicalOptimizerRule for YieldAfterBatch {
     fn name(&self) -> &'static str {
         "yielding"
     }

@@ -23,7 +23,7 @@ pub(super) fn canonical_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr>
         Expr::TryCast(cast) => Some(&cast.expr),
         _ => return Transformed::no(expr),
     };
-    let may_be_odd = match (
+    let may_be_non_canonical = match (
         input.map(|input| input.get_type(schema)),
         expr.get_type(schema),
     ) {
@@ -36,7 +36,7 @@ pub(super) fn canonical_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr>
         (Some(Ok(ArrowType::Float64)), Ok(result)) => result == ArrowType::Float32,
         _ => false,
     };
-    if may_be_odd {
+    if may_be_non_canonical {
         Transformed::yes(CANONICAL_FLOAT.call(vec![expr]))
     } else {
         Transformed::no(expr)

@@ -8,9 +8,9 @@ use kalam_store::arrow_types;
 
 /// The type planner that uses KalamDB's column types where one exists, and DataFusion's types otherwise.
 #[derive(Debug)]
-pub struct Types;
+pub struct CastTypePlanner;
 
-impl TypePlanner for Types {
+impl TypePlanner for CastTypePlanner {
     fn plan_type_field(&self, written: &ast::DataType) -> Result<Option<FieldRef>> {
         if let Ok(own) = kalam_sql::cast_type(written) {
             return Ok(Some(arrow_types::typed_field("", own, true).into()));

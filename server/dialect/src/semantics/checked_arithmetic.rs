@@ -25,11 +25,11 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 
 use super::canonical_floats::canonical_call;
-use super::interval_comparison::{is_interval, measured};
+use super::interval_comparison::{compare_intervals_by_length, is_interval};
 use super::numeric_casts::cast_as_call;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::limits::{VALUES_BYTES_MAX, bounded_call, memory};
-use crate::workarounds::strip_comparison_metadata::untyped;
+use crate::workarounds::strip_comparison_metadata::strip_operand_metadata;
 
 /// The analyzer rule that performs these replacements.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl AnalyzerRule for CheckedArithmetic {
 }
 
 fn checked_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-    let mut concerned = false;
+    let mut needs_rewrite = false;
     plan.apply_expressions(|expr| {
         expr.apply(|part| {
             if matches!(
@@ -56,17 +56,17 @@ fn checked_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
                     | Expr::TryCast(_)
                     | Expr::ScalarFunction(_)
                     | Expr::WindowFunction(_)
-            ) || matches!(part, Expr::BinaryExpr(b) if Checked::of(b.op).is_some())
+            ) || matches!(part, Expr::BinaryExpr(b) if CheckedOperator::of(b.op).is_some())
                 || matches!(part, Expr::Literal(value, types)
                     if types.is_some() || is_minus_zero(value) || is_interval(value))
             {
-                concerned = true;
+                needs_rewrite = true;
                 return Ok(TreeNodeRecursion::Stop);
             }
             Ok(TreeNodeRecursion::Continue)
         })
     })?;
-    if !concerned {
+    if !needs_rewrite {
         return Ok(Transformed::no(plan));
     }
     let schema = match &plan {
@@ -74,33 +74,33 @@ fn checked_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         _ => merge_schema(&plan.inputs()),
     };
     let rewritten = rewrite_expressions(plan, |expr| {
-        expr.transform_up(|part| checked(part, &schema))
+        expr.transform_up(|part| rewrite_expr(part, &schema))
     })?;
     rewritten.map_data(LogicalPlan::recompute_schema)
 }
 
 /// Applies the same rewrites to an expression that is not part of a plan.
 pub(super) fn checked_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
-    let checked = expr.transform_up(|part| checked(part, schema))?;
+    let checked = expr.transform_up(|part| rewrite_expr(part, schema))?;
     Ok(checked.data)
 }
 
 /// Rewrites one expression whose children have already been rewritten.
-fn checked(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+fn rewrite_expr(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match expr {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
             let kept = |left, right| {
                 let expr = Expr::BinaryExpr(BinaryExpr { left, op, right });
-                compared(expr, schema)
+                rewrite_comparison(expr, schema)
             };
-            let Some(operation) = Checked::of(op) else {
+            let Some(operation) = CheckedOperator::of(op) else {
                 return kept(left, right);
             };
             // The types of outer query columns are not in this schema, so such operations are left unchanged.
             let (Ok(a), Ok(b)) = (left.get_type(schema), right.get_type(schema)) else {
                 return kept(left, right);
             };
-            if a != b || !operation.takes_both(&a) {
+            if a != b || !operation.applies_to(&a) {
                 return kept(left, right);
             }
             Ok(Transformed::yes(
@@ -111,12 +111,14 @@ fn checked(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             Ok(data_type) if data_type.is_signed_integer() || is_float(&data_type) => {
                 let zero = Expr::Literal(ScalarValue::new_zero(&data_type)?, None);
                 Ok(Transformed::yes(
-                    Checked::Subtract.function().call(vec![zero, *inner]),
+                    CheckedOperator::Subtract
+                        .function()
+                        .call(vec![zero, *inner]),
                 ))
             }
             _ => Ok(Transformed::no(Expr::Negative(inner))),
         },
-        Expr::InList(_) | Expr::Between(_) => compared(expr, schema),
+        Expr::InList(_) | Expr::Between(_) => rewrite_comparison(expr, schema),
         Expr::Literal(value, types) if is_minus_zero(&value) => {
             let zero = ScalarValue::new_zero(&value.data_type())?;
             Ok(Transformed::yes(Expr::Literal(zero, types)))
@@ -136,8 +138,9 @@ fn checked(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
 }
 
 /// Rewrites a comparison so that it ignores metadata and compares intervals by length.
-fn compared(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
-    untyped(expr).transform_data(|expr| Ok(measured(expr, schema)))
+fn rewrite_comparison(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    strip_operand_metadata(expr)
+        .transform_data(|expr| Ok(compare_intervals_by_length(expr, schema)))
 }
 
 fn is_minus_zero(value: &ScalarValue) -> bool {
@@ -146,7 +149,7 @@ fn is_minus_zero(value: &ScalarValue) -> bool {
 
 /// An operator that has a checked implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Checked {
+enum CheckedOperator {
     Add,
     Subtract,
     Multiply,
@@ -155,7 +158,7 @@ enum Checked {
     Concat,
 }
 
-impl Checked {
+impl CheckedOperator {
     const fn of(operator: Operator) -> Option<Self> {
         Some(match operator {
             Operator::Plus => Self::Add,
@@ -169,7 +172,7 @@ impl Checked {
     }
 
     /// Returns whether the operator is replaced when both operands have this type.
-    fn takes_both(self, data_type: &ArrowType) -> bool {
+    fn applies_to(self, data_type: &ArrowType) -> bool {
         match self {
             Self::Concat => *data_type == ArrowType::Utf8,
             // DataFusion already rejects an integer division by zero.
@@ -183,12 +186,12 @@ impl Checked {
     fn function(self) -> &'static Arc<ScalarUDF> {
         static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 6]> = LazyLock::new(|| {
             [
-                Checked::Add,
-                Checked::Subtract,
-                Checked::Multiply,
-                Checked::Divide,
-                Checked::Remainder,
-                Checked::Concat,
+                CheckedOperator::Add,
+                CheckedOperator::Subtract,
+                CheckedOperator::Multiply,
+                CheckedOperator::Divide,
+                CheckedOperator::Remainder,
+                CheckedOperator::Concat,
             ]
             .map(|operation| {
                 let signature = Signature::any(2, Volatility::Immutable);
@@ -205,19 +208,19 @@ impl Checked {
 /// The scalar function that implements a [`CheckedOperator`].
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct CheckedFunction {
-    operation: Checked,
+    operation: CheckedOperator,
     signature: Signature,
 }
 
 impl ScalarUDFImpl for CheckedFunction {
     fn name(&self) -> &str {
         match self.operation {
-            Checked::Add => "checked_add",
-            Checked::Subtract => "checked_subtract",
-            Checked::Multiply => "checked_multiply",
-            Checked::Divide => "checked_divide",
-            Checked::Remainder => "checked_remainder",
-            Checked::Concat => "checked_concat",
+            CheckedOperator::Add => "checked_add",
+            CheckedOperator::Subtract => "checked_subtract",
+            CheckedOperator::Multiply => "checked_multiply",
+            CheckedOperator::Divide => "checked_divide",
+            CheckedOperator::Remainder => "checked_remainder",
+            CheckedOperator::Concat => "checked_concat",
         }
     }
 
@@ -240,12 +243,12 @@ impl ScalarUDFImpl for CheckedFunction {
             .all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let rows = if all_scalars { 1 } else { args.number_rows };
         let result = match self.operation {
-            Checked::Concat => concat(&args.args, rows)?,
-            Checked::Add => on_columns(&args.args, numeric::add)?,
-            Checked::Subtract => on_columns(&args.args, numeric::sub)?,
-            Checked::Multiply => on_columns(&args.args, numeric::mul)?,
-            Checked::Divide => on_columns(&args.args, numeric::div)?,
-            Checked::Remainder => on_columns(&args.args, numeric::rem)?,
+            CheckedOperator::Concat => concat(&args.args, rows)?,
+            CheckedOperator::Add => on_columns(&args.args, numeric::add)?,
+            CheckedOperator::Subtract => on_columns(&args.args, numeric::sub)?,
+            CheckedOperator::Multiply => on_columns(&args.args, numeric::mul)?,
+            CheckedOperator::Divide => on_columns(&args.args, numeric::div)?,
+            CheckedOperator::Remainder => on_columns(&args.args, numeric::rem)?,
         };
         let result = canonical(result);
         let result = if all_scalars {
@@ -254,7 +257,7 @@ impl ScalarUDFImpl for CheckedFunction {
             ColumnarValue::Array(result)
         };
         match self.operation {
-            Checked::Concat => memory::counted(result, args.number_rows),
+            CheckedOperator::Concat => memory::track_result(result, args.number_rows),
             _ => Ok(result),
         }
     }

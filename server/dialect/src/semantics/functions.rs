@@ -25,10 +25,10 @@ use json_operators::JsonOperators;
 use kernel::Kernel as _;
 
 /// DataFusion functions that are not offered, because they reveal details of the server or refer to files.
-const LEFT_OUT: [&str; 3] = ["version", "input_file_name", "file_row_index"];
+const EXCLUDED: [&str; 3] = ["version", "input_file_name", "file_row_index"];
 
 /// Returns the scalar functions that are the same for every statement, with their size limits applied.
-pub fn all() -> Vec<Arc<ScalarUDF>> {
+pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
     let own = [
         floats::Float8.function(),
         floats::ListArgument.function(),
@@ -38,19 +38,19 @@ pub fn all() -> Vec<Arc<ScalarUDF>> {
         to_char::ToChar.function().with_aliases(["date_format"]),
         vectors::VectorArgument.function(),
     ];
-    let mut theirs = SessionStateDefaults::default_scalar_functions();
-    theirs.retain(|function| {
-        !LEFT_OUT.contains(&function.name()) && own.iter().all(|own| own.name() != function.name())
+    let mut built_in = SessionStateDefaults::default_scalar_functions();
+    built_in.retain(|function| {
+        !EXCLUDED.contains(&function.name()) && own.iter().all(|own| own.name() != function.name())
     });
-    theirs
+    built_in
         .into_iter()
-        .map(function_result_size::bounded)
+        .map(function_result_size::with_size_limit)
         .chain(own.map(Arc::new))
         .collect()
 }
 
 /// Returns the aggregate functions.
-pub fn aggregates() -> Vec<Arc<AggregateUDF>> {
+pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
     SessionStateDefaults::default_aggregate_functions()
         .into_iter()
         .map(checked_sum::checked)
@@ -62,6 +62,6 @@ pub fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
     let mut planners = SessionStateDefaults::default_expr_planners();
     planners.push(Arc::new(JsonOperators));
     planners.push(Arc::new(vectors::CosineOperator));
-    planners.push(Arc::new(decimal_arithmetic::LongFractions));
+    planners.push(Arc::new(decimal_arithmetic::LargeScalePlanner));
     planners
 }

@@ -20,12 +20,12 @@ use datafusion::logical_expr::{
 };
 
 use super::functions::date_time::INTERVAL;
-use crate::common::plan_inspection::compares;
+use crate::common::plan_inspection::is_comparison;
 
 /// Rewrites a comparison of intervals into a comparison of their lengths. Returns any other expression unchanged.
-pub(super) fn measured(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
+pub(super) fn compare_intervals_by_length(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     let mut operands: Vec<&mut Expr> = match &mut expr {
-        Expr::BinaryExpr(BinaryExpr { left, op, right }) if compares(*op) => vec![left, right],
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if is_comparison(*op) => vec![left, right],
         Expr::Between(Between {
             expr, low, high, ..
         }) => vec![expr, low, high],
@@ -55,18 +55,18 @@ pub(super) const fn is_interval(value: &ScalarValue) -> bool {
 }
 
 static LENGTH: LazyLock<ScalarUDF> = LazyLock::new(|| {
-    ScalarUDF::new_from_impl(Length {
+    ScalarUDF::new_from_impl(IntervalLength {
         signature: Signature::any(1, Volatility::Immutable),
     })
 });
 
 /// The function that returns the length of an interval in nanoseconds.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Length {
+struct IntervalLength {
     signature: Signature,
 }
 
-impl ScalarUDFImpl for Length {
+impl ScalarUDFImpl for IntervalLength {
     fn name(&self) -> &str {
         "interval_length"
     }

@@ -9,9 +9,9 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable as _, Operator};
 use kalam_link_core::DataType;
 
-use super::functions::kernel::{Kernel, as_texts, own_error, texts_of};
-use super::numeric_casts::Failure;
-use super::uuid_json_casts::checked_text;
+use super::functions::kernel::{Kernel, as_strings, collect_strings, sql_error};
+use super::numeric_casts::OnCastFailure;
+use super::uuid_json_casts::validating_cast;
 use crate::common::wire_types::wire_type;
 
 /// Returns the call that replaces `binary`, if `binary` concatenates JSON. One operand must have the type JSON. The
@@ -30,7 +30,7 @@ pub(super) fn json_concat(binary: &mut BinaryExpr, schema: &DFSchema) -> Option<
     };
     concatenates.then(|| {
         let merged = JsonConcat.call(vec![take(&mut **left), take(&mut **right)]);
-        checked_text(merged, DataType::Json, Failure::Error)
+        validating_cast(merged, DataType::Json, OnCastFailure::Error)
     })
 }
 
@@ -66,11 +66,11 @@ impl Kernel for JsonConcat {
     }
 
     fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
-        let (left, right) = (as_texts(&columns[0])?, as_texts(&columns[1])?);
+        let (left, right) = (as_strings(&columns[0])?, as_strings(&columns[1])?);
         let merged = left
             .iter()
             .zip(&right)
-            .map(|(left, right)| Some(kalam_sql::json_concat(left?, right?).map_err(own_error)));
-        texts_of(merged, self.name())
+            .map(|(left, right)| Some(kalam_sql::json_concat(left?, right?).map_err(sql_error)));
+        collect_strings(merged, self.name())
     }
 }

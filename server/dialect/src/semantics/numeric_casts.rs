@@ -20,18 +20,18 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{Expr, ExprSchemable as _};
 use kalam_link_core::Decimal;
-use kalam_sql::decimals::{self, Digits};
+use kalam_sql::decimals::{self, PrecisionScale};
 
 use super::checked_arithmetic::is_float;
 use super::functions::decimal_arithmetic::{decimal_of, decimal_type, digits_of};
 use super::functions::floats::RoundToEven;
-use super::functions::kernel::{Kernel, converted, own_error};
+use super::functions::kernel::{Kernel, sql_error, strict_cast};
 
 /// Replaces a cast that may round with a function call. Returns any other expression unchanged.
 pub(super) fn cast_as_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     let (input, target, failure) = match &expr {
-        Expr::Cast(cast) => (&cast.expr, cast.field.data_type(), Failure::Error),
-        Expr::TryCast(cast) => (&cast.expr, cast.field.data_type(), Failure::Null),
+        Expr::Cast(cast) => (&cast.expr, cast.field.data_type(), OnCastFailure::Error),
+        Expr::TryCast(cast) => (&cast.expr, cast.field.data_type(), OnCastFailure::Null),
         _ => return Transformed::no(expr),
     };
     if !input.get_type(schema).is_ok_and(|own| rounds(&own, target)) {
@@ -56,7 +56,7 @@ fn rounds(from: &ArrowType, to: &ArrowType) -> bool {
 
 /// The outcome for a value that the target type cannot hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Failure {
+pub(super) enum OnCastFailure {
     /// An error, as for CAST.
     Error,
     /// NULL, as for TRY_CAST.
@@ -67,7 +67,7 @@ pub(super) enum Failure {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct RoundingCast {
     target: ArrowType,
-    failure: Failure,
+    failure: OnCastFailure,
 }
 
 impl Kernel for RoundingCast {
@@ -79,8 +79,8 @@ impl Kernel for RoundingCast {
         Ok(self.target.clone())
     }
 
-    fn makes_nulls(&self) -> bool {
-        self.failure == Failure::Null
+    fn may_return_null(&self) -> bool {
+        self.failure == OnCastFailure::Null
     }
 
     fn compute(&self, columns: &[ArrayRef], target: &ArrowType) -> Result<ArrayRef> {
@@ -91,34 +91,38 @@ impl Kernel for RoundingCast {
                 let doubles: Float64Array = numbers
                     .as_primitive::<Decimal128Type>()
                     .try_unary(nearest)
-                    .map_err(own_error)?;
+                    .map_err(sql_error)?;
                 Arc::new(doubles)
             }
             (ArrowType::Decimal128(..), _) if target.is_integer() => {
-                converted(numbers, &ArrowType::Decimal128(DECIMAL128_MAX_PRECISION, 0))?
+                strict_cast(numbers, &ArrowType::Decimal128(DECIMAL128_MAX_PRECISION, 0))?
             }
             _ if target.is_integer() => RoundToEven.compute(columns, &ArrowType::Float64)?,
-            (ArrowType::Float32, Some(digits)) => self.by_digits::<Float32Type>(numbers, digits)?,
-            (ArrowType::Float64, Some(digits)) => self.by_digits::<Float64Type>(numbers, digits)?,
+            (ArrowType::Float32, Some(digits)) => {
+                self.floats_to_decimals::<Float32Type>(numbers, digits)?
+            }
+            (ArrowType::Float64, Some(digits)) => {
+                self.floats_to_decimals::<Float64Type>(numbers, digits)?
+            }
             _ => Arc::clone(numbers),
         };
         match self.failure {
-            Failure::Error => converted(&rounded, target),
-            Failure::Null => Ok(cast(&rounded, target)?),
+            OnCastFailure::Error => strict_cast(&rounded, target),
+            OnCastFailure::Null => Ok(cast(&rounded, target)?),
         }
     }
 }
 
 impl RoundingCast {
-    fn by_digits<T>(&self, floats: &ArrayRef, digits: Digits) -> Result<ArrayRef>
+    fn floats_to_decimals<T>(&self, floats: &ArrayRef, digits: PrecisionScale) -> Result<ArrayRef>
     where
         T: ArrowPrimitiveType<Native: LowerExp + Display>,
     {
         let floats = floats.as_primitive::<T>();
         let nearest = |float| decimals::from_float(float, digits).map(Decimal::unscaled);
         let numbers: Decimal128Array = match self.failure {
-            Failure::Error => floats.try_unary(nearest).map_err(own_error)?,
-            Failure::Null => floats.unary_opt(|float| nearest(float).ok()),
+            OnCastFailure::Error => floats.try_unary(nearest).map_err(sql_error)?,
+            OnCastFailure::Null => floats.unary_opt(|float| nearest(float).ok()),
         };
         Ok(Arc::new(numbers.with_data_type(decimal_type(digits))))
     }

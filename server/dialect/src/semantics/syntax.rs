@@ -29,9 +29,9 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_store::arrow_types::SEQ_COLUMN;
 
-use crate::common::identifiers::folded;
+use crate::common::identifiers::folded_name;
 use crate::error::Error;
-use cte_scopes::Scopes;
+use cte_scopes::CteScopes;
 use from_clause::{FromReader, joins_by_name};
 use generated_names::name_subqueries;
 
@@ -40,12 +40,12 @@ use generated_names::name_subqueries;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeqColumn {
     Hidden,
-    Offered,
+    Exposed,
 }
 
 /// The information about tables and views that the syntax rewrites need.
-pub trait Relations {
-    /// The error of a failed lookup, which [`prepare`] passes on to its caller.
+pub trait RelationLookup {
+    /// The error of a failed lookup, which [`rewrite_names`] passes on to its caller.
     type Error: From<Error>;
 
     /// Returns whether `name` refers to a table that has a `_seq` column.
@@ -56,22 +56,22 @@ pub trait Relations {
 }
 
 /// Applies the name rewrites to `query`, and returns whether its tables must expose `_seq`.
-pub fn prepare<R: Relations>(
+pub fn rewrite_names<R: RelationLookup>(
     mut query: Query,
     relations: &R,
 ) -> Result<(Query, SeqColumn), R::Error> {
     name_subqueries(&mut query);
-    generated_names::tell_columns_apart(&mut query);
+    generated_names::disambiguate_columns(&mut query);
     generated_names::name_columns(&mut query.body);
     let seq = if mentions_seq(&query) {
-        SeqColumn::Offered
+        SeqColumn::Exposed
     } else {
         SeqColumn::Hidden
     };
-    let mut selects = Selects {
+    let mut selects = SelectRewriter {
         relations,
-        scopes: Scopes::default(),
-        offers_seq: seq == SeqColumn::Offered,
+        scopes: CteScopes::default(),
+        exposes_seq: seq == SeqColumn::Exposed,
     };
     match VisitMut::visit(&mut query, &mut selects) {
         ControlFlow::Continue(()) => Ok((query, seq)),
@@ -80,13 +80,13 @@ pub fn prepare<R: Relations>(
 }
 
 /// The visitor that rewrites each SELECT, innermost first.
-struct Selects<'a, R> {
+struct SelectRewriter<'a, R> {
     relations: &'a R,
-    scopes: Scopes,
-    offers_seq: bool,
+    scopes: CteScopes,
+    exposes_seq: bool,
 }
 
-impl<R: Relations> VisitorMut for Selects<'_, R> {
+impl<R: RelationLookup> VisitorMut for SelectRewriter<'_, R> {
     type Break = R::Error;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<R::Error> {
@@ -104,7 +104,7 @@ impl<R: Relations> VisitorMut for Selects<'_, R> {
     }
 }
 
-impl<R: Relations> Selects<'_, R> {
+impl<R: RelationLookup> SelectRewriter<'_, R> {
     fn rewrite_all(
         &self,
         body: &mut SetExpr,
@@ -122,13 +122,13 @@ impl<R: Relations> Selects<'_, R> {
 
     fn rewrite(&self, select: &mut Select, order_by: Option<&mut OrderBy>) -> Result<(), R::Error> {
         let by_name = select.from.iter_mut().any(joins_by_name);
-        if !by_name && !self.offers_seq {
+        if !by_name && !self.exposes_seq {
             return Ok(());
         }
         let mut from = FromReader {
             relations: self.relations,
             scopes: &self.scopes,
-            offers_seq: self.offers_seq,
+            exposes_seq: self.exposes_seq,
             by_name,
             has_outer: false,
         };
@@ -140,7 +140,9 @@ impl<R: Relations> Selects<'_, R> {
         if by_name {
             using_columns::resolve_select(select, order_by, &parts)?;
         }
-        Ok(wildcard_expansion::write_out(select, &parts, has_outer)?)
+        Ok(wildcard_expansion::expand_wildcards(
+            select, &parts, has_outer,
+        )?)
     }
 }
 
@@ -165,11 +167,11 @@ fn mentions_seq(query: &Query) -> bool {
 }
 
 fn is_seq(ident: &Ident) -> bool {
-    folded(ident) == SEQ_COLUMN
+    folded_name(ident) == SEQ_COLUMN
 }
 
 /// Returns the number of parameters of a query, which is the highest `$n` in it.
-pub fn parameters(query: &Query) -> Result<usize, Error> {
+pub fn parameter_count(query: &Query) -> Result<usize, Error> {
     struct Parameters(Result<usize, Error>);
     impl Visitor for Parameters {
         type Break = ();

@@ -19,7 +19,7 @@ use super::checked_arithmetic::checked_expr;
 use super::functions::date_time::{INTERVAL, time_type};
 use super::functions::generate_series::SeriesValues;
 use super::functions::kernel::Kernel as _;
-use super::type_resolution::settle_constant;
+use super::type_resolution::resolve_constant;
 
 /// The name of the only column of a series.
 const VALUE: &str = "value";
@@ -80,7 +80,7 @@ fn constants(args: Vec<Expr>, state: &SessionState) -> Result<Vec<Expr>> {
     let simplifier = ExprSimplifier::new(context.build());
     let schema = DFSchema::empty();
     let constant = |arg| {
-        let arg = simplifier.coerce(settle_constant(arg)?, &schema)?;
+        let arg = simplifier.coerce(resolve_constant(arg)?, &schema)?;
         simplifier.simplify(checked_expr(arg, &schema)?)
     };
     args.into_iter().map(constant).collect()

@@ -24,13 +24,13 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Distinct, Expr, Join, LogicalPlan};
 
 use crate::common::preserve_column_names::rewrite_expressions;
-use common_types::{Meeting, meet};
-use expressions::{Scope, is_condition};
+use common_types::{CoercionContext, unify};
+use expressions::{ExprScope, is_condition};
 use operand::{Operand, Origin};
 
 /// The consumer of a query's rows, which determines the type of computed decimals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Receiver {
+pub enum ResultConsumer {
     /// A client. Decimals that are computed only from literals and integers are returned as DOUBLE, which is a number
     /// in JSON.
     Client,
@@ -39,21 +39,21 @@ pub enum Receiver {
 }
 
 /// Resolves the types of all expressions in `plan`.
-pub fn settle_types(plan: LogicalPlan, receiver: Receiver) -> Result<LogicalPlan> {
-    let settled = Walk::default().node(plan)?;
-    Ok(match receiver {
-        Receiver::Client => union_and_values::literals_as_doubles(settled)?.plan,
-        Receiver::Statement => settled.plan,
+pub fn resolve_types(plan: LogicalPlan, consumer: ResultConsumer) -> Result<LogicalPlan> {
+    let resolved = TypeResolver::default().node(plan)?;
+    Ok(match consumer {
+        ResultConsumer::Client => union_and_values::literals_as_doubles(resolved)?.plan,
+        ResultConsumer::Statement => resolved.plan,
     })
 }
 
 /// Resolves the types of an expression that is not part of a plan.
-pub(super) fn settle_constant(expr: Expr) -> Result<Expr> {
-    Ok(Scope::new(DFSchema::empty(), &[]).settle(expr)?.0)
+pub(super) fn resolve_constant(expr: Expr) -> Result<Expr> {
+    Ok(ExprScope::new(DFSchema::empty(), &[]).resolve(expr)?.0)
 }
 
 /// A plan whose types are resolved.
-struct Settled {
+struct ResolvedPlan {
     plan: LogicalPlan,
     /// The origin of each output column.
     origins: Vec<Origin>,
@@ -67,30 +67,30 @@ struct Input {
 
 /// The state of the traversal of a plan.
 #[derive(Default)]
-struct Walk {
+struct TypeResolver {
     /// The inputs that a column can refer to: those of the enclosing queries first, and those of the current node last.
     inputs: Vec<Input>,
 }
 
-impl Walk {
-    fn node(&mut self, plan: LogicalPlan) -> Result<Settled> {
+impl TypeResolver {
+    fn node(&mut self, plan: LogicalPlan) -> Result<ResolvedPlan> {
         match plan {
             LogicalPlan::Union(union) => self.union(union),
             LogicalPlan::Values(values) => self.values(values),
             LogicalPlan::RecursiveQuery(query) => self.recursion(query),
             other => {
                 let outer = self.inputs.len();
-                let settled = self.plain_node(other, outer);
+                let resolved = self.plain_node(other, outer);
                 self.inputs.truncate(outer);
-                settled
+                resolved
             }
         }
     }
 
     /// Resolves a node that needs no special handling. The first `outer` inputs belong to the enclosing nodes.
-    fn plain_node(&mut self, plan: LogicalPlan, outer: usize) -> Result<Settled> {
+    fn plain_node(&mut self, plan: LogicalPlan, outer: usize) -> Result<ResolvedPlan> {
         let plan = plan.map_children(|child| {
-            let Settled { plan, origins } = self.node(child)?;
+            let ResolvedPlan { plan, origins } = self.node(child)?;
             self.inputs.push(Input {
                 schema: Arc::clone(plan.schema()),
                 origins,
@@ -101,7 +101,7 @@ impl Walk {
         let mut computed = HashMap::new();
         let mut plan = rewrite_expressions(plan, |expr| {
             let name = (!is_condition(&expr)).then(|| expr.qualified_name());
-            let (expr, typed) = scope.settle(expr)?;
+            let (expr, typed) = scope.resolve(expr)?;
             computed.extend(name.map(|(table, name)| (Column::new(table, name), typed.origin)));
             Ok(Transformed::yes(expr))
         })?
@@ -110,21 +110,21 @@ impl Walk {
             LogicalPlan::Join(join) => self.join_keys(join, outer)?,
             LogicalPlan::Subquery(subquery) => {
                 subquery.outer_ref_columns.iter_mut().for_each(|column| {
-                    Scope::new(DFSchema::empty(), &self.inputs[..outer]).update_outer(column);
+                    ExprScope::new(DFSchema::empty(), &self.inputs[..outer]).update_outer(column);
                 })
             }
             _ => {}
         }
         let plan = plan.recompute_schema()?;
         let origins = origins_of(&plan, &self.inputs[outer..], &computed);
-        Ok(Settled { plan, origins })
+        Ok(ResolvedPlan { plan, origins })
     }
 
     /// Resolves the subqueries of a node, and returns the node with the scope of its expressions.
-    fn scope_of(&mut self, plan: LogicalPlan) -> Result<(LogicalPlan, Scope<'_>)> {
+    fn scope_of(&mut self, plan: LogicalPlan) -> Result<(LogicalPlan, ExprScope<'_>)> {
         let mut subqueries = Vec::new();
         let plan = plan.map_subqueries(|subquery| {
-            let Settled { plan, origins } = self.node(subquery)?;
+            let ResolvedPlan { plan, origins } = self.node(subquery)?;
             if let (LogicalPlan::Subquery(subquery), Some(origin)) = (&plan, origins.first()) {
                 subqueries.push((Arc::clone(&subquery.subquery), *origin));
             }
@@ -133,7 +133,7 @@ impl Walk {
         let schema = merge_schema(&plan.data.inputs());
         Ok((
             plan.data,
-            Scope {
+            ExprScope {
                 schema,
                 inputs: &self.inputs,
                 subqueries,
@@ -145,7 +145,7 @@ impl Walk {
     /// sides.
     fn join_keys(&self, join: &mut Join, outer: usize) -> Result<()> {
         let scopes = [outer, outer + 1].map(|at| {
-            Scope::new(
+            ExprScope::new(
                 DFSchema::clone(&self.inputs[at].schema),
                 &self.inputs[..=at],
             )
@@ -155,9 +155,9 @@ impl Walk {
                 scopes[0].describe(left, &[]),
                 scopes[1].describe(right, &[]),
             ];
-            meet(
+            unify(
                 &mut Operand::all([left, right], &mut types),
-                Meeting::Comparison,
+                CoercionContext::Comparison,
             )?;
         }
         Ok(())

@@ -16,23 +16,23 @@ use kalam_link_core::DataType;
 use kalam_link_core::Value;
 use kalam_link_core::cell::{UuidText, parse_uuid, value_from_cell};
 
-use super::functions::kernel::{Kernel as _, own_error};
+use super::functions::kernel::{Kernel as _, sql_error};
 use super::functions::vectors::VectorArgument;
-use super::numeric_casts::Failure;
-use super::uuid_json_casts::checked_text;
-use crate::common::plan_inspection::compares;
+use super::numeric_casts::OnCastFailure;
+use super::uuid_json_casts::validating_cast;
+use crate::common::plan_inspection::is_comparison;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::common::scalar_values::embedding_scalar;
 use crate::common::wire_types::wire_type;
 
 /// Functions that return one of their arguments.
-pub const CHOOSE: [&str; 5] = ["coalesce", "nullif", "nvl", "greatest", "least"];
+pub const CHOICE_FUNCTIONS: [&str; 5] = ["coalesce", "nullif", "nvl", "greatest", "least"];
 
 /// The maximum number of characters of a malformed string that an error quotes.
 const SHOWN_CHARS_MAX: usize = 60;
 
 /// Rewrites the literals of a plan whose types are not resolved yet.
-pub fn own_literals(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub fn normalize_literals(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan.transform_up_with_subqueries(rewrite_node)?.data)
 }
 
@@ -53,9 +53,10 @@ fn rewrite_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 
 fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match expr {
-        Expr::BinaryExpr(BinaryExpr { left, op, right }) if compares(op) => {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if is_comparison(op) => {
             let (mut left, mut right) = (left, right);
-            let changed = fit(&mut left, &right, schema)? | fit(&mut right, &left, schema)?;
+            let changed = normalize_literal(&mut left, &right, schema)?
+                | normalize_literal(&mut right, &left, schema)?;
             let expr = Expr::BinaryExpr(BinaryExpr { left, op, right });
             Ok(Transformed::new_transformed(expr, changed))
         }
@@ -66,7 +67,7 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
         }) => {
             let mut changed = false;
             for item in &mut list {
-                changed |= fit(item, &expr, schema)?;
+                changed |= normalize_literal(item, &expr, schema)?;
             }
             if list.iter().any(|item| !matches!(item, Expr::Literal(..))) {
                 return Ok(Transformed::yes(one_of(&expr, list, negated)));
@@ -86,7 +87,8 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             mut low,
             mut high,
         }) => {
-            let changed = fit(&mut low, &expr, schema)? | fit(&mut high, &expr, schema)?;
+            let changed = normalize_literal(&mut low, &expr, schema)?
+                | normalize_literal(&mut high, &expr, schema)?;
             Ok(Transformed::new_transformed(
                 Expr::Between(Between {
                     expr,
@@ -97,9 +99,9 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
                 changed,
             ))
         }
-        Expr::ScalarFunction(mut call) if CHOOSE.contains(&call.name()) => {
+        Expr::ScalarFunction(mut call) if CHOICE_FUNCTIONS.contains(&call.name()) => {
             let mut operands: Vec<&mut Expr> = call.args.iter_mut().collect();
-            let changed = fit_among(&mut operands, schema)?;
+            let changed = normalize_alternatives(&mut operands, schema)?;
             Ok(Transformed::new_transformed(
                 Expr::ScalarFunction(call),
                 changed,
@@ -109,11 +111,11 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             let results = case.when_then_expr.iter_mut().map(|(_, then)| &mut **then);
             let mut operands: Vec<&mut Expr> =
                 results.chain(case.else_expr.as_deref_mut()).collect();
-            let changed = fit_among(&mut operands, schema)?;
+            let changed = normalize_alternatives(&mut operands, schema)?;
             Ok(Transformed::new_transformed(Expr::Case(case), changed))
         }
-        Expr::Cast(Cast { expr, field }) if takes_any_text(&expr, &field, schema) => {
-            let text = checked_text(*expr, wire_type(&field), Failure::Error);
+        Expr::Cast(Cast { expr, field }) if needs_validation(&expr, &field, schema) => {
+            let text = validating_cast(*expr, wire_type(&field), OnCastFailure::Error);
             Ok(Transformed::yes(text))
         }
         Expr::Cast(Cast { expr, field })
@@ -123,8 +125,8 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             let expr = Box::new(VectorArgument.call(vec![*expr]));
             Ok(Transformed::yes(Expr::Cast(Cast { expr, field })))
         }
-        Expr::TryCast(TryCast { expr, field }) if takes_any_text(&expr, &field, schema) => {
-            let text = checked_text(*expr, wire_type(&field), Failure::Null);
+        Expr::TryCast(TryCast { expr, field }) if needs_validation(&expr, &field, schema) => {
+            let text = validating_cast(*expr, wire_type(&field), OnCastFailure::Null);
             Ok(Transformed::yes(text))
         }
         other => Ok(Transformed::no(other)),
@@ -132,23 +134,23 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
 }
 
 /// Returns whether a cast to the type of `target` must be replaced by a validating function.
-fn takes_any_text(expr: &Expr, target: &ArrowField, schema: &DFSchema) -> bool {
+fn needs_validation(expr: &Expr, target: &ArrowField, schema: &DFSchema) -> bool {
     let target = wire_type(target);
-    matches!(target, DataType::Uuid | DataType::Json) && own_type(expr, schema) != Some(target)
+    matches!(target, DataType::Uuid | DataType::Json) && column_type(expr, schema) != Some(target)
 }
 
 /// Returns the same error that evaluation without the planner returns for a malformed value.
 pub(super) fn invalid(text: &str, data_type: DataType) -> DataFusionError {
     let shown = text.chars().take(SHOWN_CHARS_MAX).collect();
-    own_error(kalam_sql::Error::InvalidValue { shown, data_type })
+    sql_error(kalam_sql::Error::InvalidValue { shown, data_type })
 }
 
 /// Normalizes the literals among alternatives, such as the arguments of `coalesce`, to the type of the other
 /// alternatives.
-fn fit_among(operands: &mut [&mut Expr], schema: &DFSchema) -> Result<bool> {
+fn normalize_alternatives(operands: &mut [&mut Expr], schema: &DFSchema) -> Result<bool> {
     let typed = operands
         .iter()
-        .find(|operand| own_type(operand, schema).is_some_and(has_own_form))
+        .find(|operand| column_type(operand, schema).is_some_and(needs_normalization))
         .map(|operand| (**operand).clone());
     let Some(typed) = typed else {
         return Ok(false);
@@ -156,14 +158,14 @@ fn fit_among(operands: &mut [&mut Expr], schema: &DFSchema) -> Result<bool> {
     let mut changed = false;
     for operand in operands {
         if matches!(operand, Expr::Literal(ScalarValue::Utf8(Some(_)), _)) {
-            changed |= fit(operand, &typed, schema)?;
+            changed |= normalize_literal(operand, &typed, schema)?;
         }
     }
     Ok(changed)
 }
 
 /// Returns whether a string must be normalized to represent a value of this type.
-fn has_own_form(data_type: DataType) -> bool {
+fn needs_normalization(data_type: DataType) -> bool {
     matches!(data_type, DataType::Uuid | DataType::Embedding(_))
 }
 
@@ -178,11 +180,11 @@ fn one_of(expr: &Expr, list: Vec<Expr>, negated: bool) -> Expr {
 }
 
 /// Normalizes the literal `expr` to the type of `beside`, and returns whether it did.
-fn fit(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> Result<bool> {
+fn normalize_literal(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> Result<bool> {
     let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = expr else {
         return Ok(false);
     };
-    let fitting = match own_type(beside, schema) {
+    let fitting = match column_type(beside, schema) {
         Some(DataType::Uuid) => match parse_uuid(text) {
             Some(bytes) => ScalarValue::Utf8(Some(UuidText(&bytes).to_string())),
             None => return Err(invalid(text, DataType::Uuid)),
@@ -201,15 +203,17 @@ fn fit(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> Result<bool> {
 
 /// Returns the KalamDB type of `expr` if it returns the values of a column, possibly through an alias or as one of
 /// several alternatives.
-fn own_type(expr: &Expr, schema: &DFSchema) -> Option<DataType> {
+fn column_type(expr: &Expr, schema: &DFSchema) -> Option<DataType> {
     // These expressions have the type of their operands, but their fields lack the metadata.
     let among = |operands: &mut dyn Iterator<Item = &Expr>| {
         operands
-            .filter_map(|operand| own_type(operand, schema))
-            .find(|data_type| has_own_form(*data_type))
+            .filter_map(|operand| column_type(operand, schema))
+            .find(|data_type| needs_normalization(*data_type))
     };
     match expr {
-        Expr::ScalarFunction(call) if CHOOSE.contains(&call.name()) => among(&mut call.args.iter()),
+        Expr::ScalarFunction(call) if CHOICE_FUNCTIONS.contains(&call.name()) => {
+            among(&mut call.args.iter())
+        }
         Expr::Case(case) => {
             let results = case.when_then_expr.iter().map(|(_, then)| &**then);
             among(&mut results.chain(case.else_expr.as_deref()))

@@ -15,13 +15,13 @@ use kalam_link_core::DataType;
 use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_store::arrow_types::typed_field;
 
-use super::functions::kernel::own_error;
-use super::numeric_casts::Failure;
+use super::functions::kernel::sql_error;
+use super::numeric_casts::OnCastFailure;
 use super::uuid_embedding_literals::invalid;
 
 /// Returns `expr` validated as a value of type `target`. UUIDs are normalized to their stored form, and JSON is left
 /// unchanged.
-pub(super) fn checked_text(expr: Expr, target: DataType, failure: Failure) -> Expr {
+pub(super) fn validating_cast(expr: Expr, target: DataType, failure: OnCastFailure) -> Expr {
     // A valid literal stays a literal, so that a comparison can recognize it as a constant.
     if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = &expr
         && target == DataType::Uuid
@@ -42,27 +42,27 @@ pub(super) fn checked_text(expr: Expr, target: DataType, failure: Failure) -> Ex
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct TextCast {
     target: DataType,
-    failure: Failure,
+    failure: OnCastFailure,
     signature: Signature,
 }
 
 impl TextCast {
-    fn converted(&self, texts: &ArrayRef) -> Result<ArrayRef> {
+    fn converted(&self, values: &ArrayRef) -> Result<ArrayRef> {
         // The optimizer probes predicates with all-NULL columns of type `Null`, so the argument must be cast.
-        let texts = cast(texts, &ArrowType::Utf8)?;
-        let strings = texts.as_string::<i32>();
+        let values = cast(values, &ArrowType::Utf8)?;
+        let strings = values.as_string::<i32>();
         if self.target == DataType::Uuid {
             let uuids = strings.iter().map(|text| self.one(text, uuid));
             return Ok(Arc::new(uuids.collect::<Result<StringArray>>()?));
         }
-        if self.failure == Failure::Null {
+        if self.failure == OnCastFailure::Null {
             let valid = strings.iter().map(|text| self.one(text, json));
             return Ok(Arc::new(valid.collect::<Result<StringArray>>()?));
         }
         for text in strings.iter().flatten() {
             json(text)?;
         }
-        Ok(texts)
+        Ok(values)
     }
 
     fn one<'a, T>(
@@ -71,7 +71,7 @@ impl TextCast {
         read: impl Fn(&'a str) -> Result<T>,
     ) -> Result<Option<T>> {
         match text.map(read).transpose() {
-            Err(_) if self.failure == Failure::Null => Ok(None),
+            Err(_) if self.failure == OnCastFailure::Null => Ok(None),
             result => result,
         }
     }
@@ -83,17 +83,17 @@ fn uuid(text: &str) -> Result<String> {
 }
 
 fn json(text: &str) -> Result<&str> {
-    kalam_sql::check_json(text).map_err(own_error)?;
+    kalam_sql::check_json(text).map_err(sql_error)?;
     Ok(text)
 }
 
 impl ScalarUDFImpl for TextCast {
     fn name(&self) -> &str {
         match (self.target, self.failure) {
-            (DataType::Uuid, Failure::Error) => "to_uuid",
-            (DataType::Uuid, Failure::Null) => "try_to_uuid",
-            (_, Failure::Error) => "to_json",
-            (_, Failure::Null) => "try_to_json",
+            (DataType::Uuid, OnCastFailure::Error) => "to_uuid",
+            (DataType::Uuid, OnCastFailure::Null) => "try_to_uuid",
+            (_, OnCastFailure::Error) => "to_json",
+            (_, OnCastFailure::Null) => "try_to_json",
         }
     }
 
@@ -106,14 +106,14 @@ impl ScalarUDFImpl for TextCast {
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        let nullable = self.failure == Failure::Null
+        let nullable = self.failure == OnCastFailure::Null
             || args.arg_fields.iter().any(|field| field.is_nullable());
         Ok(typed_field(self.name(), self.target, nullable).into())
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         match &args.args[0] {
-            ColumnarValue::Array(texts) => Ok(ColumnarValue::Array(self.converted(texts)?)),
+            ColumnarValue::Array(values) => Ok(ColumnarValue::Array(self.converted(values)?)),
             ColumnarValue::Scalar(text) => {
                 let text = self.converted(&text.to_array()?)?;
                 Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(

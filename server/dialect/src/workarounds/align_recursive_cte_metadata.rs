@@ -18,12 +18,12 @@ use datafusion::logical_expr::logical_plan::RecursiveQuery;
 use datafusion::logical_expr::{Expr, LogicalPlan, Projection};
 
 /// The metadata of each column.
-type Described = Vec<HashMap<String, String>>;
+type ColumnMetadata = Vec<HashMap<String, String>>;
 
 /// Aligns the metadata of every recursive CTE in `plan`.
-pub fn agreeing_recursion(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub fn align_recursive_cte_metadata(plan: LogicalPlan) -> Result<LogicalPlan> {
     let changed = plan.transform_up_with_subqueries(|node| match node {
-        LogicalPlan::RecursiveQuery(query) => agreeing(query),
+        LogicalPlan::RecursiveQuery(query) => align(query),
         node => Ok(Transformed::no(node)),
     })?;
     if !changed.transformed {
@@ -35,9 +35,9 @@ pub fn agreeing_recursion(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan.data)
 }
 
-fn agreeing(query: RecursiveQuery) -> Result<Transformed<LogicalPlan>> {
+fn align(query: RecursiveQuery) -> Result<Transformed<LogicalPlan>> {
     let (first, next) = (query.static_term.schema(), query.recursive_term.schema());
-    let all: Described = first
+    let all: ColumnMetadata = first
         .fields()
         .iter()
         .zip(next.fields())
@@ -52,20 +52,20 @@ fn agreeing(query: RecursiveQuery) -> Result<Transformed<LogicalPlan>> {
     }
     let query = RecursiveQuery::try_new(
         query.name,
-        described(query.static_term, &all)?,
-        described(query.recursive_term, &all)?,
+        with_metadata(query.static_term, &all)?,
+        with_metadata(query.recursive_term, &all)?,
         query.is_distinct,
     )?;
     Ok(Transformed::yes(LogicalPlan::RecursiveQuery(query)))
 }
 
-fn has(schema: &DFSchema, described: &Described) -> bool {
+fn has(schema: &DFSchema, described: &ColumnMetadata) -> bool {
     let fields = schema.fields().iter();
     fields.map(|field| field.metadata()).eq(described)
 }
 
 /// Returns `plan` with the given metadata on its columns.
-fn described(plan: Arc<LogicalPlan>, all: &Described) -> Result<Arc<LogicalPlan>> {
+fn with_metadata(plan: Arc<LogicalPlan>, all: &ColumnMetadata) -> Result<Arc<LogicalPlan>> {
     if has(plan.schema(), all) {
         return Ok(plan);
     }

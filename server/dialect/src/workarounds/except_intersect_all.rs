@@ -19,16 +19,18 @@ use datafusion::logical_expr::{
 };
 
 /// Rewrites every `EXCEPT ALL` and `INTERSECT ALL` in `plan`.
-pub fn counted_copies(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub fn number_duplicates(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|node| match node {
-        LogicalPlan::Join(join) if keeps_copies(&join) => numbered(join).map(Transformed::yes),
+        LogicalPlan::Join(join) if is_multiset_operation(&join) => {
+            numbered(join).map(Transformed::yes)
+        }
         node => Ok(Transformed::no(node)),
     })?;
     Ok(plan.data)
 }
 
 /// Returns whether the join implements one of these operations. A join that the user wrote never treats NULLs as equal.
-fn keeps_copies(join: &Join) -> bool {
+fn is_multiset_operation(join: &Join) -> bool {
     matches!(join.join_type, JoinType::LeftSemi | JoinType::LeftAnti)
         && join.null_equality == NullEquality::NullEqualsNull
         && !matches!(*join.left, LogicalPlan::Distinct(Distinct::All(_)))
@@ -44,8 +46,8 @@ fn numbered(join: Join) -> Result<LogicalPlan> {
             .collect()
     };
     let (left, right) = (equal(&join.left), equal(&join.right));
-    let (left, number) = with_number(join.left, left, "_copy")?;
-    let (right, other_number) = with_number(join.right, right, "_other_copy")?;
+    let (left, number) = with_row_number(join.left, left, "_copy")?;
+    let (right, other_number) = with_row_number(join.right, right, "_other_copy")?;
     let mut on = join.on;
     on.push((number, other_number));
     let join = Join::try_new(
@@ -66,7 +68,7 @@ fn numbered(join: Join) -> Result<LogicalPlan> {
 
 /// Adds a column `name` that numbers the rows from 1 within each group of `equal` values. Returns the plan and that
 /// column.
-pub(super) fn with_number(
+pub(super) fn with_row_number(
     rows: Arc<LogicalPlan>,
     equal: Vec<Expr>,
     name: &str,

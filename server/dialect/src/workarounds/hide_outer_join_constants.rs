@@ -26,9 +26,9 @@ use datafusion::physical_plan::{
 
 /// The physical optimizer rule that wraps each nullable join input that has constants.
 #[derive(Debug)]
-pub(crate) struct OptionalSides;
+pub(crate) struct HideOuterJoinConstants;
 
-impl PhysicalOptimizerRule for OptionalSides {
+impl PhysicalOptimizerRule for HideOuterJoinConstants {
     fn name(&self) -> &'static str {
         "optional_sides"
     }
@@ -43,21 +43,23 @@ impl PhysicalOptimizerRule for OptionalSides {
         _: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let changed = plan.transform_up(|node| {
-            let is_optional = match join_type(&node) {
+            let is_nullable_side = match join_type(&node) {
                 Some(JoinType::Left) => [false, true],
                 Some(JoinType::Right) => [true, false],
                 Some(JoinType::Full) => [true, true],
                 _ => return Ok(Transformed::no(node)),
             };
-            let sides = node.children().into_iter().zip(is_optional);
+            let sides = node.children().into_iter().zip(is_nullable_side);
             let sides = sides
-                .map(|(side, is_optional)| -> Result<Arc<dyn ExecutionPlan>> {
-                    let known = side.properties().equivalence_properties();
-                    if !is_optional || known.constants().is_empty() {
-                        return Ok(Arc::clone(side));
-                    }
-                    Ok(Arc::new(OptionalExec::new(Arc::clone(side))?))
-                })
+                .map(
+                    |(side, is_nullable_side)| -> Result<Arc<dyn ExecutionPlan>> {
+                        let known = side.properties().equivalence_properties();
+                        if !is_nullable_side || known.constants().is_empty() {
+                            return Ok(Arc::clone(side));
+                        }
+                        Ok(Arc::new(OptionalExec::new(Arc::clone(side))?))
+                    },
+                )
                 .collect::<Result<Vec<_>>>()?;
             replace_children_if_necessary(node, sides).map(Transformed::yes)
         })?;

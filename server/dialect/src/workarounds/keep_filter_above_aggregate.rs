@@ -18,15 +18,15 @@ pub(crate) fn push_down(
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<LogicalPlan>> {
-    if matches!(&plan, LogicalPlan::Filter(filter) if holds_filters(&filter.input)) {
+    if matches!(&plan, LogicalPlan::Filter(filter) if blocks_pushdown(&filter.input)) {
         return Ok(Transformed::no(plan));
     }
     rule.rewrite(plan, config)
 }
 
-fn holds_filters(plan: &LogicalPlan) -> bool {
+fn blocks_pushdown(plan: &LogicalPlan) -> bool {
     match plan {
-        LogicalPlan::Filter(filter) => holds_filters(&filter.input),
+        LogicalPlan::Filter(filter) => blocks_pushdown(&filter.input),
         LogicalPlan::Aggregate(aggregate) => {
             let mut groups = aggregate.group_expr.iter();
             aggregate.group_expr.is_empty()

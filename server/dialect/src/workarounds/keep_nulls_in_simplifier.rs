@@ -23,7 +23,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::simplify_expressions::SimplifyExpressions;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
-use crate::common::plan_inspection::compares;
+use crate::common::plan_inspection::is_comparison;
 use crate::common::preserve_column_names::rewrite_expressions;
 
 /// Runs DataFusion's rule on one plan node, with barriers in its conditions.
@@ -159,7 +159,7 @@ fn put_literals_last(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     plan.map_expressions(|expr| {
         expr.transform_up(|mut part| {
             if let Expr::BinaryExpr(BinaryExpr { left, op, right }) = &mut part
-                && compares(*op)
+                && is_comparison(*op)
                 && left.as_literal().is_some()
                 && right.as_literal().is_none()
                 && let Some(swapped) = op.swap()

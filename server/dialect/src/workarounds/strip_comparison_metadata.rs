@@ -11,27 +11,29 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::{Between, BinaryExpr, Cast, Expr, TryCast};
 
-use crate::common::plan_inspection::compares;
+use crate::common::plan_inspection::is_comparison;
 
 /// Strips the metadata from the operands of a comparison. Returns any other expression unchanged.
-pub(crate) fn untyped(mut expr: Expr) -> Transformed<Expr> {
+pub(crate) fn strip_operand_metadata(mut expr: Expr) -> Transformed<Expr> {
     let changed = match &mut expr {
-        Expr::BinaryExpr(BinaryExpr { left, op, right }) if compares(*op) => {
-            forget(left) | forget(right)
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if is_comparison(*op) => {
+            strip_metadata(left) | strip_metadata(right)
         }
-        Expr::InList(InList { expr, list, .. }) => list
-            .iter_mut()
-            .fold(forget(expr), |changed, item| changed | forget(item)),
+        Expr::InList(InList { expr, list, .. }) => {
+            list.iter_mut().fold(strip_metadata(expr), |changed, item| {
+                changed | strip_metadata(item)
+            })
+        }
         Expr::Between(Between {
             expr, low, high, ..
-        }) => forget(expr) | forget(low) | forget(high),
+        }) => strip_metadata(expr) | strip_metadata(low) | strip_metadata(high),
         _ => false,
     };
     Transformed::new_transformed(expr, changed)
 }
 
 /// Strips the metadata from one operand, and returns whether it had any.
-fn forget(operand: &mut Expr) -> bool {
+fn strip_metadata(operand: &mut Expr) -> bool {
     match operand {
         Expr::Literal(_, metadata) => metadata.take().is_some(),
         // A cast without metadata inherits that of its input, so the input is stripped too.
@@ -40,7 +42,7 @@ fn forget(operand: &mut Expr) -> bool {
             if is_typed {
                 *field = field.data_type().clone().into_nullable_field_ref();
             }
-            is_typed | forget(expr)
+            is_typed | strip_metadata(expr)
         }
         _ => false,
     }

@@ -1,12 +1,12 @@
 //! Applies the commands that create and drop API keys.
 
-use kalam_model::{ApiKey, Applied, Rejection, UserId};
+use kalam_model::{ApiKey, ApplyResult, Rejection, UserId};
 use kalam_store::{Batch, meta};
 
 use super::ddl::missing;
-use super::{Applier, Refusal};
+use super::{Applier, ApplyError};
 
-pub(super) fn create(batch: &mut Batch, key: &ApiKey) -> Result<Applied, Refusal> {
+pub(super) fn create(batch: &mut Batch, key: &ApiKey) -> Result<ApplyResult, ApplyError> {
     let account = meta::USERS.get(batch, &key.user)?;
     if account.is_none_or(|account| account.version != key.user_version) {
         return Err(Rejection::Stale.into());
@@ -24,10 +24,10 @@ pub(super) fn create(batch: &mut Batch, key: &ApiKey) -> Result<Applied, Refusal
     }
     batch.use_format_4()?;
     meta::API_KEYS.put(batch, &key.id, key);
-    Ok(Applied::Done)
+    Ok(ApplyResult::Done)
 }
 
-pub(super) fn purge_keys_of(batch: &mut Batch, user: &UserId) -> Result<(), Refusal> {
+pub(super) fn purge_keys_of(batch: &mut Batch, user: &UserId) -> Result<(), ApplyError> {
     for key in meta::API_KEYS.all(batch)? {
         if key.user == *user {
             meta::API_KEYS.delete(batch, &key.id);
@@ -37,11 +37,15 @@ pub(super) fn purge_keys_of(batch: &mut Batch, user: &UserId) -> Result<(), Refu
 }
 
 impl Applier {
-    pub(super) fn drop_api_key(&mut self, batch: &mut Batch, id: &str) -> Result<Applied, Refusal> {
+    pub(super) fn drop_api_key(
+        &mut self,
+        batch: &mut Batch,
+        id: &str,
+    ) -> Result<ApplyResult, ApplyError> {
         let key = meta::API_KEYS.get(batch, id)?.ok_or_else(|| missing(&id))?;
         meta::API_KEYS.delete(batch, id);
         // Closes the connections that depend on the key.
         self.effects.users.insert(key.user);
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 }

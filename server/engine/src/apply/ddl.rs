@@ -1,11 +1,12 @@
 //! Applies namespace, table and view DDL in the meta group.
 
 use kalam_model::{
-    Applied, Namespace, NamespaceDef, Rejection, TableDef, TableId, TableNumber, Timestamp, ViewDef,
+    ApplyResult, Namespace, NamespaceDef, Rejection, TableDef, TableId, TableNumber, Timestamp,
+    ViewDef,
 };
 use kalam_store::{Batch, meta};
 
-use super::{Applier, Refusal, policy_dependencies};
+use super::{Applier, ApplyError, policy_dependencies};
 use crate::catalog::Table;
 
 impl Applier {
@@ -14,7 +15,7 @@ impl Applier {
         batch: &mut Batch,
         name: Namespace,
         at: Timestamp,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         if self.catalog.namespace(&name).is_some() {
             return Err(Rejection::Exists {
                 name: name.to_string(),
@@ -36,7 +37,7 @@ impl Applier {
         batch: &mut Batch,
         name: &Namespace,
         description: Option<String>,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let stored = self.catalog.namespace(name).ok_or_else(|| missing(name))?;
         let namespace = NamespaceDef {
             description,
@@ -49,17 +50,17 @@ impl Applier {
         &mut self,
         batch: &mut Batch,
         namespace: NamespaceDef,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         meta::NAMESPACES.put(batch, &namespace.name, &namespace);
         self.change_catalog().put_namespace(namespace);
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     pub(super) fn drop_namespace(
         &mut self,
         batch: &mut Batch,
         name: &Namespace,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         self.require_namespace(name)?;
         if self.catalog.tables_in(name).next().is_some()
             || self.catalog.views_in(name).next().is_some()
@@ -72,7 +73,7 @@ impl Applier {
         }
         meta::NAMESPACES.delete(batch, name);
         self.change_catalog().remove_namespace(name);
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     /// Creates a table. Its number comes from a persistent counter, so numbers are never reused.
@@ -80,7 +81,7 @@ impl Applier {
         &mut self,
         batch: &mut Batch,
         mut table: TableDef,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         self.require_namespace(&table.id.namespace)?;
         if self.catalog.is_taken(&table.id) {
             return Err(Rejection::Exists {
@@ -92,14 +93,14 @@ impl Applier {
         table.number = TableNumber(u32::try_from(number).expect("table numbers fit into 32 bits"));
         store_table(batch, &table);
         self.change_catalog().put_table_version(table.clone());
-        Ok(Applied::Table(table))
+        Ok(ApplyResult::Table(table))
     }
 
     pub(super) fn alter_table(
         &mut self,
         batch: &mut Batch,
         table: TableDef,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let stored = self.stored_table(&table.id, table.number)?;
         if stored.def.schema_version + 1 != table.schema_version
             || !stored.indexes.iter().all(|index| index.fits(&table))
@@ -113,7 +114,7 @@ impl Applier {
         }
         store_table(batch, &table);
         self.change_catalog().put_table_version(table.clone());
-        Ok(Applied::Table(table))
+        Ok(ApplyResult::Table(table))
     }
 
     pub(super) fn drop_table(
@@ -121,14 +122,14 @@ impl Applier {
         batch: &mut Batch,
         id: &TableId,
         number: TableNumber,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         policy_dependencies::check_drop_table(&self.catalog, &self.stored_table(id, number)?.def)?;
         meta::TABLES.delete(batch, id);
         meta::TABLE_HISTORY.delete_under(batch, &number)?;
         meta::INDEXES.delete_under(batch, &number)?;
         self.drop_sources(batch, number);
         self.change_catalog().remove_table(id);
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     pub(super) fn put_view(
@@ -136,14 +137,14 @@ impl Applier {
         batch: &mut Batch,
         view: ViewDef,
         replace: bool,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         self.require_namespace(&view.id.namespace)?;
-        let in_the_way = if replace {
+        let name_is_taken = if replace {
             self.catalog.table(&view.id).is_some()
         } else {
             self.catalog.is_taken(&view.id)
         };
-        if in_the_way {
+        if name_is_taken {
             return Err(Rejection::Exists {
                 name: view.id.to_string(),
             }
@@ -154,18 +155,18 @@ impl Applier {
         }
         meta::VIEWS.put(batch, &view.id, &view);
         self.change_catalog().put_view(view);
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     pub(super) fn drop_view(
         &mut self,
         batch: &mut Batch,
         id: &TableId,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         self.catalog.view(id).ok_or_else(|| missing(id))?;
         meta::VIEWS.delete(batch, id);
         self.change_catalog().remove_view(id);
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     fn require_namespace(&self, name: &Namespace) -> Result<(), Rejection> {

@@ -7,7 +7,7 @@ use kalam_model::topic::TopicNumber;
 use kalam_model::{Change, Scope, SeqId, TableNumber, UserId};
 use kalam_store::Slice;
 
-use super::membership_changes::MemberChange;
+use super::membership_changes::MembershipChange;
 use crate::catalog::Catalog;
 
 /// The table and scope that identify a slice.
@@ -25,11 +25,11 @@ pub struct Effects {
     pub(crate) changes: Vec<Change>,
     /// Watched slices whose changes are missing from `changes`, because their old rows are in the cold tier and the
     /// command did not include them.
-    pub(crate) untold: BTreeSet<Slice>,
+    pub(crate) incomplete_slices: BTreeSet<Slice>,
     /// Changes to the membership rows that policies read.
-    pub(crate) members: Vec<MemberChange>,
+    pub(crate) membership_changes: Vec<MembershipChange>,
     /// An upper bound on the hot rows that each slice gained. Only tables with a flush policy are counted.
-    pub(crate) grown: Vec<(SliceName, u64)>,
+    pub(crate) added_hot_rows: Vec<(SliceName, u64)>,
     /// Topics whose messages or consumer groups changed.
     pub(crate) topics: BTreeSet<TopicNumber>,
     pub(crate) has_file_work: bool,

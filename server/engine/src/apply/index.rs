@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    Applied, GroupId, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Row, RowKey, Scope,
-    SeqId, TableDef, TableKind, TableNumber,
+    ApplyResult, GroupId, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Row, RowKey,
+    Scope, SeqId, TableDef, TableKind, TableNumber,
 };
-use kalam_store::index::{self, Entries, VALUES_BYTES_MAX};
+use kalam_store::index::{self, IndexEntries, VALUES_BYTES_MAX};
 use kalam_store::{Batch, Slice, meta};
 
-use super::{Applier, Refusal, policy_dependencies};
+use super::{Applier, ApplyError, policy_dependencies};
 
 /// Commands of the meta group.
 impl Applier {
@@ -20,7 +20,7 @@ impl Applier {
         &mut self,
         batch: &mut Batch,
         mut index: IndexDef,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let table = index.table;
         let def = &self
             .catalog
@@ -46,7 +46,7 @@ impl Applier {
         batch: &mut Batch,
         table: TableNumber,
         index: IndexNumber,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let built = meta::INDEXES
             .get(batch, &(table, index))?
             .ok_or(Rejection::Stale)?;
@@ -66,7 +66,7 @@ impl Applier {
         batch: &mut Batch,
         table: TableNumber,
         index: IndexNumber,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         meta::INDEXES
             .get(batch, &(table, index))?
             .ok_or(Rejection::Stale)?;
@@ -77,11 +77,15 @@ impl Applier {
         self.publish_indexes(batch, table)
     }
 
-    fn publish_indexes(&mut self, batch: &Batch, table: TableNumber) -> Result<Applied, Refusal> {
+    fn publish_indexes(
+        &mut self,
+        batch: &Batch,
+        table: TableNumber,
+    ) -> Result<ApplyResult, ApplyError> {
         let indexes = meta::INDEXES.under(batch, &table)?;
         self.change_catalog()
             .put_indexes(table, indexes.iter().cloned().map(Arc::new).collect());
-        Ok(Applied::Indexes { table, indexes })
+        Ok(ApplyResult::Indexes { table, indexes })
     }
 }
 
@@ -96,14 +100,14 @@ impl Applier {
         batch: &mut Batch,
         table: TableNumber,
         indexes: Vec<IndexDef>,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         if !self.schemas.contains_key(&table) {
-            return Ok(Applied::Done);
+            return Ok(ApplyResult::Done);
         }
         self.store_indexes(batch, table, &indexes)?;
         self.indexes.insert(table, indexes);
         self.durable = true;
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     /// Writes the data group's index definitions to the batch, without changing the copies in memory.
@@ -112,7 +116,7 @@ impl Applier {
         batch: &mut Batch,
         table: TableNumber,
         indexes: &[IndexDef],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApplyError> {
         for old in self.indexes_of(table) {
             if indexes.iter().all(|index| index.number != old.number) {
                 index::drop_index(batch, old.number)?;
@@ -133,7 +137,7 @@ impl Applier {
         table: TableNumber,
         index: IndexNumber,
         slices: Vec<(Scope, Vec<IndexEntry>)>,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let index = self
             .indexes_of(table)
             .iter()
@@ -141,9 +145,9 @@ impl Applier {
             .ok_or(Rejection::Stale)?;
         for (scope, found) in slices {
             let slice = Slice::new(table, &scope);
-            let entries = Entries::new(&slice, index.number);
+            let entries = IndexEntries::new(&slice, index.number);
             for entry in found {
-                if entries.counts(batch, &entry)? {
+                if entries.is_live(batch, &entry)? {
                     check_length(index, &entry, 0)?;
                     check_unique(batch, &entries, index, &entry, 0, |other| {
                         other != entry.seq
@@ -154,7 +158,7 @@ impl Applier {
                 }
             }
         }
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 }
 
@@ -163,20 +167,20 @@ pub(super) fn end_sweep(
     batch: &mut Batch,
     slice: &Slice,
     until: SeqId,
-) -> Result<Applied, Refusal> {
+) -> Result<ApplyResult, ApplyError> {
     if meta::SWEEPS
         .get(batch, slice)?
         .is_some_and(|sweep| sweep.until <= until)
     {
         meta::SWEEPS.delete(batch, slice);
     }
-    Ok(Applied::Done)
+    Ok(ApplyResult::Done)
 }
 
 /// The index maintenance of one slice during one write.
 pub(super) struct IndexWriter<'a> {
     table: &'a TableDef,
-    indexes: Vec<(&'a IndexDef, Entries<'a>)>,
+    indexes: Vec<(&'a IndexDef, IndexEntries<'a>)>,
     /// The command's first seq. Subtracting it from a row's seq gives the mutation's position in the command.
     first: SeqId,
     /// Entries that must be unique, each with the position of its index in `indexes`.
@@ -194,7 +198,7 @@ impl<'a> IndexWriter<'a> {
     ) -> Self {
         let indexes = indexes
             .iter()
-            .map(|index| (index, Entries::new(slice, index.number)))
+            .map(|index| (index, IndexEntries::new(slice, index.number)))
             .collect();
         Self {
             table,
@@ -215,7 +219,7 @@ impl<'a> IndexWriter<'a> {
         key: &RowKey,
         seq: SeqId,
         row: &Row,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApplyError> {
         for (place, (index, entries)) in self.indexes.iter().enumerate() {
             let entry = IndexEntry {
                 values: index::values_of(index, self.table, row),
@@ -244,7 +248,7 @@ impl<'a> IndexWriter<'a> {
 
     /// Checks the unique indexes. Call it after the last mutation, so that rows can swap values. Of two duplicates, the
     /// later row is reported.
-    pub fn check(&self, batch: &Batch) -> Result<(), Refusal> {
+    pub fn check(&self, batch: &Batch) -> Result<(), ApplyError> {
         for (place, entry) in &self.exclusive {
             let (index, entries) = &self.indexes[*place];
             check_unique(
@@ -272,15 +276,15 @@ fn check_length(index: &IndexDef, entry: &IndexEntry, mutation: u64) -> Result<(
 
 fn check_unique(
     batch: &Batch,
-    entries: &Entries<'_>,
+    entries: &IndexEntries<'_>,
     index: &IndexDef,
     entry: &IndexEntry,
     mutation: u64,
-    is_rival: impl Fn(SeqId) -> bool,
-) -> Result<(), Refusal> {
+    conflicts: impl Fn(SeqId) -> bool,
+) -> Result<(), ApplyError> {
     if entry.values.is_exclusive
         && entries
-            .find(batch, &entry.values, |other| is_rival(other.seq))?
+            .find(batch, &entry.values, |other| conflicts(other.seq))?
             .is_some()
     {
         return Err(Rejection::DuplicateValues {

@@ -18,20 +18,20 @@ use super::Applier;
 pub(super) type MemberQueries = BTreeMap<TableNumber, Vec<Arc<MemberQuery>>>;
 
 /// The user name under which a change that may affect all users is recorded. No real user has this name.
-const EVERYBODY: &str = "";
+const ALL_USERS: &str = "";
 
 /// A change to a row that a policy's subquery reads.
 #[derive(Clone, Debug)]
-pub(crate) struct MemberChange {
+pub(crate) struct MembershipChange {
     pub(crate) table: TableNumber,
     pub(crate) seq: SeqId,
     /// The affected membership, or `None` if any user may be affected.
-    pub(crate) member: Option<Member>,
+    pub(crate) member: Option<AffectedMembership>,
 }
 
 /// A value that was possibly added to or removed from a subquery's result for one user.
 #[derive(Clone, Debug)]
-pub(crate) struct Member {
+pub(crate) struct AffectedMembership {
     pub(crate) user: UserId,
     pub(crate) query: Arc<MemberQuery>,
     pub(crate) value: Value,
@@ -44,11 +44,11 @@ pub(crate) fn changed_at(
     user: &UserId,
 ) -> Result<SeqId, kalam_store::Error> {
     let of = |name: &str| MEMBER_CHANGES.get(reader, &(table, name.to_owned()));
-    Ok(of(EVERYBODY)?.max(of(user.as_str())?).unwrap_or_default())
+    Ok(of(ALL_USERS)?.max(of(user.as_str())?).unwrap_or_default())
 }
 
-impl MemberChange {
-    pub(crate) const fn of_anybody(table: TableNumber, seq: SeqId) -> Self {
+impl MembershipChange {
+    pub(crate) const fn for_all_users(table: TableNumber, seq: SeqId) -> Self {
         Self {
             table,
             seq,
@@ -58,13 +58,14 @@ impl MemberChange {
 
     /// Returns the memory used, for enforcing queue limits.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let heap_bytes = |member: &Member| member.user.as_str().len() + member.value.heap_bytes();
+        let heap_bytes =
+            |member: &AffectedMembership| member.user.as_str().len() + member.value.heap_bytes();
         size_of::<Self>() + self.member.as_ref().map_or(0, heap_bytes)
     }
 
     /// Returns the membership changes that a row change causes for one subquery. An update to columns that the subquery
     /// does not use, such as a read marker, causes none.
-    pub(super) fn all_of(change: &Change, query: &Arc<MemberQuery>) -> Vec<Self> {
+    pub(super) fn from_row_change(change: &Change, query: &Arc<MemberQuery>) -> Vec<Self> {
         let table = &change.table;
         let cell = |row: &'_ Row, id| Some(row.0[table.position_of(id)?].clone());
         let rows = match &change.kind {
@@ -78,7 +79,7 @@ impl MemberChange {
             let Value::Text(name) = cell(row, query.user_column)? else {
                 return None;
             };
-            let member = Member {
+            let member = AffectedMembership {
                 user: UserId::new(name)?,
                 query: Arc::clone(query),
                 value: cell(row, query.selected)?,
@@ -94,7 +95,7 @@ impl MemberChange {
 
     pub(super) fn store(&self, batch: &mut Batch) {
         let member = self.member.as_ref();
-        let name = member.map_or(EVERYBODY, |member| member.user.as_str());
+        let name = member.map_or(ALL_USERS, |member| member.user.as_str());
         MEMBER_CHANGES.put(batch, &(self.table, name.to_owned()), &self.seq);
     }
 }
@@ -116,11 +117,11 @@ pub(super) fn member_queries(schemas: &BTreeMap<TableNumber, Arc<Layouts>>) -> M
 impl Applier {
     /// Recomputes the membership subqueries after policies were created or dropped. Changes are recorded only for
     /// existing subqueries, so a table whose subqueries differ is marked as changed for all users.
-    pub(super) fn follow_policies(&mut self, batch: &mut Batch) {
+    pub(super) fn refresh_member_queries(&mut self, batch: &mut Batch) {
         let before = std::mem::replace(&mut self.member_queries, member_queries(&self.schemas));
         for table in self.schemas.keys() {
             if before.get(table) != self.member_queries.get(table) {
-                MemberChange::of_anybody(*table, self.last_seq).store(batch);
+                MembershipChange::for_all_users(*table, self.last_seq).store(batch);
             }
         }
     }

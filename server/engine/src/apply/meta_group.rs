@@ -1,18 +1,18 @@
 //! Dispatches each command of the meta group to the function that applies it.
 
-use kalam_model::{Applied, MetaCommand};
+use kalam_model::{ApplyResult, MetaCommand};
 use kalam_store::{Batch, meta};
 
 use super::segment::put_storage;
 use super::user::put_last_seen;
-use super::{Applier, Refusal, api_key, saved_query};
+use super::{Applier, ApplyError, api_key, saved_query};
 
 impl Applier {
     pub(super) fn apply_meta(
         &mut self,
         batch: &mut Batch,
         command: MetaCommand,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         use MetaCommand as M;
         let applied = match command {
             M::CreateNamespace { name, at } => self.create_namespace(batch, name, at),
@@ -40,7 +40,7 @@ impl Applier {
             M::PutLastSeen { users } => put_last_seen(batch, &users),
             M::PutRefreshFamily { family } => {
                 meta::REFRESH_FAMILIES.put(batch, &family.id, &family);
-                Ok(Applied::Done)
+                Ok(ApplyResult::Done)
             }
             M::RotateRefresh {
                 id,
@@ -50,27 +50,27 @@ impl Applier {
             M::RevokeRefresh { id } => self.revoke(batch, &id),
             M::PurgeRefreshFamilies { ids, ended_before } => {
                 meta::purge_refresh_families(batch, &ids, ended_before)?;
-                Ok(Applied::Done)
+                Ok(ApplyResult::Done)
             }
             M::PurgeAudit { before } => {
                 meta::purge_audit(batch, before)?;
-                Ok(Applied::Done)
+                Ok(ApplyResult::Done)
             }
             M::Audit { record } => {
                 meta::append_audit(batch, &record)?;
-                Ok(Applied::Done)
+                Ok(ApplyResult::Done)
             }
             M::SaveQuery { user, list, query } => saved_query::save(batch, &user, list, &query),
-            M::ForgetQueries { user, list, name } => saved_query::forget(batch, user, list, name),
+            M::ForgetQueries { user, list, name } => saved_query::delete(batch, user, list, name),
             M::RaiseSnowflakeWatermark { until } => {
                 let stored = meta::COUNTERS.get(batch, meta::SNOWFLAKE_COUNTER)?;
                 let raised = until.unix_ms().max(stored.unwrap_or_default());
                 meta::COUNTERS.put(batch, meta::SNOWFLAKE_COUNTER, &raised);
-                Ok(Applied::Done)
+                Ok(ApplyResult::Done)
             }
             M::PutSetting { name, value } => {
                 meta::SETTINGS.put(batch, &name, &(name.clone(), value));
-                Ok(Applied::Done)
+                Ok(ApplyResult::Done)
             }
         }?;
         self.durable = true;

@@ -30,14 +30,14 @@ pub(super) fn check_alter(
             return Err(Rejection::Stale);
         }
     }
-    refuse_if(catalog, |_, query| {
+    reject_if(catalog, |_, query| {
         query.reads(stored) && query.columns().any(changes)
     })
 }
 
 /// Checks a DROP TABLE. The table's own policies are dropped with it and do not count.
 pub(super) fn check_drop_table(catalog: &Catalog, table: &TableDef) -> Result<(), Rejection> {
-    refuse_if(catalog, |owner, query| {
+    reject_if(catalog, |owner, query| {
         owner.number != table.number && query.reads(table)
     })
 }
@@ -49,15 +49,15 @@ pub(super) fn check_drop_index(
 ) -> Result<(), Rejection> {
     let mut without = table.clone();
     without.indexes.retain(|other| other.number != index);
-    refuse_if(catalog, |_, query| {
+    reject_if(catalog, |_, query| {
         let column = query.user_column;
-        query.reads(&table.def) && table.finds_by(column) && !without.finds_by(column)
+        query.reads(&table.def) && table.is_indexed_by(column) && !without.is_indexed_by(column)
     })
 }
 
 fn can_run(catalog: &Catalog, query: &MemberQuery) -> bool {
     catalog.table_by_number(query.table).is_some_and(|table| {
-        table.finds_by(query.user_column)
+        table.is_indexed_by(query.user_column)
             && query
                 .columns()
                 .all(|id| table.def.position_of(id).is_some())
@@ -66,7 +66,7 @@ fn can_run(catalog: &Catalog, query: &MemberQuery) -> bool {
 
 /// Rejects the change if `breaks` returns true for any subquery. It is also passed the table whose policy contains the
 /// subquery.
-fn refuse_if(
+fn reject_if(
     catalog: &Catalog,
     breaks: impl Fn(&TableDef, &MemberQuery) -> bool,
 ) -> Result<(), Rejection> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use kalam_model::topic::TopicCommand;
-use kalam_model::{Applied, Command, MetaCommand, Namespace, TableNumber, Timestamp};
+use kalam_model::{ApplyResult, Command, MetaCommand, Namespace, TableNumber, Timestamp};
 use kalam_store::{Store, Sync};
 
 use super::Applier;
@@ -13,9 +13,9 @@ use crate::error::Error;
 /// Applies the missing commands. On the first start, this also creates the default namespace.
 pub(crate) fn reconcile(applier: &mut Applier, store: &Store) -> Result<(), Error> {
     let mut batch = store.batch();
-    for command in differences(applier) {
-        if let Applied::Rejected(rejection) = applier.apply(&mut batch, command)? {
-            return Err(Error::UnexpectedAnswer(Box::new(Applied::Rejected(
+    for command in missing_commands(applier) {
+        if let ApplyResult::Rejected(rejection) = applier.apply(&mut batch, command)? {
+            return Err(Error::UnexpectedResult(Box::new(ApplyResult::Rejected(
                 rejection,
             ))));
         }
@@ -27,7 +27,7 @@ pub(crate) fn reconcile(applier: &mut Applier, store: &Store) -> Result<(), Erro
     Ok(())
 }
 
-fn differences(applier: &Applier) -> Vec<Command> {
+fn missing_commands(applier: &Applier) -> Vec<Command> {
     let mut commands = Vec::new();
     let default = Namespace::default_namespace();
     if applier.catalog.namespace(&default).is_none() {
@@ -70,12 +70,12 @@ fn differences(applier: &Applier) -> Vec<Command> {
         .keys()
         .filter(|number| !wanted.contains(number));
     commands.extend(gone.map(|number| Command::DropTable { table: *number }));
-    commands.extend(differences_of_topics(applier));
+    commands.extend(missing_topic_commands(applier));
     commands
 }
 
-fn differences_of_topics(applier: &Applier) -> impl Iterator<Item = Command> {
-    let (wanted, copies) = (applier.catalog.topics(), &applier.taps);
+fn missing_topic_commands(applier: &Applier) -> impl Iterator<Item = Command> {
+    let (wanted, copies) = (applier.catalog.topics(), &applier.topic_sources);
     let changed = wanted
         .all()
         .filter(|def| copies.topic(def.number) != Some(*def))

@@ -1,10 +1,10 @@
 //! Applies the commands for a user's saved queries and query history, and enforces their size limits.
 
-use kalam_model::{Applied, QueryList, Rejection, SavedQuery, UserId};
+use kalam_model::{ApplyResult, QueryList, Rejection, SavedQuery, UserId};
 use kalam_store::Batch;
 use kalam_store::meta::QUERIES;
 
-use super::Refusal;
+use super::ApplyError;
 use super::ddl::missing;
 
 pub(super) fn save(
@@ -12,7 +12,7 @@ pub(super) fn save(
     user: &UserId,
     list: QueryList,
     query: &SavedQuery,
-) -> Result<Applied, Refusal> {
+) -> Result<ApplyResult, ApplyError> {
     let key = |query: &SavedQuery| (user.clone(), list, query.name.clone());
     let (mut entries, mut bytes) = (1, query.bytes());
     if bytes > QueryList::BYTES_MAX {
@@ -36,15 +36,15 @@ pub(super) fn save(
         QUERIES.delete(batch, &key(other));
     }
     QUERIES.put(batch, &key(query), query);
-    Ok(Applied::Done)
+    Ok(ApplyResult::Done)
 }
 
-pub(super) fn forget(
+pub(super) fn delete(
     batch: &mut Batch,
     user: UserId,
     list: QueryList,
     name: Option<String>,
-) -> Result<Applied, Refusal> {
+) -> Result<ApplyResult, ApplyError> {
     match name {
         None => QUERIES.delete_under(batch, &(&user, list))?,
         Some(name) => {
@@ -53,5 +53,5 @@ pub(super) fn forget(
             QUERIES.delete(batch, &key);
         }
     }
-    Ok(Applied::Done)
+    Ok(ApplyResult::Done)
 }

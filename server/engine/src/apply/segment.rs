@@ -6,22 +6,22 @@
 //! file is first read.
 
 use kalam_model::{
-    Applied, Begun, FileWork, Rejection, Scope, Segment, SeqId, SeqRange, SliceFolder, StorageDef,
-    TableKind, TableNumber,
+    ApplyResult, FileTask, PendingSegment, Rejection, Scope, Segment, SeqId, SeqRange,
+    SliceDirectory, StorageDef, TableKind, TableNumber,
 };
 use kalam_store::{Batch, Reader as _, Slice, cold, meta};
 
 use super::ddl::missing;
-use super::{Applier, Refusal};
+use super::{Applier, ApplyError};
 
 impl Applier {
     /// Starts a segment. The command takes its own sequence number, which becomes the segment's name.
     pub(super) fn begin_segment(
         &mut self,
         batch: &mut Batch,
-        folder: SliceFolder,
+        folder: SliceDirectory,
         seqs: SeqRange,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let (table, slice) = (folder.table, Slice::of(&folder));
         let layouts = self
             .schemas
@@ -30,35 +30,35 @@ impl Applier {
         if layouts.current().kind == TableKind::Stream || seqs.is_empty() {
             return Err(Rejection::Malformed { table }.into());
         }
-        let is_taken = meta::FOLDERS
+        let is_taken = meta::DIRECTORIES
             .get(batch, &folder.place)?
             .is_some_and(|owner| owner != folder);
-        if is_taken || seqs.last > self.last_seq || !keeps_the_order(batch, &slice, seqs)? {
+        if is_taken || seqs.last > self.last_seq || !is_valid_segment_range(batch, &slice, seqs)? {
             return Err(Rejection::Stale.into());
         }
         batch.use_cold_tier()?;
         self.abandon_segments(batch, |other| *other == slice)?;
         self.last_seq = SeqId(self.last_seq.0 + 1);
-        let begun = Begun {
+        let begun = PendingSegment {
             name: self.last_seq,
             seqs,
             folder,
         };
-        meta::FOLDERS.put(batch, &begun.folder.place, &begun.folder);
-        meta::BEGUN.put(batch, &slice, &begun);
-        self.begun.insert(slice, begun.clone());
+        meta::DIRECTORIES.put(batch, &begun.folder.place, &begun.folder);
+        meta::PENDING_SEGMENTS.put(batch, &slice, &begun);
+        self.pending_segments.insert(slice, begun.clone());
         self.durable = true;
-        Ok(Applied::Begun(begun))
+        Ok(ApplyResult::Begun(begun))
     }
 
     pub(super) fn add_segment(
         &mut self,
         batch: &mut Batch,
-        begun: &Begun,
+        begun: &PendingSegment,
         segment: Option<&Segment>,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let (folder, slice) = (&begun.folder, Slice::of(&begun.folder));
-        if self.begun.get(&slice) != Some(begun) {
+        if self.pending_segments.get(&slice) != Some(begun) {
             return Err(Rejection::Stale.into());
         }
         let is_as_begun = |segment: &Segment| {
@@ -74,14 +74,14 @@ impl Applier {
         }
         let old = cold::replace(batch, &slice, begun.seqs, segment)?;
         if segment.is_none() {
-            self.keep_definition(batch, folder.table);
+            self.request_manifest_update(batch, folder.table);
         }
-        self.ask_for_folders(batch, folder.table, &folder.scope, old);
-        self.ask_for(batch, FileWork::Folder(folder.clone()));
-        meta::BEGUN.delete(batch, &slice);
-        self.begun.remove(&slice);
+        self.request_directory_work(batch, folder.table, &folder.scope, old);
+        self.request_file_work(batch, FileTask::Folder(folder.clone()));
+        meta::PENDING_SEGMENTS.delete(batch, &slice);
+        self.pending_segments.remove(&slice);
         self.durable = true;
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     /// Abandons the pending segments of the selected slices. This changes in-memory state, so nothing that can fail may
@@ -89,18 +89,21 @@ impl Applier {
     pub(super) fn abandon_segments(
         &mut self,
         batch: &mut Batch,
-        is_meant: impl Fn(&Slice) -> bool,
-    ) -> Result<Applied, Refusal> {
-        let meant = self.begun.iter().filter(|(slice, _)| is_meant(slice));
+        is_selected: impl Fn(&Slice) -> bool,
+    ) -> Result<ApplyResult, ApplyError> {
+        let selected = self
+            .pending_segments
+            .iter()
+            .filter(|(slice, _)| is_selected(slice));
         for (slice, begun) in
-            Vec::from_iter(meant.map(|(slice, begun)| (slice.clone(), begun.clone())))
+            Vec::from_iter(selected.map(|(slice, begun)| (slice.clone(), begun.clone())))
         {
-            cold::forget_dead(batch, &slice, begun.name)?;
-            meta::BEGUN.delete(batch, &slice);
-            self.ask_for(batch, FileWork::Folder(begun.folder));
+            cold::clear_dead_rows(batch, &slice, begun.name)?;
+            meta::PENDING_SEGMENTS.delete(batch, &slice);
+            self.request_file_work(batch, FileTask::Folder(begun.folder));
         }
-        self.begun.retain(|slice, _| !is_meant(slice));
-        Ok(Applied::Done)
+        self.pending_segments.retain(|slice, _| !is_selected(slice));
+        Ok(ApplyResult::Done)
     }
 
     pub(super) fn forget_segments(
@@ -108,14 +111,14 @@ impl Applier {
         batch: &mut Batch,
         table: TableNumber,
         scopes: &[Scope],
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         if self.schemas.contains_key(&table) {
             return Err(Rejection::Stale.into());
         }
         scopes
             .iter()
             .try_for_each(|scope| self.forget_slice(batch, table, scope))?;
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     pub(super) fn forget_slice(
@@ -123,28 +126,28 @@ impl Applier {
         batch: &mut Batch,
         table: TableNumber,
         scope: &Scope,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApplyError> {
         let old = cold::take_segments(batch, &Slice::new(table, scope), SeqRange::ALL)?;
         if !old.is_empty() {
-            self.keep_definition(batch, table);
+            self.request_manifest_update(batch, table);
         }
-        self.ask_for_folders(batch, table, scope, old);
+        self.request_directory_work(batch, table, scope, old);
         Ok(())
     }
 
     /// Requests that a manifest is rewritten with the current definition of an altered table. Call it after an ALTER,
     /// and whenever the only manifest with that definition may be removed.
-    pub(super) fn keep_definition(&mut self, batch: &mut Batch, table: TableNumber) {
+    pub(super) fn request_manifest_update(&mut self, batch: &mut Batch, table: TableNumber) {
         if self
             .schemas
             .get(&table)
             .is_some_and(|layouts| layouts.current().schema_version > 1)
         {
-            self.ask_for(batch, FileWork::AlteredTable(table));
+            self.request_file_work(batch, FileTask::AlteredTable(table));
         }
     }
 
-    fn ask_for_folders(
+    fn request_directory_work(
         &mut self,
         batch: &mut Batch,
         table: TableNumber,
@@ -152,9 +155,9 @@ impl Applier {
         segments: Vec<Segment>,
     ) {
         for Segment { place, .. } in segments {
-            self.ask_for(
+            self.request_file_work(
                 batch,
-                FileWork::Folder(SliceFolder {
+                FileTask::Folder(SliceDirectory {
                     table,
                     scope: scope.clone(),
                     place,
@@ -165,18 +168,22 @@ impl Applier {
 
     /// Records work for the cold tier thread. A database that never had a segment has no files, so nothing is recorded
     /// and older servers can still read it.
-    pub(super) fn ask_for(&mut self, batch: &mut Batch, work: FileWork) {
+    pub(super) fn request_file_work(&mut self, batch: &mut Batch, work: FileTask) {
         if batch.may_have_segments() {
             // The command needs its own sequence number. Otherwise its key could equal that of a record which the cold
             // tier thread is processing and is about to delete.
             self.last_seq = self.last_seq.max(SeqId(self.seq_before_command.0 + 1));
-            let asked = (work, self.last_seq);
-            meta::FILE_WORK.put(batch, &asked, &asked);
+            let request = (work, self.last_seq);
+            meta::FILE_TASKS.put(batch, &request, &request);
             self.effects.has_file_work = true;
         }
     }
 
-    pub(super) fn drop_storage(&self, batch: &mut Batch, id: &str) -> Result<Applied, Refusal> {
+    pub(super) fn drop_storage(
+        &self,
+        batch: &mut Batch,
+        id: &str,
+    ) -> Result<ApplyResult, ApplyError> {
         meta::STORAGES.get(batch, id)?.ok_or_else(|| missing(&id))?;
         if self
             .catalog
@@ -186,11 +193,14 @@ impl Applier {
             return Err(Rejection::Stale.into());
         }
         meta::STORAGES.delete(batch, id);
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 }
 
-pub(super) fn put_storage(batch: &mut Batch, storage: &StorageDef) -> Result<Applied, Refusal> {
+pub(super) fn put_storage(
+    batch: &mut Batch,
+    storage: &StorageDef,
+) -> Result<ApplyResult, ApplyError> {
     let stored = meta::STORAGES
         .get(batch, &storage.id)?
         .map_or(0, |stored| stored.revision);
@@ -199,11 +209,15 @@ pub(super) fn put_storage(batch: &mut Batch, storage: &StorageDef) -> Result<App
     }
     batch.use_cold_tier()?;
     meta::STORAGES.put(batch, &storage.id, storage);
-    Ok(Applied::Done)
+    Ok(ApplyResult::Done)
 }
 
 /// Returns whether the range splits no existing segment and leaves no hot row before it.
-fn keeps_the_order(batch: &Batch, slice: &Slice, seqs: SeqRange) -> Result<bool, Refusal> {
+fn is_valid_segment_range(
+    batch: &Batch,
+    slice: &Slice,
+    seqs: SeqRange,
+) -> Result<bool, ApplyError> {
     let so_far = SeqRange::new(SeqId::ZERO, seqs.last);
     let segments = cold::segments(batch, slice, so_far)?;
     let cuts = segments

@@ -3,18 +3,20 @@
 use std::sync::Arc;
 
 use kalam_model::topic::{
-    Acknowledged, GroupName, Incarnation, Partition, Start, TopicCommand, TopicDef, TopicNumber,
-    TopicRejection,
+    AckedOffsets, GroupName, Incarnation, Partition, StartPosition, TopicCommand, TopicDef,
+    TopicNumber, TopicRejection,
 };
-use kalam_model::{Applied, GroupId, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId};
+use kalam_model::{
+    ApplyResult, GroupId, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId,
+};
 use kalam_sql::topic::bind_condition;
-use kalam_store::topic::progress::{self, Position};
+use kalam_store::topic::progress::{self, GroupPosition};
 use kalam_store::{Batch, hot, meta, topic};
 
 use super::ddl::missing;
-use super::{Applier, Refusal, purged};
+use super::{Applier, ApplyError, purge_result};
 
-impl From<TopicRejection> for Refusal {
+impl From<TopicRejection> for ApplyError {
     fn from(rejection: TopicRejection) -> Self {
         Rejection::Topic(rejection).into()
     }
@@ -26,7 +28,7 @@ impl Applier {
         &mut self,
         batch: &mut Batch,
         mut def: Box<TopicDef>,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let namespace = &def.id.namespace;
         self.catalog
             .namespace(namespace)
@@ -47,10 +49,10 @@ impl Applier {
         self.check_sources(&def)?;
         batch.use_format_4()?;
         self.store_topic(batch, TopicDef::clone(&def));
-        Ok(Applied::Topic(def))
+        Ok(ApplyResult::Topic(def))
     }
 
-    fn check_sources(&self, def: &TopicDef) -> Result<(), Refusal> {
+    fn check_sources(&self, def: &TopicDef) -> Result<(), ApplyError> {
         if def.sources.len() > TopicDef::SOURCES_MAX {
             return Err(TopicRejection::TooManySources.into());
         }
@@ -74,7 +76,7 @@ impl Applier {
     }
 
     /// Checks that the source conditions of all topics are valid for a new version of the table.
-    pub(super) fn check_topics_fit(&self, table: &TableDef) -> Result<(), Refusal> {
+    pub(super) fn check_topics_fit(&self, table: &TableDef) -> Result<(), ApplyError> {
         let mut topics = self.catalog.topics().of_table(table.number);
         topics.try_for_each(|def| check_conditions(def, table))
     }
@@ -93,14 +95,14 @@ impl Applier {
         batch: &mut Batch,
         id: &TableId,
         number: TopicNumber,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let stored = self.catalog.topics().get(id);
         stored
             .filter(|def| def.number == number)
             .ok_or_else(|| missing(id))?;
         topic::TOPICS.delete(batch, id);
         self.change_catalog().topics_mut().remove(id);
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     fn store_topic(&mut self, batch: &mut Batch, def: TopicDef) {
@@ -109,7 +111,7 @@ impl Applier {
     }
 }
 
-fn check_conditions(def: &TopicDef, table: &TableDef) -> Result<(), Refusal> {
+fn check_conditions(def: &TopicDef, table: &TableDef) -> Result<(), ApplyError> {
     let sources = def.sources.iter();
     let of_table = sources.filter(|source| source.table == table.number);
     for condition in of_table.filter_map(|source| source.condition.as_deref()) {
@@ -128,8 +130,8 @@ impl Applier {
         batch: &mut Batch,
         number: TopicNumber,
         command: TopicCommand,
-    ) -> Result<Applied, Refusal> {
-        let known = self.taps.topic(number).map(Arc::clone);
+    ) -> Result<ApplyResult, ApplyError> {
+        let known = self.topic_sources.topic(number).map(Arc::clone);
         let def = known.ok_or(Rejection::Stale);
         match command {
             TopicCommand::Define(def) => self.define_topic(batch, *def),
@@ -137,9 +139,9 @@ impl Applier {
                 if let Ok(def) = def {
                     self.fence_groups(batch, &def, |_| true)?;
                 }
-                topic::forget(batch, number)?;
+                topic::delete_topic(batch, number)?;
                 topic::COPIES.delete(batch, &(GroupId::LOCAL, number));
-                self.taps.forget(number, &self.schemas);
+                self.topic_sources.remove(number, &self.schemas);
             }
             TopicCommand::Clear => topic::clear(batch, &*def?)?,
             // Needs no fsync: messages that reappear after a power failure expire again.
@@ -169,7 +171,7 @@ impl Applier {
                 let partition = partition_of(&*def?, partition)?;
                 let mut position = match incarnation {
                     Some(incarnation) => position_of(batch, partition, &group, incarnation)?,
-                    None => join(batch, partition, &group, Start::Earliest, at)?,
+                    None => join(batch, partition, &group, StartPosition::Earliest, at)?,
                 };
                 position.acknowledged_at = Some(at);
                 acknowledge(batch, position, &messages)?;
@@ -183,7 +185,7 @@ impl Applier {
             } => {
                 let partition = partition_of(&*def?, partition)?;
                 position_of(batch, partition, &group, incarnation)?.skip(batch, &offsets)?;
-                return Ok(Applied::Done);
+                return Ok(ApplyResult::Done);
             }
             TopicCommand::DropGroup { group } => {
                 let def = def?;
@@ -193,7 +195,7 @@ impl Applier {
         }
         self.effects.topics.insert(number);
         self.durable = true;
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     /// Raises the fence for consumer groups that are about to be dropped, because their workers may still acknowledge
@@ -203,7 +205,7 @@ impl Applier {
         batch: &mut Batch,
         def: &TopicDef,
         is_dropped: impl Fn(&GroupName) -> bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApplyError> {
         let mut ends = Vec::new();
         for partition in def.all_partitions() {
             let end = topic::extent(batch, partition)?.end;
@@ -218,12 +220,12 @@ impl Applier {
 
     fn define_topic(&mut self, batch: &mut Batch, def: TopicDef) {
         topic::COPIES.put(batch, &(GroupId::LOCAL, def.number), &def);
-        self.taps.define(def, &self.schemas);
+        self.topic_sources.define(def, &self.schemas);
     }
 
     /// Removes a dropped table from the sources of the data group's topics.
-    pub(super) fn forget_sources(&mut self, batch: &mut Batch, table: TableNumber) {
-        let topics = self.taps.topics();
+    pub(super) fn drop_source_copies(&mut self, batch: &mut Batch, table: TableNumber) {
+        let topics = self.topic_sources.topics();
         for def in Vec::from_iter(topics.filter_map(|def| def.without_table(table))) {
             self.define_topic(batch, def);
         }
@@ -233,8 +235,8 @@ impl Applier {
         &mut self,
         batch: &mut Batch,
         user: &UserId,
-    ) -> Result<(), Refusal> {
-        for def in self.taps.topics() {
+    ) -> Result<(), ApplyError> {
+        for def in self.topic_sources.topics() {
             topic::purge_user(batch, def, user)?;
             self.effects.topics.insert(def.number);
         }
@@ -254,7 +256,7 @@ pub(crate) fn partition_of(def: &TopicDef, index: u16) -> Result<Partition, Topi
     }
 }
 
-fn expire(batch: &mut Batch, def: &TopicDef, before: Timestamp) -> Result<Applied, Refusal> {
+fn expire(batch: &mut Batch, def: &TopicDef, before: Timestamp) -> Result<ApplyResult, ApplyError> {
     let mut removed = 0;
     for partition in def.all_partitions() {
         while removed < hot::PURGE_KEYS_MAX {
@@ -264,16 +266,16 @@ fn expire(batch: &mut Batch, def: &TopicDef, before: Timestamp) -> Result<Applie
             }
         }
     }
-    Ok(purged(removed))
+    Ok(purge_result(removed))
 }
 
 fn join(
     batch: &mut Batch,
     partition: Partition,
     group: &GroupName,
-    start: Start,
+    start: StartPosition,
     at: Timestamp,
-) -> Result<Position, Refusal> {
+) -> Result<GroupPosition, ApplyError> {
     if let Some(position) = progress::position(batch, partition, group)? {
         return Ok(position);
     }
@@ -282,12 +284,14 @@ fn join(
     }
     let end = topic::extent(batch, partition)?.end;
     let offset = match start {
-        Start::Latest => end,
-        Start::Earliest => 0,
-        Start::Offset(offset) if offset <= end => offset,
-        Start::Offset(offset) => return Err(TopicRejection::NoSuchOffset { offset, end }.into()),
+        StartPosition::Latest => end,
+        StartPosition::Earliest => 0,
+        StartPosition::Offset(offset) if offset <= end => offset,
+        StartPosition::Offset(offset) => {
+            return Err(TopicRejection::NoSuchOffset { offset, end }.into());
+        }
     };
-    Ok(Position::begin(
+    Ok(GroupPosition::begin(
         batch,
         (partition, group.clone()),
         offset,
@@ -300,7 +304,7 @@ fn position_of(
     partition: Partition,
     group: &GroupName,
     incarnation: Incarnation,
-) -> Result<Position, Refusal> {
+) -> Result<GroupPosition, ApplyError> {
     let position = progress::position(batch, partition, group)?;
     let current = position.filter(|position| position.incarnation() == incarnation);
     Ok(current.ok_or(TopicRejection::GroupDropped)?)
@@ -308,29 +312,29 @@ fn position_of(
 
 fn acknowledge(
     batch: &mut Batch,
-    mut position: Position,
-    messages: &Acknowledged,
-) -> Result<(), Refusal> {
+    mut position: GroupPosition,
+    messages: &AckedOffsets,
+) -> Result<(), ApplyError> {
     let end = topic::extent(batch, position.partition)?.end;
     let highest = match messages {
-        Acknowledged::UpTo(offset) => Some(offset),
-        Acknowledged::Offsets(offsets) => offsets.iter().max(),
+        AckedOffsets::UpTo(offset) => Some(offset),
+        AckedOffsets::Offsets(offsets) => offsets.iter().max(),
     };
     if let Some(&offset) = highest.filter(|offset| **offset >= end) {
         return Err(TopicRejection::NoSuchOffset { offset, end }.into());
     }
     match messages {
-        Acknowledged::UpTo(offset) => position.acknowledge_below(batch, offset + 1)?,
-        Acknowledged::Offsets(offsets) => position.acknowledge(batch, offsets)?,
+        AckedOffsets::UpTo(offset) => position.acknowledge_below(batch, offset + 1)?,
+        AckedOffsets::Offsets(offsets) => position.acknowledge(batch, offsets)?,
     }
     Ok(())
 }
 
-fn drop_group(batch: &mut Batch, def: &TopicDef, group: &GroupName) -> Result<(), Refusal> {
+fn drop_group(batch: &mut Batch, def: &TopicDef, group: &GroupName) -> Result<(), ApplyError> {
     let mut outcome = Err(missing(group).into());
     for partition in def.all_partitions() {
         if let Some(position) = progress::position(batch, partition, group)? {
-            position.forget(batch)?;
+            position.delete(batch)?;
             outcome = Ok(());
         }
     }

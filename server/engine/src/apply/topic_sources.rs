@@ -12,33 +12,33 @@ use kalam_sql::Predicate;
 use kalam_sql::topic::bind_condition;
 use kalam_store::{Batch, Layouts, topic};
 
-use super::Refusal;
+use super::ApplyError;
 
 type Schemas = BTreeMap<TableNumber, Arc<Layouts>>;
 
 /// The data group's copies of the topic definitions, and their sources by table.
 #[derive(Default)]
-pub(super) struct Taps {
+pub(super) struct TopicSources {
     topics: BTreeMap<TopicNumber, Arc<TopicDef>>,
     /// The sources of each table that has any, ordered by topic.
-    of_tables: BTreeMap<TableNumber, Vec<Tap>>,
+    by_table: BTreeMap<TableNumber, Vec<BoundTopicSource>>,
 }
 
 /// A topic source whose condition is bound to the current version of its table.
-pub(super) struct Tap {
+pub(super) struct BoundTopicSource {
     topic: Arc<TopicDef>,
     pub(super) operation: Operation,
     condition: Option<Predicate>,
     payload: Payload,
 }
 
-impl Taps {
+impl TopicSources {
     pub(super) fn new(topics: Vec<TopicDef>, schemas: &Schemas) -> Self {
-        let mut taps = Self::default();
+        let mut topic_sources = Self::default();
         for def in topics {
-            taps.define(def, schemas);
+            topic_sources.define(def, schemas);
         }
-        taps
+        topic_sources
     }
 
     pub(super) fn topic(&self, number: TopicNumber) -> Option<&Arc<TopicDef>> {
@@ -49,46 +49,46 @@ impl Taps {
         self.topics.values()
     }
 
-    pub(super) fn of_table(&self, table: TableNumber) -> &[Tap] {
-        self.of_tables.get(&table).map_or(&[], Vec::as_slice)
+    pub(super) fn of_table(&self, table: TableNumber) -> &[BoundTopicSource] {
+        self.by_table.get(&table).map_or(&[], Vec::as_slice)
     }
 
     pub(super) fn define(&mut self, def: TopicDef, schemas: &Schemas) {
         let def = Arc::new(def);
         let before = self.topics.insert(def.number, Arc::clone(&def));
         for def in before.iter().chain([&def]) {
-            self.renew_sources(def, schemas);
+            self.rebind_topic(def, schemas);
         }
     }
 
-    pub(super) fn forget(&mut self, number: TopicNumber, schemas: &Schemas) {
+    pub(super) fn remove(&mut self, number: TopicNumber, schemas: &Schemas) {
         if let Some(def) = self.topics.remove(&number) {
-            self.renew_sources(&def, schemas);
+            self.rebind_topic(&def, schemas);
         }
     }
 
-    fn renew_sources(&mut self, def: &TopicDef, schemas: &Schemas) {
+    fn rebind_topic(&mut self, def: &TopicDef, schemas: &Schemas) {
         for source in &def.sources {
-            self.renew(source.table, schemas);
+            self.rebind_table(source.table, schemas);
         }
     }
 
     /// Binds the sources of a table again, after the table or its sources changed.
-    pub(super) fn renew(&mut self, table: TableNumber, schemas: &Schemas) {
-        self.of_tables.remove(&table);
+    pub(super) fn rebind_table(&mut self, table: TableNumber, schemas: &Schemas) {
+        self.by_table.remove(&table);
         let Some(layouts) = schemas.get(&table) else {
             return;
         };
         for def in self.topics.values() {
             for source in def.sources.iter().filter(|source| source.table == table) {
-                let tap = Tap::new(def, source, layouts.current());
-                self.of_tables.entry(table).or_default().push(tap);
+                let bound_source = BoundTopicSource::new(def, source, layouts.current());
+                self.by_table.entry(table).or_default().push(bound_source);
             }
         }
     }
 }
 
-impl Tap {
+impl BoundTopicSource {
     fn new(topic: &Arc<TopicDef>, source: &TopicSource, table: &TableDef) -> Self {
         // The meta group rejects a condition that is invalid for its table, but another server version may have judged
         // it differently.
@@ -109,14 +109,14 @@ impl Tap {
 
     /// Returns whether the row satisfies the source's condition. An evaluation error counts as a match, so that it
     /// neither fails the write nor loses the message.
-    fn lets_pass(&self, row: &Row, seq: SeqId) -> bool {
+    fn matches(&self, row: &Row, seq: SeqId) -> bool {
         let condition = self.condition.as_ref();
         condition.is_none_or(|condition| condition.matches(&row.0, seq).unwrap_or(true))
     }
 }
 
 /// A row change, with everything that is needed to build its messages.
-pub(super) struct Tapped<'a> {
+pub(super) struct CapturedChange<'a> {
     pub(super) table: &'a TableDef,
     pub(super) kind: &'a ChangeKind,
     pub(super) seq: SeqId,
@@ -125,7 +125,7 @@ pub(super) struct Tapped<'a> {
 
 /// The topic messages of one command, tracked to enforce size limits and to wake consumers.
 #[derive(Default)]
-pub(super) struct Messages {
+pub(super) struct MessageWriter {
     at: Timestamp,
     bytes: usize,
     /// Whether any message is from a per-user table.
@@ -134,7 +134,7 @@ pub(super) struct Messages {
     pub(super) topics: Vec<TopicNumber>,
 }
 
-impl Messages {
+impl MessageWriter {
     pub(super) fn at(at: Timestamp) -> Self {
         Self {
             at,
@@ -146,16 +146,18 @@ impl Messages {
     pub(super) fn write(
         &mut self,
         batch: &mut Batch,
-        taps: &[Tap],
-        change: &Tapped<'_>,
-    ) -> Result<(), Refusal> {
+        topic_sources: &[BoundTopicSource],
+        change: &CapturedChange<'_>,
+    ) -> Result<(), ApplyError> {
         let (operation, row) = match change.kind {
             ChangeKind::Insert { new } => (Operation::Insert, new),
             ChangeKind::Update { new, .. } => (Operation::Update, new),
             ChangeKind::Delete { old, .. } => (Operation::Delete, old),
         };
-        let wants = |tap: &&Tap| tap.operation == operation && tap.lets_pass(row, change.seq);
-        for tap in taps.iter().filter(wants) {
+        let wants = |bound_source: &&BoundTopicSource| {
+            bound_source.operation == operation && bound_source.matches(row, change.seq)
+        };
+        for bound_source in topic_sources.iter().filter(wants) {
             let table = change.table;
             let has_key = !table.primary_key.is_empty();
             let message = Message {
@@ -164,8 +166,8 @@ impl Messages {
                 user: change.user.clone(),
                 table: table.id.to_string(),
                 operation,
-                key: has_key.then(|| Object::of(table, row, table.key_indexes()).end()),
-                payload: payload(tap.payload, change, row),
+                key: has_key.then(|| JsonObject::of(table, row, table.key_indexes()).finish()),
+                payload: payload(bound_source.payload, change, row),
                 is_shared: Some(table.has_one_scope()),
             };
             if !table.has_one_scope() && !std::mem::replace(&mut self.has_private, true) {
@@ -178,9 +180,9 @@ impl Messages {
             {
                 return Err(TopicRejection::MessagesTooLarge.into());
             }
-            topic::append(batch, tap.topic.partition_of(change.user), message)?;
-            if !self.topics.contains(&tap.topic.number) {
-                self.topics.push(tap.topic.number);
+            topic::append(batch, bound_source.topic.partition_of(change.user), message)?;
+            if !self.topics.contains(&bound_source.topic.number) {
+                self.topics.push(bound_source.topic.number);
             }
         }
         Ok(())
@@ -188,28 +190,28 @@ impl Messages {
 }
 
 /// Builds the JSON payload of a message. `row` is the new row, or the old row of a delete.
-fn payload(payload: Payload, change: &Tapped<'_>, row: &Row) -> String {
+fn payload(payload: Payload, change: &CapturedChange<'_>, row: &Row) -> String {
     let table = change.table;
     let all = 0..table.columns.len();
     let mut object = match (payload, change.kind) {
         (Payload::Full, _) | (Payload::Diff, ChangeKind::Insert { .. }) => {
-            Object::of(table, row, all)
+            JsonObject::of(table, row, all)
         }
         (Payload::Key, _) | (Payload::Diff, ChangeKind::Delete { .. }) => {
-            Object::of(table, row, table.key_indexes())
+            JsonObject::of(table, row, table.key_indexes())
         }
         (Payload::Diff, ChangeKind::Update { old, .. }) => {
             let changed =
                 Vec::from_iter(all.filter(|&index| differs(&old.0[index], &row.0[index])));
             let columns = table.key_indexes().chain(changed.iter().copied());
-            let mut object = Object::of(table, row, columns);
-            let before = Object::of(table, old, changed.into_iter()).end();
+            let mut object = JsonObject::of(table, row, columns);
+            let before = JsonObject::of(table, old, changed.into_iter()).finish();
             object.field("_old").extend_from_slice(before.as_bytes());
             object
         }
     };
     append_text(&change.seq.to_string(), object.field("_seq"));
-    object.end()
+    object.finish()
 }
 
 /// Compares two values as consumers see them, so a NaN that stays NaN is unchanged.
@@ -223,9 +225,9 @@ fn differs(old: &Value, new: &Value) -> bool {
 }
 
 /// A JSON object that is being written.
-struct Object(Vec<u8>);
+struct JsonObject(Vec<u8>);
 
-impl Object {
+impl JsonObject {
     fn of(table: &TableDef, row: &Row, columns: impl Iterator<Item = usize>) -> Self {
         let mut object = Self(vec![b'{']);
         for index in columns {
@@ -244,7 +246,7 @@ impl Object {
         &mut self.0
     }
 
-    fn end(mut self) -> String {
+    fn finish(mut self) -> String {
         self.0.push(b'}');
         String::from_utf8(self.0).expect("JSON is valid UTF-8")
     }

@@ -1,19 +1,20 @@
 //! Applies the meta group's commands for user accounts and refresh token families.
 
 use kalam_model::{
-    Applied, Authentication, ProviderLink, RefreshFamily, Rejection, Timestamp, UserId, UserRecord,
+    ApplyResult, Authentication, ProviderLink, RefreshFamily, Rejection, Timestamp, UserId,
+    UserRecord,
 };
 use kalam_store::{Batch, meta};
 
 use super::api_key::purge_keys_of;
 use super::ddl::missing;
-use super::{Applier, Refusal};
+use super::{Applier, ApplyError};
 
 /// Stores last-seen times. Permissions do not change, so no cache or connection needs to be notified.
 pub(super) fn put_last_seen(
     batch: &mut Batch,
     users: &[(UserId, Timestamp)],
-) -> Result<Applied, Refusal> {
+) -> Result<ApplyResult, ApplyError> {
     for (id, at) in users {
         if let Some(stored) = meta::USERS.get(batch, id)? {
             let user = UserRecord {
@@ -23,12 +24,12 @@ pub(super) fn put_last_seen(
             meta::USERS.put(batch, id, &user);
         }
     }
-    Ok(Applied::Done)
+    Ok(ApplyResult::Done)
 }
 
 /// Updates the index from OIDC subjects to accounts. Call it before `user` is stored. If the subject is taken, the
 /// rejection names the account that has it.
-fn index_subject(batch: &mut Batch, user: &UserRecord) -> Result<(), Refusal> {
+fn index_subject(batch: &mut Batch, user: &UserRecord) -> Result<(), ApplyError> {
     let key_of = |user: &UserRecord| user.authentication.link().map(ProviderLink::key);
     let before = meta::USERS.get(batch, &user.id)?.as_ref().and_then(key_of);
     let after = key_of(user);
@@ -55,7 +56,7 @@ impl Applier {
         &mut self,
         batch: &mut Batch,
         user: &UserRecord,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         if meta::USERS.get(batch, &user.id)?.is_some() {
             return Err(Rejection::Exists {
                 name: user.id.to_string(),
@@ -69,7 +70,7 @@ impl Applier {
         &mut self,
         batch: &mut Batch,
         user: &UserRecord,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let stored = meta::USERS
             .get(batch, &user.id)?
             .ok_or_else(|| missing(&user.id))?;
@@ -94,7 +95,7 @@ impl Applier {
         id: &UserId,
         revision: u32,
         at: Timestamp,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let stored = meta::USERS.get(batch, id)?.ok_or_else(|| missing(id))?;
         if stored.revision != revision || stored.deleted_at.is_none() {
             return Err(Rejection::Stale.into());
@@ -112,7 +113,11 @@ impl Applier {
         self.store_user(batch, &purged)
     }
 
-    fn store_user(&mut self, batch: &mut Batch, user: &UserRecord) -> Result<Applied, Refusal> {
+    fn store_user(
+        &mut self,
+        batch: &mut Batch,
+        user: &UserRecord,
+    ) -> Result<ApplyResult, ApplyError> {
         index_subject(batch, user)?;
         if user.denies_impersonation() {
             // An older server would ignore the setting.
@@ -120,7 +125,7 @@ impl Applier {
         }
         meta::USERS.put(batch, &user.id, user);
         self.effects.users.insert(user.id.clone());
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     /// Advances a refresh token family to its next generation. If the token was already used or the account has
@@ -131,7 +136,7 @@ impl Applier {
         id: &str,
         from: u32,
         expires_at: Timestamp,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         let family = meta::REFRESH_FAMILIES
             .get(batch, id)?
             .filter(|family| !family.revoked)
@@ -149,7 +154,7 @@ impl Applier {
                     ..family
                 },
             );
-            return Ok(Applied::Rejected(Rejection::RefreshReused));
+            return Ok(ApplyResult::Rejected(Rejection::RefreshReused));
         }
         meta::REFRESH_FAMILIES.put(
             batch,
@@ -160,10 +165,14 @@ impl Applier {
                 ..family
             },
         );
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
-    pub(super) fn revoke(&mut self, batch: &mut Batch, id: &str) -> Result<Applied, Refusal> {
+    pub(super) fn revoke(
+        &mut self,
+        batch: &mut Batch,
+        id: &str,
+    ) -> Result<ApplyResult, ApplyError> {
         if let Some(family) = meta::REFRESH_FAMILIES.get(batch, id)? {
             // Closes the connections that this session opened.
             self.effects.users.insert(family.user.clone());
@@ -173,6 +182,6 @@ impl Applier {
             };
             meta::REFRESH_FAMILIES.put(batch, id, &revoked);
         }
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 }

@@ -5,21 +5,21 @@ use std::sync::Arc;
 
 use kalam_model::topic::{Author, Operation};
 use kalam_model::{
-    Applied, Begun, Change, ChangeKind, FileWork, Mutation, Rejection, RequestRecord, Row, RowKey,
-    Scope, Segment, SeqId, SeqRange, SliceFolder, TableKind, TableNumber, TableWrite, WriteCommand,
-    WriteOutcome,
+    ApplyResult, Change, ChangeKind, FileTask, Mutation, PendingSegment, Rejection, RequestRecord,
+    Row, RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory, TableKind, TableNumber,
+    TableWrite, WriteCommand, WriteOutcome,
 };
 use kalam_store::key::KEY_BYTES_MAX;
 use kalam_store::meta::{SWEEPS, Sweep};
 use kalam_store::{Batch, Layouts, Reader as _, Slice, cold, hot, requests, row_codec, stream};
 
 use super::index::IndexWriter;
-use super::membership_changes::MemberChange;
-use super::topic_sources::{Messages, Tap, Tapped};
-use super::{Applier, Refusal};
+use super::membership_changes::MembershipChange;
+use super::topic_sources::{BoundTopicSource, CapturedChange, MessageWriter};
+use super::{Applier, ApplyError};
 
 /// The slice that a write modifies, and the state collected while its mutations are applied.
-struct Target<'a> {
+struct SliceWriter<'a> {
     layouts: &'a Layouts,
     number: TableNumber,
     slice: &'a Slice,
@@ -28,23 +28,23 @@ struct Target<'a> {
     /// subscribers (I2).
     watched: bool,
     /// The slice's segment that is being written, if any.
-    begun: Option<&'a Begun>,
+    pending_segment: Option<&'a PendingSegment>,
     omits_old_rows: bool,
     /// The segments in which the write has marked rows dead, by their last seq.
     touched: BTreeMap<SeqId, Segment>,
     /// An upper bound on the hot rows that the slice has gained.
     gained: u64,
     /// Whether a change cannot be sent to subscribers because its old row is unavailable.
-    has_untold: bool,
+    has_incomplete_changes: bool,
 }
 
 /// The side effects of a write, which take effect only if the whole command succeeds.
 #[derive(Default)]
-struct Aftermath {
-    folders: Vec<SliceFolder>,
-    untold: Vec<Slice>,
-    members: Vec<MemberChange>,
-    messages: Messages,
+struct PendingEffects {
+    directories: Vec<SliceDirectory>,
+    incomplete_slices: Vec<Slice>,
+    members: Vec<MembershipChange>,
+    messages: MessageWriter,
 }
 
 impl Applier {
@@ -52,7 +52,7 @@ impl Applier {
         &mut self,
         batch: &mut Batch,
         command: WriteCommand,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<ApplyResult, ApplyError> {
         if let Some(request) = &command.request
             && let Some(earlier) = requests::get(batch, request.slot, &request.user, &request.id)?
         {
@@ -62,9 +62,9 @@ impl Applier {
         let mut next = first;
         let mut durable = command.request.is_some();
         let mut streams = Vec::new();
-        let mut aftermath = Aftermath {
-            messages: Messages::at(command.time),
-            ..Aftermath::default()
+        let mut pending = PendingEffects {
+            messages: MessageWriter::at(command.time),
+            ..PendingEffects::default()
         };
         for write in command.writes {
             let layouts = self.check_schema(&write)?;
@@ -73,9 +73,9 @@ impl Applier {
             } else {
                 durable = true;
             }
-            let (table, told) = (write.table, self.effects.changes.len());
-            next = self.write_slice(batch, write, &layouts, (first, next), &mut aftermath)?;
-            self.note_members(table, told, SeqId(next.0 - 1), &mut aftermath);
+            let (table, first_change) = (write.table, self.effects.changes.len());
+            next = self.write_slice(batch, write, &layouts, (first, next), &mut pending)?;
+            self.collect_membership_changes(table, first_change, SeqId(next.0 - 1), &mut pending);
         }
         let outcome = outcome(first, next);
         if let Some(request) = &command.request {
@@ -87,17 +87,19 @@ impl Applier {
         self.last_seq = self.last_seq.max(outcome.last_seq);
         // Messages are fsynced even for STREAM tables, so that no consumer sees a message that a crash could undo
         // (I17).
-        self.durable |= durable || !aftermath.messages.topics.is_empty();
-        self.effects.topics.extend(aftermath.messages.topics);
-        self.effects.untold.extend(aftermath.untold);
-        for change in aftermath.members {
+        self.durable |= durable || !pending.messages.topics.is_empty();
+        self.effects.topics.extend(pending.messages.topics);
+        self.effects
+            .incomplete_slices
+            .extend(pending.incomplete_slices);
+        for change in pending.members {
             change.store(batch);
-            self.effects.members.push(change);
+            self.effects.membership_changes.push(change);
         }
-        for folder in aftermath.folders {
-            self.ask_for(batch, FileWork::Folder(folder));
+        for folder in pending.directories {
+            self.request_file_work(batch, FileTask::Folder(folder));
         }
-        Ok(Applied::Written(outcome))
+        Ok(ApplyResult::Written(outcome))
     }
 
     /// Applies the mutations of one slice. Takes the command's first seq and the next unused seq, and returns the next
@@ -108,8 +110,8 @@ impl Applier {
         write: TableWrite,
         layouts: &Layouts,
         (first, mut next): (SeqId, SeqId),
-        aftermath: &mut Aftermath,
-    ) -> Result<SeqId, Refusal> {
+        pending: &mut PendingEffects,
+    ) -> Result<SeqId, ApplyError> {
         let TableWrite {
             table,
             scope,
@@ -121,34 +123,35 @@ impl Applier {
         let slice = Slice::new(table, &scope);
         let indexes = self.indexes.get(&table).map_or(&[][..], Vec::as_slice);
         let watched = self.watched.contains(&table) || self.member_queries.contains_key(&table);
-        let taps = self.taps.of_table(table);
-        let mut target = Target {
+        let sources = self.topic_sources.of_table(table);
+        let mut target = SliceWriter {
             layouts,
             number: table,
             watched,
-            begun: self.begun.get(&slice),
+            pending_segment: self.pending_segments.get(&slice),
             slice: &slice,
             indexes: IndexWriter::new(layouts.current(), indexes, &slice, first),
             omits_old_rows,
             touched: BTreeMap::new(),
             gained: 0,
-            has_untold: false,
+            has_incomplete_changes: false,
         };
         for (index, mutation) in mutations.into_iter().enumerate() {
-            let author = Author::of(&authors, index).filter(|_| is_tapped(taps, &mutation));
+            let author =
+                Author::of(&authors, index).filter(|_| has_topic_source(sources, &mutation));
             target.watched = watched || author.is_some();
             let kind = apply_mutation(batch, &mut target, mutation, next, next.0 - first.0)?;
             if let Some(user) = author {
                 // The old row is missing, because the write was prepared before the topic source existed.
                 let kind = kind.as_ref().ok_or(Rejection::Stale)?;
                 let (table, seq) = (&**layouts.current(), next);
-                let change = Tapped {
+                let change = CapturedChange {
                     table,
                     kind,
                     seq,
                     user,
                 };
-                aftermath.messages.write(batch, taps, &change)?;
+                pending.messages.write(batch, sources, &change)?;
             }
             if let Some(kind) = kind.filter(|_| watched) {
                 self.effects
@@ -161,32 +164,36 @@ impl Applier {
         self.effects.has_index_work |= target.indexes.needs_sweep;
         if target.gained > 0 && layouts.current().options.flush_policy.is_some() {
             let slice = (table, scope.clone());
-            self.effects.grown.push((slice, target.gained));
+            self.effects.added_hot_rows.push((slice, target.gained));
         }
-        aftermath.note(batch, target, &scope, next);
+        pending.collect(batch, target, &scope, next);
         Ok(next)
     }
 
     /// Collects the membership changes caused by the row changes from index `first_change` on. `last` is the newest
     /// seq.
-    fn note_members(
+    fn collect_membership_changes(
         &self,
         table: TableNumber,
-        told: usize,
+        first_change: usize,
         last: SeqId,
-        aftermath: &mut Aftermath,
+        pending: &mut PendingEffects,
     ) {
         let Some(queries) = self.member_queries.get(&table) else {
             return;
         };
-        for change in &self.effects.changes[told..] {
-            let of_query = |query| MemberChange::all_of(change, query);
-            aftermath.members.extend(queries.iter().flat_map(of_query));
+        for change in &self.effects.changes[first_change..] {
+            let of_query = |query| MembershipChange::from_row_change(change, query);
+            pending.members.extend(queries.iter().flat_map(of_query));
         }
-        if aftermath.untold.iter().any(|slice| slice.table() == table) {
-            aftermath
+        if pending
+            .incomplete_slices
+            .iter()
+            .any(|slice| slice.table() == table)
+        {
+            pending
                 .members
-                .push(MemberChange::of_anybody(table, last));
+                .push(MembershipChange::for_all_users(table, last));
         }
     }
 
@@ -200,16 +207,16 @@ impl Applier {
         if layouts.current().schema_version != write.schema_version {
             return Err(Rejection::SchemaChanged { table });
         }
-        if write.authors.is_empty() && !self.taps.of_table(table).is_empty() {
+        if write.authors.is_empty() && !self.topic_sources.of_table(table).is_empty() {
             return Err(Rejection::Stale);
         }
         Ok(Arc::clone(layouts))
     }
 }
 
-impl Aftermath {
+impl PendingEffects {
     /// Collects the follow-up work of one slice, whose mutations have seqs below `until`.
-    fn note(&mut self, batch: &mut Batch, target: Target<'_>, scope: &Scope, until: SeqId) {
+    fn collect(&mut self, batch: &mut Batch, target: SliceWriter<'_>, scope: &Scope, until: SeqId) {
         let table = target.number;
         if target.indexes.needs_sweep {
             let sweep = Sweep {
@@ -219,28 +226,28 @@ impl Aftermath {
             };
             SWEEPS.put(batch, target.slice, &sweep);
         }
-        let folder = |Segment { place, .. }| SliceFolder {
+        let folder = |Segment { place, .. }| SliceDirectory {
             table,
             scope: scope.clone(),
             place,
         };
-        self.folders
+        self.directories
             .extend(target.touched.into_values().map(folder));
-        self.untold
-            .extend(target.has_untold.then(|| target.slice.clone()));
+        self.incomplete_slices
+            .extend(target.has_incomplete_changes.then(|| target.slice.clone()));
     }
 }
 
-fn is_tapped(taps: &[Tap], mutation: &Mutation) -> bool {
+fn has_topic_source(sources: &[BoundTopicSource], mutation: &Mutation) -> bool {
     let operation = match mutation {
         Mutation::Insert { .. } => Operation::Insert,
         Mutation::Update { .. } => Operation::Update,
         Mutation::Delete { .. } => Operation::Delete,
     };
-    taps.iter().any(|tap| tap.operation == operation)
+    sources.iter().any(|source| source.operation == operation)
 }
 
-fn change(target: &Target<'_>, scope: &Scope, seq: SeqId, kind: ChangeKind) -> Change {
+fn change(target: &SliceWriter<'_>, scope: &Scope, seq: SeqId, kind: ChangeKind) -> Change {
     Change {
         table: Arc::clone(target.layouts.current()),
         scope: scope.clone(),
@@ -249,11 +256,14 @@ fn change(target: &Target<'_>, scope: &Scope, seq: SeqId, kind: ChangeKind) -> C
     }
 }
 
-fn replay(request: &RequestRecord, earlier: requests::StoredRequest) -> Result<Applied, Refusal> {
+fn replay(
+    request: &RequestRecord,
+    earlier: requests::StoredRequest,
+) -> Result<ApplyResult, ApplyError> {
     if earlier.hash != request.hash {
         return Err(Rejection::RequestMismatch.into());
     }
-    Ok(Applied::Replayed {
+    Ok(ApplyResult::Replayed {
         outcome: earlier.outcome,
         answer: earlier.answer,
     })
@@ -273,11 +283,11 @@ fn outcome(first: SeqId, next: SeqId) -> WriteOutcome {
 /// Applies one mutation. Returns the change if the table is watched.
 fn apply_mutation(
     batch: &mut Batch,
-    target: &mut Target<'_>,
+    target: &mut SliceWriter<'_>,
     mutation: Mutation,
     seq: SeqId,
     index: u64,
-) -> Result<Option<ChangeKind>, Refusal> {
+) -> Result<Option<ChangeKind>, ApplyError> {
     let is_stream = target.layouts.current().kind == TableKind::Stream;
     match mutation {
         Mutation::Insert { row } if is_stream => {
@@ -291,13 +301,15 @@ fn apply_mutation(
         }
         Mutation::Update { .. } if is_stream => Err(target.malformed()),
         Mutation::Update { old_seq, old, row } => target.update(batch, old_seq, old, row, seq),
-        Mutation::Delete { old_seq, .. } if is_stream => target.remove_event(batch, old_seq, seq),
+        Mutation::Delete { old_seq, .. } if is_stream => {
+            target.delete_stream_row(batch, old_seq, seq)
+        }
         Mutation::Delete { old_seq, old, key } => target.delete(batch, old_seq, old, key, seq),
     }
 }
 
-impl Target<'_> {
-    fn append(&self, batch: &mut Batch, row: &Row, seq: SeqId) -> Result<(), Refusal> {
+impl SliceWriter<'_> {
+    fn append(&self, batch: &mut Batch, row: &Row, seq: SeqId) -> Result<(), ApplyError> {
         let bytes = self.encode(row)?;
         stream::append(batch, self.slice, self.ttl_seconds(), seq, bytes);
         Ok(())
@@ -310,7 +322,7 @@ impl Target<'_> {
         row: &Row,
         seq: SeqId,
         index: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApplyError> {
         let (table, mutation) = (self.number, index);
         let key = self.key(row)?;
         if key.0.len() > KEY_BYTES_MAX {
@@ -332,14 +344,14 @@ impl Target<'_> {
         carried: Option<Row>,
         row: Row,
         seq: SeqId,
-    ) -> Result<Option<ChangeKind>, Refusal> {
+    ) -> Result<Option<ChangeKind>, ApplyError> {
         let key = self.key(&row)?;
         self.require_live(batch, &key, old_seq)?;
         let bytes = self.encode(&row)?;
         let old = if self.needs_old_rows() || batch.may_have_segments() {
             let stored = hot::get(batch, self.slice, old_seq)?;
             self.gained += u64::from(stored.is_none());
-            self.end_version(batch, &key, old_seq, stored, carried)?
+            self.retire_version(batch, &key, old_seq, stored, carried)?
         } else {
             None
         };
@@ -361,7 +373,7 @@ impl Target<'_> {
         carried: Option<Row>,
         key: Option<RowKey>,
         seq: SeqId,
-    ) -> Result<Option<ChangeKind>, Refusal> {
+    ) -> Result<Option<ChangeKind>, ApplyError> {
         let stored = hot::get(batch, self.slice, old_seq)?;
         let key = match &stored {
             Some(stored) => {
@@ -373,12 +385,12 @@ impl Target<'_> {
                 key
             }
         };
-        let old = self.end_version(batch, &key, old_seq, stored, carried)?;
+        let old = self.retire_version(batch, &key, old_seq, stored, carried)?;
         hot::remove(batch, self.slice, old_seq, seq, &key);
         Ok(old.map(|old| ChangeKind::Delete { old_seq, old }))
     }
 
-    fn require_live(&self, batch: &Batch, key: &RowKey, seq: SeqId) -> Result<(), Refusal> {
+    fn require_live(&self, batch: &Batch, key: &RowKey, seq: SeqId) -> Result<(), ApplyError> {
         if hot::live_seq(batch, self.slice, key)? == Some(seq) {
             Ok(())
         } else {
@@ -395,15 +407,18 @@ impl Target<'_> {
     ///
     /// Returns the old row if the table is watched: `stored` for a hot row, or `carried` from the command for a cold
     /// row.
-    fn end_version(
+    fn retire_version(
         &mut self,
         batch: &mut Batch,
         key: &RowKey,
         seq: SeqId,
         stored: Option<Vec<u8>>,
         carried: Option<Row>,
-    ) -> Result<Option<Row>, Refusal> {
-        if let Some(begun) = self.begun.filter(|begun| begun.seqs.contains(seq)) {
+    ) -> Result<Option<Row>, ApplyError> {
+        if let Some(begun) = self
+            .pending_segment
+            .filter(|begun| begun.seqs.contains(seq))
+        {
             cold::mark_dead(batch, self.slice, begun.name, seq);
         }
         let old = match stored {
@@ -421,11 +436,11 @@ impl Target<'_> {
             }
         };
         self.indexes.remove(batch, key, old.as_ref());
-        self.has_untold |= self.watched && old.is_none();
+        self.has_incomplete_changes |= self.watched && old.is_none();
         Ok(old.filter(|_| self.watched))
     }
 
-    fn segment_of(&mut self, batch: &Batch, seq: SeqId) -> Result<SeqId, Refusal> {
+    fn segment_of(&mut self, batch: &Batch, seq: SeqId) -> Result<SeqId, ApplyError> {
         if let Some((_, known)) = self.touched.range(seq..).next()
             && known.seqs.contains(seq)
         {
@@ -443,20 +458,20 @@ impl Target<'_> {
 
     /// Deletes a row of a STREAM table. The tombstone is for subscribers that resume, and expires with the rows of the
     /// same age.
-    fn remove_event(
+    fn delete_stream_row(
         &self,
         batch: &mut Batch,
         old_seq: SeqId,
         seq: SeqId,
-    ) -> Result<Option<ChangeKind>, Refusal> {
+    ) -> Result<Option<ChangeKind>, ApplyError> {
         let stored = stream::take(batch, self.slice, self.layouts.ttls(), old_seq)?;
         let stored = stored.ok_or(Rejection::Stale)?;
         let key = row_codec::key_of(self.layouts, &stored)?.unwrap_or_default();
-        hot::bury(batch, self.slice, old_seq, seq, &key);
+        hot::put_tombstone(batch, self.slice, old_seq, seq, &key);
         self.removed(old_seq, &stored)
     }
 
-    fn removed(&self, old_seq: SeqId, stored: &[u8]) -> Result<Option<ChangeKind>, Refusal> {
+    fn removed(&self, old_seq: SeqId, stored: &[u8]) -> Result<Option<ChangeKind>, ApplyError> {
         if !self.watched {
             return Ok(None);
         }
@@ -469,15 +484,15 @@ impl Target<'_> {
         self.layouts.current().options.ttl_seconds.unwrap_or(1)
     }
 
-    fn key(&self, row: &Row) -> Result<RowKey, Refusal> {
+    fn key(&self, row: &Row) -> Result<RowKey, ApplyError> {
         self.layouts.key_of(row).ok_or_else(|| self.malformed())
     }
 
-    fn encode(&self, row: &Row) -> Result<Vec<u8>, Refusal> {
+    fn encode(&self, row: &Row) -> Result<Vec<u8>, ApplyError> {
         Ok(row_codec::encode(self.layouts, row)?)
     }
 
-    fn malformed(&self) -> Refusal {
+    fn malformed(&self) -> ApplyError {
         Rejection::Malformed { table: self.number }.into()
     }
 }

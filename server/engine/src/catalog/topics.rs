@@ -13,7 +13,7 @@ use super::in_namespace;
 pub struct TopicCatalog {
     topics: BTreeMap<TableId, Arc<TopicDef>>,
     /// The topics that each source table feeds. No set is empty.
-    of_tables: BTreeMap<TableNumber, BTreeSet<TableId>>,
+    by_table: BTreeMap<TableNumber, BTreeSet<TableId>>,
 }
 
 impl TopicCatalog {
@@ -37,14 +37,14 @@ impl TopicCatalog {
 
     /// Returns the topics that have the table as a source.
     pub fn of_table(&self, table: TableNumber) -> impl Iterator<Item = &Arc<TopicDef>> {
-        let names = self.of_tables.get(&table).into_iter().flatten();
+        let names = self.by_table.get(&table).into_iter().flatten();
         names.filter_map(|id| self.topics.get(id))
     }
 
     /// Returns whether the table is a topic source. Writes to such a table must name their authors.
     #[must_use]
     pub fn has_source(&self, table: TableNumber) -> bool {
-        self.of_tables.contains_key(&table)
+        self.by_table.contains_key(&table)
     }
 
     /// Returns whether writes to the table must include the old rows that are in the cold tier.
@@ -58,7 +58,7 @@ impl TopicCatalog {
     pub(crate) fn put(&mut self, def: TopicDef) {
         self.remove(&def.id);
         for source in &def.sources {
-            let topics = self.of_tables.entry(source.table).or_default();
+            let topics = self.by_table.entry(source.table).or_default();
             topics.insert(def.id.clone());
         }
         self.topics.insert(def.id.clone(), Arc::new(def));
@@ -66,7 +66,7 @@ impl TopicCatalog {
 
     pub(crate) fn remove(&mut self, id: &TableId) {
         if self.topics.remove(id).is_some() {
-            self.of_tables.retain(|_, topics| {
+            self.by_table.retain(|_, topics| {
                 topics.remove(id);
                 !topics.is_empty()
             });

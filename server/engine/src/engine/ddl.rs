@@ -4,15 +4,15 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    Applied, AuditRecord, Command, GroupId, IndexDef, MetaCommand, Namespace, QueryList, Rejection,
-    SavedQuery, StorageDef, TableDef, TableId, Timestamp, UserId, ViewDef,
+    ApplyResult, AuditRecord, Command, GroupId, IndexDef, MetaCommand, Namespace, QueryList,
+    Rejection, SavedQuery, StorageDef, TableDef, TableId, Timestamp, UserId, ViewDef,
 };
 
 use super::Engine;
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::job::Job;
-use crate::propose::{done, unexpected};
+use crate::propose::{expect_done, unexpected};
 
 impl Engine {
     pub async fn create_namespace(&self, name: &Namespace, at: Timestamp) -> Result<(), Error> {
@@ -23,11 +23,11 @@ impl Engine {
             })
             .await?
         {
-            Applied::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
+            ApplyResult::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
                 kind: "namespace",
                 name,
             }),
-            other => done(other),
+            other => expect_done(other),
         }
     }
 
@@ -43,10 +43,10 @@ impl Engine {
             })
             .await?
         {
-            Applied::Rejected(Rejection::Missing { .. }) => {
+            ApplyResult::Rejected(Rejection::Missing { .. }) => {
                 Err(Error::NamespaceNotFound(name.clone()))
             }
-            other => done(other),
+            other => expect_done(other),
         }
     }
 
@@ -59,13 +59,13 @@ impl Engine {
             .meta(MetaCommand::DropNamespace { name: name.clone() })
             .await?
         {
-            Applied::Rejected(Rejection::Missing { .. }) => {
+            ApplyResult::Rejected(Rejection::Missing { .. }) => {
                 Err(Error::NamespaceNotFound(name.clone()))
             }
-            Applied::Rejected(Rejection::NamespaceNotEmpty { .. }) => {
+            ApplyResult::Rejected(Rejection::NamespaceNotEmpty { .. }) => {
                 Err(Error::NamespaceNotEmpty(name.clone()))
             }
-            other => done(other),
+            other => expect_done(other),
         }
     }
 
@@ -73,11 +73,11 @@ impl Engine {
     pub async fn create_table(&self, def: TableDef) -> Result<Arc<Table>, Error> {
         let id = def.id.clone();
         match self.meta(MetaCommand::CreateTable { table: def }).await? {
-            Applied::Table(def) => self.table_now(&def),
-            Applied::Rejected(Rejection::Missing { .. }) => {
+            ApplyResult::Table(def) => self.current_table(&def),
+            ApplyResult::Rejected(Rejection::Missing { .. }) => {
                 Err(Error::NamespaceNotFound(id.namespace))
             }
-            Applied::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
+            ApplyResult::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
                 kind: "table",
                 name,
             }),
@@ -90,10 +90,10 @@ impl Engine {
     pub async fn alter_table(&self, def: TableDef) -> Result<Arc<Table>, Error> {
         let id = def.id.clone();
         match self.meta(MetaCommand::AlterTable { table: def }).await? {
-            Applied::Table(def) => self.table_now(&def),
-            Applied::Rejected(Rejection::Missing { .. }) => Err(Error::TableNotFound(id)),
-            Applied::Rejected(Rejection::Stale) => Err(Error::Conflict),
-            Applied::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
+            ApplyResult::Table(def) => self.current_table(&def),
+            ApplyResult::Rejected(Rejection::Missing { .. }) => Err(Error::TableNotFound(id)),
+            ApplyResult::Rejected(Rejection::Stale) => Err(Error::Conflict),
+            ApplyResult::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
             other => Err(unexpected(other)),
         }
     }
@@ -108,8 +108,8 @@ impl Engine {
             })
             .await?
         {
-            Applied::Rejected(Rejection::Missing { .. }) => Err(Error::TableNotFound(id)),
-            other => done(other),
+            ApplyResult::Rejected(Rejection::Missing { .. }) => Err(Error::TableNotFound(id)),
+            other => expect_done(other),
         }
     }
 
@@ -117,17 +117,17 @@ impl Engine {
     /// and `index.number` is ignored.
     pub async fn create_index(&self, table: &Table, index: IndexDef) -> Result<Job, Error> {
         match self.meta(MetaCommand::CreateIndex { index }).await? {
-            Applied::Indexes { indexes, .. } if !indexes.is_empty() => {
+            ApplyResult::Indexes { indexes, .. } if !indexes.is_empty() => {
                 self.index_job(table, &indexes[indexes.len() - 1])
             }
-            Applied::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
+            ApplyResult::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
                 kind: "index",
                 name,
             }),
-            Applied::Rejected(Rejection::NoSuchTable { .. }) => {
+            ApplyResult::Rejected(Rejection::NoSuchTable { .. }) => {
                 Err(Error::TableNotFound(table.def.id.clone()))
             }
-            Applied::Rejected(Rejection::SchemaChanged { .. }) => Err(Error::Conflict),
+            ApplyResult::Rejected(Rejection::SchemaChanged { .. }) => Err(Error::Conflict),
             other => Err(unexpected(other)),
         }
     }
@@ -145,8 +145,10 @@ impl Engine {
             })
             .await?
         {
-            Applied::Indexes { .. } => Ok(()),
-            Applied::Rejected(Rejection::Stale) => Err(Error::IndexNotFound(index.name.clone())),
+            ApplyResult::Indexes { .. } => Ok(()),
+            ApplyResult::Rejected(Rejection::Stale) => {
+                Err(Error::IndexNotFound(index.name.clone()))
+            }
             other => Err(unexpected(other)),
         }
     }
@@ -154,20 +156,22 @@ impl Engine {
     pub async fn put_view(&self, view: ViewDef, replace: bool) -> Result<(), Error> {
         let namespace = view.id.namespace.clone();
         match self.meta(MetaCommand::PutView { view, replace }).await? {
-            Applied::Rejected(Rejection::Missing { .. }) => {
+            ApplyResult::Rejected(Rejection::Missing { .. }) => {
                 Err(Error::NamespaceNotFound(namespace))
             }
-            Applied::Rejected(Rejection::Exists { name }) => {
+            ApplyResult::Rejected(Rejection::Exists { name }) => {
                 Err(Error::Exists { kind: "view", name })
             }
-            other => done(other),
+            other => expect_done(other),
         }
     }
 
     pub async fn drop_view(&self, id: &TableId) -> Result<(), Error> {
         match self.meta(MetaCommand::DropView { id: id.clone() }).await? {
-            Applied::Rejected(Rejection::Missing { .. }) => Err(Error::ViewNotFound(id.clone())),
-            other => done(other),
+            ApplyResult::Rejected(Rejection::Missing { .. }) => {
+                Err(Error::ViewNotFound(id.clone()))
+            }
+            other => expect_done(other),
         }
     }
 
@@ -181,7 +185,7 @@ impl Engine {
         let existing = kalam_store::meta::STORAGES.all(&self.snapshot())?;
         self.store()
             .files()?
-            .admit(&mut def, credentials, &existing)?;
+            .prepare_definition(&mut def, credentials, &existing)?;
         let (name, is_new) = (def.id.clone(), def.revision == 1);
         match self
             .meta(MetaCommand::PutStorage {
@@ -189,19 +193,19 @@ impl Engine {
             })
             .await?
         {
-            Applied::Rejected(Rejection::Stale) if is_new => Err(Error::Exists {
+            ApplyResult::Rejected(Rejection::Stale) if is_new => Err(Error::Exists {
                 kind: "storage",
                 name,
             }),
-            Applied::Rejected(Rejection::Stale) => Err(Error::Conflict),
-            Applied::Done if is_new => self.cold().own_storage(name).await,
-            other => done(other),
+            ApplyResult::Rejected(Rejection::Stale) => Err(Error::Conflict),
+            ApplyResult::Done if is_new => self.cold().own_storage(name).await,
+            other => expect_done(other),
         }
     }
 
     /// Appends a record to the audit log.
     pub async fn audit(&self, record: AuditRecord) -> Result<(), Error> {
-        done(self.meta(MetaCommand::Audit { record }).await?)
+        expect_done(self.meta(MetaCommand::Audit { record }).await?)
     }
 
     pub async fn save_query(
@@ -214,13 +218,13 @@ impl Engine {
             .meta(MetaCommand::SaveQuery { user, list, query })
             .await?
         {
-            Applied::Rejected(Rejection::ListFull) => Err(Error::QueryListFull),
-            other => done(other),
+            ApplyResult::Rejected(Rejection::ListFull) => Err(Error::QueryListFull),
+            other => expect_done(other),
         }
     }
 
     /// Deletes the named query, or the whole list if `name` is `None`.
-    pub async fn forget_queries(
+    pub async fn delete_queries(
         &self,
         user: UserId,
         list: QueryList,
@@ -230,16 +234,16 @@ impl Engine {
             .meta(MetaCommand::ForgetQueries { user, list, name })
             .await?
         {
-            Applied::Rejected(Rejection::Missing { name }) => Err(Error::NotFound {
+            ApplyResult::Rejected(Rejection::Missing { name }) => Err(Error::NotFound {
                 kind: "saved query",
                 name,
             }),
-            other => done(other),
+            other => expect_done(other),
         }
     }
 
     pub async fn put_setting(&self, name: &str, value: &str) -> Result<(), Error> {
-        done(
+        expect_done(
             self.meta(MetaCommand::PutSetting {
                 name: name.to_owned(),
                 value: value.to_owned(),
@@ -248,12 +252,12 @@ impl Engine {
         )
     }
 
-    pub(crate) async fn meta(&self, command: MetaCommand) -> Result<Applied, Error> {
+    pub(crate) async fn meta(&self, command: MetaCommand) -> Result<ApplyResult, Error> {
         self.propose(GroupId::Meta, Command::Meta(command)).await
     }
 
     /// Returns the table that a command has just created or altered. Fails if it has been dropped since.
-    fn table_now(&self, def: &TableDef) -> Result<Arc<Table>, Error> {
+    fn current_table(&self, def: &TableDef) -> Result<Arc<Table>, Error> {
         self.catalog()
             .table_by_number(def.number)
             .cloned()

@@ -10,7 +10,7 @@ use kalam_store::meta::{COUNTERS, SNOWFLAKE_COUNTER};
 use parking_lot::Mutex;
 
 use crate::error::Error;
-use crate::propose::{Proposer, done};
+use crate::propose::{Proposer, expect_done};
 
 /// How far the watermark is raised beyond the newest id, so that it is written rarely.
 const AHEAD_MS: u64 = 10_000;
@@ -43,7 +43,7 @@ impl SnowflakeWatermark {
         }
         let until = reached.plus_ms(AHEAD_MS);
         let raise = Command::Meta(MetaCommand::RaiseSnowflakeWatermark { until });
-        done(proposer.propose(GroupId::Meta, raise).await?)?;
+        expect_done(proposer.propose(GroupId::Meta, raise).await?)?;
         let mut watermark = self.0.lock();
         *watermark = until.max(*watermark);
         Ok(())

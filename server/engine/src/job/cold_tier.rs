@@ -33,13 +33,13 @@ use kalam_store::cold::owner;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-pub use running_job::Order;
+pub use running_job::JobRequest;
 
-use self::handles::Tools;
-use self::worker::{Request, Worker};
+use self::handles::ColdTierHandles;
+use self::worker::{ColdTierWorker, Request};
 use super::registry::{Job, Jobs};
 use crate::error::Error;
-use crate::node_state::Published;
+use crate::node_state::NodeState;
 use crate::options::EngineOptions;
 use crate::propose::LocalProposer;
 
@@ -59,15 +59,15 @@ impl ColdTier {
     pub(crate) fn start(
         store: Store,
         proposer: Arc<LocalProposer>,
-        published: Arc<Published>,
+        state: Arc<NodeState>,
         options: &EngineOptions,
     ) -> Result<Self, Error> {
         let (requests, received) = sync_channel(REQUESTS_MAX);
         let (jobs, closing) = (Arc::<Jobs>::default(), Arc::<AtomicBool>::default());
         let waker = requests.clone();
-        published.cold.listen(move || wake(&waker));
-        let tools = Tools::new(store.clone(), proposer, published, Arc::clone(&closing))?;
-        let worker = Worker::new(tools, Arc::clone(&jobs), options);
+        state.cold_tier_inbox.listen(move || wake(&waker));
+        let handles = ColdTierHandles::new(store.clone(), proposer, state, Arc::clone(&closing))?;
+        let worker = ColdTierWorker::new(handles, Arc::clone(&jobs), options);
         let thread = std::thread::Builder::new()
             .name("kalam-cold".to_owned())
             .spawn(move || worker.run(&received))
@@ -87,24 +87,26 @@ impl ColdTier {
     }
 
     /// Starts a job over all slices of `tables`. `parameters` is shown in `system.jobs`.
-    pub fn order(
+    pub fn start_job(
         &self,
-        order: Order,
+        order: JobRequest,
         tables: Vec<TableNumber>,
         parameters: serde_json::Value,
     ) -> Result<Job, Error> {
-        self.jobs.check_room()?;
+        self.jobs.check_capacity()?;
         let job = self.jobs.add(order.kind(), parameters)?;
-        let theirs = job.clone();
-        self.send(Box::new(move |worker| worker.begin(theirs, order, &tables)))
-            .inspect_err(|error| job.fail(error))?;
+        let thread_job = job.clone();
+        self.send(Box::new(move |worker| {
+            worker.begin(thread_job, order, &tables)
+        }))
+        .inspect_err(|error| job.fail(error))?;
         Ok(job)
     }
 
     /// Tests whether this server can write, read, list and delete files in a storage.
     pub async fn probe(&self, storage: String) -> Result<Probe, Error> {
-        self.ask(move |worker| {
-            let probe = storage_admin::probe(&mut worker.tools, &storage)?;
+        self.run_on_thread(move |worker| {
+            let probe = storage_admin::probe(&mut worker.handles, &storage)?;
             if probe.error.is_none() {
                 worker.retry_now();
             }
@@ -123,9 +125,9 @@ impl ColdTier {
 
     /// Takes over the write lease of a storage, regardless of its current holder.
     pub async fn take_lease(&self, storage: String) -> Result<(), Error> {
-        self.ask(move |worker| {
+        self.run_on_thread(move |worker| {
             worker
-                .tools
+                .handles
                 .take_lease(&storage)
                 .map(|()| worker.retry_now())
         })
@@ -134,14 +136,16 @@ impl ColdTier {
 
     /// Drops a storage that nothing refers to. If files had to be left in it, returns the reason.
     pub async fn drop_storage(&self, storage: String) -> Result<Option<Error>, Error> {
-        self.ask(move |worker| storage_admin::remove(&mut worker.tools, &storage))
+        self.run_on_thread(move |worker| storage_admin::remove(&mut worker.handles, &storage))
             .await
     }
 
     /// Deletes the rows of a damaged or missing segment file, and returns their number.
     pub async fn discard(&self, storage: String, path: String) -> Result<u64, Error> {
-        self.ask(move |worker| storage_admin::discard(&mut worker.tools, storage, &path))
-            .await
+        self.run_on_thread(move |worker| {
+            storage_admin::discard(&mut worker.handles, storage, &path)
+        })
+        .await
     }
 
     /// Fails the unfinished jobs and joins the thread.
@@ -160,15 +164,15 @@ impl ColdTier {
         self.jobs.fail_unfinished(&Error::ShuttingDown);
     }
 
-    async fn ask<T: Send + 'static>(
+    async fn run_on_thread<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Worker) -> Result<T, Error> + Send + 'static,
+        work: impl FnOnce(&mut ColdTierWorker) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.send(Box::new(move |worker| {
-            drop(answer.send(worker::guarded(|| work(worker))))
+            drop(sender.send(worker::catch_panic(|| work(worker))))
         }))?;
-        answered.await.map_err(|_| Error::ShuttingDown)?
+        receiver.await.map_err(|_| Error::ShuttingDown)?
     }
 
     fn send(&self, request: Request) -> Result<(), Error> {

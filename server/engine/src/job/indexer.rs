@@ -14,7 +14,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kalam_model::{
-    Applied, Command, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Scope, Timestamp,
+    ApplyResult, Command, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Scope,
+    Timestamp,
 };
 use kalam_store::Store;
 use parking_lot::Mutex;
@@ -24,7 +25,7 @@ use self::build::Build;
 use super::registry::{Job, JobKind, JobStatus, Jobs, table_job_parameters};
 use crate::catalog::Table;
 use crate::error::Error;
-use crate::node_state::Published;
+use crate::node_state::NodeState;
 use crate::propose::LocalProposer;
 
 /// The number of index entries per command. Other writers wait for such a command, which takes a millisecond or two.
@@ -32,7 +33,7 @@ const COMMAND_ENTRIES: usize = 512;
 
 /// The pause after a sweep, as a multiple of its duration. A sweep reads all entries of a slice, however few it
 /// removes.
-const REST_PER_WORK: u32 = 10;
+const PAUSE_PER_SWEEP: u32 = 10;
 
 /// The delay before failed work is retried.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
@@ -53,7 +54,7 @@ pub(crate) struct Indexer {
 struct Worker {
     store: Store,
     proposer: Arc<LocalProposer>,
-    published: Arc<Published>,
+    state: Arc<NodeState>,
     jobs: Arc<Jobs>,
     closing: AtomicBool,
 }
@@ -62,15 +63,15 @@ impl Indexer {
     pub fn start(
         store: Store,
         proposer: Arc<LocalProposer>,
-        published: Arc<Published>,
+        state: Arc<NodeState>,
         jobs: Arc<Jobs>,
     ) -> Result<Self, Error> {
         let (wake, woken) = sync_channel(1);
-        published.indexer.get_or_init(|| wake);
+        state.indexer.get_or_init(|| wake);
         let worker = Arc::new(Worker {
             store,
             proposer,
-            published,
+            state,
             jobs,
             closing: AtomicBool::new(false),
         });
@@ -89,13 +90,13 @@ impl Indexer {
     pub fn job_of(&self, table: &Table, index: &IndexDef) -> Result<Job, Error> {
         self.worker
             .job_of(table, index)
-            .inspect(|_| self.worker.published.wake_indexer())
+            .inspect(|_| self.worker.state.wake_indexer())
     }
 
     /// Stops the thread. `close_files` is called before joining it, because it may be waiting for a bucket.
     pub fn close(&self, close_files: impl FnOnce()) {
         self.worker.closing.store(true, Ordering::Release);
-        self.worker.published.wake_indexer();
+        self.worker.state.wake_indexer();
         close_files();
         if let Some(thread) = self.thread.lock().take()
             && thread.join().is_err()
@@ -107,11 +108,11 @@ impl Indexer {
 
 impl Worker {
     fn run(&self, woken: &Receiver<()>) {
-        let (mut rested_at, mut suspended) = (Instant::now(), Suspended::new());
+        let (mut next_sweep_at, mut suspended) = (Instant::now(), Suspended::new());
         while self.check_open().is_ok() {
             let worked = self
                 .build_all(&mut suspended)
-                .and_then(|()| self.sweep_if_rested(&mut rested_at));
+                .and_then(|()| self.sweep_if_due(&mut next_sweep_at));
             let mut sleep = worked.unwrap_or_else(|error| {
                 if self.check_open().is_ok() {
                     tracing::warn!(%error, "index maintenance failed and will be retried");
@@ -129,7 +130,7 @@ impl Worker {
     fn build_all(&self, suspended: &mut Suspended) -> Result<(), Error> {
         let unfinished = self.jobs.unfinished(JobKind::Index);
         let mut resumable = std::mem::take(suspended);
-        for table in self.published.catalog().tables() {
+        for table in self.state.catalog().tables() {
             for index in table
                 .indexes
                 .iter()
@@ -145,7 +146,7 @@ impl Worker {
         // Any other job that is still unfinished belongs to an index that was dropped before its build started.
         for job in unfinished {
             if !suspended.values().any(|build| build.job.is_same(&job)) {
-                job.end(JobStatus::Cancelled, None);
+                job.finish(JobStatus::Cancelled, None);
             }
         }
         Ok(())
@@ -153,15 +154,15 @@ impl Worker {
 
     /// Runs a sweep unless the pause after the last one is still in effect. Returns the time until the next sweep is
     /// due.
-    fn sweep_if_rested(&self, rested_at: &mut Instant) -> Result<Duration, Error> {
+    fn sweep_if_due(&self, next_sweep_at: &mut Instant) -> Result<Duration, Error> {
         let begun = Instant::now();
-        if begun >= *rested_at {
+        if begun >= *next_sweep_at {
             if !self.sweep_some()? {
                 return Ok(Duration::MAX);
             }
-            *rested_at = Instant::now() + begun.elapsed() * REST_PER_WORK;
+            *next_sweep_at = Instant::now() + begun.elapsed() * PAUSE_PER_SWEEP;
         }
-        Ok(rested_at.saturating_duration_since(Instant::now()))
+        Ok(next_sweep_at.saturating_duration_since(Instant::now()))
     }
 
     fn job_of(&self, table: &Table, index: &IndexDef) -> Result<Job, Error> {
@@ -181,7 +182,7 @@ impl Worker {
     }
 
     /// Proposes a command that adds or removes these entries. Fails if the job was killed or the engine is closing.
-    fn settle(
+    fn propose_entries(
         &self,
         job: &Job,
         index: &IndexDef,
@@ -190,7 +191,7 @@ impl Worker {
         self.check_open()?;
         let count: u64 = slices.iter().map(|(_, entries)| entries.len() as u64).sum();
         if !job.update(|info| info.entries += count) {
-            return Err(Error::JobEnded(job.info().id));
+            return Err(Error::JobFinished(job.info().id));
         }
         if count == 0 {
             return Ok(());
@@ -207,28 +208,28 @@ impl Worker {
 
     fn propose(&self, index: &IndexDef, command: Command) -> Result<(), Error> {
         match self.proposer.propose_blocking(command)? {
-            Applied::Rejected(Rejection::DuplicateValues { index, .. }) => {
+            ApplyResult::Rejected(Rejection::DuplicateValues { index, .. }) => {
                 Err(Error::NotUnique { index })
             }
-            Applied::Rejected(Rejection::ValuesTooLong { index, .. }) => {
+            ApplyResult::Rejected(Rejection::ValuesTooLong { index, .. }) => {
                 Err(Error::ValuesTooLong { index })
             }
-            Applied::Rejected(_) => Err(Error::IndexNotFound(index.name.clone())),
+            ApplyResult::Rejected(_) => Err(Error::IndexNotFound(index.name.clone())),
             _ => Ok(()),
         }
     }
 }
 
-fn begin(job: &Job) {
+fn mark_running(job: &Job) {
     job.update(|info| {
         (info.status, info.started_at) = (JobStatus::Running, Some(Timestamp::now()))
     });
 }
 
-fn end(job: &Job, outcome: &Result<(), Error>) {
+fn record_outcome(job: &Job, outcome: &Result<(), Error>) {
     match outcome {
-        Ok(()) => drop(job.end(JobStatus::Completed, None)),
-        Err(Error::IndexNotFound(_)) => drop(job.end(JobStatus::Cancelled, None)),
+        Ok(()) => drop(job.finish(JobStatus::Completed, None)),
+        Err(Error::IndexNotFound(_)) => drop(job.finish(JobStatus::Cancelled, None)),
         Err(error) => job.fail(error),
     }
 }

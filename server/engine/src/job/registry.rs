@@ -134,7 +134,7 @@ impl Job {
         self.0.same_channel(&other.0)
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(super) fn is_finished(&self) -> bool {
         self.read(|info| info.finished_at.is_some())
     }
 
@@ -144,7 +144,7 @@ impl Job {
             .send_if_modified(|info| info.finished_at.is_none().then(|| change(info)).is_some())
     }
 
-    pub(super) fn end(&self, status: JobStatus, error: Option<(ErrorCode, String)>) -> bool {
+    pub(super) fn finish(&self, status: JobStatus, error: Option<(ErrorCode, String)>) -> bool {
         self.update(|info| {
             (info.status, info.error, info.finished_at) = (status, error, Some(Timestamp::now()));
             if status == JobStatus::Completed {
@@ -154,7 +154,7 @@ impl Job {
     }
 
     pub(super) fn fail(&self, error: &Error) {
-        self.end(
+        self.finish(
             JobStatus::Failed,
             Some((error.code(), error.for_administrators())),
         );
@@ -179,15 +179,20 @@ impl Jobs {
             .iter()
             .find(|job| job.read(|info| info.id == id))
         {
-            Some(job) if job.end(JobStatus::Cancelled, None) => Ok(()),
-            Some(_) => Err(Error::JobEnded(id.to_owned())),
+            Some(job) if job.finish(JobStatus::Cancelled, None) => Ok(()),
+            Some(_) => Err(Error::JobFinished(id.to_owned())),
             None => Err(Error::JobNotFound(id.to_owned())),
         }
     }
 
     /// Fails if too many jobs are unfinished. Automatic jobs skip this check, because each table has at most two.
-    pub(super) fn check_room(&self) -> Result<(), Error> {
-        let unfinished = self.0.lock().iter().filter(|job| !job.has_ended()).count();
+    pub(super) fn check_capacity(&self) -> Result<(), Error> {
+        let unfinished = self
+            .0
+            .lock()
+            .iter()
+            .filter(|job| !job.is_finished())
+            .count();
         if unfinished < JOBS_MAX {
             Ok(())
         } else {
@@ -222,7 +227,7 @@ impl Jobs {
     ) -> Result<Job, Error> {
         let random = getrandom::u64().map_err(|_| Error::Random)?;
         while jobs.len() >= JOBS_MAX
-            && let Some(oldest_ended) = jobs.iter().position(Job::has_ended)
+            && let Some(oldest_ended) = jobs.iter().position(Job::is_finished)
         {
             jobs.remove(oldest_ended);
         }

@@ -14,14 +14,14 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use kalam_model::{
-    Applied, Command, MetaCommand, SeqId, TableDef, TableKind, TableNumber, Timestamp,
+    ApplyResult, Command, MetaCommand, SeqId, TableDef, TableKind, TableNumber, Timestamp,
 };
-use kalam_store::meta::{self, Whole};
+use kalam_store::meta::{self, EmptyKey};
 use kalam_store::{Store, hot, stream};
 use parking_lot::{Condvar, Mutex};
 
 use crate::error::Error;
-use crate::node_state::Published;
+use crate::node_state::NodeState;
 use crate::options::EngineOptions;
 use crate::propose::LocalProposer;
 
@@ -47,15 +47,15 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// The signal that stops the thread.
 #[derive(Default)]
-struct Stop {
+struct StopSignal {
     closing: Mutex<bool>,
     changed: Condvar,
 }
 
 /// The handle of the retention thread.
 pub(crate) struct Retention {
-    stop: Arc<Stop>,
-    job: Arc<Mutex<Job>>,
+    stop: Arc<StopSignal>,
+    job: Arc<Mutex<RetentionWorker>>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -63,18 +63,18 @@ impl Retention {
     pub(crate) fn start(
         store: Store,
         proposer: Arc<LocalProposer>,
-        published: Arc<Published>,
+        state: Arc<NodeState>,
         options: &EngineOptions,
     ) -> Result<Self, Error> {
-        let stop = Arc::new(Stop::default());
+        let stop = Arc::new(StopSignal::default());
         let erased_ms = meta::COUNTERS.get(&store.snapshot(), meta::ERASURE_COUNTER)?;
         let erased_until = Timestamp::from_unix_ms(erased_ms.unwrap_or_default());
-        let job = Arc::new(Mutex::new(Job {
+        let job = Arc::new(Mutex::new(RetentionWorker {
             store,
             proposer,
-            published,
+            state,
             stop: Arc::clone(&stop),
-            plan: Plan::new(options, Timestamp::now().unix_ms(), erased_until),
+            plan: RetentionSchedule::new(options, Timestamp::now().unix_ms(), erased_until),
         }));
         let (thread_job, thread_stop) = (Arc::clone(&job), Arc::clone(&stop));
         let thread = std::thread::Builder::new()
@@ -109,7 +109,7 @@ impl Retention {
     }
 }
 
-impl Stop {
+impl StopSignal {
     /// Waits for the next tick. Returns true if the thread must stop.
     fn wait(&self) -> bool {
         let mut closing = self.closing.lock();
@@ -126,17 +126,17 @@ impl Stop {
 }
 
 /// The state of the retention thread.
-struct Job {
+struct RetentionWorker {
     store: Store,
     proposer: Arc<LocalProposer>,
-    published: Arc<Published>,
-    stop: Arc<Stop>,
-    plan: Plan,
+    state: Arc<NodeState>,
+    stop: Arc<StopSignal>,
+    plan: RetentionSchedule,
 }
 
-impl Job {
+impl RetentionWorker {
     fn run(&mut self, now_ms: u64) -> Result<(), Error> {
-        for command in self.plan.due(&self.published, &self.store, now_ms)? {
+        for command in self.plan.due(&self.state, &self.store, now_ms)? {
             if self.stop.is_closing() {
                 return Ok(());
             }
@@ -157,7 +157,7 @@ impl Job {
     fn propose(&self, command: &Command) -> Result<(), Error> {
         loop {
             let applied = self.proposer.propose_blocking(command.clone())?;
-            if applied != Applied::Unfinished || self.stop.is_closing() {
+            if applied != ApplyResult::Unfinished || self.stop.is_closing() {
                 return Ok(());
             }
         }
@@ -165,7 +165,7 @@ impl Job {
 }
 
 /// The retention periods, and the time at which each kind of removal is due.
-struct Plan {
+struct RetentionSchedule {
     request_ms: u64,
     audit_ms: u64,
     user_ms: u64,
@@ -182,10 +182,10 @@ struct Plan {
 struct StreamState {
     due_ms: u64,
     /// The last cutoff. Time buckets that end at or before it have been removed.
-    cut: SeqId,
+    cutoff: SeqId,
 }
 
-impl Plan {
+impl RetentionSchedule {
     fn new(options: &EngineOptions, now_ms: u64, erased_until: Timestamp) -> Self {
         Self {
             request_ms: u64::from(options.request_retention_hours) * HOUR_MS,
@@ -201,11 +201,11 @@ impl Plan {
 
     fn due(
         &mut self,
-        published: &Published,
+        state: &NodeState,
         store: &Store,
         now_ms: u64,
     ) -> Result<Vec<Command>, Error> {
-        let catalog = published.catalog();
+        let catalog = state.catalog();
         let mut commands = self.topics.due(&catalog, store, before(now_ms, 0))?;
         self.streams
             .retain(|number, _| catalog.table_by_number(*number).is_some());
@@ -214,7 +214,7 @@ impl Plan {
             .filter(|table| table.def.kind == TableKind::Stream)
         {
             let table = stream.def.number;
-            let newest = published.newest_in_stream(table);
+            let newest = state.newest_in_stream(table);
             if let Some(below) = self.expire(&stream.history, newest, now_ms) {
                 commands.push(Command::ExpireStream { table, below });
                 commands.extend(purge_tombstones(store, table, below)?);
@@ -253,23 +253,23 @@ impl Plan {
         let ttls = versions.iter().filter_map(|def| def.options.ttl_seconds);
         let last_bucket_ms = stream::bucket_end_ms(ttls.max()?, newest);
         let state = self.streams.entry(table.number).or_default();
-        if now_ms < state.due_ms || state.cut.unix_ms() >= last_bucket_ms {
+        if now_ms < state.due_ms || state.cutoff.unix_ms() >= last_bucket_ms {
             return None;
         }
         state.due_ms = now_ms + (ttl_ms / REMOVALS_PER_TTL).clamp(TICK_MS, STREAM_INTERVAL_MS_MAX);
-        state.cut = SeqId::at_time(now_ms.saturating_sub(ttl_ms));
-        Some(state.cut)
+        state.cutoff = SeqId::at_time(now_ms.saturating_sub(ttl_ms));
+        Some(state.cutoff)
     }
 
     /// Returns the commands that purge accounts whose grace period after DROP USER has expired.
     fn purge_users(&mut self, store: &Store, now_ms: u64) -> Result<Vec<Command>, Error> {
         let (now, restorable) = (before(now_ms, 0), before(now_ms, self.user_ms));
         let mut commands = Vec::new();
-        meta::USERS.visit(&store.snapshot(), &Whole, |user| {
+        meta::USERS.visit(&store.snapshot(), &EmptyKey, |user| {
             let is_due =
                 user.purged_at.is_none() && user.deleted_at.is_some_and(|at| at < restorable);
-            let is_news = |at: Timestamp| at > self.purges_known_until;
-            if is_due || user.purged_at.is_some_and(is_news) {
+            let is_new = |at: Timestamp| at > self.purges_known_until;
+            if is_due || user.purged_at.is_some_and(is_new) {
                 self.erasure.add(user.id.clone());
             }
             if is_due {
@@ -290,7 +290,7 @@ impl Plan {
 /// does not have to read all families.
 fn purge_families(store: &Store, ended_before: Timestamp) -> Result<Vec<Command>, Error> {
     let mut ended = Vec::new();
-    meta::REFRESH_FAMILIES.visit(&store.snapshot(), &Whole, |family| {
+    meta::REFRESH_FAMILIES.visit(&store.snapshot(), &EmptyKey, |family| {
         if family.expires_at < ended_before {
             ended.push(family.id);
         }

@@ -19,9 +19,9 @@ use kalam_link_core::{BytesEncoding, ErrorCode, ServerError, SubscriptionId, Use
 use kalam_model::{Caller, Timestamp};
 
 use super::Live;
-use super::load_job::{Client, LoadJob, Loaded};
-use super::outbound_queue::{Bounds, ConnQueue, Event, Peer, Slot};
-use auth::Access;
+use super::load_job::{ClientInfo, LoadJob, LoadResult};
+use super::outbound_queue::{ConnQueue, Event, Peer, QueueLimits, Slot};
+use auth::AuthState;
 pub use auth::Identity;
 use subscription::Subscriptions;
 
@@ -57,7 +57,7 @@ pub struct ConnOptions {
     /// The default number of rows per batch.
     pub batch_rows: u32,
     /// The limits on queued changes. They apply to the connection, and to each subscription that is not live yet.
-    pub waiting: Bounds,
+    pub waiting: QueueLimits,
 }
 
 impl Default for ConnOptions {
@@ -70,7 +70,7 @@ impl Default for ConnOptions {
             ping_timeout_ms: 10_000,
             load_timeout_ms: 30_000,
             batch_rows: 1_000,
-            waiting: Bounds::default(),
+            waiting: QueueLimits::default(),
         }
     }
 }
@@ -81,7 +81,7 @@ pub enum Output {
     Send(Frame),
     /// Send a message uncompressed, because the client does not know the negotiated protocol yet.
     SendPlain(Frame),
-    /// Verify the credentials, then call [`Conn::authenticated`] or [`Conn::auth_refused`]. Pass in no further message
+    /// Verify the credentials, then call [`Conn::authenticated`] or [`Conn::auth_failed`]. Pass in no further message
     /// until then, because a client may send messages without waiting.
     Authenticate(Credentials),
     /// Look up the account again, then call [`Conn::rechecked`].
@@ -91,7 +91,7 @@ pub enum Output {
     /// Run the query as [`Conn::caller`], then pass the response to [`Conn::send`].
     Query(Query),
     /// Respond to the query with this id with an error.
-    RefuseQuery { id: String, error: ServerError },
+    RejectQuery { id: String, error: ServerError },
     /// Send a ping frame.
     Ping,
     /// Close the connection. This is the last output.
@@ -104,7 +104,7 @@ pub struct Conn {
     number: u64,
     queue: Arc<ConnQueue>,
     options: Arc<ConnOptions>,
-    access: Access,
+    access: AuthState,
     /// The time at which the connection is closed, even if the client does not support token renewal.
     cut_off_at: Option<Timestamp>,
     protocol: Protocol,
@@ -113,7 +113,7 @@ pub struct Conn {
     negotiated: bool,
     subscriptions: Subscriptions,
     output: VecDeque<Output>,
-    heard_at: Timestamp,
+    received_at: Timestamp,
     pinged_at: Option<Timestamp>,
     /// The start of the current rate limit second, and the number of messages since then.
     messages: (Timestamp, u32),
@@ -121,7 +121,7 @@ pub struct Conn {
 
 impl Drop for Conn {
     fn drop(&mut self) {
-        self.live.hub.disconnect(self.number);
+        self.live.registry.disconnect(self.number);
     }
 }
 
@@ -132,11 +132,11 @@ impl Conn {
         options: Arc<ConnOptions>,
         now: Timestamp,
     ) -> Self {
-        let number = live.hub.next_connection();
+        let number = live.registry.next_connection();
         let queue = Arc::new(ConnQueue::new(number, options.waiting, now));
-        live.hub.connect(&queue, peer, now);
+        live.registry.connect(&queue, peer, now);
         Self {
-            access: Access::Awaited {
+            access: AuthState::AwaitingCredentials {
                 until: now.plus_ms(options.auth_timeout_ms),
             },
             cut_off_at: None,
@@ -149,7 +149,7 @@ impl Conn {
             negotiated: false,
             subscriptions: Subscriptions::default(),
             output: VecDeque::new(),
-            heard_at: now,
+            received_at: now,
             pinged_at: None,
             messages: (now, 0),
         }
@@ -207,10 +207,10 @@ impl Conn {
     }
 
     /// Records that a frame of any type was received.
-    pub fn heard(&mut self, now: Timestamp) {
-        self.heard_at = now;
+    pub fn frame_received(&mut self, now: Timestamp) {
+        self.received_at = now;
         self.pinged_at = None;
-        self.queue.heard(now);
+        self.queue.frame_received(now);
     }
 
     /// Handles a client message.
@@ -226,22 +226,22 @@ impl Conn {
             );
             return self.close(close::POLICY, "authenticate first");
         }
-        if self.may_speak(now) {
+        if self.check_rate_limit(now) {
             self.dispatch(message, now);
         } else {
-            self.refuse_message(message);
+            self.reject_message(message);
         }
     }
 
     /// Rejects a message that exceeds the rate limit. If it has an id, the error carries that id, so that the client's
     /// other queries and subscriptions are unaffected.
-    fn refuse_message(&mut self, message: ClientMessage) {
+    fn reject_message(&mut self, message: ClientMessage) {
         const TOO_MANY: &str = "too many messages per second";
         let about = match message {
             ClientMessage::Query(query) => {
                 let error = ServerError::new(ErrorCode::RateLimitExceeded, TOO_MANY);
                 let id = query.id;
-                return self.output.push_back(Output::RefuseQuery { id, error });
+                return self.output.push_back(Output::RejectQuery { id, error });
             }
             ClientMessage::Subscribe { subscription } if subscription.id.is_valid() => {
                 // The rejected subscription would have replaced the one with the same id.
@@ -272,7 +272,7 @@ impl Conn {
         }
     }
 
-    fn may_speak(&mut self, now: Timestamp) -> bool {
+    fn check_rate_limit(&mut self, now: Timestamp) -> bool {
         const SECOND_MS: u64 = 1_000;
         let Some(limit) = self.options.messages_per_second else {
             return true;
@@ -344,8 +344,8 @@ impl Conn {
                 Event::Change { slot, change } => self.changed(slot, change, now),
                 Event::Overflow { slot } => self.overflowed(slot, now),
                 Event::TableChanged { slot } => self.table_changed(slot, now),
-                Event::RightsChanged { slot } => self.rights_changed(slot, now),
-                Event::Killed { slot } => self.end(
+                Event::PermissionsChanged { slot } => self.permissions_changed(slot, now),
+                Event::Killed { slot } => self.fail_subscription(
                     slot,
                     LiveErrorCode::SubscriptionKilled,
                     "terminated by KILL LIVE QUERY",
@@ -360,19 +360,19 @@ impl Conn {
             return;
         }
         self.auth_timer(now);
-        self.silence_timer(now);
+        self.idle_timer(now);
         self.subscription_timer(now);
     }
 
     /// Pings an idle client, and closes the connection if the ping times out. The ping always comes first, because
     /// every client appears idle after the whole machine was paused.
-    fn silence_timer(&mut self, now: Timestamp) {
+    fn idle_timer(&mut self, now: Timestamp) {
         let since_ms = |then: Timestamp| now.unix_ms().saturating_sub(then.unix_ms());
         match self.pinged_at {
             Some(pinged_at) if since_ms(pinged_at) >= self.options.ping_timeout_ms => {
                 self.close(close::POLICY, "ping timeout");
             }
-            None if since_ms(self.heard_at) >= self.options.ping_after_ms => {
+            None if since_ms(self.received_at) >= self.options.ping_after_ms => {
                 self.pinged_at = Some(now);
                 self.output.push_back(Output::Ping);
             }
@@ -388,7 +388,7 @@ impl Conn {
         }
         let silence = match self.pinged_at {
             Some(pinged_at) => pinged_at.plus_ms(self.options.ping_timeout_ms),
-            None => self.heard_at.plus_ms(self.options.ping_after_ms),
+            None => self.received_at.plus_ms(self.options.ping_after_ms),
         };
         [
             Some(silence),
@@ -416,7 +416,7 @@ impl Conn {
 
     /// Closes the connection. This is the last output.
     fn close(&mut self, code: u16, reason: &str) {
-        self.access = Access::Closed;
+        self.access = AuthState::Closed;
         self.subscriptions = Subscriptions::default();
         self.output.push_back(Output::Close {
             code,
@@ -424,8 +424,8 @@ impl Conn {
         });
     }
 
-    fn client(&self, caller: &Caller) -> Client {
-        Client {
+    fn client(&self, caller: &Caller) -> ClientInfo {
+        ClientInfo {
             queue: Arc::clone(&self.queue),
             protocol: self.protocol.clone(),
             bytes: self.bytes,
@@ -436,13 +436,13 @@ impl Conn {
     }
 
     /// Handles the result of a load job.
-    pub fn loaded(&mut self, loaded: Loaded, now: Timestamp) {
+    pub fn loaded(&mut self, loaded: LoadResult, now: Timestamp) {
         if !self.access.is_closed() {
-            self.went(loaded, now);
+            self.handle_load_result(loaded, now);
         }
     }
 
-    fn load(&mut self, slot: Slot, work: super::load_job::Work, now: Timestamp) {
+    fn load(&mut self, slot: Slot, work: super::load_job::LoadTask, now: Timestamp) {
         let (Some(caller), Some(wanted)) = (self.access.caller(), self.subscriptions.wanted(slot))
         else {
             return;

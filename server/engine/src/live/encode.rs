@@ -10,8 +10,8 @@ use kalam_link_core::{BytesEncoding, DataType, Field, SubscriptionId};
 use kalam_model::{SeqId, Timestamp};
 use kalam_sql::{LiveQuery, SelectedColumn};
 
-use super::feed::{Feed, Shape};
-use super::limit_window::{Placed, Shift};
+use super::feed::{Feed, QueryShape};
+use super::limit_window::{SeqRow, WindowChange};
 
 pub(crate) fn acknowledgement(
     feed: &Feed,
@@ -62,7 +62,7 @@ pub(crate) fn acknowledgement(
 
 /// Removes the key from an acknowledgement, so that the client identifies rows by `_seq`. A window on a STREAM table
 /// counts every row, even several with the same key. A client that kept only the newest row per key would show too few.
-pub(crate) fn without_key(ack: &mut SubscriptionAck) {
+pub(crate) fn remove_key(ack: &mut SubscriptionAck) {
     ack.key.clear();
     for field in &mut ack.schema {
         field.flags.retain(|flag| *flag != FieldFlag::PrimaryKey);
@@ -102,36 +102,36 @@ fn schema(query: &LiveQuery, def: &kalam_model::TableDef) -> Vec<Field> {
 }
 
 /// An encoder for the changes to a LIMIT window.
-pub(crate) struct ShiftEncoder<'a> {
+pub(crate) struct WindowChangeEncoder<'a> {
     pub(crate) feed: &'a Feed,
     pub(crate) id: &'a SubscriptionId,
     pub(crate) protocol: &'a Protocol,
     pub(crate) bytes: BytesEncoding,
 }
 
-impl ShiftEncoder<'_> {
+impl WindowChangeEncoder<'_> {
     /// Encodes one window change. `seq` belongs to the row change that caused it, or to the snapshot in which it was
     /// found.
-    pub(crate) fn frame(&self, shift: &Shift, seq: SeqId, more: bool) -> Frame {
+    pub(crate) fn frame(&self, change: &WindowChange, seq: SeqId, more: bool) -> Frame {
         let serialization = self.protocol.serialization;
-        let shape: &Shape = &self.feed.shape;
-        let row = |(seq, row): &Placed| {
+        let shape: &QueryShape = &self.feed.shape;
+        let row = |(seq, row): &SeqRow| {
             let mut out = Vec::new();
             shape.append_row(serialization, self.bytes, row, *seq, &mut out);
             out
         };
-        let (change_type, new, old, old_seq, reason) = match shift {
-            Shift::Insert { row: new, reason } => {
+        let (change_type, new, old, old_seq, reason) = match change {
+            WindowChange::Insert { row: new, reason } => {
                 (ChangeType::Insert, Some(row(new)), None, None, *reason)
             }
-            Shift::Update { old, new } => (
+            WindowChange::Update { old, new } => (
                 ChangeType::Update,
                 Some(row(new)),
                 Some(row(old)),
                 None,
                 None,
             ),
-            Shift::Delete { row: old, reason } => {
+            WindowChange::Delete { row: old, reason } => {
                 let mut out = Vec::new();
                 shape.append_row(serialization, self.bytes, &old.1, seq, &mut out);
                 (ChangeType::Delete, None, Some(out), Some(old.0), *reason)

@@ -7,19 +7,19 @@ use std::sync::{Arc, OnceLock};
 use kalam_link_core::codec::{ChangeBody, ChangeParts, RowEncoder};
 use kalam_link_core::message::{ChangeReason, ChangeType, Serialization, SubscribeOptions};
 use kalam_link_core::{BytesEncoding, DataType, SubscriptionId, Value};
-use kalam_model::{Change, ChangeKind, Permit, Row, SeqId, Timestamp};
+use kalam_model::{Change, ChangeKind, PolicyFilter, Row, SeqId, Timestamp};
 use kalam_sql::{LiveQuery, Predicate};
 use kalam_store::Slice;
 use parking_lot::Mutex;
 
 use super::outbound_queue::{ConnQueue, Slot};
-use super::row_security::Viewer;
-use super::system_tables::is_served;
+use super::row_security::FeedPolicy;
+use super::system_tables::is_system_table;
 use crate::catalog::{Catalog, Table};
 
 /// The projection and order of a query, without its filter and limit. Feeds that agree on them share one instance.
 #[derive(Debug)]
-pub(crate) struct Shape {
+pub(crate) struct QueryShape {
     pub(crate) table: Arc<Table>,
     /// The query without its filter and limit.
     pub(crate) query: LiveQuery,
@@ -30,7 +30,7 @@ pub(crate) struct Shape {
     has_bytes: bool,
 }
 
-impl Shape {
+impl QueryShape {
     pub(crate) fn new(table: &Arc<Table>, query: &LiveQuery) -> Self {
         let names = |columns: &[usize]| {
             RowEncoder::new(
@@ -111,7 +111,7 @@ pub(crate) struct FeedKey {
     pub(crate) schema_version: u32,
     /// Whether policies apply. It is separate from `text`, so that no query text can make a restricted caller share an
     /// unrestricted feed.
-    pub(crate) has_viewer: bool,
+    pub(crate) has_policy: bool,
     /// The SQL, the parameters and, if the query or its rows depend on it, the user.
     pub(crate) text: Arc<str>,
 }
@@ -120,11 +120,11 @@ pub(crate) struct FeedKey {
 /// be shared or derived.
 pub(crate) struct Feed {
     pub(crate) key: FeedKey,
-    pub(crate) shape: Arc<Shape>,
+    pub(crate) shape: Arc<QueryShape>,
     /// The WHERE clause. `None` matches every row.
     pub(crate) predicate: Option<Predicate>,
     /// The row-level security state, if policies restrict the rows. All subscribers are then the same user.
-    pub(crate) viewer: Option<Box<Viewer>>,
+    pub(crate) policy: Option<Box<FeedPolicy>>,
     /// The LIMIT, if the query is a window.
     pub(crate) limit: Option<u16>,
     /// The length of the SQL at the start of the key's text.
@@ -140,7 +140,7 @@ pub(crate) struct Subscribers(Vec<Arc<Subscriber>>);
 
 impl Subscribers {
     pub(crate) fn add(&mut self, subscriber: &Arc<Subscriber>) {
-        subscriber.place.store(self.0.len(), Ordering::Relaxed);
+        subscriber.position.store(self.0.len(), Ordering::Relaxed);
         if self.0.is_empty() {
             // Most distinct queries only ever have one subscriber.
             self.0.reserve_exact(1);
@@ -150,10 +150,10 @@ impl Subscribers {
 
     /// Removes a subscriber, which must have been added. Returns true if it was the last one.
     pub(crate) fn remove(&mut self, subscriber: &Subscriber) -> bool {
-        let place = subscriber.place.load(Ordering::Relaxed);
+        let place = subscriber.position.load(Ordering::Relaxed);
         self.0.swap_remove(place);
         if let Some(moved) = self.0.get(place) {
-            moved.place.store(place, Ordering::Relaxed);
+            moved.position.store(place, Ordering::Relaxed);
         }
         // Shrinking is worthwhile only when much capacity is unused.
         if self.0.capacity() > 4 * self.0.len().max(16) {
@@ -198,7 +198,7 @@ pub(crate) struct Subscriber {
     pub(crate) created_at: Timestamp,
     pub(crate) options: SubscribeOptions,
     /// The position in the feed's `Subscribers`, which maintains it.
-    place: AtomicUsize,
+    position: AtomicUsize,
     status: AtomicU8,
     last_seq: AtomicU64,
     changes: AtomicU64,
@@ -220,7 +220,7 @@ impl Subscriber {
             id,
             created_at,
             options,
-            place: AtomicUsize::new(0),
+            position: AtomicUsize::new(0),
             status: AtomicU8::new(Status::Loading as u8),
             last_seq: AtomicU64::new(0),
             changes: AtomicU64::new(0),
@@ -279,22 +279,25 @@ impl Feed {
 
     /// Returns how a row change affects the query's result, if at all. An error comes from evaluating the query's
     /// filter.
-    pub(crate) fn judge(&self, change: &Change) -> Result<Option<Effect>, kalam_sql::Error> {
+    pub(crate) fn evaluate(
+        &self,
+        change: &Change,
+    ) -> Result<Option<ResultChange>, kalam_sql::Error> {
         Ok(match &change.kind {
             ChangeKind::Insert { new } => self
                 .matches(new, change.seq)?
-                .then_some(Effect::Insert { reason: None }),
+                .then_some(ResultChange::Insert { reason: None }),
             ChangeKind::Delete { old, old_seq } => self
                 .matches(old, *old_seq)?
-                .then_some(Effect::Delete { reason: None }),
+                .then_some(ResultChange::Delete { reason: None }),
             // Both versions are checked, because an update can move a row into or out of the filter (I6).
             ChangeKind::Update { old, new, old_seq } => {
                 match (self.matches(old, *old_seq)?, self.matches(new, change.seq)?) {
-                    (true, true) => Some(Effect::Update),
-                    (true, false) => Some(Effect::Delete {
+                    (true, true) => Some(ResultChange::Update),
+                    (true, false) => Some(ResultChange::Delete {
                         reason: Some(ChangeReason::LeftFilter),
                     }),
-                    (false, true) => Some(Effect::Insert {
+                    (false, true) => Some(ResultChange::Insert {
                         reason: Some(ChangeReason::EnteredFilter),
                     }),
                     (false, false) => None,
@@ -305,7 +308,10 @@ impl Feed {
 
     /// Returns whether a row is in the result. The query's filter never sees a row that the policies hide (I16).
     pub(crate) fn matches(&self, row: &Row, seq: SeqId) -> Result<bool, kalam_sql::Error> {
-        if self.permit().is_some_and(|permit| !permit.admits(&row.0)) {
+        if self
+            .policy_filter()
+            .is_some_and(|policy_filter| !policy_filter.allows(&row.0))
+        {
             return Ok(false);
         }
         self.predicate
@@ -313,13 +319,13 @@ impl Feed {
             .map_or(Ok(true), |predicate| predicate.matches(&row.0, seq))
     }
 
-    pub(crate) fn permit(&self) -> Option<&Arc<Permit>> {
-        self.viewer.as_ref().map(|viewer| &viewer.permit)
+    pub(crate) fn policy_filter(&self) -> Option<&Arc<PolicyFilter>> {
+        self.policy.as_ref().map(|policy| &policy.filter)
     }
 
     /// Returns whether the feed was closed because its user's memberships changed.
     pub(crate) fn is_outdated(&self) -> bool {
-        self.viewer.as_deref().is_some_and(Viewer::is_outdated)
+        self.policy.as_deref().is_some_and(FeedPolicy::is_outdated)
     }
 
     /// Makes all subscribers read their missed changes from storage.
@@ -332,7 +338,7 @@ impl Feed {
     /// Returns whether the table still exists with the feed's schema version.
     pub(crate) fn is_current(&self, catalog: &Catalog) -> bool {
         let number = self.key.slice.table();
-        is_served(number)
+        is_system_table(number)
             || catalog
                 .table_by_number(number)
                 .is_some_and(|table| table.def.schema_version <= self.key.schema_version)
@@ -359,7 +365,7 @@ impl Feed {
 
 /// The effect of a row change on a query's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub(crate) enum ResultChange {
     Insert { reason: Option<ChangeReason> },
     Update,
     Delete { reason: Option<ChangeReason> },
@@ -368,12 +374,12 @@ pub(crate) enum Effect {
 /// A change that is queued for the subscribers of feeds with the same shape. It is encoded at most once per format, by
 /// the first connection that sends it.
 #[derive(Debug)]
-pub(crate) struct Routed {
+pub(crate) struct RoutedChange {
     pub(crate) change: Arc<Change>,
-    pub(crate) effect: Effect,
+    pub(crate) effect: ResultChange,
     /// Whether later changes of the same commit affect the feed.
     pub(crate) more: bool,
-    shape: Arc<Shape>,
+    shape: Arc<QueryShape>,
     bytes: usize,
     bodies: Bodies,
     /// The encodings with base64 BYTES values. They are boxed because few tables have BYTES columns.
@@ -387,8 +393,13 @@ struct Bodies {
     msgpack: OnceLock<ChangeBody>,
 }
 
-impl Routed {
-    pub(crate) fn new(change: Arc<Change>, shape: Arc<Shape>, effect: Effect, more: bool) -> Self {
+impl RoutedChange {
+    pub(crate) fn new(
+        change: Arc<Change>,
+        shape: Arc<QueryShape>,
+        effect: ResultChange,
+        more: bool,
+    ) -> Self {
         // The size of this struct and of the message around the rows.
         const FIXED_BYTES: usize = 160;
         Self {
@@ -403,7 +414,7 @@ impl Routed {
     }
 
     /// Returns whether a feed with these properties would send the change as the same bytes.
-    pub(crate) fn fits(&self, shape: &Arc<Shape>, effect: Effect, more: bool) -> bool {
+    pub(crate) fn fits(&self, shape: &Arc<QueryShape>, effect: ResultChange, more: bool) -> bool {
         Arc::ptr_eq(&self.shape, shape) && self.effect == effect && self.more == more
     }
 
@@ -438,7 +449,7 @@ impl Routed {
             out
         };
         let (change_type, new, old, old_seq, reason) = match (&self.change.kind, self.effect) {
-            (ChangeKind::Update { old, new, old_seq }, Effect::Update) => (
+            (ChangeKind::Update { old, new, old_seq }, ResultChange::Update) => (
                 ChangeType::Update,
                 Some(encoded(new, seq)),
                 Some(encoded(old, *old_seq)),
@@ -447,7 +458,7 @@ impl Routed {
             ),
             (
                 ChangeKind::Insert { new } | ChangeKind::Update { new, .. },
-                Effect::Insert { reason },
+                ResultChange::Insert { reason },
             ) => (
                 ChangeType::Insert,
                 Some(encoded(new, seq)),
@@ -457,7 +468,7 @@ impl Routed {
             ),
             (
                 ChangeKind::Delete { old, old_seq } | ChangeKind::Update { old, old_seq, .. },
-                Effect::Delete { reason },
+                ResultChange::Delete { reason },
             ) => (
                 ChangeType::Delete,
                 None,

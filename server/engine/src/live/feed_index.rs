@@ -13,42 +13,42 @@ use std::hash::{BuildHasher as _, Hash, Hasher};
 use std::sync::{Arc, Weak};
 
 use kalam_link_core::Value;
-use kalam_model::{Change, ChangeKind, Permit, Row, TableNumber, UserId};
+use kalam_model::{Change, ChangeKind, PolicyFilter, Row, TableNumber, UserId};
 use kalam_sql::LiveQuery;
 use kalam_store::{Slice, key};
 
-use super::feed::{Feed, FeedKey, Shape};
-use crate::apply::membership_changes::MemberChange;
+use super::feed::{Feed, FeedKey, QueryShape};
+use crate::apply::membership_changes::MembershipChange;
 use crate::catalog::Table;
-use by_membership::{Audiences, Room, take_from};
+use by_membership::{ColumnValue, MembershipIndex, remove_from_list};
 
 /// The index of all feeds of a node.
 #[derive(Default)]
-pub(crate) struct Index {
-    slices: HashMap<Arc<Slice>, Routes>,
-    shapes: HashMap<(TableNumber, u32), Vec<Weak<Shape>>>,
+pub(crate) struct FeedIndex {
+    slices: HashMap<Arc<Slice>, SliceFeeds>,
+    shapes: HashMap<(TableNumber, u32), Vec<Weak<QueryShape>>>,
     /// The feeds that policies restrict, by user.
     by_user: HashMap<UserId, Vec<Arc<Feed>>>,
     hasher: ValueHasher,
 }
 
 /// The way in which a feed is indexed within its slice.
-enum Place<'a> {
+enum IndexedBy<'a> {
     Equal(EqualColumn, ValueHash),
     /// By the values that each rule of its policy filter allows.
-    Rooms(&'a Arc<Permit>),
-    Rest,
+    Memberships(&'a Arc<PolicyFilter>),
+    Unindexed,
 }
 
 /// The feeds of one slice.
 #[derive(Default)]
-struct Routes {
+struct SliceFeeds {
     feeds: HashSet<ByKey>,
     /// The feeds whose filter contains `column = constant`.
     equal: Vec<(EqualColumn, FeedsByValue)>,
-    audiences: Option<Box<Audiences>>,
+    by_membership: Option<Box<MembershipIndex>>,
     /// The remaining feeds, which are candidates for every change.
-    rest: Vec<Arc<Feed>>,
+    unindexed: Vec<Arc<Feed>>,
 }
 
 /// A wrapper that hashes and compares a feed by its key.
@@ -94,19 +94,23 @@ impl ValueHasher {
     }
 
     /// Returns the column values that the policy filter lists. Every row that it allows has one of them.
-    fn rooms(&self, schema_version: u32, permit: &Permit) -> Vec<Room> {
-        let mut rooms = Vec::new();
-        for (index, set) in permit.rules().filter_map(|rule| rule.lists.first()) {
+    fn allowed_values(
+        &self,
+        schema_version: u32,
+        policy_filter: &PolicyFilter,
+    ) -> Vec<ColumnValue> {
+        let mut allowed = Vec::new();
+        for (index, set) in policy_filter.rules().filter_map(|rule| rule.lists.first()) {
             let column = EqualColumn {
                 schema_version,
                 index: *index,
             };
             let values = set.values().iter().filter_map(|value| self.hash(value));
-            rooms.extend(values.map(|value| (column, value)));
+            allowed.extend(values.map(|value| (column, value)));
         }
-        rooms.sort_unstable();
-        rooms.dedup();
-        rooms
+        allowed.sort_unstable();
+        allowed.dedup();
+        allowed
     }
 }
 
@@ -152,29 +156,32 @@ impl FeedsByValue {
     }
 }
 
-impl Index {
+impl FeedIndex {
     pub(crate) fn get(&self, key: &FeedKey) -> Option<&Arc<Feed>> {
         let routes = self.slices.get(&key.slice)?;
         routes.feeds.get(key).map(|found| &found.0)
     }
 
     pub(crate) fn insert(&mut self, feed: &Arc<Feed>) {
-        let place = self.place(feed);
+        let place = self.indexed_by(feed);
         let slice = Arc::clone(&feed.key.slice);
         let routes = self.slices.entry(slice).or_default();
         routes.feeds.insert(ByKey(Arc::clone(feed)));
-        if let Some(viewer) = &feed.viewer {
-            let feeds = self.by_user.entry(viewer.user.clone()).or_default();
+        if let Some(policy) = &feed.policy {
+            let feeds = self.by_user.entry(policy.user.clone()).or_default();
             feeds.push(Arc::clone(feed));
         }
         let (column, value) = match place {
-            Place::Equal(column, value) => (column, value),
-            Place::Rooms(permit) => {
-                let rooms = || self.hasher.rooms(feed.key.schema_version, permit);
-                let audiences = routes.audiences.get_or_insert_default();
-                return audiences.insert(feed, permit, rooms);
+            IndexedBy::Equal(column, value) => (column, value),
+            IndexedBy::Memberships(policy_filter) => {
+                let allowed = || {
+                    self.hasher
+                        .allowed_values(feed.key.schema_version, policy_filter)
+                };
+                let by_membership = routes.by_membership.get_or_insert_default();
+                return by_membership.insert(feed, policy_filter, allowed);
             }
-            Place::Rest => return routes.rest.push(Arc::clone(feed)),
+            IndexedBy::Unindexed => return routes.unindexed.push(Arc::clone(feed)),
         };
         let found = routes.equal.iter().position(|(known, _)| *known == column);
         let at = found.unwrap_or_else(|| {
@@ -185,24 +192,27 @@ impl Index {
     }
 
     pub(crate) fn remove(&mut self, feed: &Arc<Feed>) {
-        let place = self.place(feed);
+        let place = self.indexed_by(feed);
         let Some(routes) = self.slices.get_mut(&feed.key.slice) else {
             return;
         };
         routes.feeds.remove(&feed.key);
-        if let Some(viewer) = &feed.viewer {
-            let user = viewer.user.clone();
-            take_from(&mut self.by_user, user, |other| Arc::ptr_eq(other, feed));
+        if let Some(policy) = &feed.policy {
+            let user = policy.user.clone();
+            remove_from_list(&mut self.by_user, user, |other| Arc::ptr_eq(other, feed));
         }
         match place {
-            Place::Rest => routes.rest.retain(|other| !Arc::ptr_eq(other, feed)),
-            Place::Rooms(permit) => {
-                let rooms = || self.hasher.rooms(feed.key.schema_version, permit);
-                if let Some(audiences) = &mut routes.audiences {
-                    audiences.remove(feed, permit, rooms);
+            IndexedBy::Unindexed => routes.unindexed.retain(|other| !Arc::ptr_eq(other, feed)),
+            IndexedBy::Memberships(policy_filter) => {
+                let allowed = || {
+                    self.hasher
+                        .allowed_values(feed.key.schema_version, policy_filter)
+                };
+                if let Some(by_membership) = &mut routes.by_membership {
+                    by_membership.remove(feed, policy_filter, allowed);
                 }
             }
-            Place::Equal(column, value) => {
+            IndexedBy::Equal(column, value) => {
                 for (known, feeds) in &mut routes.equal {
                     if *known == column {
                         feeds.remove(value, feed);
@@ -217,7 +227,7 @@ impl Index {
     }
 
     /// Removes and returns the feeds whose visible rows these membership changes may affect.
-    pub(crate) fn take_outdated(&mut self, changes: &[MemberChange]) -> Vec<Arc<Feed>> {
+    pub(crate) fn take_outdated(&mut self, changes: &[MembershipChange]) -> Vec<Arc<Feed>> {
         let mut outdated = Vec::new();
         for change in changes {
             let feeds: Vec<_> = match &change.member {
@@ -225,9 +235,9 @@ impl Index {
                 None => self.by_user.values().collect(),
             };
             for feed in feeds.into_iter().flatten() {
-                if let Some(viewer) = &feed.viewer
-                    && viewer.is_concerned(&feed.table().def, change)
-                    && viewer.outdate()
+                if let Some(policy) = &feed.policy
+                    && policy.is_affected_by(&feed.table().def, change)
+                    && policy.mark_outdated()
                 {
                     outdated.push(Arc::clone(feed));
                 }
@@ -237,16 +247,16 @@ impl Index {
         outdated
     }
 
-    fn place<'a>(&self, feed: &'a Feed) -> Place<'a> {
+    fn indexed_by<'a>(&self, feed: &'a Feed) -> IndexedBy<'a> {
         let pinned = feed
-            .viewer
+            .policy
             .as_ref()
-            .and_then(|viewer| viewer.pinned.clone());
-        if let Some(permit) = feed.permit()
-            && (pinned.is_none() || permit.rules().next().is_none())
-            && permit.rules().all(|rule| !rule.lists.is_empty())
+            .and_then(|policy| policy.pinned.clone());
+        if let Some(policy_filter) = feed.policy_filter()
+            && (pinned.is_none() || policy_filter.rules().next().is_none())
+            && policy_filter.rules().all(|rule| !rule.lists.is_empty())
         {
-            return Place::Rooms(permit);
+            return IndexedBy::Memberships(policy_filter);
         }
         let equality = pinned.or_else(|| feed.predicate.as_ref()?.equality(&feed.table().def));
         let place = equality.and_then(|(index, value)| {
@@ -254,9 +264,9 @@ impl Index {
                 schema_version: feed.key.schema_version,
                 index,
             };
-            Some(Place::Equal(column, self.hasher.hash(&value)?))
+            Some(IndexedBy::Equal(column, self.hasher.hash(&value)?))
         });
-        place.unwrap_or(Place::Rest)
+        place.unwrap_or(IndexedBy::Unindexed)
     }
 
     /// Returns the shared instance of an equal slice, if the index has one.
@@ -266,7 +276,7 @@ impl Index {
     }
 
     /// Returns the shared shape for a query, and creates it if needed.
-    pub(crate) fn shape(&mut self, table: &Arc<Table>, query: &LiveQuery) -> Arc<Shape> {
+    pub(crate) fn shape(&mut self, table: &Arc<Table>, query: &LiveQuery) -> Arc<QueryShape> {
         let version = (table.def.number, table.def.schema_version);
         let known = self.shapes.entry(version).or_default();
         known.retain(|shape| shape.strong_count() > 0);
@@ -277,13 +287,13 @@ impl Index {
         {
             return shape;
         }
-        let shape = Arc::new(Shape::new(table, query));
+        let shape = Arc::new(QueryShape::new(table, query));
         known.push(Arc::downgrade(&shape));
         shape
     }
 
     /// Removes the shapes that no feed uses.
-    pub(crate) fn forget_shapes(&mut self) {
+    pub(crate) fn remove_unused_shapes(&mut self) {
         self.shapes.retain(|_, shapes| {
             shapes.retain(|shape| shape.strong_count() > 0);
             !shapes.is_empty()
@@ -302,7 +312,7 @@ impl Index {
             return;
         };
         let version = change.table.schema_version;
-        for feed in &routes.rest {
+        for feed in &routes.unindexed {
             if feed.key.schema_version == version {
                 visit(feed);
             }
@@ -314,13 +324,13 @@ impl Index {
                 }
             }
         }
-        if let Some(audiences) = &routes.audiences {
+        if let Some(by_membership) = &routes.by_membership {
             // The indexed columns belong to the primary key, which an update never changes.
             let value_in = |column: EqualColumn| {
                 let is_current = column.schema_version == version;
                 is_current.then(|| self.values_of(change, column.index).next())?
             };
-            audiences.candidates(value_in, visit);
+            by_membership.candidates(value_in, visit);
         }
     }
 
@@ -342,13 +352,13 @@ mod tests {
     use kalam_model::UserId;
 
     use super::*;
-    use crate::live::tests::Bench;
+    use crate::live::tests::Fixture;
 
     #[test]
-    fn a_shape_that_nobody_uses_is_forgotten_whatever_its_table() {
-        let table = Arc::new(Table::of(Bench::new().table));
+    fn unused_shapes_of_any_table_are_removed() {
+        let table = Arc::new(Table::of(Fixture::new().table));
         let user = UserId::new("alice").unwrap();
-        let mut index = Index::default();
+        let mut index = FeedIndex::default();
         let mut shape = |sql| {
             let parsed = kalam_sql::parse_subscription(sql).unwrap();
             let query = parsed.bind(&table.def, &[], &user).unwrap();
@@ -357,10 +367,10 @@ mod tests {
         let used = shape("SELECT id FROM notes WHERE n = 1");
         assert!(Arc::ptr_eq(&used, &shape("SELECT id FROM notes")));
         drop(shape("SELECT n FROM notes"));
-        index.forget_shapes();
+        index.remove_unused_shapes();
         assert_eq!(index.shapes.values().flatten().count(), 1);
         drop(used);
-        index.forget_shapes();
+        index.remove_unused_shapes();
         assert!(index.shapes.is_empty());
     }
 }

@@ -9,8 +9,8 @@ use kalam_link_core::message::ChangeReason;
 use kalam_model::{ChangeKind, Row, RowKey, SeqId, Timestamp};
 use kalam_sql::LiveQuery;
 
-use super::feed::{Effect, Feed, Routed};
-use super::row_loader::{Load, LoadError, ORDERED_BYTES_MAX, Pace};
+use super::feed::{Feed, ResultChange, RoutedChange};
+use super::row_loader::{LoadError, ORDERED_BYTES_MAX, RowLoader, ScanControl};
 
 /// The largest LIMIT that a subscription may have.
 const WINDOW_ROWS_MAX: u16 = 10_000;
@@ -33,14 +33,14 @@ pub fn check_limit(query: &LiveQuery) -> Result<Option<u16>, kalam_sql::Error> {
 }
 
 /// A row with its seq.
-pub(crate) type Placed = (SeqId, Row);
+pub(crate) type SeqRow = (SeqId, Row);
 
 /// The window of one subscription.
 #[derive(Debug)]
 pub(crate) struct Window {
     limit: usize,
     /// The first rows in query order, without gaps.
-    kept: Vec<Placed>,
+    rows: Vec<SeqRow>,
     /// The memory used by those rows.
     bytes: usize,
     /// Whether those rows are the entire result.
@@ -49,27 +49,31 @@ pub(crate) struct Window {
 
 /// A change to the visible rows, as it is sent to the client.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Shift {
+pub(crate) enum WindowChange {
     Delete {
-        row: Placed,
+        row: SeqRow,
         reason: Option<ChangeReason>,
     },
     Update {
-        old: Placed,
-        new: Placed,
+        old: SeqRow,
+        new: SeqRow,
     },
     Insert {
-        row: Placed,
+        row: SeqRow,
         reason: Option<ChangeReason>,
     },
 }
 
 impl Window {
-    pub(crate) fn load(load: &Load, feed: &Feed, pace: &Pace<'_>) -> Result<Self, LoadError> {
+    pub(crate) fn load(
+        load: &RowLoader,
+        feed: &Feed,
+        pace: &ScanControl<'_>,
+    ) -> Result<Self, LoadError> {
         let limit = usize::from(feed.limit.unwrap_or(WINDOW_ROWS_MAX));
         let empty = || Self {
             limit,
-            kept: Vec::new(),
+            rows: Vec::new(),
             bytes: 0,
             complete: true,
         };
@@ -86,10 +90,10 @@ impl Window {
     }
 
     /// Adds a row during loading. Up to twice the capacity is collected, so that the rows are not sorted for each one.
-    fn gather(&mut self, feed: &Feed, row: Placed) -> Result<(), LoadError> {
+    fn gather(&mut self, feed: &Feed, row: SeqRow) -> Result<(), LoadError> {
         self.bytes += row.1.memory_bytes();
-        self.kept.push(row);
-        if self.kept.len() > 2 * capacity(self.limit) || self.bytes > 2 * ORDERED_BYTES_MAX {
+        self.rows.push(row);
+        if self.rows.len() > 2 * capacity(self.limit) || self.bytes > 2 * ORDERED_BYTES_MAX {
             self.sort(feed)?;
         }
         Ok(())
@@ -97,12 +101,12 @@ impl Window {
 
     /// Sorts the rows and keeps the first ones.
     fn sort(&mut self, feed: &Feed) -> Result<(), LoadError> {
-        self.kept.sort_by(|(a_seq, a), (b_seq, b)| {
+        self.rows.sort_by(|(a_seq, a), (b_seq, b)| {
             feed.shape.query.compare((&a.0, *a_seq), (&b.0, *b_seq))
         });
         self.trim();
         if self.is_too_large() {
-            return Err(LoadError::TooManyToOrder);
+            return Err(LoadError::SortLimitExceeded);
         }
         Ok(())
     }
@@ -110,8 +114,8 @@ impl Window {
     /// Drops spare rows if there are too many or they use too much memory.
     fn trim(&mut self) {
         let capacity = capacity(self.limit);
-        while (self.kept.len() > capacity || (self.is_too_large() && self.kept.len() > self.limit))
-            && let Some((_, row)) = self.kept.pop()
+        while (self.rows.len() > capacity || (self.is_too_large() && self.rows.len() > self.limit))
+            && let Some((_, row)) = self.rows.pop()
         {
             self.bytes -= row.memory_bytes();
             self.complete = false;
@@ -123,56 +127,56 @@ impl Window {
     }
 
     /// Returns the rows that the client has.
-    pub(crate) fn visible(&self) -> &[Placed] {
-        &self.kept[..self.kept.len().min(self.limit)]
+    pub(crate) fn visible(&self) -> &[SeqRow] {
+        &self.rows[..self.rows.len().min(self.limit)]
     }
 
     /// Returns whether the window lacks rows that are in storage. A window that has grown too large is also read again,
     /// which then fails.
     pub(crate) fn needs_refill(&self) -> bool {
-        self.is_too_large() || (!self.complete && self.kept.len() < self.limit)
+        self.is_too_large() || (!self.complete && self.rows.len() < self.limit)
     }
 
     /// Returns when the oldest row of a STREAM table expires. Call [`expire`](Self::expire) at that time.
     pub(crate) fn expires_ms(&self, feed: &Feed) -> Option<u64> {
         let ttl_ms = u64::from(feed.ttl_seconds()?) * 1_000;
-        let oldest = self.kept.iter().map(|(seq, _)| *seq).min()?;
+        let oldest = self.rows.iter().map(|(seq, _)| *seq).min()?;
         // A row is still visible in the last millisecond of its TTL.
         Some(oldest.unix_ms() + ttl_ms + 1)
     }
 
     /// Removes the expired rows of a STREAM table, and returns the changes for the client. The remaining rows have no
     /// gaps, because the rows beyond the window expire by the same rule.
-    pub(crate) fn expire(&mut self, feed: &Feed, now: Timestamp) -> Vec<Shift> {
+    pub(crate) fn expire(&mut self, feed: &Feed, now: Timestamp) -> Vec<WindowChange> {
         let Some(floor) = feed.expired_below(now) else {
             return Vec::new();
         };
         let shown = self.visible().len();
-        let mut shifts = Vec::new();
-        for (at, row) in std::mem::take(&mut self.kept).into_iter().enumerate() {
+        let mut changes = Vec::new();
+        for (at, row) in std::mem::take(&mut self.rows).into_iter().enumerate() {
             if row.0 >= floor {
-                self.kept.push(row);
+                self.rows.push(row);
                 continue;
             }
             self.bytes -= row.1.memory_bytes();
             if at < shown {
-                shifts.push(Shift::Delete {
+                changes.push(WindowChange::Delete {
                     row,
                     reason: Some(ChangeReason::LeftWindow),
                 });
             }
         }
         // The visible rows that remain come before all others.
-        let came = &self.visible()[shown - shifts.len()..];
-        shifts.extend(came.iter().map(|row| Shift::Insert {
+        let entered = &self.visible()[shown - changes.len()..];
+        changes.extend(entered.iter().map(|row| WindowChange::Insert {
             row: row.clone(),
             reason: Some(ChangeReason::EnteredWindow),
         }));
-        shifts
+        changes
     }
 
     /// Applies a row change, and returns the changes for the client.
-    pub(crate) fn apply(&mut self, feed: &Feed, routed: &Routed) -> Vec<Shift> {
+    pub(crate) fn apply(&mut self, feed: &Feed, routed: &RoutedChange) -> Vec<WindowChange> {
         let before: BTreeSet<SeqId> = self.visible().iter().map(|(seq, _)| *seq).collect();
         let (old_seq, new) = match &routed.change.kind {
             ChangeKind::Insert { new } => (None, Some(new)),
@@ -180,119 +184,119 @@ impl Window {
             ChangeKind::Delete { old_seq, .. } => (Some(*old_seq), None),
         };
         let (stays, reason) = match routed.effect {
-            Effect::Insert { reason } => (true, reason),
-            Effect::Update => (true, Some(ChangeReason::EnteredWindow)),
-            Effect::Delete { reason } => (false, reason),
+            ResultChange::Insert { reason } => (true, reason),
+            ResultChange::Update => (true, Some(ChangeReason::EnteredWindow)),
+            ResultChange::Delete { reason } => (false, reason),
         };
         let removed = old_seq
-            .and_then(|seq| self.kept.iter().position(|(kept, _)| *kept == seq))
-            .map(|at| self.kept.remove(at));
+            .and_then(|seq| self.rows.iter().position(|(kept, _)| *kept == seq))
+            .map(|at| self.rows.remove(at));
         if let Some((_, row)) = &removed {
             self.bytes -= row.memory_bytes();
         }
         if let Some(new) = new.filter(|_| stays) {
-            self.place(feed, (routed.seq(), new.clone()));
+            self.insert_sorted(feed, (routed.seq(), new.clone()));
         }
         let left = if stays {
             Some(ChangeReason::LeftWindow)
         } else {
             reason
         };
-        let shifts = self.shifts(&before, removed, routed.seq(), (reason, left));
+        let changes = self.visible_changes(&before, removed, routed.seq(), (reason, left));
         self.trim();
-        shifts
+        changes
     }
 
     /// Inserts a row in query order. A row after the last kept row is omitted from an incomplete window, because
     /// storage may have other rows in between.
-    fn place(&mut self, feed: &Feed, row: Placed) {
-        let at = self.kept.partition_point(|(seq, kept)| {
+    fn insert_sorted(&mut self, feed: &Feed, row: SeqRow) {
+        let at = self.rows.partition_point(|(seq, kept)| {
             feed.shape
                 .query
                 .compare((&kept.0, *seq), (&row.1.0, row.0))
                 .is_lt()
         });
-        if at < self.kept.len() || self.complete {
+        if at < self.rows.len() || self.complete {
             self.bytes += row.1.memory_bytes();
-            self.kept.insert(at, row);
+            self.rows.insert(at, row);
         }
     }
 
-    fn shifts(
+    fn visible_changes(
         &self,
         before: &BTreeSet<SeqId>,
-        removed: Option<Placed>,
+        removed: Option<SeqRow>,
         seq: SeqId,
-        (came_by, left_by): (Option<ChangeReason>, Option<ChangeReason>),
-    ) -> Vec<Shift> {
+        (enter_reason, leave_reason): (Option<ChangeReason>, Option<ChangeReason>),
+    ) -> Vec<WindowChange> {
         let was_shown = removed.filter(|(seq, _)| before.contains(seq));
-        let mut shifts = Vec::new();
-        let came: Vec<&Placed> = self
+        let mut changes = Vec::new();
+        let entered: Vec<&SeqRow> = self
             .visible()
             .iter()
             .filter(|(seq, _)| !before.contains(seq))
             .collect();
         // The rows that the new row pushed out.
-        let pushed = self.kept.iter().skip(self.limit);
+        let pushed = self.rows.iter().skip(self.limit);
         for row in pushed.filter(|(seq, _)| before.contains(seq)) {
-            shifts.push(Shift::Delete {
+            changes.push(WindowChange::Delete {
                 row: row.clone(),
                 reason: Some(ChangeReason::LeftWindow),
             });
         }
-        let own = came.iter().find(|row| row.0 == seq);
+        let own = entered.iter().find(|row| row.0 == seq);
         match (was_shown, own) {
-            (Some(old), Some(new)) => shifts.push(Shift::Update {
+            (Some(old), Some(new)) => changes.push(WindowChange::Update {
                 old,
                 new: (*new).clone(),
             }),
-            (Some(row), None) => shifts.push(Shift::Delete {
+            (Some(row), None) => changes.push(WindowChange::Delete {
                 row,
-                reason: left_by,
+                reason: leave_reason,
             }),
-            (None, Some(new)) => shifts.push(Shift::Insert {
+            (None, Some(new)) => changes.push(WindowChange::Insert {
                 row: (*new).clone(),
-                reason: came_by,
+                reason: enter_reason,
             }),
             (None, None) => {}
         }
-        for row in came.into_iter().filter(|row| row.0 != seq) {
-            shifts.push(Shift::Insert {
+        for row in entered.into_iter().filter(|row| row.0 != seq) {
+            changes.push(WindowChange::Insert {
                 row: row.clone(),
                 reason: Some(ChangeReason::EnteredWindow),
             });
         }
-        shifts
+        changes
     }
 
     /// Returns the changes that turn the client's rows `old` into `new`.
-    pub(crate) fn difference(feed: &Feed, old: &[Placed], new: &[Placed]) -> Vec<Shift> {
-        let identity = |(seq, row): &Placed| -> (RowKey, SeqId) {
+    pub(crate) fn difference(feed: &Feed, old: &[SeqRow], new: &[SeqRow]) -> Vec<WindowChange> {
+        let identity = |(seq, row): &SeqRow| -> (RowKey, SeqId) {
             match feed.table().layouts.key_of(row) {
                 Some(key) if feed.ttl_seconds().is_none() => (key, SeqId::ZERO),
                 _ => (RowKey::default(), *seq),
             }
         };
-        let mut left: BTreeMap<_, &Placed> = old.iter().map(|row| (identity(row), row)).collect();
-        let mut shifts = Vec::new();
+        let mut left: BTreeMap<_, &SeqRow> = old.iter().map(|row| (identity(row), row)).collect();
+        let mut changes = Vec::new();
         for row in new {
             match left.remove(&identity(row)) {
                 Some(same) if same.0 == row.0 => {}
-                Some(old) => shifts.push(Shift::Update {
+                Some(old) => changes.push(WindowChange::Update {
                     old: old.clone(),
                     new: row.clone(),
                 }),
-                None => shifts.push(Shift::Insert {
+                None => changes.push(WindowChange::Insert {
                     row: row.clone(),
                     reason: Some(ChangeReason::EnteredWindow),
                 }),
             }
         }
-        let deletes = left.into_values().map(|row| Shift::Delete {
+        let deletes = left.into_values().map(|row| WindowChange::Delete {
             row: row.clone(),
             reason: Some(ChangeReason::LeftWindow),
         });
-        deletes.chain(shifts).collect()
+        deletes.chain(changes).collect()
     }
 }
 

@@ -11,22 +11,22 @@ use std::sync::{Arc, Weak};
 use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{LiveErrorCode, Protocol, ResyncReason, SubscribeOptions};
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId};
-use kalam_model::{Caller, Permit, Purpose, SeqId, TableDef, Timestamp};
+use kalam_model::{Caller, PolicyFilter, PolicyPurpose, SeqId, TableDef, Timestamp};
 use kalam_store::Snapshot;
 
 use super::Live;
 use super::feed::{Feed, Subscriber};
-use super::limit_window::{Placed, Window};
+use super::limit_window::{SeqRow, Window};
 use super::outbound_queue::{ConnQueue, Slot};
-use super::routing::Membership;
-use super::row_loader::{Load, LoadError, Pace, Pause, Rest, View};
-use super::system_tables::is_served;
+use super::routing::FeedRegistration;
+use super::row_loader::{LoadError, LoadProgress, RowLoader, ScanControl, TableSnapshot, YieldFn};
+use super::system_tables::is_system_table;
 use crate::error::Error;
-use crate::policies::Rights;
+use crate::policies::Permissions;
 
 /// The properties of the connection that a job needs.
 #[derive(Clone)]
-pub(crate) struct Client {
+pub(crate) struct ClientInfo {
     pub(crate) queue: Arc<ConnQueue>,
     pub(crate) protocol: Protocol,
     pub(crate) bytes: BytesEncoding,
@@ -38,7 +38,7 @@ pub(crate) struct Client {
 
 /// A subscription as the client requested it.
 #[derive(Clone, Debug)]
-pub(crate) struct Request {
+pub(crate) struct SubscribeRequest {
     pub(crate) id: SubscriptionId,
     pub(crate) sql: Box<str>,
     pub(crate) params: Vec<serde_json::Value>,
@@ -54,23 +54,23 @@ pub(crate) struct Resync {
 }
 
 /// The work of a load job.
-pub(crate) enum Work {
-    Begin {
-        request: Box<Request>,
+pub(crate) enum LoadTask {
+    Subscribe {
+        request: Box<SubscribeRequest>,
         resync: Option<Resync>,
     },
     /// Reads the next batch that the client requested.
     Batch {
         subscriber: Arc<Subscriber>,
         feed: Arc<Feed>,
-        load: Box<Load>,
+        load: Box<RowLoader>,
         batch_num: u32,
     },
     /// Reads the next batch after the database snapshot was released.
     Resume {
         subscriber: Arc<Subscriber>,
         feed: Arc<Feed>,
-        rest: Box<Rest>,
+        rest: Box<LoadProgress>,
         batch_num: u32,
     },
     /// Reads the missed changes after a seq.
@@ -83,7 +83,7 @@ pub(crate) enum Work {
     Refresh {
         subscriber: Arc<Subscriber>,
         feed: Arc<Feed>,
-        shown: Vec<Placed>,
+        shown: Vec<SeqRow>,
     },
 }
 
@@ -91,45 +91,48 @@ pub(crate) enum Work {
 /// the connection.
 pub struct LoadJob {
     pub(crate) live: Arc<Live>,
-    pub(crate) client: Client,
+    pub(crate) client: ClientInfo,
     pub(crate) slot: Slot,
     /// A cancellation token, which is dropped with the subscription.
     pub(crate) wanted: Weak<()>,
-    pub(crate) work: Work,
+    pub(crate) work: LoadTask,
     pub(crate) now: Timestamp,
 }
 
 /// The result of a load job.
-pub struct Loaded {
+pub struct LoadResult {
     pub(crate) slot: Slot,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: LoadOutcome,
 }
 
 /// The ways in which a load job can finish.
-pub(crate) enum Outcome {
-    Refused {
+pub(crate) enum LoadOutcome {
+    Failed {
         code: LiveErrorCode,
         message: String,
     },
-    Begun {
-        membership: Membership,
+    Subscribed {
+        registration: FeedRegistration,
         frames: Vec<Frame>,
-        next: Next,
+        next: NextAction,
     },
-    Went {
+    Continued {
         frames: Vec<Frame>,
-        next: Next,
+        next: NextAction,
     },
 }
 
 /// The subscription's next step after a load job.
-pub(crate) enum Next {
+pub(crate) enum NextAction {
     /// Wait for the client to request the next batch.
-    Wait { load: Box<Load>, batch_num: u32 },
+    Wait {
+        load: Box<RowLoader>,
+        batch_num: u32,
+    },
     /// Continue catching up after this seq.
-    Again(SeqId),
+    CatchUp(SeqId),
     /// Resync, because the missed changes can no longer be determined.
-    Anew(ResyncReason),
+    Resync(ResyncReason),
     /// Send the changes after this seq.
     Live(SeqId),
     /// Send the changes after this seq through a window.
@@ -137,12 +140,12 @@ pub(crate) enum Next {
 }
 
 /// The error that is sent to the client when a load job fails.
-struct Refusal {
+struct SubscriptionFailure {
     code: LiveErrorCode,
     message: String,
 }
 
-impl Refusal {
+impl SubscriptionFailure {
     fn new(code: LiveErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -151,7 +154,7 @@ impl Refusal {
     }
 }
 
-impl From<LoadError> for Refusal {
+impl From<LoadError> for SubscriptionFailure {
     fn from(error: LoadError) -> Self {
         if let LoadError::Engine(cause) = &error
             && matches!(
@@ -166,13 +169,13 @@ impl From<LoadError> for Refusal {
     }
 }
 
-impl From<kalam_store::Error> for Refusal {
+impl From<kalam_store::Error> for SubscriptionFailure {
     fn from(error: kalam_store::Error) -> Self {
         LoadError::from(error).into()
     }
 }
 
-impl From<kalam_sql::Error> for Refusal {
+impl From<kalam_sql::Error> for SubscriptionFailure {
     fn from(error: kalam_sql::Error) -> Self {
         let code = match error.code() {
             ErrorCode::Unsupported => LiveErrorCode::Unsupported,
@@ -191,7 +194,7 @@ impl LoadJob {
 
     /// Runs the job. Blocks.
     #[must_use]
-    pub fn run(self) -> Loaded {
+    pub fn run(self) -> LoadResult {
         let now = self.now;
         self.run_with(&|meanwhile| meanwhile(), &|| now)
     }
@@ -199,18 +202,22 @@ impl LoadJob {
     /// Runs the job. Blocks. Calls `pause` every few thousand rows and while waiting for a bucket. `clock` provides the
     /// server time that is sent to the client.
     #[must_use]
-    pub fn run_with(self, pause: &Pause<'_>, clock: &dyn Fn() -> Timestamp) -> Loaded {
+    pub fn run_with(self, pause: &YieldFn<'_>, clock: &dyn Fn() -> Timestamp) -> LoadResult {
         let slot = self.slot;
         let outcome = self
             .work(pause, clock)
-            .unwrap_or_else(|refusal| Outcome::Refused {
-                code: refusal.code,
-                message: refusal.message,
+            .unwrap_or_else(|failure| LoadOutcome::Failed {
+                code: failure.code,
+                message: failure.message,
             });
-        Loaded { slot, outcome }
+        LoadResult { slot, outcome }
     }
 
-    fn work(self, pause: &Pause<'_>, clock: &dyn Fn() -> Timestamp) -> Result<Outcome, Refusal> {
+    fn work(
+        self,
+        pause: &YieldFn<'_>,
+        clock: &dyn Fn() -> Timestamp,
+    ) -> Result<LoadOutcome, SubscriptionFailure> {
         let Self {
             live,
             client,
@@ -219,10 +226,10 @@ impl LoadJob {
             work,
             now,
         } = self;
-        let context = Context {
+        let context = JobContext {
             live: &live,
             client: &client,
-            pace: Pace {
+            pace: ScanControl {
                 now,
                 wanted: &wanted,
                 pause,
@@ -233,53 +240,55 @@ impl LoadJob {
         // The subscription may have been removed while the job was queued.
         context.pace.check_wanted()?;
         let (frames, next) = match work {
-            Work::Begin { request, resync } => return context.begin(slot, *request, resync),
-            Work::Batch {
+            LoadTask::Subscribe { request, resync } => {
+                return context.subscribe(slot, *request, resync);
+            }
+            LoadTask::Batch {
                 subscriber,
                 feed,
                 load,
                 batch_num,
             } => context.next_batch(&subscriber, &feed, load, batch_num)?,
-            Work::Resume {
+            LoadTask::Resume {
                 subscriber,
                 feed,
                 rest,
                 batch_num,
             } => context.resume(&subscriber, &feed, *rest, batch_num)?,
-            Work::CatchUp {
+            LoadTask::CatchUp {
                 subscriber,
                 feed,
                 after,
             } => context.catch_up(&subscriber, &feed, after)?,
-            Work::Refresh {
+            LoadTask::Refresh {
                 subscriber,
                 feed,
                 shown,
             } => context.refresh(&subscriber, &feed, &shown)?,
         };
-        Ok(Outcome::Went { frames, next })
+        Ok(LoadOutcome::Continued { frames, next })
     }
 }
 
 /// The state that all steps of a running job share.
-struct Context<'a> {
+struct JobContext<'a> {
     live: &'a Arc<Live>,
-    client: &'a Client,
-    pace: Pace<'a>,
+    client: &'a ClientInfo,
+    pace: ScanControl<'a>,
     clock: &'a dyn Fn() -> Timestamp,
 }
 
 /// The frames to send, and the subscription's next step.
-type Progress = (Vec<Frame>, Next);
+type Progress = (Vec<Frame>, NextAction);
 
-impl Context<'_> {
-    fn with_rights<T>(
+impl JobContext<'_> {
+    fn with_permissions<T>(
         &self,
         snapshot: &Snapshot,
-        ask: impl FnOnce(Rights<'_>) -> Result<T, Error>,
+        ask: impl FnOnce(Permissions<'_>) -> Result<T, Error>,
     ) -> Result<T, LoadError> {
-        Ok(ask(Rights {
-            permits: &self.live.published.permits,
+        Ok(ask(Permissions {
+            policy_cache: &self.live.state.policy_cache,
             caller: &self.client.caller,
             catalog: &self.live.catalog(),
             snapshot,
@@ -287,36 +296,38 @@ impl Context<'_> {
     }
 
     /// Returns the caller's policy filter for reads, with the seq of the last membership change that it reflects.
-    fn permit(
+    fn policy_filter(
         &self,
         table: &TableDef,
         snapshot: &Snapshot,
-    ) -> Result<Option<(Arc<Permit>, SeqId)>, LoadError> {
-        self.with_rights(snapshot, |rights| {
-            let permit = self.pace.wait(rights.permit(table, Purpose::Read))?;
-            Ok(permit.zip(Some(rights.changed_at(table, Purpose::Read)?)))
+    ) -> Result<Option<(Arc<PolicyFilter>, SeqId)>, LoadError> {
+        self.with_permissions(snapshot, |permissions| {
+            let policy_filter = self
+                .pace
+                .wait(permissions.policy_filter(table, PolicyPurpose::Read))?;
+            Ok(policy_filter.zip(Some(permissions.changed_at(table, PolicyPurpose::Read)?)))
         })
     }
 
     /// Returns whether the feed's policy filter is still valid for this snapshot. The router may not have processed a
     /// membership change yet.
-    fn has_rights(&self, feed: &Feed, view: &View) -> Result<bool, LoadError> {
-        let (Some(viewer), View::Stored(snapshot)) = (&feed.viewer, view) else {
+    fn is_policy_current(&self, feed: &Feed, view: &TableSnapshot) -> Result<bool, LoadError> {
+        let (Some(policy), TableSnapshot::Stored(snapshot)) = (&feed.policy, view) else {
             return Ok(true);
         };
-        let permit = self.permit(&feed.table().def, snapshot)?;
-        Ok(permit.is_some_and(|(permit, _)| viewer.agrees_with(permit)))
+        let policy_filter = self.policy_filter(&feed.table().def, snapshot)?;
+        Ok(policy_filter.is_some_and(|(policy_filter, _)| policy.agrees_with(policy_filter)))
     }
 
     /// Returns a current snapshot of the feed's table.
-    fn view(&self, feed: &Feed) -> Result<View, Refusal> {
+    fn table_snapshot(&self, feed: &Feed) -> Result<TableSnapshot, SubscriptionFailure> {
         let table = feed.table();
-        match self.live.served.get() {
-            Some(served) if is_served(table.def.number) => served
-                .reading(table, self.pace.now)
-                .map(View::Served)
-                .map_err(|error| LoadError::Served(error).into()),
-            _ => Ok(View::Stored(self.live.store.snapshot())),
+        match self.live.system_tables.get() {
+            Some(poller) if is_system_table(table.def.number) => poller
+                .current_rows(table, self.pace.now)
+                .map(TableSnapshot::System)
+                .map_err(|error| LoadError::SystemTable(error).into()),
+            _ => Ok(TableSnapshot::Stored(self.live.store.snapshot())),
         }
     }
 }

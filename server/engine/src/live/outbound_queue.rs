@@ -9,16 +9,16 @@ use kalam_model::{Timestamp, UserId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::feed::Routed;
+use super::feed::RoutedChange;
 
 /// The limits on the changes that are queued for one receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
+pub struct QueueLimits {
     pub changes: usize,
     pub bytes: usize,
 }
 
-impl Default for Bounds {
+impl Default for QueueLimits {
     fn default() -> Self {
         Self {
             changes: 4_096,
@@ -38,7 +38,7 @@ pub(crate) type Slot = u32;
 pub(crate) enum Event {
     Change {
         slot: Slot,
-        change: Arc<Routed>,
+        change: Arc<RoutedChange>,
     },
     /// Changes were dropped and must be read from storage.
     Overflow {
@@ -49,7 +49,7 @@ pub(crate) enum Event {
         slot: Slot,
     },
     /// The user's memberships have changed.
-    RightsChanged {
+    PermissionsChanged {
         slot: Slot,
     },
     Killed {
@@ -62,7 +62,7 @@ pub(crate) enum Event {
 
 /// The contents of a connection's queue.
 #[derive(Default)]
-struct Waiting {
+struct QueuedEvents {
     events: VecDeque<Event>,
     bytes: usize,
     /// The subscriptions whose changes are dropped until the connection takes their overflow event.
@@ -72,23 +72,23 @@ struct Waiting {
 /// The queue from the router to one connection's task.
 pub struct ConnQueue {
     connection: u64,
-    bounds: Bounds,
-    waiting: Mutex<Waiting>,
+    bounds: QueueLimits,
+    waiting: Mutex<QueuedEvents>,
     notify: Notify,
     /// The time of the last frame from the client, in Unix milliseconds.
-    heard_ms: AtomicU64,
+    received_ms: AtomicU64,
     /// Whether an [`Event::UserChanged`] has arrived since the flag was last taken.
     has_user_changed: AtomicBool,
 }
 
 impl ConnQueue {
-    pub(crate) fn new(connection: u64, bounds: Bounds, now: Timestamp) -> Self {
+    pub(crate) fn new(connection: u64, bounds: QueueLimits, now: Timestamp) -> Self {
         Self {
             connection,
             bounds,
             waiting: Mutex::default(),
             notify: Notify::new(),
-            heard_ms: AtomicU64::new(now.unix_ms()),
+            received_ms: AtomicU64::new(now.unix_ms()),
             has_user_changed: AtomicBool::new(false),
         }
     }
@@ -98,12 +98,12 @@ impl ConnQueue {
         self.connection
     }
 
-    pub(crate) fn heard(&self, now: Timestamp) {
-        self.heard_ms.store(now.unix_ms(), Ordering::Relaxed);
+    pub(crate) fn frame_received(&self, now: Timestamp) {
+        self.received_ms.store(now.unix_ms(), Ordering::Relaxed);
     }
 
-    pub(crate) fn heard_ms(&self) -> u64 {
-        self.heard_ms.load(Ordering::Relaxed)
+    pub(crate) fn received_ms(&self) -> u64 {
+        self.received_ms.load(Ordering::Relaxed)
     }
 
     /// Waits until an event may have been queued. Cancel-safe.
@@ -117,7 +117,7 @@ impl ConnQueue {
     }
 
     /// Queues a change, or records an overflow. It never waits for the receiver (I7).
-    pub(crate) fn push_change(&self, slot: Slot, change: &Arc<Routed>) {
+    pub(crate) fn push_change(&self, slot: Slot, change: &Arc<RoutedChange>) {
         let mut waiting = self.waiting.lock();
         if waiting.overflowed.contains(&slot) {
             return;
@@ -172,7 +172,7 @@ impl ConnQueue {
     }
 }
 
-impl Waiting {
+impl QueuedEvents {
     fn overflow(&mut self, slot: Slot) {
         if !self.overflowed.insert(slot) {
             return;
@@ -192,7 +192,7 @@ impl Waiting {
 }
 
 /// The registry's record of a connection.
-pub(crate) struct Connected {
+pub(crate) struct ConnectionEntry {
     pub(crate) queue: Arc<ConnQueue>,
     /// The user, or `None` before authentication.
     pub(crate) user: Option<UserId>,

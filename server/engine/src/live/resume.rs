@@ -1,25 +1,25 @@
 //! Decides whether a subscription can resume from a sequence number or needs a resync (I6).
 
 use kalam_link_core::message::ResyncReason;
-use kalam_model::{GroupId, Purpose, SeqId, TableDef};
+use kalam_model::{GroupId, PolicyPurpose, SeqId, TableDef};
 use kalam_store::meta;
 
 use super::feed::Feed;
-use super::row_loader::{LoadError, View};
+use super::row_loader::{LoadError, TableSnapshot};
 use crate::error::Error;
-use crate::policies::Rights;
+use crate::policies::Permissions;
 use crate::recovery::seq_gaps;
 
 /// Returns the reason why the changes since `from` cannot be determined, if there is one (I6).
 pub(crate) fn cannot_resume(
     feed: &Feed,
-    view: &View,
+    view: &TableSnapshot,
     from: SeqId,
 ) -> Result<Option<ResyncReason>, LoadError> {
     if feed.is_window() {
         return Ok(Some(ResyncReason::WindowReloaded));
     }
-    let View::Stored(snapshot) = view else {
+    let TableSnapshot::Stored(snapshot) = view else {
         return Ok(Some(ResyncReason::BelowResumeFloor));
     };
     let group = meta::RESUME_FLOOR
@@ -29,7 +29,7 @@ pub(crate) fn cannot_resume(
         .get(snapshot, &(GroupId::LOCAL, feed.key.slice.table()))?
         .unwrap_or_default();
     Ok(
-        if from > view.seq()? || seq_gaps::is_left_out(snapshot, from)? {
+        if from > view.seq()? || seq_gaps::is_in_gap(snapshot, from)? {
             Some(ResyncReason::AheadOfServer)
         } else if from < table.schema {
             Some(ResyncReason::SchemaChanged)
@@ -43,15 +43,15 @@ pub(crate) fn cannot_resume(
 
 /// Returns whether a resuming client may have had different permissions at `from`, because its memberships or its role
 /// changed (I16).
-pub(crate) fn had_other_rights(
-    rights: Rights<'_>,
+pub(crate) fn permissions_changed_since(
+    permissions: Permissions<'_>,
     table: &TableDef,
     from: SeqId,
 ) -> Result<bool, Error> {
     if table.policies.is_none() {
         return Ok(false);
     }
-    let (snapshot, user) = (rights.snapshot, &rights.caller.user);
+    let (snapshot, user) = (permissions.snapshot, &permissions.caller.user);
     let has_changed = match meta::ROLE_CHANGES.get(snapshot, user)? {
         Some(last_seq) => last_seq >= from,
         // Formats 1 to 4 record only the wall-clock time of a change, and seqs can run ahead of that clock.
@@ -60,7 +60,8 @@ pub(crate) fn had_other_rights(
         }),
     };
     Ok(has_changed
-        || (rights.caller.needs_permit(table) && rights.changed_at(table, Purpose::Read)? > from))
+        || (permissions.caller.is_subject_to_policies(table)
+            && permissions.changed_at(table, PolicyPurpose::Read)? > from))
 }
 
 /// Returns the error message for a client without the `resync` feature.

@@ -16,13 +16,13 @@ use kalam_model::{Change, SeqId, TableNumber, Timestamp, UserId};
 use kalam_store::Slice;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use super::feed::{Feed, FeedKey, Routed, Subscriber};
-use super::feed_index::Index;
-use super::outbound_queue::{ConnQueue, Connected, Event, Peer, Slot};
+use super::feed::{Feed, FeedKey, RoutedChange, Subscriber};
+use super::feed_index::FeedIndex;
+use super::outbound_queue::{ConnQueue, ConnectionEntry, Event, Peer, Slot};
 use crate::apply::Effects;
-use crate::apply::membership_changes::MemberChange;
+use crate::apply::membership_changes::MembershipChange;
 use crate::error::Error;
-use crate::node_state::Published;
+use crate::node_state::NodeState;
 
 /// The maximum number of commits in the router's queue.
 const COMMITS_MAX: usize = 4_096;
@@ -35,52 +35,55 @@ const WAITING_BYTES_MAX: usize = 32 << 20;
 const SHARED_FORMS_MAX: usize = 8;
 
 /// The registration of a subscription with its feed. Dropping it leaves the feed.
-pub(crate) struct Membership {
-    hub: Arc<Hub>,
+pub(crate) struct FeedRegistration {
+    registry: Arc<SubscriptionRegistry>,
     pub(crate) feed: Arc<Feed>,
     pub(crate) subscriber: Arc<Subscriber>,
 }
 
-impl Membership {
+impl FeedRegistration {
     /// Joins the feed with this key, and creates the feed if needed. Every change that is committed afterwards reaches
     /// the subscriber. This may wait for the commit in progress.
     pub(crate) fn join(
-        hub: &Arc<Hub>,
+        registry: &Arc<SubscriptionRegistry>,
         key: &FeedKey,
         subscriber: Arc<Subscriber>,
-        make: impl FnOnce(&mut Index) -> Feed,
+        create_feed: impl FnOnce(&mut FeedIndex) -> Feed,
     ) -> Self {
         Self {
-            feed: hub.join(key, &subscriber, make),
-            hub: Arc::clone(hub),
+            feed: registry.join(key, &subscriber, create_feed),
+            registry: Arc::clone(registry),
             subscriber,
         }
     }
 }
 
-impl Drop for Membership {
+impl Drop for FeedRegistration {
     fn drop(&mut self) {
-        self.hub.leave(&self.feed, &self.subscriber);
+        self.registry.leave(&self.feed, &self.subscriber);
     }
 }
 
 /// The part of a commit's effects that concerns subscribers.
 #[derive(Debug, Default)]
-pub(crate) struct Committed {
+pub(crate) struct CommitChanges {
     changes: Vec<Change>,
     /// The slices whose changes are missing from `changes`.
-    untold: BTreeSet<Slice>,
+    incomplete_slices: BTreeSet<Slice>,
     /// Changes to the membership rows that policies read.
-    members: Vec<MemberChange>,
+    membership_changes: Vec<MembershipChange>,
     /// Whether tables were altered or dropped.
     altered: bool,
     bytes: usize,
 }
 
-impl Committed {
+impl CommitChanges {
     /// Takes the part that concerns subscribers out of `effects`. Returns `None` if there is none.
     pub(crate) fn take(effects: &mut Effects) -> Option<Self> {
-        let member_bytes = effects.members.iter().map(MemberChange::memory_bytes);
+        let member_bytes = effects
+            .membership_changes
+            .iter()
+            .map(MembershipChange::memory_bytes);
         let committed = Self {
             bytes: effects
                 .changes
@@ -88,12 +91,14 @@ impl Committed {
                 .map(Change::memory_bytes)
                 .chain(member_bytes)
                 .sum(),
-            members: std::mem::take(&mut effects.members),
+            membership_changes: std::mem::take(&mut effects.membership_changes),
             changes: std::mem::take(&mut effects.changes),
-            untold: std::mem::take(&mut effects.untold),
+            incomplete_slices: std::mem::take(&mut effects.incomplete_slices),
             altered: effects.catalog.is_some(),
         };
-        (!committed.changes.is_empty() || !committed.untold.is_empty() || committed.altered)
+        (!committed.changes.is_empty()
+            || !committed.incomplete_slices.is_empty()
+            || committed.altered)
             .then_some(committed)
     }
 }
@@ -103,28 +108,28 @@ fn tables_of(changes: &[Change]) -> BTreeSet<TableNumber> {
 }
 
 /// The subscriptions and connections of a node.
-pub(crate) struct Hub {
+pub(crate) struct SubscriptionRegistry {
     /// The tables whose changes the writer thread collects. The writer holds the read lock from the first command of a
     /// commit until it hands the commit over. Once a table is added, every later commit therefore collects its changes.
     watched: RwLock<Arc<BTreeSet<TableNumber>>>,
     /// The number of feeds per table. Lock it before `watched`, and never hold it while waiting for the writer thread.
-    feeds_of: Mutex<BTreeMap<TableNumber, usize>>,
+    feed_counts: Mutex<BTreeMap<TableNumber, usize>>,
     /// The feed index. Lock it before a feed's subscribers. Connection tasks take this lock, so no filter is evaluated
     /// and no change is delivered while it is held.
-    index: Mutex<Index>,
+    index: Mutex<FeedIndex>,
     subscriptions: AtomicUsize,
-    connections: Mutex<BTreeMap<u64, Connected>>,
+    connections: Mutex<BTreeMap<u64, ConnectionEntry>>,
     next_connection: AtomicU64,
     /// The size of the rows in the router's queue.
     waiting_bytes: AtomicUsize,
     /// The commits that did not fit into the router's queue.
-    lost: Mutex<Lost>,
-    published: Arc<Published>,
+    dropped: Mutex<DroppedCommits>,
+    state: Arc<NodeState>,
 }
 
 /// A summary of dropped commits, which is enough to make their subscribers catch up from storage.
 #[derive(Default)]
-struct Lost {
+struct DroppedCommits {
     /// The tables whose changes were dropped.
     tables: BTreeSet<TableNumber>,
     /// Those of the tables in which memberships changed.
@@ -132,18 +137,18 @@ struct Lost {
     altered: bool,
 }
 
-impl Hub {
-    pub(crate) fn new(published: Arc<Published>) -> Self {
+impl SubscriptionRegistry {
+    pub(crate) fn new(state: Arc<NodeState>) -> Self {
         Self {
-            published,
+            state,
             watched: RwLock::default(),
-            feeds_of: Mutex::default(),
+            feed_counts: Mutex::default(),
             index: Mutex::default(),
             subscriptions: AtomicUsize::new(0),
             connections: Mutex::default(),
             next_connection: AtomicU64::new(1),
             waiting_bytes: AtomicUsize::new(0),
-            lost: Mutex::default(),
+            dropped: Mutex::default(),
         }
     }
 
@@ -158,7 +163,7 @@ impl Hub {
     }
 
     pub(crate) fn connect(&self, queue: &Arc<ConnQueue>, peer: Peer, now: Timestamp) {
-        let connected = Connected {
+        let connected = ConnectionEntry {
             queue: Arc::clone(queue),
             user: None,
             sponsor: None,
@@ -185,19 +190,19 @@ impl Hub {
     pub(crate) fn disconnect(&self, connection: u64) {
         let connected = self.connections.lock().remove(&connection);
         if let Some(connected) = connected {
-            self.note_seen(&connected);
+            self.record_last_seen(&connected);
         }
     }
 
-    pub(crate) fn note_seen(&self, connected: &Connected) {
+    pub(crate) fn record_last_seen(&self, connected: &ConnectionEntry) {
         if let Some(user) = &connected.user {
-            let heard_at = Timestamp::from_unix_ms(connected.queue.heard_ms());
-            self.published.seen.note(user, heard_at);
+            let heard_at = Timestamp::from_unix_ms(connected.queue.received_ms());
+            self.state.last_seen.record(user, heard_at);
         }
     }
 
     /// Calls `visit` for every connection.
-    pub(crate) fn visit_connections(&self, mut visit: impl FnMut(u64, &Connected)) {
+    pub(crate) fn visit_connections(&self, mut visit: impl FnMut(u64, &ConnectionEntry)) {
         for (number, connected) in &*self.connections.lock() {
             visit(*number, connected);
         }
@@ -215,7 +220,7 @@ impl Hub {
         &self,
         key: &FeedKey,
         subscriber: &Arc<Subscriber>,
-        make: impl FnOnce(&mut Index) -> Feed,
+        create_feed: impl FnOnce(&mut FeedIndex) -> Feed,
     ) -> Arc<Feed> {
         self.subscriptions.fetch_add(1, Ordering::Relaxed);
         {
@@ -234,7 +239,7 @@ impl Hub {
             self.unwatch(key.slice.table());
             return feed;
         }
-        let feed = Arc::new(make(&mut index));
+        let feed = Arc::new(create_feed(&mut index));
         feed.subscribers.lock().add(subscriber);
         index.insert(&feed);
         feed
@@ -261,7 +266,7 @@ impl Hub {
 
     /// Returns once every later commit collects the table's changes. This may wait for the commit in progress.
     fn watch(&self, table: TableNumber) {
-        *self.feeds_of.lock().entry(table).or_default() += 1;
+        *self.feed_counts.lock().entry(table).or_default() += 1;
         // Every caller checks, because the first one may still be waiting for the lock.
         let is_watched = self.watched.read().contains(&table);
         if !is_watched {
@@ -272,13 +277,13 @@ impl Hub {
     /// Stops collecting a table's changes after its last feed, without waiting for the writer thread. If the lock is
     /// busy, the table stays watched until its next feed closes, which only costs reads of old rows.
     fn unwatch(&self, table: TableNumber) {
-        let mut feeds_of = self.feeds_of.lock();
-        let Some(feeds) = feeds_of.get_mut(&table) else {
+        let mut feed_counts = self.feed_counts.lock();
+        let Some(feeds) = feed_counts.get_mut(&table) else {
             return;
         };
         *feeds -= 1;
         if *feeds == 0 {
-            feeds_of.remove(&table);
+            feed_counts.remove(&table);
             if let Some(mut watched) = self.watched.try_write() {
                 Arc::make_mut(&mut watched).remove(&table);
             }
@@ -286,36 +291,40 @@ impl Hub {
     }
 
     /// Routes one commit to its subscribers. Call it in commit order.
-    pub(crate) fn route(&self, mut committed: Committed) {
-        let lost = std::mem::take(&mut *self.lost.lock());
-        let of_anybody = |table: &TableNumber| MemberChange::of_anybody(*table, SeqId(u64::MAX));
+    pub(crate) fn route(&self, mut committed: CommitChanges) {
+        let dropped = std::mem::take(&mut *self.dropped.lock());
+        let of_anybody =
+            |table: &TableNumber| MembershipChange::for_all_users(*table, SeqId(u64::MAX));
         committed
-            .members
-            .extend(lost.member_tables.iter().map(of_anybody));
+            .membership_changes
+            .extend(dropped.member_tables.iter().map(of_anybody));
         // Membership changes come first, so that a user who left a chat room receives nothing that was written there
         // afterwards (I16).
-        if !committed.members.is_empty() {
-            let outdated = self.index.lock().take_outdated(&committed.members);
-            self.end_feeds(&outdated, |slot| Event::RightsChanged { slot });
+        if !committed.membership_changes.is_empty() {
+            let outdated = self
+                .index
+                .lock()
+                .take_outdated(&committed.membership_changes);
+            self.close_feeds(&outdated, |slot| Event::PermissionsChanged { slot });
         }
-        if !lost.tables.is_empty() {
-            self.overflow_tables(&lost.tables);
+        if !dropped.tables.is_empty() {
+            self.overflow_tables(&dropped.tables);
         }
-        if !committed.untold.is_empty() {
-            self.feeds(|feed| committed.untold.contains(&*feed.key.slice))
+        if !committed.incomplete_slices.is_empty() {
+            self.feeds(|feed| committed.incomplete_slices.contains(&*feed.key.slice))
                 .iter()
                 .for_each(|feed| feed.overflow());
         }
         let tables = tables_of(&committed.changes);
-        self.guard(&tables, || self.route_changes(committed.changes));
-        if lost.altered || committed.altered {
-            self.end_older_feeds();
+        self.catch_panic(&tables, || self.route_changes(committed.changes));
+        if dropped.altered || committed.altered {
+            self.close_outdated_feeds();
         }
     }
 
     /// Runs `route` and catches a panic. The subscribers of `tables` then catch up from storage, and later commits are
     /// still routed.
-    fn guard(&self, tables: &BTreeSet<TableNumber>, route: impl FnOnce()) {
+    fn catch_panic(&self, tables: &BTreeSet<TableNumber>, route: impl FnOnce()) {
         if catch_unwind(AssertUnwindSafe(route)).is_err() {
             tracing::error!(
                 "routing a commit panicked, so its subscribers will catch up from storage"
@@ -339,7 +348,7 @@ impl Hub {
         for change in changes.iter().rev() {
             for feed in self.candidates(change, &mut feeds) {
                 if let Entry::Vacant(entry) = lasts.entry(Arc::as_ptr(&feed))
-                    && !matches!(feed.judge(change), Ok(None))
+                    && !matches!(feed.evaluate(change), Ok(None))
                 {
                     entry.insert((change.seq, feed));
                 }
@@ -362,28 +371,28 @@ impl Hub {
     fn candidates<'a>(
         &self,
         change: &Change,
-        room: &'a mut Vec<Arc<Feed>>,
+        buffer: &'a mut Vec<Arc<Feed>>,
     ) -> Drain<'a, Arc<Feed>> {
         self.index
             .lock()
-            .candidates(change, |feed| room.push(Arc::clone(feed)));
-        room.drain(..)
+            .candidates(change, |feed| buffer.push(Arc::clone(feed)));
+        buffer.drain(..)
     }
 
     /// Routes changes to system tables, which are found by polling. Calls for one table must not overlap.
-    pub(crate) fn route_read(&self, changes: Vec<Change>) {
+    pub(crate) fn route_polled(&self, changes: Vec<Change>) {
         let tables = tables_of(&changes);
-        self.guard(&tables, || self.route_changes(changes));
+        self.catch_panic(&tables, || self.route_changes(changes));
     }
 
     /// Returns whether the table has any subscriber.
     pub(crate) fn has_feeds(&self, table: TableNumber) -> bool {
-        self.feeds_of.lock().contains_key(&table)
+        self.feed_counts.lock().contains_key(&table)
     }
 
     /// Makes the connections of these users check their account again. This bypasses the router's queue, so that a
     /// revocation takes effect immediately.
-    pub(crate) fn tell_users(&self, users: &BTreeSet<UserId>) {
+    pub(crate) fn notify_users(&self, users: &BTreeSet<UserId>) {
         if users.is_empty() {
             return;
         }
@@ -395,14 +404,19 @@ impl Hub {
         }
     }
 
-    fn lose(&self, committed: Committed) {
-        let mut lost = self.lost.lock();
-        lost.tables.extend(tables_of(&committed.changes));
-        lost.tables
-            .extend(committed.untold.iter().map(Slice::table));
-        lost.member_tables
-            .extend(committed.members.iter().map(|change| change.table));
-        lost.altered |= committed.altered;
+    fn record_dropped(&self, committed: CommitChanges) {
+        let mut dropped = self.dropped.lock();
+        dropped.tables.extend(tables_of(&committed.changes));
+        dropped
+            .tables
+            .extend(committed.incomplete_slices.iter().map(Slice::table));
+        dropped.member_tables.extend(
+            committed
+                .membership_changes
+                .iter()
+                .map(|change| change.table),
+        );
+        dropped.altered |= committed.altered;
     }
 
     /// Makes the subscribers of these tables read their missed changes from storage.
@@ -413,11 +427,11 @@ impl Hub {
     }
 
     /// Closes the feeds of dropped and altered tables, so that their subscribers resync.
-    fn end_older_feeds(&self) {
+    fn close_outdated_feeds(&self) {
         let older = {
             let mut index = self.index.lock();
             // The catalog is read under the lock, so that no feed in the index is newer than it.
-            let catalog = self.published.catalog();
+            let catalog = self.state.catalog();
             let older: Vec<Arc<Feed>> = index
                 .feeds()
                 .filter(|feed| !feed.is_current(&catalog))
@@ -427,14 +441,14 @@ impl Hub {
                 index.remove(feed);
             }
             // The shapes of `older` are still in use, and are removed next time.
-            index.forget_shapes();
+            index.remove_unused_shapes();
             older
         };
-        self.end_feeds(&older, |slot| Event::TableChanged { slot });
+        self.close_feeds(&older, |slot| Event::TableChanged { slot });
     }
 
     /// Notifies the subscribers of feeds that were removed from the index.
-    fn end_feeds(&self, feeds: &[Arc<Feed>], event: fn(Slot) -> Event) {
+    fn close_feeds(&self, feeds: &[Arc<Feed>], event: fn(Slot) -> Event) {
         for feed in feeds {
             for subscriber in feed.subscribers.lock().iter() {
                 subscriber.queue.push(event(subscriber.slot));
@@ -445,7 +459,7 @@ impl Hub {
 
     /// Terminates a subscription. Returns false if there is none with this id.
     pub(crate) fn kill(&self, live_id: &str) -> bool {
-        let all = self.members();
+        let all = self.all_subscribers();
         let Some((_, found)) = all.iter().find(|(_, member)| member.live_id() == live_id) else {
             return false;
         };
@@ -454,7 +468,7 @@ impl Hub {
     }
 
     /// Returns every subscription with its feed, for use without holding a lock.
-    pub(crate) fn members(&self) -> Vec<(Arc<Feed>, Arc<Subscriber>)> {
+    pub(crate) fn all_subscribers(&self) -> Vec<(Arc<Feed>, Arc<Subscriber>)> {
         let mut members = Vec::new();
         for feed in self.feeds(|_| true) {
             let subscribers = feed.subscribers.lock();
@@ -482,15 +496,15 @@ impl Hub {
 ///
 /// `forms` holds the encodings that other feeds received. Each member of a chat room has a separate feed, and they all
 /// share the encoded bytes.
-fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, forms: &mut Vec<Arc<Routed>>) {
-    match feed.judge(change) {
+fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, forms: &mut Vec<Arc<RoutedChange>>) {
+    match feed.evaluate(change) {
         Ok(None) => {}
         Ok(Some(effect)) => {
             let (shape, more) = (&feed.shape, change.seq < last);
             let known = forms.iter().position(|form| form.fits(shape, effect, more));
             let at = known.unwrap_or_else(|| {
                 forms.truncate(SHARED_FORMS_MAX - 1);
-                let routed = Routed::new(Arc::clone(change), Arc::clone(shape), effect, more);
+                let routed = RoutedChange::new(Arc::clone(change), Arc::clone(shape), effect, more);
                 forms.push(Arc::new(routed));
                 forms.len() - 1
             });
@@ -505,33 +519,36 @@ fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, forms: &mut Vec<Arc<R
 
 /// The handle of the thread that routes commits.
 pub(crate) struct Router {
-    hub: Arc<Hub>,
-    sender: Mutex<Option<SyncSender<Committed>>>,
+    registry: Arc<SubscriptionRegistry>,
+    sender: Mutex<Option<SyncSender<CommitChanges>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Router {
-    pub(crate) fn start(hub: &Arc<Hub>) -> Result<Self, Error> {
+    pub(crate) fn start(registry: &Arc<SubscriptionRegistry>) -> Result<Self, Error> {
         let (sender, receiver) = sync_channel(COMMITS_MAX);
-        let theirs = Arc::clone(hub);
+        let thread_registry = Arc::clone(registry);
         let thread = std::thread::Builder::new()
             .name("kalam-router".to_owned())
-            .spawn(move || run(&theirs, &receiver))
+            .spawn(move || run(&thread_registry, &receiver))
             .map_err(Error::Thread)?;
         Ok(Self {
-            hub: Arc::clone(hub),
+            registry: Arc::clone(registry),
             sender: Mutex::new(Some(sender)),
             thread: Mutex::new(Some(thread)),
         })
     }
 
     /// Queues a commit without blocking (I7). If it does not fit, the router learns only which tables it changed.
-    pub(crate) fn send(&self, committed: Committed) {
+    pub(crate) fn send(&self, committed: CommitChanges) {
         let sender = self.sender.lock();
         let Some(sender) = &*sender else { return };
         let bytes = committed.bytes;
-        let waiting = self.hub.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let refused = if waiting + bytes > WAITING_BYTES_MAX && bytes > 0 {
+        let waiting = self
+            .registry
+            .waiting_bytes
+            .fetch_add(bytes, Ordering::Relaxed);
+        let overflow = if waiting + bytes > WAITING_BYTES_MAX && bytes > 0 {
             Some(committed)
         } else {
             match sender.try_send(committed) {
@@ -539,11 +556,13 @@ impl Router {
                 Err(TrySendError::Full(committed)) => Some(committed),
             }
         };
-        if let Some(committed) = refused {
-            self.hub.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
-            self.hub.lose(committed);
+        if let Some(committed) = overflow {
+            self.registry
+                .waiting_bytes
+                .fetch_sub(bytes, Ordering::Relaxed);
+            self.registry.record_dropped(committed);
             // Wakes the router in case its queue is empty.
-            let _ = sender.try_send(Committed::default());
+            let _ = sender.try_send(CommitChanges::default());
         }
     }
 
@@ -558,11 +577,12 @@ impl Router {
     }
 }
 
-fn run(hub: &Hub, receiver: &Receiver<Committed>) {
+fn run(registry: &SubscriptionRegistry, receiver: &Receiver<CommitChanges>) {
     while let Ok(committed) = receiver.recv() {
-        hub.waiting_bytes
+        registry
+            .waiting_bytes
             .fetch_sub(committed.bytes, Ordering::Relaxed);
-        hub.route(committed);
+        registry.route(committed);
     }
 }
 

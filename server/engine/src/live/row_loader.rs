@@ -16,12 +16,13 @@ use kalam_link_core::{ServerError, Value};
 use kalam_model::{GroupId, Row, RowKey, SeqId, SeqRange, Timestamp};
 use kalam_sql::SelectedColumn;
 use kalam_store::{
-    Direction, Finder, Listed, Lookup, Route, Slice, SliceReader, Snapshot, Tombstone, key, meta,
+    CandidateRows, Direction, IndexSelector, Lookup, Slice, SliceReader, Snapshot, Tombstone,
+    TopNStrategy, key, meta,
 };
 
 use super::feed::Feed;
 use super::limit_window::Window;
-use super::system_tables::Reading;
+use super::system_tables::PolledRows;
 use crate::error::Error;
 
 /// The maximum number of rows that one batch scans, whether or not they match. It bounds how long other jobs wait for a
@@ -29,17 +30,17 @@ use crate::error::Error;
 const SCAN_ROWS_MAX: usize = 100_000;
 
 /// The number of rows after which a scan yields to other jobs, which takes a few milliseconds to reach.
-const ROWS_PER_TURN: usize = 4_096;
+const ROWS_PER_YIELD: usize = 4_096;
 
 /// The number of non-matching rows that a window skips along a key or index before it falls back to another access
 /// path.
-const PASSED_OVER_MAX: usize = 8_192;
+const SKIPPED_ROWS_MAX: usize = 8_192;
 
 /// The maximum number of deletes in one batch.
-const GONE_MAX: usize = 1_000;
+const DELETES_MAX: usize = 1_000;
 
 /// The size at which a batch takes no further row.
-const STEP_BYTES: usize = 512 << 10;
+const BATCH_BYTES: usize = 512 << 10;
 
 /// The maximum number of rows that are sorted in memory for one subscription.
 const ORDERED_ROWS_MAX: usize = 100_000;
@@ -58,12 +59,12 @@ pub(crate) enum LoadError {
         "more than {ORDERED_ROWS_MAX} rows or {} MB to sort: select fewer rows or remove ORDER BY",
         ORDERED_BYTES_MAX >> 20
     )]
-    TooManyToOrder,
+    SortLimitExceeded,
     /// The subscription was removed, so no client sees this error.
     #[error("the subscription was cancelled")]
-    Gone,
+    Cancelled,
     #[error("{}", .0.message)]
-    Served(ServerError),
+    SystemTable(ServerError),
 }
 
 impl From<kalam_store::Error> for LoadError {
@@ -74,24 +75,24 @@ impl From<kalam_store::Error> for LoadError {
 
 /// A function that releases the job's concurrency slot, calls its argument, which may block, and then waits for a slot
 /// again.
-pub type Pause<'a> = dyn Fn(&mut dyn FnMut()) + 'a;
+pub type YieldFn<'a> = dyn Fn(&mut dyn FnMut()) + 'a;
 
 /// The time, cancellation token and cooperative scheduling of a scan. A scan must yield, because only the size of the
 /// table bounds it.
-pub(crate) struct Pace<'a> {
+pub(crate) struct ScanControl<'a> {
     pub(crate) now: Timestamp,
     /// The cancellation token, which the subscription keeps alive.
     pub(crate) wanted: &'a Weak<()>,
-    pub(crate) pause: &'a Pause<'a>,
+    pub(crate) pause: &'a YieldFn<'a>,
     pub(crate) rows: Cell<usize>,
 }
 
-impl Pace<'_> {
+impl ScanControl<'_> {
     /// Counts a row that is about to be read, and periodically yields and checks for cancellation.
-    fn row(&self) -> Result<(), LoadError> {
+    fn count_row(&self) -> Result<(), LoadError> {
         let rows = self.rows.get() + 1;
         self.rows.set(rows);
-        if rows.is_multiple_of(ROWS_PER_TURN) {
+        if rows.is_multiple_of(ROWS_PER_YIELD) {
             (self.pause)(&mut || ());
             self.check_wanted()?;
         }
@@ -109,33 +110,33 @@ impl Pace<'_> {
             return read;
         }
         let mut read = None;
-        (self.pause)(&mut || read = Some(kalam_segment::wait(reading.as_mut())));
+        (self.pause)(&mut || read = Some(kalam_segment::block_on(reading.as_mut())));
         read.expect("the yield function calls its argument")
     }
 
     pub(crate) fn check_wanted(&self) -> Result<(), LoadError> {
         if self.wanted.strong_count() == 0 {
-            return Err(LoadError::Gone);
+            return Err(LoadError::Cancelled);
         }
         Ok(())
     }
 }
 
 /// A consistent snapshot of a table's rows.
-pub(crate) enum View {
+pub(crate) enum TableSnapshot {
     Stored(Snapshot),
     /// The polled rows of a system table.
-    Served(Reading),
+    System(PolledRows),
 }
 
-impl View {
+impl TableSnapshot {
     /// Returns the seq of the newest change in the snapshot.
     pub(crate) fn seq(&self) -> Result<SeqId, kalam_store::Error> {
         match self {
             Self::Stored(snapshot) => Ok(meta::LAST_SEQ
                 .get(snapshot, &GroupId::LOCAL)?
                 .unwrap_or_default()),
-            Self::Served(reading) => Ok(reading.seq),
+            Self::System(reading) => Ok(reading.seq),
         }
     }
 
@@ -149,7 +150,7 @@ impl View {
         let Self::Stored(snapshot) = self else {
             return Ok(Vec::new());
         };
-        Ok(reader(snapshot, feed, now).tombstones(after, GONE_MAX)?)
+        Ok(reader(snapshot, feed, now).tombstones(after, DELETES_MAX)?)
     }
 
     fn has_key(&self, feed: &Feed, key: &RowKey, now: Timestamp) -> Result<bool, LoadError> {
@@ -167,21 +168,21 @@ fn reader(snapshot: &Snapshot, feed: &Feed, now: Timestamp) -> SliceReader {
         Slice::clone(&feed.key.slice),
         now,
     )
-    .within(feed.permit().cloned())
+    .with_policy_filter(feed.policy_filter().cloned())
 }
 
 /// Runs `ask` with the indexes of the snapshot instead of the feed's, because a feed can be older than an index.
 fn find<T>(
     reader: &SliceReader,
     feed: &Feed,
-    ask: impl FnOnce(Finder<'_>) -> Result<T, kalam_store::Error>,
+    ask: impl FnOnce(IndexSelector<'_>) -> Result<T, kalam_store::Error>,
 ) -> Result<T, LoadError> {
     let restrictions = feed
         .predicate
         .as_ref()
         .map(|predicate| predicate.restrictions(&feed.table().def))
         .unwrap_or_default();
-    Ok(ask(Finder {
+    Ok(ask(IndexSelector {
         reader,
         indexes: &reader.indexes()?,
         restrictions: &restrictions,
@@ -189,15 +190,15 @@ fn find<T>(
 }
 
 /// A load in progress, with the snapshot that it reads.
-pub(crate) struct Load {
-    view: View,
+pub(crate) struct RowLoader {
+    view: TableSnapshot,
     /// The rows that may match, if a key or index can narrow them down.
-    listed: OnceCell<Option<Listed>>,
-    pub(crate) rest: Rest,
+    listed: OnceCell<Option<CandidateRows>>,
+    pub(crate) progress: LoadProgress,
 }
 
 /// The position of a load, from which it can continue in another snapshot.
-pub(crate) struct Rest {
+pub(crate) struct LoadProgress {
     /// The seq of the newest change that the load reflects.
     pub(crate) snapshot_seq: SeqId,
     /// The seq up to which rows have been sent.
@@ -212,7 +213,7 @@ pub(crate) struct Rest {
 
 /// A row that the client must remove.
 #[derive(Debug)]
-pub(crate) struct Gone {
+pub(crate) struct RemovedRow {
     /// The seq of the delete, or of the version that no longer matches.
     pub(crate) seq: SeqId,
     /// The seq of the deleted version, if it is known.
@@ -223,8 +224,8 @@ pub(crate) struct Gone {
 
 /// One batch of a load: removed rows first, then current rows. All of them follow those of earlier batches.
 #[derive(Debug)]
-pub(crate) struct Step {
-    pub(crate) gone: Vec<Gone>,
+pub(crate) struct LoadBatch {
+    pub(crate) removed: Vec<RemovedRow>,
     pub(crate) rows: Vec<(SeqId, Row)>,
     /// The seq up to which everything is sent with this batch. It is `None` while rows are not in seq order.
     pub(crate) last: Option<SeqId>,
@@ -243,33 +244,33 @@ pub(crate) enum Interleaving {
 /// An iterator over the rows of a slice in seq order.
 struct Rows<'a> {
     source: Source<'a>,
-    pace: &'a Pace<'a>,
+    pace: &'a ScanControl<'a>,
 }
 
 enum Source<'a> {
-    Stored(kalam_store::Rows),
-    Served(btree_map::Range<'a, SeqId, Row>),
-    ServedReverse(Rev<btree_map::Range<'a, SeqId, Row>>),
+    Stored(kalam_store::RowScan),
+    System(btree_map::Range<'a, SeqId, Row>),
+    SystemReverse(Rev<btree_map::Range<'a, SeqId, Row>>),
 }
 
 impl<'a> Rows<'a> {
     fn open(
         feed: &'a Feed,
-        load: &'a Load,
+        load: &'a RowLoader,
         direction: Direction,
-        pace: &'a Pace<'a>,
+        pace: &'a ScanControl<'a>,
     ) -> Result<Self, LoadError> {
-        let after = load.rest.rows_after;
+        let after = load.progress.rows_after;
         let range = (Bound::Excluded(after), Bound::Unbounded);
         let source = match &load.view {
-            View::Served(reading) => {
+            TableSnapshot::System(reading) => {
                 let rows = reading.rows.range(range);
                 match direction {
-                    Direction::Forward => Source::Served(rows),
-                    Direction::Reverse => Source::ServedReverse(rows.rev()),
+                    Direction::Forward => Source::System(rows),
+                    Direction::Reverse => Source::SystemReverse(rows.rev()),
                 }
             }
-            View::Stored(snapshot) => {
+            TableSnapshot::Stored(snapshot) => {
                 let reader = reader(snapshot, feed, pace.now);
                 Source::Stored(reader.rows_among(
                     load.listed(&reader, feed)?,
@@ -282,11 +283,11 @@ impl<'a> Rows<'a> {
     }
 
     fn next(&mut self) -> Result<Option<(SeqId, Row)>, LoadError> {
-        self.pace.row()?;
+        self.pace.count_row()?;
         Ok(match &mut self.source {
             Source::Stored(rows) => self.pace.wait(rows.next())?,
-            Source::Served(rows) => rows.next().map(owned),
-            Source::ServedReverse(rows) => rows.next().map(owned),
+            Source::System(rows) => rows.next().map(owned),
+            Source::SystemReverse(rows) => rows.next().map(owned),
         })
     }
 }
@@ -295,47 +296,50 @@ fn owned((seq, row): (&SeqId, &Row)) -> (SeqId, Row) {
     (*seq, row.clone())
 }
 
-impl Load {
-    const fn new(view: View, rest: Rest) -> Self {
+impl RowLoader {
+    const fn new(view: TableSnapshot, progress: LoadProgress) -> Self {
         Self {
             view,
             listed: OnceCell::new(),
-            rest,
+            progress,
         }
     }
 
     /// Starts a load of all rows.
-    pub(crate) fn all(view: View) -> Result<Self, LoadError> {
+    pub(crate) fn all(view: TableSnapshot) -> Result<Self, LoadError> {
         let snapshot_seq = view.seq()?;
-        let rest = Rest {
+        let progress = LoadProgress {
             snapshot_seq,
             rows_after: SeqId::ZERO,
             deletes_after: snapshot_seq,
             ordered: None,
             window: None,
         };
-        Ok(Self::new(view, rest))
+        Ok(Self::new(view, progress))
     }
 
     /// Starts a load of the changes after a seq.
-    pub(crate) fn since(view: View, after: SeqId) -> Result<Self, LoadError> {
-        let rest = Rest {
+    pub(crate) fn since(view: TableSnapshot, after: SeqId) -> Result<Self, LoadError> {
+        let progress = LoadProgress {
             snapshot_seq: after,
             rows_after: after,
             deletes_after: after,
             ordered: None,
             window: None,
         };
-        Self::again(view, rest)
+        Self::resume(view, progress)
     }
 
     /// Continues a load in a newer snapshot. An ordered load keeps its original snapshot seq: rows that have changed
     /// since are omitted, and must be read afterwards.
-    pub(crate) fn again(view: View, mut rest: Rest) -> Result<Self, LoadError> {
-        if rest.ordered.is_none() {
-            rest.snapshot_seq = view.seq()?;
+    pub(crate) fn resume(
+        view: TableSnapshot,
+        mut progress: LoadProgress,
+    ) -> Result<Self, LoadError> {
+        if progress.ordered.is_none() {
+            progress.snapshot_seq = view.seq()?;
         }
-        Ok(Self::new(view, rest))
+        Ok(Self::new(view, progress))
     }
 
     /// Restricts the load to the newest `count` rows of the result.
@@ -343,7 +347,7 @@ impl Load {
         &mut self,
         feed: &Feed,
         count: u64,
-        pace: &Pace<'_>,
+        pace: &ScanControl<'_>,
     ) -> Result<(), LoadError> {
         let mut rows = Rows::open(feed, self, Direction::Reverse, pace)?;
         let mut left = count;
@@ -357,13 +361,14 @@ impl Load {
             }
         }
         if left == 0 {
-            self.rest.rows_after = first.map_or(self.rest.snapshot_seq, |first| SeqId(first.0 - 1));
+            self.progress.rows_after =
+                first.map_or(self.progress.snapshot_seq, |first| SeqId(first.0 - 1));
         }
         Ok(())
     }
 
     /// Sorts the rows in query order.
-    pub(crate) fn order(&mut self, feed: &Feed, pace: &Pace<'_>) -> Result<(), LoadError> {
+    pub(crate) fn order(&mut self, feed: &Feed, pace: &ScanControl<'_>) -> Result<(), LoadError> {
         let ordering = ordering_columns(feed);
         let mut found = Vec::new();
         let mut bytes = 0;
@@ -376,22 +381,22 @@ impl Load {
             bytes += row.memory_bytes();
             found.push((seq, row));
             if found.len() > ORDERED_ROWS_MAX || bytes > ORDERED_BYTES_MAX {
-                return Err(LoadError::TooManyToOrder);
+                return Err(LoadError::SortLimitExceeded);
             }
             Ok(())
         })?;
         found.sort_by(|(a_seq, a), (b_seq, b)| {
             feed.shape.query.compare((&a.0, *a_seq), (&b.0, *b_seq))
         });
-        self.rest.ordered = Some(found.iter().map(|(seq, _)| *seq).collect());
+        self.progress.ordered = Some(found.iter().map(|(seq, _)| *seq).collect());
         Ok(())
     }
 
     /// Loads the LIMIT window, and restricts the load to its visible rows.
-    pub(crate) fn window(&mut self, feed: &Feed, pace: &Pace<'_>) -> Result<(), LoadError> {
+    pub(crate) fn window(&mut self, feed: &Feed, pace: &ScanControl<'_>) -> Result<(), LoadError> {
         let window = Window::load(self, feed, pace)?;
-        self.rest.ordered = Some(window.visible().iter().map(|(seq, _)| *seq).collect());
-        self.rest.window = Some(window);
+        self.progress.ordered = Some(window.visible().iter().map(|(seq, _)| *seq).collect());
+        self.progress.window = Some(window);
         Ok(())
     }
 
@@ -399,7 +404,7 @@ impl Load {
     pub(crate) fn visit(
         &self,
         feed: &Feed,
-        pace: &Pace<'_>,
+        pace: &ScanControl<'_>,
         mut visit: impl FnMut(SeqId, Row) -> Result<(), LoadError>,
     ) -> Result<(), LoadError> {
         let mut rows = Rows::open(feed, self, Direction::Forward, pace)?;
@@ -418,10 +423,10 @@ impl Load {
         &self,
         feed: &Feed,
         count: usize,
-        pace: &Pace<'_>,
+        pace: &ScanControl<'_>,
         mut visit: impl FnMut(SeqId, Row) -> Result<(), LoadError>,
     ) -> Result<bool, LoadError> {
-        let View::Stored(snapshot) = &self.view else {
+        let TableSnapshot::Stored(snapshot) = &self.view else {
             return Ok(false);
         };
         let (reader, order) = (
@@ -431,10 +436,10 @@ impl Load {
         let mut first = match find(&reader, feed, |finder| {
             finder.first(&order, count, reader.listed_rows_max())
         })? {
-            Route::Sorted(first) => first,
+            TopNStrategy::Sorted(first) => first,
             route => {
                 self.listed.get_or_init(|| {
-                    if let Route::Listed(listed) = route {
+                    if let TopNStrategy::Listed(listed) = route {
                         Some(listed)
                     } else {
                         None
@@ -444,14 +449,14 @@ impl Load {
             }
         };
         let (mut lookup, mut read) = (Lookup::new(reader), 0);
-        while read < count + PASSED_OVER_MAX {
+        while read < count + SKIPPED_ROWS_MAX {
             let seqs = first.next_seqs()?;
             if seqs.is_empty() {
                 return Ok(true);
             }
             read += seqs.len();
             for (at, &seq) in seqs.iter().enumerate() {
-                pace.row()?;
+                pace.count_row()?;
                 let Some(row) = pace.wait(lookup.by_seq(seq, &seqs[at + 1..]))? else {
                     continue;
                 };
@@ -469,14 +474,18 @@ impl Load {
 
     /// Returns the candidate rows from a key or index. A client that has older rows must also learn which ones no
     /// longer match, so its load is never narrowed (I6).
-    fn listed(&self, reader: &SliceReader, feed: &Feed) -> Result<Option<&Listed>, LoadError> {
-        let Rest {
+    fn listed(
+        &self,
+        reader: &SliceReader,
+        feed: &Feed,
+    ) -> Result<Option<&CandidateRows>, LoadError> {
+        let LoadProgress {
             snapshot_seq,
             rows_after,
             deletes_after,
             ..
-        } = self.rest;
-        let is_narrowed = feed.predicate.is_some() || feed.viewer.is_some();
+        } = self.progress;
+        let is_narrowed = feed.predicate.is_some() || feed.policy.is_some();
         if !is_narrowed || deletes_after < snapshot_seq || rows_after >= snapshot_seq {
             return Ok(None);
         }
@@ -488,62 +497,62 @@ impl Load {
     }
 
     /// Reads the next batch of about `rows_max` rows.
-    pub(crate) fn step(
+    pub(crate) fn next_batch(
         &mut self,
         feed: &Feed,
         rows_max: usize,
         interleaving: Interleaving,
-        pace: &Pace<'_>,
-    ) -> Result<Step, LoadError> {
-        if let Some(ordered) = self.rest.ordered.take() {
-            return self.ordered_step(ordered, feed, rows_max, pace);
+        pace: &ScanControl<'_>,
+    ) -> Result<LoadBatch, LoadError> {
+        if let Some(ordered) = self.progress.ordered.take() {
+            return self.next_ordered_batch(ordered, feed, rows_max, pace);
         }
-        let mut step = Merge {
+        let mut batch = BatchBuilder {
             feed,
             now: pace.now,
             interleaving,
             rows_max,
             bytes: 0,
-            step: Step {
-                gone: Vec::new(),
+            batch: LoadBatch {
+                removed: Vec::new(),
                 rows: Vec::new(),
                 last: None,
                 more: false,
             },
         };
-        let ended = step.fill(self, pace)?;
-        let mut step = step.step;
-        let rest = &mut self.rest;
-        step.more = !ended;
+        let ended = batch.fill(self, pace)?;
+        let mut batch = batch.batch;
+        let progress = &mut self.progress;
+        batch.more = !ended;
         let last = if ended {
-            rest.snapshot_seq.max(rest.rows_after)
+            progress.snapshot_seq.max(progress.rows_after)
         } else {
-            step.last.unwrap_or(rest.rows_after)
+            batch.last.unwrap_or(progress.rows_after)
         };
-        step.last = Some(last);
-        rest.rows_after = last;
-        rest.deletes_after = rest.deletes_after.max(last);
-        Ok(step)
+        batch.last = Some(last);
+        progress.rows_after = last;
+        progress.deletes_after = progress.deletes_after.max(last);
+        Ok(batch)
     }
 
-    fn ordered_step(
+    fn next_ordered_batch(
         &mut self,
         mut ordered: VecDeque<SeqId>,
         feed: &Feed,
         rows_max: usize,
-        pace: &Pace<'_>,
-    ) -> Result<Step, LoadError> {
+        pace: &ScanControl<'_>,
+    ) -> Result<LoadBatch, LoadError> {
         let mut bytes = 0;
         let mut rows = Vec::new();
         let mut lookup = None;
         while rows.len() < rows_max
-            && bytes < STEP_BYTES
+            && bytes < BATCH_BYTES
             && let Some(seq) = ordered.pop_front()
         {
-            pace.row()?;
+            pace.count_row()?;
             let row = match &self.view {
-                View::Served(reading) => reading.rows.get(&seq).cloned(),
-                View::Stored(snapshot) => {
+                TableSnapshot::System(reading) => reading.rows.get(&seq).cloned(),
+                TableSnapshot::Stored(snapshot) => {
                     let lookup =
                         lookup.get_or_insert_with(|| Lookup::new(reader(snapshot, feed, pace.now)));
                     let upcoming = ordered.len().min(rows_max - rows.len() - 1);
@@ -556,11 +565,11 @@ impl Load {
             }
         }
         let more = !ordered.is_empty();
-        self.rest.ordered = Some(ordered);
-        Ok(Step {
-            gone: Vec::new(),
+        self.progress.ordered = Some(ordered);
+        Ok(LoadBatch {
+            removed: Vec::new(),
             rows,
-            last: (!more).then_some(self.rest.snapshot_seq),
+            last: (!more).then_some(self.progress.snapshot_seq),
             more,
         })
     }
@@ -577,22 +586,22 @@ fn ordering_columns(feed: &Feed) -> BTreeSet<usize> {
 }
 
 /// A builder that merges the rows and tombstones of one batch by seq.
-struct Merge<'a> {
+struct BatchBuilder<'a> {
     feed: &'a Feed,
     now: Timestamp,
     interleaving: Interleaving,
     rows_max: usize,
     bytes: usize,
-    step: Step,
+    batch: LoadBatch,
 }
 
-impl Merge<'_> {
+impl BatchBuilder<'_> {
     /// Fills the batch. Returns true if it is the last one.
-    fn fill(&mut self, load: &Load, pace: &Pace<'_>) -> Result<bool, LoadError> {
-        let after = load.rest.deletes_after.max(load.rest.rows_after);
+    fn fill(&mut self, load: &RowLoader, pace: &ScanControl<'_>) -> Result<bool, LoadError> {
+        let after = load.progress.deletes_after.max(load.progress.rows_after);
         let tombstones = load.view.tombstones(self.feed, after, self.now)?;
         // Tombstones that did not fit belong to the next batch, and so do the rows after them.
-        let horizon = if tombstones.len() == GONE_MAX {
+        let horizon = if tombstones.len() == DELETES_MAX {
             tombstones.last().map(|tombstone| tombstone.seq)
         } else {
             None
@@ -602,7 +611,7 @@ impl Merge<'_> {
         let mut scanned = 0;
         while let Some((seq, row)) = rows.next()? {
             while let Some(tombstone) = tombstones.next_if(|tombstone| tombstone.seq < seq) {
-                if !self.bury(load, tombstone)? {
+                if !self.add_tombstone(load, tombstone)? {
                     return Ok(false);
                 }
             }
@@ -610,12 +619,12 @@ impl Merge<'_> {
                 return Ok(false);
             }
             scanned += 1;
-            if !self.row(load, seq, row)? {
+            if !self.add_row(load, seq, row)? {
                 return Ok(false);
             }
         }
         for tombstone in tombstones {
-            if !self.bury(load, tombstone)? {
+            if !self.add_tombstone(load, tombstone)? {
                 return Ok(false);
             }
         }
@@ -635,45 +644,45 @@ impl Merge<'_> {
     }
 
     /// Adds a row. Returns false if it belongs to the next batch.
-    fn row(&mut self, load: &Load, seq: SeqId, row: Row) -> Result<bool, LoadError> {
+    fn add_row(&mut self, load: &RowLoader, seq: SeqId, row: Row) -> Result<bool, LoadError> {
         if !self.feed.matches(&row, seq)? {
             // An older version of the row may have matched. Rows of a STREAM table have no older versions.
-            if seq > load.rest.deletes_after && self.feed.ttl_seconds().is_none() {
+            if seq > load.progress.deletes_after && self.feed.ttl_seconds().is_none() {
                 let key = key_of(self.feed, &row);
-                return Ok(self.gone(seq, None, key));
+                return Ok(self.add_removed(seq, None, key));
             }
-            self.step.last = Some(seq);
+            self.batch.last = Some(seq);
             return Ok(true);
         }
-        if self.step.rows.len() >= self.rows_max || self.bytes >= STEP_BYTES {
+        if self.batch.rows.len() >= self.rows_max || self.bytes >= BATCH_BYTES {
             return Ok(false);
         }
         self.bytes += row.memory_bytes();
-        self.step.rows.push((seq, row));
-        self.step.last = Some(seq);
+        self.batch.rows.push((seq, row));
+        self.batch.last = Some(seq);
         Ok(true)
     }
 
     /// Adds a tombstone. It is skipped if its key was inserted again, because that row is sent with its own seq.
-    fn bury(&mut self, load: &Load, tombstone: Tombstone) -> Result<bool, LoadError> {
+    fn add_tombstone(&mut self, load: &RowLoader, tombstone: Tombstone) -> Result<bool, LoadError> {
         let types = self.feed.table().layouts.key_types();
         let is_stream = self.feed.ttl_seconds().is_some();
         if !is_stream && load.view.has_key(self.feed, &tombstone.key, self.now)? {
-            self.step.last = Some(tombstone.seq);
+            self.batch.last = Some(tombstone.seq);
             return Ok(true);
         }
         let key = key::decode_key(&tombstone.key, &types)?;
-        Ok(self.gone(tombstone.seq, Some(tombstone.old_seq), key))
+        Ok(self.add_removed(tombstone.seq, Some(tombstone.old_seq), key))
     }
 
     /// Adds a removed row. Returns false if it belongs to the next batch.
-    fn gone(&mut self, seq: SeqId, old_seq: Option<SeqId>, key: Vec<Value>) -> bool {
+    fn add_removed(&mut self, seq: SeqId, old_seq: Option<SeqId>, key: Vec<Value>) -> bool {
         let strict = self.interleaving == Interleaving::Strict;
-        if self.step.gone.len() >= GONE_MAX || (strict && !self.step.rows.is_empty()) {
+        if self.batch.removed.len() >= DELETES_MAX || (strict && !self.batch.rows.is_empty()) {
             return false;
         }
-        self.step.gone.push(Gone { seq, old_seq, key });
-        self.step.last = Some(seq);
+        self.batch.removed.push(RemovedRow { seq, old_seq, key });
+        self.batch.last = Some(seq);
         true
     }
 }

@@ -7,18 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kalam_model::{
-    Allowed, Membership, Permit, Purpose, Restriction, SeqId, TableDef, UserId, Value,
+    AllowedValues, Membership, PolicyFilter, PolicyPurpose, Restriction, SeqId, TableDef, UserId,
+    Value,
 };
 use kalam_sql::Predicate;
 
-use crate::apply::membership_changes::MemberChange;
+use crate::apply::membership_changes::MembershipChange;
 use crate::policies::as_type;
 
 /// The user and policy filter of a feed on a table with policies.
-pub(crate) struct Viewer {
+pub(crate) struct FeedPolicy {
     pub(crate) user: UserId,
     /// The policy filter. All of the user's feeds and statements share it, unless this feed is pinned.
-    pub(crate) permit: Arc<Permit>,
+    pub(crate) filter: Arc<PolicyFilter>,
     /// A column that the policy filter lists, and the single value that the query selects in it, such as one chat room.
     /// Membership changes for other values do not affect a pinned feed.
     pub(crate) pinned: Option<(usize, Value)>,
@@ -27,16 +28,18 @@ pub(crate) struct Viewer {
     is_outdated: AtomicBool,
 }
 
-impl Viewer {
+impl FeedPolicy {
     pub(crate) fn new(
         user: UserId,
-        (permit, as_of): (Arc<Permit>, SeqId),
+        (filter, as_of): (Arc<PolicyFilter>, SeqId),
         predicate: Option<&Predicate>,
         table: &TableDef,
     ) -> Self {
         let restrictions = predicate.map(|predicate| predicate.restrictions(table));
         let single = |restriction: Restriction| match restriction.allowed {
-            Allowed::OneOf(mut values) if values.len() == 1 && permit.lists(restriction.column) => {
+            AllowedValues::OneOf(mut values)
+                if values.len() == 1 && filter.has_list_for(restriction.column) =>
+            {
                 Some((restriction.column, values.pop()?))
             }
             _ => None,
@@ -44,7 +47,7 @@ impl Viewer {
         let pinned = restrictions.into_iter().flatten().find_map(single);
         Self {
             user,
-            permit: narrowed(permit, pinned.as_ref()),
+            filter: narrowed(filter, pinned.as_ref()),
             pinned,
             as_of,
             is_outdated: AtomicBool::new(false),
@@ -52,29 +55,29 @@ impl Viewer {
     }
 
     /// Returns whether a newer policy filter of the user allows the same rows for this feed.
-    pub(crate) fn agrees_with(&self, permit: Arc<Permit>) -> bool {
-        narrowed(permit, self.pinned.as_ref()).has_same_lists(&self.permit)
+    pub(crate) fn agrees_with(&self, filter: Arc<PolicyFilter>) -> bool {
+        narrowed(filter, self.pinned.as_ref()).has_same_lists(&self.filter)
     }
 
     /// Returns whether a change to this user's memberships, or to those of all users, may change the feed's rows.
-    pub(crate) fn is_concerned(&self, table: &TableDef, change: &MemberChange) -> bool {
+    pub(crate) fn is_affected_by(&self, table: &TableDef, change: &MembershipChange) -> bool {
         let concerns = |membership: &Membership| {
             let Some(member) = &change.member else {
                 return membership.query.table == change.table;
             };
-            let is_another_room = self.pinned.as_ref().is_some_and(|(column, value)| {
+            let is_other_value = self.pinned.as_ref().is_some_and(|(column, value)| {
                 let column = &table.columns[*column];
                 column.id == membership.column
                     && as_type(member.value.clone(), column.data_type) != *value
             });
-            *member.query == membership.query && !is_another_room
+            *member.query == membership.query && !is_other_value
         };
-        let conditions = table.conditions(Purpose::Read);
+        let conditions = table.conditions(PolicyPurpose::Read);
         change.seq > self.as_of && conditions.flat_map(|one| &one.memberships).any(concerns)
     }
 
     /// Marks the feed as outdated. Returns true on the first call.
-    pub(crate) fn outdate(&self) -> bool {
+    pub(crate) fn mark_outdated(&self) -> bool {
         !self.is_outdated.swap(true, Ordering::AcqRel)
     }
 
@@ -83,9 +86,9 @@ impl Viewer {
     }
 }
 
-fn narrowed(permit: Arc<Permit>, pinned: Option<&(usize, Value)>) -> Arc<Permit> {
+fn narrowed(filter: Arc<PolicyFilter>, pinned: Option<&(usize, Value)>) -> Arc<PolicyFilter> {
     match pinned {
-        Some((column, value)) => Arc::new(permit.only(*column, value)),
-        None => permit,
+        Some((column, value)) => Arc::new(filter.restricted_to(*column, value)),
+        None => filter,
     }
 }

@@ -14,21 +14,21 @@ use kalam_model::{
 };
 use parking_lot::{Condvar, Mutex};
 
-use super::routing::Hub;
+use super::routing::SubscriptionRegistry;
 use crate::catalog::Table;
 
 /// The minimum interval between two polls.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The minimum interval as a multiple of the last poll's duration, so that large tables are polled less often.
-const REST_PER_READING: u32 = 10;
+const PAUSE_PER_POLL: u32 = 10;
 
 /// The first table number of system tables.
 const FIRST_NUMBER: u32 = u32::MAX - 0xffff;
 
 /// The definition of a system table that supports subscriptions.
 #[derive(Clone, Copy, Debug)]
-pub struct ServedTable {
+pub struct LiveSystemTable {
     pub name: &'static str,
     pub columns: &'static [(&'static str, DataType)],
     /// The columns that identify a row.
@@ -39,13 +39,13 @@ pub struct ServedTable {
 pub type ReadRows = Box<dyn Fn(&str, Timestamp) -> Result<Vec<Row>, ServerError> + Send + Sync>;
 
 /// Returns whether the number belongs to a system table.
-pub(crate) const fn is_served(table: TableNumber) -> bool {
+pub(crate) const fn is_system_table(table: TableNumber) -> bool {
     table.0 >= FIRST_NUMBER
 }
 
 /// The rows of a system table as of one poll.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reading {
+pub(crate) struct PolledRows {
     /// The seq of the newest change.
     pub(crate) seq: SeqId,
     pub(crate) rows: Arc<BTreeMap<SeqId, Row>>,
@@ -53,20 +53,20 @@ pub(crate) struct Reading {
 
 /// The last poll of a table, with the seq of each key's row.
 #[derive(Default)]
-struct Known {
-    reading: Reading,
+struct PolledTable {
+    current: PolledRows,
     seqs: BTreeMap<RowKey, SeqId>,
 }
 
-impl Known {
+impl PolledTable {
     /// Replaces the rows with a new poll, and returns the changes in order.
-    fn read(&mut self, table: &Table, rows: Vec<Row>, now: Timestamp) -> Vec<Change> {
+    fn update(&mut self, table: &Table, rows: Vec<Row>, now: Timestamp) -> Vec<Change> {
         let mut left = std::mem::take(&mut self.seqs);
-        let known = Arc::make_mut(&mut self.reading.rows);
+        let known = Arc::make_mut(&mut self.current.rows);
         let mut changes = Vec::new();
         let mut changed = |kind| {
-            let seq = self.reading.seq.next(now.unix_ms());
-            self.reading.seq = seq;
+            let seq = self.current.seq.next(now.unix_ms());
+            self.current.seq = seq;
             changes.push(Change {
                 table: Arc::clone(&table.def),
                 scope: Scope::Shared,
@@ -110,28 +110,28 @@ impl Known {
 }
 
 /// The system tables that support subscriptions, and the thread that polls them.
-pub(crate) struct Served {
-    hub: Arc<Hub>,
+pub(crate) struct SystemTablePoller {
+    registry: Arc<SubscriptionRegistry>,
     tables: BTreeMap<&'static str, Arc<Table>>,
     read: ReadRows,
-    watched: Mutex<Watched>,
+    watched: Mutex<PollerState>,
     /// The signal that wakes the thread early, to stop it.
     stop: Condvar,
 }
 
 /// The tables that currently have subscribers.
 #[derive(Default)]
-struct Watched {
-    tables: BTreeMap<TableNumber, Known>,
+struct PollerState {
+    tables: BTreeMap<TableNumber, PolledTable>,
     /// The polling thread, which runs only while there is a table to poll.
     thread: Option<JoinHandle<()>>,
     is_closed: bool,
 }
 
-impl Served {
+impl SystemTablePoller {
     pub(crate) fn new(
-        hub: &Arc<Hub>,
-        tables: impl IntoIterator<Item = ServedTable>,
+        registry: &Arc<SubscriptionRegistry>,
+        tables: impl IntoIterator<Item = LiveSystemTable>,
         read: ReadRows,
     ) -> Result<Arc<Self>, NameError> {
         let numbered = (FIRST_NUMBER..).zip(tables);
@@ -142,7 +142,7 @@ impl Served {
             })
             .collect::<Result<_, _>>()?;
         Ok(Arc::new(Self {
-            hub: Arc::clone(hub),
+            registry: Arc::clone(registry),
             tables,
             read,
             watched: Mutex::default(),
@@ -156,39 +156,39 @@ impl Served {
 
     /// Polls a table and returns its rows. A subscriber that has already joined a feed of the table receives all later
     /// changes.
-    pub(crate) fn reading(
+    pub(crate) fn current_rows(
         self: &Arc<Self>,
         table: &Table,
         now: Timestamp,
-    ) -> Result<Reading, ServerError> {
+    ) -> Result<PolledRows, ServerError> {
         let mut watched = self.watched.lock();
         let known = watched.tables.entry(table.def.number).or_default();
-        self.read_again(table, known, now)?;
-        let reading = known.reading.clone();
-        self.keep_reading(&mut watched);
+        self.poll(table, known, now)?;
+        let reading = known.current.clone();
+        self.ensure_thread(&mut watched);
         Ok(reading)
     }
 
     /// Polls a table and routes its changes. The lock is held meanwhile, so that changes arrive in order.
-    fn read_again(
+    fn poll(
         &self,
         table: &Table,
-        known: &mut Known,
+        known: &mut PolledTable,
         now: Timestamp,
     ) -> Result<(), ServerError> {
         let rows = (self.read)(&table.def.id.name, now)?;
-        self.hub.route_read(known.read(table, rows, now));
+        self.registry.route_polled(known.update(table, rows, now));
         Ok(())
     }
 
-    fn keep_reading(self: &Arc<Self>, watched: &mut Watched) {
+    fn ensure_thread(self: &Arc<Self>, watched: &mut PollerState) {
         if watched.is_closed || watched.thread.is_some() {
             return;
         }
-        let served = Arc::clone(self);
+        let poller = Arc::clone(self);
         let started = std::thread::Builder::new()
             .name("kalam-served".to_owned())
-            .spawn(move || served.run());
+            .spawn(move || poller.run());
         match started {
             Ok(thread) => watched.thread = Some(thread),
             Err(error) => {
@@ -199,12 +199,12 @@ impl Served {
 
     fn run(&self) {
         let mut watched = self.watched.lock();
-        let mut rest = INTERVAL;
+        let mut delay = INTERVAL;
         while !watched.is_closed {
-            self.stop.wait_for(&mut watched, rest);
+            self.stop.wait_for(&mut watched, delay);
             let began = Instant::now();
             let tables = &mut watched.tables;
-            tables.retain(|number, _| self.hub.has_feeds(*number));
+            tables.retain(|number, _| self.registry.has_feeds(*number));
             if tables.is_empty() {
                 // The next subscription starts a new thread.
                 watched.thread = None;
@@ -212,15 +212,15 @@ impl Served {
             }
             for table in self.tables.values() {
                 if let Some(known) = tables.get_mut(&table.def.number)
-                    && let Err(error) = self.read_again(table, known, Timestamp::now())
+                    && let Err(error) = self.poll(table, known, Timestamp::now())
                 {
                     tracing::warn!(%error, table = %table.def.id, "could not poll a system table");
                     // Its subscribers poll it themselves, and either resync or receive the error.
-                    self.hub
+                    self.registry
                         .overflow_tables(&BTreeSet::from([table.def.number]));
                 }
             }
-            rest = INTERVAL.max(began.elapsed() * REST_PER_READING);
+            delay = INTERVAL.max(began.elapsed() * PAUSE_PER_POLL);
         }
     }
 
@@ -240,7 +240,7 @@ impl Served {
     }
 }
 
-fn definition(number: TableNumber, table: &ServedTable) -> Result<TableDef, NameError> {
+fn definition(number: TableNumber, table: &LiveSystemTable) -> Result<TableDef, NameError> {
     check_identifier(table.name)?;
     let columns = || (0..).map(ColumnId).zip(table.columns);
     let in_key = |(_, (name, _)): &(ColumnId, &(&str, DataType))| table.key.contains(name);

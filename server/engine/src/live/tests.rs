@@ -10,9 +10,9 @@ use kalam_link_core::message::{
 };
 use kalam_link_core::{ErrorCode, Role, SeqId, ServerError};
 use kalam_model::{
-    AccessLevel, Applied, ColumnDef, ColumnId, Command, DataType, GroupId, MetaCommand, Mutation,
-    Namespace, Row, Scope, TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite,
-    Value, WriteCommand,
+    AccessLevel, ApplyResult, ColumnDef, ColumnId, Command, DataType, GroupId, MetaCommand,
+    Mutation, Namespace, Row, Scope, TableDef, TableId, TableKind, TableNumber, TableOptions,
+    TableWrite, Value, WriteCommand,
 };
 use kalam_store::Sync;
 use kalam_store::meta::GAPS;
@@ -25,7 +25,7 @@ use crate::recovery::seq_gaps;
 const START: Timestamp = Timestamp::from_unix_ms(1_767_225_600_000);
 
 /// A table `notes (id BIGINT PRIMARY KEY, n BIGINT, …)` and its writer.
-pub(super) struct Bench {
+pub(super) struct Fixture {
     store: Store,
     pub(super) applier: Applier,
     pub(super) live: Arc<Live>,
@@ -45,7 +45,7 @@ fn column(id: u16, name: &str) -> ColumnDef {
     }
 }
 
-impl Bench {
+impl Fixture {
     pub(super) fn new() -> Self {
         let store = Store::open_in_memory().unwrap();
         let applier = Applier::load(&store).unwrap();
@@ -67,19 +67,19 @@ impl Bench {
             created_at: START,
             updated_at: START,
         };
-        let mut bench = Self {
+        let mut fixture = Self {
             store,
             applier,
             live,
             table: table.clone(),
         };
         let (name, at) = (Namespace::default_namespace(), START);
-        bench.commit(vec![Command::Meta(MetaCommand::CreateNamespace {
+        fixture.commit(vec![Command::Meta(MetaCommand::CreateNamespace {
             name,
             at,
         })]);
-        bench.define(MetaCommand::CreateTable { table });
-        bench
+        fixture.define(MetaCommand::CreateTable { table });
+        fixture
     }
 
     pub(super) fn commit(&mut self, commands: Vec<Command>) {
@@ -93,8 +93,8 @@ impl Bench {
         let mut batch = self.store.batch();
         for command in commands {
             let applied = self.applier.apply(&mut batch, command).unwrap();
-            assert!(!matches!(applied, Applied::Rejected(_)), "{applied:?}");
-            if let Applied::Table(table) = applied {
+            assert!(!matches!(applied, ApplyResult::Rejected(_)), "{applied:?}");
+            if let ApplyResult::Table(table) = applied {
                 self.table = table.clone();
                 let follow_up = Command::PutSchema { table };
                 self.applier.apply(&mut batch, follow_up).unwrap();
@@ -183,10 +183,10 @@ impl Bench {
         let mut client = Client {
             conn,
             jobs: Vec::new(),
-            said: Vec::new(),
+            sent: Vec::new(),
         };
         client.settle();
-        client.said.clear();
+        client.sent.clear();
         client
     }
 }
@@ -204,7 +204,7 @@ fn identity() -> Identity {
 pub(super) struct Client {
     pub(super) conn: Conn,
     pub(super) jobs: Vec<LoadJob>,
-    said: Vec<ServerMessage>,
+    sent: Vec<ServerMessage>,
 }
 
 impl Client {
@@ -230,7 +230,7 @@ impl Client {
             match output {
                 Output::Send(frame) | Output::SendPlain(frame) => {
                     let message = decode_server(&frame, Serialization::Json).unwrap();
-                    self.said.push(message);
+                    self.sent.push(message);
                 }
                 Output::Load(job) => self.jobs.push(job),
                 Output::Recheck(_) => self.conn.rechecked(Some(identity())),
@@ -257,25 +257,25 @@ impl Client {
     /// Asserts the messages sent since the last call. Rows appear as their id, with a minus sign if removed, and other
     /// messages by name.
     #[track_caller]
-    pub(super) fn assert_told(&mut self, expected: &[&str]) {
-        let mut told = Vec::new();
-        for message in self.said.drain(..) {
+    pub(super) fn assert_sent(&mut self, expected: &[&str]) {
+        let mut sent = Vec::new();
+        for message in self.sent.drain(..) {
             match message {
-                ServerMessage::SubscriptionAck(_) => told.push("ack".to_owned()),
-                ServerMessage::InitialDataBatch { rows, .. } => told.extend(rows.iter().map(id_of)),
+                ServerMessage::SubscriptionAck(_) => sent.push("ack".to_owned()),
+                ServerMessage::InitialDataBatch { rows, .. } => sent.extend(rows.iter().map(id_of)),
                 ServerMessage::Change(change) => {
                     let (sign, rows) = match change.rows {
                         Some(rows) => ("", rows),
                         None => ("-", change.old_values.unwrap_or_default()),
                     };
-                    told.extend(rows.iter().map(|row| format!("{sign}{}", id_of(row))));
+                    sent.extend(rows.iter().map(|row| format!("{sign}{}", id_of(row))));
                 }
-                ServerMessage::Resync { reason, .. } => told.push(format!("{reason:?}")),
-                ServerMessage::Error { code, .. } => told.push(format!("{code:?}")),
-                other => told.push(format!("{other:?}")),
+                ServerMessage::Resync { reason, .. } => sent.push(format!("{reason:?}")),
+                ServerMessage::Error { code, .. } => sent.push(format!("{code:?}")),
+                other => sent.push(format!("{other:?}")),
             }
         }
-        assert_eq!(told, expected);
+        assert_eq!(sent, expected);
     }
 }
 
@@ -284,113 +284,115 @@ fn id_of(row: &kalam_link_core::message::Row) -> String {
 }
 
 #[test]
-fn i6_a_row_written_between_alter_and_the_new_load_comes() {
+fn i6_a_row_written_between_alter_and_the_resync_is_delivered() {
     for last_rows in [0, 1] {
-        let mut bench = Bench::new();
-        let mut client = bench.client();
+        let mut fixture = Fixture::new();
+        let mut client = fixture.client();
         client.subscribe("SELECT * FROM notes", json!({"last_rows": last_rows}));
         client.settle();
-        bench.insert([1]);
+        fixture.insert([1]);
         client.settle();
-        client.assert_told(&["ack", "1"]);
-        bench.alter();
+        client.assert_sent(&["ack", "1"]);
+        fixture.alter();
         client.take_events();
-        bench.insert([2, 3]);
+        fixture.insert([2, 3]);
         client.settle();
-        client.assert_told(&["SchemaChanged", "ack", "2", "3"]);
+        client.assert_sent(&["SchemaChanged", "ack", "2", "3"]);
     }
 }
 
 /// Another copy of the data directory assigned the seq while this copy was not running.
 #[test]
-fn i6_nobody_resumes_from_a_number_of_another_copy() {
-    let mut bench = Bench::new();
-    bench.insert([1]);
+fn i6_a_seq_from_another_copy_cannot_be_resumed_from() {
+    let mut fixture = Fixture::new();
+    fixture.insert([1]);
     let later = START.plus_ms(60_000);
-    seq_gaps::leave_out(&bench.store, later).unwrap();
-    for (seconds, told) in [(30, &["AheadOfServer", "ack", "1"][..]), (60, &["ack"])] {
+    seq_gaps::record_gap(&fixture.store, later).unwrap();
+    for (seconds, sent) in [(30, &["AheadOfServer", "ack", "1"][..]), (60, &["ack"])] {
         let from = SeqId::at_time(START.plus_ms(seconds * 1_000).unix_ms());
-        let mut client = bench.client();
+        let mut client = fixture.client();
         client.subscribe("SELECT * FROM notes", json!({"from": from}));
         client.settle();
-        client.assert_told(told);
+        client.assert_sent(sent);
     }
     // No gap is recorded while the clock is behind.
-    seq_gaps::leave_out(&bench.store, START).unwrap();
-    let gaps = GAPS.get(&bench.store.snapshot(), &GroupId::LOCAL).unwrap();
+    seq_gaps::record_gap(&fixture.store, START).unwrap();
+    let gaps = GAPS
+        .get(&fixture.store.snapshot(), &GroupId::LOCAL)
+        .unwrap();
     assert_eq!(gaps.unwrap().len(), 1);
 }
 
 /// Rows that were read with the old schema are not sent, whether the rows or the notification arrive first.
 #[test]
 fn i6_a_table_that_changes_before_the_first_rows_are_sent_is_read_again() {
-    for news_first in [true, false] {
-        let mut bench = Bench::new();
-        bench.insert([1]);
-        let mut client = bench.client();
+    for notified_first in [true, false] {
+        let mut fixture = Fixture::new();
+        fixture.insert([1]);
+        let mut client = fixture.client();
         client.subscribe("SELECT * FROM notes", json!({}));
         let loaded = client.jobs.remove(0).run();
-        bench.alter();
-        if news_first {
+        fixture.alter();
+        if notified_first {
             client.take_events();
         }
         client.conn.loaded(loaded, START);
         client.settle();
-        client.assert_told(&["ack", "1"]);
-        bench.insert([2]);
+        client.assert_sent(&["ack", "1"]);
+        fixture.insert([2]);
         client.settle();
-        client.assert_told(&["2"]);
+        client.assert_sent(&["2"]);
     }
 }
 
 /// The subscription joined the feed of the old table version, and then moved to the feed of the new one.
 #[test]
-fn the_end_of_a_feed_that_was_left_does_not_concern_a_subscription() {
-    let bench = Bench::new();
-    let mut client = bench.client();
+fn closing_a_feed_does_not_affect_a_subscription_that_left_it() {
+    let fixture = Fixture::new();
+    let mut client = fixture.client();
     client.subscribe("SELECT * FROM notes", json!({}));
     client.settle();
-    client.assert_told(&["ack"]);
+    client.assert_sent(&["ack"]);
     client.conn.queue().push(Event::TableChanged { slot: 0 });
     client.settle();
-    client.assert_told(&[]);
+    client.assert_sent(&[]);
 }
 
 #[test]
-fn i6_a_window_that_is_read_again_after_alter_begins_anew() {
-    let mut bench = Bench::new();
-    let mut client = bench.client_with(ConnOptions {
-        waiting: Bounds {
+fn i6_a_window_that_is_refreshed_after_alter_resyncs() {
+    let mut fixture = Fixture::new();
+    let mut client = fixture.client_with(ConnOptions {
+        waiting: QueueLimits {
             changes: 1,
-            ..Bounds::default()
+            ..QueueLimits::default()
         },
         ..ConnOptions::default()
     });
     client.subscribe("SELECT * FROM notes ORDER BY id LIMIT 2", json!({}));
     client.settle();
-    client.assert_told(&["ack"]);
+    client.assert_sent(&["ack"]);
     // More changes than the queue holds.
-    bench.insert([3, 4]);
+    fixture.insert([3, 4]);
     client.take_events();
     let reading = client.jobs.remove(0);
-    bench.alter();
-    bench.insert([1]);
+    fixture.alter();
+    fixture.insert([1]);
     client.conn.loaded(reading.run(), START);
     client.settle();
     let reason = format!("{:?}", ResyncReason::SchemaChanged);
-    client.assert_told(&[&reason, "ack", "1", "3"]);
+    client.assert_sent(&[&reason, "ack", "1", "3"]);
 }
 
 /// Honouring `last_rows` would shrink the window to one row.
 #[test]
 fn a_window_is_as_large_as_its_limit_whatever_last_rows_says() {
-    let mut bench = Bench::new();
-    bench.insert(1..=5);
-    let mut client = bench.client();
+    let mut fixture = Fixture::new();
+    fixture.insert(1..=5);
+    let mut client = fixture.client();
     let sql = "SELECT * FROM notes ORDER BY id LIMIT 3";
     client.subscribe(sql, json!({"last_rows": 1}));
     client.settle();
-    client.assert_told(&["ack", "1", "2", "3"]);
+    client.assert_sent(&["ack", "1", "2", "3"]);
 }
 
 /// The rows expire one by one. A window of two keeps 34 rows.
@@ -398,72 +400,72 @@ fn a_window_is_as_large_as_its_limit_whatever_last_rows_says() {
 fn a_window_of_events_is_read_again_when_too_few_are_left() {
     const TTL_SECONDS: u32 = 100;
     let second = |number: u32| START.plus_ms(u64::from(number) * 1_000);
-    let mut bench = Bench::new();
-    let mut table = bench.table.clone();
+    let mut fixture = Fixture::new();
+    let mut table = fixture.table.clone();
     table.id = TableId::new(Namespace::default_namespace(), "events").unwrap();
     table.kind = TableKind::Stream;
     table.options.ttl_seconds = Some(TTL_SECONDS);
-    bench.define(MetaCommand::CreateTable { table });
+    fixture.define(MetaCommand::CreateTable { table });
     for id in 1..=40 {
         let row = Row(vec![Value::BigInt(id.into()), Value::Null]);
         let write = TableWrite {
-            table: bench.table.number,
-            schema_version: bench.table.schema_version,
+            table: fixture.table.number,
+            schema_version: fixture.table.schema_version,
             scope: Scope::Shared,
             omits_old_rows: false,
             authors: Vec::new(),
             mutations: vec![Mutation::Insert { row }],
         };
-        bench.commit(vec![Command::Write(WriteCommand {
+        fixture.commit(vec![Command::Write(WriteCommand {
             time: second(id),
             writes: vec![write],
             request: None,
         })]);
     }
-    let mut client = bench.client();
+    let mut client = fixture.client();
     let sql = "SELECT * FROM events ORDER BY id LIMIT 2";
     client.subscribe(sql, json!({}));
     client.settle();
-    client.assert_told(&["ack", "1", "2"]);
+    client.assert_sent(&["ack", "1", "2"]);
     for id in 1..=33 {
         let ended = second(id + TTL_SECONDS).plus_ms(1);
-        client.conn.heard(ended);
+        client.conn.frame_received(ended);
         client.conn.timer(ended);
         client.drain();
         assert_eq!(client.jobs.len(), usize::from(id == 33));
         client.settle();
-        client.assert_told(&[&format!("-{id}"), &(id + 2).to_string()]);
+        client.assert_sent(&[&format!("-{id}"), &(id + 2).to_string()]);
     }
 }
 
 #[test]
-fn i6_whoever_leaves_takes_no_other_subscriber_along() {
-    let mut bench = Bench::new();
-    let mut clients: Vec<Client> = (0..5).map(|_| bench.client()).collect();
+fn i6_unsubscribing_does_not_affect_other_subscribers() {
+    let mut fixture = Fixture::new();
+    let mut clients: Vec<Client> = (0..5).map(|_| fixture.client()).collect();
     for client in &mut clients {
         client.subscribe("SELECT * FROM notes", json!({"last_rows": 0}));
         client.settle();
-        client.assert_told(&["ack"]);
+        client.assert_sent(&["ack"]);
     }
     for (id, leaving) in [(1, 0), (2, 3), (3, 1)] {
         clients.remove(leaving);
-        bench.insert([id]);
+        fixture.insert([id]);
         for client in &mut clients {
             client.settle();
-            client.assert_told(&[&id.to_string()]);
+            client.assert_sent(&[&id.to_string()]);
         }
-        assert_eq!(bench.live.subscriptions(), clients.len());
+        assert_eq!(fixture.live.subscriptions(), clients.len());
     }
     clients.clear();
-    assert_eq!(bench.live.subscriptions(), 0);
+    assert_eq!(fixture.live.subscriptions(), 0);
 }
 
 /// Otherwise the load would scan 10,000 rows for no subscriber.
 #[test]
-fn a_scan_ends_with_its_subscription() {
+fn a_scan_is_cancelled_with_its_subscription() {
     const SQL: &str = "SELECT * FROM notes WHERE n < 0";
-    let mut bench = Bench::new();
-    bench.insert(1..=10_000);
+    let mut fixture = Fixture::new();
+    fixture.insert(1..=10_000);
     let ends: [fn(Client) -> Option<Client>; 3] = [
         |_connection_is_gone| None,
         |mut client| {
@@ -477,7 +479,7 @@ fn a_scan_ends_with_its_subscription() {
     ];
     for end in ends {
         for pauses_before in [0, 1] {
-            let mut client = bench.client();
+            let mut client = fixture.client();
             client.subscribe(SQL, json!({"last_rows": 1}));
             let job = client.jobs.remove(0);
             let client = Cell::new(Some(client));
@@ -492,7 +494,10 @@ fn a_scan_ends_with_its_subscription() {
             };
             let loaded = job.run_with(&pause, &|| START);
             assert_eq!(pauses.get(), pauses_before);
-            assert!(matches!(loaded.outcome, load_job::Outcome::Refused { .. }));
+            assert!(matches!(
+                loaded.outcome,
+                load_job::LoadOutcome::Failed { .. }
+            ));
         }
     }
 }
@@ -501,10 +506,10 @@ const BODY_BYTES: usize = 900_000;
 
 /// Eighteen rows of this size fit into the limit.
 #[test]
-fn rows_to_put_in_order_have_a_limit_in_bytes() {
-    let mut bench = Bench::new();
-    bench.add_body();
-    bench.insert_bodies(1..=19, BODY_BYTES);
+fn sorted_rows_have_a_memory_limit() {
+    let mut fixture = Fixture::new();
+    fixture.add_body();
+    fixture.insert_bodies(1..=19, BODY_BYTES);
     let cases: [(&str, &[&str]); 4] = [
         ("added", &["SubscriptionFailed"]),
         // Only the sort columns are kept in memory.
@@ -513,37 +518,37 @@ fn rows_to_put_in_order_have_a_limit_in_bytes() {
         ("id LIMIT 18", &["ack", "1"]),
     ];
     for (order, expected) in cases {
-        let mut client = bench.client();
+        let mut client = fixture.client();
         let sql = format!("SELECT * FROM notes ORDER BY {order}");
         client.subscribe(&sql, json!({}));
         client.settle();
-        client.assert_told(expected);
+        client.assert_sent(expected);
     }
 }
 
 #[test]
-fn a_window_that_grows_too_large_ends() {
-    let mut bench = Bench::new();
-    bench.add_body();
-    let mut client = bench.client();
+fn a_window_that_grows_too_large_fails() {
+    let mut fixture = Fixture::new();
+    fixture.add_body();
+    let mut client = fixture.client();
     client.subscribe("SELECT * FROM notes ORDER BY id LIMIT 19", json!({}));
     client.settle();
-    client.assert_told(&["ack"]);
+    client.assert_sent(&["ack"]);
     for id in 1..=18 {
-        bench.insert_bodies([id], BODY_BYTES);
+        fixture.insert_bodies([id], BODY_BYTES);
         client.settle();
-        client.assert_told(&[&id.to_string()]);
+        client.assert_sent(&[&id.to_string()]);
     }
-    bench.insert_bodies([19], BODY_BYTES);
+    fixture.insert_bodies([19], BODY_BYTES);
     client.settle();
-    client.assert_told(&["19", "SubscriptionFailed"]);
+    client.assert_sent(&["19", "SubscriptionFailed"]);
 }
 
 #[test]
-fn subscribers_of_a_system_table_that_cannot_be_read_learn_it() {
-    let bench = Bench::new();
+fn subscribers_of_an_unreadable_system_table_get_an_error() {
+    let fixture = Fixture::new();
     let is_broken = Arc::new(AtomicBool::new(false));
-    let table = ServedTable {
+    let table = LiveSystemTable {
         name: "things",
         columns: &[("id", DataType::BigInt)],
         key: &["id"],
@@ -555,29 +560,29 @@ fn subscribers_of_a_system_table_that_cannot_be_read_learn_it() {
         }
         Ok(vec![Row(vec![Value::BigInt(1)])])
     });
-    bench.live.serve([table], read).unwrap();
-    let mut client = bench.client();
+    fixture.live.register_system_tables([table], read).unwrap();
+    let mut client = fixture.client();
     client.subscribe("SELECT * FROM system.things", json!({}));
     client.settle();
-    client.assert_told(&["ack", "1"]);
+    client.assert_sent(&["ack", "1"]);
     is_broken.store(true, Ordering::Relaxed);
-    while client.said.is_empty() {
+    while client.sent.is_empty() {
         std::thread::sleep(Duration::from_millis(1));
         client.settle();
     }
-    client.assert_told(&["SubscriptionFailed"]);
+    client.assert_sent(&["SubscriptionFailed"]);
 }
 
 /// Credentials that arrived in time do not time out because the server is slow.
 #[test]
 fn credentials_that_are_being_checked_have_no_deadline() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     let options = Arc::new(ConnOptions::default());
     let peer = Peer {
         client_addr: None,
         transport: "websocket",
     };
-    let mut conn = bench.live.connect(peer, &options, START);
+    let mut conn = fixture.live.connect(peer, &options, START);
     let credentials = Credentials::Basic {
         username: "alice".into(),
         password: "secret".into(),
@@ -594,50 +599,50 @@ fn credentials_that_are_being_checked_have_no_deadline() {
 
 /// A slow client pauses for longer than its snapshot is held.
 #[test]
-fn i7_an_ordered_load_goes_on_after_its_snapshot_was_given_back() {
-    let mut bench = Bench::new();
-    bench.insert([1, 2, 3]);
-    let mut client = bench.client();
+fn i7_an_ordered_load_continues_after_its_snapshot_was_released() {
+    let mut fixture = Fixture::new();
+    fixture.insert([1, 2, 3]);
+    let mut client = fixture.client();
     let sql = "SELECT * FROM notes ORDER BY n DESC";
     client.subscribe(sql, json!({"batch_size": 1}));
     client.settle();
-    client.assert_told(&["ack", "3"]);
+    client.assert_sent(&["ack", "3"]);
     let options = ConnOptions::default();
     client.conn.timer(START.plus_ms(options.load_timeout_ms));
-    bench.insert([4]);
+    fixture.insert([4]);
     for expected in [&["2"][..], &["1", "4"]] {
         let next = json!({"type": "next_batch", "subscription_id": "s"});
         let next: ClientMessage = serde_json::from_value(next).unwrap();
         client.conn.handle_message(next, START);
         client.drain();
         client.settle();
-        client.assert_told(expected);
+        client.assert_sent(expected);
     }
-    let info = &bench.live.list()[0];
+    let info = &fixture.live.list()[0];
     assert_eq!(info.status, "live");
     assert!(info.last_seq > SeqId::ZERO);
 }
 
 /// The feeds are indexed by the constant, regardless of the rest of their query text.
 #[test]
-fn i6_every_filter_with_the_same_constant_hears_of_its_rows() {
+fn i6_every_filter_with_the_same_constant_receives_its_rows() {
     let filters = ["n = 7", "7 = n", "n = 7 AND id > 0", "n = 8"];
     for leaving in 0..3 {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let mut clients: Vec<Client> = Vec::new();
         for filter in filters {
-            let mut client = bench.client();
+            let mut client = fixture.client();
             let sql = format!("SELECT * FROM notes WHERE {filter}");
             client.subscribe(&sql, json!({"last_rows": 0}));
             client.settle();
-            client.assert_told(&["ack"]);
+            client.assert_sent(&["ack"]);
             clients.push(client);
         }
         drop(clients.remove(leaving));
-        bench.insert([7]);
+        fixture.insert([7]);
         for (number, client) in clients.iter_mut().enumerate() {
             client.settle();
-            client.assert_told(if number < 2 { &["7"] } else { &[] });
+            client.assert_sent(if number < 2 { &["7"] } else { &[] });
         }
     }
 }

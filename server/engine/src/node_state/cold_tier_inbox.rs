@@ -13,9 +13,9 @@ pub(crate) const SLICES_MAX: usize = 100_000;
 
 /// The notifications that have accumulated since the cold tier thread last read them.
 #[derive(Default)]
-pub(crate) struct News {
+pub(crate) struct ColdTierUpdates {
     /// The number of hot rows that each slice has gained. Only tables with a flush policy are counted.
-    pub grown: HashMap<SliceName, u64>,
+    pub added_hot_rows: HashMap<SliceName, u64>,
     /// Tables with growing slices that were not counted, because `SLICES_MAX` was reached.
     pub uncounted: BTreeSet<TableNumber>,
     pub has_file_work: bool,
@@ -23,40 +23,40 @@ pub(crate) struct News {
 
 /// A mailbox that merges notifications until the cold tier thread takes them.
 #[derive(Default)]
-pub(crate) struct ColdNews {
-    unread: Mutex<Option<News>>,
+pub(crate) struct ColdTierInbox {
+    unread: Mutex<Option<ColdTierUpdates>>,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
-impl ColdNews {
+impl ColdTierInbox {
     /// Registers `wake`, which is called for the first notification after each [`take`](Self::take). It must not block.
     pub fn listen(&self, wake: impl Fn() + Send + Sync + 'static) {
         self.wake.get_or_init(|| Box::new(wake));
     }
 
-    pub fn tell(&self, grown: Vec<(SliceName, u64)>, has_file_work: bool) {
+    pub fn notify(&self, grown: Vec<(SliceName, u64)>, has_file_work: bool) {
         let mut unread = self.unread.lock();
         if unread.is_none()
             && let Some(wake) = self.wake.get()
         {
             wake();
         }
-        let news = unread.get_or_insert_default();
-        news.has_file_work |= has_file_work;
+        let updates = unread.get_or_insert_default();
+        updates.has_file_work |= has_file_work;
         for (slice, rows) in grown {
-            if news.grown.len() < SLICES_MAX {
-                *news.grown.entry(slice).or_default() += rows;
+            if updates.added_hot_rows.len() < SLICES_MAX {
+                *updates.added_hot_rows.entry(slice).or_default() += rows;
             } else {
-                news.uncounted.insert(slice.0);
+                updates.uncounted.insert(slice.0);
             }
         }
     }
 
-    pub fn is_unread(&self) -> bool {
+    pub fn has_updates(&self) -> bool {
         self.unread.lock().is_some()
     }
 
-    pub fn take(&self) -> News {
+    pub fn take(&self) -> ColdTierUpdates {
         self.unread.lock().take().unwrap_or_default()
     }
 }

@@ -7,11 +7,11 @@ use kalam_model::{Timestamp, UserId};
 use parking_lot::Mutex;
 
 /// The resolution of last-seen times. It is coarse because each update is a change for subscribers of `system.users`.
-pub const SEEN_STEP_MS: u64 = 60_000;
+pub const LAST_SEEN_RESOLUTION_MS: u64 = 60_000;
 
 /// The last-seen times of recently active accounts. Its size does not depend on the total number of accounts.
 #[derive(Default)]
-pub(crate) struct Seen(Mutex<Times>);
+pub(crate) struct LastSeenTimes(Mutex<Times>);
 
 #[derive(Default)]
 struct Times {
@@ -27,10 +27,10 @@ impl Times {
     }
 }
 
-impl Seen {
-    pub(crate) fn note(&self, id: &UserId, at: Timestamp) {
+impl LastSeenTimes {
+    pub(crate) fn record(&self, id: &UserId, at: Timestamp) {
         let mut times = self.0.lock();
-        let counts = |last: Timestamp| last.plus_ms(SEEN_STEP_MS) <= at;
+        let counts = |last: Timestamp| last.plus_ms(LAST_SEEN_RESOLUTION_MS) <= at;
         if times.last(id).is_none_or(counts) {
             times.unwritten.insert(id.clone(), at);
         }
@@ -49,7 +49,7 @@ impl Seen {
     }
 
     /// Marks these times as written to the account records.
-    pub(crate) fn written(&self, seen: Vec<(UserId, Timestamp)>) {
+    pub(crate) fn mark_written(&self, seen: Vec<(UserId, Timestamp)>) {
         let mut times = self.0.lock();
         for (id, at) in &seen {
             if times.unwritten.get(id) == Some(at) {

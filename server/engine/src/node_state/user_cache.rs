@@ -43,7 +43,7 @@ impl UserCache {
         Ok(loaded)
     }
 
-    pub(super) fn forget(&self, id: &UserId) {
+    pub(super) fn invalidate(&self, id: &UserId) {
         let mut changes = self.changes.lock();
         *changes += 1;
         self.users.remove(id);

@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, HashMap};
 
 use kalam_model::{
-    Allowed, DataType, MemberQuery, Restriction, Row, RowFilter, RowKey, Scope, SeqId, SeqRange,
-    TableDef, TableNumber, Timestamp, UserId, Value, ValueSet,
+    AllowedValues, DataType, MemberQuery, Restriction, Row, RowFilter, RowKey, Scope, SeqId,
+    SeqRange, TableDef, TableNumber, Timestamp, UserId, Value, ValueSet,
 };
-use kalam_segment::give_way;
+use kalam_segment::yield_now;
 use kalam_sql::Predicate;
-use kalam_store::{Direction, Finder, LISTED_ROWS_MAX, Slice, SliceReader};
+use kalam_store::{Direction, IndexSelector, LISTED_ROWS_MAX, Slice, SliceReader};
 
-use super::Rights;
+use super::Permissions;
 use crate::catalog::Table;
 use crate::error::Error;
 
 /// The number of rows after which the scan yields to other tasks.
-const ROWS_PER_TURN: usize = 1_024;
+const ROWS_PER_YIELD: usize = 1_024;
 
 /// A transaction's uncommitted writes to membership tables: each key with its new row, or with `None` if it was
 /// deleted.
@@ -24,14 +24,14 @@ pub type PendingRows<'a> = BTreeMap<TableNumber, HashMap<&'a RowKey, Option<&'a 
 /// Returns the values that the subquery selects, converted to the type of the column that they are compared with. The
 /// set is empty if the subquery's table no longer exists.
 pub(super) async fn read(
-    rights: Rights<'_>,
+    permissions: Permissions<'_>,
     query: &MemberQuery,
     data_type: DataType,
     pending: &PendingRows<'_>,
 ) -> Result<ValueSet, Error> {
-    let table = rights.catalog.table_by_number(query.table);
+    let table = permissions.catalog.table_by_number(query.table);
     let table = table.filter(|table| query.reads(&table.def));
-    let bound = |table| Bound::new(table, query, &rights.caller.user);
+    let bound = |table| BoundSubquery::new(table, query, &permissions.caller.user);
     let Some(bound) = table.map(AsRef::as_ref).and_then(bound) else {
         return Ok(ValueSet::default());
     };
@@ -42,12 +42,12 @@ pub(super) async fn read(
             key.is_some_and(|key| pending.contains_key(&key))
         })
     };
-    let (mut rows, mut count) = (bound.stored_rows(rights, query)?, 0_usize);
+    let (mut rows, mut count) = (bound.stored_rows(permissions, query)?, 0_usize);
     while let Some((_, row)) = rows.next().await? {
         values.extend(bound.selected(&row).filter(|_| !is_replaced(&row)));
         count += 1;
-        if count.is_multiple_of(ROWS_PER_TURN) {
-            give_way().await;
+        if count.is_multiple_of(ROWS_PER_YIELD) {
+            yield_now().await;
         }
     }
     for row in pending.iter().flat_map(|rows| rows.values()).flatten() {
@@ -80,7 +80,7 @@ pub(crate) fn as_type(value: Value, data_type: DataType) -> Value {
 }
 
 /// A membership subquery that is bound to one user and one version of its table.
-struct Bound<'a> {
+struct BoundSubquery<'a> {
     table: &'a Table,
     selected: usize,
     user_column: usize,
@@ -88,7 +88,7 @@ struct Bound<'a> {
     predicate: Option<Predicate>,
 }
 
-impl<'a> Bound<'a> {
+impl<'a> BoundSubquery<'a> {
     fn new(table: &'a Table, query: &MemberQuery, user: &UserId) -> Option<Self> {
         let predicate = match &query.filter {
             Some(filter) => Some(bind(filter, &table.def, user)?),
@@ -107,23 +107,23 @@ impl<'a> Bound<'a> {
     /// loses indexes.
     fn stored_rows(
         &self,
-        rights: Rights<'_>,
+        permissions: Permissions<'_>,
         query: &MemberQuery,
-    ) -> Result<kalam_store::Rows, Error> {
+    ) -> Result<kalam_store::RowScan, Error> {
         let def = &self.table.def;
         let mut columns = Vec::from_iter(query.columns().filter_map(|id| def.position_of(id)));
         columns.extend(def.key_indexes());
         columns.sort_unstable();
         columns.dedup();
         let (slice, layouts) = (Slice::new(def.number, &Scope::Shared), &self.table.layouts);
-        let reader = SliceReader::new(rights.snapshot, layouts, slice, Timestamp::default())
+        let reader = SliceReader::new(permissions.snapshot, layouts, slice, Timestamp::default())
             .of_columns(columns.into());
-        let finder = Finder {
+        let finder = IndexSelector {
             reader: &reader,
             indexes: &self.table.indexes,
             restrictions: &[Restriction {
                 column: self.user_column,
-                allowed: Allowed::only(self.user.clone()),
+                allowed: AllowedValues::only(self.user.clone()),
             }],
         };
         let listed = finder.list(LISTED_ROWS_MAX)?;

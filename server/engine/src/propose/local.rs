@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use kalam_model::topic::TopicCommand;
-use kalam_model::{Applied, Command, GroupId, MetaCommand};
+use kalam_model::{ApplyResult, Command, GroupId, MetaCommand};
 use kalam_store::{Batch, Snapshot, Store, Sync};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -43,18 +43,18 @@ pub(crate) struct LocalOptions {
 }
 
 /// The channel on which a command's result is returned.
-type Answer = oneshot::Sender<Result<Applied, Error>>;
+type ReplySender = oneshot::Sender<Result<ApplyResult, Error>>;
 
 /// A queued command.
 struct Proposal {
     command: Command,
     bytes: usize,
-    answer: Answer,
+    reply: ReplySender,
     /// A channel for a snapshot taken right after the command. Only commands that change no rows may request one,
     /// because several commands share a snapshot.
     pin: Option<oneshot::Sender<Snapshot>>,
     /// The command's share of the budget for large commands, released when it is applied.
-    _room: Option<OwnedSemaphorePermit>,
+    _budget: Option<OwnedSemaphorePermit>,
 }
 
 /// A proposer that orders the commands of all groups of this node on one thread.
@@ -111,21 +111,25 @@ impl LocalProposer {
     }
 
     /// Proposes a command from a thread that has no async runtime, and blocks until it is applied.
-    pub(crate) fn propose_blocking(&self, command: Command) -> Result<Applied, Error> {
+    pub(crate) fn propose_blocking(&self, command: Command) -> Result<ApplyResult, Error> {
         self.enqueue(command, None)?
             .blocking_recv()
-            .map_err(|_| self.gone())?
+            .map_err(|_| self.writer_stopped_error())?
     }
 
     /// Proposes several commands, which may share a commit, and blocks until they are applied.
-    pub(crate) fn propose_all(&self, commands: Vec<Command>) -> Result<Vec<Applied>, Error> {
-        let answers = commands
+    pub(crate) fn propose_all(&self, commands: Vec<Command>) -> Result<Vec<ApplyResult>, Error> {
+        let replies = commands
             .into_iter()
             .map(|command| self.enqueue(command, None))
             .collect::<Result<Vec<_>, _>>()?;
-        answers
+        replies
             .into_iter()
-            .map(|answer| answer.blocking_recv().map_err(|_| self.gone())?)
+            .map(|reply| {
+                reply
+                    .blocking_recv()
+                    .map_err(|_| self.writer_stopped_error())?
+            })
             .collect()
     }
 
@@ -134,20 +138,20 @@ impl LocalProposer {
     pub(crate) fn propose_pinned(
         &self,
         commands: Vec<Command>,
-    ) -> Result<Vec<(Applied, Snapshot)>, Error> {
+    ) -> Result<Vec<(ApplyResult, Snapshot)>, Error> {
         let mut waiting = Vec::with_capacity(commands.len());
         for command in commands {
             let (pin, pinned) = oneshot::channel();
             waiting.push((self.enqueue(command, Some(pin))?, pinned));
         }
-        let gone = |_| self.gone();
-        let answers = waiting.into_iter().map(|(answer, pinned)| {
+        let gone = |_| self.writer_stopped_error();
+        let replies = waiting.into_iter().map(|(reply, pinned)| {
             Ok((
-                answer.blocking_recv().map_err(gone)??,
+                reply.blocking_recv().map_err(gone)??,
                 pinned.blocking_recv().map_err(gone)?,
             ))
         });
-        answers.collect()
+        replies.collect()
     }
 
     /// Fsyncs all commits so far, regardless of the durability setting.
@@ -162,20 +166,20 @@ impl LocalProposer {
         &self,
         command: Command,
         pin: Option<oneshot::Sender<Snapshot>>,
-    ) -> Result<oneshot::Receiver<Result<Applied, Error>>, Error> {
-        let (answer, answered) = oneshot::channel();
+    ) -> Result<oneshot::Receiver<Result<ApplyResult, Error>>, Error> {
+        let (reply, reply_receiver) = oneshot::channel();
         let proposal = Proposal {
             bytes: bytes_of(&command),
             command,
-            answer,
+            reply,
             pin,
-            _room: None,
+            _budget: None,
         };
         self.health.check()?;
         self.queue
             .blocking_send(Some(proposal))
-            .map_err(|_| self.gone())?;
-        Ok(answered)
+            .map_err(|_| self.writer_stopped_error())?;
+        Ok(reply_receiver)
     }
 
     /// Stops accepting commands, completes the queued ones, fsyncs and joins the threads.
@@ -192,7 +196,7 @@ impl LocalProposer {
     }
 
     /// Returns the error that explains why the writer thread is no longer responding.
-    fn gone(&self) -> Error {
+    fn writer_stopped_error(&self) -> Error {
         self.health
             .check()
             .err()
@@ -201,12 +205,12 @@ impl LocalProposer {
             })
     }
 
-    async fn send(&self, group: GroupId, command: Command) -> Result<Applied, Error> {
+    async fn send(&self, group: GroupId, command: Command) -> Result<ApplyResult, Error> {
         if command.is_meta() != (group == GroupId::Meta) {
             return Err(Error::WrongGroup(group));
         }
         let bytes = bytes_of(&command);
-        let room = if bytes >= LARGE_BYTES {
+        let budget = if bytes >= LARGE_BYTES {
             let wanted = u32::try_from(bytes.min(LARGE_WAITING_BYTES_MAX))
                 .expect("the budget fits into 32 bits");
             Some(
@@ -218,20 +222,22 @@ impl LocalProposer {
         } else {
             None
         };
-        let (answer, answered) = oneshot::channel();
+        let (reply, reply_receiver) = oneshot::channel();
         let proposal = Proposal {
             command,
             bytes,
-            answer,
+            reply,
             pin: None,
-            _room: room,
+            _budget: budget,
         };
         self.health.check()?;
         self.queue
             .send(Some(proposal))
             .await
-            .map_err(|_| self.gone())?;
-        answered.await.map_err(|_| self.gone())?
+            .map_err(|_| self.writer_stopped_error())?;
+        reply_receiver
+            .await
+            .map_err(|_| self.writer_stopped_error())?
     }
 }
 
@@ -249,9 +255,9 @@ fn bytes_of(command: &Command) -> usize {
 }
 
 /// A guard that marks the proposer as failed if the writer thread panics.
-struct Ended(Health);
+struct PanicGuard(Health);
 
-impl Drop for Ended {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.0.fail_because("the writer thread panicked");
@@ -275,9 +281,9 @@ struct Writer {
 
 impl Writer {
     fn run(mut self) {
-        let _ended = Ended(self.health.clone());
+        let _panic_guard = PanicGuard(self.health.clone());
         let mut waiting = Vec::with_capacity(COMMIT_COMMANDS_MAX);
-        let mut answers = Vec::with_capacity(COMMIT_COMMANDS_MAX);
+        let mut replies = Vec::with_capacity(COMMIT_COMMANDS_MAX);
         while self
             .proposals
             .blocking_recv_many(&mut waiting, COMMIT_COMMANDS_MAX)
@@ -285,7 +291,7 @@ impl Writer {
         {
             let mut waiting = waiting.drain(..).flatten().peekable();
             while waiting.peek().is_some() {
-                self.commit_some(&mut waiting, &mut answers);
+                self.commit_some(&mut waiting, &mut replies);
             }
             if self.closing.load(Ordering::Acquire) {
                 // Callers that wait for space in the queue are rejected. Commands that are already queued are still
@@ -298,14 +304,14 @@ impl Writer {
             timer.close();
         }
         if is_at_risk {
-            self.end_in_order();
+            self.record_clean_shutdown();
         }
     }
 
     /// Records a clean shutdown, unless a commit or fsync has failed.
-    fn end_in_order(&self) {
+    fn record_clean_shutdown(&self) {
         if self.health.check_failure().is_ok()
-            && let Err(error) = unclean_shutdown::end(&self.store)
+            && let Err(error) = unclean_shutdown::record_clean_shutdown(&self.store)
         {
             self.health.fail(&error);
         }
@@ -316,7 +322,7 @@ impl Writer {
     fn commit_some(
         &mut self,
         waiting: &mut Peekable<impl Iterator<Item = Proposal>>,
-        answers: &mut Vec<(Answer, Result<Applied, Error>)>,
+        replies: &mut Vec<(ReplySender, Result<ApplyResult, Error>)>,
     ) {
         let live = Arc::clone(&self.live);
         let _collecting = live.begin_commit(&mut self.applier);
@@ -332,7 +338,7 @@ impl Writer {
                 .health
                 .check_failure()
                 .and_then(|()| self.apply(&mut batch, proposal.command));
-            answers.push((proposal.answer, applied));
+            replies.push((proposal.reply, applied));
         }
         if let Err(error) = self.commit(batch) {
             self.health.fail(&error);
@@ -343,20 +349,20 @@ impl Writer {
         // If the commit failed, its commands were applied in memory only. They all fail, including rejections that may
         // depend on that state.
         let failed = self.health.check_failure().is_err();
-        for (answer, applied) in answers.drain(..) {
+        for (reply, applied) in replies.drain(..) {
             let applied = if failed {
                 self.health.check_failure().and(applied)
             } else {
                 applied
             };
             // The caller may have gone away. The command remains applied.
-            let _ = answer.send(applied);
+            let _ = reply.send(applied);
         }
     }
 
     /// Applies a command. If it changes a definition or purges an account, the corresponding data group command is
     /// applied right after it, in the same commit.
-    fn apply(&mut self, batch: &mut Batch, command: Command) -> Result<Applied, Error> {
+    fn apply(&mut self, batch: &mut Batch, command: Command) -> Result<ApplyResult, Error> {
         let removal = match &command {
             Command::Meta(MetaCommand::DropTable { number, .. }) => {
                 Some(Command::DropTable { table: *number })
@@ -372,18 +378,18 @@ impl Writer {
         };
         let applied = self.applier.apply(batch, command)?;
         let follow_up = match (&applied, removal) {
-            (Applied::Table(table), _) => Command::PutSchema {
+            (ApplyResult::Table(table), _) => Command::PutSchema {
                 table: table.clone(),
             },
-            (Applied::Indexes { table, indexes }, _) => Command::PutIndexes {
+            (ApplyResult::Indexes { table, indexes }, _) => Command::PutIndexes {
                 table: *table,
                 indexes: indexes.clone(),
             },
-            (Applied::Topic(def), _) => Command::Topic {
+            (ApplyResult::Topic(def), _) => Command::Topic {
                 topic: def.number,
                 command: TopicCommand::Define(def.clone()),
             },
-            (Applied::Done, Some(removal)) => removal,
+            (ApplyResult::Done, Some(removal)) => removal,
             _ => return Ok(applied),
         };
         match self.applier.apply(batch, follow_up) {
@@ -404,7 +410,7 @@ impl Writer {
         }
         let effects = self.applier.finish(&mut batch);
         if !batch.is_empty() {
-            let sync = self.sync_of(&mut batch, &effects);
+            let sync = self.sync_mode(&mut batch, &effects);
             batch.commit(sync)?;
             if effects.needs_sync()
                 && let Some(timer) = &self.timer
@@ -421,7 +427,7 @@ impl Writer {
     /// STREAM rows are not fsynced, but subscribers see them anyway. The first such commit after startup therefore
     /// writes a marker, and is fsynced. Without the marker, a hole in the log counts as corruption, so removals are
     /// fsynced too until it is written.
-    fn sync_of(&mut self, batch: &mut Batch, effects: &Effects) -> Sync {
+    fn sync_mode(&mut self, batch: &mut Batch, effects: &Effects) -> Sync {
         if self.timer.is_some() {
             return Sync::No;
         }

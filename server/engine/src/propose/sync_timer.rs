@@ -33,10 +33,10 @@ impl SyncTimer {
     pub(super) fn start(store: Store, health: Health, window_ms: u32) -> Result<Self, Error> {
         let shared = Arc::new(Shared::default());
         let window = Duration::from_millis(u64::from(window_ms));
-        let theirs = Arc::clone(&shared);
+        let thread_shared = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("kalam-sync".to_owned())
-            .spawn(move || run(&theirs, &store, &health, window))
+            .spawn(move || run(&thread_shared, &store, &health, window))
             .map_err(Error::Thread)?;
         Ok(Self {
             shared,

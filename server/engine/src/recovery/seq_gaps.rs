@@ -14,7 +14,7 @@ use kalam_store::{Reader, Store, Sync};
 const GAPS_MAX: usize = 256;
 
 /// Skips the sequence numbers up to `now` and records the gap. There is no gap if the clock is behind the last seq.
-pub(crate) fn leave_out(store: &Store, now: Timestamp) -> Result<(), kalam_store::Error> {
+pub(crate) fn record_gap(store: &Store, now: Timestamp) -> Result<(), kalam_store::Error> {
     let mut batch = store.batch();
     let last = LAST_SEQ.get(&batch, &GroupId::LOCAL)?.unwrap_or_default();
     let first = last.next(now.unix_ms());
@@ -33,7 +33,7 @@ pub(crate) fn leave_out(store: &Store, now: Timestamp) -> Result<(), kalam_store
 }
 
 /// Returns whether `seq` lies in a recorded gap.
-pub(crate) fn is_left_out(reader: &impl Reader, seq: SeqId) -> Result<bool, kalam_store::Error> {
+pub(crate) fn is_in_gap(reader: &impl Reader, seq: SeqId) -> Result<bool, kalam_store::Error> {
     let gaps = GAPS.get(reader, &GroupId::LOCAL)?.unwrap_or_default();
     Ok(gaps.iter().any(|gap| gap.after < seq && seq < gap.before))
 }

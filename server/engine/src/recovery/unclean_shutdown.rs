@@ -6,7 +6,7 @@
 
 use kalam_model::{GroupId, SeqId, TableKind, Timestamp};
 use kalam_store::meta::{
-    AT_RISK, AtRisk, LAST_SEQ, RESUME_FLOOR, TABLE_FLOORS, TABLES, TableFloors, Whole,
+    AT_RISK, AtRisk, EmptyKey, LAST_SEQ, RESUME_FLOOR, TABLE_FLOORS, TABLES, TableFloors,
 };
 use kalam_store::{Batch, Store, Sync};
 
@@ -22,9 +22,13 @@ const LOST_MS_MAX: u64 = 120_000;
 /// now on.
 ///
 /// A process crash cannot be distinguished from a power failure here, so both are treated alike.
-pub(crate) fn begin(store: &Store, durability: Durability, now: Timestamp) -> Result<(), Error> {
+pub(crate) fn check_at_startup(
+    store: &Store,
+    durability: Durability,
+    now: Timestamp,
+) -> Result<(), Error> {
     let mut batch = store.batch();
-    let before = AT_RISK.get(&batch, &Whole)?.unwrap_or_default();
+    let before = AT_RISK.get(&batch, &EmptyKey)?.unwrap_or_default();
     if before != AtRisk::Nothing {
         raise_floors(&mut batch, before, now)?;
     }
@@ -33,7 +37,7 @@ pub(crate) fn begin(store: &Store, durability: Durability, now: Timestamp) -> Re
         Durability::Sync => AtRisk::Nothing,
     };
     if from_now != before {
-        AT_RISK.put(&mut batch, &Whole, &from_now);
+        AT_RISK.put(&mut batch, &EmptyKey, &from_now);
     }
     if !batch.is_empty() {
         batch.commit(Sync::Yes)?;
@@ -79,16 +83,16 @@ fn above_lost(last_seq: SeqId, now: Timestamp) -> SeqId {
 /// Records that STREAM rows are at risk. Call it for the first commit after startup that contains only STREAM rows and
 /// would not otherwise be fsynced.
 pub(crate) fn mark_streams(batch: &mut Batch) {
-    AT_RISK.put(batch, &Whole, &AtRisk::Streams);
+    AT_RISK.put(batch, &EmptyKey, &AtRisk::Streams);
 }
 
 /// Records a clean shutdown after unsynced commits, which this also makes durable. The record is written twice: the
 /// second write proves that the first fsync completed, so anything missing from the log before them is later
 /// corruption.
-pub(crate) fn end(store: &Store) -> Result<(), kalam_store::Error> {
+pub(crate) fn record_clean_shutdown(store: &Store) -> Result<(), kalam_store::Error> {
     for _ in 0..2 {
         let mut batch = store.batch();
-        AT_RISK.put(&mut batch, &Whole, &AtRisk::Nothing);
+        AT_RISK.put(&mut batch, &EmptyKey, &AtRisk::Nothing);
         batch.commit(Sync::Yes)?;
     }
     Ok(())

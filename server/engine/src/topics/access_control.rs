@@ -13,13 +13,13 @@ use crate::error::Error;
 use crate::users::Users;
 
 /// The current permissions of a consumer.
-pub(super) struct Access<'a> {
+pub(super) struct ConsumerPermissions<'a> {
     users: &'a Users,
     catalog: Arc<Catalog>,
     consumer: Caller,
 }
 
-impl<'a> Access<'a> {
+impl<'a> ConsumerPermissions<'a> {
     /// Reads the accounts again, because the caller may have lost permissions while it waited.
     pub(super) fn of(engine: &'a Engine, caller: &Caller) -> Result<Self, Error> {
         let users = engine.users();

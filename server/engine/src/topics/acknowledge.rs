@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use kalam_model::Timestamp;
-use kalam_model::topic::{Acknowledged, Incarnation, TopicCommand, TopicDef, TopicRejection};
+use kalam_model::topic::{AckedOffsets, Incarnation, TopicCommand, TopicDef, TopicRejection};
 use kalam_sql::topic::{Report, ReportTarget};
 use kalam_store::topic::{fence, progress};
 use tokio::time::Instant;
@@ -20,21 +20,21 @@ use crate::error::Error;
 
 /// The outcome of an ACK, NACK or KEEP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reported {
+pub enum ReportOutcome {
     Acknowledged,
     /// Some or all offsets of an ACK were ignored, because they refer to a dropped topic or group.
     Stale,
     /// The number of messages in a NACK that the worker had leased.
-    Returned(usize),
+    Nacked(usize),
     /// The number of messages in a KEEP that the worker had leased.
-    Kept(usize),
+    Extended(usize),
 }
 
 /// The part of an ACK that refers to the current group.
 struct CurrentAck {
-    messages: Acknowledged,
+    messages: AckedOffsets,
     incarnation: Option<Incarnation>,
-    outcome: Reported,
+    outcome: ReportOutcome,
 }
 
 impl Engine {
@@ -45,10 +45,10 @@ impl Engine {
         target: &ReportTarget,
         worker: Option<&Worker>,
         report: &Report,
-    ) -> Result<Reported, Error> {
+    ) -> Result<ReportOutcome, Error> {
         partition_of(def, target.partition)?;
-        let (desk, holder) = (
-            self.published.topics.desk(def.number),
+        let (consumers, holder) = (
+            self.state.consumers.topic(def.number),
             Worker::holder(worker),
         );
         let after = |seconds: &u32| Instant::now() + Duration::from_secs(u64::from(*seconds));
@@ -59,12 +59,16 @@ impl Engine {
                 delay_seconds,
             } => {
                 let until = after(delay_seconds);
-                let had = desk.change(target, |lanes| lanes.give_back(holder, offsets, until));
-                Reported::Returned(had.unwrap_or(0))
+                let held = consumers.update_assignment(target, |assignment| {
+                    assignment.nack(holder, offsets, until)
+                });
+                ReportOutcome::Nacked(held.unwrap_or(0))
             }
             Report::Keep { offsets, seconds } => {
-                let had = desk.change(target, |lanes| lanes.keep(holder, offsets, after(seconds)));
-                Reported::Kept(had.unwrap_or(0))
+                let held = consumers.update_assignment(target, |assignment| {
+                    assignment.extend_leases(holder, offsets, after(seconds))
+                });
+                ReportOutcome::Extended(held.unwrap_or(0))
             }
         })
     }
@@ -74,10 +78,10 @@ impl Engine {
         def: &TopicDef,
         target: &ReportTarget,
         worker: Option<&Worker>,
-        messages: &Acknowledged,
-    ) -> Result<Reported, Error> {
+        messages: &AckedOffsets,
+    ) -> Result<ReportOutcome, Error> {
         let Some(ack) = self.current_part(def, target, worker, messages)? else {
-            return Ok(Reported::Stale);
+            return Ok(ReportOutcome::Stale);
         };
         let command = TopicCommand::Acknowledge {
             group: target.group.clone(),
@@ -87,18 +91,20 @@ impl Engine {
             incarnation: ack.incarnation,
         };
         match self.topic_command(def, command).await {
-            Err(Error::Topic(TopicRejection::GroupDropped)) => return Ok(Reported::Stale),
+            Err(Error::Topic(TopicRejection::GroupDropped)) => return Ok(ReportOutcome::Stale),
             other => other?,
         }
         let target = ReportTarget {
             incarnation: ack.incarnation,
             ..target.clone()
         };
-        let (desk, holder) = (
-            self.published.topics.desk(def.number),
+        let (consumers, holder) = (
+            self.state.consumers.topic(def.number),
             Worker::holder(worker),
         );
-        desk.change(&target, |lanes| lanes.acknowledged(holder, &ack.messages));
+        consumers.update_assignment(&target, |assignment| {
+            assignment.acknowledged(holder, &ack.messages)
+        });
         Ok(ack.outcome)
     }
 
@@ -108,16 +114,16 @@ impl Engine {
         def: &TopicDef,
         target: &ReportTarget,
         worker: Option<&Worker>,
-        messages: &Acknowledged,
+        messages: &AckedOffsets,
     ) -> Result<Option<CurrentAck>, Error> {
-        let desk = self.published.topics.desk(def.number);
+        let consumers = self.state.consumers.topic(def.number);
         // The snapshot is taken under the lock, so a delivered message is either open in the assignment or acknowledged
         // in the snapshot.
-        let all_lanes = desk.lanes.lock();
+        let assignments = consumers.assignments.lock();
         let snapshot = self.snapshot();
         let position =
             progress::position(&snapshot, def.partition(target.partition), &target.group)?;
-        let current = position.as_ref().map(progress::Position::incarnation);
+        let current = position.as_ref().map(progress::GroupPosition::incarnation);
         let ack = |messages, outcome| CurrentAck {
             messages,
             incarnation: target.incarnation.or(current),
@@ -125,16 +131,16 @@ impl Engine {
         };
         let fence_end = fence::end(&snapshot, &def.id, &target.group)?;
         if target.incarnation.is_some() || fence_end == 0 {
-            return Ok(Some(ack(messages.clone(), Reported::Acknowledged)));
+            return Ok(Some(ack(messages.clone(), ReportOutcome::Acknowledged)));
         }
 
-        let lanes = all_lanes.get(&(target.group.clone(), target.partition));
-        let lanes = lanes.filter(|lanes| Some(lanes.incarnation) == current);
+        let assignment = assignments.get(&(target.group.clone(), target.partition));
+        let assignment = assignment.filter(|assignment| Some(assignment.incarnation) == current);
         // Any connection may acknowledge a delivery, except one that could be referring to its own delivery from the
         // dropped group.
         let only_own = worker.is_some_and(|worker| worker.used_other_group(def, target, current));
         let was_delivered = |offset: u64| {
-            let receiver = lanes.and_then(|lanes| lanes.last_receiver(offset));
+            let receiver = assignment.and_then(|assignment| assignment.last_receiver(offset));
             receiver.is_some_and(|receiver| !only_own || receiver == Worker::holder(worker))
         };
         let is_current = |offset: u64| match &position {
@@ -143,27 +149,29 @@ impl Engine {
             None => Ok(false),
         };
         match messages {
-            &Acknowledged::UpTo(last) if !is_current(last)? => Ok(None),
-            &Acknowledged::UpTo(last) if last >= fence_end => {
-                Ok(Some(ack(messages.clone(), Reported::Acknowledged)))
+            &AckedOffsets::UpTo(last) if !is_current(last)? => Ok(None),
+            &AckedOffsets::UpTo(last) if last >= fence_end => {
+                Ok(Some(ack(messages.clone(), ReportOutcome::Acknowledged)))
             }
-            &Acknowledged::UpTo(last) => {
-                let open = lanes.into_iter().flat_map(|lanes| lanes.open_below(last));
+            &AckedOffsets::UpTo(last) => {
+                let open = assignment
+                    .into_iter()
+                    .flat_map(|assignment| assignment.open_below(last));
                 let offsets = open.filter(|offset| was_delivered(*offset)).chain([last]);
-                let messages = Acknowledged::Offsets(offsets.collect());
-                Ok(Some(ack(messages, Reported::Acknowledged)))
+                let messages = AckedOffsets::Offsets(offsets.collect());
+                Ok(Some(ack(messages, ReportOutcome::Acknowledged)))
             }
-            Acknowledged::Offsets(offsets) => {
+            AckedOffsets::Offsets(offsets) => {
                 let mut kept = Vec::new();
                 for &offset in offsets {
                     kept.extend(is_current(offset)?.then_some(offset));
                 }
                 let outcome = if kept.len() == offsets.len() {
-                    Reported::Acknowledged
+                    ReportOutcome::Acknowledged
                 } else {
-                    Reported::Stale
+                    ReportOutcome::Stale
                 };
-                Ok((!kept.is_empty()).then(|| ack(Acknowledged::Offsets(kept), outcome)))
+                Ok((!kept.is_empty()).then(|| ack(AckedOffsets::Offsets(kept), outcome)))
             }
         }
     }

@@ -7,35 +7,36 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kalam_model::topic::{
-    GroupName, Incarnation, Message, Partition, Start, TopicCommand, TopicDef, TopicRejection,
+    GroupName, Incarnation, Message, Partition, StartPosition, TopicCommand, TopicDef,
+    TopicRejection,
 };
 use kalam_model::{Caller, Timestamp};
 use kalam_sql::topic::{Consume, KEEP_SECONDS_DEFAULT, ReportTarget};
 use kalam_store::Snapshot;
 use kalam_store::topic;
-use kalam_store::topic::progress::{self, Position};
+use kalam_store::topic::progress::{self, GroupPosition};
 use tokio::time::Instant;
 
-use super::access_control::Access;
+use super::access_control::ConsumerPermissions;
 use super::not_found;
 use crate::apply::partition_of;
-use crate::consumers::{Delivery, Desk, Holder, Lanes, Worker};
+use crate::consumers::{Assignment, Delivery, LeaseHolder, TopicConsumers, Worker};
 use crate::engine::Engine;
 use crate::error::Error;
 
 /// The size at which a response takes no further message.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The number of message headers that are read at a time.
 const PAGE_MESSAGES: usize = 256;
 
 /// The number of steps after which a poll yields to other tasks. A step is a page read, or a message that no longer
 /// exists.
-const LOOK_STEPS_MAX: usize = 16;
+const POLL_STEPS_MAX: usize = 16;
 
 /// The result of a CONSUME.
 #[derive(Clone, Debug, Default)]
-pub struct Consumed {
+pub struct ConsumeResult {
     pub deliveries: Vec<Delivery>,
     /// The offset after the last returned message or, if none was returned, after all that were examined. It is
     /// meaningful only for a single partition.
@@ -47,7 +48,7 @@ pub struct Consumed {
 }
 
 /// Messages of one partition that a consumer group has skipped, and that are not yet recorded in the database.
-struct Skips {
+struct SkippedMessages {
     group: GroupName,
     partition: u16,
     incarnation: Incarnation,
@@ -55,21 +56,21 @@ struct Skips {
 }
 
 /// One attempt to read messages from the partitions of a CONSUME.
-struct Look<'a> {
+struct PollAttempt<'a> {
     consume: &'a Consume,
-    access: Access<'a>,
+    access: ConsumerPermissions<'a>,
     snapshot: Snapshot,
     /// The retention cutoff. Older messages have expired, even if they have not been removed yet.
     kept_from: Timestamp,
     now: Instant,
-    consumed: Consumed,
+    consumed: ConsumeResult,
     bytes: usize,
     steps: usize,
     /// The time at which the next lease expires and its message can be redelivered.
     due_at: Option<Instant>,
     /// The partitions that the consumer group has not joined yet.
     unjoined: Vec<u16>,
-    skips: Vec<Skips>,
+    skips: Vec<SkippedMessages>,
 }
 
 impl Engine {
@@ -81,56 +82,56 @@ impl Engine {
         caller: &Caller,
         worker: Option<&Worker>,
         consume: &Consume,
-    ) -> Result<Consumed, Error> {
+    ) -> Result<ConsumeResult, Error> {
         let deadline = Instant::now() + consume.wait;
-        let (dispatch, holder) = (&self.published.topics, Worker::holder(worker));
-        let desk = dispatch.desk(def.number);
-        let partitions = partitions(def, consume, &desk)?;
+        let (registry, holder) = (&self.state.consumers, Worker::holder(worker));
+        let consumers = registry.topic(def.number);
+        let partitions = partitions(def, consume, &consumers)?;
         let mut cursors = BTreeMap::new();
         let mut skipped = 0;
         let mut _permit = None;
         if let Some(worker) = worker {
-            worker.come_to(def.number, &desk);
+            worker.register_topic(def.number, &consumers);
             _permit = (!consume.wait.is_zero())
                 .then(|| worker.begin_wait())
                 .transpose()?;
         }
         loop {
             // Register for notifications before polling, so that no change is missed between the poll and the wait.
-            let mut changed = pin!(desk.changed.notified());
+            let mut changed = pin!(consumers.changed.notified());
             changed.as_mut().enable();
-            let look = match &consume.group {
+            let poll = match &consume.group {
                 Some(group) => {
                     // The snapshot is taken under the lock, so that it contains every acknowledgement that the
                     // assignment has seen.
-                    let mut lanes = desk.lanes.lock();
-                    let look = self.look(def, caller, consume)?;
-                    look.take(&partitions, (group, holder), &mut lanes)?
+                    let mut assignment = consumers.assignments.lock();
+                    let poll = self.start_poll(def, caller, consume)?;
+                    poll.lease(&partitions, (group, holder), &mut assignment)?
                 }
                 None => self
-                    .look(def, caller, consume)?
+                    .start_poll(def, caller, consume)?
                     .read(&partitions, &mut cursors)?,
             };
-            let (unjoined, due_at, steps) = (look.unjoined, look.due_at, look.steps);
-            drop(look.snapshot);
-            skipped += look.consumed.skipped;
-            let consumed = Consumed {
+            let (unjoined, due_at, steps) = (poll.unjoined, poll.due_at, poll.steps);
+            drop(poll.snapshot);
+            skipped += poll.consumed.skipped;
+            let consumed = ConsumeResult {
                 skipped,
-                ..look.consumed
+                ..poll.consumed
             };
             if let (Some(worker), Some(group)) = (worker, &consume.group) {
-                worker.note_deliveries(def, group, &consumed.deliveries);
+                worker.record_deliveries(def, group, &consumed.deliveries);
             }
-            for skips in look.skips {
-                self.store_skips(def, &desk, skips).await?;
+            for skips in poll.skips {
+                self.store_skips(def, &consumers, skips).await?;
             }
             if !consumed.deliveries.is_empty() {
                 return Ok(consumed);
             } else if let (Some(group), [_, ..]) = (&consume.group, &unjoined[..]) {
                 self.join(def, group, unjoined, consume.start).await?;
-            } else if steps >= LOOK_STEPS_MAX {
+            } else if steps >= POLL_STEPS_MAX {
                 tokio::task::yield_now().await;
-            } else if Instant::now() >= deadline || dispatch.waits_have_ended() {
+            } else if Instant::now() >= deadline || registry.is_shutting_down() {
                 return Ok(consumed);
             } else {
                 let until = due_at.map_or(deadline, |due_at| due_at.min(deadline));
@@ -141,23 +142,23 @@ impl Engine {
 
     /// Starts a poll. It checks the topic and the permissions again, because either may have changed while the consumer
     /// waited.
-    fn look<'a>(
+    fn start_poll<'a>(
         &'a self,
         def: &TopicDef,
         caller: &Caller,
         consume: &'a Consume,
-    ) -> Result<Look<'a>, Error> {
+    ) -> Result<PollAttempt<'a>, Error> {
         let current = self.topic(&def.id)?;
         if current.number != def.number {
             return Err(not_found(&def.id));
         }
-        Ok(Look {
+        Ok(PollAttempt {
             consume,
-            access: Access::of(self, caller)?,
+            access: ConsumerPermissions::of(self, caller)?,
             snapshot: self.snapshot(),
-            kept_from: current.kept_from(Timestamp::now()),
+            kept_from: current.retention_cutoff(Timestamp::now()),
             now: Instant::now(),
-            consumed: Consumed::default(),
+            consumed: ConsumeResult::default(),
             bytes: 0,
             steps: 0,
             due_at: None,
@@ -167,7 +168,12 @@ impl Engine {
     }
 
     /// Records skipped messages in the database. If this fails or is cancelled, the group's next CONSUME retries it.
-    async fn store_skips(&self, def: &TopicDef, desk: &Desk, skips: Skips) -> Result<(), Error> {
+    async fn store_skips(
+        &self,
+        def: &TopicDef,
+        consumers: &TopicConsumers,
+        skips: SkippedMessages,
+    ) -> Result<(), Error> {
         let command = TopicCommand::Skip {
             group: skips.group.clone(),
             partition: skips.partition,
@@ -183,9 +189,9 @@ impl Engine {
             partition: skips.partition,
             incarnation: Some(skips.incarnation),
         };
-        desk.change(&target, |lanes| {
+        consumers.update_assignment(&target, |assignment| {
             for offset in &skips.offsets {
-                lanes.skipped.remove(offset);
+                assignment.skipped.remove(offset);
             }
         });
         Ok(())
@@ -196,7 +202,7 @@ impl Engine {
         def: &TopicDef,
         group: &GroupName,
         partitions: Vec<u16>,
-        start: Start,
+        start: StartPosition,
     ) -> Result<(), Error> {
         let command = TopicCommand::Join {
             group: group.clone(),
@@ -209,17 +215,21 @@ impl Engine {
 }
 
 /// Returns the partitions in polling order. The order rotates, so that a busy partition cannot starve the others.
-fn partitions(def: &TopicDef, consume: &Consume, desk: &Desk) -> Result<Vec<Partition>, Error> {
+fn partitions(
+    def: &TopicDef,
+    consume: &Consume,
+    consumers: &TopicConsumers,
+) -> Result<Vec<Partition>, Error> {
     if let Some(index) = consume.partition {
         return Ok(vec![partition_of(def, index)?]);
     }
     let mut all = Vec::from_iter(def.all_partitions());
-    let turn = desk.turns.fetch_add(1, Ordering::Relaxed) % all.len();
+    let turn = consumers.consume_count.fetch_add(1, Ordering::Relaxed) % all.len();
     all.rotate_left(turn);
     Ok(all)
 }
 
-impl Look<'_> {
+impl PollAttempt<'_> {
     /// Reads messages for a consumer without a group. `cursors` holds the offsets at which earlier polls stopped.
     fn read(
         mut self,
@@ -231,12 +241,12 @@ impl Look<'_> {
             let cursor = cursors
                 .entry(partition)
                 .or_insert(match self.consume.start {
-                    Start::Latest => extent.end,
-                    Start::Earliest => 0,
-                    Start::Offset(offset) => offset,
+                    StartPosition::Latest => extent.end,
+                    StartPosition::Earliest => 0,
+                    StartPosition::Offset(offset) => offset,
                 });
             *cursor = extent.first.max(*cursor);
-            while *cursor < extent.end && !self.is_full() && self.steps < LOOK_STEPS_MAX {
+            while *cursor < extent.end && !self.is_full() && self.steps < POLL_STEPS_MAX {
                 let wanted = self.consume.limit - self.consumed.deliveries.len();
                 let page = topic::messages(&self.snapshot, partition, *cursor, wanted)?;
                 *cursor = page.last().map_or(extent.end, |last| last.offset + 1);
@@ -248,7 +258,7 @@ impl Look<'_> {
                     if self.access.is_shared(message.is_shared, &message.table)
                         || self.access.may_read_rows_of(&message.user)?
                     {
-                        self.give(partition, message, 1, None);
+                        self.deliver(partition, message, 1, None);
                     } else {
                         self.consumed.skipped += 1;
                     }
@@ -263,11 +273,11 @@ impl Look<'_> {
 
     /// Leases messages to a member of a consumer group. Leases nothing unless the group has joined all of the
     /// partitions.
-    fn take(
+    fn lease(
         mut self,
         partitions: &[Partition],
-        (group, holder): (&GroupName, Holder),
-        all_lanes: &mut BTreeMap<(GroupName, u16), Lanes>,
+        (group, holder): (&GroupName, LeaseHolder),
+        assignments: &mut BTreeMap<(GroupName, u16), Assignment>,
     ) -> Result<Self, Error> {
         let mut positions = Vec::with_capacity(partitions.len());
         for &partition in partitions {
@@ -280,36 +290,39 @@ impl Look<'_> {
             return Ok(self);
         }
         for position in &positions {
-            let new = || Lanes::new(position.incarnation());
+            let new = || Assignment::new(position.incarnation());
             let key = (group.clone(), position.partition.index);
-            let lanes = all_lanes.entry(key).or_insert_with(new);
-            if lanes.incarnation != position.incarnation() {
-                *lanes = new();
+            let assignment = assignments.entry(key).or_insert_with(new);
+            if assignment.incarnation != position.incarnation() {
+                *assignment = new();
             }
-            lanes.time_out(self.now);
+            assignment.expire_leases(self.now);
             // Do not close them as this worker, which may still be processing a message that another consumer has
             // acknowledged.
-            lanes.close_below(position.next, Holder::Http);
-            lanes.unread = lanes.unread.max(position.next);
-            self.take_from(position, lanes, holder)?;
-            if !lanes.skipped.is_empty() {
-                self.skips.push(Skips {
+            assignment.close_below(position.next, LeaseHolder::Http);
+            assignment.unread = assignment.unread.max(position.next);
+            self.lease_from(position, assignment, holder)?;
+            if !assignment.skipped.is_empty() {
+                self.skips.push(SkippedMessages {
                     group: group.clone(),
                     partition: position.partition.index,
-                    incarnation: lanes.incarnation,
-                    offsets: lanes.skipped.iter().copied().collect(),
+                    incarnation: assignment.incarnation,
+                    offsets: assignment.skipped.iter().copied().collect(),
                 });
             }
-            self.due_at = [self.due_at, lanes.due_at()].into_iter().flatten().min();
+            self.due_at = [self.due_at, assignment.next_expiry()]
+                .into_iter()
+                .flatten()
+                .min();
         }
         Ok(self)
     }
 
-    fn take_from(
+    fn lease_from(
         &mut self,
-        position: &Position,
-        lanes: &mut Lanes,
-        holder: Holder,
+        position: &GroupPosition,
+        assignment: &mut Assignment,
+        holder: LeaseHolder,
     ) -> Result<(), Error> {
         let partition = position.partition;
         let end = topic::extent(&self.snapshot, partition)?.end;
@@ -317,61 +330,71 @@ impl Look<'_> {
         let until = self.now + Duration::from_secs(u64::from(KEEP_SECONDS_DEFAULT));
         let mut from = 0;
         loop {
-            let next = lanes.next(from, also_of);
-            if next.is_none() && (lanes.unread >= end || lanes.room() == 0) {
+            let next = assignment.next(from, also_of);
+            if next.is_none() && (assignment.unread >= end || assignment.remaining_capacity() == 0)
+            {
                 break;
             }
-            if self.is_full() || self.steps >= LOOK_STEPS_MAX {
+            if self.is_full() || self.steps >= POLL_STEPS_MAX {
                 self.consumed.has_more = true;
                 break;
             }
             let Some(offset) = next else {
-                from = lanes.unread;
-                self.read_on(position, lanes, end)?;
+                from = assignment.unread;
+                self.open_next_page(position, assignment, end)?;
                 continue;
             };
             from = offset + 1;
-            if let Some(owner) = lanes.owner(offset)
+            if let Some(owner) = assignment.owner(offset)
                 && !self.access.may_read_rows_of(owner)?
             {
-                lanes.close(offset);
-                lanes.skipped.insert(offset);
+                assignment.close(offset);
+                assignment.skipped.insert(offset);
                 self.consumed.skipped += 1;
             } else if let Some(message) = self.open_message(position, offset)? {
-                let attempt = lanes.take(offset, holder, until);
-                self.give(partition, message, attempt, Some(lanes.incarnation));
+                let attempt = assignment.lease(offset, holder, until);
+                self.deliver(partition, message, attempt, Some(assignment.incarnation));
             } else {
-                lanes.close(offset);
+                assignment.close(offset);
                 self.steps += 1;
             }
         }
         let last = self.consumed.deliveries.last();
-        self.consumed.next_offset = last.map_or(lanes.unread, |last| last.message.offset + 1);
+        self.consumed.next_offset = last.map_or(assignment.unread, |last| last.message.offset + 1);
         Ok(())
     }
 
     /// Reads the next page of message headers and opens those messages.
-    fn read_on(&mut self, position: &Position, lanes: &mut Lanes, end: u64) -> Result<(), Error> {
-        let limit = lanes.room().min(PAGE_MESSAGES);
-        let page = topic::heads(&self.snapshot, position.partition, lanes.unread, limit)?;
+    fn open_next_page(
+        &mut self,
+        position: &GroupPosition,
+        assignment: &mut Assignment,
+        end: u64,
+    ) -> Result<(), Error> {
+        let limit = assignment.remaining_capacity().min(PAGE_MESSAGES);
+        let page = topic::headers(&self.snapshot, position.partition, assignment.unread, limit)?;
         if page.is_empty() {
-            lanes.unread = end;
+            assignment.unread = end;
         }
         for head in page {
             if head.at >= self.kept_from
                 && !position.has_acknowledged(&self.snapshot, head.offset)?
             {
                 let is_shared = self.access.is_shared(head.is_shared, &head.table);
-                lanes.open(head.offset, head.user, is_shared);
+                assignment.open(head.offset, head.user, is_shared);
             }
-            lanes.unread = head.offset + 1;
+            assignment.unread = head.offset + 1;
         }
         self.steps += 1;
         Ok(())
     }
 
     /// Returns the message, unless it was acknowledged, expired or removed since it was opened.
-    fn open_message(&self, position: &Position, offset: u64) -> Result<Option<Message>, Error> {
+    fn open_message(
+        &self,
+        position: &GroupPosition,
+        offset: u64,
+    ) -> Result<Option<Message>, Error> {
         if position.has_acknowledged(&self.snapshot, offset)? {
             return Ok(None);
         }
@@ -380,10 +403,10 @@ impl Look<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.consumed.deliveries.len() >= self.consume.limit || self.bytes >= ANSWER_BYTES_MAX
+        self.consumed.deliveries.len() >= self.consume.limit || self.bytes >= RESPONSE_BYTES_MAX
     }
 
-    fn give(
+    fn deliver(
         &mut self,
         partition: Partition,
         message: Message,

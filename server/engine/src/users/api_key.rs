@@ -6,15 +6,15 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    ApiKey, ApiKeyStatus, Applied, MetaCommand, Rejection, Timestamp, UserId, UserRecord,
+    ApiKey, ApiKeyStatus, ApplyResult, MetaCommand, Rejection, Timestamp, UserId, UserRecord,
 };
 use kalam_store::meta;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
-use super::{Users, draw_hex, hex};
+use super::{Users, hex, random_hex};
 use crate::error::Error;
-use crate::propose::done;
+use crate::propose::expect_done;
 
 const ID_BYTES: usize = 8;
 const SECRET_BYTES: usize = 32;
@@ -41,8 +41,8 @@ impl Users {
         if new.expires_at.is_some_and(|end| end <= now) {
             return Err(Error::ExpiryPassed);
         }
-        let id = draw_hex::<ID_BYTES>()?;
-        let text = format!("{}{id}_{}", ApiKey::PREFIX, draw_hex::<SECRET_BYTES>()?);
+        let id = random_hex::<ID_BYTES>()?;
+        let text = format!("{}{id}_{}", ApiKey::PREFIX, random_hex::<SECRET_BYTES>()?);
         let key = ApiKey {
             id,
             name: new.name,
@@ -54,12 +54,12 @@ impl Users {
             expires_at: new.expires_at,
         };
         match self.meta(MetaCommand::CreateApiKey { key }).await? {
-            Applied::Rejected(Rejection::Exists { name }) => {
+            ApplyResult::Rejected(Rejection::Exists { name }) => {
                 Err(Error::Exists { kind: KIND, name })
             }
-            Applied::Rejected(Rejection::Stale) => Err(Error::Conflict),
-            Applied::Rejected(Rejection::ListFull) => Err(Error::TooManyApiKeys),
-            other => done(other).map(|()| text),
+            ApplyResult::Rejected(Rejection::Stale) => Err(Error::Conflict),
+            ApplyResult::Rejected(Rejection::ListFull) => Err(Error::TooManyApiKeys),
+            other => expect_done(other).map(|()| text),
         }
     }
 
@@ -67,8 +67,8 @@ impl Users {
     pub async fn drop_api_key(&self, key: &ApiKey) -> Result<(), Error> {
         let id = key.id.clone();
         match self.meta(MetaCommand::DropApiKey { id }).await? {
-            Applied::Rejected(Rejection::Missing { .. }) => Err(not_found(&key.name)),
-            other => done(other),
+            ApplyResult::Rejected(Rejection::Missing { .. }) => Err(not_found(&key.name)),
+            other => expect_done(other),
         }
     }
 
@@ -96,14 +96,14 @@ impl Users {
             .api_key_by_id(id)?
             .filter(|key| key.hash.as_bytes().ct_eq(hash(text).as_bytes()).into())
             .ok_or(Error::InvalidApiKey)?;
-        let user = self.active(&key.user)?.ok_or(Error::ApiKeyEnded)?;
+        let user = self.active(&key.user)?.ok_or(Error::ApiKeyRevoked)?;
         match key.status(Some(&user), now) {
             ApiKeyStatus::Active => {
-                self.saw(&user.id, now);
+                self.record_activity(&user.id, now);
                 Ok((user, key))
             }
             ApiKeyStatus::Expired => Err(Error::ApiKeyExpired),
-            ApiKeyStatus::Ended => Err(Error::ApiKeyEnded),
+            ApiKeyStatus::Revoked => Err(Error::ApiKeyRevoked),
         }
     }
 }

@@ -5,14 +5,14 @@ use std::net::IpAddr;
 /// An IPv4 address, or the /64 prefix of an IPv6 address. A client that has one address in such a prefix controls all
 /// of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Network(u128);
+pub(super) struct ClientNetwork(u128);
 
-impl Network {
+impl ClientNetwork {
     /// The smallest value, for range scans.
     pub(super) const FIRST: Self = Self(0);
 }
 
-impl From<IpAddr> for Network {
+impl From<IpAddr> for ClientNetwork {
     fn from(address: IpAddr) -> Self {
         // A /64 is the smallest block that an internet provider assigns to a customer.
         const HOST_BITS: u128 = u64::MAX as u128;
@@ -27,12 +27,12 @@ impl From<IpAddr> for Network {
 mod tests {
     use super::*;
 
-    fn network(address: &str) -> Network {
-        Network::from(address.parse::<IpAddr>().unwrap())
+    fn network(address: &str) -> ClientNetwork {
+        ClientNetwork::from(address.parse::<IpAddr>().unwrap())
     }
 
     #[test]
-    fn an_ipv6_client_has_a_network_and_an_ipv4_client_an_address() {
+    fn ipv6_clients_are_grouped_by_prefix_and_ipv4_clients_by_address() {
         assert_eq!(network("2001:db8::1"), network("2001:db8::ffff:1:2:3"));
         assert_ne!(network("2001:db8::1"), network("2001:db8:0:1::1"));
         assert_eq!(network("::ffff:203.0.113.7"), network("203.0.113.7"));

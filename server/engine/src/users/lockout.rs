@@ -12,7 +12,7 @@ use kalam_model::{Timestamp, UserId};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
-use super::client_network::Network;
+use super::client_network::ClientNetwork;
 use crate::error::Error;
 
 /// The number of consecutive failures after which an address is locked out of a name.
@@ -34,14 +34,14 @@ const REMEMBERED_S: i64 = 2 * LOCK_LONGEST_S;
 const ACCOUNT_FAILURES_MAX: i64 = 100;
 
 /// The time after which one of those failures stops counting.
-const FORGIVEN_US: i64 = 15 * 60 * SECOND_US;
+const FAILURE_DECAY_US: i64 = 15 * 60 * SECOND_US;
 
 /// The maximum number of failure records, by name and address. More than that indicates an attack on many names, and
 /// half of the records are then evicted.
 const FAILURES_KNOWN_MAX: usize = 10_000;
 
 /// The maximum number of trusted pairs of name and address.
-const FRIENDS_MAX: usize = 16_384;
+const TRUSTED_MAX: usize = 16_384;
 
 /// A summary of the failed logins for a user name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,37 +62,42 @@ struct Failures {
 
 /// The recorded failures, per address and per name.
 #[derive(Default)]
-struct Known {
-    addresses: BTreeMap<(UserId, Network), Failures>,
+struct FailureRecords {
+    addresses: BTreeMap<(UserId, ClientNetwork), Failures>,
     /// A leaky bucket for each name: the time at which all of its failures will have stopped counting.
     names: BTreeMap<UserId, Timestamp>,
 }
 
 /// The lockout state of all user names.
 pub(super) struct Lockout {
-    known: Mutex<Known>,
+    records: Mutex<FailureRecords>,
     /// The trusted addresses, from which each name has signed in successfully.
-    friends: Cache<(UserId, Network), ()>,
+    trusted: Cache<(UserId, ClientNetwork), ()>,
 }
 
 impl Lockout {
     pub(super) fn new() -> Self {
         Self {
-            known: Mutex::default(),
-            friends: Cache::new(FRIENDS_MAX),
+            records: Mutex::default(),
+            trusted: Cache::new(TRUSTED_MAX),
         }
     }
 
     /// Fails while the address is locked out of the name.
-    pub(super) fn check(&self, id: &UserId, from: Network, now: Timestamp) -> Result<(), Error> {
+    pub(super) fn check(
+        &self,
+        id: &UserId,
+        from: ClientNetwork,
+        now: Timestamp,
+    ) -> Result<(), Error> {
         let key = (id.clone(), from);
-        let is_friend = self.friends.contains_key(&key);
-        let known = self.known.lock();
-        let own = known.addresses.get(&key);
-        let all = known.names.get(id).filter(|_| !is_friend);
+        let is_trusted = self.trusted.contains_key(&key);
+        let records = self.records.lock();
+        let own = records.addresses.get(&key);
+        let all = records.names.get(id).filter(|_| !is_trusted);
         let until = own
             .map(|failures| failures.locked_until)
-            .max(all.map(strangers_locked_until));
+            .max(all.map(untrusted_locked_until));
         match until.filter(|until| *until > now) {
             Some(until) => {
                 let left_s = (until.0 - now.0 + SECOND_US - 1) / SECOND_US;
@@ -105,12 +110,14 @@ impl Lockout {
     }
 
     pub(super) fn state(&self, id: &UserId, now: Timestamp) -> LoginState {
-        let known = self.known.lock();
+        let records = self.records.lock();
         let mut state = LoginState {
             failed_attempts: 0,
-            locked_until: known.names.get(id).map(strangers_locked_until),
+            locked_until: records.names.get(id).map(untrusted_locked_until),
         };
-        let from_first = known.addresses.range((id.clone(), Network::FIRST)..);
+        let from_first = records
+            .addresses
+            .range((id.clone(), ClientNetwork::FIRST)..);
         for (_, failures) in from_first.take_while(|((name, _), _)| name == id) {
             let count = failures.count_at(now);
             state.failed_attempts = state.failed_attempts.saturating_add(count);
@@ -120,21 +127,21 @@ impl Lockout {
         state
     }
 
-    pub(super) fn fail(&self, id: &UserId, from: Network, now: Timestamp) {
+    pub(super) fn fail(&self, id: &UserId, from: ClientNetwork, now: Timestamp) {
         let key = (id.clone(), from);
-        let known = &mut *self.known.lock();
-        if known.addresses.len() >= FAILURES_KNOWN_MAX && !known.addresses.contains_key(&key) {
+        let records = &mut *self.records.lock();
+        if records.addresses.len() >= FAILURES_KNOWN_MAX && !records.addresses.contains_key(&key) {
             // Evicts the oldest records without a lockout first, and then those whose lockout expires soonest.
-            forget_half(&mut known.addresses, |failures| {
+            evict_half(&mut records.addresses, |failures| {
                 (failures.locked_until.max(now), failures.last)
             });
         }
-        if known.names.len() >= FAILURES_KNOWN_MAX && !known.names.contains_key(id) {
-            forget_half(&mut known.names, |forgiven_at| *forgiven_at);
+        if records.names.len() >= FAILURES_KNOWN_MAX && !records.names.contains_key(id) {
+            evict_half(&mut records.names, |cleared_at| *cleared_at);
         }
-        let forgiven_at = known.names.entry(id.clone()).or_insert(now);
-        *forgiven_at = plus((*forgiven_at).max(now), FORGIVEN_US);
-        let failures = known.addresses.entry(key).or_insert(Failures {
+        let cleared_at = records.names.entry(id.clone()).or_insert(now);
+        *cleared_at = plus((*cleared_at).max(now), FAILURE_DECAY_US);
+        let failures = records.addresses.entry(key).or_insert(Failures {
             count: 0,
             last: now,
             locked_until: Timestamp(0),
@@ -148,29 +155,29 @@ impl Lockout {
     }
 
     /// Records a successful login. It clears the failures of this address, but not those of others.
-    pub(super) fn succeed(&self, id: &UserId, from: Network) {
+    pub(super) fn succeed(&self, id: &UserId, from: ClientNetwork) {
         let key = (id.clone(), from);
         {
-            let known = &mut *self.known.lock();
-            if let Some(failures) = known.addresses.remove(&key)
-                && let Some(forgiven_at) = known.names.get_mut(id)
+            let records = &mut *self.records.lock();
+            if let Some(failures) = records.addresses.remove(&key)
+                && let Some(cleared_at) = records.names.get_mut(id)
             {
-                *forgiven_at = plus(*forgiven_at, -i64::from(failures.count) * FORGIVEN_US);
+                *cleared_at = plus(*cleared_at, -i64::from(failures.count) * FAILURE_DECAY_US);
             }
         }
-        if !self.friends.contains_key(&key) {
-            self.friends.insert(key, ());
+        if !self.trusted.contains_key(&key) {
+            self.trusted.insert(key, ());
         }
     }
 
     /// Resets a name after a password change. All lockouts are lifted, and no address is trusted any longer.
-    pub(super) fn forget(&self, id: &UserId) {
+    pub(super) fn reset(&self, id: &UserId) {
         {
-            let known = &mut *self.known.lock();
-            known.names.remove(id);
-            known.addresses.retain(|(name, _), _| name != id);
+            let records = &mut *self.records.lock();
+            records.names.remove(id);
+            records.addresses.retain(|(name, _), _| name != id);
         }
-        self.friends.retain(|(name, _), ()| name != id);
+        self.trusted.retain(|(name, _), ()| name != id);
     }
 }
 
@@ -185,8 +192,8 @@ impl Failures {
 }
 
 /// Returns the time at which a name's failures fall below `ACCOUNT_FAILURES_MAX`.
-fn strangers_locked_until(forgiven_at: &Timestamp) -> Timestamp {
-    plus(*forgiven_at, -(ACCOUNT_FAILURES_MAX - 1) * FORGIVEN_US)
+fn untrusted_locked_until(cleared_at: &Timestamp) -> Timestamp {
+    plus(*cleared_at, -(ACCOUNT_FAILURES_MAX - 1) * FAILURE_DECAY_US)
 }
 
 fn plus(time: Timestamp, microseconds: i64) -> Timestamp {
@@ -194,11 +201,11 @@ fn plus(time: Timestamp, microseconds: i64) -> Timestamp {
 }
 
 /// Evicts the lower-ranked half of the entries in one go, so that evictions are rare.
-fn forget_half<K: Ord, V, R: Ord + Copy>(known: &mut BTreeMap<K, V>, rank: impl Fn(&V) -> R) {
-    let mut ranks = known.values().map(&rank).collect::<Vec<_>>();
+fn evict_half<K: Ord, V, R: Ord + Copy>(records: &mut BTreeMap<K, V>, rank: impl Fn(&V) -> R) {
+    let mut ranks = records.values().map(&rank).collect::<Vec<_>>();
     ranks.sort_unstable();
     let middle = ranks[ranks.len() / 2];
-    known.retain(|_, value| rank(value) > middle);
+    records.retain(|_, value| rank(value) > middle);
 }
 
 #[cfg(test)]

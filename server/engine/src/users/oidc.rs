@@ -13,7 +13,7 @@ use crate::error::Error;
 
 impl Users {
     /// Returns the account that is linked to this issuer and subject, even if it is deleted.
-    pub fn of_subject(
+    pub fn find_by_subject(
         &self,
         issuer: &str,
         subject: &str,
@@ -82,7 +82,7 @@ fn text(field: &Json) -> Result<String, Error> {
 /// Revokes the provider's earlier tokens when the account's version increases. Those tokens carry no account version,
 /// so they are revoked by their issue time. Tokens of a newly linked subject stay valid, because they never belonged to
 /// this account.
-pub(super) fn end_older_tokens(stored: &UserRecord, changed: &mut UserRecord) {
+pub(super) fn revoke_older_tokens(stored: &UserRecord, changed: &mut UserRecord) {
     if changed.version != stored.version
         && let Authentication::OAuth {
             link: Some(link), ..

@@ -10,8 +10,8 @@ use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
-use super::client_network::Network;
-use super::hash_queue::Turns;
+use super::client_network::ClientNetwork;
+use super::hash_queue::HashQueue;
 use crate::error::Error;
 
 const CHARS_MIN: usize = 8;
@@ -20,10 +20,10 @@ const CHARS_MIN: usize = 8;
 const BYTES_MAX: usize = 1_024;
 
 /// The number of cached successful verifications, for clients that send their password with every request.
-const REMEMBERED: usize = 4_096;
+const VERIFIED_CACHE_ENTRIES: usize = 4_096;
 
 /// The length of a generated password, at about 5.9 bits per character.
-const DRAWN_CHARS: usize = 24;
+const GENERATED_CHARS: usize = 24;
 
 /// The passwords of at least eight characters that top every published list of common passwords.
 const COMMON: [&str; 16] = [
@@ -72,12 +72,12 @@ pub(super) const fn is_too_long(password: &str) -> bool {
 }
 
 /// Generates a random password from letters and digits that are hard to confuse.
-pub(super) fn draw() -> Result<String, Error> {
+pub(super) fn generate() -> Result<String, Error> {
     const ALPHABET: &[u8] = b"ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz23456789";
     // Bytes at or above this value are discarded to avoid modulo bias.
     let fair = 256 - 256 % ALPHABET.len();
-    let mut password = String::with_capacity(DRAWN_CHARS);
-    while password.len() < DRAWN_CHARS {
+    let mut password = String::with_capacity(GENERATED_CHARS);
+    while password.len() < GENERATED_CHARS {
         let mut random = [0_u8; 32];
         getrandom::fill(&mut random).map_err(|_| Error::Random)?;
         let letters = random
@@ -86,7 +86,7 @@ pub(super) fn draw() -> Result<String, Error> {
             .filter(|byte| *byte < fair);
         password.extend(
             letters
-                .take(DRAWN_CHARS - password.len())
+                .take(GENERATED_CHARS - password.len())
                 .map(|byte| char::from(ALPHABET[byte % ALPHABET.len()])),
         );
     }
@@ -95,7 +95,7 @@ pub(super) fn draw() -> Result<String, Error> {
 
 /// The password hasher and verifier.
 pub(super) struct Passwords {
-    turns: Arc<Turns>,
+    queue: Arc<HashQueue>,
     /// The key of the digests in `verified`. It is generated at each start.
     key: [u8; 32],
     /// For each name, a keyed digest of the stored hash and the password that matched it. A password change invalidates
@@ -110,9 +110,9 @@ impl Passwords {
         let mut key = [0_u8; 32];
         getrandom::fill(&mut key).map_err(|_| Error::Random)?;
         Ok(Self {
-            turns: Turns::new(),
+            queue: HashQueue::new(),
             key,
-            verified: Cache::new(REMEMBERED),
+            verified: Cache::new(VERIFIED_CACHE_ENTRIES),
             decoy: Arc::default(),
         })
     }
@@ -128,7 +128,7 @@ impl Passwords {
         id: &UserId,
         hash: Option<String>,
         password: &str,
-        from: Network,
+        from: ClientNetwork,
     ) -> Result<bool, Error> {
         let digest = hash.as_deref().map(|hash| self.digest(hash, password));
         if let (Some(digest), Some(known)) = (digest, self.verified.get(id))
@@ -161,13 +161,13 @@ impl Passwords {
     /// the caller stops waiting.
     async fn run<T: Send + 'static>(
         &self,
-        client: Option<Network>,
+        client: Option<ClientNetwork>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let turn = self.turns.take(client).await?;
+        let slot = self.queue.acquire(client).await?;
         let task = tokio::task::spawn_blocking(move || {
             let done = work();
-            drop(turn);
+            drop(slot);
             done
         });
         task.await.map_err(|error| Error::PasswordHash {
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn weak_passwords_are_refused() {
+    fn weak_passwords_are_rejected() {
         let alice = UserId::new("alice_in_chains").unwrap();
         for good in ["SecureKey123!", "correct horse", "ÄÖÜßäöüé"] {
             assert!(check(&alice, good).is_ok(), "{good}");
@@ -236,9 +236,9 @@ mod tests {
     }
 
     #[test]
-    fn drawn_passwords_are_long_and_differ() {
-        let (one, other) = (draw().unwrap(), draw().unwrap());
-        assert_eq!(one.len(), DRAWN_CHARS);
+    fn generated_passwords_are_long_and_differ() {
+        let (one, other) = (generate().unwrap(), generate().unwrap());
+        assert_eq!(one.len(), GENERATED_CHARS);
         assert_ne!(one, other);
         assert!(check(&UserId::new("root").unwrap(), &one).is_ok());
     }
@@ -249,7 +249,7 @@ mod tests {
         let alice = UserId::new("alice").unwrap();
         let hash = passwords.hash("SecureKey123!".to_owned()).await.unwrap();
         assert!(hash.starts_with("$argon2id$"));
-        let from = Network::from(std::net::IpAddr::from([203, 0, 113, 7]));
+        let from = ClientNetwork::from(std::net::IpAddr::from([203, 0, 113, 7]));
         let verify = async |hash: Option<&String>, password| {
             passwords
                 .verify(&alice, hash.cloned(), password, from)

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
-use kalam_model::{Applied, MetaCommand, RefreshFamily, Rejection, Timestamp, UserRecord};
+use kalam_model::{ApplyResult, MetaCommand, RefreshFamily, Rejection, Timestamp, UserRecord};
 use kalam_store::meta;
 
 use crate::error::Error;
-use crate::propose::{done, unexpected};
-use crate::users::{Users, draw_hex};
+use crate::propose::{expect_done, unexpected};
+use crate::users::{Users, random_hex};
 
 /// The length of a family id. With 128 bits, it cannot be guessed.
 const FAMILY_BYTES: usize = 16;
@@ -24,14 +24,14 @@ impl Users {
         expires_at: Timestamp,
     ) -> Result<RefreshFamily, Error> {
         let family = RefreshFamily {
-            id: draw_hex::<FAMILY_BYTES>()?,
+            id: random_hex::<FAMILY_BYTES>()?,
             user: user.id.clone(),
             user_version: user.version,
             generation: 0,
             expires_at,
             revoked: false,
         };
-        done(
+        expect_done(
             self.meta(MetaCommand::PutRefreshFamily {
                 family: family.clone(),
             })
@@ -60,8 +60,8 @@ impl Users {
             })
             .await?
         {
-            Applied::Done => {}
-            Applied::Rejected(Rejection::RefreshReused | Rejection::Missing { .. }) => {
+            ApplyResult::Done => {}
+            ApplyResult::Rejected(Rejection::RefreshReused | Rejection::Missing { .. }) => {
                 return Err(Error::InvalidRefreshToken);
             }
             other => return Err(unexpected(other)),
@@ -69,7 +69,7 @@ impl Users {
         let user = self
             .active(&family.user)?
             .ok_or(Error::InvalidRefreshToken)?;
-        self.saw(&user.id, now);
+        self.record_activity(&user.id, now);
         Ok((
             user,
             RefreshFamily {
@@ -82,7 +82,7 @@ impl Users {
 
     /// Revokes a family at logout. An unknown family is ignored.
     pub async fn revoke_refresh(&self, id: &str) -> Result<(), Error> {
-        done(
+        expect_done(
             self.meta(MetaCommand::RevokeRefresh { id: id.to_owned() })
                 .await?,
         )

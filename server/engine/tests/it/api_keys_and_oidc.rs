@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::users::NewApiKey;
 use kalam_engine::{Credential, Engine, Error, NewUser};
-use kalam_model::{ApiKey, Applied, Command, GroupId, MetaCommand, Role, UserRecord};
+use kalam_model::{ApiKey, ApplyResult, Command, GroupId, MetaCommand, Role, UserRecord};
 use kalam_store::meta;
 
 use crate::support::{at, engine, user};
@@ -46,7 +46,7 @@ async fn a_purged_account_leaves_neither_subject_nor_keys() {
         at: at(2),
     };
     let purged = engine.propose(GroupId::Meta, Command::Meta(purge)).await;
-    assert_eq!(purged.unwrap(), Applied::Done);
+    assert_eq!(purged.unwrap(), ApplyResult::Done);
     let snapshot = engine.snapshot();
     assert_eq!(meta::SUBJECTS.all(&snapshot).unwrap(), [user("ben")]);
     assert_eq!(meta::API_KEYS.all(&snapshot).unwrap().len(), 1);

@@ -6,30 +6,30 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_model::{
-    Applied, Command, Mutation, Rejection, Row, Scope, SeqId, TableKind, Value, WriteCommand,
+    ApplyResult, Command, Mutation, Rejection, Row, Scope, SeqId, TableKind, Value, WriteCommand,
     WriteOutcome,
 };
 use kalam_store::{Slice, hot};
 
 use crate::support::{
-    Bench, Random, at, delete, insert, row, row_key, rows, table_write, update, user, write,
+    Fixture, Random, at, delete, insert, row, row_key, rows, table_write, update, user, write,
 };
 
 const SCHEDULES: u64 = 10_000;
 const KEYS: u64 = 4;
 
 /// The model of one slice: the live version of each key.
-type Naive = BTreeMap<i64, (SeqId, Row)>;
+type ModelSlice = BTreeMap<i64, (SeqId, Row)>;
 
 #[derive(Clone, Default)]
 struct Model {
-    slices: BTreeMap<Scope, Naive>,
+    slices: BTreeMap<Scope, ModelSlice>,
     last: SeqId,
 }
 
 impl Model {
     /// Applies a write to the maps, following the same rules as `apply`.
-    fn apply(&mut self, command: &WriteCommand) -> Applied {
+    fn apply(&mut self, command: &WriteCommand) -> ApplyResult {
         let mut next = self.clone();
         let first = self.last.next(command.time.unix_ms());
         let mut seq = first;
@@ -46,9 +46,9 @@ impl Model {
                 };
                 match accepted {
                     Ok(()) => {}
-                    Err(None) => return Applied::Rejected(Rejection::Stale),
+                    Err(None) => return ApplyResult::Rejected(Rejection::Stale),
                     Err(Some(())) => {
-                        return Applied::Rejected(Rejection::DuplicateKey {
+                        return ApplyResult::Rejected(Rejection::DuplicateKey {
                             table: part.table,
                             mutation: index,
                         });
@@ -59,11 +59,11 @@ impl Model {
             }
         }
         if index == 0 {
-            return Applied::Written(WriteOutcome::default());
+            return ApplyResult::Written(WriteOutcome::default());
         }
         next.last = SeqId(seq.0 - 1);
         *self = next;
-        Applied::Written(WriteOutcome {
+        ApplyResult::Written(WriteOutcome {
             first_seq: first,
             last_seq: self.last,
             rows: index,
@@ -72,7 +72,7 @@ impl Model {
 }
 
 /// Inserts into the model. `Err(Some)` means a duplicate key, and `Err(None)` a stale version.
-fn insert_naive(slice: &mut Naive, row: &Row, seq: SeqId) -> Result<(), Option<()>> {
+fn insert_naive(slice: &mut ModelSlice, row: &Row, seq: SeqId) -> Result<(), Option<()>> {
     if slice.contains_key(&id(row)) {
         return Err(Some(()));
     }
@@ -81,7 +81,7 @@ fn insert_naive(slice: &mut Naive, row: &Row, seq: SeqId) -> Result<(), Option<(
 }
 
 fn update_naive(
-    slice: &mut Naive,
+    slice: &mut ModelSlice,
     old_seq: SeqId,
     row: &Row,
     seq: SeqId,
@@ -95,7 +95,7 @@ fn update_naive(
     }
 }
 
-fn delete_naive(slice: &mut Naive, old_seq: SeqId) -> Result<(), Option<()>> {
+fn delete_naive(slice: &mut ModelSlice, old_seq: SeqId) -> Result<(), Option<()>> {
     let found = slice
         .iter()
         .find(|(_, version)| version.0 == old_seq)
@@ -113,7 +113,7 @@ fn id(row: &Row) -> i64 {
 }
 
 /// Picks a seq that may be live, stale or nonexistent.
-fn some_seq(random: &mut Random, slice: &Naive, key: i64, model: &Model) -> SeqId {
+fn some_seq(random: &mut Random, slice: &ModelSlice, key: i64, model: &Model) -> SeqId {
     match (slice.get(&key), random.below(5)) {
         (Some((seq, _)), 0..=3) => *seq,
         _ => SeqId(model.last.0.saturating_sub(random.below(4))),
@@ -127,7 +127,7 @@ fn random_command(
     model: &Model,
     time: u64,
 ) -> WriteCommand {
-    let empty = Naive::new();
+    let empty = ModelSlice::new();
     let parts = (0..=random.below(2)).map(|_| {
         let scope = &scopes[random.below(2) as usize];
         let slice = model.slices.get(scope).unwrap_or(&empty);
@@ -145,15 +145,21 @@ fn random_command(
     write(at(time), parts.collect())
 }
 
-fn assert_same(bench: &Bench, table: &Arc<Table>, scope: &Scope, naive: &Naive, seed: u64) {
+fn assert_same(
+    fixture: &Fixture,
+    table: &Arc<Table>,
+    scope: &Scope,
+    naive: &ModelSlice,
+    seed: u64,
+) {
     let mut expected = naive.values().cloned().collect::<Vec<_>>();
     expected.sort_by_key(|(seq, _)| *seq);
     assert_eq!(
-        rows(&bench.store, table, scope),
+        rows(&fixture.store, table, scope),
         expected,
         "rows after schedule {seed}"
     );
-    let snapshot = bench.store.snapshot();
+    let snapshot = fixture.store.snapshot();
     let slice = Slice::new(table.def.number, scope);
     for key in 0..i64::try_from(KEYS).unwrap() {
         let live = hot::live_seq(&snapshot, &slice, &row_key(key)).unwrap();
@@ -166,8 +172,8 @@ fn assert_same(bench: &Bench, table: &Arc<Table>, scope: &Scope, naive: &Naive, 
 }
 
 #[test]
-fn i5_apply_does_what_a_naive_map_does() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
+fn i5_apply_matches_a_plain_map() {
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
     let mut last = SeqId::ZERO;
     for seed in 0..SCHEDULES {
         let mut random = Random(seed);
@@ -186,15 +192,15 @@ fn i5_apply_does_what_a_naive_map_does() {
                 expected.push(model.apply(&command));
                 commands.push(Command::Write(command));
             }
-            let applied = bench.commit(commands);
+            let applied = fixture.commit(commands);
             assert_eq!(applied, expected, "results of schedule {seed}");
         }
         for scope in &scopes {
             assert_same(
-                &bench,
+                &fixture,
                 &table,
                 scope,
-                model.slices.get(scope).unwrap_or(&Naive::new()),
+                model.slices.get(scope).unwrap_or(&ModelSlice::new()),
                 seed,
             );
         }
@@ -204,7 +210,7 @@ fn i5_apply_does_what_a_naive_map_does() {
 
 #[test]
 fn i5_of_two_inserts_of_a_key_in_one_commit_exactly_one_wins() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
     let scope = Scope::User(user("alice"));
     let command = |body| {
         Command::Write(write(
@@ -212,14 +218,14 @@ fn i5_of_two_inserts_of_a_key_in_one_commit_exactly_one_wins() {
             vec![table_write(table.def.number, &scope, vec![insert(1, body)])],
         ))
     };
-    let applied = bench.commit([command("first"), command("second")]);
-    assert!(matches!(applied[0], Applied::Written(_)));
+    let applied = fixture.commit([command("first"), command("second")]);
+    assert!(matches!(applied[0], ApplyResult::Written(_)));
     let duplicate = Rejection::DuplicateKey {
         table: table.def.number,
         mutation: 0,
     };
-    assert_eq!(applied[1], Applied::Rejected(duplicate));
-    let stored = rows(&bench.store, &table, &scope);
+    assert_eq!(applied[1], ApplyResult::Rejected(duplicate));
+    let stored = rows(&fixture.store, &table, &scope);
     assert_eq!(
         stored.into_iter().map(|(_, row)| row).collect::<Vec<_>>(),
         [row(1, "first")]

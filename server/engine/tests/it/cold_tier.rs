@@ -9,20 +9,20 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use kalam_engine::{
-    Credential, Durability, Engine, EngineOptions, JobInfo, JobStatus, NewUser, Order, Table,
+    Credential, Durability, Engine, EngineOptions, JobInfo, JobRequest, JobStatus, NewUser, Table,
 };
 use kalam_model::{
-    Applied, Command, ErrorCode, FileWork, GroupId, MetaCommand, Mutation, Rejection, Role, Row,
-    Scope, SeqId, SeqRange, SliceFolder, TableKind, Timestamp,
+    ApplyResult, Command, ErrorCode, FileTask, GroupId, MetaCommand, Mutation, Rejection, Role,
+    Row, Scope, SeqId, SeqRange, SliceDirectory, TableKind, Timestamp,
 };
-use kalam_segment::{FileOptions, names, wait};
+use kalam_segment::{FileOptions, block_on, names};
 use kalam_store::cold::{self, directories, recover};
-use kalam_store::meta::FILE_WORK;
+use kalam_store::meta::FILE_TASKS;
 use kalam_store::{Slice, SliceReader, Store, StoreOptions};
 use serde_json::json;
 
 use crate::support::{
-    Bench, add_segment, alice, at, create, delete, dump, insert, row, row_key, rows, table_write,
+    Fixture, add_segment, alice, at, create, delete, dump, insert, row, row_key, rows, table_write,
     update, user, write, write_rows, written,
 };
 
@@ -69,7 +69,7 @@ fn content(engine: &Engine) -> Vec<Row> {
 async fn try_flush(engine: &Engine) -> JobInfo {
     engine
         .cold()
-        .order(Order::Flush, vec![table(engine).def.number], json!({}))
+        .start_job(JobRequest::Flush, vec![table(engine).def.number], json!({}))
         .unwrap()
         .settled()
         .await
@@ -146,7 +146,7 @@ async fn until(holds: impl Fn() -> bool) {
 }
 
 /// Waits until the storage contains exactly the files that the database lists.
-async fn until_in_order(engine: &Engine, data: &Path) {
+async fn until_reconciled(engine: &Engine, data: &Path) {
     let slice = Slice::new(table(engine).def.number, &alice());
     until(|| {
         let segments = cold::segments(&engine.snapshot(), &slice, SeqRange::ALL).unwrap();
@@ -164,31 +164,32 @@ async fn until_in_order(engine: &Engine, data: &Path) {
 #[test]
 fn i14_a_segment_or_a_write_that_does_not_fit_is_stale() {
     let play = || {
-        let (mut bench, table) = Bench::with_table(TableKind::User);
+        let (mut fixture, table) = Fixture::with_table(TableKind::User);
         let change = |mutations| {
             Command::Write(write(
                 at(1),
                 vec![table_write(table.def.number, &alice(), mutations)],
             ))
         };
-        let first = written(&bench.commit([change((0..6).map(|id| insert(id, "a")).collect())])[0])
-            .first_seq;
-        let folder = directories::choose(&bench.store.snapshot(), &table.def, &alice()).unwrap();
+        let first =
+            written(&fixture.commit([change((0..6).map(|id| insert(id, "a")).collect())])[0])
+                .first_seq;
+        let folder = directories::choose(&fixture.store.snapshot(), &table.def, &alice()).unwrap();
         let begin = |from, to| Command::BeginSegment {
             folder: folder.clone(),
             seqs: SeqRange::new(SeqId(first.0 + from), SeqId(first.0 + to)),
         };
-        let [overtaken, added] = [(); 2].map(|()| match bench.commit([begin(0, 2)]).remove(0) {
-            Applied::Begun(begun) => add_segment(&bench.store.snapshot(), begun),
+        let [overtaken, added] = [(); 2].map(|()| match fixture.commit([begin(0, 2)]).remove(0) {
+            ApplyResult::Begun(begun) => add_segment(&fixture.store.snapshot(), begun),
             other => panic!("{other:?}"),
         });
-        let stale = Applied::Rejected(Rejection::Stale);
+        let stale = ApplyResult::Rejected(Rejection::Stale);
         assert_eq!(
-            bench.commit([overtaken, added.clone()]),
-            [stale.clone(), Applied::Done]
+            fixture.commit([overtaken, added.clone()]),
+            [stale.clone(), ApplyResult::Done]
         );
 
-        let before = dump(&bench.store);
+        let before = dump(&fixture.store);
         let of_another_key = Mutation::Delete {
             old_seq: first,
             old: Some(row(1, "a")),
@@ -200,56 +201,57 @@ fn i14_a_segment_or_a_write_that_does_not_fit_is_stale() {
             .into_iter()
             .chain(unaware)
         {
-            assert_eq!(bench.commit([command.clone()])[0], stale, "{command:?}");
+            assert_eq!(fixture.commit([command.clone()])[0], stale, "{command:?}");
         }
-        assert_eq!(dump(&bench.store), before);
+        assert_eq!(dump(&fixture.store), before);
         before
     };
     assert_eq!(play(), play(), "the same commands give the same bytes (I2)");
 }
 
 /// Writes one row and moves it into a segment in the given directory.
-fn flush_one_row(bench: &mut Bench, folder: &SliceFolder) {
+fn flush_one_row(fixture: &mut Fixture, folder: &SliceDirectory) {
     let rows = table_write(folder.table, &folder.scope, vec![insert(1, "a")]);
-    let seq = written(&bench.write(write(at(1), vec![rows]))).first_seq;
+    let seq = written(&fixture.write(write(at(1), vec![rows]))).first_seq;
     let begin = Command::BeginSegment {
         folder: folder.clone(),
         seqs: SeqRange::new(seq, seq),
     };
-    let Applied::Begun(begun) = bench.commit([begin]).remove(0) else {
+    let ApplyResult::Begun(begun) = fixture.commit([begin]).remove(0) else {
         panic!("the segment was not begun")
     };
-    let add = add_segment(&bench.store.snapshot(), begun);
-    assert_eq!(bench.commit([add]), [Applied::Done]);
+    let add = add_segment(&fixture.store.snapshot(), begun);
+    assert_eq!(fixture.commit([add]), [ApplyResult::Done]);
 }
 
 #[test]
-fn i11_a_slice_keeps_its_folder_with_a_trailing_dot() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
+fn i11_a_slice_keeps_its_directory_with_a_trailing_dot() {
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
     let scope = Scope::User(user("ann."));
-    let choose = |bench: &Bench| directories::choose(&bench.store.snapshot(), &table.def, &scope);
-    let mut folder = choose(&bench).unwrap();
+    let choose =
+        |fixture: &Fixture| directories::choose(&fixture.store.snapshot(), &table.def, &scope);
+    let mut folder = choose(&fixture).unwrap();
     assert_eq!(folder.place.folder, "user/ann%2E/default.t");
     "user/ann./default.t".clone_into(&mut folder.place.folder);
-    flush_one_row(&mut bench, &folder);
-    assert_eq!(choose(&bench).unwrap(), folder);
+    flush_one_row(&mut fixture, &folder);
+    assert_eq!(choose(&fixture).unwrap(), folder);
 }
 
 /// The cold tier thread reads a record, works on the files and then deletes the record. A request that arrives
 /// meanwhile is lost unless it has its own key.
 #[test]
 fn file_work_that_is_requested_again_gets_a_new_key() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
-    let folder = directories::choose(&bench.store.snapshot(), &table.def, &alice()).unwrap();
-    flush_one_row(&mut bench, &folder);
-    let in_progress = FILE_WORK.all(&bench.store.snapshot()).unwrap();
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
+    let folder = directories::choose(&fixture.store.snapshot(), &table.def, &alice()).unwrap();
+    flush_one_row(&mut fixture, &folder);
+    let in_progress = FILE_TASKS.all(&fixture.store.snapshot()).unwrap();
 
-    bench.commit([Command::PurgeUser {
+    fixture.commit([Command::PurgeUser {
         user: user("alice"),
     }]);
-    let mut left = FILE_WORK.all(&bench.store.snapshot()).unwrap();
+    let mut left = FILE_TASKS.all(&fixture.store.snapshot()).unwrap();
     left.retain(|record| !in_progress.contains(record));
-    let work = FileWork::Folder(folder);
+    let work = FileTask::Folder(folder);
     assert!(left.iter().any(|(left, _)| *left == work), "{left:?}");
 }
 
@@ -286,7 +288,7 @@ async fn i14_a_crash_at_any_file_operation_loses_and_revives_nothing() {
             "{operations}: {found:?}"
         );
         flush(&engine).await;
-        until_in_order(&engine, data).await;
+        until_reconciled(&engine, data).await;
         assert_eq!(content(&engine), found);
         drop(engine);
 
@@ -324,11 +326,11 @@ async fn flush_until_crash(operations: i64) {
     fill(&engine).await;
     std::fs::write("answered", "").unwrap();
     flush(&engine).await;
-    until_in_order(&engine, data).await;
+    until_reconciled(&engine, data).await;
 }
 
 #[tokio::test]
-async fn a_flush_waits_for_room_and_can_be_killed() {
+async fn a_flush_waits_for_disk_space_and_can_be_killed() {
     static IS_FULL: AtomicBool = AtomicBool::new(false);
     let data = tempfile::tempdir().unwrap();
     let engine = open_with(data.path(), 0, || {
@@ -353,7 +355,7 @@ async fn a_flush_waits_for_room_and_can_be_killed() {
     let status = |id: &str| jobs.all().iter().find(|job| job.id == id).unwrap().status;
     until(|| status(&waiting.id) == JobStatus::Completed).await;
     assert_eq!(status(&killed.id), JobStatus::Cancelled);
-    until_in_order(&engine, data.path()).await;
+    until_reconciled(&engine, data.path()).await;
     assert_eq!(content(&engine), filled());
 }
 
@@ -381,7 +383,9 @@ async fn i4_a_snapshot_keeps_the_files_of_a_dropped_table() {
     engine.close();
     let seq = reader.seq_of(&row_key(3)).unwrap().unwrap();
     assert_eq!(
-        wait(reader.rows_at(&[seq], usize::MAX)).unwrap().unwrap(),
+        block_on(reader.rows_at(&[seq], usize::MAX))
+            .unwrap()
+            .unwrap(),
         [Some(row(3, "a"))]
     );
     drop((reader, engine));

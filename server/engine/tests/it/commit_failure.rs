@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use kalam_engine::{Durability, Engine, EngineOptions, Error};
-use kalam_model::{Applied, TableKind, Timestamp};
+use kalam_model::{ApplyResult, TableKind, Timestamp};
 use kalam_store::{Store, StoreOptions};
 
 use crate::support::{alice, create, insert, rows, table_write, write, written};
@@ -53,7 +53,7 @@ async fn child(dir: &Path) {
     let mut accepted = 0;
     let failed = loop {
         match put(accepted).await {
-            Ok(Applied::Written(_)) => accepted += 1,
+            Ok(ApplyResult::Written(_)) => accepted += 1,
             Ok(other) => panic!("{other:?}"),
             Err(error) => break error,
         }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use kalam_engine::{Durability, Engine, EngineOptions, Error, Table};
-use kalam_model::{Command, GroupId, SeqId, Snowflakes, TableKind, Timestamp};
+use kalam_model::{Command, GroupId, SeqId, SnowflakeGenerator, TableKind, Timestamp};
 use kalam_store::{Store, StoreOptions, Sync, meta};
 
 use crate::support::{
@@ -44,7 +44,7 @@ fn log_of(dir: &Path) -> std::path::PathBuf {
 }
 
 #[tokio::test]
-async fn i12_what_was_answered_is_there_after_the_process_died() {
+async fn i12_acknowledged_writes_survive_a_process_crash() {
     for durability in [Durability::Sync, Durability::Relaxed { window_ms: 60_000 }] {
         let dir = tempfile::tempdir().unwrap();
         let live = dir.path().join("live");
@@ -160,19 +160,19 @@ async fn ids_of_a_restart_come_after_those_of_the_rows_that_are_there() {
     let last_seq = SeqId::at_time(later.unix_ms());
     meta::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &last_seq);
     batch.commit(Sync::No).unwrap();
-    let before = Snowflakes::new(0, Timestamp(0)).next(later);
+    let before = SnowflakeGenerator::new(0, Timestamp(0)).next(later);
     let engine = Engine::open(store, EngineOptions::default()).unwrap();
     assert!(engine.snowflakes().next(Timestamp::now()) > before);
 }
 
 /// A machine without a hardware clock starts in the past, even after a power failure.
 #[tokio::test]
-async fn i6_lost_numbers_are_not_given_out_again_after_the_clock_has_gone_back() {
+async fn i6_lost_seqs_are_not_reused_after_the_clock_goes_back() {
     let store = Store::open_in_memory().unwrap();
     let last_ms = Timestamp::now().plus_ms(3_600_000).unix_ms();
     let mut batch = store.batch();
     meta::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &SeqId::at_time(last_ms));
-    meta::AT_RISK.put(&mut batch, &meta::Whole, &meta::AtRisk::Everything);
+    meta::AT_RISK.put(&mut batch, &meta::EmptyKey, &meta::AtRisk::Everything);
     batch.commit(Sync::No).unwrap();
     let engine = Engine::open(store, EngineOptions::default()).unwrap();
     // Subscribers may have seen this seq within the longest `relaxed` window.
@@ -191,7 +191,7 @@ fn floor(engine: &Engine) -> SeqId {
 }
 
 #[tokio::test]
-async fn i3_a_cut_log_gives_the_state_after_a_whole_number_of_commands() {
+async fn i3_a_truncated_log_recovers_a_whole_number_of_commands() {
     let dir = tempfile::tempdir().unwrap();
     let live = dir.path().join("live");
     let engine = open(&live, Durability::Relaxed { window_ms: 60_000 });
@@ -273,7 +273,7 @@ fn audit_record() -> kalam_model::AuditRecord {
 
 /// A failed fsync stops the engine, and a missing one would leave the loss window open.
 #[tokio::test]
-async fn i12_relaxed_syncs_behind_the_writes() {
+async fn i12_relaxed_syncs_in_the_background() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path(), Durability::Relaxed { window_ms: 1 });
     let table = create(&engine, "t", TableKind::User).await;
@@ -282,13 +282,13 @@ async fn i12_relaxed_syncs_behind_the_writes() {
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;
     }
     engine.close();
-    let refused = engine.put_setting("a", "b").await.unwrap_err();
-    assert!(matches!(refused, Error::ShuttingDown), "{refused:?}");
+    let rejected = engine.put_setting("a", "b").await.unwrap_err();
+    assert!(matches!(rejected, Error::ShuttingDown), "{rejected:?}");
 }
 
 /// After a clean shutdown, rows that were fsynced in the background count as durable, so their loss is detected.
 #[tokio::test]
-async fn i12_a_relaxed_run_that_ended_in_order_has_nothing_at_risk() {
+async fn i12_a_clean_shutdown_with_relaxed_durability_leaves_nothing_at_risk() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path(), Durability::Relaxed { window_ms: 60_000 });
     let table = create(&engine, "t", TableKind::User).await;
@@ -307,7 +307,7 @@ async fn i12_a_relaxed_run_that_ended_in_order_has_nothing_at_risk() {
     bytes[place.unwrap()] ^= 1;
     fs::write(&log, bytes).unwrap();
     let error = Store::open(dir.path(), &StoreOptions::default()).err();
-    let is_missed = matches!(error, Some(kalam_store::Error::DamagedLog { .. }));
+    let is_missed = matches!(error, Some(kalam_store::Error::CorruptLog { .. }));
     assert!(is_missed, "{error:?}");
 }
 
@@ -360,7 +360,7 @@ async fn i12_removals_are_synced_unless_rows_of_streams_are_at_risk() {
 }
 
 #[tokio::test]
-async fn a_closed_engine_gives_its_folder_free() {
+async fn a_closed_engine_releases_its_directory() {
     let dir = tempfile::tempdir().unwrap();
     for turn in 0..3 {
         let engine = open(dir.path(), Durability::Sync);

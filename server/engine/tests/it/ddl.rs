@@ -3,13 +3,13 @@
 
 use kalam_engine::Error;
 use kalam_model::{
-    Applied, Command, ErrorCode, MetaCommand, Namespace, Rejection, SeqId, TableDef, TableId,
+    ApplyResult, Command, ErrorCode, MetaCommand, Namespace, Rejection, SeqId, TableDef, TableId,
     TableKind, TableNumber, Timestamp, ViewDef,
 };
 use kalam_store::{Family, Store, hot};
 
 use crate::support::{
-    Bench, alice, altered, at, create, dump, engine, engine_on, insert, rows, table_def,
+    Fixture, alice, altered, at, create, dump, engine, engine_on, insert, rows, table_def,
     table_write, user, write, write_rows, written,
 };
 
@@ -29,7 +29,7 @@ fn view(name: &str) -> ViewDef {
 }
 
 #[tokio::test]
-async fn namespaces_come_and_go() {
+async fn namespaces_are_created_and_dropped() {
     let engine = engine();
     let chat = namespace("chat");
     engine.create_namespace(&chat, at(1)).await.unwrap();
@@ -130,7 +130,7 @@ async fn tables_and_views_share_their_names() {
 }
 
 #[tokio::test]
-async fn table_numbers_are_never_given_out_twice() {
+async fn table_numbers_are_never_reused() {
     let store = Store::open_in_memory().unwrap();
     let mut numbers = Vec::new();
     for _ in 0..3 {
@@ -167,7 +167,7 @@ async fn an_altered_table_reads_old_rows_and_checks_new_ones() {
     ));
     assert_eq!(
         write_rows(&engine, &first, vec![insert(2, "b")]).await,
-        Applied::Rejected(Rejection::SchemaChanged {
+        ApplyResult::Rejected(Rejection::SchemaChanged {
             table: first.def.number
         })
     );
@@ -203,7 +203,7 @@ async fn a_dropped_table_leaves_nothing_but_its_number() {
         let late = write_rows(&engine, &table, vec![insert(3, "c")]).await;
         assert_eq!(
             late,
-            Applied::Rejected(Rejection::NoSuchTable {
+            ApplyResult::Rejected(Rejection::NoSuchTable {
                 table: table.def.number
             })
         );
@@ -213,29 +213,29 @@ async fn a_dropped_table_leaves_nothing_but_its_number() {
 
 /// The meta group has the definition, but the data group does not have it yet.
 #[tokio::test]
-async fn i3_a_crash_between_the_steps_of_create_and_alter_is_made_good_at_open() {
-    let mut bench = Bench::new();
-    bench.commit([Command::Meta(MetaCommand::CreateNamespace {
+async fn i3_a_crash_between_the_steps_of_create_and_alter_is_repaired_at_open() {
+    let mut fixture = Fixture::new();
+    fixture.commit([Command::Meta(MetaCommand::CreateNamespace {
         name: Namespace::default_namespace(),
         at: at(0),
     })]);
     let create = MetaCommand::CreateTable {
         table: table_def("t", TableKind::User),
     };
-    let [Applied::Table(def)] = &bench.commit([Command::Meta(create)])[..] else {
+    let [ApplyResult::Table(def)] = &fixture.commit([Command::Meta(create)])[..] else {
         panic!("not created")
     };
     let early = write(
         at(1),
         vec![table_write(def.number, &alice(), vec![insert(1, "a")])],
     );
-    let unknown = Applied::Rejected(Rejection::NoSuchTable { table: def.number });
-    assert_eq!(bench.write(early), unknown);
-    bench.commit([Command::Meta(MetaCommand::AlterTable {
+    let unknown = ApplyResult::Rejected(Rejection::NoSuchTable { table: def.number });
+    assert_eq!(fixture.write(early), unknown);
+    fixture.commit([Command::Meta(MetaCommand::AlterTable {
         table: altered(def, "extra"),
     })]);
 
-    let engine = engine_on(bench.store);
+    let engine = engine_on(fixture.store);
     let table = engine.catalog().table(&def.id).cloned().unwrap();
     let applied = write_rows(&engine, &table, vec![]).await;
     assert_eq!(written(&applied).rows, 0);
@@ -246,14 +246,14 @@ async fn i3_a_crash_between_the_steps_of_create_and_alter_is_made_good_at_open()
         .unwrap();
     assert_eq!(
         old,
-        Applied::Rejected(Rejection::SchemaChanged { table: def.number })
+        ApplyResult::Rejected(Rejection::SchemaChanged { table: def.number })
     );
 }
 
 #[tokio::test]
-async fn i3_a_crash_between_the_steps_of_drop_is_made_good_at_open() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
-    bench.write(write(
+async fn i3_a_crash_between_the_steps_of_drop_is_repaired_at_open() {
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
+    fixture.write(write(
         at(1),
         vec![table_write(
             table.def.number,
@@ -262,21 +262,21 @@ async fn i3_a_crash_between_the_steps_of_drop_is_made_good_at_open() {
         )],
     ));
     let (id, number) = (table.def.id.clone(), table.def.number);
-    bench.commit([Command::Meta(MetaCommand::DropTable { id, number })]);
-    let store = bench.store.clone();
+    fixture.commit([Command::Meta(MetaCommand::DropTable { id, number })]);
+    let store = fixture.store.clone();
     let statistics = || {
         hot::table_statistics(&store.snapshot(), Family::Rows, number)
             .unwrap()
             .rows
     };
     assert_eq!(statistics(), 1);
-    let engine = engine_on(bench.store);
+    let engine = engine_on(fixture.store);
     assert_eq!(statistics(), 0);
     assert!(engine.catalog().tables().next().is_none());
 }
 
 #[tokio::test]
-async fn a_catalog_in_hand_does_not_change() {
+async fn a_catalog_is_immutable() {
     let engine = engine();
     let before = engine.catalog();
     let table = create(&engine, "t", TableKind::User).await;

@@ -2,26 +2,26 @@
 //! command writes nothing (I3).
 
 use kalam_model::{
-    Applied, AuditRecord, Authentication, Command, MetaCommand, Namespace, RefreshFamily,
+    ApplyResult, AuditRecord, Authentication, Command, MetaCommand, Namespace, RefreshFamily,
     RequestRecord, Role, Scope, SeqId, Slot, TableDef, TableKind, TableNumber, UserRecord, ViewDef,
     WriteCommand,
 };
 use kalam_store::Store;
 
 use crate::support::{
-    Bench, Random, altered, at, delete, dump, insert, ready_indexes, table_def, table_write,
+    Fixture, Random, altered, at, delete, dump, insert, ready_indexes, table_def, table_write,
     update, user, write,
 };
 
 /// A generator of random commands of all types. It tracks the tables and rows that may exist.
-struct Log {
+struct LogGenerator {
     random: Random,
     commands: Vec<Command>,
     tables: Vec<TableDef>,
     seqs: Vec<SeqId>,
 }
 
-impl Log {
+impl LogGenerator {
     fn seeded(seed: u64, length: usize) -> Vec<Command> {
         let mut log = Self {
             random: Random(seed),
@@ -30,10 +30,10 @@ impl Log {
             seqs: Vec::new(),
         };
         // A separate database provides the table numbers and seqs that later commands refer to.
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let at = at(0);
         log.push(
-            &mut bench,
+            &mut fixture,
             Command::Meta(MetaCommand::CreateNamespace {
                 name: Namespace::default_namespace(),
                 at,
@@ -41,37 +41,39 @@ impl Log {
         );
         while log.commands.len() < length {
             let command = log.next();
-            log.push(&mut bench, command);
+            log.push(&mut fixture, command);
         }
         log.commands
     }
 
-    fn push(&mut self, bench: &mut Bench, command: Command) {
-        let applied = bench.commit([command.clone()]).remove(0);
+    fn push(&mut self, fixture: &mut Fixture, command: Command) {
+        let applied = fixture.commit([command.clone()]).remove(0);
         let dropped = match &command {
-            Command::Meta(MetaCommand::DropTable { number, .. }) if applied == Applied::Done => {
+            Command::Meta(MetaCommand::DropTable { number, .. })
+                if applied == ApplyResult::Done =>
+            {
                 Some(*number)
             }
             _ => None,
         };
         self.commands.push(command);
         match applied {
-            Applied::Written(outcome) => self.seqs.push(outcome.last_seq),
-            Applied::Table(table) => {
+            ApplyResult::Written(outcome) => self.seqs.push(outcome.last_seq),
+            ApplyResult::Table(table) => {
                 self.tables.retain(|known| known.number != table.number);
                 self.tables.push(table.clone());
                 let indexes =
                     (table.kind == TableKind::User).then(|| ready_indexes(table.number, &[&[2]]));
-                self.push(bench, Command::PutSchema { table });
+                self.push(fixture, Command::PutSchema { table });
                 if let Some(indexes) = indexes {
-                    self.push(bench, indexes);
+                    self.push(fixture, indexes);
                 }
             }
             _ => {}
         }
         if let Some(table) = dropped {
             self.tables.retain(|known| known.number != table);
-            self.push(bench, Command::DropTable { table });
+            self.push(fixture, Command::DropTable { table });
         }
     }
 
@@ -273,31 +275,31 @@ impl Log {
 }
 
 /// Applies the log to an empty database, with up to `together` commands per commit.
-fn replayed(log: &[Command], together: usize) -> (Store, Vec<Applied>) {
-    let mut bench = Bench::new();
+fn replayed(log: &[Command], together: usize) -> (Store, Vec<ApplyResult>) {
+    let mut fixture = Fixture::new();
     let mut applied = Vec::new();
     for commands in log.chunks(together) {
-        applied.extend(bench.commit(commands.iter().cloned()));
+        applied.extend(fixture.commit(commands.iter().cloned()));
     }
-    (bench.store, applied)
+    (fixture.store, applied)
 }
 
 #[test]
 fn i2_replay_gives_the_same_bytes() {
     for seed in 0..8 {
-        let log = Log::seeded(seed, 500);
-        let (once, answers) = replayed(&log, 1);
+        let log = LogGenerator::seeded(seed, 500);
+        let (once, results) = replayed(&log, 1);
         let expected = dump(&once);
         assert!(expected.lines().count() > 40, "{expected}");
         for together in [7, 500] {
-            let (again, same_answers) = replayed(&log, together);
+            let (again, same_results) = replayed(&log, together);
             assert_eq!(
                 dump(&again),
                 expected,
                 "seed {seed}, {together} commands in a commit"
             );
             assert_eq!(
-                same_answers, answers,
+                same_results, results,
                 "seed {seed}, {together} commands in a commit"
             );
         }
@@ -306,26 +308,26 @@ fn i2_replay_gives_the_same_bytes() {
 
 #[test]
 fn i2_a_restart_between_commits_changes_nothing() {
-    let log = Log::seeded(42, 300);
+    let log = LogGenerator::seeded(42, 300);
     let (once, _) = replayed(&log, 1);
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     for command in &log {
-        bench = Bench::on(bench.store.clone());
-        bench.commit([command.clone()]);
+        fixture = Fixture::on(fixture.store.clone());
+        fixture.commit([command.clone()]);
     }
-    assert_eq!(dump(&bench.store), dump(&once));
+    assert_eq!(dump(&fixture.store), dump(&once));
 }
 
 #[test]
 fn i3_a_rejected_command_leaves_no_trace() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
-    let other = bench.create_table(table_def("other", TableKind::Shared));
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
+    let other = fixture.create_table(table_def("other", TableKind::Shared));
     let scope = Scope::User(user("alice"));
-    bench.write(write(
+    fixture.write(write(
         at(1),
         vec![table_write(table.def.number, &scope, vec![insert(1, "a")])],
     ));
-    let before = dump(&bench.store);
+    let before = dump(&fixture.store);
     let bad_ends = [
         insert(1, "again"),
         update(SeqId(5), 1, "stale"),
@@ -348,18 +350,18 @@ fn i3_a_rejected_command_leaves_no_trace() {
             hash: 1,
             answer: vec![],
         };
-        let applied = bench.write(WriteCommand {
+        let applied = fixture.write(WriteCommand {
             request: Some(request),
             ..write(at(9), parts)
         });
-        assert!(matches!(applied, Applied::Rejected(_)), "{applied:?}");
-        assert_eq!(dump(&bench.store), before);
+        assert!(matches!(applied, ApplyResult::Rejected(_)), "{applied:?}");
+        assert_eq!(dump(&fixture.store), before);
     }
     let next = altered(&TableDef::clone(&table.def), "extra");
     let skipped = TableDef {
         schema_version: 9,
         ..next
     };
-    bench.commit([Command::Meta(MetaCommand::AlterTable { table: skipped })]);
-    assert_eq!(dump(&bench.store), before);
+    fixture.commit([Command::Meta(MetaCommand::AlterTable { table: skipped })]);
+    assert_eq!(dump(&fixture.store), before);
 }

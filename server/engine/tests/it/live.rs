@@ -10,7 +10,7 @@ mod queries;
 mod random_schedules;
 mod simulated_server;
 
-use random_schedules::Worlds;
+use random_schedules::Simulation;
 use simulated_server::{Bug, Tiers};
 
 /// Schedules, in worlds of [`random_schedules::PER_WORLD`].
@@ -31,15 +31,15 @@ fn schedules(short: u64, long: u64) -> u64 {
 /// Runs one share of the schedules, so that several tests can run them in parallel.
 fn check(part: u64, parts: u64) {
     let share = schedules(SCHEDULES, SCHEDULES_LONG) / parts;
-    check_worlds(&mut Worlds::new(part * share, None, Tiers::Hot), share);
+    check_simulation(&mut Simulation::new(part * share, None, Tiers::Hot), share);
 }
 
-fn check_worlds(worlds: &mut Worlds, share: u64) {
-    if let Err(failure) = worlds.run(share) {
+fn check_simulation(simulation: &mut Simulation, share: u64) {
+    if let Err(failure) = simulation.run(share) {
         panic!("{failure}");
     }
-    println!("{share} schedules: {:?}", worlds.statistics);
-    worlds.statistics.check_everything_happened();
+    println!("{share} schedules: {:?}", simulation.statistics);
+    simulation.statistics.check_everything_happened();
 }
 
 #[test]
@@ -48,21 +48,24 @@ fn i6_every_quiet_point_shows_the_result_of_the_query() {
 }
 
 #[test]
-fn i7_slow_readers_delays_and_cuts_lose_and_repeat_nothing() {
+fn i7_slow_readers_delays_and_disconnects_lose_and_repeat_nothing() {
     check(1, 2);
 }
 
 #[test]
 fn i14_flushes_and_compactions_change_no_row_and_no_live_query() {
-    let mut worlds = Worlds::new(1 << 30, None, Tiers::HotAndCold);
-    check_worlds(&mut worlds, schedules(COLD_SCHEDULES, COLD_SCHEDULES_LONG));
-    assert!(worlds.statistics.segments > 0);
+    let mut simulation = Simulation::new(1 << 30, None, Tiers::HotAndCold);
+    check_simulation(
+        &mut simulation,
+        schedules(COLD_SCHEDULES, COLD_SCHEDULES_LONG),
+    );
+    assert!(simulation.statistics.segments > 0);
 }
 
 #[track_caller]
 fn check_found(bug: Bug) {
-    let mut worlds = Worlds::new(1 << 40, Some(bug), Tiers::Hot);
-    let failure = worlds
+    let mut simulation = Simulation::new(1 << 40, Some(bug), Tiers::Hot);
+    let failure = simulation
         .run(SCHEDULES_PER_BUG)
         .expect_err("the injected bug is detected");
     println!("{bug:?}: {failure}");

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use kalam_engine::{Applier, Engine, EngineOptions, Table};
 use kalam_model::{
-    AccessLevel, Applied, Begun, ColumnDef, ColumnId, Command, DataType, IndexColumn, IndexDef,
-    IndexNumber, IndexState, MetaCommand, Mutation, Namespace, Row, RowKey, Scope, SeqId, SeqRange,
-    TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite, Timestamp, UserId, Value,
-    WriteCommand, WriteOutcome,
+    AccessLevel, ApplyResult, ColumnDef, ColumnId, Command, DataType, IndexColumn, IndexDef,
+    IndexNumber, IndexState, MetaCommand, Mutation, Namespace, PendingSegment, Row, RowKey, Scope,
+    SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite,
+    Timestamp, UserId, Value, WriteCommand, WriteOutcome,
 };
-use kalam_segment::wait;
-use kalam_store::cold::{self, Maker};
+use kalam_segment::block_on;
+use kalam_store::cold::{self, SegmentBuilder};
 use kalam_store::{Direction, Family, Reader as _, Slice, SliceReader, Snapshot, Store, Sync, key};
 
 /// 2026-01-01T00:00:00Z.
@@ -169,7 +169,7 @@ pub async fn create(engine: &Engine, name: &str, kind: TableKind) -> Arc<Table> 
 }
 
 /// Writes to alice's slice of a table.
-pub async fn write_rows(engine: &Engine, table: &Table, mutations: Vec<Mutation>) -> Applied {
+pub async fn write_rows(engine: &Engine, table: &Table, mutations: Vec<Mutation>) -> ApplyResult {
     let scope = if table.def.has_one_scope() {
         Scope::Shared
     } else {
@@ -183,9 +183,9 @@ pub async fn write_rows(engine: &Engine, table: &Table, mutations: Vec<Mutation>
         .unwrap()
 }
 
-pub fn written(applied: &Applied) -> WriteOutcome {
+pub fn written(applied: &ApplyResult) -> WriteOutcome {
     match applied {
-        Applied::Written(outcome) => *outcome,
+        ApplyResult::Written(outcome) => *outcome,
         other => panic!("not written: {other:?}"),
     }
 }
@@ -204,21 +204,21 @@ pub fn rows_at(store: &Store, table: &Table, scope: &Scope, now: Timestamp) -> V
         now,
     );
     let mut rows = reader.rows(SeqRange::ALL, Direction::Forward).unwrap();
-    std::iter::from_fn(|| wait(rows.next()).unwrap()).collect()
+    std::iter::from_fn(|| block_on(rows.next()).unwrap()).collect()
 }
 
 /// Writes a segment's file from the snapshot at its start, and returns the command that adds it.
-pub fn add_segment(snapshot: &Snapshot, begun: Begun) -> Command {
+pub fn add_segment(snapshot: &Snapshot, begun: PendingSegment) -> Command {
     let layouts = cold::layouts(snapshot, begun.folder.table)
         .unwrap()
         .unwrap();
     let storage = cold::storage(snapshot, &begun.folder.place.storage).unwrap();
-    let mut maker = Maker::new(snapshot, &layouts, begun.clone()).unwrap();
-    while wait(maker.step()).unwrap() {}
+    let mut maker = SegmentBuilder::new(snapshot, &layouts, begun.clone()).unwrap();
+    while block_on(maker.step()).unwrap() {}
     let segment = maker
         .finish(at(0))
         .unwrap()
-        .map(|made| Box::new(wait(made.store(&storage)).unwrap()));
+        .map(|made| Box::new(block_on(made.store(&storage)).unwrap()));
     Command::AddSegment { begun, segment }
 }
 
@@ -242,12 +242,12 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// An applier without threads, so that the test decides which commands share a commit.
-pub struct Bench {
+pub struct Fixture {
     pub store: Store,
     pub applier: Applier,
 }
 
-impl Bench {
+impl Fixture {
     pub fn new() -> Self {
         Self::on(Store::open_in_memory().unwrap())
     }
@@ -259,18 +259,18 @@ impl Bench {
 
     /// Creates the default namespace and one table of the given type in both groups.
     pub fn with_table(kind: TableKind) -> (Self, Arc<Table>) {
-        let mut bench = Self::new();
-        bench.commit([Command::Meta(MetaCommand::CreateNamespace {
+        let mut fixture = Self::new();
+        fixture.commit([Command::Meta(MetaCommand::CreateNamespace {
             name: Namespace::default_namespace(),
             at: at(0),
         })]);
-        let table = bench.create_table(table_def("t", kind));
-        (bench, table)
+        let table = fixture.create_table(table_def("t", kind));
+        (fixture, table)
     }
 
     pub fn create_table(&mut self, def: TableDef) -> Arc<Table> {
         let applied = self.commit([Command::Meta(MetaCommand::CreateTable { table: def })]);
-        let [Applied::Table(def)] = &applied[..] else {
+        let [ApplyResult::Table(def)] = &applied[..] else {
             panic!("not created: {applied:?}")
         };
         self.commit([Command::PutSchema { table: def.clone() }]);
@@ -278,7 +278,7 @@ impl Bench {
     }
 
     /// Applies all commands in one commit.
-    pub fn commit(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<Applied> {
+    pub fn commit(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<ApplyResult> {
         let mut batch = self.store.batch();
         let applied = commands
             .into_iter()
@@ -289,7 +289,7 @@ impl Bench {
         applied
     }
 
-    pub fn write(&mut self, command: WriteCommand) -> Applied {
+    pub fn write(&mut self, command: WriteCommand) -> ApplyResult {
         self.commit([Command::Write(command)]).remove(0)
     }
 }

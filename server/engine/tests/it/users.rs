@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kalam_engine::live::{ConnOptions, Identity, Peer};
 use kalam_engine::{Credential, Engine, Error, NewUser, UserChange};
 use kalam_model::{
-    Applied, Authentication, Caller, Command, ErrorCode, GroupId, MetaCommand, RefreshFamily,
+    ApplyResult, Authentication, Caller, Command, ErrorCode, GroupId, MetaCommand, RefreshFamily,
     Rejection, Role, Scope, TableKind, Timestamp, UserRecord,
 };
 use kalam_store::{Store, meta};
@@ -17,7 +17,11 @@ use crate::support::{
 
 const PASSWORD: &str = "SecureKey123!";
 
-async fn make(engine: &Engine, name: &str, password: &str) -> Result<Arc<UserRecord>, Error> {
+async fn create_user(
+    engine: &Engine,
+    name: &str,
+    password: &str,
+) -> Result<Arc<UserRecord>, Error> {
     let credential = Credential::Password(password.to_owned());
     let new = NewUser {
         id: user(name),
@@ -49,7 +53,7 @@ async fn sign_in_from(
 }
 
 #[tokio::test]
-async fn the_first_start_makes_root_once() {
+async fn the_first_start_creates_root_once() {
     let store = Store::open_in_memory().unwrap();
     let engine = engine_on(store.clone());
     let drawn = engine
@@ -89,17 +93,20 @@ async fn the_first_start_makes_root_once() {
 }
 
 #[tokio::test]
-async fn accounts_are_made_changed_dropped_and_restored() {
+async fn accounts_are_created_changed_dropped_and_restored() {
     let engine = engine();
     let users = engine.users();
     assert!(users.get(&user("alice")).unwrap().is_none());
-    make(&engine, "alice", PASSWORD).await.unwrap();
+    create_user(&engine, "alice", PASSWORD).await.unwrap();
     assert_eq!(
-        make(&engine, "alice", PASSWORD).await.unwrap_err().code(),
+        create_user(&engine, "alice", PASSWORD)
+            .await
+            .unwrap_err()
+            .code(),
         ErrorCode::AlreadyExists
     );
     assert!(matches!(
-        make(&engine, "bob", "short").await,
+        create_user(&engine, "bob", "short").await,
         Err(Error::WeakPassword { .. })
     ));
     let id = user("alice");
@@ -146,7 +153,7 @@ async fn accounts_are_made_changed_dropped_and_restored() {
         Err(Error::InvalidCredentials)
     ));
     assert!(matches!(
-        make(&engine, "alice", PASSWORD).await,
+        create_user(&engine, "alice", PASSWORD).await,
         Err(Error::UserDeleted(_))
     ));
     users.restore(&id, at(5)).await.unwrap();
@@ -196,7 +203,7 @@ async fn users_are_listed_in_pages() {
 #[tokio::test]
 async fn repeated_failures_lock_an_address_out_of_a_name_whether_that_exists_or_not() {
     let engine = engine();
-    make(&engine, "alice", PASSWORD).await.unwrap();
+    create_user(&engine, "alice", PASSWORD).await.unwrap();
     for name in ["alice", "nobody"] {
         for _ in 0..5 {
             assert!(matches!(
@@ -231,9 +238,9 @@ async fn repeated_failures_lock_an_address_out_of_a_name_whether_that_exists_or_
 }
 
 #[tokio::test]
-async fn a_password_that_nobody_can_have_locks_nobody_out() {
+async fn an_overlong_password_causes_no_lockout() {
     let engine = engine();
-    make(&engine, "alice", PASSWORD).await.unwrap();
+    create_user(&engine, "alice", PASSWORD).await.unwrap();
     let endless = "x".repeat(2_000);
     for _ in 0..9 {
         assert!(matches!(
@@ -249,7 +256,7 @@ async fn a_purged_account_keeps_its_name_and_nothing_else() {
     let engine = engine();
     let table = create(&engine, "t", TableKind::User).await;
     for name in ["alice", "bob"] {
-        make(&engine, name, PASSWORD).await.unwrap();
+        create_user(&engine, name, PASSWORD).await.unwrap();
         let scope = Scope::User(user(name));
         let part = table_write(table.def.number, &scope, vec![insert(1, "a")]);
         written(&engine.write(write(at(0), vec![part])).await.unwrap());
@@ -268,12 +275,12 @@ async fn a_purged_account_keeps_its_name_and_nothing_else() {
             .unwrap()
     };
     let rows_of = |name| rows(engine.store(), &table, &Scope::User(user(name))).len();
-    let stale = Applied::Rejected(Rejection::Stale);
+    let stale = ApplyResult::Rejected(Rejection::Stale);
     assert_eq!(purge(1).await, stale, "it is not deleted");
     engine.users().drop(&alice, at(1)).await.unwrap();
     assert_eq!(purge(1).await, stale, "it has changed since");
     assert_eq!(rows_of("alice"), 1);
-    assert_eq!(purge(2).await, Applied::Done);
+    assert_eq!(purge(2).await, ApplyResult::Done);
     assert_eq!([rows_of("alice"), rows_of("bob")], [0, 1]);
 
     let record = engine.users().get(&alice).unwrap().unwrap();
@@ -281,7 +288,7 @@ async fn a_purged_account_keeps_its_name_and_nothing_else() {
     assert_eq!(record.authentication, Authentication::Internal);
     let restored = engine.users().restore(&alice, at(10)).await;
     assert!(matches!(restored, Err(Error::UserPurged(_))));
-    let again = make(&engine, "alice", PASSWORD).await.unwrap_err();
+    let again = create_user(&engine, "alice", PASSWORD).await.unwrap_err();
     assert_eq!(again.code(), ErrorCode::AlreadyExists);
     assert!(!again.to_string().contains("RESTORE"), "{again}");
 }
@@ -295,9 +302,9 @@ async fn rotate(engine: &Engine, family: &RefreshFamily, from: u32) -> Result<u3
 }
 
 #[tokio::test]
-async fn a_refresh_token_used_twice_ends_its_family() {
+async fn reusing_a_refresh_token_revokes_its_family() {
     let engine = engine();
-    let alice = make(&engine, "alice", PASSWORD).await.unwrap();
+    let alice = create_user(&engine, "alice", PASSWORD).await.unwrap();
     let family = engine
         .users()
         .start_refresh(&alice, at(5_000))
@@ -320,9 +327,9 @@ async fn a_refresh_token_used_twice_ends_its_family() {
 }
 
 #[tokio::test]
-async fn refresh_ends_with_logout_time_and_changes_of_the_account() {
+async fn logout_expiry_and_account_changes_invalidate_refresh_tokens() {
     let engine = engine();
-    let alice = make(&engine, "alice", PASSWORD).await.unwrap();
+    let alice = create_user(&engine, "alice", PASSWORD).await.unwrap();
     let users = engine.users();
     let invalid = |result: Result<u32, Error>| matches!(result, Err(Error::InvalidRefreshToken));
 
@@ -358,7 +365,7 @@ async fn refresh_ends_with_logout_time_and_changes_of_the_account() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn of_two_refreshes_with_one_token_at_most_one_succeeds() {
     let engine = engine();
-    let alice = make(&engine, "alice", PASSWORD).await.unwrap();
+    let alice = create_user(&engine, "alice", PASSWORD).await.unwrap();
     let family = engine
         .users()
         .start_refresh(&alice, at(5_000))
@@ -375,7 +382,7 @@ async fn of_two_refreshes_with_one_token_at_most_one_succeeds() {
 #[tokio::test]
 async fn concurrent_changes_of_an_account_are_all_kept() {
     let engine = engine();
-    make(&engine, "alice", PASSWORD).await.unwrap();
+    create_user(&engine, "alice", PASSWORD).await.unwrap();
     let id = user("alice");
     let users = engine.users();
     let (one, two, three) = tokio::join!(
@@ -392,10 +399,10 @@ async fn concurrent_changes_of_an_account_are_all_kept() {
 }
 
 #[tokio::test]
-async fn the_last_use_of_an_account_is_written_from_time_to_time() {
+async fn last_seen_times_are_written_periodically() {
     let store = Store::open_in_memory().unwrap();
     let engine = engine_on(store.clone());
-    make(&engine, "alice", PASSWORD).await.unwrap();
+    create_user(&engine, "alice", PASSWORD).await.unwrap();
     let last_seen = |engine: &Engine| {
         let record = meta::USERS.get(&engine.snapshot(), &user("alice")).unwrap();
         engine.users().last_seen(&record.unwrap())
@@ -403,9 +410,9 @@ async fn the_last_use_of_an_account_is_written_from_time_to_time() {
     assert_eq!(last_seen(&engine), None);
     sign_in(&engine, "alice", PASSWORD).await.unwrap();
     assert_eq!(last_seen(&engine), Some(at(0)));
-    engine.users().saw(&user("alice"), at(59_999));
+    engine.users().record_activity(&user("alice"), at(59_999));
     assert_eq!(last_seen(&engine), Some(at(0)), "within the same minute");
-    engine.users().saw(&user("alice"), at(60_000));
+    engine.users().record_activity(&user("alice"), at(60_000));
     assert_eq!(last_seen(&engine), Some(at(60_000)));
 
     engine.store_last_seen().await.unwrap();
@@ -418,9 +425,9 @@ async fn the_last_use_of_an_account_is_written_from_time_to_time() {
 }
 
 #[tokio::test]
-async fn who_is_connected_counts_as_seen() {
+async fn a_connected_user_counts_as_seen() {
     let engine = engine();
-    let alice = make(&engine, "alice", PASSWORD).await.unwrap();
+    let alice = create_user(&engine, "alice", PASSWORD).await.unwrap();
     let peer = Peer {
         client_addr: None,
         transport: "websocket",
@@ -433,10 +440,10 @@ async fn who_is_connected_counts_as_seen() {
         expires_at: None,
     };
     conn.upgraded(identity, None);
-    conn.heard(at(100_000));
-    engine.live().note_seen();
+    conn.frame_received(at(100_000));
+    engine.live().record_last_seen();
     assert_eq!(engine.users().last_seen(&alice), Some(at(100_000)));
-    conn.heard(at(200_000));
+    conn.frame_received(at(200_000));
     drop(conn);
     assert_eq!(engine.users().last_seen(&alice), Some(at(200_000)));
 }

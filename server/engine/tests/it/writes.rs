@@ -4,23 +4,23 @@ use std::sync::Arc;
 
 use kalam_engine::{COMMAND_BYTES_MAX, Engine, Error, Table};
 use kalam_model::{
-    Applied, ColumnId, Command, ErrorCode, GroupId, Rejection, RequestRecord, Scope, SeqId,
+    ApplyResult, ColumnId, Command, ErrorCode, GroupId, Rejection, RequestRecord, Scope, SeqId,
     TableKind, TableNumber, Timestamp, WriteCommand, slot_of,
 };
 use kalam_store::key::KEY_BYTES_MAX;
 use kalam_store::{Direction, Slice, Store, StreamScan, hot, meta};
 
 use crate::support::{
-    Bench, alice, at, create, delete, engine, engine_on, insert, row, row_key, rows, table_write,
+    Fixture, alice, at, create, delete, engine, engine_on, insert, row, row_key, rows, table_write,
     update, user, write, write_rows, written,
 };
 
 #[test]
 fn i1_seqs_are_consecutive_in_a_command_and_rise_when_the_clock_goes_back() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
     let mut put = |time, ids: std::ops::Range<i64>| {
         let mutations = ids.map(|id| insert(id, "x")).collect();
-        written(&bench.write(write(
+        written(&fixture.write(write(
             at(time),
             vec![table_write(table.def.number, &alice(), mutations)],
         )))
@@ -100,7 +100,7 @@ async fn the_snowflake_watermark_is_not_written_once_writes_are_rejected() {
 
 /// Any user can generate ids fast enough to run ahead of the clock.
 #[tokio::test]
-async fn ids_that_run_ahead_leave_the_time_of_changes_alone() {
+async fn ids_that_run_ahead_do_not_advance_the_time_of_changes() {
     let engine = engine();
     let table = create(&engine, "t", TableKind::User).await;
     let now = Timestamp::now();
@@ -116,7 +116,7 @@ async fn i10_a_write_on_a_stale_version_is_rejected() {
     let table = create(&engine, "t", TableKind::User).await;
     let first = written(&write_rows(&engine, &table, vec![insert(1, "a")]).await).last_seq;
     let second = written(&write_rows(&engine, &table, vec![update(first, 1, "b")]).await).last_seq;
-    let stale = Applied::Rejected(Rejection::Stale);
+    let stale = ApplyResult::Rejected(Rejection::Stale);
     for mutation in [
         update(first, 1, "c"),
         delete(first),
@@ -149,12 +149,12 @@ async fn i10_a_write_on_another_schema_is_rejected() {
     let changed = Rejection::SchemaChanged {
         table: table.def.number,
     };
-    assert_eq!(answer(other).await, Applied::Rejected(changed));
+    assert_eq!(answer(other).await, ApplyResult::Rejected(changed));
     let mut other = part.clone();
     other.table = TableNumber(77);
     assert_eq!(
         answer(other).await,
-        Applied::Rejected(Rejection::NoSuchTable {
+        ApplyResult::Rejected(Rejection::NoSuchTable {
             table: TableNumber(77)
         })
     );
@@ -163,9 +163,9 @@ async fn i10_a_write_on_another_schema_is_rejected() {
 
 #[test]
 fn a_delete_leaves_a_tombstone_with_its_own_seq() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
     let mut put = |mutation| {
-        written(&bench.write(write(
+        written(&fixture.write(write(
             at(5),
             vec![table_write(table.def.number, &alice(), vec![mutation])],
         )))
@@ -174,33 +174,33 @@ fn a_delete_leaves_a_tombstone_with_its_own_seq() {
     let old = put(insert(1, "a"));
     let removed = put(delete(old));
     let slice = Slice::new(table.def.number, &alice());
-    let found = hot::tombstones(&bench.store.snapshot(), &slice, .., usize::MAX).unwrap();
+    let found = hot::tombstones(&fixture.store.snapshot(), &slice, .., usize::MAX).unwrap();
     assert_eq!(found.len(), 1);
     assert_eq!(
         (found[0].seq, found[0].old_seq, &found[0].key),
         (removed, old, &row_key(1))
     );
-    bench.commit([Command::PurgeTombstones {
+    fixture.commit([Command::PurgeTombstones {
         table: table.def.number,
         below: SeqId(removed.0 + 1),
         scopes: vec![alice()],
     }]);
     assert_eq!(
-        hot::tombstones(&bench.store.snapshot(), &slice, .., usize::MAX).unwrap(),
+        hot::tombstones(&fixture.store.snapshot(), &slice, .., usize::MAX).unwrap(),
         []
     );
 }
 
 #[test]
-fn a_purge_that_reaches_its_limit_says_that_more_is_left() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
+fn a_purge_that_reaches_its_limit_reports_unfinished() {
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
     let scopes = vec![alice(), Scope::User(user("bob"))];
     let slices = [0, 1].map(|index| Slice::new(table.def.number, &scopes[index]));
-    let mut batch = bench.store.batch();
+    let mut batch = fixture.store.batch();
     let deleted = hot::PURGE_KEYS_MAX as u64 + 1;
     for seq in 0..deleted {
         let slice = &slices[usize::from(seq > 5)];
-        hot::bury(&mut batch, slice, SeqId(seq), SeqId(seq), &row_key(1));
+        hot::put_tombstone(&mut batch, slice, SeqId(seq), SeqId(seq), &row_key(1));
     }
     batch.commit(kalam_store::Sync::No).unwrap();
     let purge = Command::PurgeTombstones {
@@ -208,51 +208,51 @@ fn a_purge_that_reaches_its_limit_says_that_more_is_left() {
         below: SeqId(deleted),
         scopes,
     };
-    assert_eq!(bench.commit([purge.clone()]), [Applied::Unfinished]);
-    assert_eq!(bench.commit([purge]), [Applied::Done]);
-    let snapshot = bench.store.snapshot();
+    assert_eq!(fixture.commit([purge.clone()]), [ApplyResult::Unfinished]);
+    assert_eq!(fixture.commit([purge]), [ApplyResult::Done]);
+    let snapshot = fixture.store.snapshot();
     let left = slices.map(|slice| hot::tombstones(&snapshot, &slice, .., 1).unwrap().len());
     assert_eq!(left, [0, 0]);
 }
 
 #[test]
-fn i6_the_floor_of_purged_tombstones_never_sinks() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
-    let events = bench.create_table(crate::support::table_def("events", TableKind::Stream));
-    let floor_after = |bench: &mut Bench, table: &Table, deleted: u64, below: u64| {
+fn i6_the_floor_of_purged_tombstones_never_decreases() {
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
+    let events = fixture.create_table(crate::support::table_def("events", TableKind::Stream));
+    let floor_after = |fixture: &mut Fixture, table: &Table, deleted: u64, below: u64| {
         let number = table.def.number;
         let (slice, deleted) = (Slice::new(number, &alice()), SeqId(deleted));
-        let mut batch = bench.store.batch();
-        hot::bury(&mut batch, &slice, deleted, deleted, &row_key(1));
+        let mut batch = fixture.store.batch();
+        hot::put_tombstone(&mut batch, &slice, deleted, deleted, &row_key(1));
         batch.commit(kalam_store::Sync::No).unwrap();
         let below = SeqId(below);
-        bench.commit([Command::PurgeTombstones {
+        fixture.commit([Command::PurgeTombstones {
             table: number,
             below,
             scopes: vec![alice()],
         }]);
-        let floors = meta::TABLE_FLOORS.get(&bench.store.snapshot(), &(GroupId::LOCAL, number));
+        let floors = meta::TABLE_FLOORS.get(&fixture.store.snapshot(), &(GroupId::LOCAL, number));
         floors.unwrap().unwrap().tombstones
     };
-    assert_eq!(floor_after(&mut bench, &table, 1, 100), SeqId(100));
-    assert_eq!(floor_after(&mut bench, &table, 2, 50), SeqId(100));
+    assert_eq!(floor_after(&mut fixture, &table, 1, 100), SeqId(100));
+    assert_eq!(floor_after(&mut fixture, &table, 2, 50), SeqId(100));
     // A client that missed the delete of a STREAM row sees the row expire.
-    assert_eq!(floor_after(&mut bench, &events, 1, 100), SeqId::ZERO);
+    assert_eq!(floor_after(&mut fixture, &events, 1, 100), SeqId::ZERO);
 }
 
 #[test]
 fn a_key_that_is_too_long_is_rejected() {
-    let (mut bench, _) = Bench::with_table(TableKind::User);
+    let (mut fixture, _) = Fixture::with_table(TableKind::User);
     let mut def = crate::support::table_def("by_body", TableKind::User);
     def.primary_key = vec![ColumnId(2)];
-    let table = bench.create_table(def).def.number;
+    let table = fixture.create_table(def).def.number;
     let mut put = |length: usize| {
         let row = insert(1, &"x".repeat(length));
-        bench.write(write(at(1), vec![table_write(table, &alice(), vec![row])]))
+        fixture.write(write(at(1), vec![table_write(table, &alice(), vec![row])]))
     };
     written(&put(KEY_BYTES_MAX - 2));
     let rejection = Rejection::KeyTooLong { table, mutation: 0 };
-    assert_eq!(put(KEY_BYTES_MAX - 1), Applied::Rejected(rejection));
+    assert_eq!(put(KEY_BYTES_MAX - 1), ApplyResult::Rejected(rejection));
 }
 
 fn request(id: &str, hash: u64) -> RequestRecord {
@@ -268,7 +268,7 @@ fn request(id: &str, hash: u64) -> RequestRecord {
 }
 
 #[tokio::test]
-async fn i3_a_repeated_request_is_answered_and_not_applied_again() {
+async fn i3_a_repeated_request_returns_the_stored_response_and_is_not_applied_again() {
     let store = Store::open_in_memory().unwrap();
     let engine = engine_on(store.clone());
     let table = create(&engine, "t", TableKind::User).await;
@@ -284,18 +284,18 @@ async fn i3_a_repeated_request_is_answered_and_not_applied_again() {
         )
     };
     let outcome = written(&engine.write(command("r1", 1)).await.unwrap());
-    let again = Applied::Replayed {
+    let again = ApplyResult::Replayed {
         outcome,
         answer: b"answer".to_vec(),
     };
     assert_eq!(engine.write(command("r1", 1)).await.unwrap(), again);
     assert_eq!(
         engine.write(command("r1", 2)).await.unwrap(),
-        Applied::Rejected(Rejection::RequestMismatch)
+        ApplyResult::Rejected(Rejection::RequestMismatch)
     );
     assert!(matches!(
         engine.write(command("r2", 1)).await.unwrap(),
-        Applied::Rejected(Rejection::DuplicateKey { mutation: 0, .. })
+        ApplyResult::Rejected(Rejection::DuplicateKey { mutation: 0, .. })
     ));
     drop(engine);
     let engine = engine_on(store);
@@ -306,13 +306,13 @@ async fn i3_a_repeated_request_is_answered_and_not_applied_again() {
     engine.propose(GroupId::LOCAL, purge).await.unwrap();
     assert!(matches!(
         engine.write(command("r1", 1)).await.unwrap(),
-        Applied::Rejected(_)
+        ApplyResult::Rejected(_)
     ));
 }
 
 #[test]
 fn i3_a_request_repeated_in_the_same_commit_is_applied_once() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
     let command = Command::Write(WriteCommand {
         request: Some(request("r1", 1)),
         ..write(
@@ -324,11 +324,11 @@ fn i3_a_request_repeated_in_the_same_commit_is_applied_once() {
             )],
         )
     });
-    let applied = bench.commit([command.clone(), command]);
+    let applied = fixture.commit([command.clone(), command]);
     let outcome = written(&applied[0]);
     assert_eq!(
         applied[1],
-        Applied::Replayed {
+        ApplyResult::Replayed {
             outcome,
             answer: b"answer".to_vec()
         }
@@ -336,7 +336,7 @@ fn i3_a_request_repeated_in_the_same_commit_is_applied_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn i12_commits_that_many_share_answer_everybody() {
+async fn i12_group_commit_returns_a_result_to_every_writer() {
     let engine = engine();
     let table = create(&engine, "t", TableKind::Shared).await;
     let mut tasks = tokio::task::JoinSet::new();
@@ -349,8 +349,8 @@ async fn i12_commits_that_many_share_answer_everybody() {
                 let id =
                     (writer / 2) * 1_000 + turn * 2 + if turn % 2 == 0 { writer % 2 } else { 0 };
                 match write_rows(&engine, &table, vec![insert(id, "x")]).await {
-                    Applied::Written(outcome) => wins += outcome.rows,
-                    Applied::Rejected(Rejection::DuplicateKey { .. }) => {}
+                    ApplyResult::Written(outcome) => wins += outcome.rows,
+                    ApplyResult::Rejected(Rejection::DuplicateKey { .. }) => {}
                     other => panic!("{other:?}"),
                 }
             }
@@ -365,7 +365,7 @@ async fn i12_commits_that_many_share_answer_everybody() {
 }
 
 #[tokio::test]
-async fn i12_a_write_goes_on_when_nobody_waits_for_it() {
+async fn i12_a_write_completes_when_its_caller_stops_waiting() {
     let engine = engine();
     let table = create(&engine, "t", TableKind::User).await;
     let part = table_write(table.def.number, &alice(), vec![insert(1, "a")]);
@@ -375,21 +375,21 @@ async fn i12_a_write_goes_on_when_nobody_waits_for_it() {
     let applied = write_rows(&engine, &table, vec![insert(1, "b")]).await;
     assert!(matches!(
         applied,
-        Applied::Rejected(Rejection::DuplicateKey { .. })
+        ApplyResult::Rejected(Rejection::DuplicateKey { .. })
     ));
 }
 
 #[tokio::test]
-async fn a_command_over_the_limit_is_refused() {
+async fn a_command_over_the_limit_is_rejected() {
     let engine = engine();
     let table = create(&engine, "t", TableKind::User).await;
     let body = "x".repeat(COMMAND_BYTES_MAX);
     let part = table_write(table.def.number, &alice(), vec![insert(1, &body)]);
-    let refused = engine
+    let rejected = engine
         .write(write(Timestamp::now(), vec![part]))
         .await
         .unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::StatementTooLarge);
+    assert_eq!(rejected.code(), ErrorCode::StatementTooLarge);
 }
 
 #[tokio::test]
@@ -399,12 +399,12 @@ async fn a_stream_takes_the_same_key_twice_and_loses_expired_rows() {
     let first = written(&write_rows(&engine, &table, vec![insert(1, "a"), insert(1, "b")]).await);
     assert_eq!(
         write_rows(&engine, &table, vec![update(first.last_seq, 1, "c")]).await,
-        Applied::Rejected(Rejection::Malformed {
+        ApplyResult::Rejected(Rejection::Malformed {
             table: table.def.number
         })
     );
     written(&write_rows(&engine, &table, vec![delete(first.last_seq)]).await);
-    let stale = Applied::Rejected(Rejection::Stale);
+    let stale = ApplyResult::Rejected(Rejection::Stale);
     assert_eq!(
         write_rows(&engine, &table, vec![delete(first.last_seq)]).await,
         stale
@@ -462,7 +462,7 @@ async fn locked_keys_let_read_modify_write_go_through_without_conflicts() {
 }
 
 #[tokio::test]
-async fn after_close_writes_are_refused_and_what_waited_is_there() {
+async fn after_close_writes_are_rejected_and_earlier_writes_are_kept() {
     let store = Store::open_in_memory().unwrap();
     let engine = engine_on(store.clone());
     let table = create(&engine, "t", TableKind::User).await;
@@ -472,19 +472,19 @@ async fn after_close_writes_are_refused_and_what_waited_is_there() {
     engine.close();
     assert!(!engine.is_accepting_writes());
     let part = table_write(table.def.number, &alice(), vec![insert(2, "b")]);
-    let refused = engine.write(write(Timestamp::now(), vec![part])).await;
-    assert!(matches!(refused, Err(Error::ShuttingDown)));
+    let rejected = engine.write(write(Timestamp::now(), vec![part])).await;
+    assert!(matches!(rejected, Err(Error::ShuttingDown)));
     assert_eq!(rows(&store, &table, &alice()).len(), 1);
 }
 
 #[test]
-fn i12_only_what_expires_by_itself_goes_without_an_fsync() {
-    let (mut bench, table) = Bench::with_table(TableKind::User);
-    let events = bench.create_table(crate::support::table_def("events", TableKind::Stream));
+fn i12_only_expiring_data_is_committed_without_an_fsync() {
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
+    let events = fixture.create_table(crate::support::table_def("events", TableKind::Stream));
     let mut needs_sync = |command| {
-        let mut batch = bench.store.batch();
-        bench.applier.apply(&mut batch, command).unwrap();
-        let needs = bench.applier.finish(&mut batch).needs_sync();
+        let mut batch = fixture.store.batch();
+        fixture.applier.apply(&mut batch, command).unwrap();
+        let needs = fixture.applier.finish(&mut batch).needs_sync();
         batch.commit(kalam_store::Sync::No).unwrap();
         needs
     };
@@ -527,7 +527,7 @@ fn i12_only_what_expires_by_itself_goes_without_an_fsync() {
 /// The writer thread never waits for tasks that wait for space in its queue, because their runtime may be the one that
 /// is closing it.
 #[tokio::test]
-async fn closing_does_not_wait_for_writers_that_wait() {
+async fn closing_does_not_wait_for_blocked_writers() {
     let engine = engine();
     let table = create(&engine, "t", TableKind::User).await;
     let mut tasks = tokio::task::JoinSet::new();
@@ -542,10 +542,9 @@ async fn closing_does_not_wait_for_writers_that_wait() {
     engine.close();
     let answers = tasks.join_all().await;
     let accepted = answers.iter().filter(|answer| answer.is_ok()).count();
-    assert!(
-        answers
-            .iter()
-            .all(|answer| matches!(answer, Ok(Applied::Written(_)) | Err(Error::ShuttingDown)))
-    );
+    assert!(answers.iter().all(|answer| matches!(
+        answer,
+        Ok(ApplyResult::Written(_)) | Err(Error::ShuttingDown)
+    )));
     assert_eq!(rows(engine.store(), &table, &alice()).len(), accepted);
 }

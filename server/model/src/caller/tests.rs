@@ -33,7 +33,7 @@ fn shared(access_level: AccessLevel, write_level: WriteLevel) -> TableDef {
 }
 
 #[test]
-fn i8_a_private_table_gives_every_role_its_own_scope_only() {
+fn i8_every_role_is_scoped_to_its_own_rows_in_a_per_user_table() {
     for kind in [TableKind::User, TableKind::Stream] {
         let table = table(kind, AccessLevel::Private, WriteLevel::Service);
         for role in Role::ALL {
@@ -55,7 +55,7 @@ fn i8_access_level_of_a_user_table_never_widens_its_scope() {
 }
 
 #[test]
-fn i8_acting_as_somebody_gives_the_scope_of_that_account() {
+fn i8_impersonation_uses_the_scope_of_the_impersonated_account() {
     let table = table(TableKind::User, AccessLevel::Private, WriteLevel::Service);
     let service = caller("worker", Role::Service);
     let acting = service.acting_as(UserId::new("alice").unwrap(), Role::User);
@@ -68,7 +68,7 @@ fn i8_acting_as_somebody_gives_the_scope_of_that_account() {
 }
 
 #[test]
-fn a_public_stream_is_one_scope_that_everybody_writes() {
+fn a_public_stream_has_one_scope_that_every_user_can_write() {
     let table = table(TableKind::Stream, AccessLevel::Public, WriteLevel::Service);
     assert_eq!(
         caller("alice", Role::User).may_write(&table),
@@ -77,19 +77,19 @@ fn a_public_stream_is_one_scope_that_everybody_writes() {
 }
 
 #[test]
-fn shared_tables_follow_their_levels() {
+fn shared_tables_enforce_their_access_and_write_levels() {
     let alice = caller("alice", Role::User);
     for level in [AccessLevel::Private, AccessLevel::Restricted] {
         let table = shared(level, WriteLevel::Public);
         assert_eq!(
             (alice.may_read(&table), alice.may_write(&table)),
-            (Err(Denied::Hidden), Err(Denied::Hidden))
+            (Err(AccessDenied::Hidden), Err(AccessDenied::Hidden))
         );
     }
     let readable = shared(AccessLevel::Public, WriteLevel::Service);
     assert_eq!(
         (alice.may_read(&readable), alice.may_write(&readable)),
-        (Ok(Scope::Shared), Err(Denied::Forbidden))
+        (Ok(Scope::Shared), Err(AccessDenied::Forbidden))
     );
     assert_eq!(
         alice.may_write(&shared(AccessLevel::Public, WriteLevel::Public)),
@@ -102,7 +102,7 @@ fn shared_tables_follow_their_levels() {
 }
 
 #[test]
-fn roles_rise_from_user_to_system() {
+fn permissions_increase_from_user_to_system() {
     let may = |action| Role::ALL.map(|role| caller("x", role).may(action));
     assert_eq!(
         may(Action::CreateTable(TableKind::Shared)),

@@ -58,7 +58,7 @@ fn values() -> Row {
 }
 
 #[test]
-fn i11_a_command_survives_its_encoded_form() {
+fn i11_a_command_round_trips_through_its_encoding() {
     let mutations = vec![
         Mutation::Insert { row: values() },
         Mutation::Update {
@@ -87,7 +87,7 @@ fn i11_a_command_survives_its_encoded_form() {
 }
 
 #[test]
-fn the_size_of_a_command_is_that_of_its_encoded_form() {
+fn the_size_estimate_of_a_command_matches_its_encoding() {
     let seq = SeqId(1 << 52);
     let rows = |count| vec![Mutation::Insert { row: values() }; count];
     let commands = [
@@ -127,7 +127,7 @@ fn the_size_of_a_command_is_that_of_its_encoded_form() {
 }
 
 #[test]
-fn only_changes_of_the_catalog_go_to_the_meta_group() {
+fn only_catalog_changes_go_to_the_meta_group() {
     assert!(Command::Meta(MetaCommand::RevokeRefresh { id: String::new() }).is_meta());
     assert!(!Command::Write(WriteCommand::default()).is_meta());
     assert!(

@@ -17,7 +17,7 @@ mod sources;
 const SOURCE_LINES_MAX: usize = 800;
 
 /// Directories that contain only generated or third-party files.
-const SKIPPED_FOLDERS: [&str; 7] = [
+const SKIPPED_DIRECTORIES: [&str; 7] = [
     ".git",
     "target",
     "node_modules",
@@ -47,9 +47,9 @@ struct File {
 fn files(wanted: &[&str]) -> Vec<File> {
     let root = root();
     let mut found = Vec::new();
-    let mut folders = vec![root.clone()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("a directory of the repository is readable") {
+    let mut directories = vec![root.clone()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(&directory).expect("a directory of the repository is readable") {
             let path = entry
                 .expect("a directory of the repository is readable")
                 .path();
@@ -59,8 +59,8 @@ fn files(wanted: &[&str]) -> Vec<File> {
                 .to_string_lossy()
                 .into_owned();
             if path.is_dir() {
-                if !SKIPPED_FOLDERS.contains(&name.as_str()) {
-                    folders.push(path);
+                if !SKIPPED_DIRECTORIES.contains(&name.as_str()) {
+                    directories.push(path);
                 }
                 continue;
             }
@@ -93,7 +93,7 @@ fn check(violations: &[String]) {
 }
 
 #[test]
-fn every_invariant_has_a_test_of_its_name() {
+fn every_invariant_has_a_test_named_after_it() {
     let stated: BTreeSet<u32> = read("docs/architecture.md")
         .lines()
         .filter_map(|line| line.strip_prefix("- **I")?.split_once("**")?.0.parse().ok())
@@ -144,7 +144,7 @@ fn cargo_lock_has_one_copy_of_what_datafusion_pins() {
 }
 
 /// Splits the error code reference into its HTTP part and its WebSocket part.
-fn pages_of_errors(page: &str) -> (String, &str) {
+fn split_error_reference(page: &str) -> (String, &str) {
     let start = page
         .find("\n## The WebSocket\n")
         .expect("docs/reference/errors.md has the codes of the WebSocket");
@@ -169,7 +169,7 @@ fn documented(page: &str) -> BTreeMap<&str, &str> {
 #[test]
 fn every_error_code_is_documented_with_its_status() {
     let page = read("docs/reference/errors.md");
-    let (page, _) = pages_of_errors(&page);
+    let (page, _) = split_error_reference(&page);
     let documented = documented(&page);
     let mut violations = Vec::new();
     for code in ErrorCode::ALL {
@@ -191,9 +191,9 @@ fn every_error_code_is_documented_with_its_status() {
 }
 
 #[test]
-fn every_error_code_of_the_socket_is_documented() {
+fn every_websocket_error_code_is_documented() {
     let page = read("docs/reference/errors.md");
-    let (_, section) = pages_of_errors(&page);
+    let (_, section) = split_error_reference(&page);
     let documented: BTreeSet<&str> = documented(section).into_keys().collect();
     let known: BTreeSet<&str> = LiveErrorCode::ALL
         .iter()

@@ -7,17 +7,17 @@ use kalam_model::Timestamp;
 use kalam_sql::IdSource;
 
 /// The generator behind `SNOWFLAKE_ID()`, `UUID_V7()` and `ULID()` on this server.
-pub(crate) struct Ids {
+pub(crate) struct IdGenerator {
     engine: Arc<Engine>,
 }
 
-impl Ids {
+impl IdGenerator {
     pub fn new(engine: Arc<Engine>) -> Self {
         Self { engine }
     }
 }
 
-impl IdSource for Ids {
+impl IdSource for IdGenerator {
     fn snowflake(&self, now: Timestamp) -> i64 {
         self.engine.snowflakes().next(now)
     }

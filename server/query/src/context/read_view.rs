@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use kalam_engine::{Catalog, Engine, Permits, Rights};
+use kalam_engine::{Catalog, Engine, Permissions, PolicyCache};
 use kalam_model::Caller;
 use kalam_store::Snapshot;
 
 /// The rows and the catalog at one point in time. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Moment {
+pub(crate) struct ReadView {
     /// The rows. The snapshot is taken before the catalog, so that the catalog knows the schema version of every row.
     pub snapshot: Snapshot,
     pub catalog: Arc<Catalog>,
 }
 
-impl Moment {
+impl ReadView {
     pub fn now(engine: &Engine) -> Self {
         let snapshot = engine.snapshot();
         Self {
@@ -24,9 +24,13 @@ impl Moment {
     }
 
     /// Returns the caller's permissions in this view.
-    pub fn rights<'a>(&'a self, permits: &'a Permits, caller: &'a Caller) -> Rights<'a> {
-        Rights {
-            permits,
+    pub fn permissions<'a>(
+        &'a self,
+        policy_cache: &'a PolicyCache,
+        caller: &'a Caller,
+    ) -> Permissions<'a> {
+        Permissions {
+            policy_cache,
             caller,
             catalog: &self.catalog,
             snapshot: &self.snapshot,

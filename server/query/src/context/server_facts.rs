@@ -12,8 +12,8 @@ pub struct ServerFacts {
     pub version: String,
     pub started_at: Timestamp,
     pub settings: Vec<SettingRow>,
-    pub log: Recent<LogLine>,
-    pub metrics: Recent<MetricsSample>,
+    pub log: RingBuffer<LogLine>,
+    pub metrics: RingBuffer<MetricsSample>,
 }
 
 /// One row of `system.settings`. It never contains a secret.
@@ -54,9 +54,9 @@ pub struct MetricsSample {
 
 /// A ring buffer of the most recent entries, numbered in order. Clones share the buffer.
 #[derive(Debug)]
-pub struct Recent<T>(Arc<Mutex<VecDeque<(u64, T)>>>);
+pub struct RingBuffer<T>(Arc<Mutex<VecDeque<(u64, T)>>>);
 
-impl<T> Recent<T> {
+impl<T> RingBuffer<T> {
     const ENTRIES_MAX: usize = 1_000;
 
     pub fn push(&self, entry: T) {
@@ -78,13 +78,13 @@ impl<T> Recent<T> {
     }
 }
 
-impl<T> Clone for Recent<T> {
+impl<T> Clone for RingBuffer<T> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<T> Default for Recent<T> {
+impl<T> Default for RingBuffer<T> {
     fn default() -> Self {
         Self(Arc::default())
     }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use kalam_model::{Namespace, Timestamp};
 use kalam_sql::RoundedParams;
 
-use super::read_view::Moment;
+use super::read_view::ReadView;
 
 /// The planner's input for one statement. Unlike `StatementEnv`, it owns its data, so it can move to a planning thread.
 #[derive(Clone)]
@@ -23,7 +23,7 @@ pub(crate) struct StatementContext {
     /// The value of `NOW()`.
     pub now: Timestamp,
     /// The state of the database that the statement reads.
-    pub moment: Moment,
+    pub read_view: ReadView,
     /// The time at which the statement fails with `STATEMENT_TIMEOUT`.
     pub deadline: Instant,
 }

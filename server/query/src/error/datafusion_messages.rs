@@ -171,7 +171,7 @@ pub(super) fn reworded(message: &str) -> Option<String> {
 }
 
 /// Normalizes any message to our style: lower case, without a full stop and without internals.
-pub(super) fn plain(message: &str) -> String {
+pub(super) fn normalize_message(message: &str) -> String {
     static PREFIXES: LazyLock<Regex> = LazyLock::new(|| {
         compiled(
             r"^(?:(?:Error during planning|(?:Execution|Internal|Arrow|Schema|External) error): )+",
@@ -205,7 +205,7 @@ pub(super) fn invalid_query(message: &str) -> Error {
             suggestion: nearest(&names[1], once(names[2].to_owned())),
         },
         None => Error::Plan {
-            message: plain(message),
+            message: normalize_message(message),
         },
     }
 }
@@ -225,7 +225,7 @@ pub(super) fn unsupported(message: &str) -> Error {
             hint: UNSUPPORTED[index].2.map(str::to_owned),
         };
     }
-    let message = plain(message);
+    let message = normalize_message(message);
     match VERDICT.replace(&message, "") {
         what if what != message => Error::unsupported(what),
         // The message is a complete sentence, such as "the delimiter must be a string literal".
@@ -277,11 +277,11 @@ mod tests {
     #[test]
     fn types_are_translated_but_values_are_not() {
         assert_eq!(
-            plain("Cannot cast string 'Int32 a::b::c' to value of Int32 type"),
+            normalize_message("Cannot cast string 'Int32 a::b::c' to value of Int32 type"),
             "'Int32 a::b::c' is not a valid INT"
         );
         assert_eq!(
-            plain("Can't add Timestamp(µs) to List(Int64) in Nullable + Int64(1)."),
+            normalize_message("Can't add Timestamp(µs) to List(Int64) in Nullable + Int64(1)."),
             "can't add TIMESTAMP to LIST in Nullable + 1"
         );
     }
@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn debug_output_of_an_unknown_message_is_left_out() {
         assert_eq!(
-            plain(r#"Execution error: No rule for Column { name: "a" }"#),
+            normalize_message(r#"Execution error: No rule for Column { name: "a" }"#),
             "no rule for …"
         );
     }

@@ -7,22 +7,22 @@ use datafusion::execution::context::SessionState;
 use kalam_dialect::Error as DialectError;
 
 use super::Error;
-use super::datafusion_messages::{self, plain};
+use super::datafusion_messages::{self, normalize_message};
 use super::name_suggestions::nearest;
 
 /// Converts an error that occurred during planning.
-pub(crate) fn told(error: DataFusionError, state: &SessionState) -> Error {
-    tell(error, state, Phase::Planning)
+pub(crate) fn planning_error(error: DataFusionError, state: &SessionState) -> Error {
+    convert(error, state, Phase::Planning)
 }
 
 /// Converts an error that occurred during optimization, after names and types were resolved.
-pub(crate) fn told_optimizing(error: DataFusionError, state: &SessionState) -> Error {
-    tell(error, state, Phase::Optimizing)
+pub(crate) fn optimizer_error(error: DataFusionError, state: &SessionState) -> Error {
+    convert(error, state, Phase::Optimizing)
 }
 
 /// Converts an error that occurred during execution.
-pub(crate) fn told_running(error: DataFusionError, state: &SessionState) -> Error {
-    tell(error, state, Phase::Running)
+pub(crate) fn execution_error(error: DataFusionError, state: &SessionState) -> Error {
+    convert(error, state, Phase::Running)
 }
 
 /// The stage of a query in which an error occurred.
@@ -33,31 +33,31 @@ enum Phase {
     Running,
 }
 
-fn tell(error: DataFusionError, state: &SessionState, phase: Phase) -> Error {
+fn convert(error: DataFusionError, state: &SessionState, phase: Phase) -> Error {
     match error {
         DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => {
-            tell(*inner, state, phase)
+            convert(*inner, state, phase)
         }
         DataFusionError::Shared(shared) => match std::sync::Arc::try_unwrap(shared) {
-            Ok(inner) => tell(inner, state, phase),
-            Err(shared) => tell_by_reference(&shared, state, phase),
+            Ok(inner) => convert(inner, state, phase),
+            Err(shared) => convert_shared(&shared, state, phase),
         },
         DataFusionError::Collection(errors) => match errors.into_iter().next() {
-            Some(first) => tell(first, state, phase),
+            Some(first) => convert(first, state, phase),
             None => Error::internal("an empty collection of errors"),
         },
         DataFusionError::External(inner) => match from_dialect(inner).downcast::<Error>() {
             Ok(own) => *own,
             Err(other) => match other.downcast::<DataFusionError>() {
-                Ok(inner) => tell(*inner, state, phase),
+                Ok(inner) => convert(*inner, state, phase),
                 Err(other) => external(&*other),
             },
         },
         DataFusionError::ArrowError(inner, _) => match *inner {
             ArrowError::ExternalError(inner) => {
-                tell(DataFusionError::External(inner), state, phase)
+                convert(DataFusionError::External(inner), state, phase)
             }
-            ArrowError::MemoryError(_) => memory(state),
+            ArrowError::MemoryError(_) => out_of_memory(state),
             other => Error::Execution {
                 message: arrow_message(&other),
             },
@@ -75,10 +75,10 @@ fn tell(error: DataFusionError, state: &SessionState, phase: Phase) -> Error {
             datafusion_messages::invalid_query(&message)
         }
         DataFusionError::Execution(message) => Error::Execution {
-            message: plain(&message),
+            message: normalize_message(&message),
         },
         DataFusionError::NotImplemented(message) => unsupported(&message),
-        DataFusionError::ResourcesExhausted(_) => memory(state),
+        DataFusionError::ResourcesExhausted(_) => out_of_memory(state),
         // Do not log or return the message, because it may contain literals from the query.
         DataFusionError::Internal(_) => {
             tracing::warn!("DataFusion could not handle a query");
@@ -91,24 +91,24 @@ fn tell(error: DataFusionError, state: &SessionState, phase: Phase) -> Error {
                 },
             }
         }
-        other => Error::foreign(other),
+        other => Error::library(other),
     }
 }
 
 /// Converts an error that several partitions share, and that therefore cannot be moved.
-fn tell_by_reference(error: &DataFusionError, state: &SessionState, phase: Phase) -> Error {
+fn convert_shared(error: &DataFusionError, state: &SessionState, phase: Phase) -> Error {
     match error.find_root() {
-        DataFusionError::ResourcesExhausted(_) => memory(state),
+        DataFusionError::ResourcesExhausted(_) => out_of_memory(state),
         DataFusionError::ArrowError(inner, _) => Error::Execution {
             message: arrow_message(inner),
         },
         DataFusionError::Execution(message) => Error::Execution {
-            message: plain(message),
+            message: normalize_message(message),
         },
         DataFusionError::Plan(message) => datafusion_messages::invalid_query(message),
         DataFusionError::NotImplemented(message) => unsupported(message),
         DataFusionError::Internal(_) => {
-            tell(DataFusionError::Internal(String::new()), state, phase)
+            convert(DataFusionError::Internal(String::new()), state, phase)
         }
         DataFusionError::External(inner) => {
             let converted = inner
@@ -124,7 +124,7 @@ fn tell_by_reference(error: &DataFusionError, state: &SessionState, phase: Phase
                 None => external(&**inner),
             }
         }
-        other => Error::foreign(other),
+        other => Error::library(other),
     }
 }
 
@@ -154,7 +154,7 @@ fn unsupported(message: &str) -> Error {
 fn external(error: &(dyn std::error::Error + Send + Sync)) -> Error {
     match datafusion_messages::reworded(&error.to_string()) {
         Some(message) => Error::Execution { message },
-        None => Error::foreign(error),
+        None => Error::library(error),
     }
 }
 
@@ -162,7 +162,7 @@ fn unsupported_subquery() -> Error {
     Error::unsupported("a subquery in this position, or with this kind of correlated condition,")
 }
 
-fn memory(state: &SessionState) -> Error {
+fn out_of_memory(state: &SessionState) -> Error {
     use datafusion::execution::memory_pool::MemoryLimit;
     let bytes_max = match state.runtime_env().memory_pool.memory_limit() {
         MemoryLimit::Finite(bytes) => bytes as u64,
@@ -178,8 +178,8 @@ fn arrow_message(error: &ArrowError) -> String {
         ArrowError::CastError(message)
         | ArrowError::ParseError(message)
         | ArrowError::ComputeError(message)
-        | ArrowError::InvalidArgumentError(message) => plain(message),
-        other => plain(&other.to_string()),
+        | ArrowError::InvalidArgumentError(message) => normalize_message(message),
+        other => normalize_message(&other.to_string()),
     }
 }
 
@@ -207,7 +207,7 @@ fn schema_error(error: SchemaError) -> Error {
             }
         }
         other => Error::Plan {
-            message: plain(&other.to_string()),
+            message: normalize_message(&other.to_string()),
         },
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::name::check_new_identifier;
-use kalam_model::{Caller, Denied, Namespace, Scope, TableId};
+use kalam_model::{AccessDenied, Caller, Namespace, Scope, TableId};
 use kalam_sql::statement::TableRef;
 
 use super::visibility;
@@ -59,7 +59,7 @@ pub(crate) fn visible_table(
 ) -> Result<Arc<Table>, Error> {
     table_id(namespace, reference)
         .and_then(|id| catalog.table(&id))
-        .filter(|table| caller.sees(&table.def))
+        .filter(|table| caller.can_see(&table.def))
         .cloned()
         .ok_or_else(|| not_found(catalog, caller, namespace, reference))
 }
@@ -82,10 +82,10 @@ pub(crate) fn write_scope(
 ) -> Result<Scope, Error> {
     let id = &table.def.id;
     caller.may_write(&table.def).map_err(|denied| match denied {
-        Denied::Hidden => {
+        AccessDenied::Hidden => {
             visibility::table_not_found(catalog, caller, id.namespace.as_str(), &id.name)
         }
-        Denied::Forbidden => Error::PermissionDenied {
+        AccessDenied::Forbidden => Error::PermissionDenied {
             action: format!("write to `{id}`"),
         },
     })

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{self, Visitor};
-use kalam_dialect::folded;
+use kalam_dialect::folded_name;
 use kalam_engine::Catalog;
 use kalam_model::{Caller, Namespace, TableId, ViewDef};
 
@@ -30,18 +30,21 @@ pub(crate) fn table_not_found(
     let wanted = format!("{namespace}.{name}");
     let tables = catalog
         .tables()
-        .filter(|table| caller.sees(&table.def))
+        .filter(|table| caller.can_see(&table.def))
         .map(|table| &table.def.id);
     let views = catalog
         .views()
         .filter(|view| sees_view(catalog, caller, view))
         .map(|view| &view.id);
     let own = tables.chain(views).map(ToString::to_string);
-    let servers =
+    let system_tables =
         system::visible_names(caller).map(|(namespace, name)| format!("{namespace}.{name}"));
     // The caller may see an object with exactly this name that the statement cannot use. Suggesting it would not help.
-    let suggestion = nearest(&wanted, own.chain(servers).take(SUGGESTIONS_COMPARED_MAX))
-        .filter(|found| *found != wanted);
+    let suggestion = nearest(
+        &wanted,
+        own.chain(system_tables).take(SUGGESTIONS_COMPARED_MAX),
+    )
+    .filter(|found| *found != wanted);
     Error::TableNotFound {
         name: wanted,
         suggestion,
@@ -54,8 +57,8 @@ pub(crate) fn sees_view(catalog: &Catalog, caller: &Caller, view: &ViewDef) -> b
         return false;
     };
     let sees = |id: &TableId| match catalog.table(id) {
-        Some(table) => caller.sees(&table.def),
-        None if system::is_server_name(id.namespace.as_str(), &id.name) => {
+        Some(table) => caller.can_see(&table.def),
+        None if system::is_reserved_name(id.namespace.as_str(), &id.name) => {
             system::sees(caller, id.namespace.as_str(), &id.name)
         }
         // The name is a nested view (whose tables are also in this set), a CTE, or a dropped table, which planning
@@ -119,7 +122,7 @@ pub(crate) fn relation_id(name: &ast::ObjectName, namespace: &Namespace) -> Opti
     let parts = name
         .0
         .iter()
-        .map(|part| part.as_ident().map(folded))
+        .map(|part| part.as_ident().map(folded_name))
         .collect::<Option<Vec<_>>>()?;
     match parts.as_slice() {
         [table] => TableId::new(namespace.clone(), table).ok(),

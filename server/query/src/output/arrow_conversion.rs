@@ -11,9 +11,9 @@ use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, Field, Value};
 use kalam_model::ColumnDef;
 use kalam_store::arrow_types::{arrow_type, typed_field};
-use kalam_store::arrow_values::cell_reader;
+use kalam_store::arrow_values::value_reader;
 
-use super::json_encoding::{self, KEY_KEY};
+use super::json_encoding::{self, PRIMARY_KEY_METADATA};
 use crate::error::Error;
 
 /// Converts `batch` to rows of values with the types in `fields`.
@@ -37,9 +37,9 @@ pub(crate) fn row_bytes(row: &[Value]) -> usize {
 }
 
 /// A function that reads the value at a row index from one column.
-type CellReader = Box<dyn Fn(usize) -> Result<Value, Error>>;
+type ColumnReader = Box<dyn Fn(usize) -> Result<Value, Error>>;
 
-fn reader(data_type: DataType, column: &ArrayRef) -> Result<CellReader, Error> {
+fn reader(data_type: DataType, column: &ArrayRef) -> Result<ColumnReader, Error> {
     let own = arrow_type(data_type);
     let text_like = matches!(data_type, DataType::Text | DataType::Json | DataType::Uuid);
     let read = if *column.data_type() == own {
@@ -72,7 +72,7 @@ fn is_text(arrow: &ArrowType) -> bool {
 }
 
 /// Returns a reader for lists, structs, maps and intervals, which produces their wire format.
-fn encoded_reader(data_type: DataType, column: &ArrayRef) -> Result<CellReader, Error> {
+fn encoded_reader(data_type: DataType, column: &ArrayRef) -> Result<ColumnReader, Error> {
     let write = json_encoding::writer(column)?;
     Ok(Box::new(move |row| {
         let mut cell = Vec::new();
@@ -85,8 +85,8 @@ fn encoded_reader(data_type: DataType, column: &ArrayRef) -> Result<CellReader, 
     }))
 }
 
-fn typed_reader(data_type: DataType, column: &ArrayRef) -> CellReader {
-    let read = cell_reader(data_type, column);
+fn typed_reader(data_type: DataType, column: &ArrayRef) -> ColumnReader {
+    let read = value_reader(data_type, column);
     Box::new(move |row| {
         read(row).map_err(|error| Error::Execution {
             message: error.to_string(),
@@ -112,7 +112,7 @@ pub(crate) fn arrow_field(field: &Field) -> ArrowField {
     if field.flags.contains(&FieldFlag::PrimaryKey) {
         arrow
             .metadata_mut()
-            .insert(KEY_KEY.to_owned(), String::new());
+            .insert(PRIMARY_KEY_METADATA.to_owned(), String::new());
     }
     arrow
 }
@@ -134,19 +134,19 @@ pub(crate) fn batch_of(
             let scalars = rows
                 .iter()
                 .map(|row| scalar_of(row.get(index).unwrap_or(&Value::Null), field.data_type));
-            ScalarValue::iter_to_array(scalars).map_err(Error::foreign)?
+            ScalarValue::iter_to_array(scalars).map_err(Error::library)?
         };
         columns.push(column);
     }
     let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
     let batch = RecordBatch::try_new_with_options(Arc::clone(&schema), columns, &options)
-        .map_err(Error::foreign)?;
+        .map_err(Error::library)?;
     Ok((schema, batch))
 }
 
 /// Returns the KalamDB type that exactly matches a type that the planner inferred for a parameter or literal, if there
 /// is one.
-pub(crate) fn own_type(field: &ArrowField) -> Option<DataType> {
+pub(crate) fn kalam_type(field: &ArrowField) -> Option<DataType> {
     match field.data_type() {
         ArrowType::Null => None,
         ArrowType::Timestamp(

@@ -13,12 +13,12 @@ use kalam_link_core::{BytesEncoding, Field, Value, append_cell, cell};
 use serde_json::value::RawValue;
 
 use crate::error::Error;
-use crate::limits::Room;
+use crate::limits::ResultBudget;
 
 pub(crate) use kalam_store::arrow_types::TYPE_METADATA as TYPE_KEY;
 
 /// The Arrow field metadata key that marks a primary key column.
-pub(crate) const KEY_KEY: &str = "kalam:pk";
+pub(crate) const PRIMARY_KEY_METADATA: &str = "kalam:pk";
 
 /// The maximum size of a batch that is encoded or copied in one piece, and therefore also of a single row.
 const PART_BYTES_MAX: usize = 64 << 20;
@@ -34,7 +34,7 @@ type Writer = Box<dyn Fn(usize, &mut Vec<u8>)>;
 pub(crate) fn json_rows(
     batch: &RecordBatch,
     encoding: BytesEncoding,
-    room: &Room,
+    result_budget: &ResultBudget,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let writers = writers(batch, encoding)?;
@@ -42,7 +42,7 @@ pub(crate) fn json_rows(
         if !out.is_empty() {
             out.push(b',');
         }
-        write_row(&writers, row, out, |bytes| room.check_bytes(bytes))?;
+        write_row(&writers, row, out, |bytes| result_budget.check_bytes(bytes))?;
     }
     Ok(())
 }
@@ -56,14 +56,14 @@ pub fn ndjson_rows(
     let writers = writers(batch, encoding)?;
     for row in 0..batch.num_rows() {
         write_row(&writers, row, out, |bytes| {
-            require(bytes <= LINES_BYTES_MAX)
+            require_row_fits(bytes <= LINES_BYTES_MAX)
         })?;
         out.push(b'\n');
     }
     Ok(())
 }
 
-fn require(fits: bool) -> Result<(), Error> {
+fn require_row_fits(fits: bool) -> Result<(), Error> {
     if fits {
         Ok(())
     } else {
@@ -75,15 +75,15 @@ fn require(fits: bool) -> Result<(), Error> {
 
 /// Splits a batch into parts that are small enough to encode or copy. Memory that several columns share counts once for
 /// each column.
-pub(crate) fn parts(batch: RecordBatch) -> Result<Vec<RecordBatch>, Error> {
+pub(crate) fn split_batch(batch: RecordBatch) -> Result<Vec<RecordBatch>, Error> {
     let bytes: usize = batch.columns().iter().map(written_bytes).sum();
     if bytes <= PART_BYTES_MAX {
         return Ok(vec![batch]);
     }
     let half = batch.num_rows() / 2;
-    require(half > 0)?;
-    let mut halves = parts(batch.slice(0, half))?;
-    halves.extend(parts(batch.slice(half, batch.num_rows() - half))?);
+    require_row_fits(half > 0)?;
+    let mut halves = split_batch(batch.slice(0, half))?;
+    halves.extend(split_batch(batch.slice(half, batch.num_rows() - half))?);
     Ok(halves)
 }
 
@@ -138,7 +138,7 @@ pub(crate) fn raw_rows(rows: Vec<u8>) -> Box<RawValue> {
 pub(crate) fn fields_of(schema: &Schema) -> Vec<Field> {
     let describe = |(index, field): (usize, &types::FieldRef)| {
         let mut flags = Vec::new();
-        if field.metadata().contains_key(KEY_KEY) {
+        if field.metadata().contains_key(PRIMARY_KEY_METADATA) {
             flags.push(FieldFlag::PrimaryKey);
         }
         if field.metadata().contains_key(TYPE_KEY) && !field.is_nullable() {
@@ -189,11 +189,11 @@ pub(crate) fn writer(array: &ArrayRef) -> Result<Writer, Error> {
 /// Returns a writer for the values of `array`, including NULLs.
 fn column_writer(array: &ArrayRef, encoding: BytesEncoding) -> Result<Writer, Error> {
     if let ArrowType::Dictionary(_, values) = array.data_type() {
-        let plain = arrow::compute::cast(array, values).map_err(Error::foreign)?;
+        let plain = arrow::compute::cast(array, values).map_err(Error::library)?;
         return column_writer(&plain, encoding);
     }
     if let ArrowType::RunEndEncoded(_, values) = array.data_type() {
-        let plain = arrow::compute::cast(array, values.data_type()).map_err(Error::foreign)?;
+        let plain = arrow::compute::cast(array, values.data_type()).map_err(Error::library)?;
         return column_writer(&plain, encoding);
     }
     let write = value_writer(array, encoding)?;

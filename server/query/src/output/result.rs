@@ -9,20 +9,20 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::json_encoding;
-use super::unsent_responses::{Unsent, UnsentAnswers};
+use super::unsent_responses::{ResponseReservation, UnsentResponses};
 use crate::error::Error;
 
 /// The result of one statement.
-pub(crate) type Answer = QueryResult<EncodedRows, EncodedColumns>;
+pub(crate) type StatementResult = QueryResult<EncodedRows, EncodedColumns>;
 
 /// The columns of a result, with their JSON encoding. A cached statement encodes its columns once, and all of its
 /// results share them.
 #[derive(Clone, Debug, Default)]
-pub struct EncodedColumns(Option<Arc<Described>>);
+pub struct EncodedColumns(Option<Arc<ColumnsWithJson>>);
 
 /// The shared contents of [`EncodedColumns`].
 #[derive(Debug)]
-struct Described {
+struct ColumnsWithJson {
     fields: Vec<Field>,
     json: Box<RawValue>,
 }
@@ -33,7 +33,7 @@ impl From<Vec<Field>> for EncodedColumns {
             return Self::default();
         }
         let json = serde_json::value::to_raw_value(&fields).expect("columns are plain data");
-        Self(Some(Arc::new(Described { fields, json })))
+        Self(Some(Arc::new(ColumnsWithJson { fields, json })))
     }
 }
 
@@ -41,7 +41,7 @@ impl Deref for EncodedColumns {
     type Target = [Field];
 
     fn deref(&self) -> &[Field] {
-        self.0.as_ref().map_or(&[], |described| &described.fields)
+        self.0.as_ref().map_or(&[], |columns| &columns.fields)
     }
 }
 
@@ -55,7 +55,7 @@ impl AsRef<[Field]> for EncodedColumns {
 impl Serialize for EncodedColumns {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.0 {
-            Some(described) => described.json.serialize(serializer),
+            Some(columns) => columns.json.serialize(serializer),
             None => [(); 0].serialize(serializer),
         }
     }
@@ -65,7 +65,7 @@ impl Serialize for EncodedColumns {
 #[derive(Debug)]
 pub struct EncodedRows {
     json: Box<RawValue>,
-    unsent: Option<Unsent>,
+    unsent: Option<ResponseReservation>,
 }
 
 impl EncodedRows {
@@ -75,7 +75,7 @@ impl EncodedRows {
     }
 
     /// Takes the memory reservation of the rows, for a caller that sends them in another format.
-    pub fn take_unsent(&mut self) -> Option<Unsent> {
+    pub fn take_unsent(&mut self) -> Option<ResponseReservation> {
         self.unsent.take()
     }
 }
@@ -99,24 +99,27 @@ impl Serialize for EncodedRows {
 }
 
 /// Reserves memory for the result of a read until it is sent. Fails if too many response bytes are already waiting.
-pub(crate) fn admitted(mut answer: Answer, unsent: &UnsentAnswers) -> Result<Answer, Error> {
-    if let Some(rows) = &mut answer.rows {
-        rows.unsent = unsent.admit(rows.get().len())?;
+pub(crate) fn try_reserve_unsent(
+    mut result: StatementResult,
+    unsent: &UnsentResponses,
+) -> Result<StatementResult, Error> {
+    if let Some(rows) = &mut result.rows {
+        rows.unsent = unsent.try_reserve(rows.get().len())?;
     }
-    Ok(answer)
+    Ok(result)
 }
 
 /// Reserves memory for a result that has no reservation yet, even if that exceeds the limit.
-pub(crate) fn count(answer: &mut Answer, unsent: &UnsentAnswers) {
-    if let Some(rows) = &mut answer.rows
+pub(crate) fn reserve_unsent(result: &mut StatementResult, unsent: &UnsentResponses) {
+    if let Some(rows) = &mut result.rows
         && rows.unsent.is_none()
     {
-        rows.unsent = unsent.count(rows.get().len());
+        rows.unsent = unsent.reserve(rows.get().len());
     }
 }
 
 /// Returns a result that has a message and no rows.
-pub(crate) fn message(as_user: &UserId, text: impl Into<String>) -> Answer {
+pub(crate) fn message(as_user: &UserId, text: impl Into<String>) -> StatementResult {
     QueryResult {
         schema: EncodedColumns::default(),
         rows: None,
@@ -133,7 +136,7 @@ pub(crate) fn encoded_rows(
     columns: impl Into<EncodedColumns>,
     encoded: Vec<u8>,
     row_count: u64,
-) -> Answer {
+) -> StatementResult {
     let schema = columns.into();
     QueryResult {
         rows: (!schema.is_empty()).then(|| json_encoding::raw_rows(encoded).into()),
@@ -146,7 +149,7 @@ pub(crate) fn encoded_rows(
 }
 
 /// Encodes rows of values as a result.
-pub(crate) fn rows(as_user: &UserId, fields: Vec<Field>, rows: &[Vec<Value>]) -> Answer {
+pub(crate) fn rows(as_user: &UserId, fields: Vec<Field>, rows: &[Vec<Value>]) -> StatementResult {
     let mut encoded = Vec::new();
     json_encoding::json_value_rows(rows, &mut encoded);
     encoded_rows(as_user, fields, encoded, rows.len() as u64)

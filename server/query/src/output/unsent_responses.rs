@@ -17,25 +17,25 @@ const UNCOUNTED_BYTES_MAX: u64 = 1 << 10;
 const LARGE_BYTES: u64 = 64 << 10;
 
 /// The server-wide memory budget for unsent responses.
-pub(crate) struct UnsentAnswers {
+pub(crate) struct UnsentResponses {
     bytes: Arc<AtomicU64>,
     bytes_max: u64,
 }
 
 /// One response's share of the budget, which is released on drop.
 #[derive(Debug)]
-pub struct Unsent {
+pub struct ResponseReservation {
     all: Arc<AtomicU64>,
     bytes: u64,
 }
 
-impl Drop for Unsent {
+impl Drop for ResponseReservation {
     fn drop(&mut self) {
         self.all.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
-impl UnsentAnswers {
+impl UnsentResponses {
     pub fn new(bytes_max: u64) -> Self {
         Self {
             bytes: Arc::default(),
@@ -45,7 +45,7 @@ impl UnsentAnswers {
 
     /// Reserves memory for a response, or fails if the budget is exhausted. Returns `None` if the response is too small
     /// to count. A response of any size is accepted while no other response is waiting.
-    pub fn admit(&self, bytes: usize) -> Result<Option<Unsent>, Error> {
+    pub fn try_reserve(&self, bytes: usize) -> Result<Option<ResponseReservation>, Error> {
         let bytes = bytes as u64;
         if bytes <= UNCOUNTED_BYTES_MAX {
             return Ok(None);
@@ -55,29 +55,29 @@ impl UnsentAnswers {
         } else {
             self.bytes_max / 4 * 3
         };
-        let with_it = |waiting: u64| {
+        let add_if_fits = |waiting: u64| {
             let all = waiting + bytes;
             (waiting == 0 || all <= bytes_max).then_some(all)
         };
         self.bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, with_it)
-            .map_err(|_| Error::UnsentAnswers {
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_if_fits)
+            .map_err(|_| Error::UnsentResponses {
                 bytes_max: self.bytes_max,
             })?;
-        Ok(Some(self.unsent(bytes)))
+        Ok(Some(self.reservation(bytes)))
     }
 
     /// Reserves memory even if the budget is exhausted, for a response that reports work that is already done.
-    pub fn count(&self, bytes: usize) -> Option<Unsent> {
+    pub fn reserve(&self, bytes: usize) -> Option<ResponseReservation> {
         let bytes = bytes as u64;
         (bytes > UNCOUNTED_BYTES_MAX).then(|| {
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
-            self.unsent(bytes)
+            self.reservation(bytes)
         })
     }
 
-    fn unsent(&self, bytes: u64) -> Unsent {
-        Unsent {
+    fn reservation(&self, bytes: u64) -> ResponseReservation {
+        ResponseReservation {
             all: Arc::clone(&self.bytes),
             bytes,
         }
@@ -89,24 +89,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_counted_until_they_are_dropped() {
-        let answers = UnsentAnswers::new(1 << 20);
-        let large = answers.admit(700 << 10).unwrap();
+    fn responses_are_counted_until_they_are_dropped() {
+        let responses = UnsentResponses::new(1 << 20);
+        let large = responses.try_reserve(700 << 10).unwrap();
         assert!(
-            answers.admit(100 << 10).is_err(),
+            responses.try_reserve(100 << 10).is_err(),
             "part of the budget is reserved for small responses"
         );
-        let small = answers.admit(50 << 10).unwrap();
+        let small = responses.try_reserve(50 << 10).unwrap();
         assert!(small.is_some());
-        let done = answers.count(400 << 10);
-        assert!(answers.admit(2 << 10).is_err());
-        assert!(answers.admit(1 << 10).unwrap().is_none());
+        let done = responses.reserve(400 << 10);
+        assert!(responses.try_reserve(2 << 10).is_err());
+        assert!(responses.try_reserve(1 << 10).unwrap().is_none());
         drop((large, done));
-        assert!(answers.admit(100 << 10).is_ok());
+        assert!(responses.try_reserve(100 << 10).is_ok());
         drop(small);
-        assert_eq!(answers.bytes.load(Ordering::Relaxed), 0);
+        assert_eq!(responses.bytes.load(Ordering::Relaxed), 0);
         assert!(
-            answers.admit(2 << 20).is_ok(),
+            responses.try_reserve(2 << 20).is_ok(),
             "one alone may have any size"
         );
     }

@@ -16,15 +16,16 @@ use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::prelude::SessionConfig;
 use kalam_dialect::{
-    BATCH_ROWS, BoundedBatches, CheckedArithmetic, Membership, Types, Yielding, aggregates, all,
-    expr_planners, memory, optimizer_rules, physical_optimizer_rules,
+    BATCH_ROWS, CastTypePlanner, CheckedArithmetic, LimitBatchBytes, NullAwareSubqueries,
+    YieldAfterBatch, aggregate_functions, expr_planners, memory, optimizer_rules,
+    physical_optimizer_rules, scalar_functions,
 };
-use kalam_engine::Permits;
+use kalam_engine::PolicyCache;
 use kalam_model::Caller;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::parallelize_scans::ParallelScans;
-use super::table_provider::Reading;
+use super::table_provider::ReadContext;
 use super::table_scan::index_join_rule::IndexJoins;
 use crate::context::running_queries::RunningQueries;
 use crate::context::statement_context::StatementContext;
@@ -69,10 +70,10 @@ impl QueryEngine {
             .max_blocking_threads(PLANNING_THREADS_MAX)
             .thread_stack_size(STACK_BYTES)
             .thread_name("query")
-            .on_thread_start(move || memory::count_into(&pool))
+            .on_thread_start(move || memory::set_thread_pool(&pool))
             .enable_time()
             .build()
-            .map_err(Error::foreign)?;
+            .map_err(Error::library)?;
         Ok(Self {
             state,
             runtime: Some(runtime),
@@ -95,18 +96,18 @@ impl QueryEngine {
     /// Creates the session for one statement.
     pub fn session(
         &self,
-        permits: &Arc<Permits>,
+        policy_cache: &Arc<PolicyCache>,
         caller: &Caller,
         context: &StatementContext,
     ) -> SessionState {
         let mut state = self.state.clone();
-        let reading = Reading {
+        let read_context = ReadContext {
             caller: caller.clone(),
-            permits: Arc::clone(permits),
-            moment: context.moment.clone(),
+            policy_cache: Arc::clone(policy_cache),
+            read_view: context.read_view.clone(),
             now: context.now,
         };
-        state.config_mut().set_extension(Arc::new(reading));
+        state.config_mut().set_extension(Arc::new(read_context));
         let now = chrono::DateTime::from_timestamp_micros(context.now.0).unwrap_or_default();
         let config = Arc::clone(state.config_options());
         let props = state.execution_props_mut();
@@ -153,25 +154,25 @@ fn session(limits: &Limits) -> Result<SessionState, Error> {
             DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled),
         )
         .build_arc()
-        .map_err(Error::foreign)?;
+        .map_err(Error::library)?;
     Ok(SessionStateBuilder::new()
         .with_config(config)
         .with_runtime_env(runtime)
-        .with_scalar_functions(all())
+        .with_scalar_functions(scalar_functions())
         .with_higher_order_functions(SessionStateDefaults::default_higher_order_functions())
-        .with_aggregate_functions(aggregates())
+        .with_aggregate_functions(aggregate_functions())
         .with_window_functions(SessionStateDefaults::default_window_functions())
         .with_table_function_list(SessionStateDefaults::default_table_functions())
         .with_expr_planners(expr_planners())
-        .with_type_planner(Arc::new(Types))
-        .with_analyzer_rule(Arc::new(Membership))
+        .with_type_planner(Arc::new(CastTypePlanner))
+        .with_analyzer_rule(Arc::new(NullAwareSubqueries))
         .with_analyzer_rule(Arc::new(CheckedArithmetic))
         .with_optimizer_rules(optimizer_rules())
         .with_physical_optimizer_rules(
             [vec![Arc::new(IndexJoins) as _], physical_optimizer_rules()].concat(),
         )
         .with_physical_optimizer_rule(Arc::new(ParallelScans))
-        .with_physical_optimizer_rule(Arc::new(Yielding))
-        .with_physical_optimizer_rule(Arc::new(BoundedBatches))
+        .with_physical_optimizer_rule(Arc::new(YieldAfterBatch))
+        .with_physical_optimizer_rule(Arc::new(LimitBatchBytes))
         .build())
 }

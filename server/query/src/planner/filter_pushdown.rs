@@ -16,7 +16,7 @@ use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPushDown};
 use kalam_dialect::scalar_of;
 use kalam_link_core::{DataType, Value};
-use kalam_model::{Allowed, Restriction, TableDef};
+use kalam_model::{AllowedValues, Restriction, TableDef};
 
 use crate::output::arrow_conversion;
 
@@ -50,7 +50,7 @@ pub(crate) fn placement(filter: &Expr) -> TableProviderFilterPushDown {
 
 /// Returns whether the filter only compares columns with literals, so that min/max statistics can be used to prune by
 /// it.
-pub(crate) fn is_for_bounds(filter: &Expr) -> bool {
+pub(crate) fn is_prunable(filter: &Expr) -> bool {
     use Operator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
     let is_other = |expr: &Expr| {
         Ok(match expr {
@@ -72,7 +72,7 @@ pub(crate) fn is_for_bounds(filter: &Expr) -> bool {
 
 /// Returns the restrictions that a filter implies for individual columns of the table.
 pub(crate) fn restrictions(filter: &Expr, table: &TableDef) -> Vec<Restriction> {
-    let is = |input, value| restrict(input, table, |_| Some(Allowed::only(value)));
+    let is = |input, value| restrict(input, table, |_| Some(AllowedValues::only(value)));
     match filter {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => match (op, op.swap()) {
             (Operator::And, _) => [restrictions(left, table), restrictions(right, table)].concat(),
@@ -97,12 +97,12 @@ pub(crate) fn restrictions(filter: &Expr, table: &TableDef) -> Vec<Restriction> 
         Expr::IsTrue(input) => is(input, Value::Boolean(true)),
         Expr::Not(input) | Expr::IsFalse(input) => is(input, Value::Boolean(false)),
         Expr::IsNull(input) => is(input, Value::Null),
-        Expr::IsNotNull(input) => restrict(input, table, |_| Some(Allowed::NotNull)),
+        Expr::IsNotNull(input) => restrict(input, table, |_| Some(AllowedValues::NotNull)),
         Expr::Like(like) if !like.negated && !like.case_insensitive => {
             restrict(&like.expr, table, |data_type| {
                 match literal(&like.pattern, data_type) {
                     Some(Value::Text(pattern)) => {
-                        Allowed::like(&pattern, like.escape_char.unwrap_or('\\'))
+                        AllowedValues::like(&pattern, like.escape_char.unwrap_or('\\'))
                     }
                     _ => Vec::new(),
                 }
@@ -114,7 +114,7 @@ pub(crate) fn restrictions(filter: &Expr, table: &TableDef) -> Vec<Restriction> 
 
 /// Calls `allowed` with the column's type and returns the resulting restrictions. Returns none if `input` is not a
 /// column.
-fn restrict<A: IntoIterator<Item = Allowed>>(
+fn restrict<A: IntoIterator<Item = AllowedValues>>(
     input: &Expr,
     table: &TableDef,
     allowed: impl FnOnce(DataType) -> A,
@@ -137,23 +137,23 @@ fn comparison(
 ) -> Vec<Restriction> {
     restrict(input, table, |data_type| match operator {
         Operator::Eq => one_of(std::slice::from_ref(other), data_type),
-        Operator::Gt => literal(other, data_type).map(Allowed::Above),
-        Operator::GtEq => literal(other, data_type).map(Allowed::AtLeast),
-        Operator::Lt => literal(other, data_type).map(Allowed::Below),
-        Operator::LtEq => literal(other, data_type).map(Allowed::AtMost),
+        Operator::Gt => literal(other, data_type).map(AllowedValues::Above),
+        Operator::GtEq => literal(other, data_type).map(AllowedValues::AtLeast),
+        Operator::Lt => literal(other, data_type).map(AllowedValues::Below),
+        Operator::LtEq => literal(other, data_type).map(AllowedValues::AtMost),
         _ => None,
     })
 }
 
 /// Returns the values of an IN list. NULLs are skipped, because NULL equals nothing.
-fn one_of(list: &[Expr], data_type: DataType) -> Option<Allowed> {
+fn one_of(list: &[Expr], data_type: DataType) -> Option<AllowedValues> {
     let values = list
         .iter()
         .filter(|item| !item.as_literal().is_some_and(ScalarValue::is_null));
     values
         .map(|item| literal(item, data_type))
         .collect::<Option<_>>()
-        .map(Allowed::OneOf)
+        .map(AllowedValues::OneOf)
 }
 
 /// Returns the literal's value if it is exactly a value of `data_type`. An upper-case UUID is not, because DataFusion

@@ -23,28 +23,29 @@ use datafusion::logical_expr::{
 use datafusion::sql::planner::SqlToRel;
 use datafusion::sql::sqlparser::ast;
 use kalam_dialect::{
-    FunctionKind, Receiver, Relations, SeqColumn, Types, agreeing_recursion, counted_copies,
-    own_literals, prepare, settle, settle_types, spell_out, table_function,
+    CastTypePlanner, FunctionKind, RelationLookup, ResultConsumer, SeqColumn,
+    align_recursive_cte_metadata, check_clauses, normalize_literals, number_duplicates,
+    resolve_types, rewrite_names, rewrite_operators, table_function,
 };
 use kalam_engine::{Catalog, Engine, Table};
 use kalam_model::{Caller, Namespace, TableBinding, TableId, Timestamp, ViewDef};
 use kalam_sql::RELATIONS_MAX;
 use kalam_store::Snapshot;
 
-use super::plan_cache::{PlanCache, Sources};
+use super::plan_cache::{PlanCache, PlanDependencies};
 use super::statement_functions::StatementFunctions;
 use super::tie_breaking;
-use crate::context::read_view::Moment;
+use crate::context::read_view::ReadView;
 use crate::context::server_facts::ServerFacts;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
-use crate::error::from_datafusion::told;
+use crate::error::from_datafusion::planning_error;
 use crate::names::visibility::{self, VIEW_DEPTH_MAX};
 use crate::system;
 use crate::system::context::SystemContext;
 
 /// The tables, views and functions that one statement can see. They are fixed when the statement starts.
-pub(crate) struct World<'a> {
+pub(crate) struct NameScope<'a> {
     pub engine: &'a Arc<Engine>,
     pub facts: &'a ServerFacts,
     pub caller: &'a Caller,
@@ -55,7 +56,7 @@ pub(crate) struct World<'a> {
     pub plans: &'a PlanCache,
     functions: StatementFunctions,
     /// The tables and views used by the query that is being planned.
-    sources: RefCell<Sources>,
+    sources: RefCell<PlanDependencies>,
     /// Whether only the columns of a view are being looked up. A view over `information_schema` then does not need that
     /// table's rows.
     describing: Cell<bool>,
@@ -65,7 +66,7 @@ pub(crate) struct World<'a> {
     columns: RefCell<BTreeMap<TableId, Vec<String>>>,
 }
 
-impl<'a> World<'a> {
+impl<'a> NameScope<'a> {
     pub fn new(
         engine: &'a Arc<Engine>,
         facts: &'a ServerFacts,
@@ -74,7 +75,7 @@ impl<'a> World<'a> {
         context: &StatementContext,
         state: &'a SessionState,
     ) -> Self {
-        let Moment { snapshot, catalog } = context.moment.clone();
+        let ReadView { snapshot, catalog } = context.read_view.clone();
         let functions = StatementFunctions::new(engine, &caller.user, context.now);
         Self {
             engine,
@@ -100,13 +101,14 @@ impl<'a> World<'a> {
         if let Some(plan) = self.plans.get(&key, &self.catalog, self.caller) {
             return Ok(plan);
         }
-        let plan = self.plan_once(query, namespace)?;
-        self.plans.offer(key, &plan, self.sources.take());
+        let plan = self.plan_uncached(query, namespace)?;
+        self.plans
+            .insert_if_reusable(key, &plan, self.sources.take());
         Ok(plan)
     }
 
     /// Plans a query without the plan cache, for example because parameter values were inlined into it.
-    pub fn plan_once(
+    pub fn plan_uncached(
         &self,
         query: &ast::Query,
         namespace: &Namespace,
@@ -123,9 +125,9 @@ impl<'a> World<'a> {
                 TreeNodeRecursion::Continue
             })
         })
-        .map_err(|error| self.told(error))?;
+        .map_err(|error| self.convert_error(error))?;
         check_relations(scans)?;
-        let levels = subquery_levels(&plan).map_err(|error| self.told(error))?;
+        let levels = subquery_levels(&plan).map_err(|error| self.convert_error(error))?;
         if levels > SUBQUERY_LEVELS_MAX {
             let max = SUBQUERY_LEVELS_MAX;
             return Err(kalam_sql::Error::TooDeep { max }.into());
@@ -134,12 +136,16 @@ impl<'a> World<'a> {
     }
 
     /// Binds `CURRENT_USER()` and `NOW()`, and resolves the types of the whole plan, including its views.
-    pub fn finish(&self, plan: LogicalPlan, receiver: Receiver) -> Result<LogicalPlan, Error> {
+    pub fn finish(
+        &self,
+        plan: LogicalPlan,
+        receiver: ResultConsumer,
+    ) -> Result<LogicalPlan, Error> {
         self.functions
             .bind_plan(plan)
-            .and_then(|plan| settle_types(plan, receiver))
-            .and_then(agreeing_recursion)
-            .map_err(|error| self.told(error))
+            .and_then(|plan| resolve_types(plan, receiver))
+            .and_then(align_recursive_cte_metadata)
+            .map_err(|error| self.convert_error(error))
     }
 
     fn plan_within(
@@ -149,30 +155,30 @@ impl<'a> World<'a> {
         view: Option<&ViewDef>,
         depth: usize,
     ) -> Result<LogicalPlan, Error> {
-        let mut names = Names {
-            world: self,
+        let mut names = NameResolver {
+            scope: self,
             namespace,
             view,
             seq: SeqColumn::Hidden,
             depth,
         };
         let mut query = query.clone();
-        tie_breaking::settle(
+        tie_breaking::break_ties(
             &mut query,
             |name| names.key_of(name),
             |name| self.function_kind(name),
         );
-        let (mut query, seq) = prepare(query, &names)?;
+        let (mut query, seq) = rewrite_names(query, &names)?;
         names.seq = seq;
-        settle(&mut query, |name| self.function_kind(name))?;
-        spell_out(&mut query)?;
+        check_clauses(&mut query, |name| self.function_kind(name))?;
+        rewrite_operators(&mut query)?;
         let statement = ast::Statement::Query(Box::new(query));
         let plan = SqlToRel::new(&names)
             .sql_statement_to_plan(statement)
-            .map_err(|error| self.told(error))?;
-        counted_copies(plan)
-            .and_then(own_literals)
-            .map_err(|error| self.told(error))
+            .map_err(|error| self.convert_error(error))?;
+        number_duplicates(plan)
+            .and_then(normalize_literals)
+            .map_err(|error| self.convert_error(error))
     }
 
     /// Classifies a function name, in the same order in which DataFusion looks functions up.
@@ -191,27 +197,27 @@ impl<'a> World<'a> {
     }
 
     /// Converts a DataFusion planning error to the error that the caller receives.
-    pub fn told(&self, error: DataFusionError) -> Error {
-        told(error, self.state)
+    pub fn convert_error(&self, error: DataFusionError) -> Error {
+        planning_error(error, self.state)
     }
 
     /// Returns the columns of a view.
     pub fn view_schema(&self, view: &ViewDef) -> Result<SchemaRef, Error> {
         let plan = self.describe(|| self.view(view, VIEW_DEPTH_MAX))?;
         Ok(Arc::clone(
-            self.finish(plan, Receiver::Client)?.schema().inner(),
+            self.finish(plan, ResultConsumer::Client)?.schema().inner(),
         ))
     }
 
     /// Runs `lookup` in a mode that only needs the columns of tables. The tables that it resolves do not count towards
     /// the statement's limit.
-    fn describe<T>(&self, look: impl FnOnce() -> T) -> T {
+    fn describe<T>(&self, lookup: impl FnOnce() -> T) -> T {
         let was_describing = self.describing.replace(true);
         let relations = self.relations.replace(0);
-        let seen = look();
+        let output = lookup();
         self.relations.set(relations);
         self.describing.set(was_describing);
-        seen
+        output
     }
 
     /// Calls `read` with the inputs that system tables need.
@@ -239,7 +245,7 @@ impl<'a> World<'a> {
             if view.columns.is_empty() {
                 return Ok(plan);
             }
-            renamed(plan, &view.columns).map_err(|error| self.told(error))
+            renamed(plan, &view.columns).map_err(|error| self.convert_error(error))
         };
         plan().map_err(|error| view_binding::broken_view(&self.catalog, view, error))
     }
@@ -290,8 +296,8 @@ fn renamed(plan: LogicalPlan, names: &[String]) -> Result<LogicalPlan> {
 }
 
 /// The name resolver for one query. The query of each view gets its own resolver.
-struct Names<'a> {
-    world: &'a World<'a>,
+struct NameResolver<'a> {
+    scope: &'a NameScope<'a>,
     namespace: &'a Namespace,
     /// The view that the query defines, if any.
     view: Option<&'a ViewDef>,
@@ -300,10 +306,10 @@ struct Names<'a> {
     depth: usize,
 }
 
-impl Names<'_> {
+impl NameResolver<'_> {
     fn table(&self, name: &TableReference) -> Result<Arc<dyn TableProvider>, Error> {
-        self.world.relations.set(self.world.relations.get() + 1);
-        check_relations(self.world.relations.get())?;
+        self.scope.relations.set(self.scope.relations.get() + 1);
+        check_relations(self.scope.relations.get())?;
         let namespace = match (name.catalog(), name.schema()) {
             (Some(catalog), _) => {
                 let namespace = format!("{catalog}.{}", name.schema().unwrap_or_default());
@@ -312,10 +318,10 @@ impl Names<'_> {
             (None, Some(schema)) => schema,
             (None, None) => self.namespace.as_str(),
         };
-        let world = self.world;
-        if system::is_server_name(namespace, name.table()) {
-            world.sources.borrow_mut().has_rows = true;
-            let source = world
+        let scope = self.scope;
+        if system::is_reserved_name(namespace, name.table()) {
+            scope.sources.borrow_mut().has_rows = true;
+            let source = scope
                 .with_system_context(|context| system::source(context, namespace, name.table()))?;
             return match source {
                 Some(source) => Ok(source),
@@ -325,20 +331,20 @@ impl Names<'_> {
         let id = Namespace::new(namespace)
             .and_then(|namespace| TableId::new(namespace, name.table()))
             .ok();
-        if let Some(table) = id.as_ref().and_then(|id| world.catalog.table(id))
-            && world.caller.may_read(&table.def).is_ok()
+        if let Some(table) = id.as_ref().and_then(|id| scope.catalog.table(id))
+            && scope.caller.may_read(&table.def).is_ok()
         {
-            world.sources.borrow_mut().tables.push(Arc::clone(table));
+            scope.sources.borrow_mut().tables.push(Arc::clone(table));
             return view_binding::provider(table, self.binding(table), name, self.seq)
-                .map_err(|error| world.told(error));
+                .map_err(|error| scope.convert_error(error));
         }
-        match id.as_ref().and_then(|id| world.catalog.view(id)) {
+        match id.as_ref().and_then(|id| scope.catalog.view(id)) {
             Some(view)
-                if self.depth > 0 && visibility::sees_view(&world.catalog, world.caller, view) =>
+                if self.depth > 0 && visibility::sees_view(&scope.catalog, scope.caller, view) =>
             {
-                world.sources.borrow_mut().views.push(Arc::clone(view));
+                scope.sources.borrow_mut().views.push(Arc::clone(view));
                 Ok(Arc::new(ViewTable::new(
-                    world.view(view, self.depth)?,
+                    scope.view(view, self.depth)?,
                     None,
                 )))
             }
@@ -347,19 +353,19 @@ impl Names<'_> {
     }
 
     fn not_found(&self, namespace: &str, name: &str) -> Error {
-        visibility::table_not_found(&self.world.catalog, self.world.caller, namespace, name)
+        visibility::table_not_found(&self.scope.catalog, self.scope.caller, namespace, name)
     }
 
     /// Returns the stored table that `name` refers to, if the caller may read it. Returns `None` for views and system
     /// tables.
-    fn rows_of(&self, name: &ast::ObjectName) -> Option<&Arc<Table>> {
+    fn readable_table(&self, name: &ast::ObjectName) -> Option<&Arc<Table>> {
         let id = visibility::relation_id(name, self.namespace)?;
-        let table = self.world.catalog.table(&id)?;
-        self.world.caller.may_read(&table.def).ok().map(|_| table)
+        let table = self.scope.catalog.table(&id)?;
+        self.scope.caller.may_read(&table.def).ok().map(|_| table)
     }
 
     fn key_of(&self, name: &ast::ObjectName) -> Option<Vec<&str>> {
-        let table = self.rows_of(name)?;
+        let table = self.readable_table(name)?;
         view_binding::key_names(table, self.binding(table))
     }
 
@@ -368,15 +374,15 @@ impl Names<'_> {
     }
 }
 
-impl Relations for Names<'_> {
+impl RelationLookup for NameResolver<'_> {
     type Error = Error;
 
     fn has_seq(&self, name: &ast::ObjectName) -> bool {
-        self.rows_of(name).is_some()
+        self.readable_table(name).is_some()
     }
 
     fn columns(&self, name: &ast::ObjectName) -> Result<Option<Vec<String>>, Error> {
-        if let Some(table) = self.rows_of(name) {
+        if let Some(table) = self.readable_table(name) {
             let columns = view_binding::columns(table, self.binding(table));
             return Ok(Some(
                 columns.iter().map(|(name, _)| (*name).to_owned()).collect(),
@@ -385,19 +391,19 @@ impl Relations for Names<'_> {
         let Some(id) = visibility::relation_id(name, self.namespace) else {
             return Ok(None);
         };
-        if let Some(columns) = self.world.columns.borrow().get(&id) {
+        if let Some(columns) = self.scope.columns.borrow().get(&id) {
             return Ok(Some(columns.clone()));
         }
         let reference = TableReference::partial(id.namespace.as_str(), &*id.name);
-        let schema = self.world.describe(|| self.table(&reference))?.schema();
+        let schema = self.scope.describe(|| self.table(&reference))?.schema();
         let columns = schema.fields().iter().map(|field| field.name().clone());
         let columns = columns.collect::<Vec<_>>();
-        self.world.columns.borrow_mut().insert(id, columns.clone());
+        self.scope.columns.borrow_mut().insert(id, columns.clone());
         Ok(Some(columns))
     }
 }
 
-impl ContextProvider for Names<'_> {
+impl ContextProvider for NameResolver<'_> {
     fn get_table_source(&self, name: TableReference) -> Result<Arc<dyn LogicalSource>> {
         let table = self
             .table(&name)
@@ -410,12 +416,12 @@ impl ContextProvider for Names<'_> {
         name: &str,
         args: Vec<Expr>,
     ) -> Result<Arc<dyn LogicalSource>> {
-        self.world.sources.borrow_mut().has_rows = true;
+        self.scope.sources.borrow_mut().has_rows = true;
         let args = args
             .into_iter()
-            .map(|arg| Ok(self.world.functions.bind(arg)?.data))
+            .map(|arg| Ok(self.scope.functions.bind(arg)?.data))
             .collect::<Result<_>>()?;
-        table_function(name, args, self.world.state).map(provider_as_source)
+        table_function(name, args, self.scope.state).map(provider_as_source)
     }
 
     fn create_cte_work_table(
@@ -429,30 +435,30 @@ impl ContextProvider for Names<'_> {
     }
 
     fn get_expr_planners(&self) -> &[Arc<dyn ExprPlanner>] {
-        self.world.state.expr_planners()
+        self.scope.state.expr_planners()
     }
 
     fn get_type_planner(&self) -> Option<Arc<dyn TypePlanner>> {
-        Some(Arc::new(Types))
+        Some(Arc::new(CastTypePlanner))
     }
 
     fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {
-        self.world
+        self.scope
             .functions
-            .stand_in(name)
-            .or_else(|| self.world.state.scalar_functions().get(name).cloned())
+            .placeholder(name)
+            .or_else(|| self.scope.state.scalar_functions().get(name).cloned())
     }
 
     fn get_higher_order_meta(&self, name: &str) -> Option<Arc<HigherOrderUDF>> {
-        self.world.state.higher_order_functions().get(name).cloned()
+        self.scope.state.higher_order_functions().get(name).cloned()
     }
 
     fn get_aggregate_meta(&self, name: &str) -> Option<Arc<AggregateUDF>> {
-        self.world.state.aggregate_functions().get(name).cloned()
+        self.scope.state.aggregate_functions().get(name).cloned()
     }
 
     fn get_window_meta(&self, name: &str) -> Option<Arc<WindowUDF>> {
-        self.world.state.window_functions().get(name).cloned()
+        self.scope.state.window_functions().get(name).cloned()
     }
 
     fn get_variable_type(&self, _: &[String]) -> Option<ArrowType> {
@@ -460,21 +466,21 @@ impl ContextProvider for Names<'_> {
     }
 
     fn options(&self) -> &ConfigOptions {
-        self.world.state.config_options()
+        self.scope.state.config_options()
     }
 
     fn udf_names(&self) -> Vec<String> {
-        self.world
+        self.scope
             .state
             .scalar_functions()
             .keys()
-            .chain(self.world.functions.names())
+            .chain(self.scope.functions.names())
             .cloned()
             .collect()
     }
 
     fn higher_order_function_names(&self) -> Vec<String> {
-        self.world
+        self.scope
             .state
             .higher_order_functions()
             .keys()
@@ -483,7 +489,7 @@ impl ContextProvider for Names<'_> {
     }
 
     fn udaf_names(&self) -> Vec<String> {
-        self.world
+        self.scope
             .state
             .aggregate_functions()
             .keys()
@@ -492,7 +498,7 @@ impl ContextProvider for Names<'_> {
     }
 
     fn udwf_names(&self) -> Vec<String> {
-        self.world
+        self.scope
             .state
             .window_functions()
             .keys()

@@ -39,10 +39,10 @@ impl PhysicalOptimizerRule for ParallelScans {
         plan: Arc<dyn ExecutionPlan>,
         _: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let keeps_order = passes_scan_on(&plan);
+        let keeps_order = preserves_scan_order(&plan);
         let changed = plan.transform_up(|node| {
-            if keeps_order && let Some((dealing, _)) = dealing(&node) {
-                return Ok(Transformed::yes(Arc::clone(dealing.input())));
+            if keeps_order && let Some((repartition, _)) = as_round_robin(&node) {
+                return Ok(Transformed::yes(Arc::clone(repartition.input())));
             }
             Ok(match partitioned(&node)? {
                 Some(scan) => Transformed::yes(scan),
@@ -54,7 +54,7 @@ impl PhysicalOptimizerRule for ParallelScans {
 }
 
 /// Returns whether the plan preserves the row order of a single scan, apart from any repartitioning.
-fn passes_scan_on(plan: &Arc<dyn ExecutionPlan>) -> bool {
+fn preserves_scan_order(plan: &Arc<dyn ExecutionPlan>) -> bool {
     let [input] = plan.children()[..] else {
         return plan.is::<TableScan>();
     };
@@ -64,28 +64,28 @@ fn passes_scan_on(plan: &Arc<dyn ExecutionPlan>) -> bool {
         || plan.is::<LocalLimitExec>()
         || plan.is::<CoalescePartitionsExec>()
         || plan.is::<CooperativeExec>()
-        || dealing(plan).is_some();
-    passes && passes_scan_on(input)
+        || as_round_robin(plan).is_some();
+    passes && preserves_scan_order(input)
 }
 
 /// Returns the node and its partition count if it is a round-robin repartition.
-fn dealing(node: &Arc<dyn ExecutionPlan>) -> Option<(&RepartitionExec, usize)> {
-    let dealing = node.downcast_ref::<RepartitionExec>()?;
-    match dealing.partitioning() {
-        Partitioning::RoundRobinBatch(count) => Some((dealing, *count)),
+fn as_round_robin(node: &Arc<dyn ExecutionPlan>) -> Option<(&RepartitionExec, usize)> {
+    let repartition = node.downcast_ref::<RepartitionExec>()?;
+    match repartition.partitioning() {
+        Partitioning::RoundRobinBatch(count) => Some((repartition, *count)),
         _ => None,
     }
 }
 
 /// Returns the partitioned scan that replaces `node`, if `node` is a round-robin repartition of a scan.
 fn partitioned(node: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    let Some((dealing, count)) = dealing(node) else {
+    let Some((repartition, count)) = as_round_robin(node) else {
         return Ok(None);
     };
     // DataFusion wraps sources in a `CooperativeExec`, which makes them yield periodically.
-    let source = match dealing.input().downcast_ref::<CooperativeExec>() {
+    let source = match repartition.input().downcast_ref::<CooperativeExec>() {
         Some(cooperative) => cooperative.input(),
-        None => dealing.input(),
+        None => repartition.input(),
     };
     let Some(scan) = source.downcast_ref::<TableScan>() else {
         return Ok(None);

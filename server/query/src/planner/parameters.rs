@@ -12,12 +12,12 @@ use datafusion::common::metadata::ScalarAndMetadata;
 use datafusion::common::{ParamValues, ScalarValue};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{self, Expr, VisitMut as _, Visitor, VisitorMut};
-use kalam_dialect::{column, decimal_scalar, memory, own_literals, scalar_of};
+use kalam_dialect::{decimal_scalar, memory, normalize_literals, scalar_of, unnamed_column};
 use kalam_link_core::{DataType, Value};
 use kalam_sql::VectorMetric;
 use serde_json::Value as Json;
 
-use super::name_scope::World;
+use super::name_scope::NameScope;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
 use crate::output::arrow_conversion;
@@ -25,21 +25,21 @@ use crate::output::arrow_conversion;
 /// Plans a query and binds its parameters. A parameter takes the type of the expression that it is compared with. If no
 /// type can be inferred, the JSON value determines it.
 pub(crate) fn plan(
-    world: &World<'_>,
+    scope: &NameScope<'_>,
     query: &ast::Query,
     context: &StatementContext,
 ) -> Result<LogicalPlan, Error> {
     if let Some(Err(error)) = memory::add_constant(literal_bytes(query, &context.params)) {
-        return Err(world.told(error));
+        return Err(scope.convert_error(error));
     }
-    if let Ok(open) = world.plan(query, &context.namespace) {
-        return bind(world, open, query, context);
+    if let Ok(unbound) = scope.plan(query, &context.namespace) {
+        return bind(scope, unbound, query, context);
     }
     // Some functions cannot be planned with an argument of unknown type.
     let partly = with_literals(query, context, &(&compared(query) | &vectors(query)));
-    match world.plan_once(&partly, &context.namespace) {
-        Ok(open) => bind(world, open, &partly, context),
-        Err(_) => world.plan_once(
+    match scope.plan_uncached(&partly, &context.namespace) {
+        Ok(unbound) => bind(scope, unbound, &partly, context),
+        Err(_) => scope.plan_uncached(
             &with_literals(query, context, &HashSet::new()),
             &context.namespace,
         ),
@@ -48,28 +48,28 @@ pub(crate) fn plan(
 
 /// Binds the parameter values into `unbound`, which is the plan of `query`.
 fn bind(
-    world: &World<'_>,
-    open: LogicalPlan,
+    scope: &NameScope<'_>,
+    unbound: LogicalPlan,
     query: &ast::Query,
     context: &StatementContext,
 ) -> Result<LogicalPlan, Error> {
-    let (open, query, given, inferred) = match open.get_parameter_fields() {
+    let (unbound, query, given, inferred) = match unbound.get_parameter_fields() {
         Ok(inferred) => {
             let given = (0..context.params.len()).collect::<Vec<_>>();
-            (open, Cow::Borrowed(query), given, inferred)
+            (unbound, Cow::Borrowed(query), given, inferred)
         }
         // One parameter is used with columns of different types, so give each use its own parameter.
         Err(_) => {
-            let (query, given) = apart(query);
-            let open = world.plan_once(&query, &context.namespace)?;
-            let inferred = open
+            let (query, given) = split_parameter_uses(query);
+            let unbound = scope.plan_uncached(&query, &context.namespace)?;
+            let inferred = unbound
                 .get_parameter_fields()
-                .map_err(|error| world.told(error))?;
-            (open, Cow::Owned(query), given, inferred)
+                .map_err(|error| scope.convert_error(error))?;
+            (unbound, Cow::Owned(query), given, inferred)
         }
     };
     let (patterns, vectors) = (patterns(&query), vectors(&query));
-    let times = time_inference::find(&open).map_err(|error| world.told(error))?;
+    let times = time_inference::find(&unbound).map_err(|error| scope.convert_error(error))?;
     let mut values = Vec::with_capacity(given.len());
     for (place, index) in given.into_iter().enumerate() {
         let name = format!("${}", place + 1);
@@ -81,21 +81,21 @@ fn bind(
             vector_type(json)
         } else {
             let time = times.get(&name).copied().filter(|_| json.is_number());
-            field.and_then(arrow_conversion::own_type).or(time)
+            field.and_then(arrow_conversion::kalam_type).or(time)
         };
         if let (Some(rounded), Some(data_type)) = (&context.rounded, data_type) {
             rounded.check(index, data_type)?;
         }
-        let value = match field.and_then(|field| beside_computed(json, field)) {
+        let value = match field.and_then(|field| scalar_for_computed_type(json, field)) {
             Some(value) => value,
             None => scalar(index + 1, json, data_type)?,
         };
         values.push(ScalarAndMetadata::from(value));
     }
-    let bound = open
+    let bound = unbound
         .replace_params_with_values(&ParamValues::List(values))
-        .map_err(|error| world.told(error))?;
-    own_literals(bound).map_err(|error| world.told(error))
+        .map_err(|error| scope.convert_error(error))?;
+    normalize_literals(bound).map_err(|error| scope.convert_error(error))
 }
 
 /// Returns the total size of the literals that the parameters become, counting each use separately.
@@ -130,9 +130,9 @@ fn literal_bytes(query: &ast::Query, params: &[Json]) -> usize {
 
 /// Gives each use of a parameter its own number. Returns the new query, and the 0-based index of the original parameter
 /// for each use.
-fn apart(query: &ast::Query) -> (ast::Query, Vec<usize>) {
-    struct Places(Vec<usize>);
-    impl VisitorMut for Places {
+fn split_parameter_uses(query: &ast::Query) -> (ast::Query, Vec<usize>) {
+    struct ParameterUses(Vec<usize>);
+    impl VisitorMut for ParameterUses {
         type Break = ();
         fn pre_visit_value(&mut self, value: &mut ast::ValueWithSpan) -> ControlFlow<()> {
             if let ast::Value::Placeholder(name) = &mut value.value
@@ -146,7 +146,7 @@ fn apart(query: &ast::Query) -> (ast::Query, Vec<usize>) {
         }
     }
     let mut query = query.clone();
-    let mut places = Places(Vec::new());
+    let mut places = ParameterUses(Vec::new());
     let _ = query.visit(&mut places);
     (query, places.0)
 }
@@ -227,9 +227,9 @@ fn parameters_among(query: &ast::Query, operands: fn(&Expr) -> Vec<&Expr>) -> Ha
 /// Converts a parameter whose type was inferred from a computed expression, because that type is not final. For
 /// example, the precision of `0.5` must not constrain the parameter, and a date plus an interval will become a
 /// TIMESTAMP.
-fn beside_computed(json: &Json, field: &ArrowField) -> Option<ScalarValue> {
-    let read = |data_type| kalam_sql::bind_param(json, &column(data_type)).ok();
-    match arrow_conversion::own_type(field).filter(|_| field.metadata().is_empty())? {
+fn scalar_for_computed_type(json: &Json, field: &ArrowField) -> Option<ScalarValue> {
+    let read = |data_type| kalam_sql::bind_param(json, &unnamed_column(data_type)).ok();
+    match arrow_conversion::kalam_type(field).filter(|_| field.metadata().is_empty())? {
         DataType::Decimal { .. } => match kalam_sql::number_param(json).ok()? {
             Value::Decimal(number) => Some(decimal_scalar(number)),
             Value::Double(number) => Some(number.into()),
@@ -244,24 +244,26 @@ fn beside_computed(json: &Json, field: &ArrowField) -> Option<ScalarValue> {
 
 fn scalar(position: usize, json: &Json, data_type: Option<DataType>) -> Result<ScalarValue, Error> {
     let Some(data_type) = data_type else {
-        return natural(position, json);
+        return untyped_scalar(position, json);
     };
     // If the parameter had the column's narrow type, `small * $1` would overflow where `small * 1000` does not.
     if json.is_number() && matches!(data_type, DataType::SmallInt | DataType::Int) {
-        return natural(position, json);
+        return untyped_scalar(position, json);
     }
-    let bound = match kalam_sql::bind_param(json, &column(data_type)) {
+    let bound = match kalam_sql::bind_param(json, &unnamed_column(data_type)) {
         // A number that does not fit the inferred DECIMAL type keeps its own precision and scale.
         Err(error) if matches!(data_type, DataType::Decimal { .. }) => {
             match kalam_sql::decimal_param(json) {
-                Ok(Value::Double(_)) => return natural(position, json),
+                Ok(Value::Double(_)) => return untyped_scalar(position, json),
                 Ok(Value::Decimal(number)) => return Ok(decimal_scalar(number)),
                 Ok(_) => Err(error),
                 Err(rounded) => Err(rounded),
             }
         }
         // Likewise, a fraction or an out-of-range number keeps its own type when it is used with integers.
-        Err(_) if json.is_number() && is_number(data_type) => return natural(position, json),
+        Err(_) if json.is_number() && is_number(data_type) => {
+            return untyped_scalar(position, json);
+        }
         other => other,
     };
     match bound {
@@ -285,7 +287,7 @@ fn in_parameter(error: kalam_sql::Error, position: usize) -> Error {
 }
 
 /// Converts a parameter to the type that its JSON value implies.
-fn natural(position: usize, json: &Json) -> Result<ScalarValue, Error> {
+fn untyped_scalar(position: usize, json: &Json) -> Result<ScalarValue, Error> {
     let value = kalam_sql::untyped_param(json).map_err(|error| in_parameter(error, position))?;
     Ok(match value.data_type() {
         Some(data_type) => scalar_of(&value, data_type),

@@ -14,7 +14,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_model::{Caller, Namespace, ViewDef};
 use quick_cache::sync::Cache;
 
-use crate::limits::TEXT_BYTES_MAX;
+use crate::limits::CACHED_SQL_BYTES_MAX;
 use crate::names::visibility;
 
 /// The approximate size of one schema field, including its metadata.
@@ -28,7 +28,7 @@ pub(crate) type Key = (Namespace, String);
 
 /// The tables and views that a query's names resolved to.
 #[derive(Default)]
-pub(crate) struct Sources {
+pub(crate) struct PlanDependencies {
     pub tables: Vec<Arc<Table>>,
     pub views: Vec<Arc<ViewDef>>,
     /// Whether rows were generated during planning, as for system tables and series. Such a plan is only valid for one
@@ -38,7 +38,7 @@ pub(crate) struct Sources {
 
 struct Entry {
     plan: LogicalPlan,
-    sources: Sources,
+    sources: PlanDependencies,
     bytes: u64,
 }
 
@@ -74,14 +74,14 @@ impl PlanCache {
         let entry = self
             .entries
             .get(key)
-            .filter(|entry| entry.sources.hold_for(catalog, caller))?;
+            .filter(|entry| entry.sources.are_valid_for(catalog, caller))?;
         self.hits.fetch_add(1, Ordering::Relaxed);
         Some(entry.plan.clone())
     }
 
     /// Caches a newly created plan if it can be reused.
-    pub fn offer(&self, key: Key, plan: &LogicalPlan, sources: Sources) {
-        if sources.has_rows || key.1.len() > TEXT_BYTES_MAX {
+    pub fn insert_if_reusable(&self, key: Key, plan: &LogicalPlan, sources: PlanDependencies) {
+        if sources.has_rows || key.1.len() > CACHED_SQL_BYTES_MAX {
             return;
         }
         self.misses.fetch_add(1, Ordering::Relaxed);
@@ -107,8 +107,8 @@ impl PlanCache {
     }
 }
 
-impl Sources {
-    fn hold_for(&self, catalog: &Catalog, caller: &Caller) -> bool {
+impl PlanDependencies {
+    fn are_valid_for(&self, catalog: &Catalog, caller: &Caller) -> bool {
         let is_current = |view: &Arc<ViewDef>| {
             catalog
                 .view(&view.id)

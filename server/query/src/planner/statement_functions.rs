@@ -42,7 +42,7 @@ impl StatementFunctions {
         self.0.keys()
     }
 
-    pub fn stand_in(&self, name: &str) -> Option<Arc<ScalarUDF>> {
+    pub fn placeholder(&self, name: &str) -> Option<Arc<ScalarUDF>> {
         let function = self.0.get(name)?;
         let field = function
             .return_field_from_args(ReturnFieldArgs {
@@ -50,7 +50,7 @@ impl StatementFunctions {
                 scalar_arguments: &[],
             })
             .ok()?;
-        Some(Arc::new(ScalarUDF::new_from_impl(StandIn {
+        Some(Arc::new(ScalarUDF::new_from_impl(PlaceholderFunction {
             name: function.name().to_owned(),
             signature: function.signature().clone(),
             field,
@@ -66,7 +66,7 @@ impl StatementFunctions {
     pub fn bind(&self, expr: Expr) -> Result<Transformed<Expr>> {
         expr.transform_up(|part| {
             Ok(match part {
-                Expr::ScalarFunction(mut call) if call.func.inner().is::<StandIn>() => {
+                Expr::ScalarFunction(mut call) if call.func.inner().is::<PlaceholderFunction>() => {
                     call.func = Arc::clone(&self.0[call.name()]);
                     Transformed::yes(Expr::ScalarFunction(call))
                 }
@@ -78,13 +78,13 @@ impl StatementFunctions {
 
 /// A function with the name and type of a statement function. It must be replaced before execution.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct StandIn {
+struct PlaceholderFunction {
     name: String,
     signature: Signature,
     field: FieldRef,
 }
 
-impl ScalarUDFImpl for StandIn {
+impl ScalarUDFImpl for PlaceholderFunction {
     fn name(&self) -> &str {
         &self.name
     }

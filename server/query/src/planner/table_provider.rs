@@ -12,20 +12,20 @@ use datafusion::common::{DataFusionError, Result, internal_datafusion_err};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use kalam_dialect::SeqColumn;
-use kalam_engine::{Permits, Table};
+use kalam_engine::{PolicyCache, Table};
 use kalam_model::{Caller, Timestamp};
 use kalam_store::{SliceReader, arrow_types};
 
 use super::filter_pushdown;
 use super::table_scan::{Scan, TableScan};
-use crate::context::read_view::Moment;
-use crate::output::json_encoding::KEY_KEY;
+use crate::context::read_view::ReadView;
+use crate::output::json_encoding::PRIMARY_KEY_METADATA;
 
 /// The session extension that holds the caller, and the state of the database when the statement started (I4).
-pub(crate) struct Reading {
+pub(crate) struct ReadContext {
     pub caller: Caller,
-    pub permits: Arc<Permits>,
-    pub moment: Moment,
+    pub policy_cache: Arc<PolicyCache>,
+    pub read_view: ReadView,
     /// The statement's time, which determines the expired rows of a STREAM table.
     pub now: Timestamp,
 }
@@ -47,11 +47,13 @@ impl TableSource {
     /// Returns a reader for the rows of the session's caller. Access to the table was already checked during name
     /// resolution.
     async fn reader(&self, state: &dyn Session) -> Result<SliceReader> {
-        let reading = state.config().get_extension::<Reading>();
-        let reading =
-            reading.ok_or_else(|| internal_datafusion_err!("the session has no read context"))?;
-        let rights = reading.moment.rights(&reading.permits, &reading.caller);
-        let reader = rights.reader(&self.table, reading.now).await;
+        let context = state.config().get_extension::<ReadContext>();
+        let context =
+            context.ok_or_else(|| internal_datafusion_err!("the session has no read context"))?;
+        let permissions = context
+            .read_view
+            .permissions(&context.policy_cache, &context.caller);
+        let reader = permissions.reader(&self.table, context.now).await;
         reader.map_err(|error| DataFusionError::External(Box::new(crate::Error::Engine(error))))
     }
 }
@@ -62,11 +64,11 @@ fn schema_of(table: &Table, seq: SeqColumn) -> SchemaRef {
         let field = arrow_types::arrow_field(column);
         let mut metadata = field.metadata().clone();
         if table.def.is_key(column.id) {
-            metadata.insert(KEY_KEY.to_owned(), String::new());
+            metadata.insert(PRIMARY_KEY_METADATA.to_owned(), String::new());
         }
         fields.push(field.with_metadata(metadata));
     }
-    if seq == SeqColumn::Offered {
+    if seq == SeqColumn::Exposed {
         fields.push(arrow_types::seq_field());
     }
     Arc::new(Schema::new(fields))

@@ -30,24 +30,24 @@ use datafusion::physical_plan::{
 use futures::{StreamExt as _, stream};
 use kalam_engine::Table;
 use kalam_model::{Restriction, SeqRange, TableKind};
-use kalam_store::{Batches, Direction, Finder, Listed, SliceReader, Wanted};
+use kalam_store::{BatchScan, CandidateRows, Direction, IndexSelector, ScanRequest, SliceReader};
 
 use super::filter_pushdown::{self, SEQ_COLUMN};
 use super::table_provider::TableSource;
-use join_key_lookup::Partner;
-use sequence_ranges::Ranges;
+use join_key_lookup::JoinKeyLookup;
+use sequence_ranges::RangeQueue;
 
 /// The description of a scan: its table, columns, filter and access path.
 #[derive(Clone)]
 pub(crate) struct Scan {
     table: Arc<Table>,
     reader: SliceReader,
-    wanted: Arc<Wanted>,
+    request: Arc<ScanRequest>,
     restrictions: Vec<Restriction>,
     /// The candidate rows, if the primary key or an index can identify them.
-    listed: Option<Listed>,
+    candidates: Option<CandidateRows>,
     /// The small side of a join, whose values narrow the rows to read.
-    partner: Option<Arc<Partner>>,
+    join_lookup: Option<Arc<JoinKeyLookup>>,
     range: SeqRange,
     schema: SchemaRef,
     condition: Option<Arc<dyn PhysicalExpr>>,
@@ -69,7 +69,7 @@ impl Scan {
             .iter()
             .flat_map(|filter| filter_pushdown::restrictions(filter, &table.def))
             .collect();
-        let finder = Finder {
+        let finder = IndexSelector {
             reader: &reader,
             indexes: &table.indexes,
             restrictions: &restrictions,
@@ -77,10 +77,10 @@ impl Scan {
         Ok(Self {
             schema: Arc::new(whole.project(&projection)?),
             range: Restriction::seqs(&restrictions, &table.def),
-            listed: finder.list(reader.listed_rows_max()).map_err(external)?,
+            candidates: finder.list(reader.listed_rows_max()).map_err(external)?,
             restrictions,
-            partner: None,
-            wanted: Arc::new(Wanted {
+            join_lookup: None,
+            request: Arc::new(ScanRequest {
                 columns: projection,
 
                 filter,
@@ -91,15 +91,15 @@ impl Scan {
         })
     }
 
-    async fn open(&self, range: SeqRange, direction: Direction) -> Result<Batches> {
-        let joined = match &self.partner {
-            Some(partner) => partner.listed(self).await?,
+    async fn open(&self, range: SeqRange, direction: Direction) -> Result<BatchScan> {
+        let joined = match &self.join_lookup {
+            Some(partner) => partner.candidates(self).await?,
             None => None,
         };
         self.reader
             .batches(
-                Arc::clone(&self.wanted),
-                joined.or(self.listed.as_ref()),
+                Arc::clone(&self.request),
+                joined.or(self.candidates.as_ref()),
                 range,
                 direction,
             )
@@ -114,7 +114,7 @@ impl Scan {
 /// The plan node for a [`Scan`]. Its partitions return disjoint sets of rows, each in sequence number order.
 pub(crate) struct TableScan {
     scan: Arc<Scan>,
-    ranges: Ranges,
+    ranges: RangeQueue,
     partitions: usize,
     /// The row limit of each partition.
     limit: Option<usize>,
@@ -125,7 +125,7 @@ pub(crate) struct TableScan {
 
 impl TableScan {
     pub fn new(scan: Scan, limit: Option<usize>) -> Result<Self> {
-        let whole = Ranges::one(scan.range);
+        let whole = RangeQueue::one(scan.range);
         Self::planned(Arc::new(scan), whole, 1, limit, Direction::Forward)
     }
 
@@ -135,14 +135,14 @@ impl TableScan {
         let scan = &self.scan;
         // Range boundaries depend on all rows, including those that policies hide, so a scan under policies is not
         // split (I16).
-        let is_whole_range = scan.listed.is_none()
-            && scan.reader.permit().is_none()
-            && scan.partner.is_none()
+        let is_whole_range = scan.candidates.is_none()
+            && scan.reader.policy_filter().is_none()
+            && scan.join_lookup.is_none()
             && scan.table.def.kind != TableKind::Stream;
         if !is_whole_range || self.partitions > 1 || self.limit.is_some() {
             return Ok(None);
         }
-        Ranges::parted(&scan.reader, &scan.wanted, scan.range, count)
+        RangeQueue::split(&scan.reader, &scan.request, scan.range, count)
             .map_err(external)?
             .map(|ranges| Self::planned(Arc::clone(scan), ranges, count, None, self.direction))
             .transpose()
@@ -150,7 +150,7 @@ impl TableScan {
 
     fn planned(
         scan: Arc<Scan>,
-        ranges: Ranges,
+        ranges: RangeQueue,
         partitions: usize,
         limit: Option<usize>,
         direction: Direction,
@@ -185,12 +185,12 @@ impl TableScan {
     }
 
     /// Returns a copy of the scan with another limit and direction.
-    fn changed(
+    fn with_limit_and_direction(
         &self,
         limit: Option<usize>,
         direction: Direction,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let (scan, ranges) = (Arc::clone(&self.scan), self.ranges.anew());
+        let (scan, ranges) = (Arc::clone(&self.scan), self.ranges.restarted());
         let scan = Self::planned(scan, ranges, self.partitions, limit, direction)?;
         Ok(Arc::new(scan))
     }
@@ -223,9 +223,9 @@ impl DisplayAs for TableScan {
         if let Some(condition) = &scan.condition {
             write!(f, ", filter={condition}")?;
         }
-        if let Some(partner) = &scan.partner {
+        if let Some(partner) = &scan.join_lookup {
             write!(f, ", {partner}")?;
-        } else if let Some(listed) = &scan.listed {
+        } else if let Some(listed) = &scan.candidates {
             write!(f, ", {}", listed.via)?;
         } else if scan.range != SeqRange::ALL {
             write!(f, ", _seq={}..={}", scan.range.first, scan.range.last)?;
@@ -283,11 +283,11 @@ impl ExecutionPlan for TableScan {
 
     /// Resets the scan, so that another execution reads all ranges again.
     fn reset_state(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
-        self.changed(self.limit, self.direction)
+        self.with_limit_and_direction(self.limit, self.direction)
     }
 
     fn with_fetch(&self, limit: Option<usize>) -> Option<Arc<dyn ExecutionPlan>> {
-        self.changed(limit, self.direction).ok()
+        self.with_limit_and_direction(limit, self.direction).ok()
     }
 
     fn fetch(&self) -> Option<usize> {
@@ -315,7 +315,7 @@ impl ExecutionPlan for TableScan {
         } else {
             Direction::Forward
         };
-        let inner = self.changed(None, direction)?;
+        let inner = self.with_limit_and_direction(None, direction)?;
         Ok(SortOrderPushdownResult::Exact { inner })
     }
 
@@ -327,17 +327,19 @@ impl ExecutionPlan for TableScan {
         let ranges = if self.partitions > 1 {
             self.ranges.clone()
         } else {
-            self.ranges.anew()
+            self.ranges.restarted()
         };
-        let reading = Partition {
+        let reading = PartitionScan {
             scan: Arc::clone(&self.scan),
             direction: self.direction,
             ranges,
             batches: None,
             batch_rows: task.session_config().batch_size(),
-            left: self.limit.unwrap_or(usize::MAX),
+            rows_left: self.limit.unwrap_or(usize::MAX),
         };
-        let mut batches = stream::try_unfold(reading, Partition::next).boxed().fuse();
+        let mut batches = stream::try_unfold(reading, PartitionScan::next)
+            .boxed()
+            .fuse();
         let metrics = BaselineMetrics::new(&self.metrics, partition);
         let measured = stream::poll_fn(move |context| {
             let _timer = metrics.elapsed_compute().timer();
@@ -364,21 +366,21 @@ fn external(error: kalam_store::Error) -> DataFusionError {
 }
 
 /// The state of one partition of a running scan.
-struct Partition {
+struct PartitionScan {
     scan: Arc<Scan>,
     direction: Direction,
-    ranges: Ranges,
+    ranges: RangeQueue,
     /// The batches of the current range.
-    batches: Option<Batches>,
+    batches: Option<BatchScan>,
     batch_rows: usize,
     /// The number of rows that the limit still allows.
-    left: usize,
+    rows_left: usize,
 }
 
-impl Partition {
+impl PartitionScan {
     /// Returns the next batch of matching rows, or `None` at the end.
     async fn next(mut self) -> Result<Option<(RecordBatch, Self)>> {
-        while self.left > 0 {
+        while self.rows_left > 0 {
             let Some(batches) = &mut self.batches else {
                 let Some(range) = self.ranges.take(self.direction) else {
                     break;
@@ -387,15 +389,15 @@ impl Partition {
                 continue;
             };
             match batches
-                .next(self.batch_rows, self.left)
+                .next(self.batch_rows, self.rows_left)
                 .await
                 .map_err(external)?
             {
                 None => self.batches = None,
                 // Yield while the filter matches nothing, so that other tasks can run and a cancelled query can stop.
-                Some(columns) if columns.rows == 0 => kalam_segment::give_way().await,
+                Some(columns) if columns.rows == 0 => kalam_segment::yield_now().await,
                 Some(columns) => {
-                    self.left -= columns.rows;
+                    self.rows_left -= columns.rows;
                     return Ok(Some((row_filter::batch(&self.scan.schema, columns)?, self)));
                 }
             }

@@ -2,17 +2,17 @@ use super::*;
 
 /// Polls a query that has a batch ready and whose deadline has passed. The argument is the time when the reader
 /// received the previous batch.
-async fn next(handed_over: Option<Instant>) -> Result<usize, Error> {
+async fn next(delivered_at: Option<Instant>) -> Result<usize, Error> {
     let (sender, batches) = mpsc::channel(1);
     let empty = RecordBatch::new_empty(Arc::new(Schema::empty()));
     sender.send(Ok(empty)).await.unwrap();
     let over = Instant::now() - Duration::from_secs(1);
-    let mut running = Running {
+    let mut running = BatchReceiver {
         batches,
         running: AbortOnDrop(tokio::spawn(std::future::pending())),
         cancel: None,
         deadline: Box::pin(tokio::time::sleep_until(over.into())),
-        handed_over,
+        delivered_at,
         limit_ms: 1,
         ended: false,
     };
@@ -21,17 +21,17 @@ async fn next(handed_over: Option<Instant>) -> Result<usize, Error> {
 }
 
 #[tokio::test]
-async fn i13_a_query_that_is_read_for_too_long_ends_with_an_error() {
-    let slow = within(Duration::ZERO, std::future::pending()).await;
+async fn i13_a_query_that_is_read_too_slowly_times_out() {
+    let slow = with_time_limit(Duration::ZERO, std::future::pending()).await;
     assert!(matches!(slow, Err(Error::Timeout { limit_ms: 0 })));
     assert!(matches!(
-        within(STREAM_TIME_MAX, async { Ok(()) }).await,
+        with_time_limit(STREAM_TIME_MAX, async { Ok(()) }).await,
         Ok(())
     ));
 }
 
 #[tokio::test]
-async fn the_time_that_a_reader_takes_is_not_that_of_its_query() {
+async fn reader_time_does_not_count_towards_the_timeout() {
     let long_ago = Instant::now() - Duration::from_secs(60);
     assert!(matches!(next(Some(long_ago)).await, Ok(0)));
     assert!(matches!(next(None).await, Err(Error::Timeout { .. })));

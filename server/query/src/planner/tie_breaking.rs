@@ -9,19 +9,19 @@ use datafusion::sql::sqlparser::ast::{
     self, Expr, Ident, ObjectName, OrderByExpr, OrderByKind, OrderByOptions, Query, Select,
     SelectItem, SetExpr, TableFactor,
 };
-use kalam_dialect::{FunctionKind, folded};
-use kalam_sql::plain::Shape;
+use kalam_dialect::{FunctionKind, folded_name};
+use kalam_sql::plain::QueryShape;
 
 use super::filter_pushdown::SEQ_COLUMN;
 
 /// Appends the primary key of the first table to the ORDER BY of a plain query that has a LIMIT. `key_of` returns the
 /// primary key columns of a table.
-pub(crate) fn settle<'a>(
+pub(crate) fn break_ties<'a>(
     query: &mut Query,
     key_of: impl FnOnce(&ObjectName) -> Option<Vec<&'a str>>,
     kind_of: impl Fn(&str) -> FunctionKind,
 ) {
-    if query.limit_clause.is_none() || Shape::of(query).is_none() {
+    if query.limit_clause.is_none() || QueryShape::of(query).is_none() {
         return;
     }
     let (SetExpr::Select(select), Some(order_by)) = (&*query.body, &mut query.order_by) else {
@@ -34,7 +34,7 @@ pub(crate) fn settle<'a>(
         return;
     };
     let Some(mut key) = key_of(name) else { return };
-    if gathers(&select.projection, &kind_of) || gathers(&*terms, &kind_of) {
+    if has_aggregate(&select.projection, &kind_of) || has_aggregate(&*terms, &kind_of) {
         return;
     }
     let named = terms
@@ -51,7 +51,10 @@ pub(crate) fn settle<'a>(
         return;
     }
     key.retain(|column| !named.iter().any(|name| name == column));
-    terms.extend(key.into_iter().map(|column| by(&qualifier, column)));
+    terms.extend(
+        key.into_iter()
+            .map(|column| order_by_column(&qualifier, column)),
+    );
 }
 
 /// Returns the query's first table and the qualifier for its columns.
@@ -71,13 +74,13 @@ fn source(select: &Select) -> Option<(&ObjectName, Vec<Ident>)> {
 }
 
 /// Returns whether the expressions contain an aggregate function.
-fn gathers(expressions: &impl ast::Visit, kind_of: &impl Fn(&str) -> FunctionKind) -> bool {
+fn has_aggregate(expressions: &impl ast::Visit, kind_of: &impl Fn(&str) -> FunctionKind) -> bool {
     let found = ast::visit_expressions(expressions, |expr| {
         let Expr::Function(function) = expr else {
             return ControlFlow::Continue(());
         };
         let name = function.name.0.last().and_then(|part| part.as_ident());
-        let kind = name.map(|name| kind_of(&folded(name)));
+        let kind = name.map(|name| kind_of(&folded_name(name)));
         if function.over.is_none() && kind != Some(FunctionKind::Scalar) {
             ControlFlow::Break(())
         } else {
@@ -91,11 +94,11 @@ fn gathers(expressions: &impl ast::Visit, kind_of: &impl Fn(&str) -> FunctionKin
 fn column_of(term: &Expr, select: &Select, qualifier: &[Ident]) -> Option<String> {
     match term {
         Expr::Identifier(name) if select.from[0].joins.is_empty() => {
-            Some(folded(name)).filter(|name| !is_renamed(select, name))
+            Some(folded_name(name)).filter(|name| !is_renamed(select, name))
         }
         Expr::CompoundIdentifier(parts) => match &parts[..] {
-            [.., table, name] if Some(folded(table)) == qualifier.last().map(folded) => {
-                Some(folded(name))
+            [.., table, name] if Some(folded_name(table)) == qualifier.last().map(folded_name) => {
+                Some(folded_name(name))
             }
             _ => None,
         },
@@ -107,11 +110,11 @@ fn column_of(term: &Expr, select: &Select, qualifier: &[Ident]) -> Option<String
 /// name.
 fn is_renamed(select: &Select, column: &str) -> bool {
     select.projection.iter().any(
-        |item| matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded(alias) == column),
+        |item| matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded_name(alias) == column),
     )
 }
 
-fn by(qualifier: &[Ident], column: &str) -> OrderByExpr {
+fn order_by_column(qualifier: &[Ident], column: &str) -> OrderByExpr {
     let column = Ident::with_quote('"', column);
     let parts = qualifier.iter().cloned().chain([column]).collect();
     OrderByExpr {

@@ -8,7 +8,7 @@ use kalam_model::{IndexDef, IndexState, IndexValues, Row, RowKey};
 use kalam_store::index::values_of;
 
 use crate::error::Error;
-use crate::write_set::{SliceId, Work};
+use crate::write_set::{SliceId, WriteSet};
 
 /// The constraints that an ON CONFLICT clause checks, which PostgreSQL calls arbiters.
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub(crate) struct Arbiters {
 
 /// The conflict detector for one statement. It also tracks the pending rows of the statement and its transaction, which
 /// are not in any index yet.
-pub(crate) struct Obstacles<'a> {
+pub(crate) struct ConflictDetector<'a> {
     arbiters: &'a Arbiters,
     table: &'a Table,
     id: SliceId,
@@ -63,25 +63,32 @@ impl Arbiters {
     }
 }
 
-impl<'a> Obstacles<'a> {
-    pub fn new(arbiters: &'a Arbiters, table: &'a Table, work: &mut Work, id: SliceId) -> Self {
-        let mut obstacles = Self {
+impl<'a> ConflictDetector<'a> {
+    pub fn new(
+        arbiters: &'a Arbiters,
+        table: &'a Table,
+        write_set: &mut WriteSet,
+        id: SliceId,
+    ) -> Self {
+        let mut detector = Self {
             arbiters,
             table,
             id,
             pending: vec![HashMap::new(); arbiters.indexes.len()],
         };
-        work.arbiters
+        write_set
+            .arbiters
             .extend(arbiters.indexes.iter().map(|index| index.name.clone()));
         if !arbiters.indexes.is_empty() {
-            work.pending_rows(id)
-                .for_each(|(key, row)| obstacles.note(key, row));
+            write_set
+                .pending_rows(id)
+                .for_each(|(key, row)| detector.record(key, row));
         }
-        obstacles
+        detector
     }
 
     /// Records a row that the write set is going to write.
-    pub fn note(&mut self, key: &RowKey, row: &Row) {
+    pub fn record(&mut self, key: &RowKey, row: &Row) {
         for (index, pending) in self.arbiters.indexes.iter().zip(&mut self.pending) {
             pending.insert(values_of(index, &self.table.def, row), key.clone());
         }
@@ -89,7 +96,12 @@ impl<'a> Obstacles<'a> {
 
     /// Returns the key of the conflicting row, if any. Fails if a row has the same primary key and the primary key is
     /// not an arbiter.
-    pub fn find(&self, work: &mut Work, key: &RowKey, row: &Row) -> Result<Option<RowKey>, Error> {
+    pub fn find(
+        &self,
+        write_set: &mut WriteSet,
+        key: &RowKey,
+        row: &Row,
+    ) -> Result<Option<RowKey>, Error> {
         let def = &self.table.def;
         for (index, pending) in self.arbiters.indexes.iter().zip(&self.pending) {
             let values = values_of(index, def, row);
@@ -97,17 +109,18 @@ impl<'a> Obstacles<'a> {
                 continue;
             }
             let has_values = |key: &&RowKey| {
-                work.pending_row(self.id, key)
+                write_set
+                    .pending_row(self.id, key)
                     .is_some_and(|row| values_of(index, def, row) == values)
             };
             if let Some(holder) = pending.get(&values).filter(has_values) {
                 return Ok(Some(holder.clone()));
             }
-            if let Some(holder) = work.stored_holder(self.id, index, &values)? {
+            if let Some(holder) = write_set.stored_holder(self.id, index, &values)? {
                 return Ok(Some(holder));
             }
         }
-        match work.has(self.id, key)? {
+        match write_set.has(self.id, key)? {
             true if !self.arbiters.has_key => Err(Error::PrimaryKey {
                 table: def.id.to_string(),
                 row: None,

@@ -6,7 +6,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_link_core::Field;
 use kalam_model::{Namespace, TableId};
 use kalam_sql::ast;
-use kalam_sql::plain::{PlainQuery, Shape};
+use kalam_sql::plain::{PlainQuery, QueryShape};
 
 use crate::names::table_lookup;
 use crate::output::result::EncodedColumns;
@@ -21,14 +21,14 @@ pub(crate) struct DirectPlan {
 
 /// Returns the tables of a query that has the shape of a plain query, or an empty list for any other query.
 pub(crate) fn tables_of(namespace: &Namespace, query: &ast::Query) -> Vec<TableId> {
-    let ids = |shape: Shape<'_>| {
+    let ids = |shape: QueryShape<'_>| {
         shape
             .tables
             .iter()
             .map(|(table, _)| table_lookup::table_id(namespace, table))
             .collect()
     };
-    Shape::of(query).and_then(ids).unwrap_or_default()
+    QueryShape::of(query).and_then(ids).unwrap_or_default()
 }
 
 impl DirectPlan {
@@ -40,7 +40,7 @@ impl DirectPlan {
             .map(|id| catalog.table(id).cloned())
             .collect::<Option<_>>()?;
         let query = PlainQuery::compile(
-            &Shape::of(query)?,
+            &QueryShape::of(query)?,
             &Vec::from_iter(tables.iter().map(|table| &*table.def)),
         );
         let columns = query

@@ -9,18 +9,18 @@ use kalam_store::key;
 
 use super::row_projection::mentions_seq;
 use crate::error::Error;
-use crate::request::statement_env::Call;
-use crate::write_set::Found;
+use crate::request::statement_env::StatementEnv;
+use crate::write_set::FoundRow;
 
 /// A filter that selects rows by their whole primary key.
 pub(crate) struct KeyFilter {
     key: PointFilter,
-    rest: Conditions,
+    rest: ResidualConditions,
     uses_seq: bool,
 }
 
 /// The remaining conditions, which a row must satisfy in addition to matching the key.
-struct Conditions(Vec<Expr>);
+struct ResidualConditions(Vec<Expr>);
 
 impl KeyFilter {
     /// Compiles a filter, or returns `None` if finding its rows requires a scan.
@@ -36,7 +36,7 @@ impl KeyFilter {
             table: &table.def,
             alias,
         };
-        let rest = Conditions::compile(&key.rest, &scope)?;
+        let rest = ResidualConditions::compile(&key.rest, &scope)?;
         Ok(rest.map(|rest| Self {
             key,
             rest,
@@ -45,8 +45,8 @@ impl KeyFilter {
     }
 
     /// Returns the selected keys, sorted and without duplicates. Returns `None` if the comparison needs the planner.
-    pub fn keys(&self, call: &Call<'_>) -> Result<Option<Vec<RowKey>>, Error> {
-        let Some(keys) = self.key.keys(&call.eval())? else {
+    pub fn keys(&self, env: &StatementEnv<'_>) -> Result<Option<Vec<RowKey>>, Error> {
+        let Some(keys) = self.key.keys(&env.eval())? else {
             return Ok(None);
         };
         Ok(keys
@@ -56,21 +56,21 @@ impl KeyFilter {
     }
 
     /// Returns whether the row satisfies the rest of the filter. Some errors mean that the statement should fall back
-    /// to the planner: see [`is_for_planner`](kalam_sql::Error::is_for_planner).
-    pub fn accepts(&self, found: &Found, context: &EvalContext<'_>) -> Result<bool, Error> {
+    /// to the planner: see [`needs_planner`](kalam_sql::Error::needs_planner).
+    pub fn accepts(&self, found: &FoundRow, context: &EvalContext<'_>) -> Result<bool, Error> {
         let seq = found.seq_for(self.uses_seq)?;
         Ok(self.rest.accept(&found.row, seq, context)?)
     }
 }
 
-impl Conditions {
+impl ResidualConditions {
     /// Compiles the conditions, or returns `None` if one of them needs the planner.
     pub fn compile(parts: &[ast::Expr], scope: &ColumnScope<'_>) -> Result<Option<Self>, Error> {
         let mut compiled = Vec::with_capacity(parts.len());
         for part in parts {
             match kalam_sql::compile(part, scope) {
                 Ok(part) => compiled.push(part),
-                Err(kalam_sql::Error::NotSimple(_)) => return Ok(None),
+                Err(kalam_sql::Error::NeedsPlanner(_)) => return Ok(None),
                 Err(error) => return Err(error.into()),
             }
         }

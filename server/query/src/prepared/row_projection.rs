@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use kalam_dialect::folded;
+use kalam_dialect::folded_name;
 use kalam_engine::Table;
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, Field, SeqId, Value, append_cell};
@@ -13,15 +13,15 @@ use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues};
 
 use crate::error::Error;
 use crate::output::result::EncodedColumns;
-use crate::request::idempotency::HOLE;
-use crate::request::statement_env::Call;
+use crate::request::idempotency::SEQ_PLACEHOLDER;
+use crate::request::statement_env::StatementEnv;
 
 /// The name of the hidden sequence number column that every table has.
 pub(crate) const SEQ: &str = "_seq";
 
 /// A compiled select list: the result columns, and how to compute each from a row.
 #[derive(Debug, Default)]
-pub(crate) struct Output {
+pub(crate) struct RowProjection {
     pub fields: Vec<Field>,
     /// The encoded form of `fields`, cached on first use.
     columns: OnceLock<EncodedColumns>,
@@ -40,13 +40,13 @@ enum Item {
 
 /// The sequence number of a row whose output is being encoded.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum KnownSeq {
+pub(crate) enum RowSeq {
     Known(SeqId),
     /// The number is assigned at commit, so the output gets a [`SEQ_PLACEHOLDER`].
-    Later,
+    Pending,
 }
 
-impl Output {
+impl RowProjection {
     /// Compiles a RETURNING or SELECT list. Fails with [`kalam_sql::Error::NotSimple`] if an item needs the planner.
     pub fn compile(
         items: &[SelectItem],
@@ -67,7 +67,11 @@ impl Output {
                     options,
                 ) => {
                     require_plain(options)?;
-                    let named = name.0.last().and_then(|part| part.as_ident()).map(folded);
+                    let named = name
+                        .0
+                        .last()
+                        .and_then(|part| part.as_ident())
+                        .map(folded_name);
                     if name.0.len() != 1 || named.as_deref() != Some(alias.unwrap_or(&def.id.name))
                     {
                         return Err(Error::Plan {
@@ -80,9 +84,9 @@ impl Output {
                 }
                 SelectItem::UnnamedExpr(expr) => output.push(expr, None, def, &scope)?,
                 SelectItem::ExprWithAlias { expr, alias } => {
-                    output.push(expr, Some(folded(alias)), def, &scope)?
+                    output.push(expr, Some(folded_name(alias)), def, &scope)?
                 }
-                other => return Err(kalam_sql::Error::NotSimple(other.to_string()).into()),
+                other => return Err(kalam_sql::Error::NeedsPlanner(other.to_string()).into()),
             }
         }
         Ok(output)
@@ -155,9 +159,9 @@ impl Output {
         }
         let index = self.items.len();
         let is_seq = match expr {
-            ast::Expr::Identifier(ident) => folded(ident) == SEQ,
+            ast::Expr::Identifier(ident) => folded_name(ident) == SEQ,
             ast::Expr::CompoundIdentifier(parts) => {
-                parts.last().is_some_and(|ident| folded(ident) == SEQ)
+                parts.last().is_some_and(|ident| folded_name(ident) == SEQ)
             }
             _ => false,
         };
@@ -176,7 +180,7 @@ impl Output {
             self.computed_seq = Some(expr.to_string());
         }
         let name = name.unwrap_or_else(|| expr.to_string());
-        let data_type = compiled.shown_type().unwrap_or(DataType::Text);
+        let data_type = compiled.output_type().unwrap_or(DataType::Text);
         self.fields.push(Field {
             name,
             data_type,
@@ -202,14 +206,14 @@ impl Output {
     pub fn append(
         &self,
         row: &Row,
-        seq: KnownSeq,
+        seq: RowSeq,
         context: &EvalContext<'_>,
-        call: &Call<'_>,
+        env: &StatementEnv<'_>,
         out: &mut Vec<u8>,
     ) -> Result<usize, Error> {
         let append =
-            |value: &Value, out: &mut Vec<u8>| append_cell(&call.meta.bytes.apply(value), out);
-        let mut holes = 0;
+            |value: &Value, out: &mut Vec<u8>| append_cell(&env.meta.bytes.apply(value), out);
+        let mut placeholders = 0;
         if !out.is_empty() {
             out.push(b',');
         }
@@ -222,26 +226,26 @@ impl Output {
                 (Item::Column(column), _) => {
                     append(row.0.get(*column).unwrap_or(&Value::Null), out)
                 }
-                (Item::Seq, KnownSeq::Known(seq)) => append_cell(&seq_value(seq), out),
-                (Item::Seq, KnownSeq::Later) => {
-                    out.push(HOLE);
-                    holes += 1;
+                (Item::Seq, RowSeq::Known(seq)) => append_cell(&seq_value(seq), out),
+                (Item::Seq, RowSeq::Pending) => {
+                    out.push(SEQ_PLACEHOLDER);
+                    placeholders += 1;
                 }
                 (Item::Expr(expr), _) => {
                     let known = match seq {
-                        KnownSeq::Known(seq) => seq,
-                        KnownSeq::Later => SeqId::ZERO,
+                        RowSeq::Known(seq) => seq,
+                        RowSeq::Pending => SeqId::ZERO,
                     };
                     append(
-                        &expr.eval_shown(&RowValues::new(&row.0, known), context)?,
+                        &expr.eval_output(&RowValues::new(&row.0, known), context)?,
                         out,
                     );
                 }
             }
-            call.room.check_bytes(out.len())?;
+            env.result_budget.check_bytes(out.len())?;
         }
         out.push(b']');
-        Ok(holes)
+        Ok(placeholders)
     }
 
     /// Returns the encoded result columns.
@@ -257,7 +261,7 @@ impl Output {
         for (field, item) in fields.iter_mut().zip(&self.items) {
             if let Item::Expr(expr) = item
                 && expr.data_type().is_none()
-                && let Ok(value) = expr.eval_shown(&RowValues::new(&row.0, SeqId::ZERO), context)
+                && let Ok(value) = expr.eval_output(&RowValues::new(&row.0, SeqId::ZERO), context)
                 && let Some(data_type) = value.data_type()
             {
                 field.data_type = data_type;
@@ -277,9 +281,9 @@ pub(crate) fn mentions_seq(tree: &impl ast::Visit) -> bool {
     use std::ops::ControlFlow;
     let found = ast::visit_expressions(tree, |inner| {
         let named = match inner {
-            ast::Expr::Identifier(ident) => folded(ident) == SEQ,
+            ast::Expr::Identifier(ident) => folded_name(ident) == SEQ,
             ast::Expr::CompoundIdentifier(parts) => {
-                parts.last().is_some_and(|ident| folded(ident) == SEQ)
+                parts.last().is_some_and(|ident| folded_name(ident) == SEQ)
             }
             _ => false,
         };
@@ -296,6 +300,6 @@ fn require_plain(options: &ast::WildcardAdditionalOptions) -> Result<(), Error> 
     if kalam_sql::plain::is_plain_wildcard(options) {
         Ok(())
     } else {
-        Err(kalam_sql::Error::NotSimple(format!("*{options}")).into())
+        Err(kalam_sql::Error::NeedsPlanner(format!("*{options}")).into())
     }
 }

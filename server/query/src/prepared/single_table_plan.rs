@@ -11,25 +11,25 @@ use kalam_sql::{ColumnScope, Expr, Limit};
 
 use super::conflict_arbiters::Arbiters;
 use super::primary_key_filter::KeyFilter;
-use super::row_projection::{Output, mentions_seq};
+use super::row_projection::{RowProjection, mentions_seq};
 use crate::error::Error;
 use crate::error::name_suggestions::nearest;
 
 /// A statement compiled for one version of its table.
-pub(crate) struct Plan {
+pub(crate) struct TablePlan {
     /// The version of the table that the statement was compiled for.
     pub table: Arc<Table>,
-    pub form: Form,
+    pub kind: PlanKind,
 }
 
 /// The compiled form of each kind of statement.
-pub(crate) enum Form {
+pub(crate) enum PlanKind {
     Insert(Insert),
     Update(Update),
     Delete(Delete),
     Select(PointSelect),
     /// A SELECT that is not a primary key lookup.
-    Search,
+    OtherSelect,
 }
 
 /// A compiled INSERT.
@@ -41,14 +41,14 @@ pub(crate) struct Insert {
     /// The default of each table column.
     pub defaults: Vec<Option<Expr>>,
     /// The rows of VALUES. Empty for INSERT … SELECT.
-    pub rows: Vec<Vec<Source>>,
+    pub rows: Vec<Vec<ValueSource>>,
     pub conflict: Option<Conflict>,
     pub arbiters: Arbiters,
-    pub returning: Output,
+    pub returning: RowProjection,
 }
 
 /// The source of one value in VALUES or SET.
-pub(crate) enum Source {
+pub(crate) enum ValueSource {
     Default,
     Expr(Expr),
     /// Only the planner can evaluate the expression.
@@ -59,7 +59,7 @@ pub(crate) enum Source {
 pub(crate) enum Conflict {
     Nothing,
     Update {
-        assignments: Vec<(usize, Source)>,
+        assignments: Vec<(usize, ValueSource)>,
         filter: Option<Expr>,
         uses_seq: bool,
     },
@@ -67,31 +67,34 @@ pub(crate) enum Conflict {
 
 /// A compiled UPDATE.
 pub(crate) struct Update {
-    pub assignments: Vec<(usize, Source)>,
+    pub assignments: Vec<(usize, ValueSource)>,
     /// Whether an assignment reads `_seq`.
     pub uses_seq: bool,
     pub defaults: Vec<Option<Expr>>,
     /// The primary key filter, or `None` if a scan must find the rows.
     pub key: Option<KeyFilter>,
-    pub returning: Output,
+    pub returning: RowProjection,
 }
 
 /// A compiled DELETE.
 pub(crate) struct Delete {
     pub key: Option<KeyFilter>,
-    pub returning: Output,
+    pub returning: RowProjection,
 }
 
 /// A compiled SELECT by primary key.
 pub(crate) struct PointSelect {
     pub key: KeyFilter,
-    pub output: Output,
+    pub output: RowProjection,
     pub uses_seq: bool,
     /// The LIMIT. The lookup is only used if the limit is at least the number of keys.
     pub limit: Option<Limit>,
 }
 
-pub(crate) fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Result<Plan, Error> {
+pub(crate) fn insert(
+    statement: &statement::Insert,
+    table: &Arc<Table>,
+) -> Result<TablePlan, Error> {
     let def = &table.def;
     let targets = targets(&statement.columns, table)?;
     let mut positions = vec![None; def.columns.len()];
@@ -127,7 +130,7 @@ pub(crate) fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Resul
         .as_ref()
         .map(|conflict| on_conflict(conflict, table))
         .transpose()?;
-    let form = Form::Insert(Insert {
+    let kind = PlanKind::Insert(Insert {
         positions,
         targets,
         defaults: defaults(table)?,
@@ -141,9 +144,9 @@ pub(crate) fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Resul
             .unwrap_or_default(),
         returning: returning(&statement.returning, table, None)?,
     });
-    Ok(Plan {
+    Ok(TablePlan {
         table: Arc::clone(table),
-        form,
+        kind,
     })
 }
 
@@ -160,7 +163,7 @@ fn targets(names: &[String], table: &Table) -> Result<Vec<usize>, Error> {
             if seen.insert(index) {
                 Ok(index)
             } else {
-                Err(Error::ColumnTwice {
+                Err(Error::DuplicateColumn {
                     column: name.clone(),
                 })
             }
@@ -183,12 +186,12 @@ pub(crate) fn column(name: &str, table: &Table) -> Result<usize, Error> {
         })
 }
 
-fn source(cell: &Cell, scope: &ColumnScope<'_>) -> Result<Source, Error> {
+fn source(cell: &Cell, scope: &ColumnScope<'_>) -> Result<ValueSource, Error> {
     match cell {
-        Cell::Default => Ok(Source::Default),
+        Cell::Default => Ok(ValueSource::Default),
         Cell::Expr(expr) => match kalam_sql::compile(expr, scope) {
-            Ok(compiled) => Ok(Source::Expr(compiled)),
-            Err(kalam_sql::Error::NotSimple(_)) => Ok(Source::Planned),
+            Ok(compiled) => Ok(ValueSource::Expr(compiled)),
+            Err(kalam_sql::Error::NeedsPlanner(_)) => Ok(ValueSource::Planned),
             Err(error) => Err(error.into()),
         },
     }
@@ -220,7 +223,7 @@ fn on_conflict(conflict: &OnConflict, table: &Arc<Table>) -> Result<Conflict, Er
             for ((_, source), assignment) in
                 assignments.iter().zip(conflict_values(&conflict.action))
             {
-                if matches!(source, Source::Planned) {
+                if matches!(source, ValueSource::Planned) {
                     return Err(Error::unsupported(format!(
                         "`{assignment}` in ON CONFLICT DO UPDATE"
                     )));
@@ -261,7 +264,7 @@ fn conflict_values(action: &ConflictAction) -> Vec<String> {
 
 fn simple(expr: &ast::Expr, scope: &ColumnScope<'_>, place: &str) -> Result<Expr, Error> {
     kalam_sql::compile(expr, scope).map_err(|error| match error {
-        kalam_sql::Error::NotSimple(what) => Error::unsupported(format!("`{what}` in {place}")),
+        kalam_sql::Error::NeedsPlanner(what) => Error::unsupported(format!("`{what}` in {place}")),
         other => other.into(),
     })
 }
@@ -271,7 +274,7 @@ fn assignments(
     assignments: &[Assignment],
     table: &Table,
     scope: &ColumnScope<'_>,
-) -> Result<Vec<(usize, Source)>, Error> {
+) -> Result<Vec<(usize, ValueSource)>, Error> {
     let mut seen = BTreeSet::new();
     assignments
         .iter()
@@ -283,7 +286,7 @@ fn assignments(
                 });
             }
             if !seen.insert(index) {
-                return Err(Error::ColumnTwice {
+                return Err(Error::DuplicateColumn {
                     column: assignment.column.clone(),
                 });
             }
@@ -292,9 +295,13 @@ fn assignments(
         .collect()
 }
 
-fn returning(items: &[SelectItem], table: &Table, alias: Option<&str>) -> Result<Output, Error> {
-    let output = Output::compile(items, table, alias).map_err(|error| match error {
-        Error::Sql(kalam_sql::Error::NotSimple(what)) => {
+fn returning(
+    items: &[SelectItem],
+    table: &Table,
+    alias: Option<&str>,
+) -> Result<RowProjection, Error> {
+    let output = RowProjection::compile(items, table, alias).map_err(|error| match error {
+        Error::Sql(kalam_sql::Error::NeedsPlanner(what)) => {
             Error::unsupported(format!("`{what}` in RETURNING"))
         }
         other => other,
@@ -303,7 +310,10 @@ fn returning(items: &[SelectItem], table: &Table, alias: Option<&str>) -> Result
     Ok(output)
 }
 
-pub(crate) fn update(statement: &statement::Update, table: &Arc<Table>) -> Result<Plan, Error> {
+pub(crate) fn update(
+    statement: &statement::Update,
+    table: &Arc<Table>,
+) -> Result<TablePlan, Error> {
     if table.def.kind == TableKind::Stream {
         return Err(Error::unsupported("UPDATE of a STREAM table"));
     }
@@ -315,26 +325,29 @@ pub(crate) fn update(statement: &statement::Update, table: &Arc<Table>) -> Resul
     let assignments = assignments(&statement.assignments, table, &scope)?;
     let planned = assignments
         .iter()
-        .any(|(_, source)| matches!(source, Source::Planned));
+        .any(|(_, source)| matches!(source, ValueSource::Planned));
     // A value that needs the planner comes from the scan that finds the row.
     let key = match &statement.filter {
         Some(filter) if !planned => KeyFilter::compile(filter, table, alias)?,
         _ => None,
     };
-    let form = Form::Update(Update {
+    let kind = PlanKind::Update(Update {
         assignments,
         uses_seq: values_use_seq(&statement.assignments),
         defaults: defaults(table)?,
         key,
         returning: returning(&statement.returning, table, alias)?,
     });
-    Ok(Plan {
+    Ok(TablePlan {
         table: Arc::clone(table),
-        form,
+        kind,
     })
 }
 
-pub(crate) fn delete(statement: &statement::Delete, table: &Arc<Table>) -> Result<Plan, Error> {
+pub(crate) fn delete(
+    statement: &statement::Delete,
+    table: &Arc<Table>,
+) -> Result<TablePlan, Error> {
     let alias = statement.alias.as_deref();
     let key = match &statement.filter {
         Some(filter) if table.def.kind != TableKind::Stream => {
@@ -342,12 +355,12 @@ pub(crate) fn delete(statement: &statement::Delete, table: &Arc<Table>) -> Resul
         }
         _ => None,
     };
-    let form = Form::Delete(Delete {
+    let kind = PlanKind::Delete(Delete {
         key,
         returning: returning(&statement.returning, table, alias)?,
     });
-    Ok(Plan {
+    Ok(TablePlan {
         table: Arc::clone(table),
-        form,
+        kind,
     })
 }

@@ -17,9 +17,9 @@ use quick_cache::sync::Cache;
 use serde_json::Value as Json;
 
 use super::direct_plan::{DirectPlan, tables_of};
-use super::single_table_plan::Plan;
+use super::single_table_plan::TablePlan;
 use crate::error::Error;
-use crate::limits::TEXT_BYTES_MAX;
+use crate::limits::CACHED_SQL_BYTES_MAX;
 use crate::names::table_lookup;
 
 /// The approximate size of a syntax tree per byte of SQL text.
@@ -61,7 +61,7 @@ pub(crate) struct Prepared {
     /// The table that the statement writes. The inner value is `None` if the name is malformed.
     table: OnceLock<Option<TableId>>,
     /// The plan for one version of the table. It is recompiled when the version changes.
-    plan: RwLock<Option<Arc<Plan>>>,
+    plan: RwLock<Option<Arc<TablePlan>>>,
     /// The tables of a plain query. Empty for any other statement.
     plain_tables: OnceLock<Vec<TableId>>,
     /// The direct plan for one version of each table in `plain_tables`.
@@ -138,8 +138,8 @@ impl Prepared {
     pub fn plan(
         &self,
         table: &Arc<Table>,
-        compile: impl FnOnce() -> Result<Plan, Error>,
-    ) -> Result<Arc<Plan>, Error> {
+        compile: impl FnOnce() -> Result<TablePlan, Error>,
+    ) -> Result<Arc<TablePlan>, Error> {
         if let Some(plan) = &*self.plan.read()
             && Arc::ptr_eq(&plan.table, table)
         {
@@ -221,10 +221,10 @@ impl StatementCache {
             .into_iter()
             .map(Prepared::new)
             .collect();
-        let keep = text.len() <= TEXT_BYTES_MAX
+        let keep = text.len() <= CACHED_SQL_BYTES_MAX
             && statements
                 .iter()
-                .all(|one| is_about_rows(&one.parsed.statement));
+                .all(|one| is_cacheable(&one.parsed.statement));
         let script = Arc::new(Script { statements });
         if keep {
             self.scripts.insert(
@@ -239,7 +239,7 @@ impl StatementCache {
     }
 }
 
-fn is_about_rows(statement: &Statement) -> bool {
+fn is_cacheable(statement: &Statement) -> bool {
     match statement {
         Statement::Select(_)
         | Statement::Explain { .. }
@@ -249,7 +249,7 @@ fn is_about_rows(statement: &Statement) -> bool {
         | Statement::Begin
         | Statement::Commit
         | Statement::Rollback => true,
-        Statement::ExecuteAs { statement, .. } => is_about_rows(statement),
+        Statement::ExecuteAs { statement, .. } => is_cacheable(statement),
         _ => false,
     }
 }

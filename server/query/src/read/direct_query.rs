@@ -12,12 +12,12 @@ use kalam_link_core::{SeqId, Value, append_cell};
 use kalam_model::Row;
 use kalam_sql::plain::{BoundQuery, PlainQuery};
 
-use crate::context::read_view::Moment;
+use crate::context::read_view::ReadView;
 use crate::error::Error;
-use crate::output::result::{self, Answer};
+use crate::output::result::{self, StatementResult};
 use crate::prepared::direct_plan::DirectPlan;
-use crate::request::statement_env::Call;
-use row_fetching::{Gatherer, Stop, Trace};
+use crate::request::statement_env::StatementEnv;
+use row_fetching::{FetchError, RowFetcher, Trace};
 
 /// The maximum number of expression nodes that one query evaluates over all rows, which takes a few milliseconds.
 const NODES_MAX: usize = 500_000;
@@ -35,14 +35,14 @@ impl DirectPlan {
     /// table.
     pub async fn run(
         &self,
-        call: &Call<'_>,
-        moment: &Moment,
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
     ) -> Result<Option<DirectRows<'_>>, Error> {
-        call.reading(async {
-            match self.gather(call, moment).await {
+        env.read_with_deadline(async {
+            match self.fetch(env, read_view).await {
                 Ok(rows) => Ok(Some(rows)),
-                Err(Stop::ForPlanner) => Ok(None),
-                Err(Stop::Failed(error)) => Err(error),
+                Err(FetchError::NeedsPlanner) => Ok(None),
+                Err(FetchError::Failed(error)) => Err(error),
             }
         })
         .await
@@ -52,8 +52,8 @@ impl DirectPlan {
     /// planner knows the Arrow types of other expressions.
     pub async fn values(
         &self,
-        call: &Call<'_>,
-        moment: &Moment,
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
     ) -> Result<Option<Vec<Vec<Value>>>, Error> {
         if !self
             .query
@@ -62,28 +62,35 @@ impl DirectPlan {
         {
             return Ok(None);
         }
-        Ok(self.run(call, moment).await?.and_then(|rows| rows.values()))
+        Ok(self
+            .run(env, read_view)
+            .await?
+            .and_then(|rows| rows.values()))
     }
 
-    async fn gather(&self, call: &Call<'_>, moment: &Moment) -> Result<DirectRows<'_>, Stop> {
-        let rows_max = call.inner.limits.direct_rows_max;
+    async fn fetch(
+        &self,
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
+    ) -> Result<DirectRows<'_>, FetchError> {
+        let rows_max = env.state.limits.direct_rows_max;
         let plain = self
             .query
             .as_ref()
             .filter(|_| rows_max > 0)
-            .ok_or(Stop::ForPlanner)?;
+            .ok_or(FetchError::NeedsPlanner)?;
         let mut readers = Vec::with_capacity(self.tables.len());
         for (table, columns) in self.tables.iter().zip(&plain.columns) {
-            if !call.caller.sees(&table.def) {
-                return Err(Stop::ForPlanner);
+            if !env.caller.can_see(&table.def) {
+                return Err(FetchError::NeedsPlanner);
             }
-            let reader = call.rights(moment).reader(table, call.now).await;
-            let reader = reader.map_err(|error| Stop::Failed(error.into()))?;
+            let reader = env.permissions(read_view).reader(table, env.now).await;
+            let reader = reader.map_err(|error| FetchError::Failed(error.into()))?;
             readers.push(reader.of_columns(Arc::clone(columns)));
         }
-        let mut query = plain.bind(&call.eval())?;
-        let gatherer = Gatherer::new(&mut query, &readers, rows_max.min(NODES_MAX / plain.nodes));
-        let (rows, trace) = gatherer.gather(&self.tables[0], &plain.columns[0]).await?;
+        let mut query = plain.bind(&env.eval())?;
+        let fetcher = RowFetcher::new(&mut query, &readers, rows_max.min(NODES_MAX / plain.nodes));
+        let (rows, trace) = fetcher.fetch(&self.tables[0], &plain.columns[0]).await?;
         Ok(DirectRows {
             plan: self,
             rows: query.finish(rows)?,
@@ -95,25 +102,25 @@ impl DirectPlan {
 
 impl DirectRows<'_> {
     /// Encodes the result. Returns `None` if an expression fails, so that the query falls back to the planner.
-    pub fn answer(self, call: &Call<'_>) -> Result<Option<Answer>, Error> {
+    pub fn into_result(self, env: &StatementEnv<'_>) -> Result<Option<StatementResult>, Error> {
         const CELL_BYTES: usize = 32;
         let (count, fields) = (self.rows.len() as u64, self.plan.columns.len());
         let mut encoded = Vec::with_capacity(self.rows.len() * fields * CELL_BYTES);
-        call.room.check(count, 0)?;
+        env.result_budget.check(count, 0)?;
         for (seq, row) in &self.rows {
             for field in 0..fields {
                 let Ok(cell) = self.query.cell(field, *seq, row) else {
                     return Ok(None);
                 };
                 encoded.push(if field == 0 { b'[' } else { b',' });
-                append_cell(&call.meta.bytes.apply(&cell), &mut encoded);
-                call.room.check_bytes(encoded.len())?;
+                append_cell(&env.meta.bytes.apply(&cell), &mut encoded);
+                env.result_budget.check_bytes(encoded.len())?;
             }
             encoded.extend_from_slice(b"],");
         }
         encoded.pop();
         Ok(Some(result::encoded_rows(
-            &call.caller.user,
+            &env.caller.user,
             self.plan.columns.clone(),
             encoded,
             count,

@@ -4,66 +4,66 @@
 
 use std::sync::Arc;
 
-use kalam_dialect::folded;
+use kalam_dialect::folded_name;
 use kalam_engine::{Catalog, Table};
 use kalam_model::{RowKey, Scope, TableKind};
 use kalam_sql::ast::{self, SetExpr, TableFactor};
-use kalam_sql::{Effort, EvalContext, Limit};
+use kalam_sql::{EvalContext, Limit, ScanBudget};
 use kalam_store::Lookup;
 
-use crate::context::read_view::Moment;
+use crate::context::read_view::ReadView;
 use crate::error::Error;
 use crate::names::table_lookup;
-use crate::output::result::{self, Answer};
+use crate::output::result::{self, StatementResult};
 use crate::prepared::primary_key_filter::KeyFilter;
-use crate::prepared::row_projection::{KnownSeq, Output, mentions_seq};
-use crate::prepared::single_table_plan::{Form, Plan, PointSelect};
+use crate::prepared::row_projection::{RowProjection, RowSeq, mentions_seq};
+use crate::prepared::single_table_plan::{PlanKind, PointSelect, TablePlan};
 use crate::prepared::statement_cache::Prepared;
-use crate::request::statement_env::Call;
-use crate::write_set::policy_checks::Required;
-use crate::write_set::{Found, SliceId, Work};
+use crate::request::statement_env::StatementEnv;
+use crate::write_set::policy_checks::RequiredPolicies;
+use crate::write_set::{FoundRow, SliceId, WriteSet};
 
 /// A primary key lookup whose table, scope and keys are resolved.
 pub(crate) struct PointRead {
     pub table: Arc<Table>,
     pub scope: Scope,
     pub keys: Vec<RowKey>,
-    plan: Arc<Plan>,
+    plan: Arc<TablePlan>,
 }
 
 /// Runs a SELECT as a primary key lookup. Returns `None` if it is not one, or if the table is missing or hidden.
 pub(crate) async fn select(
-    call: &Call<'_>,
-    moment: &Moment,
+    env: &StatementEnv<'_>,
+    read_view: &ReadView,
     prepared: &Prepared,
     query: &ast::Query,
-) -> Result<Option<Answer>, Error> {
-    let Some(mut read) = PointRead::open(call, &moment.catalog, prepared, query)? else {
+) -> Result<Option<StatementResult>, Error> {
+    let Some(mut read) = PointRead::open(env, &read_view.catalog, prepared, query)? else {
         return Ok(None);
     };
-    let reader = call.rights(moment).reader(&read.table, call.now);
-    let reader = call.reading(reader).await?;
+    let reader = env.permissions(read_view).reader(&read.table, env.now);
+    let reader = env.read_with_deadline(reader).await?;
     // Return rows in `_seq` order, like every other read path. An error is ignored here, and reported when the row is
     // read.
     read.keys.sort_by_cached_key(|key| reader.seq_of(key).ok());
-    read.answer(call, Source::Stored(&mut Lookup::new(reader)))
+    read.run(env, RowSource::Stored(&mut Lookup::new(reader)))
         .await
 }
 
 /// The place where a lookup finds its rows.
-pub(crate) enum Source<'a> {
+pub(crate) enum RowSource<'a> {
     Stored(&'a mut Lookup),
     /// The stored rows plus a transaction's pending writes, filtered by the caller's policies.
-    Pending(&'a mut Work, SliceId, &'a Required),
+    Pending(&'a mut WriteSet, SliceId, &'a RequiredPolicies),
 }
 
-impl Source<'_> {
-    async fn find(&mut self, key: &RowKey, upcoming: &[RowKey]) -> Result<Option<Found>, Error> {
+impl RowSource<'_> {
+    async fn find(&mut self, key: &RowKey, upcoming: &[RowKey]) -> Result<Option<FoundRow>, Error> {
         match self {
-            Self::Stored(lookup) => Ok(lookup.by_key(key, upcoming).await?.map(Found::stored)),
-            Self::Pending(work, id, required) => {
-                let found = work.find(*id, key, upcoming).await?;
-                Ok(found.filter(|found| required.admit(&found.row)))
+            Self::Stored(lookup) => Ok(lookup.by_key(key, upcoming).await?.map(FoundRow::stored)),
+            Self::Pending(write_set, id, required) => {
+                let found = write_set.find(*id, key, upcoming).await?;
+                Ok(found.filter(|found| required.allows(&found.row)))
             }
         }
     }
@@ -72,27 +72,27 @@ impl Source<'_> {
 impl PointRead {
     /// Resolves the table and keys of a query, or returns `None` if it is not a primary key lookup.
     pub fn open(
-        call: &Call<'_>,
+        env: &StatementEnv<'_>,
         catalog: &Catalog,
         prepared: &Prepared,
         query: &ast::Query,
     ) -> Result<Option<Self>, Error> {
-        let [id] = prepared.plain_tables(&call.namespace, query) else {
+        let [id] = prepared.plain_tables(&env.namespace, query) else {
             return Ok(None);
         };
-        let Some((table, scope)) = table_lookup::readable(catalog, call.caller, id) else {
+        let Some((table, scope)) = table_lookup::readable(catalog, env.caller, id) else {
             return Ok(None);
         };
         let plan = prepared.plan(table, || Ok(compile(query, table)))?;
-        let Form::Select(select) = &plan.form else {
+        let PlanKind::Select(select) = &plan.kind else {
             return Ok(None);
         };
-        let Some(keys) = select.key.keys(call)? else {
+        let Some(keys) = select.key.keys(env)? else {
             return Ok(None);
         };
         if let Some(limit) = select.limit
             && limit
-                .rows(call.params)
+                .rows(env.params)
                 .is_none_or(|rows| rows < keys.len() as u64)
         {
             return Ok(None);
@@ -106,35 +106,35 @@ impl PointRead {
     }
 
     /// Reads, filters and encodes the rows for the keys. Returns `None` if the query must fall back to the planner.
-    pub async fn answer(
+    pub async fn run(
         &self,
-        call: &Call<'_>,
-        mut source: Source<'_>,
-    ) -> Result<Option<Answer>, Error> {
-        let Form::Select(select) = &self.plan.form else {
+        env: &StatementEnv<'_>,
+        mut source: RowSource<'_>,
+    ) -> Result<Option<StatementResult>, Error> {
+        let PlanKind::Select(select) = &self.plan.kind else {
             return Ok(None);
         };
         // All rows share one small budget, because they are evaluated on a thread that all requests share.
-        let context = call.eval_within(Effort::SMALL);
+        let context = env.eval_within(ScanBudget::SMALL);
         let (mut encoded, mut count) = (Vec::with_capacity(256), 0);
         for (index, key) in self.keys.iter().enumerate() {
-            let Some(found) = call
-                .reading(source.find(key, &self.keys[index + 1..]))
+            let Some(found) = env
+                .read_with_deadline(source.find(key, &self.keys[index + 1..]))
                 .await?
             else {
                 continue;
             };
-            call.check_time()?;
-            match select.append(call, &context, &found, &mut encoded) {
+            env.check_time()?;
+            match select.append(env, &context, &found, &mut encoded) {
                 Ok(is_accepted) => count += u64::from(is_accepted),
                 // A parameter has a type that only the planner handles, or the filter compares too much text.
-                Err(Error::Sql(error)) if error.is_for_planner() => return Ok(None),
+                Err(Error::Sql(error)) if error.needs_planner() => return Ok(None),
                 Err(error) => return Err(error),
             }
-            call.room.check(count, encoded.len())?;
+            env.result_budget.check(count, encoded.len())?;
         }
         Ok(Some(result::encoded_rows(
-            &call.caller.user,
+            &env.caller.user,
             select.output.columns(),
             encoded,
             count,
@@ -146,31 +146,31 @@ impl PointSelect {
     /// Encodes a row if it satisfies the filter, and returns whether it does.
     fn append(
         &self,
-        call: &Call<'_>,
+        env: &StatementEnv<'_>,
         context: &EvalContext<'_>,
-        found: &Found,
+        found: &FoundRow,
         out: &mut Vec<u8>,
     ) -> Result<bool, Error> {
-        let seq = KnownSeq::Known(found.seq_for(self.uses_seq)?);
+        let seq = RowSeq::Known(found.seq_for(self.uses_seq)?);
         let is_accepted = self.key.accepts(found, context)?;
         if is_accepted {
-            self.output.append(&found.row, seq, context, call, out)?;
+            self.output.append(&found.row, seq, context, env, out)?;
         }
         Ok(is_accepted)
     }
 }
 
 /// Compiles a plain query on one table.
-fn compile(query: &ast::Query, table: &Arc<Table>) -> Plan {
+fn compile(query: &ast::Query, table: &Arc<Table>) -> TablePlan {
     let select = match query.body.as_ref() {
         SetExpr::Select(select) if table.def.kind != TableKind::Stream => {
             point_select(query, select, table)
         }
         _ => None,
     };
-    Plan {
+    TablePlan {
         table: Arc::clone(table),
-        form: select.map_or(Form::Search, Form::Select),
+        kind: select.map_or(PlanKind::OtherSelect, PlanKind::Select),
     }
 }
 
@@ -185,7 +185,7 @@ fn point_select(query: &ast::Query, select: &ast::Select, table: &Table) -> Opti
     let alias = alias_of(select);
     // Ignore errors here. The planner finds the same errors, and reports them in the context of the whole query.
     let key = KeyFilter::compile(select.selection.as_ref()?, table, alias.as_deref()).ok()??;
-    let output = Output::compile(&select.projection, table, alias.as_deref()).ok()?;
+    let output = RowProjection::compile(&select.projection, table, alias.as_deref()).ok()?;
     output.is_plain(&select.projection).then_some(PointSelect {
         key,
         output,
@@ -196,7 +196,9 @@ fn point_select(query: &ast::Query, select: &ast::Select, table: &Table) -> Opti
 
 fn alias_of(select: &ast::Select) -> Option<String> {
     match select.from.first().map(|from| &from.relation) {
-        Some(TableFactor::Table { alias, .. }) => alias.as_ref().map(|alias| folded(&alias.name)),
+        Some(TableFactor::Table { alias, .. }) => {
+            alias.as_ref().map(|alias| folded_name(&alias.name))
+        }
         _ => None,
     }
 }

@@ -17,20 +17,20 @@ use twox_hash::XxHash64;
 
 use crate::error::Error;
 use crate::output::json_encoding;
-use crate::output::result::Answer;
+use crate::output::result::StatementResult;
 
 /// The placeholder byte for a sequence number. JSON text never contains this byte, because strings must escape it.
-pub(crate) const HOLE: u8 = 0;
+pub(crate) const SEQ_PLACEHOLDER: u8 = 0;
 
 /// The maximum length of a request id.
 const ID_BYTES_MAX: usize = 128;
 
 /// The separator between a request id and a statement's position in the request. A printable one could collide with
 /// client ids such as `order-7#1`.
-const PLACE_MARK: char = '\0';
+const POSITION_SEPARATOR: char = '\0';
 
 /// The format version, which is the first byte of a stored response (I11).
-const ANSWER_VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
 /// The idempotency key of one statement or transaction.
 #[derive(Clone, Debug)]
@@ -57,7 +57,7 @@ impl RequestKey {
             });
         }
         let id = match part {
-            Some(part) => format!("{id}{PLACE_MARK}{part}"),
+            Some(part) => format!("{id}{POSITION_SEPARATOR}{part}"),
             None => id.to_owned(),
         };
         let mut bytes = format!("{namespace}\0{text}\0").into_bytes();
@@ -78,7 +78,7 @@ impl RequestKey {
         &self,
         snapshot: &Snapshot,
         slot: Slot,
-    ) -> Result<Option<(SeqId, Vec<WriteAnswer>)>, Error> {
+    ) -> Result<Option<(SeqId, Vec<WriteResult>)>, Error> {
         let Some(stored) = requests::get(snapshot, slot, &self.user, &self.id)? else {
             return Ok(None);
         };
@@ -87,12 +87,12 @@ impl RequestKey {
         }
         Ok(Some((
             stored.outcome.first_seq,
-            WriteAnswer::decode_all(&stored.answer)?,
+            WriteResult::decode_all(&stored.answer)?,
         )))
     }
 
-    pub fn record(&self, slot: Slot, answers: &[WriteAnswer]) -> RequestRecord {
-        let mut users = BTreeSet::from_iter(answers.iter().map(|answer| &answer.as_user));
+    pub fn record(&self, slot: Slot, results: &[WriteResult]) -> RequestRecord {
+        let mut users = BTreeSet::from_iter(results.iter().map(|result| &result.as_user));
         users.remove(&self.user);
         RequestRecord {
             on_behalf_of: users.into_iter().cloned().collect(),
@@ -100,25 +100,25 @@ impl RequestKey {
             user: self.user.clone(),
             id: self.id.clone(),
             hash: self.hash,
-            answer: WriteAnswer::encode_all(answers),
+            answer: WriteResult::encode_all(results),
         }
     }
 
     /// Returns a variant of this key that is only valid on one socket.
     pub fn for_socket(&self, socket: i64) -> Self {
-        let id = format!("{}{PLACE_MARK}socket {socket}", self.id);
+        let id = format!("{}{POSITION_SEPARATOR}socket {socket}", self.id);
         Self { id, ..self.clone() }
     }
 
     pub fn reused(&self) -> Error {
-        let id = self.id.split(PLACE_MARK).next().unwrap_or_default();
+        let id = self.id.split(POSITION_SEPARATOR).next().unwrap_or_default();
         Error::RequestReused { id: id.to_owned() }
     }
 }
 
 /// The result of one write statement, complete except for its sequence numbers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct WriteAnswer {
+pub(crate) struct WriteResult {
     pub message: Option<String>,
     pub row_count: u64,
     pub as_user: UserId,
@@ -133,10 +133,10 @@ pub(crate) struct WriteAnswer {
     pub holes: Vec<Option<u64>>,
 }
 
-impl WriteAnswer {
-    fn encode_all(answers: &[Self]) -> Vec<u8> {
-        let mut bytes = vec![ANSWER_VERSION];
-        serde_json::to_writer(&mut bytes, answers).expect("a result is always valid JSON");
+impl WriteResult {
+    fn encode_all(results: &[Self]) -> Vec<u8> {
+        let mut bytes = vec![FORMAT_VERSION];
+        serde_json::to_writer(&mut bytes, results).expect("a result is always valid JSON");
         bytes
     }
 
@@ -144,14 +144,14 @@ impl WriteAnswer {
     pub fn decode_all(bytes: &[u8]) -> Result<Vec<Self>, Error> {
         let corrupt = || Error::internal("a stored response cannot be decoded");
         match bytes.split_first() {
-            Some((&ANSWER_VERSION, json)) => serde_json::from_slice(json).map_err(|_| corrupt()),
+            Some((&FORMAT_VERSION, json)) => serde_json::from_slice(json).map_err(|_| corrupt()),
             _ => Err(corrupt()),
         }
     }
 
     /// Fills in the sequence numbers and returns the result for the client. `first_seq` belongs to the command's first
     /// mutation.
-    pub fn finish(self, first_seq: SeqId) -> Answer {
+    pub fn finish(self, first_seq: SeqId) -> StatementResult {
         let rows = if self.schema.is_empty() {
             None
         } else {
@@ -174,7 +174,7 @@ fn fill(rows: String, holes: &[Option<u64>], first_seq: SeqId) -> Vec<u8> {
     }
     let mut filled = String::with_capacity(rows.len() + holes.len() * 18);
     let mut holes = holes.iter();
-    for (index, part) in rows.split(char::from(HOLE)).enumerate() {
+    for (index, part) in rows.split(char::from(SEQ_PLACEHOLDER)).enumerate() {
         if index > 0 {
             match holes.next() {
                 Some(Some(offset)) => {
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn holes_are_filled_in_order() {
+    fn placeholders_are_filled_in_order() {
         let rows = "[1,\0],[2,\0],[3,\0]".to_owned();
         let filled = fill(rows, &[Some(0), None, Some(2)], SeqId(40));
         assert_eq!(

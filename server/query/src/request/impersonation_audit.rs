@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use crate::error::Error;
 
 /// An audit record that is written exactly once: with the statement's first command, or before its response.
-pub(crate) struct DueAudit(Mutex<Option<AuditRecord>>);
+pub(crate) struct PendingAudit(Mutex<Option<AuditRecord>>);
 
-impl DueAudit {
+impl PendingAudit {
     pub fn new(record: AuditRecord) -> Self {
         Self(Mutex::new(Some(record)))
     }

@@ -42,7 +42,7 @@ pub fn write_out_rounded(params: &mut [Json], message: &[u8]) {
         && let Some(written) = subscription.params
         && let Some(rounded) = RoundedParams::find(params, &written)
     {
-        rounded.write_out(params);
+        rounded.replace_with_strings(params);
     }
 }
 
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_number_is_seen_wherever_it_stands() {
+    fn a_long_number_is_found_at_any_offset() {
         for at in 0..2 * LONG_NUMBER_BYTES {
             let before = " ".repeat(at);
             assert!(has_long_number(

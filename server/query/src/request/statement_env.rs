@@ -8,24 +8,24 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
-use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Presence, Rights};
+use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Permissions, Presence};
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
 use kalam_sql::statement::IfExists;
-use kalam_sql::{Effort, EvalContext, RoundedParams};
+use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
 use serde_json::Value as Json;
 
 use super::idempotency::RequestKey;
-use super::impersonation_audit::DueAudit;
-use crate::context::id_generator::Ids;
-use crate::context::read_view::Moment;
+use super::impersonation_audit::PendingAudit;
+use crate::context::id_generator::IdGenerator;
+use crate::context::read_view::ReadView;
 use crate::context::running_queries::SQL_CHARS_MAX;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
-use crate::limits::{Limits, Room};
-use crate::output::result::{self, Answer};
-use crate::output::unsent_responses::UnsentAnswers;
+use crate::limits::{Limits, ResultBudget};
+use crate::output::result::{self, StatementResult};
+use crate::output::unsent_responses::UnsentResponses;
 use crate::planner::Planner;
 
 /// The context of a request that is not part of its body.
@@ -61,18 +61,18 @@ impl Display for WsOrigin<'_> {
 }
 
 /// The state that all statements on a server share.
-pub(crate) struct Inner {
+pub(crate) struct ExecutorState {
     pub engine: Arc<Engine>,
     pub limits: Limits,
     pub planner: Planner,
-    pub ids: Ids,
-    pub unsent: UnsentAnswers,
+    pub ids: IdGenerator,
+    pub unsent: UnsentResponses,
 }
 
 /// The environment of one statement: its caller, namespace, parameters, time, deadline and result budget.
 #[derive(Clone)]
-pub(crate) struct Call<'a> {
-    pub inner: &'a Inner,
+pub(crate) struct StatementEnv<'a> {
+    pub state: &'a ExecutorState,
     pub caller: &'a Caller,
     pub namespace: Namespace,
     /// The text of the statement.
@@ -80,18 +80,18 @@ pub(crate) struct Call<'a> {
     pub params: &'a [Json],
     pub now: Timestamp,
     /// The pinned read view, if several reads must see the same state, as in a transaction.
-    pub moment: Option<Moment>,
+    pub read_view: Option<ReadView>,
     pub deadline: Instant,
-    pub room: Room,
+    pub result_budget: ResultBudget,
     pub meta: RequestMeta<'a>,
-    pub due_audit: Option<&'a DueAudit>,
+    pub pending_audit: Option<&'a PendingAudit>,
 }
 
-impl<'a> Call<'a> {
+impl<'a> StatementEnv<'a> {
     /// Resets the time and the deadline for the next statement.
     pub fn restart(&mut self) {
         self.now = Timestamp::now();
-        self.deadline = self.inner.limits.deadline();
+        self.deadline = self.state.limits.deadline();
     }
 
     /// Returns the statement's inputs for the planner.
@@ -103,48 +103,48 @@ impl<'a> Call<'a> {
             params: self.params.to_vec(),
             rounded: self.meta.rounded.cloned(),
             now: self.now,
-            moment: self.moment(),
+            read_view: self.read_view(),
             deadline: self.deadline,
         }
     }
 
     /// Returns the pinned read view, or a new view of the current state.
-    pub fn moment(&self) -> Moment {
-        let moment = self.moment.clone();
-        moment.unwrap_or_else(|| Moment::now(&self.inner.engine))
+    pub fn read_view(&self) -> ReadView {
+        let read_view = self.read_view.clone();
+        read_view.unwrap_or_else(|| ReadView::now(&self.state.engine))
     }
 
     /// Returns the caller's permissions in the given read view.
-    pub fn rights<'m>(&'m self, moment: &'m Moment) -> Rights<'m> {
-        moment.rights(self.inner.engine.permits(), self.caller)
+    pub fn permissions<'m>(&'m self, read_view: &'m ReadView) -> Permissions<'m> {
+        read_view.permissions(self.state.engine.policy_cache(), self.caller)
     }
 
     pub fn catalog(&self) -> Arc<Catalog> {
-        match &self.moment {
-            Some(moment) => Arc::clone(&moment.catalog),
-            None => self.inner.engine.catalog(),
+        match &self.read_view {
+            Some(read_view) => Arc::clone(&read_view.catalog),
+            None => self.state.engine.catalog(),
         }
     }
 
     /// Returns the context for compiled expressions that cannot fall back to the planner, which get a large scan
     /// budget.
     pub fn eval(&self) -> EvalContext<'a> {
-        self.eval_within(Effort::LARGE)
+        self.eval_within(ScanBudget::LARGE)
     }
 
     /// Returns a context in which compiled expressions may scan `scan_bytes` bytes of text in total.
-    pub fn eval_within(&self, effort: usize) -> EvalContext<'a> {
+    pub fn eval_within(&self, scan_bytes: usize) -> EvalContext<'a> {
         EvalContext {
             now: self.now,
             user: &self.caller.user,
             params: self.params,
             rounded: self.meta.rounded,
-            ids: &self.inner.ids,
-            effort: Effort::new(effort),
+            ids: &self.state.ids,
+            budget: ScanBudget::new(scan_bytes),
         }
     }
 
-    pub fn message(&self, text: impl Into<String>) -> Answer {
+    pub fn message(&self, text: impl Into<String>) -> StatementResult {
         result::message(&self.caller.user, text)
     }
 
@@ -154,7 +154,7 @@ impl<'a> Call<'a> {
         what: &str,
         if_exists: IfExists,
         outcome: Result<(), kalam_engine::Error>,
-    ) -> Result<Answer, Error> {
+    ) -> Result<StatementResult, Error> {
         match outcome {
             Ok(()) => Ok(self.message(format!("{what} dropped"))),
             Err(kalam_engine::Error::NotFound { .. }) if if_exists == IfExists::Ignore => {
@@ -166,7 +166,7 @@ impl<'a> Call<'a> {
 
     pub fn timeout(&self) -> Error {
         Error::Timeout {
-            limit_ms: self.inner.limits.statement_timeout_ms,
+            limit_ms: self.state.limits.statement_timeout_ms,
         }
     }
 
@@ -180,14 +180,14 @@ impl<'a> Call<'a> {
     }
 
     /// Awaits `future`, or fails at the statement's deadline.
-    pub async fn within<T>(&self, future: impl Future<Output = T>) -> Result<T, Error> {
+    pub async fn with_deadline<T>(&self, future: impl Future<Output = T>) -> Result<T, Error> {
         tokio::time::timeout_at(self.deadline.into(), future)
             .await
             .map_err(|_| self.timeout())
     }
 
     /// Awaits a row read under the deadline. A timer is only created if the read has to wait for a file.
-    pub async fn reading<T, E: Into<Error>>(
+    pub async fn read_with_deadline<T, E: Into<Error>>(
         &self,
         read: impl Future<Output = Result<T, E>>,
     ) -> Result<T, Error> {
@@ -195,7 +195,9 @@ impl<'a> Call<'a> {
         if let Some(done) = read.as_mut().now_or_never() {
             return done.map_err(Into::into);
         }
-        Box::pin(self.within(read)).await?.map_err(Into::into)
+        Box::pin(self.with_deadline(read))
+            .await?
+            .map_err(Into::into)
     }
 
     /// Runs `work` on a blocking thread, under the deadline.
@@ -204,16 +206,16 @@ impl<'a> Call<'a> {
         work: impl FnOnce() -> Result<T, kalam_store::Error> + Send + 'static,
     ) -> Result<T, Error> {
         Ok(self
-            .within(tokio::task::spawn_blocking(work))
+            .with_deadline(tokio::task::spawn_blocking(work))
             .await?
-            .map_err(Error::foreign)??)
+            .map_err(Error::library)??)
     }
 
     /// Waits for a job, and succeeds only if the job completes. A job that outlasts the deadline, or is waiting for its
     /// storage, continues in the background.
-    pub async fn completion(&self, job: &Job) -> Result<JobInfo, Error> {
+    pub async fn wait_for_job(&self, job: &Job) -> Result<JobInfo, Error> {
         let info = self
-            .within(job.settled())
+            .with_deadline(job.settled())
             .await
             .unwrap_or_else(|_| job.info());
         let (code, state) = match (info.status, &info.error) {
@@ -248,7 +250,7 @@ impl<'a> Call<'a> {
         part: Option<usize>,
         text: &str,
     ) -> Result<Option<RequestKey>, Error> {
-        let make = |id: &String| {
+        let create_key = |id: &String| {
             RequestKey::new(
                 self.caller,
                 id,
@@ -258,13 +260,13 @@ impl<'a> Call<'a> {
                 self.params,
             )
         };
-        request.request_id.as_ref().map(make).transpose()
+        request.request_id.as_ref().map(create_key).transpose()
     }
 
     /// Writes an audit record. Inside EXECUTE AS USER, the record names both users.
     pub async fn audit(&self, action: &str, target: &str, result: &str) -> Result<(), Error> {
         let record = self.audit_record(action, target, result);
-        Ok(self.inner.engine.audit(record).await?)
+        Ok(self.state.engine.audit(record).await?)
     }
 
     pub fn audit_record(&self, action: &str, target: &str, result: &str) -> AuditRecord {

@@ -8,10 +8,10 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::Timestamp;
 use kalam_sql::api_key::ApiKeyStatement;
 
-use super::users::{managed, require_admin, require_rank};
+use super::users::{manageable_account, require_admin, require_rank};
 use crate::error::Error;
-use crate::output::result::{self, Answer};
-use crate::request::statement_env::Call;
+use crate::output::result::{self, StatementResult};
+use crate::request::statement_env::StatementEnv;
 use crate::system::api_keys;
 
 const CREATED: &[(&str, DataType)] = &[
@@ -21,46 +21,49 @@ const CREATED: &[(&str, DataType)] = &[
     ("expires_at", DataType::DateTime),
 ];
 
-pub(crate) async fn run(call: &Call<'_>, statement: &ApiKeyStatement) -> Result<Answer, Error> {
-    require_admin(call, "manage API keys")?;
+pub(crate) async fn run(
+    env: &StatementEnv<'_>,
+    statement: &ApiKeyStatement,
+) -> Result<StatementResult, Error> {
+    require_admin(env, "manage API keys")?;
     match statement {
         ApiKeyStatement::Create {
             name,
             user,
             expires_at,
-        } => create(call, name, user, *expires_at).await,
+        } => create(env, name, user, *expires_at).await,
         ApiKeyStatement::Drop { name, if_exists } => {
-            let dropped = match remove(call, name).await {
+            let dropped = match remove(env, name).await {
                 Ok(()) => Ok(()),
                 Err(Error::Engine(error)) => Err(error),
                 Err(other) => return Err(other),
             };
-            call.dropped(&format!("API key '{name}'"), *if_exists, dropped)
+            env.dropped(&format!("API key '{name}'"), *if_exists, dropped)
         }
         ApiKeyStatement::Show => {
-            let rows = api_keys::rows(&call.inner.engine.snapshot(), call.now)?;
+            let rows = api_keys::rows(&env.state.engine.snapshot(), env.now)?;
             let fields = result::fields(api_keys::COLUMNS);
-            Ok(result::rows(&call.caller.user, fields, &rows))
+            Ok(result::rows(&env.caller.user, fields, &rows))
         }
     }
 }
 
 async fn create(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     name: &str,
     user: &str,
     expires_at: Option<Timestamp>,
-) -> Result<Answer, Error> {
-    let account = managed(call, user)?;
-    let creator = call.caller.actor.as_ref().unwrap_or(&call.caller.user);
+) -> Result<StatementResult, Error> {
+    let account = manageable_account(env, user)?;
+    let creator = env.caller.actor.as_ref().unwrap_or(&env.caller.user);
     let new = NewApiKey {
         name: name.to_owned(),
         created_by: creator.clone(),
         expires_at,
     };
-    let users = call.inner.engine.users();
-    let key = users.create_api_key(&account, new, call.now).await?;
-    call.audit("CREATE_API_KEY", &format!("{name} for {user}"), "success")
+    let users = env.state.engine.users();
+    let key = users.create_api_key(&account, new, env.now).await?;
+    env.audit("CREATE_API_KEY", &format!("{name} for {user}"), "success")
         .await?;
     let row = vec![
         Value::Text(name.to_owned()),
@@ -68,19 +71,19 @@ async fn create(
         Value::Text(key),
         expires_at.map_or(Value::Null, |end| Value::DateTime(end.0)),
     ];
-    Ok(Answer {
+    Ok(StatementResult {
         message: Some(format!("API key '{name}' created: it is only shown once")),
-        ..result::rows(&call.caller.user, result::fields(CREATED), &[row])
+        ..result::rows(&env.caller.user, result::fields(CREATED), &[row])
     })
 }
 
-async fn remove(call: &Call<'_>, name: &str) -> Result<(), Error> {
-    let users = call.inner.engine.users();
+async fn remove(env: &StatementEnv<'_>, name: &str) -> Result<(), Error> {
+    let users = env.state.engine.users();
     let key = users.api_key_by_name(name)?;
     if let Some(account) = users.get(&key.user)? {
-        require_rank(call, account.role)?;
+        require_rank(env, account.role)?;
     }
     users.drop_api_key(&key).await?;
     let target = format!("{name} for {}", key.user);
-    call.audit("DROP_API_KEY", &target, "success").await
+    env.audit("DROP_API_KEY", &target, "success").await
 }

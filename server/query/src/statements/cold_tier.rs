@@ -5,7 +5,7 @@ mod storage_check;
 
 use std::sync::Arc;
 
-use kalam_engine::{JobInfo, JobKind, Order, Table, table_job_parameters};
+use kalam_engine::{JobInfo, JobKind, JobRequest, Table, table_job_parameters};
 use kalam_link_core::{DataType, Value};
 use kalam_model::TableKind;
 use kalam_sql::storage::{StorageStatement, Tables};
@@ -15,72 +15,75 @@ use super::ddl::{namespaces, storages, tables};
 use super::users;
 use crate::error::Error;
 use crate::output::json_encoding;
-use crate::output::result::{self, Answer};
+use crate::output::result::{self, StatementResult};
 use crate::read;
-use crate::request::statement_env::Call;
-use crate::system::{manifest, natural};
+use crate::request::statement_env::StatementEnv;
+use crate::system::{manifest, unsigned};
 
-pub(crate) async fn run(call: &Call<'_>, statement: &StorageStatement) -> Result<Answer, Error> {
+pub(crate) async fn run(
+    env: &StatementEnv<'_>,
+    statement: &StorageStatement,
+) -> Result<StatementResult, Error> {
     use StorageStatement as S;
-    users::require_admin(call, "manage storages and jobs")?;
+    users::require_admin(env, "manage storages and jobs")?;
     match statement {
         S::Create {
             id,
             if_exists,
             clauses,
-        } => storages::create(call, id, *if_exists, clauses).await,
-        S::Alter { id, clauses } => storages::alter(call, id, clauses).await,
-        S::TakeLease { id } => storages::take_lease(call, id).await,
-        S::Drop { id, if_exists } => storages::remove(call, id, *if_exists).await,
+        } => storages::create(env, id, *if_exists, clauses).await,
+        S::Alter { id, clauses } => storages::alter(env, id, clauses).await,
+        S::TakeLease { id } => storages::take_lease(env, id).await,
+        S::Drop { id, if_exists } => storages::remove(env, id, *if_exists).await,
         S::ShowStorages => {
             let query =
                 kalam_sql::parse_query("SELECT * FROM system.storages ORDER BY storage_id")?;
             read::collect(
-                call,
-                call.inner
+                env,
+                env.state
                     .planner
-                    .select(call.caller, &query, &call.context())
+                    .select(env.caller, &query, &env.context())
                     .await?,
             )
             .await
         }
-        S::Check { id } => storage_check::storage(call, id).await,
-        S::CheckExtended { id } => storage_check::files(call, id).await,
+        S::Check { id } => storage_check::check_storage(env, id).await,
+        S::CheckExtended { id } => storage_check::check_files(env, id).await,
         S::Discard { id, file } => {
-            storages::require(call, id)?;
-            let rows = call
-                .inner
+            storages::require(env, id)?;
+            let rows = env
+                .state
                 .engine
                 .cold()
                 .discard(id.clone(), file.clone())
                 .await
                 .map_err(Error::Storage)?;
-            call.audit("DISCARD_FILE", &format!("{id}: {file}"), "success")
+            env.audit("DISCARD_FILE", &format!("{id}: {file}"), "success")
                 .await?;
-            Ok(Answer {
+            Ok(StatementResult {
                 row_count: rows,
-                ..call.message(format!("Deleted {rows} row(s) of the damaged file"))
+                ..env.message(format!("Deleted {rows} row(s) of the damaged file"))
             })
         }
-        S::Flush(tables) => rewrite(call, Order::Flush, tables).await,
-        S::Compact(tables) => rewrite(call, Order::Compact, tables).await,
-        S::ShowManifest(tables) => show_manifest(call, tables).await,
+        S::Flush(tables) => flush_or_compact(env, JobRequest::Flush, tables).await,
+        S::Compact(tables) => flush_or_compact(env, JobRequest::Compact, tables).await,
+        S::ShowManifest(tables) => show_manifest(env, tables).await,
         S::KillJob { id } => {
-            call.inner.engine.cold().jobs().kill(id)?;
-            call.audit("KILL_JOB", id, "success").await?;
-            Ok(call.message(format!("Job '{id}' cancelled")))
+            env.state.engine.cold().jobs().kill(id)?;
+            env.audit("KILL_JOB", id, "success").await?;
+            Ok(env.message(format!("Job '{id}' cancelled")))
         }
     }
 }
 
-fn tables_of(call: &Call<'_>, meant: &Tables) -> Result<Vec<Arc<Table>>, Error> {
-    let catalog = call.catalog();
+fn tables_of(env: &StatementEnv<'_>, target: &Tables) -> Result<Vec<Arc<Table>>, Error> {
+    let catalog = env.catalog();
     let has_segments = |table: &&Arc<Table>| table.def.kind != TableKind::Stream;
-    Ok(match meant {
-        Tables::One(reference) => match tables::changeable(call, reference)? {
+    Ok(match target {
+        Tables::One(reference) => match tables::target_table(env, reference)? {
             table if has_segments(&&table) => vec![table],
             table => {
-                return Err(Error::WrongKind {
+                return Err(Error::WrongTableType {
                     name: table.def.id.to_string(),
                     actual: table.def.kind.as_str(),
                     expected: "USER or SHARED",
@@ -88,7 +91,7 @@ fn tables_of(call: &Call<'_>, meant: &Tables) -> Result<Vec<Arc<Table>>, Error> 
             }
         },
         Tables::In(name) => catalog
-            .tables_in(&namespaces::visible(&catalog, call.caller, name)?)
+            .tables_in(&namespaces::visible(&catalog, env.caller, name)?)
             .filter(has_segments)
             .cloned()
             .collect(),
@@ -97,9 +100,13 @@ fn tables_of(call: &Call<'_>, meant: &Tables) -> Result<Vec<Arc<Table>>, Error> 
 }
 
 /// Runs STORAGE FLUSH or STORAGE COMPACT.
-async fn rewrite(call: &Call<'_>, order: Order, meant: &Tables) -> Result<Answer, Error> {
-    let job = run_job(call, order, meant).await?;
-    let message = Some(job_message(&job, meant));
+async fn flush_or_compact(
+    env: &StatementEnv<'_>,
+    request: JobRequest,
+    target: &Tables,
+) -> Result<StatementResult, Error> {
+    let job = run_job(env, request, target).await?;
+    let message = Some(job_message(&job, target));
     let fields = result::fields(&[
         ("job_id", DataType::Text),
         ("flushed_rows", DataType::BigInt),
@@ -108,19 +115,19 @@ async fn rewrite(call: &Call<'_>, order: Order, meant: &Tables) -> Result<Answer
     ]);
     let row = vec![
         Value::Text(job.id),
-        natural(job.flushed_rows),
-        natural(job.files),
-        natural(job.bytes),
+        unsigned(job.flushed_rows),
+        unsigned(job.files),
+        unsigned(job.bytes),
     ];
-    Ok(Answer {
+    Ok(StatementResult {
         message,
-        ..result::rows(&call.caller.user, fields, &[row])
+        ..result::rows(&env.caller.user, fields, &[row])
     })
 }
 
 /// Returns the result message of a job. Existing clients match these words, take the id from the end, and then poll
 /// `system.jobs`.
-fn job_message(job: &JobInfo, meant: &Tables) -> String {
+fn job_message(job: &JobInfo, target: &Tables) -> String {
     let work = match job.kind {
         JobKind::Compact => "compaction",
         other => other.as_str(),
@@ -129,7 +136,7 @@ fn job_message(job: &JobInfo, meant: &Tables) -> String {
         &job.id,
         job.parameters["table"].as_str().unwrap_or_default(),
     );
-    let subject = match meant {
+    let subject = match target {
         Tables::One(_) => format!("table '{table}'. Job ID: {id}"),
         Tables::In(namespace) => format!("namespace '{namespace}'. Job IDs: [{id}]"),
         Tables::All => format!("all tables. Job IDs: [{id}]"),
@@ -137,41 +144,46 @@ fn job_message(job: &JobInfo, meant: &Tables) -> String {
     format!("Storage {work} started for {subject}")
 }
 
-async fn run_job(call: &Call<'_>, order: Order, meant: &Tables) -> Result<JobInfo, Error> {
-    let tables = tables_of(call, meant)?;
-    let parameters = match (&order, meant) {
-        (Order::Check { storage }, _) => json!({"storage": storage}),
+async fn run_job(
+    env: &StatementEnv<'_>,
+    request: JobRequest,
+    target: &Tables,
+) -> Result<JobInfo, Error> {
+    let tables = tables_of(env, target)?;
+    let parameters = match (&request, target) {
+        (JobRequest::Check { storage }, _) => json!({"storage": storage}),
         (_, Tables::One(_)) => table_job_parameters(&tables[0].def.id, json!({})),
         (_, Tables::In(namespace)) => json!({"namespace": namespace}),
         (_, Tables::All) => json!({}),
     };
-    let job = call.inner.engine.cold().order(
-        order,
+    let job = env.state.engine.cold().start_job(
+        request,
         tables.iter().map(|table| table.def.number).collect(),
         parameters,
     )?;
-    call.completion(&job).await
+    env.wait_for_job(&job).await
 }
 
 /// Runs SHOW MANIFEST. Unlike a filter on `system.manifest`, it only reads the named tables.
-async fn show_manifest(call: &Call<'_>, meant: &Tables) -> Result<Answer, Error> {
-    let mut pages = manifest::Pages::new(call.inner.engine.snapshot(), tables_of(call, meant)?);
+async fn show_manifest(env: &StatementEnv<'_>, target: &Tables) -> Result<StatementResult, Error> {
+    let mut pages =
+        manifest::ManifestCursor::new(env.state.engine.snapshot(), tables_of(env, target)?);
     let (mut encoded, mut count) = (Vec::new(), 0);
     loop {
-        let (page, rest) = call
+        let (page, rest) = env
             .blocking(move || Ok((pages.next_page()?, pages)))
             .await?;
         let Some(page) = page else {
-            let answer = result::encoded_rows(
-                &call.caller.user,
+            let result = result::encoded_rows(
+                &env.caller.user,
                 result::fields(manifest::COLUMNS),
                 encoded,
                 count,
             );
-            return result::admitted(answer, &call.inner.unsent);
+            return result::try_reserve_unsent(result, &env.state.unsent);
         };
         json_encoding::json_value_rows(&page, &mut encoded);
         (pages, count) = (rest, count + page.len() as u64);
-        call.room.check(count, encoded.len())?;
+        env.result_budget.check(count, encoded.len())?;
     }
 }

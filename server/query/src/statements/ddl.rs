@@ -15,10 +15,10 @@ pub(crate) mod views;
 use kalam_model::{Action, TableKind};
 
 use crate::error::Error;
-use crate::request::statement_env::Call;
+use crate::request::statement_env::StatementEnv;
 
-fn require(call: &Call<'_>, action: Action) -> Result<(), Error> {
-    if call.caller.may(action) {
+fn require_permission(env: &StatementEnv<'_>, action: Action) -> Result<(), Error> {
+    if env.caller.may(action) {
         return Ok(());
     }
     let action = match action {

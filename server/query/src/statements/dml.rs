@@ -19,84 +19,88 @@ use std::time::Duration;
 
 use kalam_engine::{KeyGuard, Table};
 use kalam_link_core::{SeqId, UserId, Value};
-use kalam_model::{Applied, Rejection, Row, RowKey, Scope, Slot, Timestamp, WriteCommand, slot_of};
+use kalam_model::{
+    ApplyResult, Rejection, Row, RowKey, Scope, Slot, Timestamp, WriteCommand, slot_of,
+};
 use kalam_sql::statement::{Statement, TableRef};
 use kalam_sql::{Expr, RowValues};
 use kalam_store::Slice;
 
 use super::transaction;
-use crate::context::read_view::Moment;
+use crate::context::read_view::ReadView;
 use crate::error::Error;
 use crate::names::table_lookup;
 use crate::output::arrow_conversion::coerce_computed;
-use crate::output::result::Answer;
-use crate::prepared::row_projection::{KnownSeq, Output};
-use crate::prepared::single_table_plan::{self, Form, Plan, Source};
+use crate::output::result::StatementResult;
+use crate::prepared::row_projection::{RowProjection, RowSeq};
+use crate::prepared::single_table_plan::{self, PlanKind, TablePlan, ValueSource};
 use crate::prepared::statement_cache::Prepared;
-use crate::request::idempotency::{RequestKey, WriteAnswer};
-use crate::request::statement_env::Call;
-use crate::write_set::{Budget, Carried, Extent, Guard, Sealed, Ticket, Work};
+use crate::request::idempotency::{RequestKey, WriteResult};
+use crate::request::statement_env::StatementEnv;
+use crate::write_set::{
+    KeyDependency, OldRows, PendingRowId, SealedWrites, WriteBudget, WriteSet, WriteUnit,
+};
 
 /// The maximum number of attempts for a write whose rows change concurrently. The second attempt holds the locks, so it
 /// succeeds unless the set of affected rows changes too.
-const TRIES_MAX: u32 = 32;
+const ATTEMPTS_MAX: u32 = 32;
 
 /// The number of attempts without a pause. Later attempts wait, so that a schema change or another statement can
 /// finish.
-const HASTY_TRIES: u32 = 4;
+const IMMEDIATE_ATTEMPTS: u32 = 4;
 
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// The time that a statement may spend finding its rows under locks before it releases them, which it does only once.
 /// Other writers wait for these locks, and a statement that changes many rows holds all lock stripes.
-const HELD_MAX: Duration = Duration::from_secs(1);
+const LOCKED_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// One statement of an atomic write, with its environment.
 pub(crate) struct Step<'a> {
-    pub call: Call<'a>,
+    pub env: StatementEnv<'a>,
     pub prepared: &'a Prepared,
     pub statement: &'a Statement,
 }
 
 /// The result of a step, before its rows have sequence numbers.
-pub(crate) struct Draft {
+pub(crate) struct PendingResult {
     verb: &'static str,
     schema: Vec<kalam_link_core::Field>,
     pub row_count: u64,
     rows: Vec<u8>,
-    holes: Vec<Ticket>,
+    placeholders: Vec<PendingRowId>,
     message: Option<String>,
 }
 
 /// The number of sequence number placeholders in the most recently appended row.
 #[derive(Clone, Copy)]
-pub(crate) struct Mark(usize);
+pub(crate) struct PlaceholderCount(usize);
 
-impl Draft {
-    pub fn new(verb: &'static str, returning: &Output) -> Self {
+impl PendingResult {
+    pub fn new(verb: &'static str, returning: &RowProjection) -> Self {
         Self {
             verb,
             schema: returning.fields.clone(),
             row_count: 0,
             rows: Vec::new(),
-            holes: Vec::new(),
+            placeholders: Vec::new(),
             message: None,
         }
     }
 
     /// Wraps the finished result of a step that only reads.
-    pub fn of_answer(answer: Answer) -> Self {
-        let rows = answer.rows.map_or_else(Vec::new, |rows| {
+    pub fn from_result(result: StatementResult) -> Self {
+        let rows = result.rows.map_or_else(Vec::new, |rows| {
             let text = rows.get();
             text.as_bytes()[1..text.len() - 1].to_vec()
         });
         Self {
             verb: "",
-            schema: answer.schema.to_vec(),
-            row_count: answer.row_count,
+            schema: result.schema.to_vec(),
+            row_count: result.row_count,
             rows,
-            holes: Vec::new(),
-            message: answer.message,
+            placeholders: Vec::new(),
+            message: result.message,
         }
     }
 
@@ -104,44 +108,50 @@ impl Draft {
     /// written.
     pub fn append(
         &mut self,
-        returning: &Output,
-        call: &Call<'_>,
+        returning: &RowProjection,
+        env: &StatementEnv<'_>,
         row: &Row,
         seq: Option<SeqId>,
-    ) -> Result<Mark, Error> {
+    ) -> Result<PlaceholderCount, Error> {
         if returning.is_empty() {
-            return Ok(Mark(0));
+            return Ok(PlaceholderCount(0));
         }
         if self.row_count == 0 {
-            self.schema = returning.fields_for(row, &call.eval());
+            self.schema = returning.fields_for(row, &env.eval());
         }
-        let seq = seq.map_or(KnownSeq::Later, KnownSeq::Known);
-        let holes = returning.append(row, seq, &call.eval(), call, &mut self.rows)?;
-        call.room.check(self.row_count + 1, self.rows.len())?;
-        Ok(Mark(holes))
+        let seq = seq.map_or(RowSeq::Pending, RowSeq::Known);
+        let placeholders = returning.append(row, seq, &env.eval(), env, &mut self.rows)?;
+        env.result_budget
+            .check(self.row_count + 1, self.rows.len())?;
+        Ok(PlaceholderCount(placeholders))
     }
 
     /// Counts the most recently appended row, and links its placeholders to the pending row.
-    pub fn count(&mut self, mark: Mark, ticket: Ticket) {
+    pub fn count(&mut self, count: PlaceholderCount, row_id: PendingRowId) {
         self.row_count += 1;
-        self.holes.extend(std::iter::repeat_n(ticket, mark.0));
+        self.placeholders
+            .extend(std::iter::repeat_n(row_id, count.0));
     }
 
-    fn into_answer(self, as_user: &UserId, sealed: &Sealed) -> Result<WriteAnswer, Error> {
+    fn into_write_result(
+        self,
+        as_user: &UserId,
+        sealed: &SealedWrites,
+    ) -> Result<WriteResult, Error> {
         let message = match (self.verb, self.message) {
             ("", message) => message,
             (verb, _) => Some(format!("{verb} {} row(s)", self.row_count)),
         };
-        Ok(WriteAnswer {
+        Ok(WriteResult {
             message,
             row_count: self.row_count,
             as_user: as_user.clone(),
             schema: self.schema,
-            rows: String::from_utf8(self.rows).map_err(Error::foreign)?,
+            rows: String::from_utf8(self.rows).map_err(Error::library)?,
             holes: self
-                .holes
+                .placeholders
                 .into_iter()
-                .map(|ticket| sealed.offset(ticket))
+                .map(|row_id| sealed.offset(row_id))
                 .collect(),
         })
     }
@@ -149,18 +159,18 @@ impl Draft {
 
 /// Runs a single write statement.
 pub(crate) async fn run_one(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     prepared: &Prepared,
     statement: &Statement,
     key: Option<&RequestKey>,
-) -> Result<Answer, Error> {
+) -> Result<StatementResult, Error> {
     let steps = [Step {
-        call: call.clone(),
+        env: env.clone(),
         prepared,
         statement,
     }];
-    let mut answers = run(&steps, Extent::OneStatement, key).await?;
-    answers
+    let mut results = run(&steps, WriteUnit::OneStatement, key).await?;
+    results
         .pop()
         .ok_or_else(|| Error::internal("a write returned no result"))
 }
@@ -168,66 +178,70 @@ pub(crate) async fn run_one(
 /// Runs the steps atomically.
 pub(crate) async fn run(
     steps: &[Step<'_>],
-    extent: Extent,
+    unit: WriteUnit,
     key: Option<&RequestKey>,
-) -> Result<Vec<Answer>, Error> {
+) -> Result<Vec<StatementResult>, Error> {
     let Some(first) = steps.first() else {
         return Ok(Vec::new());
     };
-    let (call, engine) = (&first.call, &first.call.inner.engine);
+    let (env, engine) = (&first.env, &first.env.state.engine);
     let socket_key = key_for_socket(steps, key);
     let key = socket_key.as_ref().or(key);
     let slot = match key {
         Some(key) => {
-            let slot = first_slot(steps, extent)?;
-            if let Some((first_seq, answers)) = key.stored(&engine.snapshot(), slot)? {
-                return Ok(finish(answers, first_seq));
+            let slot = first_slot(steps, unit)?;
+            if let Some((first_seq, results)) = key.stored(&engine.snapshot(), slot)? {
+                return Ok(finish(results, first_seq));
             }
             slot
         }
         None => Slot(0),
     };
-    let (mut locks, mut carried) = (Locks::default(), Carried::Cold);
-    for attempt in 0..TRIES_MAX {
-        if attempt >= HASTY_TRIES {
-            call.within(tokio::time::sleep(PAUSE)).await?;
+    let (mut locks, mut old_rows) = (Locks::default(), OldRows::Cold);
+    for attempt in 0..ATTEMPTS_MAX {
+        if attempt >= IMMEDIATE_ATTEMPTS {
+            env.with_deadline(tokio::time::sleep(PAUSE)).await?;
         }
-        let (mut work, evaluated) = evaluate_under(&mut locks, steps, extent).await;
-        let drafts = match evaluated {
-            Ok(drafts) => drafts,
+        let (mut write_set, evaluated) = evaluate_with_locks(&mut locks, steps, unit).await;
+        let pending_results = match evaluated {
+            Ok(pending_results) => pending_results,
             // An earlier attempt of the same request may have committed in the meantime.
             Err(error) => match key.map(|key| key.stored(&engine.snapshot(), slot)) {
-                Some(Ok(Some((first_seq, answers)))) => return Ok(finish(answers, first_seq)),
+                Some(Ok(Some((first_seq, results)))) => return Ok(finish(results, first_seq)),
                 _ => return Err(error),
             },
         };
-        call.reading(work.fetch_old_rows(carried)).await?;
-        call.check_time()?;
-        let guards = work.guards();
-        if !guards.is_empty() && !locks.cover(&guards) {
-            locks.extend(call, &guards).await?;
-            if !work.is_still_live(&engine.snapshot())? {
+        env.read_with_deadline(write_set.fetch_old_rows(old_rows))
+            .await?;
+        env.check_time()?;
+        let dependencies = write_set.key_dependencies();
+        if !dependencies.is_empty() && !locks.cover(&dependencies) {
+            locks.extend(env, &dependencies).await?;
+            if !write_set.is_still_live(&engine.snapshot())? {
                 continue;
             }
         }
-        let conditional = !guards.is_empty();
-        let arbiters = std::mem::take(&mut work.arbiters);
-        let sealed = work.seal();
-        let answers = answers_of(drafts, steps, &sealed)?;
+        let conditional = !dependencies.is_empty();
+        let arbiters = std::mem::take(&mut write_set.arbiters);
+        let sealed = write_set.seal();
+        let results = write_results(pending_results, steps, &sealed)?;
         if sealed.writes.is_empty() && key.is_none() {
-            return Ok(finish(answers, SeqId::ZERO));
+            return Ok(finish(results, SeqId::ZERO));
         }
-        match propose(call, sealed, &answers, key.map(|key| (key, slot))).await? {
-            Applied::Written(outcome) => return Ok(finish(answers, outcome.first_seq)),
-            Applied::Replayed { outcome, answer } => {
-                return Ok(finish(WriteAnswer::decode_all(&answer)?, outcome.first_seq));
+        match propose(env, sealed, &results, key.map(|key| (key, slot))).await? {
+            ApplyResult::Written(outcome) => return Ok(finish(results, outcome.first_seq)),
+            ApplyResult::Replayed {
+                outcome,
+                answer: result,
+            } => {
+                return Ok(finish(WriteResult::decode_all(&result)?, outcome.first_seq));
             }
-            Applied::Rejected(Rejection::Stale) => carried = Carried::All,
+            ApplyResult::Rejected(Rejection::Stale) => old_rows = OldRows::All,
             // A concurrent write inserted the conflicting row first. The next attempt finds it, and ON CONFLICT handles
             // it.
-            Applied::Rejected(Rejection::DuplicateValues { index, .. })
-                if arbiters.contains(&index) && attempt + 1 < TRIES_MAX => {}
-            Applied::Rejected(rejection) => again(rejection, call, key, conditional)?,
+            ApplyResult::Rejected(Rejection::DuplicateValues { index, .. })
+                if arbiters.contains(&index) && attempt + 1 < ATTEMPTS_MAX => {}
+            ApplyResult::Rejected(rejection) => check_retryable(rejection, env, key, conditional)?,
             _ => {
                 return Err(Error::internal(
                     "a write returned the result of a DDL command",
@@ -239,59 +253,59 @@ pub(crate) async fn run(
 }
 
 /// Runs the steps and discards their writes, for a transaction that ends with ROLLBACK.
-pub(crate) async fn rehearse(steps: &[Step<'_>]) -> Result<Vec<Answer>, Error> {
+pub(crate) async fn dry_run(steps: &[Step<'_>]) -> Result<Vec<StatementResult>, Error> {
     let Some(first) = steps.first() else {
         return Ok(Vec::new());
     };
-    let mut work = begin(&first.call, steps, Extent::Transaction);
-    let drafts = evaluate(steps, &mut work).await?;
-    let sealed = work.seal().discarded();
-    let answers = answers_of(drafts, steps, &sealed)?;
-    Ok(finish(answers, SeqId::ZERO))
+    let mut write_set = begin(&first.env, steps, WriteUnit::Transaction);
+    let pending_results = evaluate(steps, &mut write_set).await?;
+    let sealed = write_set.seal().discarded();
+    let results = write_results(pending_results, steps, &sealed)?;
+    Ok(finish(results, SeqId::ZERO))
 }
 
-fn answers_of(
-    drafts: Vec<Draft>,
+fn write_results(
+    pending_results: Vec<PendingResult>,
     steps: &[Step<'_>],
-    sealed: &Sealed,
-) -> Result<Vec<WriteAnswer>, Error> {
-    drafts
+    sealed: &SealedWrites,
+) -> Result<Vec<WriteResult>, Error> {
+    pending_results
         .into_iter()
         .zip(steps)
-        .map(|(draft, step)| draft.into_answer(&step.call.caller.user, sealed))
+        .map(|(pending, step)| pending.into_write_result(&step.env.caller.user, sealed))
         .collect()
 }
 
-fn finish(answers: Vec<WriteAnswer>, first_seq: SeqId) -> Vec<Answer> {
-    answers
+fn finish(results: Vec<WriteResult>, first_seq: SeqId) -> Vec<StatementResult> {
+    results
         .into_iter()
-        .map(|answer| answer.finish(first_seq))
+        .map(|result| result.finish(first_seq))
         .collect()
 }
 
 /// Proposes the writes to the engine. It holds each table's gate, so that ALTER TABLE cannot check the existing rows
 /// while these writes are in flight.
 async fn propose(
-    call: &Call<'_>,
-    sealed: Sealed,
-    answers: &[WriteAnswer],
+    env: &StatementEnv<'_>,
+    sealed: SealedWrites,
+    results: &[WriteResult],
     key: Option<(&RequestKey, Slot)>,
-) -> Result<Applied, Error> {
-    let engine = &call.inner.engine;
+) -> Result<ApplyResult, Error> {
+    let engine = &env.state.engine;
     let mut tables: BTreeMap<_, &Arc<Table>> = BTreeMap::new();
     for table in sealed.tables() {
         tables.insert(table.def.number, table);
     }
     let mut gates = Vec::with_capacity(tables.len());
     for table in tables.values() {
-        gates.push(call.within(engine.table_gate_read(table)).await?);
+        gates.push(env.with_deadline(engine.table_gate_read(table)).await?);
     }
-    let presence = call.meta.presence.filter(|_| {
+    let presence = env.meta.presence.filter(|_| {
         tables
             .values()
             .any(|table| table.def.options.deletes_on_disconnect)
     });
-    let request = key.map(|(key, slot)| key.record(slot, answers));
+    let request = key.map(|(key, slot)| key.record(slot, results));
     let command = WriteCommand {
         // Use the current time, because the statement may have waited or read for longer than a STREAM table's TTL.
         time: Timestamp::now(),
@@ -305,8 +319,8 @@ async fn propose(
             None => engine.write(command).await?,
         })
     };
-    let applied = match call.due_audit {
-        Some(due_audit) => Box::pin(due_audit.before(engine, write)).await?,
+    let applied = match env.pending_audit {
+        Some(pending_audit) => Box::pin(pending_audit.before(engine, write)).await?,
         None => write.await?,
     };
     drop(gates);
@@ -314,9 +328,9 @@ async fn propose(
 }
 
 /// Returns `Ok` if a retry may succeed after this rejection, and the client's error otherwise.
-fn again(
+fn check_retryable(
     rejection: Rejection,
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     key: Option<&RequestKey>,
     conditional: bool,
 ) -> Result<(), Error> {
@@ -325,7 +339,7 @@ fn again(
         // A concurrent plain INSERT added the key first. The next attempt finds its row, and ON CONFLICT handles it.
         Rejection::DuplicateKey { .. } if conditional => Ok(()),
         Rejection::DuplicateKey { table, mutation } => {
-            let catalog = call.inner.engine.catalog();
+            let catalog = env.state.engine.catalog();
             let name = catalog
                 .table_by_number(table)
                 .map_or_else(String::new, |table| table.def.id.to_string());
@@ -345,95 +359,102 @@ fn again(
         }),
         Rejection::Topic(rejection) => Err(kalam_engine::Error::from(rejection).into()),
         Rejection::RequestMismatch => Err(key.map_or(Error::Conflict, RequestKey::reused)),
-        other => {
-            Err(kalam_engine::Error::UnexpectedAnswer(Box::new(Applied::Rejected(other))).into())
-        }
+        other => Err(
+            kalam_engine::Error::UnexpectedResult(Box::new(ApplyResult::Rejected(other))).into(),
+        ),
     }
 }
 
 /// Creates the write set and pins its read view. A plain INSERT outside a transaction needs no view, because `apply`
 /// checks for duplicate keys.
-fn begin(call: &Call<'_>, steps: &[Step<'_>], extent: Extent) -> Work {
+fn begin(env: &StatementEnv<'_>, steps: &[Step<'_>], unit: WriteUnit) -> WriteSet {
     let is_plain = |step: &Step<'_>| match step.statement {
         Statement::Insert(insert) => insert.conflict.is_none(),
         _ => false,
     };
-    let reads = extent == Extent::Transaction || !steps.iter().all(is_plain);
-    let moment = reads.then(|| Moment::now(&call.inner.engine));
-    Work::new(extent, moment, call.inner.limits.command_bytes_max)
+    let reads = unit == WriteUnit::Transaction || !steps.iter().all(is_plain);
+    let read_view = reads.then(|| ReadView::now(&env.state.engine));
+    WriteSet::new(unit, read_view, env.state.limits.command_bytes_max)
 }
 
 /// Evaluates all steps. If that takes too long while locks are held, releases the locks and starts again. This happens
 /// only once, because a slow statement on a frequently updated row can only succeed under the locks.
-async fn evaluate_under(
+async fn evaluate_with_locks(
     locks: &mut Locks,
     steps: &[Step<'_>],
-    extent: Extent,
-) -> (Work, Result<Vec<Draft>, Error>) {
-    let call = &steps[0].call;
-    let mut work = begin(call, steps, extent);
-    if locks.held.is_some() && !locks.were_let_go {
-        let held = Box::pin(tokio::time::timeout(HELD_MAX, evaluate(steps, &mut work)));
-        if let Ok(drafts) = held.await {
-            return (work, drafts);
+    unit: WriteUnit,
+) -> (WriteSet, Result<Vec<PendingResult>, Error>) {
+    let env = &steps[0].env;
+    let mut write_set = begin(env, steps, unit);
+    if locks.held.is_some() && !locks.were_released {
+        let held = Box::pin(tokio::time::timeout(
+            LOCKED_TIME_MAX,
+            evaluate(steps, &mut write_set),
+        ));
+        if let Ok(pending_results) = held.await {
+            return (write_set, pending_results);
         }
         locks.held = None;
-        locks.were_let_go = true;
-        work = begin(call, steps, extent);
+        locks.were_released = true;
+        write_set = begin(env, steps, unit);
     }
-    let drafts = evaluate(steps, &mut work).await;
-    (work, drafts)
+    let pending_results = evaluate(steps, &mut write_set).await;
+    (write_set, pending_results)
 }
 
 /// Evaluates all steps into the write set.
-async fn evaluate(steps: &[Step<'_>], work: &mut Work) -> Result<Vec<Draft>, Error> {
-    let mut drafts = Vec::with_capacity(steps.len());
-    let Some(mut room) = steps.first().map(|step| step.call.room) else {
-        return Ok(drafts);
+async fn evaluate(
+    steps: &[Step<'_>],
+    write_set: &mut WriteSet,
+) -> Result<Vec<PendingResult>, Error> {
+    let mut pending_results = Vec::with_capacity(steps.len());
+    let Some(mut result_budget) = steps.first().map(|step| step.env.result_budget) else {
+        return Ok(pending_results);
     };
     for (index, step) in steps.iter().enumerate() {
-        let call = Call {
-            room,
-            moment: work.moment().cloned(),
-            ..step.call.clone()
+        let env = StatementEnv {
+            result_budget,
+            read_view: write_set.read_view().cloned(),
+            ..step.env.clone()
         };
-        let step = Step { call, ..*step };
-        let draft = evaluate_step(&step, work).await;
-        let draft = draft.map_err(|error| transaction::of_step(error, work.extent(), index))?;
-        room.take(&draft.schema, draft.rows.len());
-        drafts.push(draft);
+        let step = Step { env, ..*step };
+        let pending = evaluate_step(&step, write_set).await;
+        let pending = pending
+            .map_err(|error| transaction::with_step_number(error, write_set.unit(), index))?;
+        result_budget.charge(&pending.schema, pending.rows.len());
+        pending_results.push(pending);
     }
-    Ok(drafts)
+    Ok(pending_results)
 }
 
-async fn evaluate_step(step: &Step<'_>, work: &mut Work) -> Result<Draft, Error> {
-    let call = &step.call;
-    call.room.check(0, 0)?;
+async fn evaluate_step(step: &Step<'_>, write_set: &mut WriteSet) -> Result<PendingResult, Error> {
+    let env = &step.env;
+    env.result_budget.check(0, 0)?;
     let Some(reference) = table_of(step.statement) else {
-        return Box::pin(transaction::read(step, work)).await;
+        return Box::pin(transaction::read(step, write_set)).await;
     };
     let (table, scope) = target(step, reference)?;
-    transaction::require_unwritten_sources(step, work)?;
+    transaction::require_unwritten_sources(step, write_set)?;
     let plan = step
         .prepared
         .plan(&table, || compile(step.statement, &table))?;
-    let id = work.slice(&table, &scope);
-    work.authors(id).begin(call, &table);
-    match (&plan.form, step.statement) {
-        (Form::Insert(plan), Statement::Insert(statement)) => {
-            insert::evaluate(call, statement, &table, plan, work, id).await
+    let id = write_set.slice(&table, &scope);
+    write_set.authors(id).begin(env, &table);
+    match (&plan.kind, step.statement) {
+        (PlanKind::Insert(plan), Statement::Insert(statement)) => {
+            insert::evaluate(env, statement, &table, plan, write_set, id).await
         }
-        (Form::Update(plan), Statement::Update(statement)) => {
-            update_delete::update(call, statement, &table, plan, work, id).await
+        (PlanKind::Update(plan), Statement::Update(statement)) => {
+            update_delete::update(env, statement, &table, plan, write_set, id).await
         }
-        (Form::Delete(plan), Statement::Delete(statement)) => {
-            update_delete::delete(call, statement, &table, plan, work, id).await
+        (PlanKind::Delete(plan), Statement::Delete(statement)) => {
+            update_delete::delete(env, statement, &table, plan, write_set, id).await
         }
         _ => Err(Error::internal("the plan does not match its statement")),
     }
 }
 
-fn compile(statement: &Statement, table: &Arc<Table>) -> Result<Plan, Error> {
+fn compile(statement: &Statement, table: &Arc<Table>) -> Result<TablePlan, Error> {
     match statement {
         Statement::Insert(insert) => single_table_plan::insert(insert, table),
         Statement::Update(update) => single_table_plan::update(update, table),
@@ -454,27 +475,27 @@ pub(crate) fn table_of(statement: &Statement) -> Option<&TableRef> {
 
 /// Returns the table that a step writes, and the caller's scope in it.
 fn target(step: &Step<'_>, reference: &TableRef) -> Result<(Arc<Table>, Scope), Error> {
-    let call = &step.call;
-    let catalog = call.catalog();
-    let id = step.prepared.table_id(&call.namespace, reference);
+    let env = &step.env;
+    let catalog = env.catalog();
+    let id = step.prepared.table_id(&env.namespace, reference);
     let Some(table) = id.and_then(|id| catalog.table(id)) else {
         return Err(table_lookup::no_table_to_write(
             &catalog,
-            call.caller,
-            &call.namespace,
+            env.caller,
+            &env.namespace,
             reference,
         ));
     };
-    let scope = table_lookup::write_scope(&catalog, call.caller, table)?;
+    let scope = table_lookup::write_scope(&catalog, env.caller, table)?;
     Ok((Arc::clone(table), scope))
 }
 
 /// Returns the slot of the first write, which is where the response to an idempotent request is stored.
-fn first_slot(steps: &[Step<'_>], extent: Extent) -> Result<Slot, Error> {
+fn first_slot(steps: &[Step<'_>], unit: WriteUnit) -> Result<Slot, Error> {
     for (index, step) in steps.iter().enumerate() {
         if let Some(reference) = table_of(step.statement) {
             let (table, scope) = target(step, reference)
-                .map_err(|error| transaction::of_step(error, extent, index))?;
+                .map_err(|error| transaction::with_step_number(error, unit, index))?;
             return Ok(slot_of(table.def.number, &scope));
         }
     }
@@ -484,7 +505,7 @@ fn first_slot(steps: &[Step<'_>], extent: Extent) -> Result<Slot, Error> {
 /// Presence rows are deleted with their socket, so a retry on another socket has to insert them again. Returns the key
 /// for that, unless the steps also write other tables, which must not be written twice.
 fn key_for_socket(steps: &[Step<'_>], key: Option<&RequestKey>) -> Option<RequestKey> {
-    let (key, presence) = (key?, steps.first()?.call.meta.presence?);
+    let (key, presence) = (key?, steps.first()?.env.meta.presence?);
     let is_presence = |step, reference| {
         target(step, reference).is_ok_and(|(table, _)| table.def.options.deletes_on_disconnect)
     };
@@ -505,13 +526,13 @@ struct Locks {
     held: Option<KeyGuard>,
     keys: BTreeMap<Slice, Vec<RowKey>>,
     /// Whether the locks were already released once because an attempt took too long.
-    were_let_go: bool,
+    were_released: bool,
 }
 
 impl Locks {
-    fn cover(&self, guards: &[Guard]) -> bool {
+    fn cover(&self, dependencies: &[KeyDependency]) -> bool {
         self.held.is_some()
-            && guards.iter().all(|guard| {
+            && dependencies.iter().all(|guard| {
                 self.keys
                     .get(&guard.slice)
                     .is_some_and(|keys| keys.binary_search(&guard.key).is_ok())
@@ -520,9 +541,13 @@ impl Locks {
 
     /// Locks these keys in addition to those already held. It releases all locks first, because locking more keys while
     /// holding some can deadlock.
-    async fn extend(&mut self, call: &Call<'_>, guards: &[Guard]) -> Result<(), Error> {
+    async fn extend(
+        &mut self,
+        env: &StatementEnv<'_>,
+        dependencies: &[KeyDependency],
+    ) -> Result<(), Error> {
         self.held = None;
-        for guard in guards {
+        for guard in dependencies {
             self.keys
                 .entry(guard.slice.clone())
                 .or_default()
@@ -539,48 +564,48 @@ impl Locks {
                 all.push((slice, key));
             }
         }
-        self.held = Some(call.within(call.inner.engine.lock_keys(all)).await?);
+        self.held = Some(env.with_deadline(env.state.engine.lock_keys(all)).await?);
         Ok(())
     }
 }
 
 /// The SET values that a scan computed, in the order of the assignments.
 #[derive(Clone, Copy)]
-pub(crate) enum Planned<'a> {
+pub(crate) enum ComputedValues<'a> {
     None,
     /// Values for the assignments that need the planner.
-    Marked(&'a [Value]),
+    PlannedOnly(&'a [Value]),
     /// Values for all assignments except those of DEFAULT.
     All(&'a [Value]),
 }
 
 /// Applies a SET list and returns the new row.
-pub(crate) fn assigned(
-    call: &Call<'_>,
+pub(crate) fn apply_assignments(
+    env: &StatementEnv<'_>,
     table: &Table,
-    assignments: &[(usize, Source)],
+    assignments: &[(usize, ValueSource)],
     defaults: &[Option<Expr>],
     values: &RowValues<'_>,
-    planned: Planned<'_>,
-    budget: &mut Budget,
+    planned: ComputedValues<'_>,
+    budget: &mut WriteBudget,
 ) -> Result<Row, Error> {
-    let context = call.eval();
+    let context = env.eval();
     let (mut computed, all) = match planned {
-        Planned::None => ([].iter(), false),
-        Planned::Marked(values) => (values.iter(), false),
-        Planned::All(values) => (values.iter(), true),
+        ComputedValues::None => ([].iter(), false),
+        ComputedValues::PlannedOnly(values) => (values.iter(), false),
+        ComputedValues::All(values) => (values.iter(), true),
     };
     let mut row = values.current.to_vec();
     let mut new_bytes = 0;
     for (index, source) in assignments {
         let column = &table.def.columns[*index];
         let value = match source {
-            Source::Default => match &defaults[*index] {
+            ValueSource::Default => match &defaults[*index] {
                 Some(default) => default.assign(&RowValues::NONE, &context, column)?,
                 None => Value::Null,
             },
-            Source::Expr(expr) if !all => expr.assign(values, &context, column)?,
-            Source::Expr(_) | Source::Planned => match computed.next() {
+            ValueSource::Expr(expr) if !all => expr.assign(values, &context, column)?,
+            ValueSource::Expr(_) | ValueSource::Planned => match computed.next() {
                 Some(value) => coerce_computed(value.clone(), column)?,
                 None => return Err(Error::internal("a scan returned too few values")),
             },

@@ -1,12 +1,12 @@
 //! KILL QUERY. Administrators can cancel any query, and other users only their own.
 
 use crate::error::Error;
-use crate::output::result::Answer;
-use crate::request::statement_env::Call;
+use crate::output::result::StatementResult;
+use crate::request::statement_env::StatementEnv;
 
 /// Cancels a query. A query that the caller cannot see is reported as not found.
-pub(crate) async fn kill(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
-    let visible = call.inner.planner.queries().visible_to(call.caller);
+pub(crate) async fn kill(env: &StatementEnv<'_>, id: &str) -> Result<StatementResult, Error> {
+    let visible = env.state.planner.queries().visible_to(env.caller);
     let query = visible
         .into_iter()
         .find(|query| query.id == id)
@@ -15,9 +15,9 @@ pub(crate) async fn kill(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
             name: id.to_owned(),
         })?;
     query.token.cancel();
-    if query.user != call.caller.user {
-        call.audit("KILL_QUERY", query.user.as_str(), "success")
+    if query.user != env.caller.user {
+        env.audit("KILL_QUERY", query.user.as_str(), "success")
             .await?;
     }
-    Ok(call.message(format!("Query killed: {id}")))
+    Ok(env.message(format!("Query killed: {id}")))
 }

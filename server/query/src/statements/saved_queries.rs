@@ -4,11 +4,14 @@ use kalam_model::{QueryList, SavedQuery};
 use kalam_sql::saved_query::SavedQueryStatement;
 
 use crate::error::Error;
-use crate::output::result::Answer;
-use crate::request::statement_env::Call;
+use crate::output::result::StatementResult;
+use crate::request::statement_env::StatementEnv;
 
-pub(crate) async fn run(call: &Call<'_>, statement: &SavedQueryStatement) -> Result<Answer, Error> {
-    let (engine, user) = (&call.inner.engine, call.caller.user.clone());
+pub(crate) async fn run(
+    env: &StatementEnv<'_>,
+    statement: &SavedQueryStatement,
+) -> Result<StatementResult, Error> {
+    let (engine, user) = (&env.state.engine, env.caller.user.clone());
     match statement.clone() {
         SavedQueryStatement::Save {
             name,
@@ -17,7 +20,7 @@ pub(crate) async fn run(call: &Call<'_>, statement: &SavedQueryStatement) -> Res
         } => {
             let (list, name) = match name {
                 Some(name) => (QueryList::Saved, name),
-                None => (QueryList::History, format!("{:020}", call.now.0)),
+                None => (QueryList::History, format!("{:020}", env.now.0)),
             };
             engine
                 .save_query(
@@ -27,23 +30,23 @@ pub(crate) async fn run(call: &Call<'_>, statement: &SavedQueryStatement) -> Res
                         name,
                         text,
                         parameters,
-                        saved_at: call.now,
+                        saved_at: env.now,
                     },
                 )
                 .await?;
-            Ok(call.message("Query saved"))
+            Ok(env.message("Query saved"))
         }
         SavedQueryStatement::Drop { name, if_exists } => {
             let dropped = engine
-                .forget_queries(user, QueryList::Saved, Some(name.clone()))
+                .delete_queries(user, QueryList::Saved, Some(name.clone()))
                 .await;
-            call.dropped(&format!("Saved query '{name}'"), if_exists, dropped)
+            env.dropped(&format!("Saved query '{name}'"), if_exists, dropped)
         }
         SavedQueryStatement::ClearHistory => {
             engine
-                .forget_queries(user, QueryList::History, None)
+                .delete_queries(user, QueryList::History, None)
                 .await?;
-            Ok(call.message("Query history cleared"))
+            Ok(env.message("Query history cleared"))
         }
     }
 }

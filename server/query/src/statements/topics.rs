@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kalam_engine::topics::{Consume, Delivery, Report, ReportTarget, Reported};
+use kalam_engine::topics::{Consume, Delivery, Report, ReportOutcome, ReportTarget};
 use kalam_link_core::{DataType, Value};
 use kalam_model::topic::{Incarnation, Operation, TopicDef, TopicNumber, TopicSource};
 use kalam_model::{Action, TableDef, TableKind};
@@ -13,12 +13,12 @@ use super::ddl::tables;
 use super::users::require_admin;
 use crate::error::Error;
 use crate::names::table_lookup;
-use crate::output::result::{self, Answer};
-use crate::request::statement_env::Call;
-use crate::system::{natural, topics};
+use crate::output::result::{self, StatementResult};
+use crate::request::statement_env::StatementEnv;
+use crate::system::{topics, unsigned};
 
 /// The maximum number of attempts when the topic is altered concurrently.
-const TRIES_MAX: u32 = 8;
+const ATTEMPTS_MAX: u32 = 8;
 
 /// The message for a stale acknowledgement. It is not an error, because a worker stops on errors and should survive
 /// DROP GROUP.
@@ -41,11 +41,14 @@ const MESSAGE_COLUMNS: &[(&str, DataType)] = &[
 
 /// Runs a topic statement. Permissions are checked first, so that a permission error does not reveal which topics
 /// exist.
-pub(crate) async fn run(call: &Call<'_>, statement: &TopicStatement) -> Result<Answer, Error> {
+pub(crate) async fn run(
+    env: &StatementEnv<'_>,
+    statement: &TopicStatement,
+) -> Result<StatementResult, Error> {
     use TopicStatement as S;
     if !matches!(statement, S::Show | S::Consume { .. } | S::Report { .. }) {
-        require_admin(call, "manage topics")?;
-    } else if !call.caller.may(Action::Consume) {
+        require_admin(env, "manage topics")?;
+    } else if !env.caller.may(Action::Consume) {
         return Err(kalam_engine::Error::MayNotConsume.into());
     }
     match statement {
@@ -57,33 +60,35 @@ pub(crate) async fn run(call: &Call<'_>, statement: &TopicStatement) -> Result<A
         } => {
             let def = TopicDef {
                 number: TopicNumber(0),
-                id: table_lookup::new_table_id(&call.catalog(), &call.namespace, topic)?,
+                id: table_lookup::new_table_id(&env.catalog(), &env.namespace, topic)?,
                 partitions: *partitions,
                 retention_hours: *retention_hours,
                 sources: Vec::new(),
                 revision: 1,
-                created_at: call.now,
+                created_at: env.now,
             };
-            create(call, def, *if_exists).await
+            create(env, def, *if_exists).await
         }
-        S::Alter { topic, change } => alter(call, topic, change).await,
+        S::Alter { topic, change } => alter(env, topic, change).await,
         S::Clear { topic } => {
-            let def = existing(call, topic)?;
-            call.inner.engine.clear_topic(&def).await?;
-            audited(call, "CLEAR_TOPIC", &def, "cleared").await
+            let def = existing(env, topic)?;
+            env.state.engine.clear_topic(&def).await?;
+            audited(env, "CLEAR_TOPIC", &def, "cleared").await
         }
-        S::Drop { topic, if_exists } => remove(call, topic, *if_exists).await,
+        S::Drop { topic, if_exists } => remove(env, topic, *if_exists).await,
         S::Show => {
-            let rows = topics::rows_of_topics(&call.inner.engine, &call.catalog())?;
+            let rows = topics::rows_of_topics(&env.state.engine, &env.catalog())?;
             let fields = result::fields(topics::TOPIC_COLUMNS);
-            Ok(result::rows(&call.caller.user, fields, &rows))
+            Ok(result::rows(&env.caller.user, fields, &rows))
         }
-        S::Consume { topic, consume } => take(call, &*existing(call, topic)?, consume).await,
+        S::Consume { topic, consume } => {
+            consume_messages(env, &*existing(env, topic)?, consume).await
+        }
         S::Report {
             topic,
             target,
             report,
-        } => tell(call, &*existing(call, topic)?, target, report).await,
+        } => report_messages(env, &*existing(env, topic)?, target, report).await,
     }
 }
 
@@ -98,21 +103,29 @@ pub(crate) fn waits(statement: &Statement) -> bool {
     }
 }
 
-async fn create(call: &Call<'_>, def: TopicDef, if_exists: IfExists) -> Result<Answer, Error> {
-    match call.inner.engine.put_topic(def.clone()).await {
-        Ok(()) => audited(call, "CREATE_TOPIC", &def, "created").await,
+async fn create(
+    env: &StatementEnv<'_>,
+    def: TopicDef,
+    if_exists: IfExists,
+) -> Result<StatementResult, Error> {
+    match env.state.engine.put_topic(def.clone()).await {
+        Ok(()) => audited(env, "CREATE_TOPIC", &def, "created").await,
         Err(kalam_engine::Error::Exists { .. }) if if_exists == IfExists::Ignore => {
-            Ok(call.message(format!("Topic '{}' already exists", def.id)))
+            Ok(env.message(format!("Topic '{}' already exists", def.id)))
         }
         Err(error) => Err(error.into()),
     }
 }
 
-async fn alter(call: &Call<'_>, topic: &TableRef, change: &AlterTopic) -> Result<Answer, Error> {
-    for _ in 0..TRIES_MAX {
-        let def = existing(call, topic)?;
-        match try_to_alter(call, &def, change).await {
-            Ok(()) => return audited(call, "ALTER_TOPIC", &def, "altered").await,
+async fn alter(
+    env: &StatementEnv<'_>,
+    topic: &TableRef,
+    change: &AlterTopic,
+) -> Result<StatementResult, Error> {
+    for _ in 0..ATTEMPTS_MAX {
+        let def = existing(env, topic)?;
+        match try_to_alter(env, &def, change).await {
+            Ok(()) => return audited(env, "ALTER_TOPIC", &def, "altered").await,
             Err(Error::Engine(kalam_engine::Error::Conflict)) => {}
             Err(error) => return Err(error),
         }
@@ -120,8 +133,12 @@ async fn alter(call: &Call<'_>, topic: &TableRef, change: &AlterTopic) -> Result
     Err(Error::Conflict)
 }
 
-async fn try_to_alter(call: &Call<'_>, def: &TopicDef, change: &AlterTopic) -> Result<(), Error> {
-    let engine = &call.inner.engine;
+async fn try_to_alter(
+    env: &StatementEnv<'_>,
+    def: &TopicDef,
+    change: &AlterTopic,
+) -> Result<(), Error> {
+    let engine = &env.state.engine;
     let mut next = def.clone();
     next.revision += 1;
     match change {
@@ -131,7 +148,7 @@ async fn try_to_alter(call: &Call<'_>, def: &TopicDef, change: &AlterTopic) -> R
             condition,
             payload,
         } => {
-            let table = &tables::changeable(call, table)?.def;
+            let table = &tables::target_table(env, table)?.def;
             let source = TopicSource {
                 table: table.number,
                 operation: *operation,
@@ -142,7 +159,7 @@ async fn try_to_alter(call: &Call<'_>, def: &TopicDef, change: &AlterTopic) -> R
             next.sources.push(source);
         }
         AlterTopic::DropSource { table, operation } => {
-            let table = &tables::changeable(call, table)?.def;
+            let table = &tables::target_table(env, table)?.def;
             let index = find_source(def, table, *operation);
             next.sources
                 .remove(index.ok_or(kalam_engine::Error::NotFound {
@@ -189,50 +206,58 @@ fn source_name(table: &TableDef, operation: Operation) -> String {
     format!("{} ON {}", table.id, operation.as_str().to_uppercase())
 }
 
-async fn remove(call: &Call<'_>, topic: &TableRef, if_exists: IfExists) -> Result<Answer, Error> {
+async fn remove(
+    env: &StatementEnv<'_>,
+    topic: &TableRef,
+    if_exists: IfExists,
+) -> Result<StatementResult, Error> {
     let dropped = async {
-        let def = existing(call, topic)?;
-        call.inner.engine.drop_topic(&def).await?;
+        let def = existing(env, topic)?;
+        env.state.engine.drop_topic(&def).await?;
         Ok(def)
     };
     match dropped.await {
-        Ok(def) => audited(call, "DROP_TOPIC", &def, "dropped").await,
+        Ok(def) => audited(env, "DROP_TOPIC", &def, "dropped").await,
         Err(Error::Engine(kalam_engine::Error::NotFound { name, .. }))
             if if_exists == IfExists::Ignore =>
         {
-            Ok(call.message(format!("Topic '{name}' not found")))
+            Ok(env.message(format!("Topic '{name}' not found")))
         }
         Err(error) => Err(error),
     }
 }
 
 async fn audited(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     action: &str,
     def: &TopicDef,
     done: &str,
-) -> Result<Answer, Error> {
-    call.audit(action, &def.id.to_string(), "success").await?;
-    Ok(call.message(format!("Topic '{}' {done} successfully", def.id)))
+) -> Result<StatementResult, Error> {
+    env.audit(action, &def.id.to_string(), "success").await?;
+    Ok(env.message(format!("Topic '{}' {done} successfully", def.id)))
 }
 
-async fn take(call: &Call<'_>, def: &TopicDef, consume: &Consume) -> Result<Answer, Error> {
-    let worker = call.meta.presence.map(|presence| presence.worker());
-    let rows_max = usize::try_from(call.inner.limits.result_rows_max).unwrap_or(usize::MAX);
+async fn consume_messages(
+    env: &StatementEnv<'_>,
+    def: &TopicDef,
+    consume: &Consume,
+) -> Result<StatementResult, Error> {
+    let worker = env.meta.presence.map(|presence| presence.worker());
+    let rows_max = usize::try_from(env.state.limits.result_rows_max).unwrap_or(usize::MAX);
     let consume = Consume {
         limit: consume.limit.min(rows_max),
         ..consume.clone()
     };
-    let engine = &call.inner.engine;
-    let consumed = engine.consume(def, call.caller, worker, &consume).await?;
+    let engine = &env.state.engine;
+    let consumed = engine.consume(def, env.caller, worker, &consume).await?;
     let name = def.id.to_string();
     let deliveries = consumed.deliveries.into_iter();
     let rows = Vec::from_iter(deliveries.map(|delivery| row(&name, delivery)));
     let (fields, skipped) = (result::fields(MESSAGE_COLUMNS), consumed.skipped);
-    Ok(Answer {
+    Ok(StatementResult {
         message: (skipped > 0)
             .then(|| format!("Skipped {skipped} message(s) that this account may not read")),
-        ..result::rows(&call.caller.user, fields, &rows)
+        ..result::rows(&env.caller.user, fields, &rows)
     })
 }
 
@@ -241,10 +266,10 @@ fn row(topic: &str, delivery: Delivery) -> Vec<Value> {
     vec![
         Value::Text(topic.to_owned()),
         Value::Int(delivery.partition.into()),
-        natural(message.offset),
+        unsigned(message.offset),
         message.key.map_or(Value::Null, Value::Json),
         Value::Json(message.payload),
-        natural(message.at.unix_ms()),
+        unsigned(message.at.unix_ms()),
         Value::Text(message.user.to_string()),
         Value::Text(message.operation.as_str().to_owned()),
         Value::Text(message.table),
@@ -256,31 +281,30 @@ fn row(topic: &str, delivery: Delivery) -> Vec<Value> {
 }
 
 /// Runs a statement that acknowledges or nacks messages, or extends their lease.
-async fn tell(
-    call: &Call<'_>,
+async fn report_messages(
+    env: &StatementEnv<'_>,
     def: &TopicDef,
     target: &ReportTarget,
     report: &Report,
-) -> Result<Answer, Error> {
-    let worker = call.meta.presence.map(|presence| presence.worker());
-    let (message, had) = match call
-        .inner
-        .engine
-        .report(def, target, worker, report)
-        .await?
-    {
-        Reported::Acknowledged => ("Acknowledged".to_owned(), 0),
-        Reported::Stale => (STALE_ACK.to_owned(), 0),
-        Reported::Returned(had) => (format!("Returned {had} message(s) for redelivery"), had),
-        Reported::Kept(had) => (format!("Extended the lease of {had} message(s)"), had),
+) -> Result<StatementResult, Error> {
+    let worker = env.meta.presence.map(|presence| presence.worker());
+    let (message, count) = match env.state.engine.report(def, target, worker, report).await? {
+        ReportOutcome::Acknowledged => ("Acknowledged".to_owned(), 0),
+        ReportOutcome::Stale => (STALE_ACK.to_owned(), 0),
+        ReportOutcome::Nacked(count) => {
+            (format!("Returned {count} message(s) for redelivery"), count)
+        }
+        ReportOutcome::Extended(count) => {
+            (format!("Extended the lease of {count} message(s)"), count)
+        }
     };
-    let mut answer = call.message(message);
-    answer.row_count = had as u64;
-    Ok(answer)
+    let mut result = env.message(message);
+    result.row_count = count as u64;
+    Ok(result)
 }
 
-fn existing(call: &Call<'_>, topic: &TableRef) -> Result<Arc<TopicDef>, Error> {
-    let id = table_lookup::table_id(&call.namespace, topic)
+fn existing(env: &StatementEnv<'_>, topic: &TableRef) -> Result<Arc<TopicDef>, Error> {
+    let id = table_lookup::table_id(&env.namespace, topic)
         .ok_or_else(|| Error::internal("the parser accepted a malformed name"))?;
-    Ok(call.inner.engine.topic(&id)?)
+    Ok(env.state.engine.topic(&id)?)
 }

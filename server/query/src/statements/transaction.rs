@@ -4,26 +4,26 @@
 //! see those writes, so a query that would need the planner to read them is rejected.
 
 use kalam_link_core::http::SqlRequest;
-use kalam_model::{Caller, Purpose};
+use kalam_model::{Caller, PolicyPurpose};
 use kalam_sql::statement::{Cell, InsertSource, Statement};
 
-use super::dml::{self, Draft, Step};
+use super::dml::{self, PendingResult, Step};
 use super::{ddl, users};
 use crate::error::Error;
 use crate::names::visibility;
-use crate::output::result::Answer;
+use crate::output::result::StatementResult;
 use crate::prepared::statement_cache::Prepared;
 use crate::read;
-use crate::read::point_lookup::{PointRead, Source};
-use crate::request::statement_env::Call;
-use crate::write_set::policy_checks::Required;
-use crate::write_set::{Extent, Work};
+use crate::read::point_lookup::{PointRead, RowSource};
+use crate::request::statement_env::StatementEnv;
+use crate::write_set::policy_checks::RequiredPolicies;
+use crate::write_set::{WriteSet, WriteUnit};
 
 /// The maximum number of statements between BEGIN and COMMIT.
 const STATEMENTS_MAX: usize = 1_000;
 
 /// The statement that ends a transaction.
-enum End {
+enum TransactionEnd {
     Commit,
     Rollback,
 }
@@ -31,11 +31,11 @@ enum End {
 /// Runs the transaction that starts at index `begin`, and returns the index after its last statement. A failed
 /// transaction adds no results, because none of its statements took effect.
 pub(crate) async fn run(
-    call: &mut Call<'_>,
+    env: &mut StatementEnv<'_>,
     script: &[Prepared],
     begin: usize,
     request: &SqlRequest,
-    results: &mut Vec<Answer>,
+    results: &mut Vec<StatementResult>,
 ) -> Result<usize, Error> {
     let (end, kind) = find_end(script, begin)?;
     let inside = &script[begin + 1..end];
@@ -43,25 +43,25 @@ pub(crate) async fn run(
     for (offset, prepared) in inside.iter().enumerate() {
         let at = |error| numbered(error, begin + 1 + offset);
         callers.push(
-            users::acting(call, &prepared.parsed.statement)
+            users::unwrap_execute_as(env, &prepared.parsed.statement)
                 .await
                 .map_err(at)?
                 .0,
         );
     }
     let text = &request.sql[script[begin].parsed.range.start..script[end].parsed.range.end];
-    let key = call.request_key(request, Some(begin), text)?;
-    let mut namespace = call.namespace.clone();
+    let key = env.request_key(request, Some(begin), text)?;
+    let mut namespace = env.namespace.clone();
     let mut steps = Vec::with_capacity(inside.len());
     for (offset, (prepared, acting)) in inside.iter().zip(&callers).enumerate() {
         let statement = match &prepared.parsed.statement {
             Statement::ExecuteAs { statement, .. } => statement.as_ref(),
             plain => plain,
         };
-        let mut step = Call {
-            caller: acting.as_ref().unwrap_or(call.caller),
+        let mut step = StatementEnv {
+            caller: acting.as_ref().unwrap_or(env.caller),
             sql: &request.sql[prepared.parsed.range.clone()],
-            ..call.clone()
+            ..env.clone()
         };
         step.namespace = namespace.clone();
         if let Statement::UseNamespace { name } = statement {
@@ -71,34 +71,34 @@ pub(crate) async fn run(
         }
         check_kind(statement).map_err(|error| numbered(error, begin + 1 + offset))?;
         steps.push(Step {
-            call: step,
+            env: step,
             prepared,
             statement,
         });
     }
     let first = results.len();
     let ran = match kind {
-        End::Commit => dml::run(&steps, Extent::Transaction, key.as_ref()).await,
-        End::Rollback => dml::rehearse(&steps).await,
+        TransactionEnd::Commit => dml::run(&steps, WriteUnit::Transaction, key.as_ref()).await,
+        TransactionEnd::Rollback => dml::dry_run(&steps).await,
     };
     let answers = ran.map_err(|error| shifted(error, begin + 1))?;
     results.truncate(first);
-    results.push(call.message("Transaction started"));
+    results.push(env.message("Transaction started"));
     results.extend(answers);
-    results.push(call.message(match kind {
-        End::Commit => "Transaction committed",
-        End::Rollback => "Transaction rolled back",
+    results.push(env.message(match kind {
+        TransactionEnd::Commit => "Transaction committed",
+        TransactionEnd::Rollback => "Transaction rolled back",
     }));
-    call.namespace = namespace;
+    env.namespace = namespace;
     Ok(end + 1)
 }
 
 /// Returns the index and kind of the statement that ends the transaction.
-fn find_end(script: &[Prepared], begin: usize) -> Result<(usize, End), Error> {
+fn find_end(script: &[Prepared], begin: usize) -> Result<(usize, TransactionEnd), Error> {
     for (index, prepared) in script.iter().enumerate().skip(begin + 1) {
         match prepared.parsed.statement {
-            Statement::Commit => return Ok((index, End::Commit)),
-            Statement::Rollback => return Ok((index, End::Rollback)),
+            Statement::Commit => return Ok((index, TransactionEnd::Commit)),
+            Statement::Rollback => return Ok((index, TransactionEnd::Rollback)),
             Statement::Begin => return Err(numbered(Error::NestedTransaction, index)),
             _ if index - begin > STATEMENTS_MAX => {
                 return Err(Error::unsupported(format!(
@@ -130,10 +130,10 @@ fn shifted(error: Error, offset: usize) -> Error {
 }
 
 /// Adds the step's number to an error that occurred inside a transaction.
-pub(crate) fn of_step(error: Error, extent: Extent, index: usize) -> Error {
-    match extent {
-        Extent::OneStatement => error,
-        Extent::Transaction => numbered(error, index),
+pub(crate) fn with_step_number(error: Error, unit: WriteUnit, index: usize) -> Error {
+    match unit {
+        WriteUnit::OneStatement => error,
+        WriteUnit::Transaction => numbered(error, index),
     }
 }
 
@@ -156,11 +156,16 @@ fn check_kind(statement: &Statement) -> Result<(), Error> {
 }
 
 /// Evaluates a step that only reads.
-pub(crate) async fn read(step: &Step<'_>, work: &mut Work) -> Result<Draft, Error> {
-    let call = &step.call;
+pub(crate) async fn read(
+    step: &Step<'_>,
+    write_set: &mut WriteSet,
+) -> Result<PendingResult, Error> {
+    let env = &step.env;
     let query = match step.statement {
         Statement::UseNamespace { name } => {
-            return Ok(Draft::of_answer(ddl::namespaces::switch(call, name)?.1));
+            return Ok(PendingResult::from_result(
+                ddl::namespaces::switch(env, name)?.1,
+            ));
         }
         Statement::Select(query) | Statement::Explain { query, .. } => query,
         _ => {
@@ -170,46 +175,50 @@ pub(crate) async fn read(step: &Step<'_>, work: &mut Work) -> Result<Draft, Erro
         }
     };
     if let Statement::Select(_) = step.statement
-        && let Some(read) = PointRead::open(call, &call.catalog(), step.prepared, query)?
-        && work.has_changed(call.caller, &read.table)
+        && let Some(read) = PointRead::open(env, &env.catalog(), step.prepared, query)?
+        && write_set.has_changed(env.caller, &read.table)
     {
-        let id = work.slice(&read.table, &read.scope);
-        let required = Required::of(call, work, &read.table.def, &[Purpose::Read]).await?;
-        if let Some(answer) = read
-            .answer(call, Source::Pending(work, id, &required))
+        let id = write_set.slice(&read.table, &read.scope);
+        let required =
+            RequiredPolicies::of(env, write_set, &read.table.def, &[PolicyPurpose::Read]).await?;
+        if let Some(result) = read
+            .run(env, RowSource::Pending(write_set, id, &required))
             .await?
         {
-            return Ok(Draft::of_answer(answer));
+            return Ok(PendingResult::from_result(result));
         }
     }
-    require_unwritten(call, query, work)?;
-    read::answer(call, step.prepared, step.statement)
+    require_unwritten(env, query, write_set)?;
+    read::run(env, step.prepared, step.statement)
         .await
-        .map(Draft::of_answer)
+        .map(PendingResult::from_result)
 }
 
 /// Applies [`require_unwritten`] to everything that a write statement reads: the source of an INSERT, and any
 /// subqueries.
-pub(crate) fn require_unwritten_sources(step: &Step<'_>, work: &Work) -> Result<(), Error> {
-    let call = &step.call;
+pub(crate) fn require_unwritten_sources(
+    step: &Step<'_>,
+    write_set: &WriteSet,
+) -> Result<(), Error> {
+    let env = &step.env;
     let cell = |cell: &Cell| match cell {
-        Cell::Expr(expr) => require_unwritten(call, expr, work),
+        Cell::Expr(expr) => require_unwritten(env, expr, write_set),
         Cell::Default => Ok(()),
     };
-    if work.is_empty() {
+    if write_set.is_empty() {
         return Ok(());
     }
     match step.statement {
         Statement::Insert(insert) => match &insert.source {
-            InsertSource::Query(query) => require_unwritten(call, query.as_ref(), work),
+            InsertSource::Query(query) => require_unwritten(env, query.as_ref(), write_set),
             InsertSource::Values(rows) => rows.iter().flatten().try_for_each(cell),
         },
         Statement::Update(update) => {
             let mut values = update.assignments.iter().map(|one| &one.value);
             values.try_for_each(cell)?;
-            require_unwritten(call, &update.filter, work)
+            require_unwritten(env, &update.filter, write_set)
         }
-        Statement::Delete(delete) => require_unwritten(call, &delete.filter, work),
+        Statement::Delete(delete) => require_unwritten(env, &delete.filter, write_set),
         _ => Ok(()),
     }
 }
@@ -217,24 +226,24 @@ pub(crate) fn require_unwritten_sources(step: &Step<'_>, work: &Work) -> Result<
 /// Rejects a query on a table that the transaction has written, because the query would not see those writes. Queries
 /// on views are rejected too, unless the view is hidden from the caller (I8).
 fn require_unwritten(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     query: &impl kalam_sql::ast::Visit,
-    work: &Work,
+    write_set: &WriteSet,
 ) -> Result<(), Error> {
-    if work.is_empty() {
+    if write_set.is_empty() {
         return Ok(());
     }
-    let catalog = call.catalog();
+    let catalog = env.catalog();
     for name in visibility::relations(query) {
-        let Some(id) = visibility::relation_id(&name, &call.namespace) else {
+        let Some(id) = visibility::relation_id(&name, &env.namespace) else {
             continue;
         };
         let written = catalog
             .table(&id)
-            .is_some_and(|table| work.has_changed(call.caller, table));
+            .is_some_and(|table| write_set.has_changed(env.caller, table));
         let is_view = catalog
             .view(&id)
-            .is_some_and(|view| visibility::sees_view(&catalog, call.caller, view));
+            .is_some_and(|view| visibility::sees_view(&catalog, env.caller, view));
         if written || is_view {
             return Err(Error::unsupported(format!(
                 "reading `{id}` other than by primary key after writing in the same transaction"

@@ -11,13 +11,16 @@ use kalam_sql::statement::{AlterUser, CreateUser, IfExists, NewAuthentication, S
 
 use super::ddl::storages;
 use crate::error::Error;
-use crate::output::result::Answer;
-use crate::request::impersonation_audit::DueAudit;
-use crate::request::statement_env::Call;
+use crate::output::result::StatementResult;
+use crate::request::impersonation_audit::PendingAudit;
+use crate::request::statement_env::StatementEnv;
 
-pub(crate) async fn create(call: &Call<'_>, statement: &CreateUser) -> Result<Answer, Error> {
-    require_admin(call, "create users")?;
-    require_rank(call, statement.role)?;
+pub(crate) async fn create(
+    env: &StatementEnv<'_>,
+    statement: &CreateUser,
+) -> Result<StatementResult, Error> {
+    require_admin(env, "create users")?;
+    require_rank(env, statement.role)?;
     let id = new_user_id(&statement.user)?;
     let credential = match &statement.authentication {
         NewAuthentication::Password(password) => Credential::Password(password.clone()),
@@ -30,118 +33,117 @@ pub(crate) async fn create(call: &Call<'_>, statement: &CreateUser) -> Result<An
         email: statement.email.clone(),
         credential,
     };
-    let users = call.inner.engine.users();
+    let users = env.state.engine.users();
     users
-        .create_with(user, statement.impersonation, call.now)
+        .create_with(user, statement.impersonation, env.now)
         .await?;
-    call.audit("CREATE_USER", id.as_str(), "success").await?;
-    Ok(call.message(format!("User '{id}' created")))
+    env.audit("CREATE_USER", id.as_str(), "success").await?;
+    Ok(env.message(format!("User '{id}' created")))
 }
 
 pub(crate) async fn alter(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     user: &str,
     change: &AlterUser,
-) -> Result<Answer, Error> {
-    require_admin(call, "alter users")?;
-    let id = existing(call, user)?;
+) -> Result<StatementResult, Error> {
+    require_admin(env, "alter users")?;
+    let id = existing(env, user)?;
     let change = match change {
         AlterUser::Password(password) => UserChange::Password(password.clone()),
         AlterUser::OAuth(identity) => UserChange::OAuth(identity.clone()),
         AlterUser::Role(role) => {
-            require_rank(call, *role)?;
+            require_rank(env, *role)?;
             UserChange::Role(*role)
         }
         AlterUser::Email(email) => UserChange::Email(Some(email.clone())),
         AlterUser::Impersonation(setting) => UserChange::Impersonation(*setting),
         AlterUser::Storage(storage) => {
-            storages::require(call, storage)?;
+            storages::require(env, storage)?;
             UserChange::Storage(storage.clone())
         }
     };
-    call.inner
-        .engine
-        .users()
-        .alter(&id, change, call.now)
-        .await?;
-    call.audit("ALTER_USER", id.as_str(), "success").await?;
-    Ok(call.message(format!("User '{id}' updated")))
+    env.state.engine.users().alter(&id, change, env.now).await?;
+    env.audit("ALTER_USER", id.as_str(), "success").await?;
+    Ok(env.message(format!("User '{id}' updated")))
 }
 
 pub(crate) async fn remove(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     user: &str,
     if_exists: IfExists,
-) -> Result<Answer, Error> {
-    require_admin(call, "drop users")?;
-    let id = match existing(call, user) {
+) -> Result<StatementResult, Error> {
+    require_admin(env, "drop users")?;
+    let id = match existing(env, user) {
         Err(Error::UserNotFound { name }) if if_exists == IfExists::Ignore => {
-            return Ok(call.message(format!("User '{name}' not found")));
+            return Ok(env.message(format!("User '{name}' not found")));
         }
         other => other?,
     };
-    call.inner.engine.users().drop(&id, call.now).await?;
-    call.audit("DROP_USER", id.as_str(), "success").await?;
-    Ok(call.message(format!("User '{id}' dropped (soft delete)")))
+    env.state.engine.users().drop(&id, env.now).await?;
+    env.audit("DROP_USER", id.as_str(), "success").await?;
+    Ok(env.message(format!("User '{id}' dropped (soft delete)")))
 }
 
-pub(crate) async fn restore(call: &Call<'_>, user: &str) -> Result<Answer, Error> {
-    require_admin(call, "restore users")?;
+pub(crate) async fn restore(env: &StatementEnv<'_>, user: &str) -> Result<StatementResult, Error> {
+    require_admin(env, "restore users")?;
     let id = user_id(user)?;
-    if let Some(record) = call.inner.engine.users().get(&id)? {
-        require_rank(call, record.role)?;
+    if let Some(record) = env.state.engine.users().get(&id)? {
+        require_rank(env, record.role)?;
     }
-    call.inner.engine.users().restore(&id, call.now).await?;
-    call.audit("RESTORE_USER", id.as_str(), "success").await?;
-    Ok(call.message(format!("User '{id}' restored")))
+    env.state.engine.users().restore(&id, env.now).await?;
+    env.audit("RESTORE_USER", id.as_str(), "success").await?;
+    Ok(env.message(format!("User '{id}' restored")))
 }
 
 /// Unwraps EXECUTE AS USER and audits it. Returns the impersonated caller and the inner statement. Any other statement
 /// is returned unchanged, with `None`.
-pub(crate) async fn acting<'s>(
-    call: &Call<'_>,
+pub(crate) async fn unwrap_execute_as<'s>(
+    env: &StatementEnv<'_>,
     statement: &'s Statement,
 ) -> Result<(Option<Caller>, &'s Statement), Error> {
     let Statement::ExecuteAs { user, statement } = statement else {
         return Ok((None, statement));
     };
-    let (acting, due_audit) = act_as(call, user).await?;
-    due_audit.write(&call.inner.engine).await?;
+    let (acting, pending_audit) = impersonate(env, user).await?;
+    pending_audit.write(&env.state.engine).await?;
     Ok((Some(acting), statement))
 }
 
 /// Returns a caller that impersonates `user`, and the audit record that must be written. A caller who may not
 /// impersonate anyone learns nothing about the account.
-pub(crate) async fn act_as(call: &Call<'_>, user: &str) -> Result<(Caller, DueAudit), Error> {
+pub(crate) async fn impersonate(
+    env: &StatementEnv<'_>,
+    user: &str,
+) -> Result<(Caller, PendingAudit), Error> {
     let denied = || Error::PermissionDenied {
         action: format!("execute as user '{user}'"),
     };
     let id = user_id(user);
     let account = match &id {
-        Ok(id) if call.caller.may_act_as(Role::User) => call.inner.engine.users().active(id)?,
+        Ok(id) if env.caller.may_act_as(Role::User) => env.state.engine.users().active(id)?,
         _ => None,
     };
-    if account.is_none() && call.caller.role.is_admin() {
+    if account.is_none() && env.caller.role.is_admin() {
         return Err(Error::UserNotFound {
             name: user.to_owned(),
         });
     }
     // Non-administrators get the same error for a missing account and for one that they may not impersonate.
-    let Some(account) = account.filter(|account| call.caller.may_impersonate(account)) else {
-        call.audit("EXECUTE_AS", user, "denied").await?;
+    let Some(account) = account.filter(|account| env.caller.may_impersonate(account)) else {
+        env.audit("EXECUTE_AS", user, "denied").await?;
         return Err(denied());
     };
-    let acting = call.caller.acting_as(account.id.clone(), account.role);
-    let inside = Call {
+    let acting = env.caller.acting_as(account.id.clone(), account.role);
+    let inside = StatementEnv {
         caller: &acting,
-        ..call.clone()
+        ..env.clone()
     };
     let record = inside.audit_record("EXECUTE_AS", user, "allowed");
-    Ok((acting, DueAudit::new(record)))
+    Ok((acting, PendingAudit::new(record)))
 }
 
-pub(crate) fn require_admin(call: &Call<'_>, action: &str) -> Result<(), Error> {
-    if call.caller.may(Action::Administer) {
+pub(crate) fn require_admin(env: &StatementEnv<'_>, action: &str) -> Result<(), Error> {
+    if env.caller.may(Action::Administer) {
         Ok(())
     } else {
         Err(Error::PermissionDenied {
@@ -150,8 +152,8 @@ pub(crate) fn require_admin(call: &Call<'_>, action: &str) -> Result<(), Error> 
     }
 }
 
-pub(crate) fn require_rank(call: &Call<'_>, role: Role) -> Result<(), Error> {
-    if role <= call.caller.role {
+pub(crate) fn require_rank(env: &StatementEnv<'_>, role: Role) -> Result<(), Error> {
+    if role <= env.caller.role {
         Ok(())
     } else {
         Err(Error::PermissionDenied {
@@ -160,22 +162,25 @@ pub(crate) fn require_rank(call: &Call<'_>, role: Role) -> Result<(), Error> {
     }
 }
 
-fn existing(call: &Call<'_>, name: &str) -> Result<UserId, Error> {
-    managed(call, name).map(|record| record.id.clone())
+fn existing(env: &StatementEnv<'_>, name: &str) -> Result<UserId, Error> {
+    manageable_account(env, name).map(|record| record.id.clone())
 }
 
 /// Returns the account if it is not deleted and the caller may manage it.
-pub(crate) fn managed(call: &Call<'_>, name: &str) -> Result<Arc<UserRecord>, Error> {
+pub(crate) fn manageable_account(
+    env: &StatementEnv<'_>,
+    name: &str,
+) -> Result<Arc<UserRecord>, Error> {
     let id = user_id(name)?;
-    let record = call
-        .inner
+    let record = env
+        .state
         .engine
         .users()
         .active(&id)?
         .ok_or_else(|| Error::UserNotFound {
             name: name.to_owned(),
         })?;
-    require_rank(call, record.role)?;
+    require_rank(env, record.role)?;
     Ok(record)
 }
 

@@ -4,7 +4,7 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::Timestamp;
 use kalam_store::{Snapshot, meta};
 
-use super::{Rows, SYSTEM, ServerTable, optional_time, text, time};
+use super::{Rows, SYSTEM, SystemTable, optional_time, text, time};
 use crate::error::Error;
 
 pub(crate) const COLUMNS: &[(&str, DataType)] = &[
@@ -17,7 +17,7 @@ pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("created_by", DataType::Text),
 ];
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "api_keys",
     columns: COLUMNS,

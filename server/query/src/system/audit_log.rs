@@ -7,10 +7,10 @@ use kalam_model::AuditRecord;
 use kalam_store::meta;
 
 use super::context::SystemContext;
-use super::paged_table::{self, Open};
-use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
+use super::paged_table::{self, OpenPages};
+use super::{Rows, SYSTEM, SystemTable, optional_text, text, time};
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "audit_log",
     columns: &[
@@ -29,8 +29,8 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::Pages(open),
 };
 
-fn open(world: &SystemContext<'_>) -> Open {
-    let snapshot = world.snapshot.clone();
+fn open(context: &SystemContext<'_>) -> OpenPages {
+    let snapshot = context.snapshot.clone();
     Arc::new(move || {
         let mut same_time = (0, 0_u32);
         paged_table::of_records(&meta::AUDIT, &snapshot, move |record| {

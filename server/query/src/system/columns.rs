@@ -4,10 +4,10 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::ColumnDef;
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, count, number, optional_text, text};
+use super::{Rows, SYSTEM, SystemTable, count, number, optional_text, text};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "columns",
     columns: &[
@@ -27,9 +27,9 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let mut rows = Vec::new();
-    for table in world.catalog.tables().map(|table| &table.def) {
+    for table in context.catalog.tables().map(|table| &table.def) {
         for (index, column) in table.columns.iter().enumerate() {
             let key = table.primary_key.iter().position(|key| *key == column.id);
             rows.push(vec![

@@ -4,10 +4,10 @@ use kalam_link_core::{DataType, Value};
 use kalam_store::arrow_types::arrow_type;
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, text};
+use super::{Rows, SYSTEM, SystemTable, text};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "datatypes",
     columns: &[

@@ -4,7 +4,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Caller, IndexDef, IndexState};
 
-use super::{Rows, SYSTEM, ServerTable, number, text, time};
+use super::{Rows, SYSTEM, SystemTable, number, text, time};
 
 pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("namespace_id", DataType::Text),
@@ -17,7 +17,7 @@ pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("created_at", DataType::DateTime),
 ];
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "indexes",
     columns: COLUMNS,
@@ -27,7 +27,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
 pub(crate) fn visible_rows(catalog: &Catalog, caller: &Caller) -> Vec<Vec<Value>> {
     catalog
         .tables()
-        .filter(|table| caller.sees(&table.def))
+        .filter(|table| caller.can_see(&table.def))
         .flat_map(|table| rows_of(table))
         .collect()
 }

@@ -6,14 +6,14 @@ use kalam_link_core::{DataType, Value};
 
 use super::columns::type_text;
 use super::context::SystemContext;
-use super::{INFORMATION_SCHEMA, Rows, ServerTable, count, number, optional_text, text};
+use super::{INFORMATION_SCHEMA, Rows, SystemTable, count, number, optional_text, text};
 use crate::error::Error;
 use crate::output::json_encoding;
 
 /// The name of the only catalog.
 const CATALOG: &str = "kalamdb";
 
-pub(super) const TABLES: ServerTable = ServerTable {
+pub(super) const TABLES: SystemTable = SystemTable {
     namespace: INFORMATION_SCHEMA,
     name: "tables",
     columns: &[
@@ -25,7 +25,7 @@ pub(super) const TABLES: ServerTable = ServerTable {
     rows: Rows::All(tables),
 };
 
-pub(super) const SCHEMATA: ServerTable = ServerTable {
+pub(super) const SCHEMATA: SystemTable = SystemTable {
     namespace: INFORMATION_SCHEMA,
     name: "schemata",
     columns: &[
@@ -35,7 +35,7 @@ pub(super) const SCHEMATA: ServerTable = ServerTable {
     rows: Rows::All(schemata),
 };
 
-pub(super) const COLUMNS: ServerTable = ServerTable {
+pub(super) const COLUMNS: SystemTable = SystemTable {
     namespace: INFORMATION_SCHEMA,
     name: "columns",
     columns: &[
@@ -55,37 +55,41 @@ pub(super) const COLUMNS: ServerTable = ServerTable {
 };
 
 /// Returns the namespace, name and type of every table and view that the caller may see.
-fn visible_tables(world: &SystemContext<'_>) -> Vec<(String, String, &'static str)> {
-    let caller = world.caller;
-    let tables = world
+fn visible_tables(context: &SystemContext<'_>) -> Vec<(String, String, &'static str)> {
+    let caller = context.caller;
+    let tables = context
         .catalog
         .tables()
-        .filter(|table| caller.sees(&table.def))
+        .filter(|table| caller.can_see(&table.def))
         .map(|table| (&table.def.id, "BASE TABLE"));
-    let views = world.catalog.views().filter(|view| (world.sees_view)(view));
+    let views = context
+        .catalog
+        .views()
+        .filter(|view| (context.sees_view)(view));
     let own = tables.chain(views.map(|view| (&view.id, "VIEW")));
     let own = own.map(|(id, kind)| (id.namespace.to_string(), id.name.to_string(), kind));
-    let servers = super::visible_names(caller);
+    let system_tables = super::visible_names(caller);
     own.chain(
-        servers.map(|(namespace, name)| (namespace.to_owned(), name.to_owned(), "SYSTEM VIEW")),
+        system_tables
+            .map(|(namespace, name)| (namespace.to_owned(), name.to_owned(), "SYSTEM VIEW")),
     )
     .collect()
 }
 
-fn tables(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn tables(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let row =
         |(namespace, name, kind)| vec![text(CATALOG), text(namespace), text(name), text(kind)];
-    Ok(visible_tables(world).into_iter().map(row).collect())
+    Ok(visible_tables(context).into_iter().map(row).collect())
 }
 
-fn schemata(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let mut names = visible_tables(world)
+fn schemata(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let mut names = visible_tables(context)
         .into_iter()
         .map(|(namespace, ..)| namespace)
         .collect::<BTreeSet<_>>();
-    if world.caller.role.is_admin() {
+    if context.caller.role.is_admin() {
         names.extend(
-            world
+            context
                 .catalog
                 .namespaces()
                 .map(|namespace| namespace.name.to_string()),
@@ -97,46 +101,51 @@ fn schemata(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         .collect())
 }
 
-fn columns(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn columns(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let mut rows = Vec::new();
-    for table in world
+    for table in context
         .catalog
         .tables()
-        .filter(|table| world.caller.sees(&table.def))
+        .filter(|table| context.caller.can_see(&table.def))
     {
         for (index, column) in table.def.columns.iter().enumerate() {
-            rows.push(column_row(&Described {
+            rows.push(column_row(&ColumnDescription {
                 namespace: table.def.id.namespace.as_str(),
                 table: &table.def.id.name,
                 name: &column.name,
                 position: index + 1,
                 default: column.default.as_deref(),
                 nullable: column.nullable,
-                written: type_text(column),
+                type_name: type_text(column),
                 data_type: column.data_type,
                 max_chars: column.max_chars,
             }));
         }
     }
-    for view in world.catalog.views() {
-        if !(world.sees_view)(view) {
+    for view in context.catalog.views() {
+        if !(context.sees_view)(view) {
             continue;
         }
         // Skip a view that a schema change has broken, because its columns cannot be determined.
-        let Ok(schema) = (world.view_schema)(view) else {
+        let Ok(schema) = (context.view_schema)(view) else {
             continue;
         };
         let (namespace, table) = (view.id.namespace.as_str(), &view.id.name);
         for field in json_encoding::fields_of(&schema) {
-            let described =
-                Described::bare(namespace, table, &field.name, field.index, field.data_type);
+            let described = ColumnDescription::bare(
+                namespace,
+                table,
+                &field.name,
+                field.index,
+                field.data_type,
+            );
             rows.push(column_row(&described));
         }
     }
-    for (namespace, name) in super::visible_names(world.caller) {
+    for (namespace, name) in super::visible_names(context.caller) {
         let columns = super::find(namespace, name).map_or(&[][..], |table| table.columns);
         for (index, (column, data_type)) in columns.iter().enumerate() {
-            rows.push(column_row(&Described::bare(
+            rows.push(column_row(&ColumnDescription::bare(
                 namespace, name, column, index, *data_type,
             )));
         }
@@ -145,19 +154,19 @@ fn columns(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
 }
 
 /// A column of a table, view or system table.
-struct Described<'a> {
+struct ColumnDescription<'a> {
     namespace: &'a str,
     table: &'a str,
     name: &'a str,
     position: usize,
     default: Option<&'a str>,
     nullable: bool,
-    written: String,
+    type_name: String,
     data_type: DataType,
     max_chars: Option<u32>,
 }
 
-impl<'a> Described<'a> {
+impl<'a> ColumnDescription<'a> {
     /// Describes a column for which only the name and type are known.
     fn bare(
         namespace: &'a str,
@@ -173,14 +182,14 @@ impl<'a> Described<'a> {
             position: index + 1,
             default: None,
             nullable: true,
-            written: data_type.to_string(),
+            type_name: data_type.to_string(),
             data_type,
             max_chars: None,
         }
     }
 }
 
-fn column_row(column: &Described<'_>) -> Vec<Value> {
+fn column_row(column: &ColumnDescription<'_>) -> Vec<Value> {
     let (precision, scale) = match column.data_type {
         DataType::Decimal { precision, scale } => (number(precision), number(scale)),
         DataType::SmallInt => (number(16), number(0)),
@@ -196,7 +205,7 @@ fn column_row(column: &Described<'_>) -> Vec<Value> {
         count(column.position),
         optional_text(column.default),
         text(if column.nullable { "YES" } else { "NO" }),
-        text(&column.written),
+        text(&column.type_name),
         column.max_chars.map_or(Value::Null, number),
         precision,
         scale,

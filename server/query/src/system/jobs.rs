@@ -5,10 +5,10 @@ use kalam_link_core::{DataType, Value};
 use serde_json::json;
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, optional_text, optional_time, text, time};
+use super::{Rows, SYSTEM, SystemTable, optional_text, optional_time, text, time};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "jobs",
     columns: &[
@@ -29,20 +29,20 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    Ok(world
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    Ok(context
         .engine
         .cold()
         .jobs()
         .all()
         .into_iter()
-        .map(|job| row(job, world))
+        .map(|job| row(job, context))
         .collect())
 }
 
 /// Returns the row for a job. Only administrators see a storage's error response, and services see the error code.
-fn row(job: JobInfo, world: &SystemContext<'_>) -> Vec<Value> {
-    let node = text(world.engine.snowflakes().node().to_string());
+fn row(job: JobInfo, context: &SystemContext<'_>) -> Vec<Value> {
+    let node = text(context.engine.snowflakes().node().to_string());
     let damaged: Vec<_> = job.damaged.values().map(|(file, _)| file).collect();
     let (result, message) = if job.kind == JobKind::Index {
         (
@@ -67,7 +67,7 @@ fn row(job: JobInfo, world: &SystemContext<'_>) -> Vec<Value> {
         Value::Json(result.to_string()),
         text(message),
         optional_text(job.error.map(|(code, cause)| {
-            if world.caller.role.is_admin() {
+            if context.caller.role.is_admin() {
                 cause
             } else {
                 code.to_string()

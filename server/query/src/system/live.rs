@@ -9,10 +9,10 @@ use kalam_link_core::{DataType, Role, Value};
 use kalam_model::{Caller, Timestamp};
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, natural, optional_time, text, time};
+use super::{Rows, SYSTEM, SystemTable, optional_time, text, time, unsigned};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "live",
     columns: &[
@@ -36,7 +36,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-pub(super) const QUERIES: ServerTable = ServerTable {
+pub(super) const QUERIES: SystemTable = SystemTable {
     name: "live_queries",
     ..TABLE
 };
@@ -59,8 +59,8 @@ pub(crate) fn visible(engine: &Engine, caller: &Caller) -> Result<Vec<LiveInfo>,
     Ok(visible)
 }
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let node = world.engine.snowflakes().node().to_string();
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let node = context.engine.snowflakes().node().to_string();
     let row = |info: LiveInfo| {
         vec![
             text(info.live_id),
@@ -74,13 +74,13 @@ fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
             text(info.status),
             time(Timestamp::from_unix_ms(info.created_at_ms)),
             optional_time(info.last_update_ms.map(Timestamp::from_unix_ms)),
-            natural(info.changes),
+            unsigned(info.changes),
             text(&node),
             optional_time(info.last_ping_at_ms.map(Timestamp::from_unix_ms)),
-            natural(info.queue_depth),
-            natural(info.last_seq.0),
+            unsigned(info.queue_depth),
+            unsigned(info.last_seq.0),
         ]
     };
-    let found = visible(world.engine, world.caller)?;
+    let found = visible(context.engine, context.caller)?;
     Ok(found.into_iter().map(row).collect())
 }

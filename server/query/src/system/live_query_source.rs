@@ -1,11 +1,11 @@
 //! Makes the `system.*` tables available to live queries, by defining each table's key and reading its rows.
 
-use kalam_engine::live::ServedTable;
+use kalam_engine::live::LiveSystemTable;
 use kalam_link_core::{Role, UserId};
 use kalam_model::{Caller, Row};
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, TABLES, counted, find};
+use super::{Rows, SYSTEM, TABLES, charge_memory, find};
 use crate::error::Error;
 
 /// The key columns of each table.
@@ -41,13 +41,13 @@ const KEYS: &[(&str, &[&str])] = &[
 ];
 
 /// Returns the system tables that support live queries: those whose rows are the same for all administrators.
-pub(crate) fn tables() -> impl Iterator<Item = ServedTable> {
+pub(crate) fn tables() -> impl Iterator<Item = LiveSystemTable> {
     TABLES
         .iter()
         .filter(|table| table.namespace == SYSTEM)
         .filter_map(|table| {
             let (_, key) = KEYS.iter().find(|(name, _)| *name == table.name)?;
-            Some(ServedTable {
+            Some(LiveSystemTable {
                 name: table.name,
                 columns: table.columns,
                 key,
@@ -62,18 +62,18 @@ pub(crate) fn reader() -> Caller {
 }
 
 /// Returns the rows of a system table, as [`reader`] sees them.
-pub(crate) fn rows(world: &SystemContext<'_>, name: &str) -> Result<Vec<Row>, Error> {
+pub(crate) fn rows(context: &SystemContext<'_>, name: &str) -> Result<Vec<Row>, Error> {
     let table = find(SYSTEM, name).ok_or_else(|| Error::TableNotFound {
         name: format!("{SYSTEM}.{name}"),
         suggestion: None,
     })?;
     let rows = match &table.rows {
-        Rows::All(rows) => rows(world)?,
+        Rows::All(rows) => rows(context)?,
         Rows::Pages(open) => {
             let mut rows = Vec::new();
-            for page in open(world)() {
+            for page in open(context)() {
                 for row in page? {
-                    rows.push(counted(world, row)?);
+                    rows.push(charge_memory(context, row)?);
                 }
             }
             rows
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn every_table_of_system_has_a_key_of_its_own_columns() {
-        let served: Vec<ServedTable> = tables().collect();
+        let served: Vec<LiveSystemTable> = tables().collect();
         for table in TABLES.iter().filter(|table| {
             table.namespace == SYSTEM && !crate::system::PRIVATE.contains(&table.name)
         }) {

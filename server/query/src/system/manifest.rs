@@ -7,14 +7,14 @@ use kalam_engine::Table;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Scope, Segment, TableDef};
 use kalam_segment::names;
-use kalam_store::cold::{self, Summary};
-use kalam_store::list_slices::{Census, Having};
+use kalam_store::cold::{self, ColdSummary};
+use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Error, Slice, Snapshot};
 use serde_json::json;
 
 use super::context::SystemContext;
-use super::paged_table::Open;
-use super::{Rows, SYSTEM, ServerTable, count, natural, optional_time, text};
+use super::paged_table::OpenPages;
+use super::{Rows, SYSTEM, SystemTable, count, optional_time, text, unsigned};
 
 pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("namespace_id", DataType::Text),
@@ -31,17 +31,17 @@ pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("manifest_json", DataType::Json),
 ];
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "manifest",
     columns: COLUMNS,
     rows: Rows::Pages(open),
 };
 
-fn open(world: &SystemContext<'_>) -> Open {
-    let (snapshot, catalog) = (world.snapshot.clone(), Arc::clone(&world.catalog));
+fn open(context: &SystemContext<'_>) -> OpenPages {
+    let (snapshot, catalog) = (context.snapshot.clone(), Arc::clone(&context.catalog));
     Arc::new(move || {
-        let mut pages = Pages::new(snapshot.clone(), catalog.tables().cloned().collect());
+        let mut pages = ManifestCursor::new(snapshot.clone(), catalog.tables().cloned().collect());
         Box::new(std::iter::from_fn(move || {
             pages.next_page().map_err(Into::into).transpose()
         }))
@@ -49,16 +49,19 @@ fn open(world: &SystemContext<'_>) -> Open {
 }
 
 /// A cursor over the manifest rows of a list of tables.
-pub(crate) struct Pages {
+pub(crate) struct ManifestCursor {
     snapshot: Snapshot,
-    tables: VecDeque<(Census, Arc<Table>)>,
+    tables: VecDeque<(SliceLister, Arc<Table>)>,
 }
 
-impl Pages {
+impl ManifestCursor {
     pub fn new(snapshot: Snapshot, tables: Vec<Arc<Table>>) -> Self {
-        let tables = tables
-            .into_iter()
-            .map(|table| (Census::new(table.def.number, Having::Segments), table));
+        let tables = tables.into_iter().map(|table| {
+            (
+                SliceLister::new(table.def.number, SlicesWith::Segments),
+                table,
+            )
+        });
         Self {
             snapshot,
             tables: tables.collect(),
@@ -66,8 +69,8 @@ impl Pages {
     }
 
     pub fn next_page(&mut self) -> Result<Option<Vec<Vec<Value>>>, Error> {
-        while let Some((census, table)) = self.tables.front_mut() {
-            let page = census.next_page(&self.snapshot)?;
+        while let Some((slices, table)) = self.tables.front_mut() {
+            let page = slices.next_page(&self.snapshot)?;
             if !page.is_empty() {
                 return page
                     .iter()
@@ -83,7 +86,7 @@ impl Pages {
 
 fn row(snapshot: &Snapshot, table: &TableDef, scope: &Scope) -> Result<Vec<Value>, Error> {
     let slice = Slice::new(table.number, scope);
-    let summary = Summary::of(snapshot, &slice)?;
+    let summary = ColdSummary::of(snapshot, &slice)?;
     let hot = cold::hot_rows(snapshot, &slice, summary.hot, |_| false)?;
     let segments = || summary.segments.iter().map(|(segment, _)| segment);
     Ok(vec![
@@ -94,16 +97,16 @@ fn row(snapshot: &Snapshot, table: &TableDef, scope: &Scope) -> Result<Vec<Value
             Scope::User(user) => user.as_str(),
         }),
         count(summary.segments.len()),
-        natural(hot.map_or(0, |hot| hot.rows)),
-        natural(summary.live_rows),
-        natural(summary.dead_rows),
-        natural(summary.bytes),
+        unsigned(hot.map_or(0, |hot| hot.rows)),
+        unsigned(summary.live_rows),
+        unsigned(summary.dead_rows),
+        unsigned(summary.bytes),
         segments()
             .next()
-            .map_or(Value::Null, |first| natural(first.seqs.first.0)),
+            .map_or(Value::Null, |first| unsigned(first.seqs.first.0)),
         segments()
             .next_back()
-            .map_or(Value::Null, |last| natural(last.seqs.last.0)),
+            .map_or(Value::Null, |last| unsigned(last.seqs.last.0)),
         optional_time(segments().map(|segment| segment.written_at).max()),
         Value::Json(
             json!({"files": Vec::from_iter(summary.segments.iter().map(file))}).to_string(),

@@ -2,10 +2,10 @@
 
 use kalam_link_core::{DataType, Value};
 
-use super::{Rows, SYSTEM, ServerTable, count, natural, time};
+use super::{Rows, SYSTEM, SystemTable, count, time, unsigned};
 use crate::context::server_facts::MetricsSample;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "metrics",
     columns: &[
@@ -29,7 +29,7 @@ fn row(id: u64, sample: &MetricsSample) -> Vec<Value> {
         .latency_ms
         .map(|ms| ms.map_or(Value::Null, Value::Double));
     vec![
-        natural(id),
+        unsigned(id),
         time(sample.at),
         Value::Double(sample.writes_per_second),
         Value::Double(sample.requests_per_second),
@@ -38,7 +38,7 @@ fn row(id: u64, sample: &MetricsSample) -> Vec<Value> {
         p99,
         count(sample.subscriptions),
         count(sample.sockets),
-        sample.memory_bytes.map_or(Value::Null, natural),
-        sample.disk_bytes.map_or(Value::Null, natural),
+        sample.memory_bytes.map_or(Value::Null, unsigned),
+        sample.disk_bytes.map_or(Value::Null, unsigned),
     ]
 }

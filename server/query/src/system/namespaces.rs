@@ -3,10 +3,10 @@
 use kalam_link_core::{DataType, Value};
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, count, optional_text, text, time};
+use super::{Rows, SYSTEM, SystemTable, count, optional_text, text, time};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "namespaces",
     columns: &[
@@ -20,7 +20,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let row = |namespace: &std::sync::Arc<kalam_model::NamespaceDef>| {
         vec![
             text(namespace.name.as_str()),
@@ -28,8 +28,8 @@ fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
             optional_text(namespace.description.clone()),
             time(namespace.created_at),
             Value::Json("{}".to_owned()),
-            count(world.catalog.tables_in(&namespace.name).count()),
+            count(context.catalog.tables_in(&namespace.name).count()),
         ]
     };
-    Ok(world.catalog.namespaces().map(row).collect())
+    Ok(context.catalog.namespaces().map(row).collect())
 }

@@ -28,7 +28,7 @@ const PAGE_ROWS: usize = 1_000;
 pub(super) type Pages = Box<dyn Iterator<Item = Result<Vec<Vec<Value>>, Error>> + Send>;
 
 /// A function that starts reading a table. It is called once for each reference to the table in a statement.
-pub(super) type Open = Arc<dyn Fn() -> Pages + Send + Sync>;
+pub(super) type OpenPages = Arc<dyn Fn() -> Pages + Send + Sync>;
 
 /// Returns pages with one row for each record in `space`, in key order.
 pub(super) fn of_records<K: MetaKey + 'static, V: Serialize + DeserializeOwned + 'static>(
@@ -47,7 +47,7 @@ pub(super) fn of_records<K: MetaKey + 'static, V: Serialize + DeserializeOwned +
 }
 
 /// Returns a DataFusion table provider that streams the pages.
-pub(super) fn table(fields: Vec<Field>, open: Open) -> Result<Arc<dyn TableProvider>, Error> {
+pub(super) fn table(fields: Vec<Field>, open: OpenPages) -> Result<Arc<dyn TableProvider>, Error> {
     let (schema, _) = arrow_conversion::batch_of(&fields, &[])?;
     let partition = Partition {
         schema: Arc::clone(&schema),
@@ -55,14 +55,14 @@ pub(super) fn table(fields: Vec<Field>, open: Open) -> Result<Arc<dyn TableProvi
         open,
     };
     let table = StreamingTable::try_new(schema, vec![Arc::new(partition)]);
-    Ok(Arc::new(table.map_err(Error::foreign)?))
+    Ok(Arc::new(table.map_err(Error::library)?))
 }
 
 /// The single partition of a paged table.
 struct Partition {
     schema: SchemaRef,
     fields: Vec<Field>,
-    open: Open,
+    open: OpenPages,
 }
 
 impl fmt::Debug for Partition {

@@ -4,7 +4,7 @@ use kalam_engine::Catalog;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Condition, Policy, TableDef};
 
-use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
+use super::{Rows, SYSTEM, SystemTable, optional_text, text, time};
 
 pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("namespace_id", DataType::Text),
@@ -16,7 +16,7 @@ pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("created_at", DataType::DateTime),
 ];
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "policies",
     columns: COLUMNS,

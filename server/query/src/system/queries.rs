@@ -3,11 +3,11 @@
 use kalam_link_core::{DataType, Value};
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
+use super::{Rows, SYSTEM, SystemTable, optional_text, text, time};
 use crate::context::running_queries::{QueryInfo, RunningQueries};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "queries",
     columns: &[
@@ -22,7 +22,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let row = |query: QueryInfo| {
         let status = if query.token.is_cancelled() {
             "cancelling"
@@ -39,8 +39,8 @@ fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
             optional_text(query.request_id),
         ]
     };
-    let queries = world.state.config().get_extension::<RunningQueries>();
+    let queries = context.state.config().get_extension::<RunningQueries>();
     let queries = queries.ok_or(Error::internal("the list of running queries is missing"))?;
-    let visible = queries.visible_to(world.caller);
+    let visible = queries.visible_to(context.caller);
     Ok(visible.into_iter().map(row).collect())
 }

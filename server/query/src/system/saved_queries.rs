@@ -5,10 +5,10 @@ use kalam_model::{QueryList, SavedQuery};
 use kalam_store::meta;
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, text, time};
+use super::{Rows, SYSTEM, SystemTable, text, time};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "saved_queries",
     columns: &[
@@ -20,13 +20,13 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(|world| rows(world, QueryList::Saved)),
 };
 
-pub(super) const HISTORY: ServerTable = ServerTable {
+pub(super) const HISTORY: SystemTable = SystemTable {
     name: "query_history",
     rows: Rows::All(|world| rows(world, QueryList::History)),
     ..TABLE
 };
 
-fn rows(world: &SystemContext<'_>, list: QueryList) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(context: &SystemContext<'_>, list: QueryList) -> Result<Vec<Vec<Value>>, Error> {
     let row = |query: SavedQuery| {
         vec![
             text(query.name),
@@ -36,7 +36,7 @@ fn rows(world: &SystemContext<'_>, list: QueryList) -> Result<Vec<Vec<Value>>, E
         ]
     };
     Ok(meta::QUERIES
-        .under(&world.snapshot, &(&world.caller.user, list))?
+        .under(&context.snapshot, &(&context.caller.user, list))?
         .into_iter()
         .map(row)
         .collect())

@@ -2,10 +2,10 @@
 
 use kalam_link_core::{DataType, Value};
 
-use super::{Rows, SYSTEM, ServerTable, natural, number, optional_text, text, time};
+use super::{Rows, SYSTEM, SystemTable, number, optional_text, text, time, unsigned};
 use crate::context::server_facts::LogLine;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "server_logs",
     columns: &[
@@ -28,6 +28,6 @@ fn row(id: u64, line: &LogLine) -> Vec<Value> {
         text(line.target),
         line.line.map_or(Value::Null, number),
         text(&line.message),
-        natural(id),
+        unsigned(id),
     ]
 }

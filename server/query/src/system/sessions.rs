@@ -6,10 +6,10 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::{Caller, Timestamp};
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
+use super::{Rows, SYSTEM, SystemTable, optional_text, text, time};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "sessions",
     columns: &[
@@ -24,7 +24,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let row = |session: SessionInfo| {
         vec![
             text(session.session_id),
@@ -36,7 +36,7 @@ fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
             time(Timestamp::from_unix_ms(session.last_seen_at_ms)),
         ]
     };
-    Ok(visible(world.engine, world.caller).map(row).collect())
+    Ok(visible(context.engine, context.caller).map(row).collect())
 }
 
 pub(crate) fn visible(engine: &Engine, caller: &Caller) -> impl Iterator<Item = SessionInfo> {

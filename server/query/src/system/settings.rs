@@ -3,10 +3,10 @@
 use kalam_link_core::{DataType, Value};
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, text};
+use super::{Rows, SYSTEM, SystemTable, text};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "settings",
     columns: &[
@@ -19,8 +19,8 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let settings = world.facts.settings.iter();
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let settings = context.facts.settings.iter();
     Ok(settings
         .map(|setting| {
             [

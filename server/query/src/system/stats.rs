@@ -1,13 +1,13 @@
 //! `system.stats`: catalog, storage and cache statistics, as name-value pairs.
 
 use kalam_link_core::{DataType, Value};
-use kalam_segment::Files;
+use kalam_segment::StorageRegistry;
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, text};
+use super::{Rows, SYSTEM, SystemTable, text};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "stats",
     columns: &[
@@ -17,19 +17,19 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let store = world.engine.store().statistics();
-    let uptime_s = (world.now.0 - world.facts.started_at.0).max(0) / 1_000_000;
-    let catalog = &world.catalog;
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let store = context.engine.store().statistics();
+    let uptime_s = (context.now.0 - context.facts.started_at.0).max(0) / 1_000_000;
+    let catalog = &context.catalog;
     let metrics = [
-        ("server_version", world.facts.version.clone()),
+        ("server_version", context.facts.version.clone()),
         ("server_uptime_seconds", uptime_s.to_string()),
         ("total_namespaces", catalog.namespaces().count().to_string()),
         ("total_tables", catalog.tables().count().to_string()),
         ("total_views", catalog.views().count().to_string()),
         (
             "accepting_writes",
-            world.engine.is_accepting_writes().to_string(),
+            context.engine.is_accepting_writes().to_string(),
         ),
         ("memtable_bytes", store.memtable_bytes.to_string()),
         ("block_cache_bytes", store.block_cache_bytes.to_string()),
@@ -47,18 +47,18 @@ fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         ("snapshots", store.snapshots.to_string()),
         (
             "segment_cache_bytes",
-            world
+            context
                 .engine
                 .store()
                 .files()
-                .map_or(0, Files::cached_bytes)
+                .map_or(0, StorageRegistry::cached_bytes)
                 .to_string(),
         ),
     ];
     Ok(metrics
         .into_iter()
         .chain(
-            world
+            context
                 .plan_cache_metrics
                 .map(|(name, count)| (name, count.to_string())),
         )

@@ -1,15 +1,15 @@
 //! `system.storages`: the storages that can hold the cold tier. `local` always exists.
 
 use kalam_link_core::{DataType, Value};
-use kalam_model::{Namespace, StorageDef, StorageKind, TableOptions, Templates};
-use kalam_segment::Files;
+use kalam_model::{Namespace, PathTemplates, StorageDef, StorageKind, TableOptions};
+use kalam_segment::StorageRegistry;
 use kalam_store::meta::STORAGES;
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, optional_text, optional_time, text, time};
+use super::{Rows, SYSTEM, SystemTable, optional_text, optional_time, text, time};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "storages",
     columns: &[
@@ -27,23 +27,23 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let folder = world
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let directory = context
         .engine
         .store()
         .files()
         .ok()
-        .and_then(Files::local_folder);
-    let templates = Templates::default();
+        .and_then(StorageRegistry::local_directory);
+    let templates = PathTemplates::default();
     // The default namespace is created with the database and cannot be dropped.
-    let default = world.catalog.namespace(&Namespace::default_namespace());
+    let default = context.catalog.namespace(&Namespace::default_namespace());
     let created_at = optional_time(default.map(|namespace| namespace.created_at));
     let local = vec![
         text(TableOptions::LOCAL_STORAGE),
         text("Local"),
         text("the server's own disk"),
         text(StorageKind::Filesystem.as_str()),
-        optional_text(folder.map(|folder| folder.to_string_lossy())),
+        optional_text(directory.map(|directory| directory.to_string_lossy())),
         Value::Null,
         text(templates.shared),
         text(templates.user),
@@ -52,7 +52,7 @@ fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     ];
     Ok([local]
         .into_iter()
-        .chain(STORAGES.all(&world.snapshot)?.into_iter().map(row))
+        .chain(STORAGES.all(&context.snapshot)?.into_iter().map(row))
         .collect())
 }
 

@@ -4,24 +4,24 @@ use kalam_link_core::{DataType, Value};
 
 use super::context::SystemContext;
 use super::tables::{self, table_columns};
-use super::{Rows, SYSTEM, ServerTable};
+use super::{Rows, SYSTEM, SystemTable};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "table_schemas",
     columns: table_columns!(("is_latest", DataType::Boolean)),
     rows: Rows::All(rows),
 };
 
-pub(super) const SCHEMAS: ServerTable = ServerTable {
+pub(super) const SCHEMAS: SystemTable = SystemTable {
     name: "schemas",
     ..TABLE
 };
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let mut rows = Vec::new();
-    for table in world.catalog.tables() {
+    for table in context.catalog.tables() {
         for version in &table.history {
             let mut row = tables::row(version);
             row.push(Value::Boolean(

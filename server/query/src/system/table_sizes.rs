@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::{SeqRange, TableDef, TableKind};
-use kalam_store::cold::{self, Summary};
-use kalam_store::list_slices::{Census, Having};
+use kalam_store::cold::{self, ColdSummary};
+use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Slice, Snapshot};
 
 use super::context::SystemContext;
-use super::paged_table::Open;
-use super::{Rows, SYSTEM, ServerTable, natural, text};
+use super::paged_table::OpenPages;
+use super::{Rows, SYSTEM, SystemTable, text, unsigned};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "table_sizes",
     columns: &[
@@ -31,9 +31,9 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::Pages(open),
 };
 
-fn open(world: &SystemContext<'_>) -> Open {
-    let snapshot = world.snapshot.clone();
-    let tables: Vec<_> = world
+fn open(context: &SystemContext<'_>) -> OpenPages {
+    let snapshot = context.snapshot.clone();
+    let tables: Vec<_> = context
         .catalog
         .tables()
         .map(|table| Arc::clone(&table.def))
@@ -42,17 +42,17 @@ fn open(world: &SystemContext<'_>) -> Open {
     Arc::new(move || {
         let snapshot = snapshot.clone();
         Box::new(tables.clone().into_iter().flat_map(move |table| {
-            let (snapshot, mut count) = (snapshot.clone(), Count::new(table));
+            let (snapshot, mut count) = (snapshot.clone(), SizeCounter::new(table));
             std::iter::from_fn(move || count.step(&snapshot).transpose())
         }))
     })
 }
 
 /// An incremental count of one table's size. The statement can be cancelled between steps.
-struct Count {
+struct SizeCounter {
     table: Arc<TableDef>,
-    hot: Census,
-    cold: Census,
+    hot: SliceLister,
+    cold: SliceLister,
     sizes: Option<Sizes>,
 }
 
@@ -65,11 +65,11 @@ struct Sizes {
     segments: u64,
 }
 
-impl Count {
+impl SizeCounter {
     fn new(table: Arc<TableDef>) -> Self {
         Self {
-            hot: Census::new(table.number, Having::HotRows),
-            cold: Census::new(table.number, Having::Segments),
+            hot: SliceLister::new(table.number, SlicesWith::HotRows),
+            cold: SliceLister::new(table.number, SlicesWith::Segments),
             sizes: Some(Sizes::default()),
             table,
         }
@@ -101,7 +101,7 @@ impl Count {
                 sizes.cold_bytes,
                 sizes.segments,
             ]
-            .map(natural);
+            .map(unsigned);
             return Ok(Some(vec![names.into_iter().chain(numbers).collect()]));
         }
         for found in hot {
@@ -116,7 +116,7 @@ impl Count {
             }
         }
         for found in cold {
-            let summary = Summary::of(snapshot, &Slice::new(table.number, &found.scope))?;
+            let summary = ColdSummary::of(snapshot, &Slice::new(table.number, &found.scope))?;
             sizes.cold_rows += summary.live_rows;
             sizes.cold_bytes += summary.bytes;
             sizes.segments += summary.segments.len() as u64;

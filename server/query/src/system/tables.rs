@@ -5,7 +5,7 @@ use kalam_model::TableDef;
 use serde_json::json;
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, number, optional_text, text, time};
+use super::{Rows, SYSTEM, SystemTable, number, optional_text, text, time};
 use crate::error::Error;
 
 /// Expands to the columns of `system.tables`, plus any extra columns. `system.schemas` adds one.
@@ -32,15 +32,15 @@ macro_rules! table_columns {
 }
 pub(super) use table_columns;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "tables",
     columns: table_columns!(),
     rows: Rows::All(rows),
 };
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    Ok(world
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    Ok(context
         .catalog
         .tables()
         .map(|table| row(&table.def))

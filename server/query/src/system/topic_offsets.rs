@@ -4,10 +4,10 @@ use kalam_link_core::{DataType, Value};
 use kalam_store::topic::progress;
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, natural, number, text, time};
+use super::{Rows, SYSTEM, SystemTable, number, text, time, unsigned};
 use crate::error::Error;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "topic_offsets",
     columns: &[
@@ -20,16 +20,16 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let (snapshot, mut rows) = (world.engine.snapshot(), Vec::new());
-    for def in world.catalog.topics().all() {
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let (snapshot, mut rows) = (context.engine.snapshot(), Vec::new());
+    for def in context.catalog.topics().all() {
         for partition in def.all_partitions() {
             for position in progress::positions(&snapshot, partition)? {
                 rows.push(vec![
                     text(def.id.to_string()),
                     text(position.group.as_str()),
                     number(partition.index),
-                    position.next.checked_sub(1).map_or(Value::Null, natural),
+                    position.next.checked_sub(1).map_or(Value::Null, unsigned),
                     time(position.acknowledged_at.unwrap_or(position.joined_at)),
                 ]);
             }

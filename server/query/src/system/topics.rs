@@ -7,7 +7,7 @@ use kalam_model::topic::{TopicDef, TopicSource};
 use serde_json::{Value as Json, json};
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, ServerTable, count, natural, number, optional_time, text, time};
+use super::{Rows, SYSTEM, SystemTable, count, number, optional_time, text, time, unsigned};
 use crate::error::Error;
 
 const COLUMNS: &[(&str, DataType)] = &[
@@ -34,7 +34,7 @@ const ROW_ID: usize = 12;
 /// The columns that describe the topic itself, which come before `group_id`.
 pub(crate) const TOPIC_COLUMNS: &[(&str, DataType)] = COLUMNS.split_at(6).0;
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "topics",
     columns: COLUMNS,
@@ -45,22 +45,28 @@ pub(super) const TABLE: ServerTable = ServerTable {
 pub(crate) fn rows_of_topics(engine: &Engine, catalog: &Catalog) -> Result<Vec<Vec<Value>>, Error> {
     let topics = catalog.topics().all();
     topics
-        .map(|def| Ok(of_topic(catalog, def, engine.topic_status(def)?.messages)))
+        .map(|def| {
+            Ok(topic_values(
+                catalog,
+                def,
+                engine.topic_status(def)?.messages,
+            ))
+        })
         .collect()
 }
 
-fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let mut rows = Vec::new();
-    for def in world.catalog.topics().all() {
-        let status = world.engine.topic_status(def)?;
-        let mut topic = of_topic(&world.catalog, def, status.messages);
-        let routes = sources(&world.catalog, def);
+    for def in context.catalog.topics().all() {
+        let status = context.engine.topic_status(def)?;
+        let mut topic = topic_values(&context.catalog, def, status.messages);
+        let routes = sources(&context.catalog, def);
         for (name, group) in &status.groups {
             let mut row = topic.clone();
             row.push(text(name.as_str()));
-            row.extend(of_group(def, group));
+            row.extend(group_values(def, group));
             row.push(text(format!("{}/{name}", def.id)));
-            row.extend([natural(group.skipped), routes.clone()]);
+            row.extend([unsigned(group.skipped), routes.clone()]);
             rows.push(row);
         }
         if status.groups.is_empty() {
@@ -85,24 +91,24 @@ fn sources(catalog: &Catalog, def: &TopicDef) -> Value {
     Value::Json(Json::from_iter(def.sources.iter().map(source)).to_string())
 }
 
-fn of_topic(catalog: &Catalog, def: &TopicDef, messages: u64) -> Vec<Value> {
+fn topic_values(catalog: &Catalog, def: &TopicDef, messages: u64) -> Vec<Value> {
     vec![
         text(def.id.to_string()),
         number(def.partitions),
         number(def.retention_hours),
         sources(catalog, def),
-        natural(messages),
+        unsigned(messages),
         time(def.created_at),
     ]
 }
 
-fn of_group(def: &TopicDef, group: &GroupStatus) -> [Value; 5] {
+fn group_values(def: &TopicDef, group: &GroupStatus) -> [Value; 5] {
     let positions = (0..def.partitions).map(|index| group.positions.get(&index).copied());
     [
-        natural(group.lag),
+        unsigned(group.lag),
         optional_time(group.oldest_at),
         count(group.in_flight),
-        natural(group.missed),
+        unsigned(group.missed),
         Value::Json(Json::from_iter(positions).to_string()),
     ]
 }

@@ -8,10 +8,10 @@ use kalam_model::{Impersonation, Role, Timestamp, UserRecord};
 use kalam_store::meta;
 
 use super::context::SystemContext;
-use super::paged_table::{self, Open};
-use super::{Rows, SYSTEM, ServerTable, number, optional_text, optional_time, text, time};
+use super::paged_table::{self, OpenPages};
+use super::{Rows, SYSTEM, SystemTable, number, optional_text, optional_time, text, time};
 
-pub(super) const TABLE: ServerTable = ServerTable {
+pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "users",
     columns: &[
@@ -35,12 +35,12 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::Pages(open),
 };
 
-fn open(world: &SystemContext<'_>) -> Open {
-    let (engine, now) = (Arc::clone(world.engine), world.now);
-    let snapshot = world.snapshot.clone();
+fn open(context: &SystemContext<'_>) -> OpenPages {
+    let (engine, now) = (Arc::clone(context.engine), context.now);
+    let snapshot = context.snapshot.clone();
     Arc::new(move || {
         let engine = Arc::clone(&engine);
-        engine.live().note_seen();
+        engine.live().record_last_seen();
         paged_table::of_records(&meta::USERS, &snapshot, move |user| row(user, &engine, now))
     })
 }

@@ -3,50 +3,52 @@
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_model::{Permit, Purpose, Row, TableDef};
+use kalam_model::{PolicyFilter, PolicyPurpose, Row, TableDef};
 
-use super::Work;
+use super::WriteSet;
 use crate::error::Error;
-use crate::request::statement_env::Call;
+use crate::request::statement_env::StatementEnv;
 
 /// The policy filters that a row must satisfy. The list is empty if no policies apply to the caller.
 #[derive(Default)]
-pub(crate) struct Required(Vec<Arc<Permit>>);
+pub(crate) struct RequiredPolicies(Vec<Arc<PolicyFilter>>);
 
-impl Required {
+impl RequiredPolicies {
     /// Builds the filters for `purposes`, taking the write set's pending membership changes into account.
     pub async fn of(
-        call: &Call<'_>,
-        work: &Work,
+        env: &StatementEnv<'_>,
+        write_set: &WriteSet,
         table: &TableDef,
-        purposes: &[Purpose],
+        purposes: &[PolicyPurpose],
     ) -> Result<Self, Error> {
-        if !call.caller.needs_permit(table) {
+        if !env.caller.is_subject_to_policies(table) {
             return Ok(Self::default());
         }
-        let moment = call.moment();
-        let (rights, mut permits) = (call.rights(&moment), Vec::new());
+        let read_view = env.read_view();
+        let (permissions, mut filters) = (env.permissions(&read_view), Vec::new());
         for &purpose in purposes {
-            let pending = work.pending_members(table, purpose);
-            let permit = async {
+            let pending = write_set.pending_members(table, purpose);
+            let filter = async {
                 if pending.is_empty() {
-                    rights.permit(table, purpose).await
+                    permissions.policy_filter(table, purpose).await
                 } else {
-                    rights.permit_with(table, purpose, &pending).await
+                    permissions
+                        .policy_filter_with(table, purpose, &pending)
+                        .await
                 }
             };
-            permits.extend(call.reading(Box::pin(permit)).await?);
+            filters.extend(env.read_with_deadline(Box::pin(filter)).await?);
         }
-        Ok(Self(permits))
+        Ok(Self(filters))
     }
 
-    pub fn admit(&self, row: &Row) -> bool {
-        self.0.iter().all(|permit| permit.admits(&row.0))
+    pub fn allows(&self, row: &Row) -> bool {
+        self.0.iter().all(|filter| filter.allows(&row.0))
     }
 
     /// Fails if the policies reject a row that the statement creates or names explicitly.
     pub fn check(&self, table: &Table, row: &Row) -> Result<(), Error> {
-        if self.admit(row) {
+        if self.allows(row) {
             return Ok(());
         }
         Err(Error::PermissionDenied {
@@ -54,26 +56,37 @@ impl Required {
         })
     }
 
-    pub fn looks_at(&self, column: usize) -> bool {
+    pub fn reads_column(&self, column: usize) -> bool {
         self.0
             .iter()
-            .any(|permit| permit.columns().contains(&column))
+            .any(|filter| filter.columns().contains(&column))
     }
 }
 
 /// The policies for the old and the new row of UPDATE and ON CONFLICT DO UPDATE. The new row needs no read check,
 /// because read policies only use the primary key, which cannot change.
 #[derive(Default)]
-pub(crate) struct UpdateRights {
-    pub before: Required,
-    pub after: Required,
+pub(crate) struct UpdatePolicies {
+    pub before: RequiredPolicies,
+    pub after: RequiredPolicies,
 }
 
-impl UpdateRights {
-    pub async fn of(call: &Call<'_>, work: &Work, table: &TableDef) -> Result<Self, Error> {
+impl UpdatePolicies {
+    pub async fn of(
+        env: &StatementEnv<'_>,
+        write_set: &WriteSet,
+        table: &TableDef,
+    ) -> Result<Self, Error> {
         Ok(Self {
-            before: Required::of(call, work, table, &[Purpose::Read, Purpose::Update]).await?,
-            after: Required::of(call, work, table, &[Purpose::UpdateResult]).await?,
+            before: RequiredPolicies::of(
+                env,
+                write_set,
+                table,
+                &[PolicyPurpose::Read, PolicyPurpose::Update],
+            )
+            .await?,
+            after: RequiredPolicies::of(env, write_set, table, &[PolicyPurpose::UpdateResult])
+                .await?,
         })
     }
 }

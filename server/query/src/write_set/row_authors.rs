@@ -5,7 +5,7 @@ use kalam_engine::Table;
 use kalam_model::UserId;
 use kalam_model::topic::Author;
 
-use crate::request::statement_env::Call;
+use crate::request::statement_env::StatementEnv;
 
 /// The authors of one slice's pending rows. Nothing is recorded unless a topic may need it.
 #[derive(Default)]
@@ -16,34 +16,34 @@ pub(crate) struct Authors {
     /// The user of the statement that is being evaluated.
     current: Option<UserId>,
     /// The user who last wrote each entry.
-    of_entries: Vec<Option<UserId>>,
+    by_entry: Vec<Option<UserId>>,
 }
 
 impl Authors {
     /// Sets the current author. Call it before a statement writes to the slice.
-    pub fn begin(&mut self, call: &Call<'_>, table: &Table) {
-        let (catalog, number) = (call.catalog(), table.def.number);
+    pub fn begin(&mut self, env: &StatementEnv<'_>, table: &Table) {
+        let (catalog, number) = (env.catalog(), table.def.number);
         // A row that is deleted on disconnect needs its author at that time, and the table may have become a topic
         // source by then.
         if catalog.topics().has_source(number) || table.def.options.deletes_on_disconnect {
             self.is_needed = true;
             self.needs_old_rows = catalog.topics().needs_old_rows(number);
-            self.current = Some(call.caller.user.clone());
+            self.current = Some(env.caller.user.clone());
         }
     }
 
     pub fn touch(&mut self, entry: usize) {
         if self.is_needed {
-            if self.of_entries.len() <= entry {
-                self.of_entries.resize(entry + 1, None);
+            if self.by_entry.len() <= entry {
+                self.by_entry.resize(entry + 1, None);
             }
-            self.of_entries[entry].clone_from(&self.current);
+            self.by_entry[entry].clone_from(&self.current);
         }
     }
 
     /// Returns the authors in the format of a write command. `offsets` is `Some` for each entry that became a mutation.
     pub fn seal(self, offsets: &[Option<u64>]) -> Vec<Author> {
-        let entries = self.of_entries.into_iter().zip(offsets);
+        let entries = self.by_entry.into_iter().zip(offsets);
         let written = entries.filter(|(_, offset)| offset.is_some()).enumerate();
         let mut authors = Vec::from_iter(written.map(|(from, (user, _))| Author { from, user }));
         authors.dedup_by(|later, earlier| later.user == earlier.user);

@@ -9,8 +9,8 @@ use regex::Regex;
 use crate::support::database::Db;
 use crate::support::requests::root;
 
-const ROWS: &str = include_str!("../cases/setup.sql");
-const MISTAKES: &str = include_str!("../cases/invalid-statements.sql");
+const SETUP: &str = include_str!("../cases/setup.sql");
+const INVALID_STATEMENTS: &str = include_str!("../cases/invalid-statements.sql");
 const CASES: [&str; 5] = [
     include_str!("../cases/ddl-and-writes.sql"),
     include_str!("../cases/functions.sql"),
@@ -34,12 +34,12 @@ const INTERNALS: [&str; 9] = [
 
 async fn shop() -> Db {
     let db = Db::open();
-    db.run(&root(), ROWS).await;
+    db.run(&root(), SETUP).await;
     db
 }
 
 async fn rejection(db: &Db, sql: &str) -> Option<ServerError> {
-    db.ask(&root(), &format!("USE shop; {sql}"), &[])
+    db.try_run(&root(), &format!("USE shop; {sql}"), &[])
         .await
         .err()
 }
@@ -82,7 +82,7 @@ async fn rejected_postgresql_statements_show_no_internals() {
 async fn common_mistakes_show_no_internals() {
     let db = shop().await;
     let mut errors = Vec::new();
-    for sql in MISTAKES.lines().skip(1) {
+    for sql in INVALID_STATEMENTS.lines().skip(1) {
         errors.push((sql, rejection(&db, sql).await.expect(sql)));
     }
     assert_no_internals(&errors);

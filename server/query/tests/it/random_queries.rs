@@ -18,11 +18,11 @@ const QUERIES: u64 = 1_500;
 const QUERIES_LONG: u64 = 50_000;
 
 /// The number of queries per database. A write runs after every `PER_WRITE` queries.
-const PER_WORLD: u64 = 250;
+const PER_DATABASE: u64 = 250;
 const PER_WRITE: u64 = 10;
 
 /// The namespace without indexes. `INDEXED` has the same rows.
-const BARE: &str = "bare";
+const UNINDEXED: &str = "bare";
 const INDEXED: &str = "indexed";
 
 #[tokio::test]
@@ -54,20 +54,20 @@ struct Counts {
 async fn check(first_seed: u64, flush: Option<&str>) {
     let queries = std::env::var_os("KALAMDB_LONG_TESTS").map_or(QUERIES, |_| QUERIES_LONG);
     let (mut counts, mut differences) = (Counts::default(), Vec::new());
-    for seed in first_seed..first_seed + queries / PER_WORLD {
+    for seed in first_seed..first_seed + queries / PER_DATABASE {
         let mut generator = Generator::new(seed);
-        let world = World::new(&mut generator, flush).await;
-        for number in 0..PER_WORLD {
+        let executors = Executors::new(&mut generator, flush).await;
+        for number in 0..PER_DATABASE {
             let query = generator.query();
             differences.extend(
-                world
+                executors
                     .compare(&query, &mut counts)
                     .await
                     .map(|difference| format!("seed {seed}: {query:?}\n{difference}")),
             );
             if number % PER_WRITE == 0 {
-                world.explain(&query, &mut counts).await;
-                world.write(&generator.write()).await;
+                executors.explain(&query, &mut counts).await;
+                executors.write(&generator.write()).await;
             }
         }
     }
@@ -92,27 +92,27 @@ async fn check(first_seed: u64, flush: Option<&str>) {
 }
 
 /// Three executors for the same data, with different limits for direct reads.
-struct World {
+struct Executors {
     direct: Db,
     /// An executor whose low row limit makes many direct reads fall back to the planner partway through.
-    impatient: Db,
+    low_limit: Db,
     planner: Db,
 }
 
-impl World {
+impl Executors {
     async fn new(generator: &mut Generator, flush: Option<&str>) -> Self {
         let direct = if flush.is_some() {
             Db::on_disk()
         } else {
             Db::open()
         };
-        let world = Self {
-            impatient: direct.with_direct_rows(20),
+        let executors = Self {
+            low_limit: direct.with_direct_rows(20),
             planner: direct.with_direct_rows(0),
             direct,
         };
-        let (db, tables) = (&world.direct, generator.tables());
-        for namespace in [BARE, INDEXED] {
+        let (db, tables) = (&executors.direct, generator.tables());
+        for namespace in [UNINDEXED, INDEXED] {
             db.run(
                 &root(),
                 &format!("CREATE NAMESPACE {namespace}; USE {namespace}; {tables}"),
@@ -130,7 +130,7 @@ impl World {
                 db.run(&root(), flush).await;
             }
             for (table, rows) in [("t", 40), ("u", 3)] {
-                world.write(&generator.insert(table, rows)).await;
+                executors.write(&generator.insert(table, rows)).await;
             }
             for table in ["t", "t", "t", "u"] {
                 db.run(
@@ -140,43 +140,43 @@ impl World {
                 .await;
             }
         }
-        world
+        executors
     }
 
     async fn write(&self, write: &Query) {
-        let expected = ask(&self.planner, BARE, write).await;
+        let expected = run_query(&self.planner, UNINDEXED, write).await;
         assert!(expected.is_ok(), "{write:?}: {expected:?}");
         assert_eq!(
-            ask(&self.direct, INDEXED, write).await,
+            run_query(&self.direct, INDEXED, write).await,
             expected,
             "{write:?}"
         );
     }
 
     async fn compare(&self, query: &Query, counts: &mut Counts) -> Option<String> {
-        let expected = ask(&self.planner, BARE, query).await;
+        let expected = run_query(&self.planner, UNINDEXED, query).await;
         counts.errors += u64::from(expected.is_err());
         counts.with_rows += u64::from(
             expected
                 .as_ref()
-                .is_ok_and(|answer| answer["row_count"] != 0),
+                .is_ok_and(|result| result["row_count"] != 0),
         );
         for (name, db, namespace) in [
-            ("direct", &self.direct, BARE),
+            ("direct", &self.direct, UNINDEXED),
             ("direct", &self.direct, INDEXED),
-            ("low limit", &self.impatient, INDEXED),
+            ("low limit", &self.low_limit, INDEXED),
             ("planner", &self.planner, INDEXED),
         ] {
-            let found = ask(db, namespace, query).await;
+            let found = run_query(db, namespace, query).await;
             if found != expected {
-                let shown = |answer: Result<Json, ServerError>| {
-                    answer.map_or_else(
+                let shown = |result: Result<Json, ServerError>| {
+                    result.map_or_else(
                         |error| error.message,
-                        |answer| format!("{} {}", answer["schema"], answer["rows"]),
+                        |result| format!("{} {}", result["schema"], result["rows"]),
                     )
                 };
                 return Some(format!(
-                    "  planner, {BARE}: {}\n  {name}, {namespace}: {}",
+                    "  planner, {UNINDEXED}: {}\n  {name}, {namespace}: {}",
                     shown(expected),
                     shown(found)
                 ));
@@ -191,7 +191,7 @@ impl World {
             params: query.params.clone(),
             has_order: true,
         };
-        let Ok(plans) = ask(&self.direct, INDEXED, &explain).await else {
+        let Ok(plans) = run_query(&self.direct, INDEXED, &explain).await else {
             return;
         };
         let has = |row: usize, part| {
@@ -209,19 +209,19 @@ impl World {
     }
 }
 
-async fn ask(db: &Db, namespace: &str, query: &Query) -> Result<Json, ServerError> {
+async fn run_query(db: &Db, namespace: &str, query: &Query) -> Result<Json, ServerError> {
     let request = SqlRequest {
         sql: query.sql.clone(),
         params: Some(query.params.clone()),
         namespace_id: Some(namespace.to_owned()),
         ..SqlRequest::default()
     };
-    let mut answer =
+    let mut result =
         serde_json::from_str::<Json>(&send(db, &alice(), &request).await?).unwrap()[0].take();
     if !query.has_order
-        && let Some(rows) = answer["rows"].as_array_mut()
+        && let Some(rows) = result["rows"].as_array_mut()
     {
         rows.sort_by_cached_key(Json::to_string);
     }
-    Ok(answer)
+    Ok(result)
 }

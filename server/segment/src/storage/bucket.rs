@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use self::circuit_breaker::{Pause, is_outage, with_causes};
+use self::circuit_breaker::{CircuitBreaker, is_outage, with_causes};
 use self::conditional_put::EtagForm;
-use super::Versioned;
+use super::VersionedFile;
 
 /// A request's timeout is extended by the time that its bytes take at this rate.
 const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
@@ -36,8 +36,8 @@ pub(crate) struct Bucket {
     /// The deadline for requests, set when the server shuts down.
     closing: watch::Receiver<Option<Instant>>,
     /// Reads and writes have separate circuit breakers, because a bucket that rejects writes may still be readable.
-    reads: Pause,
-    writes: Pause,
+    reads: CircuitBreaker,
+    writes: CircuitBreaker,
 }
 
 /// The reason why a request failed.
@@ -74,8 +74,8 @@ impl Bucket {
             runtime,
             timeout,
             closing,
-            reads: Pause::default(),
-            writes: Pause::default(),
+            reads: CircuitBreaker::default(),
+            writes: CircuitBreaker::default(),
         }
     }
 
@@ -114,9 +114,9 @@ impl Bucket {
         self.call(&self.writes, 0, request).await
     }
 
-    pub async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
-        let (store, folder) = self.locate(folder)?;
-        let request = async move { store.list_with_delimiter(Some(&folder)).await };
+    pub async fn list(&self, directory: &str) -> io::Result<Vec<String>> {
+        let (store, directory) = self.locate(directory)?;
+        let request = async move { store.list_with_delimiter(Some(&directory)).await };
         let objects = self.call(&self.writes, 0, request).await?.objects;
         Ok(objects
             .iter()
@@ -142,7 +142,7 @@ impl Bucket {
         self.call(&self.reads, end - start, request).await
     }
 
-    pub async fn get_versioned(&self, path: &str) -> io::Result<Option<Versioned>> {
+    pub async fn get_versioned(&self, path: &str) -> io::Result<Option<VersionedFile>> {
         let (store, path) = self.locate(path)?;
         let request = async move {
             let Some(found) = unless_missing(store.get(&path).await)? else {
@@ -152,7 +152,7 @@ impl Bucket {
                 e_tag: found.meta.e_tag.clone(),
                 version: found.meta.version.clone(),
             };
-            Ok(Some(Versioned {
+            Ok(Some(VersionedFile {
                 bytes: found.bytes().await?,
                 version,
             }))
@@ -164,12 +164,12 @@ impl Bucket {
         self.writes.check()
     }
 
-    pub fn forget_failures(&self) {
-        self.reads.end();
-        self.writes.end();
+    pub fn reset_circuit_breakers(&self) {
+        self.reads.reset();
+        self.writes.reset();
     }
 
-    /// Returns the store and the full path. Uses `Path::parse`, because `Path::from` would escape `%` and `~` a second
+    /// Returns the store and the full path. Uses `AccessPath::parse`, because `AccessPath::from` would escape `%` and `~` a second
     /// time.
     fn locate(&self, path: &str) -> io::Result<(Arc<dyn ObjectStore>, Path)> {
         let path = Path::parse(format!("{}/{path}", self.prefix)).map_err(io::Error::other)?;
@@ -178,34 +178,35 @@ impl Bucket {
 
     async fn call<T: Send + 'static>(
         &self,
-        pause: &Pause,
+        breaker: &CircuitBreaker,
         bytes: u64,
         request: impl Future<Output = Result<T, StoreError>> + Send + 'static,
     ) -> io::Result<T> {
         let Some(runtime) = &self.runtime else {
             return request.await.map_err(io::Error::other);
         };
-        pause.check()?;
+        breaker.check()?;
         let limit = self.timeout + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
         let closing = self.closing.clone();
         // The task finishes within the timeout even if the caller has stopped waiting for it.
         let task = runtime.spawn(async move {
             tokio::select! {
-                answer = request => answer.map_err(Failure::from),
+                response = request => response.map_err(Failure::from),
                 () = tokio::time::sleep(limit) => Err(Failure::Outage(format!("no response within {} ms", limit.as_millis()))),
                 () = closed(closing) => Err(Failure::Outage("the server is shutting down".to_owned())),
             }
         });
-        let answer = task
+        let response = task
             .await
             .unwrap_or_else(|_| Err(Failure::Request("the request could not be sent".to_owned())));
-        match &answer {
-            Err(Failure::Outage(cause)) => pause.begin(self.timeout / 4, cause),
+        match &response {
+            Err(Failure::Outage(cause)) => breaker.trip(self.timeout / 4, cause),
             // Users do not see the cause, so it is logged for administrators.
             Err(Failure::Request(cause)) => tracing::warn!(cause, "a bucket rejected a request"),
-            Ok(_) => pause.end(),
+            Ok(_) => breaker.reset(),
         }
-        answer.map_err(|(Failure::Outage(cause) | Failure::Request(cause))| io::Error::other(cause))
+        response
+            .map_err(|(Failure::Outage(cause) | Failure::Request(cause))| io::Error::other(cause))
     }
 }
 

@@ -72,7 +72,7 @@ fn s3(def: &StorageDef, credentials: Option<&Credentials>) -> AmazonS3Builder {
     let mut builder = match credentials {
         Some(Credentials::S3(keys)) => {
             let builder = AmazonS3Builder::new()
-                .with_http_connector(Guarded)
+                .with_http_connector(GuardedConnector)
                 .with_access_key_id(&keys.access_key_id)
                 .with_secret_access_key(&keys.secret_access_key);
             match &keys.session_token {
@@ -102,7 +102,7 @@ fn s3(def: &StorageDef, credentials: Option<&Credentials>) -> AmazonS3Builder {
 fn azure(def: &StorageDef, credentials: Option<&Credentials>) -> MicrosoftAzureBuilder {
     let mut builder = match credentials {
         Some(Credentials::Azure(key)) => MicrosoftAzureBuilder::new()
-            .with_http_connector(Guarded)
+            .with_http_connector(GuardedConnector)
             .with_access_key(&key.access_key),
         _ => MicrosoftAzureBuilder::from_env(),
     };
@@ -117,7 +117,7 @@ fn azure(def: &StorageDef, credentials: Option<&Credentials>) -> MicrosoftAzureB
 fn gcs(def: &StorageDef, credentials: Option<&Credentials>) -> GoogleCloudStorageBuilder {
     let mut builder = match credentials {
         Some(Credentials::Gcs(account)) => GoogleCloudStorageBuilder::new()
-            .with_http_connector(Guarded)
+            .with_http_connector(GuardedConnector)
             .with_service_account_key(
                 serde_json::to_string(account).expect("an account is plain data"),
             ),
@@ -132,9 +132,9 @@ fn gcs(def: &StorageDef, credentials: Option<&Credentials>) -> GoogleCloudStorag
 /// An HTTP connector and DNS resolver that rejects forbidden IP addresses on every lookup. An endpoint that is itself
 /// an IP address is checked when the storage is defined.
 #[derive(Debug)]
-struct Guarded;
+struct GuardedConnector;
 
-impl HttpConnector for Guarded {
+impl HttpConnector for GuardedConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         let client = Client::builder()
             .redirect(redirect::Policy::none())
@@ -151,7 +151,7 @@ impl HttpConnector for Guarded {
     }
 }
 
-impl Resolve for Guarded {
+impl Resolve for GuardedConnector {
     fn resolve(&self, name: Name) -> Resolving {
         Box::pin(async move {
             let addresses: Vec<_> = tokio::net::lookup_host((name.as_str(), 0)).await?.collect();

@@ -10,28 +10,28 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use object_store::UpdateVersion;
 
-use super::Versioned;
+use super::VersionedFile;
 use crate::names::UNFINISHED;
 
 /// A storage in a local directory. Subdirectories are created with their first file and removed with their last.
-pub(crate) struct Folder {
+pub(crate) struct FilesystemBackend {
     pub root: PathBuf,
     pub before_change: fn() -> io::Result<()>,
 }
 
-impl Folder {
+impl FilesystemBackend {
     pub fn put(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
         let (target, unfinished) = (
             self.root.join(path),
             self.root.join(format!("{path}{UNFINISHED}")),
         );
         let write = || {
-            self.make_folder(parent(&target))?;
+            self.create_directory(parent(&target))?;
             let mut file = self.change(|| File::create(&unfinished))?;
             self.change(|| file.write_all(bytes))?;
             self.change(|| file.sync_all())?;
             self.change(|| fs::rename(&unfinished, &target))?;
-            self.sync_folder(parent(&target))
+            self.sync_directory(parent(&target))
         };
         write().inspect_err(|_| {
             // Free the space, in case the disk is full.
@@ -42,22 +42,22 @@ impl Folder {
     pub fn remove(&self, path: &str) -> io::Result<()> {
         let path = self.root.join(path);
         unless_missing(self.change(|| fs::remove_file(&path)))?;
-        self.leave(parent(&path))
+        self.prune_and_sync(parent(&path))
     }
 
     pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let (from, to) = (self.root.join(from), self.root.join(to));
         if from.try_exists()? {
-            self.make_folder(parent(&to))?;
+            self.create_directory(parent(&to))?;
             self.change(|| fs::rename(&from, &to))?;
-            self.sync_folder(parent(&to))?;
+            self.sync_directory(parent(&to))?;
         }
-        self.leave(parent(&from))
+        self.prune_and_sync(parent(&from))
     }
 
-    pub fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+    pub fn list(&self, directory: &str) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in unless_missing(fs::read_dir(self.root.join(folder)))?
+        for entry in unless_missing(fs::read_dir(self.root.join(directory)))?
             .into_iter()
             .flatten()
         {
@@ -84,18 +84,23 @@ impl Folder {
     }
 
     /// Reads a whole file. Its contents serve as its version.
-    pub fn get_versioned(&self, path: &str) -> io::Result<Option<Versioned>> {
+    pub fn get_versioned(&self, path: &str) -> io::Result<Option<VersionedFile>> {
         let version = UpdateVersion {
             e_tag: None,
             version: None,
         };
         Ok(self
             .get_range(path, 0..u64::MAX)?
-            .map(|bytes| Versioned { bytes, version }))
+            .map(|bytes| VersionedFile { bytes, version }))
     }
 
-    pub fn put_if(&self, path: &str, bytes: &[u8], seen: Option<&Versioned>) -> io::Result<bool> {
-        self.make_folder(&self.root)?;
+    pub fn put_if(
+        &self,
+        path: &str,
+        bytes: &[u8],
+        seen: Option<&VersionedFile>,
+    ) -> io::Result<bool> {
+        self.create_directory(&self.root)?;
         let lock = File::create(self.root.join(".lock"))?;
         lock.lock()?;
         let is_unchanged =
@@ -107,26 +112,27 @@ impl Folder {
     }
 
     /// Creates a directory and its parents, accessible only to the owner, like the data directory.
-    fn make_folder(&self, folder: &Path) -> io::Result<()> {
-        if folder.is_dir() {
+    fn create_directory(&self, directory: &Path) -> io::Result<()> {
+        if directory.is_dir() {
             return Ok(());
         }
-        self.make_folder(parent(folder))?;
-        self.change(|| DirBuilder::new().mode(0o700).create(folder))?;
-        self.sync_folder(parent(folder))
+        self.create_directory(parent(directory))?;
+        self.change(|| DirBuilder::new().mode(0o700).create(directory))?;
+        self.sync_directory(parent(directory))
     }
 
     /// Removes `directory` and its parents while they are empty, then syncs so that a file's removal is durable.
-    fn leave(&self, mut folder: &Path) -> io::Result<()> {
-        while folder != self.root && unless_missing(self.change(|| fs::remove_dir(folder))).is_ok()
+    fn prune_and_sync(&self, mut directory: &Path) -> io::Result<()> {
+        while directory != self.root
+            && unless_missing(self.change(|| fs::remove_dir(directory))).is_ok()
         {
-            folder = parent(folder);
+            directory = parent(directory);
         }
-        unless_missing(self.sync_folder(folder)).map(drop)
+        unless_missing(self.sync_directory(directory)).map(drop)
     }
 
-    fn sync_folder(&self, folder: &Path) -> io::Result<()> {
-        self.change(|| File::open(folder)?.sync_all())
+    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
+        self.change(|| File::open(directory)?.sync_all())
     }
 
     fn change<T>(&self, operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {

@@ -17,7 +17,7 @@ fn decimal(text: &str) -> V {
 }
 
 /// Asserts the result of each coercion. The comparison includes the type and distinguishes -0 from 0.
-fn taken(data_type: D, cases: &[(V, V)]) {
+fn assert_accepted(data_type: D, cases: &[(V, V)]) {
     for (given, expected) in cases {
         let value = coerce(given.clone(), &column("c", data_type));
         assert_eq!(
@@ -28,7 +28,7 @@ fn taken(data_type: D, cases: &[(V, V)]) {
     }
 }
 
-fn refused(data_type: D, cases: &[V]) {
+fn assert_rejected(data_type: D, cases: &[V]) {
     for given in cases {
         let value = coerce(given.clone(), &column("c", data_type));
         assert!(
@@ -61,7 +61,7 @@ fn one_of_each() -> Vec<V> {
 }
 
 #[test]
-fn each_pair_of_types_is_taken_or_refused_as_documented() {
+fn each_pair_of_types_is_accepted_or_rejected_as_documented() {
     const NUMBERS: [&str; 6] = ["SmallInt", "Int", "BigInt", "Float", "Double", "Decimal"];
     let accepted = |data_type: D| -> Vec<&str> {
         match data_type {
@@ -103,7 +103,7 @@ fn each_pair_of_types_is_taken_or_refused_as_documented() {
 
 #[test]
 fn integers_are_exact() {
-    taken(
+    assert_accepted(
         D::SmallInt,
         &[
             (V::BigInt(32_767), V::SmallInt(32_767)),
@@ -114,7 +114,7 @@ fn integers_are_exact() {
             (text("-12"), V::SmallInt(-12)),
         ],
     );
-    refused(
+    assert_rejected(
         D::SmallInt,
         &[
             V::BigInt(32_768),
@@ -128,7 +128,7 @@ fn integers_are_exact() {
             text("x"),
         ],
     );
-    taken(
+    assert_accepted(
         D::BigInt,
         &[
             (text("9223372036854775807"), V::BigInt(i64::MAX)),
@@ -139,7 +139,7 @@ fn integers_are_exact() {
             ),
         ],
     );
-    refused(
+    assert_rejected(
         D::BigInt,
         &[
             text("9223372036854775808"),
@@ -150,8 +150,8 @@ fn integers_are_exact() {
 }
 
 #[test]
-fn floats_take_what_they_hold() {
-    taken(
+fn floats_accept_representable_values() {
+    assert_accepted(
         D::Double,
         &[
             (V::BigInt(1 << 53), V::Double(9_007_199_254_740_992.0)),
@@ -165,7 +165,7 @@ fn floats_take_what_they_hold() {
             (V::BigInt(i64::MIN), V::Double(-9_223_372_036_854_775_808.0)),
         ],
     );
-    refused(
+    assert_rejected(
         D::Double,
         &[
             V::BigInt((1 << 53) + 1),
@@ -174,7 +174,7 @@ fn floats_take_what_they_hold() {
             text("1e999"),
         ],
     );
-    taken(
+    assert_accepted(
         D::Float,
         &[
             (V::Double(0.1), V::Float(0.1)),
@@ -184,12 +184,12 @@ fn floats_take_what_they_hold() {
             (V::Float(-0.0), V::Float(0.0)),
         ],
     );
-    refused(D::Float, &[V::BigInt(16_777_217), V::Double(1e39)]);
+    assert_rejected(D::Float, &[V::BigInt(16_777_217), V::Double(1e39)]);
 }
 
 #[test]
 fn decimals_never_round() {
-    taken(
+    assert_accepted(
         DECIMAL,
         &[
             (V::BigInt(999), decimal("999.00")),
@@ -202,7 +202,7 @@ fn decimals_never_round() {
             (text("-999.99"), decimal("-999.99")),
         ],
     );
-    refused(
+    assert_rejected(
         DECIMAL,
         &[
             V::BigInt(1_000),
@@ -239,7 +239,7 @@ fn text_is_limited_in_characters() {
 #[test]
 fn times_are_read_from_iso_text() {
     const DAY: i64 = 86_400_000_000;
-    taken(
+    assert_accepted(
         D::Timestamp,
         &[
             (text("1970-01-02"), V::Timestamp(DAY)),
@@ -251,7 +251,7 @@ fn times_are_read_from_iso_text() {
             (V::DateTime(5), V::Timestamp(5)),
         ],
     );
-    refused(
+    assert_rejected(
         D::Timestamp,
         &[
             text("1970-01-02T00:00:00+01:00"),
@@ -264,7 +264,7 @@ fn times_are_read_from_iso_text() {
             V::Date(i32::MAX),
         ],
     );
-    taken(
+    assert_accepted(
         D::DateTime,
         &[
             (text("1970-01-01T01:00:00+01:00"), V::DateTime(0)),
@@ -272,8 +272,8 @@ fn times_are_read_from_iso_text() {
             (V::Timestamp(5), V::DateTime(5)),
         ],
     );
-    taken(D::Date, &[(text("2024-02-29"), V::Date(19_782))]);
-    refused(
+    assert_accepted(D::Date, &[(text("2024-02-29"), V::Date(19_782))]);
+    assert_rejected(
         D::Date,
         &[
             text("2023-02-29"),
@@ -282,19 +282,19 @@ fn times_are_read_from_iso_text() {
             V::BigInt(1),
         ],
     );
-    taken(
+    assert_accepted(
         D::Time,
         &[
             (text("00:00:01.5"), V::Time(1_500_000)),
             (text("23:59"), V::Time(DAY - 60_000_000)),
         ],
     );
-    refused(D::Time, &[text("24:00:00"), text("1:00:00"), V::BigInt(1)]);
+    assert_rejected(D::Time, &[text("24:00:00"), text("1:00:00"), V::BigInt(1)]);
 }
 
 #[test]
 fn json_uuid_bytes_and_embeddings_are_checked() {
-    taken(
+    assert_accepted(
         D::Json,
         &[
             (
@@ -304,7 +304,7 @@ fn json_uuid_bytes_and_embeddings_are_checked() {
             (text("1"), V::Json("1".into())),
         ],
     );
-    refused(
+    assert_rejected(
         D::Json,
         &[
             text("{"),
@@ -315,22 +315,22 @@ fn json_uuid_bytes_and_embeddings_are_checked() {
         ],
     );
     let uuid = V::Uuid(parse_uuid("67e55044-10b1-426f-9247-bb680e5fe0c8").unwrap());
-    taken(
+    assert_accepted(
         D::Uuid,
         &[
             (text("67E55044-10B1-426F-9247-BB680E5FE0C8"), uuid.clone()),
             (text("67e5504410b1426f9247bb680e5fe0c8"), uuid),
         ],
     );
-    refused(
+    assert_rejected(
         D::Uuid,
         &[text("67e55044"), text(""), V::Bytes(vec![0; 16])],
     );
-    taken(
+    assert_accepted(
         D::Bytes,
         &[(V::Json("[0, 255]".to_owned()), V::Bytes(vec![0, 255]))],
     );
-    refused(
+    assert_rejected(
         D::Bytes,
         &[
             text("AP8="),
@@ -338,7 +338,7 @@ fn json_uuid_bytes_and_embeddings_are_checked() {
             V::Json("{}".to_owned()),
         ],
     );
-    taken(
+    assert_accepted(
         D::Embedding(2),
         &[
             (text("[0.5, -1]"), V::Embedding(vec![0.5, -1.0])),
@@ -346,7 +346,7 @@ fn json_uuid_bytes_and_embeddings_are_checked() {
             (V::Embedding(vec![1.0, -0.0]), V::Embedding(vec![1.0, 0.0])),
         ],
     );
-    refused(
+    assert_rejected(
         D::Embedding(2),
         &[
             text("[1]"),

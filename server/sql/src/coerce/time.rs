@@ -14,7 +14,7 @@ const FRACTION_DIGITS: usize = 6;
 pub(crate) struct TimeOfDay {
     /// Microseconds since midnight.
     pub micros: i64,
-    pub form: Form,
+    pub form: TimePrecision,
 }
 
 /// A parsed date and time, with an optional UTC offset.
@@ -24,17 +24,17 @@ pub(crate) struct DateTime {
     pub local_micros: i64,
     /// The offset east of UTC, if the string has one.
     pub offset_seconds: Option<i32>,
-    pub form: Form,
+    pub form: TimePrecision,
 }
 
 /// The precision with which a time was written. Casts and assignments accept different precisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
-    Plain,
+pub(crate) enum TimePrecision {
+    Standard,
     /// Hours and minutes only.
     NoSeconds,
     /// Non-zero digits below one microsecond, which `micros` drops.
-    Finer,
+    SubMicrosecond,
 }
 
 impl DateTime {
@@ -66,7 +66,7 @@ pub(crate) fn parse_date_time(text: &str) -> Option<DateTime> {
         return Some(DateTime {
             local_micros: midnight,
             offset_seconds: None,
-            form: Form::Plain,
+            form: TimePrecision::Standard,
         });
     }
     scanner.one_of(b"Tt ")?;
@@ -130,7 +130,7 @@ impl Scanner<'_> {
         if self.one_of(b":").is_none() {
             return Some(TimeOfDay {
                 micros: minutes * 60 * SECOND_MICROS,
-                form: Form::NoSeconds,
+                form: TimePrecision::NoSeconds,
             });
         }
         let seconds = self.number(2).filter(|seconds| *seconds < 60)?;
@@ -138,7 +138,7 @@ impl Scanner<'_> {
         let (fraction, form) = if self.one_of(b".").is_some() {
             self.fraction()?
         } else {
-            (0, Form::Plain)
+            (0, TimePrecision::Standard)
         };
         Some(TimeOfDay {
             micros: seconds * SECOND_MICROS + fraction,
@@ -146,7 +146,7 @@ impl Scanner<'_> {
         })
     }
 
-    fn fraction(&mut self) -> Option<(i64, Form)> {
+    fn fraction(&mut self) -> Option<(i64, TimePrecision)> {
         let length = self
             .0
             .iter()
@@ -162,9 +162,9 @@ impl Scanner<'_> {
             micros * 10 + i64::from(kept.get(place).map_or(0, |digit| digit - b'0'))
         });
         let form = if finer.iter().all(|digit| *digit == b'0') {
-            Form::Plain
+            TimePrecision::Standard
         } else {
-            Form::Finer
+            TimePrecision::SubMicrosecond
         };
         Some((micros, form))
     }
@@ -218,15 +218,27 @@ mod tests {
     #[test]
     fn times_keep_microseconds() {
         let micros = |text| parse_time(text).map(|time| (time.micros, time.form));
-        assert_eq!(micros("00:00:00"), Some((0, Form::Plain)));
+        assert_eq!(micros("00:00:00"), Some((0, TimePrecision::Standard)));
         assert_eq!(
             micros("23:59:59.999999"),
-            Some((DAY_MICROS - 1, Form::Plain))
+            Some((DAY_MICROS - 1, TimePrecision::Standard))
         );
-        assert_eq!(micros("01:02"), Some((3_720_000_000, Form::NoSeconds)));
-        assert_eq!(micros("00:00:00.5"), Some((500_000, Form::Plain)));
-        assert_eq!(micros("00:00:00.1234560"), Some((123_456, Form::Plain)));
-        assert_eq!(micros("00:00:00.1234567"), Some((123_456, Form::Finer)));
+        assert_eq!(
+            micros("01:02"),
+            Some((3_720_000_000, TimePrecision::NoSeconds))
+        );
+        assert_eq!(
+            micros("00:00:00.5"),
+            Some((500_000, TimePrecision::Standard))
+        );
+        assert_eq!(
+            micros("00:00:00.1234560"),
+            Some((123_456, TimePrecision::Standard))
+        );
+        assert_eq!(
+            micros("00:00:00.1234567"),
+            Some((123_456, TimePrecision::SubMicrosecond))
+        );
         for bad in [
             "",
             "24:00:00",
@@ -242,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_lead_to_utc() {
+    fn offsets_are_converted_to_utc() {
         let utc = |text| parse_date_time(text).map(DateTime::utc_micros);
         assert_eq!(utc("1970-01-01"), Some(0));
         assert_eq!(utc("1970-01-01T00:00:01Z"), Some(SECOND_MICROS));

@@ -9,14 +9,14 @@ fn check(
     right: &str,
     (precision, scale): (u8, u8),
 ) -> Result<String, Error> {
-    let digits = Digits { precision, scale };
+    let digits = PrecisionScale { precision, scale };
     let [left, right] = [left, right].map(|text| round(text.parse().unwrap(), digits).unwrap());
     compute(operator, left, right, digits.result(operator, digits).scale)
         .map(|number| number.to_string())
 }
 
 #[test]
-fn digits_after_the_point_give_way() {
+fn scale_is_reduced_to_fit_the_precision() {
     for (left, operator, right, digits, expected) in [
         ("12", Multiply, "10", (38, 18), "120.000000000000000000"),
         ("1e-18", Multiply, "-0.5", (38, 18), "-0.000000000000000001"),
@@ -46,7 +46,7 @@ fn digits_after_the_point_give_way() {
 }
 
 #[test]
-fn digits_before_the_point_are_never_lost() {
+fn integer_digits_are_never_lost() {
     assert_eq!(
         check("1e10", Multiply, "1e10", (38, 18)),
         Err(Error::Overflow)
@@ -64,9 +64,9 @@ proptest! {
     #[test]
     fn a_result_fits_its_type(left in any_decimal(), right in any_decimal()) {
         for operator in [Add, Subtract, Multiply, Divide, Remainder] {
-            let digits = Digits::of(left).result(operator, Digits::of(right));
+            let digits = PrecisionScale::of(left).result(operator, PrecisionScale::of(right));
             match compute(operator, left, right, digits.scale) {
-                Ok(number) => prop_assert!(Digits::of(number).precision <= digits.precision),
+                Ok(number) => prop_assert!(PrecisionScale::of(number).precision <= digits.precision),
                 Err(Error::Overflow) => prop_assert_eq!(digits.precision, PRECISION_MAX),
                 Err(_) => prop_assert_eq!(right.unscaled(), 0),
             }
@@ -74,7 +74,7 @@ proptest! {
     }
 
     #[test]
-    fn the_double_of_a_decimal_is_that_of_its_text(number in any_decimal()) {
+    fn conversion_to_double_matches_parsing_the_string(number in any_decimal()) {
         prop_assert_eq!(Ok(to_double(number)), number.to_string().parse());
     }
 }

@@ -4,8 +4,8 @@
 use kalam_link_core::{DataType, Decimal, Value};
 
 use super::wrong_type;
-use crate::coerce::{canonical, canonical_single};
-use crate::decimals::{self, Digits};
+use crate::coerce::{normalize_f32, normalize_f64};
+use crate::decimals::{self, PrecisionScale};
 use crate::error::Error;
 use crate::expr::{Arithmetic, Ty};
 
@@ -28,22 +28,22 @@ pub(crate) fn apply(
             })
         }
         (V::SmallInt(_) | V::Int(_), V::SmallInt(_) | V::Int(_)) => {
-            integers(operator, whole(left)?, whole(right)?)
+            integers(operator, integer(left)?, integer(right)?)
                 .and_then(|n| i32::try_from(n).map(V::Int).map_err(|_| Error::Overflow))
         }
         (V::SmallInt(_) | V::Int(_) | V::BigInt(_), V::SmallInt(_) | V::Int(_) | V::BigInt(_)) => {
-            integers(operator, whole(left)?, whole(right)?).map(V::BigInt)
+            integers(operator, integer(left)?, integer(right)?).map(V::BigInt)
         }
         (V::Date(_), _) | (_, V::Date(_)) => dates(operator, left, right),
         (V::Double(_), _)
         | (_, V::Double(_))
         | (V::Float(_), V::Decimal(_))
-        | (V::Decimal(_), V::Float(_)) => Ok(V::Double(canonical(floats(
+        | (V::Decimal(_), V::Float(_)) => Ok(V::Double(normalize_f64(floats(
             operator,
             double(left)?,
             double(right)?,
         )))),
-        (V::Float(_), _) | (_, V::Float(_)) => Ok(V::Float(canonical_single(singles(
+        (V::Float(_), _) | (_, V::Float(_)) => Ok(V::Float(normalize_f32(singles(
             operator,
             single(left)?,
             single(right)?,
@@ -55,7 +55,7 @@ pub(crate) fn apply(
         }
         _ => Err(wrong_type(
             "a number",
-            if whole(left).is_ok() { right } else { left },
+            if integer(left).is_ok() { right } else { left },
         )),
     }
 }
@@ -67,8 +67,8 @@ pub(crate) fn negate(value: &Value) -> Result<Value, Error> {
         V::SmallInt(number) => V::SmallInt(number.checked_neg().ok_or(Error::Overflow)?),
         V::Int(number) => V::Int(number.checked_neg().ok_or(Error::Overflow)?),
         V::BigInt(number) => V::BigInt(number.checked_neg().ok_or(Error::Overflow)?),
-        V::Float(number) => V::Float(canonical_single(-number)),
-        V::Double(number) => V::Double(canonical(-number)),
+        V::Float(number) => V::Float(normalize_f32(-number)),
+        V::Double(number) => V::Double(normalize_f64(-number)),
         V::Decimal(number) => {
             V::Decimal(Decimal::new(-number.unscaled(), number.scale()).ok_or(Error::Overflow)?)
         }
@@ -126,10 +126,10 @@ fn singles(operator: Arithmetic, a: f32, b: f32) -> f32 {
 }
 
 /// Returns the operand's static decimal type, or the type of its value if the static type depends on a parameter.
-fn digits(number: Decimal, ty: Ty) -> Digits {
+fn digits(number: Decimal, ty: Ty) -> PrecisionScale {
     ty.known()
-        .and_then(Digits::of_type)
-        .unwrap_or_else(|| Digits::of(number))
+        .and_then(PrecisionScale::of_type)
+        .unwrap_or_else(|| PrecisionScale::of(number))
 }
 
 fn dates(operator: Arithmetic, left: &Value, right: &Value) -> Result<Value, Error> {
@@ -138,10 +138,10 @@ fn dates(operator: Arithmetic, left: &Value, right: &Value) -> Result<Value, Err
             return Ok(Value::BigInt(i64::from(*a) - i64::from(*b)));
         }
         (Arithmetic::Add, Value::Date(date), days) | (Arithmetic::Add, days, Value::Date(date)) => {
-            i64::from(*date).checked_add(whole(days)?)
+            i64::from(*date).checked_add(integer(days)?)
         }
         (Arithmetic::Subtract, Value::Date(date), days) => {
-            i64::from(*date).checked_sub(whole(days)?)
+            i64::from(*date).checked_sub(integer(days)?)
         }
         _ => return Err(wrong_type("a number", left)),
     };
@@ -153,7 +153,7 @@ fn dates(operator: Arithmetic, left: &Value, right: &Value) -> Result<Value, Err
         })
 }
 
-fn whole(value: &Value) -> Result<i64, Error> {
+fn integer(value: &Value) -> Result<i64, Error> {
     match value {
         Value::SmallInt(number) => Ok((*number).into()),
         Value::Int(number) => Ok((*number).into()),
@@ -171,7 +171,7 @@ fn double(value: &Value) -> Result<f64, Error> {
         Value::Double(number) => Ok(*number),
         Value::Float(number) => Ok(f64::from(*number)),
         Value::Decimal(number) => Ok(decimals::to_double(*number)),
-        Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => Ok(whole(value)? as f64),
+        Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => Ok(integer(value)? as f64),
         other => Err(wrong_type("a number", other)),
     }
 }
@@ -183,7 +183,7 @@ fn double(value: &Value) -> Result<f64, Error> {
 fn single(value: &Value) -> Result<f32, Error> {
     match value {
         Value::Float(number) => Ok(*number),
-        Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => Ok(whole(value)? as f32),
+        Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => Ok(integer(value)? as f32),
         other => Err(wrong_type("a number", other)),
     }
 }
@@ -191,6 +191,6 @@ fn single(value: &Value) -> Result<f32, Error> {
 fn decimal(value: &Value) -> Result<Decimal, Error> {
     match value {
         Value::Decimal(number) => Ok(*number),
-        _ => whole(value).map(Decimal::from),
+        _ => integer(value).map(Decimal::from),
     }
 }

@@ -8,10 +8,11 @@ use kalam_link_core::{DataType, Decimal, Value};
 
 use super::wrong_type;
 use crate::coerce::time::{
-    DAY_MICROS, EPOCH_DAYS_FROM_CE, Form, SECOND_MICROS, parse_date, parse_date_time, parse_time,
+    DAY_MICROS, EPOCH_DAYS_FROM_CE, SECOND_MICROS, TimePrecision, parse_date, parse_date_time,
+    parse_time,
 };
-use crate::coerce::{canonical, canonical_single, check_json, embedding_from_json};
-use crate::decimals::{self, Digits};
+use crate::coerce::{check_json, embedding_from_json, normalize_f32, normalize_f64};
+use crate::decimals::{self, PrecisionScale};
 use crate::error::Error;
 use crate::expr::OnFailure;
 use crate::expr::types::{is_numeric, is_text};
@@ -42,12 +43,14 @@ pub(crate) fn is_castable(from: DataType, to: DataType) -> bool {
 }
 
 /// Returns whether `target` is a date or time type and `text` is not in its standard ISO 8601 form.
-pub(crate) fn is_foreign_time(text: &str, target: DataType) -> bool {
+pub(crate) fn is_nonstandard_time(text: &str, target: DataType) -> bool {
     match target {
         DataType::Date => parse_date(text).is_none(),
-        DataType::Time => parse_time(text).is_none_or(|time| time.form == Form::Finer),
+        DataType::Time => {
+            parse_time(text).is_none_or(|time| time.form == TimePrecision::SubMicrosecond)
+        }
         DataType::Timestamp | DataType::DateTime => {
-            parse_date_time(text).is_none_or(|time| time.form != Form::Plain)
+            parse_date_time(text).is_none_or(|time| time.form != TimePrecision::Standard)
         }
         _ => false,
     }
@@ -81,8 +84,8 @@ fn convert(value: &Value, target: DataType) -> Result<Value, Error> {
         DataType::SmallInt => narrow(value, target).map(Value::SmallInt),
         DataType::Int => narrow(value, target).map(Value::Int),
         DataType::BigInt => narrow(value, target).map(Value::BigInt),
-        DataType::Float => to_float(value).map(|number| Value::Float(canonical_single(number))),
-        DataType::Double => to_double(value).map(|number| Value::Double(canonical(number))),
+        DataType::Float => to_float(value).map(|number| Value::Float(normalize_f32(number))),
+        DataType::Double => to_double(value).map(|number| Value::Double(normalize_f64(number))),
         DataType::Decimal { precision, scale } => {
             to_decimal(value, precision, scale).map(Value::Decimal)
         }
@@ -148,7 +151,7 @@ fn to_integer(value: &Value, target: DataType) -> Result<i64, Error> {
         Value::Decimal(number) => {
             let whole = decimals::round(
                 *number,
-                Digits {
+                PrecisionScale {
                     precision: Decimal::PRECISION_MAX,
                     scale: 0,
                 },
@@ -209,7 +212,7 @@ fn to_float(value: &Value) -> Result<f32, Error> {
 }
 
 fn to_decimal(value: &Value, precision: u8, scale: u8) -> Result<Decimal, Error> {
-    let digits = Digits { precision, scale };
+    let digits = PrecisionScale { precision, scale };
     let target = digits.data_type();
     match value {
         Value::Float(number) => decimals::from_float(number, digits),
@@ -234,7 +237,7 @@ fn to_micros(value: &Value, target: DataType) -> Result<i64, Error> {
             .checked_mul(DAY_MICROS)
             .ok_or(Error::OutOfRange { data_type: target }),
         Value::Text(text) | Value::Json(text) => parse_date_time(text)
-            .filter(|time| time.form != Form::NoSeconds)
+            .filter(|time| time.form != TimePrecision::NoSeconds)
             .map(|time| time.utc_micros())
             .ok_or_else(|| invalid(text, target)),
         other => Err(wrong_type("a time", other)),

@@ -3,9 +3,9 @@
 
 use std::borrow::Cow;
 
-use super::scan_budget::Effort;
+use super::scan_budget::ScanBudget;
 use crate::error::Error;
-use crate::expr::Letters;
+use crate::expr::CaseSensitivity;
 
 /// The cost of comparing a single character, expressed in bytes of a bulk substring search.
 const BYTES_PER_COMPARISON: usize = 4;
@@ -15,26 +15,26 @@ pub(crate) fn matches(
     text: &str,
     pattern: &str,
     escape: char,
-    letters: Letters,
-    effort: &Effort,
+    letters: CaseSensitivity,
+    budget: &ScanBudget,
 ) -> Result<bool, Error> {
     let text = match letters {
-        Letters::Exact => Cow::Borrowed(text),
-        Letters::Folded => Cow::Owned(text.chars().map(fold).collect()),
+        CaseSensitivity::Sensitive => Cow::Borrowed(text),
+        CaseSensitivity::Insensitive => Cow::Owned(text.chars().map(fold).collect()),
     };
-    let (first, rest) = Run::read(pattern, escape, letters);
-    let Some(mut text) = first.after_start(&text) else {
+    let (first, rest) = PatternPart::read(pattern, escape, letters);
+    let Some(mut text) = first.match_prefix(&text) else {
         return Ok(false);
     };
     let Some(mut wanted) = rest else {
         return Ok(text.is_empty());
     };
     loop {
-        let (run, rest) = Run::read(wanted, escape, letters);
+        let (run, rest) = PatternPart::read(wanted, escape, letters);
         let Some(after) = rest else {
             return Ok(run.is_end_of(text));
         };
-        let Some(left) = run.find(text, effort)? else {
+        let Some(left) = run.find(text, budget)? else {
             return Ok(false);
         };
         (text, wanted) = (left, after);
@@ -42,16 +42,16 @@ pub(crate) fn matches(
 }
 
 /// The part of a pattern between two `%`: a sequence of literals, each preceded by a number of `_` wildcards.
-struct Run {
+struct PatternPart {
     parts: Vec<(usize, String)>,
     /// The total length of the literals.
     bytes: usize,
     characters: usize,
 }
 
-impl Run {
+impl PatternPart {
     /// Parses up to the next `%`. Also returns the pattern after that `%`, if there is one.
-    fn read(pattern: &str, escape: char, letters: Letters) -> (Self, Option<&str>) {
+    fn read(pattern: &str, escape: char, letters: CaseSensitivity) -> (Self, Option<&str>) {
         let mut run = Self {
             parts: Vec::new(),
             bytes: 0,
@@ -79,8 +79,8 @@ impl Run {
                 _ => character,
             };
             text.push(match letters {
-                Letters::Exact => literal,
-                Letters::Folded => fold(literal),
+                CaseSensitivity::Sensitive => literal,
+                CaseSensitivity::Insensitive => fold(literal),
             });
             run.characters += 1;
         }
@@ -96,8 +96,8 @@ impl Run {
     }
 
     /// Matches this part at the start of `text` and returns the remaining text.
-    fn after_start<'t>(&self, text: &'t str) -> Option<&'t str> {
-        follow(&self.parts, text)
+    fn match_prefix<'t>(&self, text: &'t str) -> Option<&'t str> {
+        match_literals(&self.parts, text)
     }
 
     fn is_end_of(&self, text: &str) -> bool {
@@ -105,12 +105,12 @@ impl Run {
             return true;
         };
         let start = text.char_indices().rev().nth(last);
-        start.is_some_and(|(start, _)| self.after_start(&text[start..]).is_some())
+        start.is_some_and(|(start, _)| self.match_prefix(&text[start..]).is_some())
     }
 
     /// Finds the first match of this part and returns the text after it. The search is linear unless the part contains
     /// `_`. In that case every occurrence of the first literal is tried and charged to the budget.
-    fn find<'t>(&self, text: &'t str, effort: &Effort) -> Result<Option<&'t str>, Error> {
+    fn find<'t>(&self, text: &'t str, budget: &ScanBudget) -> Result<Option<&'t str>, Error> {
         let Some(((skipped, first), others)) = self.parts.split_first() else {
             return Ok(Some(text));
         };
@@ -118,10 +118,10 @@ impl Run {
             return Ok(None);
         };
         while let Some(start) = text.find(first.as_str()) {
-            if let Some(left) = follow(others, &text[start + first.len()..]) {
+            if let Some(left) = match_literals(others, &text[start + first.len()..]) {
                 return Ok(Some(left));
             }
-            effort.spend((self.bytes + self.characters) * BYTES_PER_COMPARISON)?;
+            budget.spend((self.bytes + self.characters) * BYTES_PER_COMPARISON)?;
             text = skip(&text[start..], 1).unwrap_or_default();
         }
         Ok(None)
@@ -129,7 +129,7 @@ impl Run {
 }
 
 /// Matches `parts` at the start of `text` and returns the remaining text.
-fn follow<'t>(parts: &[(usize, String)], text: &'t str) -> Option<&'t str> {
+fn match_literals<'t>(parts: &[(usize, String)], text: &'t str) -> Option<&'t str> {
     parts.iter().try_fold(text, |text, (skipped, literal)| {
         skip(text, *skipped)?.strip_prefix(literal.as_str())
     })

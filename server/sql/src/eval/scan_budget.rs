@@ -11,9 +11,9 @@ use crate::error::Error;
 
 /// The number of bytes of text that an evaluation may still scan.
 #[derive(Debug)]
-pub struct Effort(Cell<usize>);
+pub struct ScanBudget(Cell<usize>);
 
-impl Effort {
+impl ScanBudget {
     /// The budget for evaluations that cannot fall back to the planner. It lasts a fraction of a second.
     pub const LARGE: usize = 256 << 20;
 
@@ -36,7 +36,7 @@ impl Effort {
     }
 
     /// Charges the budget for scanning `value`.
-    pub(super) fn read(&self, value: &Value) -> Result<(), Error> {
+    pub(super) fn charge_for(&self, value: &Value) -> Result<(), Error> {
         match value {
             Value::Text(text) | Value::Json(text) => self.spend(text.len()),
             Value::Bytes(bytes) => self.spend(bytes.len()),

@@ -220,7 +220,7 @@ fn any_param() -> impl Strategy<Value = serde_json::Value> {
 }
 
 /// Returns whether an expression of type `data_type` may evaluate to `value`.
-fn belongs(value: &V, data_type: D) -> bool {
+fn has_type(value: &V, data_type: D) -> bool {
     match (value.data_type(), data_type) {
         (None, _) => true,
         (Some(D::Decimal { scale: actual, .. }), D::Decimal { scale, .. }) => actual == scale,
@@ -234,7 +234,7 @@ proptest! {
         let escape = escape.chars().next().unwrap();
         let characters = |text: &str| text.chars().collect::<Vec<_>>();
         let expected = naive_like(&characters(&text), &characters(&pattern), escape);
-        prop_assert_eq!(like::matches(&text, &pattern, escape, crate::expr::Letters::Exact, &Effort::new(Effort::LARGE)), Ok(expected));
+        prop_assert_eq!(like::matches(&text, &pattern, escape, crate::expr::CaseSensitivity::Sensitive, &ScanBudget::new(ScanBudget::LARGE)), Ok(expected));
     }
 
     #[test]
@@ -251,7 +251,7 @@ proptest! {
     }
 
     #[test]
-    fn comparing_values_of_one_type_is_their_order(a in any_value(), b in any_value()) {
+    fn comparison_within_one_type_matches_value_ordering(a in any_value(), b in any_value()) {
         if a.data_type() == b.data_type() && !a.is_null() && !matches!(a, V::Embedding(_)) {
             prop_assert_eq!(compare(&a, &b), Ok(a.compare(&b)));
         }
@@ -261,18 +261,18 @@ proptest! {
     fn casts_and_assignments_do_not_panic(value in any_value(), data_type in any_type()) {
         for on_failure in [OnFailure::Error, OnFailure::Null] {
             if let Ok(cast) = cast::cast(Cow::Borrowed(&value), data_type, on_failure) {
-                prop_assert!(belongs(&cast, data_type), "{:?} as {}", cast, data_type);
+                prop_assert!(has_type(&cast, data_type), "{:?} as {}", cast, data_type);
             }
         }
         if let Ok(stored) = crate::coerce(value, &column("c", data_type)) {
-            prop_assert!(belongs(&stored, data_type), "{:?} in {}", stored, data_type);
+            prop_assert!(has_type(&stored, data_type), "{:?} in {}", stored, data_type);
             let again = crate::coerce(stored.clone(), &column("c", data_type));
             prop_assert_eq!(again, Ok(stored));
         }
     }
 
     #[test]
-    fn text_of_a_value_reads_back(value in any_value(), data_type in any_type()) {
+    fn values_round_trip_through_text(value in any_value(), data_type in any_type()) {
         if let Ok(stored) = crate::coerce(value, &column("c", data_type))
             && matches!(stored, V::SmallInt(_) | V::Int(_) | V::BigInt(_) | V::Float(_) | V::Double(_) | V::Uuid(_))
         {
@@ -293,20 +293,26 @@ proptest! {
         let row = row();
         let value = with_context(&params, |context| compiled.eval(&RowValues::new(&row, SeqId(42)), context));
         if let (Ok(value), Some(data_type)) = (value, compiled.data_type()) {
-            prop_assert!(belongs(&value, data_type), "{} gives {:?}, not {}", expression, value, data_type);
+            prop_assert!(has_type(&value, data_type), "{} gives {:?}, not {}", expression, value, data_type);
         }
     }
 }
 
-fn like(text: &str, pattern: &str, letters: Letters) -> Result<bool, Error> {
-    like::matches(text, pattern, '\\', letters, &Effort::new(Effort::LARGE))
+fn like(text: &str, pattern: &str, letters: CaseSensitivity) -> Result<bool, Error> {
+    like::matches(
+        text,
+        pattern,
+        '\\',
+        letters,
+        &ScanBudget::new(ScanBudget::LARGE),
+    )
 }
 
 #[test]
 fn like_is_not_exponential() {
     let text = "a".repeat(2_000);
     let pattern = "%a".repeat(200) + "b";
-    assert_eq!(like(&text, &pattern, Letters::Exact), Ok(false));
+    assert_eq!(like(&text, &pattern, CaseSensitivity::Sensitive), Ok(false));
 }
 
 #[test]
@@ -314,26 +320,26 @@ fn like_searches_long_texts_in_linear_time() {
     let text = "a".repeat(4_000_000);
     for (end, expected) in [("b", false), ("", true)] {
         let pattern = format!("%{}{end}%", "a".repeat(500_000));
-        for letters in [Letters::Exact, Letters::Folded] {
+        for letters in [CaseSensitivity::Sensitive, CaseSensitivity::Insensitive] {
             assert_eq!(like(&text, &pattern, letters), Ok(expected));
         }
     }
 }
 
 #[test]
-fn like_refuses_a_pattern_whose_gaps_take_too_long() {
+fn like_rejects_a_pattern_that_exceeds_the_scan_budget() {
     let text = "a".repeat(1_000_000);
     for gap in ["_", &"_".repeat(100_000)] {
         let pattern = format!("%{}{gap}b%", "a".repeat(100_000));
         assert_eq!(
-            like(&text, &pattern, Letters::Exact),
+            like(&text, &pattern, CaseSensitivity::Sensitive),
             Err(Error::TooMuchText)
         );
     }
 }
 
 #[test]
-fn joined_text_has_a_limit() {
+fn concatenation_has_a_size_limit() {
     let params = [serde_json::Value::from("x".repeat(40 << 20))];
     for (operation, expression) in [("concat()", "CONCAT($1, $1)"), ("||", "$1 || $1")] {
         let compiled = compile(&crate::parse_expr(expression).unwrap(), &ColumnScope::None);
@@ -366,7 +372,7 @@ fn columns_and_constants_are_not_copied() {
         "CASE WHEN flag THEN name ELSE 'x' END",
     ] {
         let compiled = compile(&crate::parse_expr(expression).unwrap(), &scope).unwrap();
-        let effort = Effort::new(Effort::SMALL);
+        let effort = ScanBudget::new(ScanBudget::SMALL);
         let value = compiled
             .root
             .eval(

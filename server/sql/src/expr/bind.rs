@@ -8,20 +8,20 @@ use kalam_model::Timestamp;
 use serde_json::Value as Json;
 use sqlparser::ast;
 
-use super::compile::{cast_to, constant, depends_on_constants_alone, fold, not_simple};
+use super::compile::{cast_to, constant, fold, is_foldable, needs_planner};
 use super::concat::concatenation;
 use super::operand_types::{to_comparable, unify_branches, unify_compared};
 use super::types::{arithmetic_type, is_numeric, union_type};
-use super::{Node, RowValues, Ty, Typed};
+use super::{Node, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::scan_budget::Effort;
+use crate::eval::scan_budget::ScanBudget;
 use crate::functions::{Function, date_of};
 use crate::params;
 
 /// The values that an expression is bound to.
 #[derive(Clone, Copy)]
-pub(crate) struct Settle<'a> {
+pub(crate) struct Binder<'a> {
     pub params: &'a [Json],
     pub user: &'a UserId,
     /// The statement's time. `None` for a live query, which has no single point in time.
@@ -30,10 +30,10 @@ pub(crate) struct Settle<'a> {
     pub ast: &'a ast::Expr,
 }
 
-impl Settle<'_> {
+impl Binder<'_> {
     /// Binds an expression. Rejects volatile functions, and time functions if `now` is `None`.
-    pub(crate) fn expr(&self, typed: Typed) -> Result<Typed, Error> {
-        let Typed { node, ty } = typed;
+    pub(crate) fn expr(&self, typed: TypedNode) -> Result<TypedNode, Error> {
+        let TypedNode { node, ty } = typed;
         let (node, ty) = match node {
             Node::Constant(_) | Node::Column(_) | Node::Excluded(_) | Node::Seq => (node, ty),
             Node::Parameter { index, data_type } => {
@@ -52,9 +52,9 @@ impl Settle<'_> {
                 }
                 return cast_to(self.expr(*input)?, target, on_failure, self.ast);
             }
-            Node::Shift { input, by } => {
+            Node::AddInterval { input, by } => {
                 let input = Box::new(self.expr(*input)?);
-                (Node::Shift { input, by }, ty)
+                (Node::AddInterval { input, by }, ty)
             }
             Node::Negate(input) => {
                 let input = self.expr(*input)?;
@@ -65,7 +65,7 @@ impl Settle<'_> {
             Node::Arithmetic { operator, operands } => {
                 let operands = self.pair(*operands)?;
                 let ty = arithmetic_type(operator, operands[0].ty, operands[1].ty)
-                    .ok_or_else(|| not_simple(self.ast))?;
+                    .ok_or_else(|| needs_planner(self.ast))?;
                 (Node::Arithmetic { operator, operands }, ty)
             }
             Node::Concat(operands) => {
@@ -82,23 +82,23 @@ impl Settle<'_> {
                 function,
                 arguments,
             } => self.call(function, arguments)?,
-            test => (self.test(test)?, ty),
+            test => (self.boolean_operator(test)?, ty),
         };
-        Ok(fold(Typed { node, ty }))
+        Ok(fold(TypedNode { node, ty }))
     }
 
     /// Binds an operand of `||`. A parameter is treated as a string literal, even if it was sent as an object or array.
-    fn concat_operand(&self, operand: Typed) -> Result<Typed, Error> {
+    fn concat_operand(&self, operand: TypedNode) -> Result<TypedNode, Error> {
         let is_parameter = matches!(operand.node, Node::Parameter { .. });
-        let settled = self.expr(operand)?;
-        Ok(match settled.node {
+        let bound = self.expr(operand)?;
+        Ok(match bound.node {
             Node::Constant(Value::Json(text)) if is_parameter => constant(Value::Text(text)),
-            _ => settled,
+            _ => bound,
         })
     }
 
     /// Binds a boolean operator.
-    fn test(&self, node: Node) -> Result<Node, Error> {
+    fn boolean_operator(&self, node: Node) -> Result<Node, Error> {
         Ok(match node {
             Node::Compare { operator, operands } => Node::Compare {
                 operator,
@@ -125,7 +125,7 @@ impl Settle<'_> {
                 let bounds = vec![self.expr(low)?, self.expr(high)?];
                 let (bounds, input) = unify_compared(bounds, self.expr(input)?, self.ast)?;
                 let [low, high] =
-                    <[Typed; 2]>::try_from(bounds).map_err(|_| not_simple(self.ast))?;
+                    <[TypedNode; 2]>::try_from(bounds).map_err(|_| needs_planner(self.ast))?;
                 Node::Between(Box::new([input, low, high]))
             }
             Node::Like {
@@ -147,9 +147,9 @@ impl Settle<'_> {
 
     fn case(
         &self,
-        operand: Option<Box<Typed>>,
-        branches: Vec<(Typed, Typed)>,
-        otherwise: Typed,
+        operand: Option<Box<TypedNode>>,
+        branches: Vec<(TypedNode, TypedNode)>,
+        otherwise: TypedNode,
     ) -> Result<(Node, Ty), Error> {
         let mut whens = Vec::with_capacity(branches.len());
         let mut results = Vec::with_capacity(branches.len() + 1);
@@ -170,7 +170,7 @@ impl Settle<'_> {
             }
         };
         let (mut results, ty) = unify_branches(results, union_type, self.ast)?;
-        let otherwise = Box::new(results.pop().ok_or_else(|| not_simple(self.ast))?);
+        let otherwise = Box::new(results.pop().ok_or_else(|| needs_planner(self.ast))?);
         let branches = whens.into_iter().zip(results).collect();
         let node = Node::Case {
             operand,
@@ -180,16 +180,16 @@ impl Settle<'_> {
         Ok((node, ty))
     }
 
-    fn call(&self, function: Function, arguments: Vec<Typed>) -> Result<(Node, Ty), Error> {
-        let now = || self.now.ok_or_else(|| not_simple(self.ast));
+    fn call(&self, function: Function, arguments: Vec<TypedNode>) -> Result<(Node, Ty), Error> {
+        let now = || self.now.ok_or_else(|| needs_planner(self.ast));
         let fixed = match function {
             Function::CurrentUser => Some(Value::Text(self.user.as_str().to_owned())),
             Function::Now => Some(Value::Timestamp(now()?.0)),
             Function::CurrentDate => Some(date_of(now()?)?),
-            _ if function.is_volatile() => return Err(not_simple(self.ast)),
+            _ if function.is_volatile() => return Err(needs_planner(self.ast)),
             _ => None,
         };
-        if let Some(Typed { node, ty }) = fixed.map(constant) {
+        if let Some(TypedNode { node, ty }) = fixed.map(constant) {
             return Ok((node, ty));
         }
         let arguments = self.all(arguments)?;
@@ -199,7 +199,7 @@ impl Settle<'_> {
                 let types: Vec<Ty> = arguments.iter().map(|argument| argument.ty).collect();
                 let ty = function
                     .result_type(&types)
-                    .ok_or_else(|| not_simple(self.ast))?;
+                    .ok_or_else(|| needs_planner(self.ast))?;
                 (arguments, ty)
             }
         };
@@ -210,16 +210,16 @@ impl Settle<'_> {
         Ok((node, ty))
     }
 
-    fn all(&self, list: Vec<Typed>) -> Result<Vec<Typed>, Error> {
+    fn all(&self, list: Vec<TypedNode>) -> Result<Vec<TypedNode>, Error> {
         list.into_iter().map(|item| self.expr(item)).collect()
     }
 
-    fn pair(&self, operands: [Typed; 2]) -> Result<Box<[Typed; 2]>, Error> {
+    fn pair(&self, operands: [TypedNode; 2]) -> Result<Box<[TypedNode; 2]>, Error> {
         let [left, right] = operands;
         Ok(Box::new([self.expr(left)?, self.expr(right)?]))
     }
 
-    fn comparable(&self, operands: [Typed; 2]) -> Result<Box<[Typed; 2]>, Error> {
+    fn comparable(&self, operands: [TypedNode; 2]) -> Result<Box<[TypedNode; 2]>, Error> {
         let [left, right] = *self.pair(operands)?;
         let (left_type, right_type) = (left.ty.known(), right.ty.known());
         Ok(Box::new([
@@ -229,26 +229,26 @@ impl Settle<'_> {
     }
 
     /// Binds a filter. An error that does not depend on the row is reported now instead of on the first row.
-    pub(crate) fn filter(&self, root: Typed) -> Result<Typed, Error> {
+    pub(crate) fn filter(&self, root: TypedNode) -> Result<TypedNode, Error> {
         let root = self.condition(root)?;
         check_constants(&root)?;
         Ok(root)
     }
 
     /// Binds a value expression, with the same early error check as [`filter`](Self::filter).
-    pub(crate) fn value(&self, root: Typed) -> Result<Typed, Error> {
+    pub(crate) fn value(&self, root: TypedNode) -> Result<TypedNode, Error> {
         let root = self.expr(root)?;
         check_constants(&root)?;
         Ok(root)
     }
 
-    fn condition(&self, input: Typed) -> Result<Typed, Error> {
+    fn condition(&self, input: TypedNode) -> Result<TypedNode, Error> {
         let input = self.expr(input)?;
         self.check(input.ty.may_be_boolean())?;
         Ok(input)
     }
 
-    fn conditions(&self, operands: Vec<Typed>) -> Result<Vec<Typed>, Error> {
+    fn conditions(&self, operands: Vec<TypedNode>) -> Result<Vec<TypedNode>, Error> {
         operands
             .into_iter()
             .map(|operand| self.condition(operand))
@@ -259,22 +259,22 @@ impl Settle<'_> {
         if fits {
             Ok(())
         } else {
-            Err(not_simple(self.ast))
+            Err(needs_planner(self.ast))
         }
     }
 }
 
 /// Evaluates the remaining constant subexpressions to report their errors. Constant folding has removed all that
 /// succeed.
-fn check_constants(typed: &Typed) -> Result<(), Error> {
-    if depends_on_constants_alone(typed) {
-        let effort = Effort::new(Effort::SMALL);
-        let context = Context::without_statement(&effort);
+fn check_constants(typed: &TypedNode) -> Result<(), Error> {
+    if is_foldable(typed) {
+        let budget = ScanBudget::new(ScanBudget::SMALL);
+        let context = Context::without_statement(&budget);
         return typed.eval(&RowValues::NONE, context).map(|_| ());
     }
     // A failing CASE branch is an error only for rows that take it.
     if matches!(typed.node, Node::Case { .. }) {
         return Ok(());
     }
-    typed.parts().into_iter().try_for_each(check_constants)
+    typed.children().into_iter().try_for_each(check_constants)
 }

@@ -6,14 +6,17 @@ use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::literal::{self, Sign};
 use super::operand_types::{
-    Purpose, parameter_beside, to_comparable, unify_branches, unify_compared,
+    Purpose, infer_numeric_parameter, to_comparable, unify_branches, unify_compared,
 };
 use super::types::{arithmetic_type, is_numeric, union_type};
-use super::{Arithmetic, ColumnScope, Comparison, Expr, Letters, Node, OnFailure, Ty, Typed, Uses};
+use super::{
+    Arithmetic, CaseSensitivity, ColumnScope, Comparison, Expr, Node, OnFailure, Ty, TypedNode,
+    Usage,
+};
 use crate::decimals;
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::scan_budget::Effort;
+use crate::eval::scan_budget::ScanBudget;
 use crate::functions::{self, Function};
 use crate::vector::VectorMetric;
 
@@ -26,7 +29,7 @@ const EXCLUDED: &str = "excluded";
 /// The name of the sequence number column, which every table has.
 pub(crate) const SEQ: &str = "_seq";
 
-const SEQ_COLUMN: Typed = Typed {
+const SEQ_COLUMN: TypedNode = TypedNode {
     node: Node::Seq,
     ty: Ty::Known(DataType::BigInt),
 };
@@ -34,16 +37,16 @@ const SEQ_COLUMN: Typed = Typed {
 pub(super) fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
     let mut compiler = Compiler {
         scope,
-        uses: Uses::default(),
+        uses: Usage::default(),
         depth: 0,
     };
-    let (root, exact) = match lone_number(ast) {
+    let (root, exact) = match numeric_literal(ast) {
         Some((digits, sign)) => {
             let exact = literal::exact(digits, sign);
             let value = match (literal::number(digits, sign)?, exact) {
                 (Some(value), _) => value,
                 (None, Some(integer)) => Value::Decimal(integer),
-                (None, None) => return Err(not_simple(ast)),
+                (None, None) => return Err(needs_planner(ast)),
             };
             (compiler.number(value), exact)
         }
@@ -57,9 +60,9 @@ pub(super) fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, 
 }
 
 /// Returns the digits and sign, if the whole expression is a numeric literal.
-pub(super) fn lone_number(ast: &ast::Expr) -> Option<(&str, Sign)> {
+pub(super) fn numeric_literal(ast: &ast::Expr) -> Option<(&str, Sign)> {
     match ast {
-        ast::Expr::Nested(inner) => lone_number(inner),
+        ast::Expr::Nested(inner) => numeric_literal(inner),
         ast::Expr::Value(ast::ValueWithSpan {
             value: ast::Value::Number(digits, _),
             ..
@@ -72,15 +75,15 @@ pub(super) fn lone_number(ast: &ast::Expr) -> Option<(&str, Sign)> {
                     ..
                 }),
             ) => Some((digits, Sign::Minus)),
-            (UnaryOperator::Plus, inner) => lone_number(inner),
+            (UnaryOperator::Plus, inner) => numeric_literal(inner),
             _ => None,
         },
         _ => None,
     }
 }
 
-pub(crate) fn not_simple(ast: &ast::Expr) -> Error {
-    Error::NotSimple(shorten(ast))
+pub(crate) fn needs_planner(ast: &ast::Expr) -> Error {
+    Error::NeedsPlanner(shorten(ast))
 }
 
 /// Formats an expression for an error message, truncating it if it is long.
@@ -93,15 +96,15 @@ pub(crate) fn shorten(ast: &ast::Expr) -> String {
     }
 }
 
-pub(crate) fn constant(value: Value) -> Typed {
-    Typed {
+pub(crate) fn constant(value: Value) -> TypedNode {
+    TypedNode {
         ty: Ty::of(&value),
         node: Node::Constant(value),
     }
 }
 
-fn boolean(node: Node) -> Typed {
-    Typed {
+fn boolean(node: Node) -> TypedNode {
+    TypedNode {
         node,
         ty: Ty::Known(DataType::Boolean),
     }
@@ -110,14 +113,14 @@ fn boolean(node: Node) -> Typed {
 /// The state of compiling one expression.
 pub(super) struct Compiler<'a> {
     scope: &'a ColumnScope<'a>,
-    pub(super) uses: Uses,
+    pub(super) uses: Usage,
     depth: usize,
 }
 
 impl Compiler<'_> {
-    pub(super) fn expr(&mut self, ast: &ast::Expr) -> Result<Typed, Error> {
+    pub(super) fn expr(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         if self.depth == DEPTH_MAX {
-            return Err(Error::NotSimple(
+            return Err(Error::NeedsPlanner(
                 "an expression nested this deeply".to_owned(),
             ));
         }
@@ -138,14 +141,14 @@ impl Compiler<'_> {
         Ok(fold(compiled))
     }
 
-    fn number(&mut self, value: Value) -> Typed {
+    fn number(&mut self, value: Value) -> TypedNode {
         if matches!(value, Value::Decimal(number) if !decimals::fits_double(number)) {
             self.uses.declared_decimals += 1;
         }
         constant(value)
     }
 
-    fn expr_inside(&mut self, ast: &ast::Expr) -> Result<Typed, Error> {
+    fn expr_inside(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         use ast::Expr as E;
         match ast {
             E::Nested(inner) => self.expr(inner),
@@ -177,7 +180,13 @@ impl Compiler<'_> {
                 pattern,
                 escape_char,
             } => self
-                .like(expr, pattern, escape_char.as_ref(), Letters::Exact, ast)
+                .like(
+                    expr,
+                    pattern,
+                    escape_char.as_ref(),
+                    CaseSensitivity::Sensitive,
+                    ast,
+                )
                 .map(|found| negate_if(*negated, found)),
             E::ILike {
                 negated,
@@ -186,7 +195,13 @@ impl Compiler<'_> {
                 pattern,
                 escape_char,
             } => self
-                .like(expr, pattern, escape_char.as_ref(), Letters::Folded, ast)
+                .like(
+                    expr,
+                    pattern,
+                    escape_char.as_ref(),
+                    CaseSensitivity::Insensitive,
+                    ast,
+                )
                 .map(|found| negate_if(*negated, found)),
             E::Cast {
                 kind,
@@ -202,12 +217,12 @@ impl Compiler<'_> {
                 ..
             } => self.case(operand.as_deref(), conditions, else_result.as_deref(), ast),
             E::Function(function) => self.function(function, ast),
-            _ => self.test(ast),
+            _ => self.is_test(ast),
         }
     }
 
     /// Compiles the `IS …` tests, which never return NULL.
-    fn test(&mut self, ast: &ast::Expr) -> Result<Typed, Error> {
+    fn is_test(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         use ast::Expr as E;
         match ast {
             E::IsNull(inner) => self.is_null(inner),
@@ -220,19 +235,19 @@ impl Compiler<'_> {
             E::IsNotUnknown(inner) => self.is(inner, None, ast).map(negate),
             E::IsDistinctFrom(left, right) => self.distinct(left, right, ast),
             E::IsNotDistinctFrom(left, right) => self.distinct(left, right, ast).map(negate),
-            _ => Err(not_simple(ast)),
+            _ => Err(needs_planner(ast)),
         }
     }
 
-    fn value(&mut self, value: &ast::Value, ast: &ast::Expr) -> Result<Typed, Error> {
+    fn value(&mut self, value: &ast::Value, ast: &ast::Expr) -> Result<TypedNode, Error> {
         match value {
             ast::Value::Number(digits, _) => literal::number(digits, Sign::Plus)?
                 .map(|number| self.number(number))
-                .ok_or_else(|| not_simple(ast)),
+                .ok_or_else(|| needs_planner(ast)),
             ast::Value::Placeholder(text) => {
                 self.uses.parameters = true;
                 let index = literal::placeholder(text)?;
-                Ok(Typed {
+                Ok(TypedNode {
                     node: Node::Parameter {
                         index,
                         data_type: None,
@@ -244,8 +259,12 @@ impl Compiler<'_> {
         }
     }
 
-    fn typed_string(&mut self, typed: &ast::TypedString, ast: &ast::Expr) -> Result<Typed, Error> {
-        let target = cast_target(&typed.data_type).ok_or_else(|| not_simple(ast))?;
+    fn typed_string(
+        &mut self,
+        typed: &ast::TypedString,
+        ast: &ast::Expr,
+    ) -> Result<TypedNode, Error> {
+        let target = cast_target(&typed.data_type).ok_or_else(|| needs_planner(ast))?;
         cast_to(
             constant(literal::other(&typed.value.value)?),
             target,
@@ -254,7 +273,7 @@ impl Compiler<'_> {
         )
     }
 
-    fn column(&mut self, parts: &[&ast::Ident]) -> Result<Typed, Error> {
+    fn column(&mut self, parts: &[&ast::Ident]) -> Result<TypedNode, Error> {
         let names: Vec<String> = parts.iter().map(|part| crate::fold(part)).collect();
         let unknown = || Error::UnknownColumn {
             column: names.join("."),
@@ -289,12 +308,12 @@ impl Compiler<'_> {
         op: UnaryOperator,
         inner: &ast::Expr,
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedNode, Error> {
         match op {
             UnaryOperator::Not => {
                 let input = self.expr(inner)?;
                 if !input.ty.may_be_boolean() {
-                    return Err(not_simple(ast));
+                    return Err(needs_planner(ast));
                 }
                 Ok(negate(input))
             }
@@ -311,20 +330,20 @@ impl Compiler<'_> {
                 {
                     return literal::number(digits, sign)?
                         .map(|number| self.number(number))
-                        .ok_or_else(|| not_simple(ast));
+                        .ok_or_else(|| needs_planner(ast));
                 }
                 let input = self.expr(inner)?;
                 let numeric = input.ty.known().is_none_or(is_numeric);
                 match sign {
-                    _ if !numeric => Err(not_simple(ast)),
+                    _ if !numeric => Err(needs_planner(ast)),
                     Sign::Plus => Ok(input),
-                    Sign::Minus => Ok(Typed {
+                    Sign::Minus => Ok(TypedNode {
                         ty: input.ty,
                         node: Node::Negate(Box::new(input)),
                     }),
                 }
             }
-            _ => Err(not_simple(ast)),
+            _ => Err(needs_planner(ast)),
         }
     }
 
@@ -334,7 +353,7 @@ impl Compiler<'_> {
         op: &BinaryOperator,
         right: &ast::Expr,
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedNode, Error> {
         if let Some(metric) = VectorMetric::of_operator(op) {
             return self.distance(metric, [left, right], ast);
         }
@@ -358,21 +377,24 @@ impl Compiler<'_> {
             BinaryOperator::GtEq => {
                 return self.compare(Comparison::GreaterOrEqual, left, right, ast);
             }
-            _ => return Err(not_simple(ast)),
+            _ => return Err(needs_planner(ast)),
         };
-        if let Some(shifted) = self.shifted(left, op, right, ast)? {
+        if let Some(shifted) = self.interval_arithmetic(left, op, right, ast)? {
             return Ok(shifted);
         }
         let purpose = match arithmetic {
             Arithmetic::Divide | Arithmetic::Remainder => Purpose::Division,
             _ => Purpose::ExactResult,
         };
-        let [a, b] = self.sides([left, right], purpose)?;
+        let [a, b] = self.operand_array([left, right], purpose)?;
         let types = [a.ty, b.ty];
-        let operands = [parameter_beside(a, types[1]), parameter_beside(b, types[0])];
+        let operands = [
+            infer_numeric_parameter(a, types[1]),
+            infer_numeric_parameter(b, types[0]),
+        ];
         let ty = arithmetic_type(arithmetic, operands[0].ty, operands[1].ty)
-            .ok_or_else(|| not_simple(ast))?;
-        Ok(Typed {
+            .ok_or_else(|| needs_planner(ast))?;
+        Ok(TypedNode {
             node: Node::Arithmetic {
                 operator: arithmetic,
                 operands: Box::new(operands),
@@ -382,7 +404,7 @@ impl Compiler<'_> {
     }
 
     /// Compiles a chain of AND or OR into a single node, however the parser nested it.
-    fn junction(&mut self, op: &BinaryOperator, ast: &ast::Expr) -> Result<Typed, Error> {
+    fn junction(&mut self, op: &BinaryOperator, ast: &ast::Expr) -> Result<TypedNode, Error> {
         let mut pending = vec![ast];
         let mut operands = Vec::new();
         while let Some(next) = pending.pop() {
@@ -397,7 +419,7 @@ impl Compiler<'_> {
                 operand => {
                     let operand = self.expr(operand)?;
                     if !operand.ty.may_be_boolean() {
-                        return Err(not_simple(ast));
+                        return Err(needs_planner(ast));
                     }
                     operands.push(operand);
                 }
@@ -416,7 +438,7 @@ impl Compiler<'_> {
         left: &ast::Expr,
         right: &ast::Expr,
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedNode, Error> {
         let operands = self.comparable(left, right, ast)?;
         Ok(boolean(Node::Compare {
             operator,
@@ -429,7 +451,7 @@ impl Compiler<'_> {
         left: &ast::Expr,
         right: &ast::Expr,
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedNode, Error> {
         Ok(boolean(Node::IsDistinct(Box::new(
             self.comparable(left, right, ast)?,
         ))))
@@ -440,8 +462,8 @@ impl Compiler<'_> {
         left: &ast::Expr,
         right: &ast::Expr,
         ast: &ast::Expr,
-    ) -> Result<[Typed; 2], Error> {
-        let [left, right] = self.sides([left, right], Purpose::Comparison)?;
+    ) -> Result<[TypedNode; 2], Error> {
+        let [left, right] = self.operand_array([left, right], Purpose::Comparison)?;
         let (left_type, right_type) = (left.ty.known(), right.ty.known());
         Ok([
             to_comparable(left, right_type, ast)?,
@@ -449,7 +471,7 @@ impl Compiler<'_> {
         ])
     }
 
-    fn is_null(&mut self, inner: &ast::Expr) -> Result<Typed, Error> {
+    fn is_null(&mut self, inner: &ast::Expr) -> Result<TypedNode, Error> {
         Ok(boolean(Node::IsNull(Box::new(self.expr(inner)?))))
     }
 
@@ -458,10 +480,10 @@ impl Compiler<'_> {
         inner: &ast::Expr,
         truth: Option<bool>,
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedNode, Error> {
         let input = self.expr(inner)?;
         if !input.ty.may_be_boolean() {
-            return Err(not_simple(ast));
+            return Err(needs_planner(ast));
         }
         Ok(boolean(Node::Is {
             input: Box::new(input),
@@ -474,7 +496,7 @@ impl Compiler<'_> {
         input: &ast::Expr,
         list: &[ast::Expr],
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedNode, Error> {
         let written: Vec<_> = std::iter::once(input).chain(list).collect();
         let mut list = self.operands(&written, Purpose::Comparison)?;
         let input = list.remove(0);
@@ -486,10 +508,10 @@ impl Compiler<'_> {
         }))
     }
 
-    fn between(&mut self, operands: [&ast::Expr; 3], ast: &ast::Expr) -> Result<Typed, Error> {
-        let [input, low, high] = self.sides(operands, Purpose::Comparison)?;
+    fn between(&mut self, operands: [&ast::Expr; 3], ast: &ast::Expr) -> Result<TypedNode, Error> {
+        let [input, low, high] = self.operand_array(operands, Purpose::Comparison)?;
         let (bounds, input) = unify_compared(vec![low, high], input, ast)?;
-        let [low, high] = <[Typed; 2]>::try_from(bounds).map_err(|_| not_simple(ast))?;
+        let [low, high] = <[TypedNode; 2]>::try_from(bounds).map_err(|_| needs_planner(ast))?;
         Ok(boolean(Node::Between(Box::new([input, low, high]))))
     }
 
@@ -498,9 +520,9 @@ impl Compiler<'_> {
         input: &ast::Expr,
         pattern: &ast::Expr,
         escape: Option<&ast::ValueWithSpan>,
-        letters: Letters,
+        letters: CaseSensitivity,
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedNode, Error> {
         const ESCAPE_DEFAULT: char = '\\';
         let escape = match escape.map(|escape| &escape.value) {
             None => ESCAPE_DEFAULT,
@@ -511,11 +533,11 @@ impl Compiler<'_> {
                     _ => return Err(Error::invalid("ESCAPE must be a single character")),
                 }
             }
-            Some(_) => return Err(not_simple(ast)),
+            Some(_) => return Err(needs_planner(ast)),
         };
         let operands = [self.expr(input)?, self.expr(pattern)?];
         if !operands.iter().all(|operand| operand.ty.may_be_text()) {
-            return Err(not_simple(ast));
+            return Err(needs_planner(ast));
         }
         Ok(boolean(Node::Like {
             operands: Box::new(operands),
@@ -530,8 +552,8 @@ impl Compiler<'_> {
         inner: &ast::Expr,
         data_type: &ast::DataType,
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
-        let target = cast_target(data_type).ok_or_else(|| not_simple(ast))?;
+    ) -> Result<TypedNode, Error> {
+        let target = cast_target(data_type).ok_or_else(|| needs_planner(ast))?;
         let on_failure = match kind {
             ast::CastKind::Cast | ast::CastKind::DoubleColon => OnFailure::Error,
             ast::CastKind::TryCast | ast::CastKind::SafeCast => OnFailure::Null,
@@ -545,7 +567,7 @@ impl Compiler<'_> {
         conditions: &[ast::CaseWhen],
         otherwise: Option<&ast::Expr>,
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedNode, Error> {
         let declared_before = self.uses.declared_decimals;
         let asked: Vec<_> = operand
             .into_iter()
@@ -562,7 +584,7 @@ impl Compiler<'_> {
         results.resize_with(conditions.len() + 1, || constant(Value::Null));
         let operand = match operand {
             None if whens.iter().all(|when| when.ty.may_be_boolean()) => None,
-            None => return Err(not_simple(ast)),
+            None => return Err(needs_planner(ast)),
             Some(_) => {
                 let operand = whens.remove(0);
                 let (unified, operand) = unify_compared(whens, operand, ast)?;
@@ -571,9 +593,9 @@ impl Compiler<'_> {
             }
         };
         let (mut results, ty) = unify_branches(results, union_type, ast)?;
-        let otherwise = Box::new(results.pop().ok_or_else(|| not_simple(ast))?);
+        let otherwise = Box::new(results.pop().ok_or_else(|| needs_planner(ast))?);
         let branches = whens.into_iter().zip(results).collect();
-        Ok(Typed {
+        Ok(TypedNode {
             node: Node::Case {
                 operand,
                 branches,
@@ -583,13 +605,14 @@ impl Compiler<'_> {
         })
     }
 
-    fn function(&mut self, function: &ast::Function, ast: &ast::Expr) -> Result<Typed, Error> {
-        let (name, arguments) = functions::simple_call(function).ok_or_else(|| not_simple(ast))?;
+    fn function(&mut self, function: &ast::Function, ast: &ast::Expr) -> Result<TypedNode, Error> {
+        let (name, arguments) =
+            functions::simple_call(function).ok_or_else(|| needs_planner(ast))?;
         if let (Some(metric), &[left, right]) = (VectorMetric::of_function(&name), &arguments[..]) {
             return self.distance(metric, [left, right], ast);
         }
-        let function = Function::find(&name).ok_or_else(|| not_simple(ast))?;
-        if !function.takes(arguments.len()) {
+        let function = Function::find(&name).ok_or_else(|| needs_planner(ast))?;
+        if !function.accepts_argument_count(arguments.len()) {
             return Err(Error::ArgumentCount {
                 function: name,
                 given: arguments.len(),
@@ -603,7 +626,7 @@ impl Compiler<'_> {
         function: Function,
         arguments: &[&ast::Expr],
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedNode, Error> {
         let arguments = self.operands(arguments, Purpose::ExactResult)?;
         self.uses.volatile |= function.is_volatile();
         self.uses.user |= function == Function::CurrentUser;
@@ -613,11 +636,11 @@ impl Compiler<'_> {
                 let types: Vec<Ty> = arguments.iter().map(|argument| argument.ty).collect();
                 let ty = function
                     .result_type(&types)
-                    .ok_or_else(|| not_simple(ast))?;
+                    .ok_or_else(|| needs_planner(ast))?;
                 (arguments, ty)
             }
         };
-        Ok(Typed {
+        Ok(TypedNode {
             node: Node::Call {
                 function,
                 arguments,
@@ -646,7 +669,7 @@ fn joined_column(
     tables: &[(&TableDef, Option<&str>)],
     qualifier: &[String],
     name: &str,
-) -> Option<Typed> {
+) -> Option<TypedNode> {
     let (mut found, mut offset) = (Vec::new(), 0);
     for (table, alias) in tables {
         if qualifies(qualifier, table, *alias) {
@@ -664,18 +687,18 @@ fn joined_column(
     found.pop().filter(|_| found.is_empty())
 }
 
-fn column_of(table: &TableDef, index: usize, node: Node) -> Typed {
-    Typed {
+fn column_of(table: &TableDef, index: usize, node: Node) -> TypedNode {
+    TypedNode {
         node,
         ty: Ty::Known(table.columns[index].data_type),
     }
 }
 
-fn negate(input: Typed) -> Typed {
+fn negate(input: TypedNode) -> TypedNode {
     fold(boolean(Node::Not(Box::new(input))))
 }
 
-fn negate_if(negated: bool, input: Typed) -> Typed {
+fn negate_if(negated: bool, input: TypedNode) -> TypedNode {
     if negated { negate(input) } else { input }
 }
 
@@ -684,28 +707,28 @@ pub(super) const fn has_text_form(data_type: DataType) -> bool {
 }
 
 pub(super) fn cast_to(
-    input: Typed,
+    input: TypedNode,
     target: DataType,
     on_failure: OnFailure,
     ast: &ast::Expr,
-) -> Result<Typed, Error> {
+) -> Result<TypedNode, Error> {
     if let Ty::Known(own) = input.ty
         && !crate::eval::cast::is_castable(own, target)
     {
-        return Err(not_simple(ast));
+        return Err(needs_planner(ast));
     }
     // DataFusion accepts more time formats and nanosecond precision, so leave non-standard constants to it.
     if let Node::Constant(Value::Text(text)) = &input.node
-        && crate::eval::cast::is_foreign_time(text, target)
+        && crate::eval::cast::is_nonstandard_time(text, target)
     {
-        return Err(not_simple(ast));
+        return Err(needs_planner(ast));
     }
     let node = Node::Cast {
         input: Box::new(input),
         target,
         on_failure,
     };
-    Ok(fold(Typed {
+    Ok(fold(TypedNode {
         node,
         ty: Ty::Known(target),
     }))
@@ -719,21 +742,21 @@ fn cast_target(data_type: &ast::DataType) -> Option<DataType> {
 
 /// Folds a node whose children are all constants. A node that fails is left unchanged, so that it fails only for rows
 /// that evaluate it.
-pub(super) fn fold(typed: Typed) -> Typed {
+pub(super) fn fold(typed: TypedNode) -> TypedNode {
     if let Node::Is { input, truth: None } = &typed.node
         && is_never_null(input)
     {
         return constant(Value::Boolean(false));
     }
-    if !depends_on_constants_alone(&typed) {
+    if !is_foldable(&typed) {
         return typed;
     }
-    let effort = Effort::new(Effort::TINY);
+    let budget = ScanBudget::new(ScanBudget::TINY);
     match typed
-        .eval(&super::RowValues::NONE, Context::without_statement(&effort))
+        .eval(&super::RowValues::NONE, Context::without_statement(&budget))
         .map(std::borrow::Cow::into_owned)
     {
-        Ok(value) => Typed {
+        Ok(value) => TypedNode {
             node: Node::Constant(value),
             ty: typed.ty,
         },
@@ -742,7 +765,7 @@ pub(super) fn fold(typed: Typed) -> Typed {
 }
 
 /// Returns whether `condition` is never NULL, which lets IS UNKNOWN fold to false.
-fn is_never_null(condition: &Typed) -> bool {
+fn is_never_null(condition: &TypedNode) -> bool {
     match &condition.node {
         Node::IsNull(_) | Node::Is { .. } => true,
         Node::Not(input) => is_never_null(input),
@@ -751,12 +774,12 @@ fn is_never_null(condition: &Typed) -> bool {
 }
 
 /// Returns whether a node can be folded, because its value is determined by children that are all constants.
-pub(super) fn depends_on_constants_alone(typed: &Typed) -> bool {
+pub(super) fn is_foldable(typed: &TypedNode) -> bool {
     // CASE must evaluate its branches lazily, and function calls are either cheap or volatile.
     if matches!(typed.node, Node::Case { .. } | Node::Call { .. }) {
         return false;
     }
-    let parts = typed.parts();
+    let parts = typed.children();
     !parts.is_empty()
         && parts
             .iter()

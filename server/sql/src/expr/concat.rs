@@ -3,8 +3,8 @@
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
-use super::compile::{Compiler, cast_to, has_text_form, not_simple};
-use super::{Node, OnFailure, Ty, Typed};
+use super::compile::{Compiler, cast_to, has_text_form, needs_planner};
+use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::simple_call;
 use crate::json::is_json_container;
@@ -17,7 +17,7 @@ impl Compiler<'_> {
         left: &ast::Expr,
         right: &ast::Expr,
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedNode, Error> {
         let mut operands = [self.expr(left)?, self.expr(right)?];
         // COALESCE returns TEXT, but `coalesce(settings, '{}') || …` is the usual way to extend a nullable column.
         if self.is_json_column_with_default(left) && may_be_json(&operands[1]) {
@@ -42,12 +42,12 @@ impl Compiler<'_> {
 }
 
 /// Builds the node for two compiled operands. If its type depends on parameters, it stays unknown until they are bound.
-pub(super) fn concatenation(operands: [Typed; 2], ast: &ast::Expr) -> Result<Typed, Error> {
+pub(super) fn concatenation(operands: [TypedNode; 2], ast: &ast::Expr) -> Result<TypedNode, Error> {
     let types = [operands[0].ty, operands[1].ty];
     let one_is_text = types.iter().any(|ty| ty.may_be_text());
     let all_have_text = types.iter().all(|ty| ty.known().is_none_or(has_text_form));
     if !one_is_text || !all_have_text {
-        return Err(not_simple(ast));
+        return Err(needs_planner(ast));
     }
     let has_json = operands.iter().any(|operand| {
         operand.ty == JSON || (operand.ty == Ty::Unknown && matches!(operand.node, Node::Concat(_)))
@@ -57,13 +57,13 @@ pub(super) fn concatenation(operands: [Typed; 2], ast: &ast::Expr) -> Result<Typ
         true => JSON,
         false => Ty::Known(DataType::Text),
     };
-    Ok(Typed {
+    Ok(TypedNode {
         node: Node::Concat(Box::new(operands)),
         ty,
     })
 }
 
-fn may_be_json(operand: &Typed) -> bool {
+fn may_be_json(operand: &TypedNode) -> bool {
     match &operand.node {
         Node::Constant(Value::Text(text)) => is_json_container(text),
         _ => matches!(operand.ty, JSON | Ty::Unknown),
@@ -73,7 +73,7 @@ fn may_be_json(operand: &Typed) -> bool {
 /// Returns the two documents to merge, if `values` are JSON. One operand must have the JSON type. The other may be a
 /// literal or parameter that contains an object or array.
 pub(crate) fn json_operands<'v>(
-    operands: &[Typed; 2],
+    operands: &[TypedNode; 2],
     values: [&'v Value; 2],
 ) -> Option<[&'v str; 2]> {
     let read = |side: usize| match (&operands[side].node, values[side]) {

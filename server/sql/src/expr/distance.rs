@@ -3,8 +3,8 @@
 use kalam_link_core::DataType;
 use sqlparser::ast;
 
-use super::compile::{Compiler, cast_to, not_simple};
-use super::{Node, OnFailure, Ty, Typed};
+use super::compile::{Compiler, cast_to, needs_planner};
+use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::Function;
 use crate::vector::VectorMetric;
@@ -16,18 +16,18 @@ impl Compiler<'_> {
         metric: VectorMetric,
         [left, right]: [&ast::Expr; 2],
         ast: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedNode, Error> {
         let operands = [self.expr(left)?, self.expr(right)?];
         let embedding = operands
             .iter()
             .filter_map(|operand| operand.ty.known())
             .find(|data_type| matches!(data_type, DataType::Embedding(_)))
-            .ok_or_else(|| not_simple(ast))?;
+            .ok_or_else(|| needs_planner(ast))?;
         let arguments = operands
             .into_iter()
             .map(|operand| cast_to(operand, embedding, OnFailure::Error, ast))
             .collect::<Result<_, _>>()?;
-        Ok(Typed {
+        Ok(TypedNode {
             node: Node::Call {
                 function: Function::Distance(metric),
                 arguments,

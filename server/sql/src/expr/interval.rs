@@ -5,8 +5,8 @@ use chrono::{DateTime, Months, TimeDelta};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast::{self, BinaryOperator};
 
-use super::compile::{Compiler, cast_to, not_simple};
-use super::{Node, OnFailure, Ty, Typed};
+use super::compile::{Compiler, cast_to, needs_planner};
+use super::{Node, OnFailure, Ty, TypedNode};
 use crate::coerce::time::SECOND_MICROS;
 use crate::error::Error;
 use crate::eval::{type_of, wrong_type};
@@ -70,7 +70,7 @@ impl Interval {
     }
 
     /// Adds the interval to a timestamp value.
-    pub(crate) fn after(self, value: &Value) -> Result<Value, Error> {
+    pub(crate) fn add_to_value(self, value: &Value) -> Result<Value, Error> {
         let (Value::Timestamp(micros) | Value::DateTime(micros)) = value else {
             return match value {
                 Value::Null => Ok(Value::Null),
@@ -78,7 +78,9 @@ impl Interval {
             };
         };
         let data_type = type_of(value)?;
-        let moved = self.moved(*micros).ok_or(Error::OutOfRange { data_type })?;
+        let moved = self
+            .add_to_micros(*micros)
+            .ok_or(Error::OutOfRange { data_type })?;
         Ok(match data_type {
             DataType::DateTime => Value::DateTime(moved),
             _ => Value::Timestamp(moved),
@@ -86,7 +88,7 @@ impl Interval {
     }
 
     /// Adds months first, as Arrow does. A day beyond the end of the resulting month is clamped to its last day.
-    fn moved(self, micros: i64) -> Option<i64> {
+    fn add_to_micros(self, micros: i64) -> Option<i64> {
         let start = DateTime::from_timestamp_micros(micros)?;
         let months = Months::new(self.months.unsigned_abs());
         let moved = if self.months < 0 {
@@ -107,13 +109,13 @@ fn add_to(part: &mut i32, number: i32) -> Option<()> {
 
 impl Compiler<'_> {
     /// Compiles a time plus or minus an interval. Returns `None` if neither operand is an interval literal.
-    pub(super) fn shifted(
+    pub(super) fn interval_arithmetic(
         &mut self,
         left: &ast::Expr,
         op: &BinaryOperator,
         right: &ast::Expr,
         ast: &ast::Expr,
-    ) -> Result<Option<Typed>, Error> {
+    ) -> Result<Option<TypedNode>, Error> {
         let (time, by) = match (op, left, right) {
             (BinaryOperator::Plus, time, ast::Expr::Interval(by))
             | (BinaryOperator::Plus, ast::Expr::Interval(by), time) => (time, Interval::read(by)),
@@ -122,7 +124,7 @@ impl Compiler<'_> {
             }
             _ => return Ok(None),
         };
-        let by = by.ok_or_else(|| not_simple(ast))?;
+        let by = by.ok_or_else(|| needs_planner(ast))?;
         let mut input = self.expr(time)?;
         if input.ty == Ty::Known(DataType::Date) {
             input = cast_to(input, DataType::Timestamp, OnFailure::Error, ast)?;
@@ -131,11 +133,11 @@ impl Compiler<'_> {
             input.ty,
             Ty::Known(DataType::Timestamp | DataType::DateTime)
         ) {
-            return Err(not_simple(ast));
+            return Err(needs_planner(ast));
         }
-        Ok(Some(Typed {
+        Ok(Some(TypedNode {
             ty: input.ty,
-            node: Node::Shift {
+            node: Node::AddInterval {
                 input: Box::new(input),
                 by,
             },

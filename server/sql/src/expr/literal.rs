@@ -3,7 +3,7 @@
 use kalam_link_core::{DataType, Decimal, Value};
 use sqlparser::ast;
 
-use crate::decimals::{self, Digits};
+use crate::decimals::{self, PrecisionScale};
 use crate::error::Error;
 
 /// The sign of a numeric literal.
@@ -49,7 +49,7 @@ pub(super) fn exact(digits: &str, sign: Sign) -> Option<Decimal> {
 /// The interpretation of a DOUBLE constant (a parameter, or a literal with an exponent) that is combined with a
 /// decimal.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum BesideDecimal {
+pub enum DecimalRecovery {
     /// The decimal that the user wrote, and its type.
     Exact(Decimal, DataType),
     /// The number had more digits than a DOUBLE preserves, so its exact value is lost.
@@ -63,8 +63,8 @@ const EXACT_DIGITS_MAX: usize = 15;
 
 /// Returns whether parsing `written` into `number` lost digits in a way that `number` does not reveal. For example,
 /// 9999999999999999.99 becomes 1e16.
-pub(crate) fn is_rounded_unseen(written: &str, number: f64) -> bool {
-    has_more_digits(written) && beside_decimal(number) != BesideDecimal::Rounded
+pub(crate) fn is_silently_rounded(written: &str, number: f64) -> bool {
+    has_more_digits(written) && recover_decimal(number) != DecimalRecovery::Rounded
 }
 
 /// Returns whether a literal has more significant digits than a DOUBLE preserves.
@@ -76,22 +76,22 @@ fn has_more_digits(written: &str) -> bool {
 
 /// Recovers the decimal that the user wrote from the DOUBLE that it was parsed into.
 #[must_use]
-pub fn beside_decimal(number: f64) -> BesideDecimal {
+pub fn recover_decimal(number: f64) -> DecimalRecovery {
     const PRECISION_MAX: u8 = 30;
     const SCALE_MAX: u8 = 20;
     let shown = format!("{number:e}");
     let mantissa = shown.split('e').next().unwrap_or_default();
     if mantissa.bytes().filter(u8::is_ascii_digit).count() > EXACT_DIGITS_MAX {
-        return BesideDecimal::Rounded;
+        return DecimalRecovery::Rounded;
     }
     let Ok(decimal) = shown.parse::<Decimal>() else {
-        return BesideDecimal::Float;
+        return DecimalRecovery::Float;
     };
-    let Digits { precision, scale } = Digits::of(decimal);
+    let PrecisionScale { precision, scale } = PrecisionScale::of(decimal);
     if precision > PRECISION_MAX || scale > SCALE_MAX {
-        return BesideDecimal::Float;
+        return DecimalRecovery::Float;
     }
-    BesideDecimal::Exact(decimal, DataType::Decimal { precision, scale })
+    DecimalRecovery::Exact(decimal, DataType::Decimal { precision, scale })
 }
 
 fn signed(digits: &str, sign: Sign) -> String {
@@ -113,7 +113,7 @@ pub(super) fn other(value: &ast::Value) -> Result<Value, Error> {
         ast::Value::HexStringLiteral(digits) => Value::Bytes(hex(digits)?),
         ast::Value::Boolean(flag) => Value::Boolean(*flag),
         ast::Value::Null => Value::Null,
-        other => return Err(Error::NotSimple(other.to_string())),
+        other => return Err(Error::NeedsPlanner(other.to_string())),
     })
 }
 

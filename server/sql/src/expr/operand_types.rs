@@ -5,10 +5,10 @@ use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
-use super::compile::{Compiler, cast_to, constant, lone_number, not_simple};
-use super::literal::{self, BesideDecimal};
+use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
+use super::literal::{self, DecimalRecovery};
 use super::types::{comparison_type, fold_types, is_decimal, is_numeric, is_text};
-use super::{Node, OnFailure, Ty, Typed};
+use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::cast::invalid;
 
@@ -29,7 +29,7 @@ impl Compiler<'_> {
         &mut self,
         written: &[&ast::Expr],
         purpose: Purpose,
-    ) -> Result<Vec<Typed>, Error> {
+    ) -> Result<Vec<TypedNode>, Error> {
         let declared_before = self.uses.declared_decimals;
         let mut operands = written
             .iter()
@@ -58,16 +58,16 @@ impl Compiler<'_> {
                 Node::Constant(Value::Double(number))
                     if is_declared
                         && purpose != Purpose::Division
-                        && lone_number(ast).is_some() =>
+                        && numeric_literal(ast).is_some() =>
                 {
-                    match literal::beside_decimal(*number) {
-                        BesideDecimal::Exact(number, _) => {
+                    match literal::recover_decimal(*number) {
+                        DecimalRecovery::Exact(number, _) => {
                             *operand = constant(Value::Decimal(number))
                         }
-                        BesideDecimal::Rounded if purpose == Purpose::Comparison => {
-                            return Err(not_simple(ast));
+                        DecimalRecovery::Rounded if purpose == Purpose::Comparison => {
+                            return Err(needs_planner(ast));
                         }
-                        BesideDecimal::Rounded | BesideDecimal::Float => {}
+                        DecimalRecovery::Rounded | DecimalRecovery::Float => {}
                     }
                 }
                 _ => {}
@@ -77,11 +77,11 @@ impl Compiler<'_> {
     }
 
     /// Like [`operands`](Self::operands), for a fixed number of operands.
-    pub(super) fn sides<const N: usize>(
+    pub(super) fn operand_array<const N: usize>(
         &mut self,
         written: [&ast::Expr; N],
         purpose: Purpose,
-    ) -> Result<[Typed; N], Error> {
+    ) -> Result<[TypedNode; N], Error> {
         let operands = self.operands(&written, purpose)?;
         Ok(operands
             .try_into()
@@ -90,32 +90,32 @@ impl Compiler<'_> {
 }
 
 /// Gives an arithmetic parameter the other operand's numeric type, so that it accepts every wire format of that type.
-pub(super) fn parameter_beside(side: Typed, beside: Ty) -> Typed {
-    match (side.node, beside) {
+pub(super) fn infer_numeric_parameter(side: TypedNode, other_type: Ty) -> TypedNode {
+    match (side.node, other_type) {
         (
             Node::Parameter {
                 index,
                 data_type: None,
             },
             Ty::Known(number),
-        ) if is_numeric(number) => Typed {
+        ) if is_numeric(number) => TypedNode {
             node: Node::Parameter {
                 index,
                 data_type: Some(number),
             },
             ty: side.ty,
         },
-        (node, _) => Typed { node, ty: side.ty },
+        (node, _) => TypedNode { node, ty: side.ty },
     }
 }
 
 /// Prepares one operand for comparison with an operand of type `other`. A constant is cast to the common type once, and
 /// a parameter is decoded as `other`. Any remaining coercion happens per row.
 pub(super) fn to_comparable(
-    side: Typed,
+    side: TypedNode,
     other: Option<DataType>,
     ast: &ast::Expr,
-) -> Result<Typed, Error> {
+) -> Result<TypedNode, Error> {
     let Some(other) = other else { return Ok(side) };
     if let Node::Parameter {
         index,
@@ -125,14 +125,14 @@ pub(super) fn to_comparable(
         // The parameter may be a number that this type cannot represent, so its own type stays unknown.
         if matches!(other, DataType::Float | DataType::Decimal { .. }) {
             let data_type = Some(other);
-            return Ok(Typed {
+            return Ok(TypedNode {
                 node: Node::Parameter { index, data_type },
                 ty: Ty::Unknown,
             });
         }
-        let data_type = takes_cells(other).then_some(other);
+        let data_type = determines_parameter_type(other).then_some(other);
         let ty = data_type.map_or(Ty::Unknown, Ty::Known);
-        return Ok(Typed {
+        return Ok(TypedNode {
             node: Node::Parameter { index, data_type },
             ty,
         });
@@ -141,13 +141,13 @@ pub(super) fn to_comparable(
     let Some(own) = side.ty.known() else {
         return Ok(side);
     };
-    let common = comparison_type(own, other).ok_or_else(|| not_simple(ast))?;
-    let settled = own == common
+    let common = comparison_type(own, other).ok_or_else(|| needs_planner(ast))?;
+    let needs_no_cast = own == common
         || is_text(common)
         || is_decimal(common)
         || matches!(common, DataType::Timestamp | DataType::DateTime) && !is_text(own);
     let constant = matches!(side.node, Node::Constant(_));
-    if settled || !constant {
+    if needs_no_cast || !constant {
         Ok(side)
     } else {
         cast_to(side, common, OnFailure::Error, ast)
@@ -156,8 +156,8 @@ pub(super) fn to_comparable(
 
 /// Normalizes a string constant that is compared with a UUID. A string that is not a valid UUID is an error instead of
 /// a mismatch.
-fn uuid_constant(mut side: Typed, beside: DataType) -> Result<Typed, Error> {
-    if beside == DataType::Uuid
+fn uuid_constant(mut side: TypedNode, other_type: DataType) -> Result<TypedNode, Error> {
+    if other_type == DataType::Uuid
         && let Node::Constant(Value::Text(text)) = &mut side.node
     {
         let uuid = parse_uuid(text).ok_or_else(|| invalid(text, DataType::Uuid))?;
@@ -167,7 +167,7 @@ fn uuid_constant(mut side: Typed, beside: DataType) -> Result<Typed, Error> {
 }
 
 /// Returns whether a parameter that is compared with `data_type` is decoded as that type, instead of by its JSON type.
-pub(crate) const fn takes_cells(data_type: DataType) -> bool {
+pub(crate) const fn determines_parameter_type(data_type: DataType) -> bool {
     matches!(
         data_type,
         DataType::Text
@@ -183,13 +183,13 @@ pub(crate) const fn takes_cells(data_type: DataType) -> bool {
 
 /// Coerces `input` and `others` to the common type in which DataFusion compares them.
 pub(super) fn unify_compared(
-    others: Vec<Typed>,
-    input: Typed,
+    others: Vec<TypedNode>,
+    input: TypedNode,
     ast: &ast::Expr,
-) -> Result<(Vec<Typed>, Typed), Error> {
+) -> Result<(Vec<TypedNode>, TypedNode), Error> {
     let types = std::iter::once(input.ty).chain(others.iter().map(|other| other.ty));
     let common = fold_types(types, comparison_type)
-        .ok_or_else(|| not_simple(ast))?
+        .ok_or_else(|| needs_planner(ast))?
         .known();
     let input_type = input.ty.known();
     let others = others
@@ -208,19 +208,19 @@ pub(super) fn unify_compared(
 
 /// Casts the alternative results of CASE, COALESCE and similar expressions to their common type.
 pub(super) fn unify_branches(
-    branches: Vec<Typed>,
+    branches: Vec<TypedNode>,
     common: fn(DataType, DataType) -> Option<DataType>,
     ast: &ast::Expr,
-) -> Result<(Vec<Typed>, Ty), Error> {
+) -> Result<(Vec<TypedNode>, Ty), Error> {
     // DataFusion treats a UUID branch as text, and only the planner tracks which of its strings are UUIDs.
     if branches
         .iter()
         .any(|branch| branch.ty == Ty::Known(DataType::Uuid))
     {
-        return Err(not_simple(ast));
+        return Err(needs_planner(ast));
     }
     let ty = fold_types(branches.iter().map(|branch| branch.ty), common)
-        .ok_or_else(|| not_simple(ast))?;
+        .ok_or_else(|| needs_planner(ast))?;
     // If every branch is NULL, DataFusion picks TEXT because a result column needs a type.
     let Some(target) = ty.known() else {
         return Ok((branches, ty));

@@ -34,10 +34,10 @@ fn truths(cases: &[(&str, Option<bool>)]) {
     }
 }
 
-fn check_not_simple(expressions: &[&str]) {
+fn check_needs_planner(expressions: &[&str]) {
     for expression in expressions {
         assert!(
-            matches!(fails(expression), Error::NotSimple(_)),
+            matches!(fails(expression), Error::NeedsPlanner(_)),
             "{expression}: {:?}",
             eval(expression)
         );
@@ -76,7 +76,7 @@ fn literals_have_the_types_of_datafusion() {
         Error::InvalidValue { .. } | Error::Syntax { .. }
     ));
     assert!(matches!(fails("1e999"), Error::OutOfRange { .. }));
-    check_not_simple(&[
+    check_needs_planner(&[
         "9223372036854775808 + 1",
         "1 = 9223372036854775808",
         "INTERVAL '1 day'",
@@ -128,7 +128,7 @@ fn integer_arithmetic_is_checked() {
     ] {
         assert_eq!(fails(expression), Error::DivisionByZero, "{expression}");
     }
-    check_not_simple(&[
+    check_needs_planner(&[
         "'a' + 1",
         "TRUE + 1",
         "at - at",
@@ -218,11 +218,11 @@ fn dates_count_in_days() {
         fails("day + 9223372036854775807"),
         Error::OutOfRange { data_type: D::Date }
     );
-    check_not_simple(&["day + day", "1 - day", "day + 1.5", "day + NULL"]);
+    check_needs_planner(&["day + day", "1 - day", "day + 1.5", "day + NULL"]);
 }
 
 #[test]
-fn concatenation_makes_text() {
+fn concatenation_returns_text() {
     check_all(&[
         ("'a' || 'b'", text("ab")),
         ("'n' || 1", text("n1")),
@@ -233,7 +233,7 @@ fn concatenation_makes_text() {
         ("'t' || flag", text("ttrue")),
         ("CONCAT('a', NULL, 2, TRUE)", text("a2true")),
     ]);
-    check_not_simple(&["1 || 2", "data || 'a'", "vector || 'a'", "CONCAT(data)"]);
+    check_needs_planner(&["1 || 2", "data || 'a'", "vector || 'a'", "CONCAT(data)"]);
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn functions_of_text_and_numbers() {
         ("GREATEST('a', 'b')", text("b")),
         ("LEAST(NULL)", V::Null),
     ]);
-    check_not_simple(&[
+    check_needs_planner(&[
         "LOWER(1)",
         "LENGTH(data)",
         "ABS('1')",
@@ -277,7 +277,7 @@ fn functions_of_text_and_numbers() {
 }
 
 #[test]
-fn functions_of_the_statement_come_from_its_context() {
+fn statement_functions_read_the_context() {
     check_all(&[
         ("NOW()", V::Timestamp(now().0)),
         ("CURRENT_TIMESTAMP", V::Timestamp(now().0)),
@@ -367,7 +367,7 @@ fn casts_convert_as_the_planner_does() {
             "{expression}: {error:?}"
         );
     }
-    check_not_simple(&[
+    check_needs_planner(&[
         "CAST(1 AS TIMESTAMP)",
         "CAST(flag AS DATE)",
         "CAST(vector AS TEXT)",
@@ -416,7 +416,7 @@ fn columns_are_found_by_name_alias_and_table() {
 }
 
 #[test]
-fn excluded_is_the_other_row() {
+fn excluded_refers_to_the_proposed_row() {
     let table = table();
     let scope = ColumnScope::TableAndExcluded {
         table: &table,
@@ -431,7 +431,7 @@ fn excluded_is_the_other_row() {
 }
 
 #[test]
-fn times_are_moved_by_intervals() {
+fn intervals_are_added_to_times() {
     const HOUR: i64 = 3_600_000_000;
     check_all(&[
         (
@@ -449,7 +449,7 @@ fn times_are_moved_by_intervals() {
         ("day + INTERVAL '12 hours'", eval("at").unwrap()),
         ("NULLIF(utc, utc) + INTERVAL '1 day'", V::Null),
     ]);
-    check_not_simple(&[
+    check_needs_planner(&[
         "at + INTERVAL '1.5 days'",
         "at + INTERVAL '5'",
         "name + INTERVAL '1 day'",
@@ -592,7 +592,7 @@ fn numbers_are_assigned_as_written() {
 }
 
 #[test]
-fn flags_tell_what_an_expression_uses() {
+fn usage_flags_describe_the_expression() {
     let table = table();
     let flags = |expression: &str| {
         let scope = ColumnScope::Table {

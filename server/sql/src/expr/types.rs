@@ -5,7 +5,7 @@
 use kalam_link_core::{DataType, Value};
 
 use super::Arithmetic;
-use crate::decimals::Digits;
+use crate::decimals::PrecisionScale;
 
 /// The static type of an expression node.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -27,7 +27,7 @@ impl Ty {
 
     pub(crate) fn of(value: &Value) -> Self {
         match value {
-            Value::Decimal(number) => Self::Known(Digits::of(*number).data_type()),
+            Value::Decimal(number) => Self::Known(PrecisionScale::of(*number).data_type()),
             other => other.data_type().map_or(Self::Null, Self::Known),
         }
     }
@@ -111,8 +111,8 @@ fn wider_number(left: DataType, right: DataType) -> Option<DataType> {
 fn common_number(left: DataType, right: DataType) -> Option<DataType> {
     wider_number(left, right).or_else(|| {
         Some(
-            Digits::of_type(left)?
-                .common(Digits::of_type(right)?)
+            PrecisionScale::of_type(left)?
+                .common(PrecisionScale::of_type(right)?)
                 .data_type(),
         )
     })
@@ -215,8 +215,8 @@ fn arithmetic_of_known(operator: Arithmetic, left: DataType, right: DataType) ->
         return Some(number);
     }
     Some(
-        Digits::of_type(left)?
-            .result(operator, Digits::of_type(right)?)
+        PrecisionScale::of_type(left)?
+            .result(operator, PrecisionScale::of_type(right)?)
             .data_type(),
     )
 }

@@ -9,7 +9,7 @@ fn bound(json: &Json, data_type: D) -> Result<String, Error> {
 }
 
 #[test]
-fn whole_cells_take_every_form_of_the_wire() {
+fn assigned_parameters_accept_every_wire_format() {
     for (json, data_type, expected) in [
         (json!(null), D::Int, V::Null),
         (json!(true), D::Boolean, V::Boolean(true)),
@@ -70,7 +70,7 @@ fn whole_cells_take_every_form_of_the_wire() {
 }
 
 #[test]
-fn cells_of_the_wrong_type_are_refused() {
+fn values_of_the_wrong_type_are_rejected() {
     for (json, data_type) in [
         (json!(1), D::Boolean),
         (json!(40_000), D::SmallInt),
@@ -107,7 +107,7 @@ fn cells_of_the_wrong_type_are_refused() {
 }
 
 #[test]
-fn a_double_takes_integers_that_it_holds() {
+fn a_double_accepts_representable_integers() {
     for (json, expected) in [
         (json!(9_007_199_254_740_992_i64), Some(2_f64.powi(53))),
         (json!(9_007_199_254_740_993_i64), None),
@@ -160,7 +160,7 @@ fn the_highest_parameter_is_found_anywhere() {
 }
 
 #[test]
-fn a_number_in_another_unit_of_time_is_refused_by_the_name_of_that_unit() {
+fn a_time_in_the_wrong_unit_is_rejected_and_the_unit_is_named() {
     for (json, data_type, unit) in [
         (json!(1_717_236_000.5), D::Timestamp, "like seconds"),
         (

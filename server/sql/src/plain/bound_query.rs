@@ -5,42 +5,42 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use kalam_link_core::{DataType, SeqId, Value};
-use kalam_model::{Allowed, OrderColumn, Restriction, Row, TableDef};
+use kalam_model::{AllowedValues, OrderColumn, Restriction, Row, TableDef};
 use serde_json::Value as Json;
 
-use super::{Aggregate, JoinKind, PlainQuery, Written};
+use super::{Aggregate, CompiledExpr, JoinKind, PlainQuery};
 use crate::column_restrictions::restrictions;
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::scan_budget::Effort;
-use crate::expr::bind::Settle;
-use crate::expr::{EvalContext, Node, RowValues, Typed};
+use crate::eval::scan_budget::ScanBudget;
+use crate::expr::bind::Binder;
+use crate::expr::{EvalContext, Node, RowValues, TypedNode};
 use crate::limit_clause::Limit;
 use crate::point_filter::{KeyPart, equal_key};
 
 /// One execution of a [`PlainQuery`].
 pub struct BoundQuery<'a> {
     query: &'a PlainQuery,
-    outputs: Vec<Typed>,
+    outputs: Vec<TypedNode>,
     joins: Vec<BoundJoin>,
-    filter: Option<Typed>,
-    order_values: Vec<Typed>,
+    filter: Option<TypedNode>,
+    order_values: Vec<TypedNode>,
     offset: usize,
     /// OFFSET plus LIMIT.
     end: usize,
     /// The budget for all rows together, because they are evaluated on a thread that all requests share.
-    effort: Effort,
+    budget: ScanBudget,
 }
 
 /// A join condition and its key expressions, with parameters bound.
 struct BoundJoin {
-    on: Typed,
-    key: Vec<(Typed, DataType)>,
+    on: TypedNode,
+    key: Vec<(TypedNode, DataType)>,
 }
 
 /// The rows that a query needs from its first table.
 #[derive(Debug)]
-pub struct Needed {
+pub struct RequiredRows {
     pub restrictions: Vec<Restriction>,
     pub order: RowOrder,
     /// The number of matching rows that are needed, counted from the start of `order`.
@@ -64,19 +64,19 @@ fn text_bytes(parameter: &Json) -> usize {
     }
 }
 
-fn for_planner(what: &str) -> Error {
-    Error::NotSimple(what.to_owned())
+fn needs_planner(what: &str) -> Error {
+    Error::NeedsPlanner(what.to_owned())
 }
 
 impl PlainQuery {
     pub fn bind(&self, context: &EvalContext<'_>) -> Result<BoundQuery<'_>, Error> {
         let text_bytes = context.params.iter().map(text_bytes).max().unwrap_or(0);
         // Binding copies a parameter into every node that references it, so large parameters go to the planner.
-        if context.rounded.is_some() || text_bytes.saturating_mul(self.nodes) > Effort::TINY {
-            return Err(for_planner("these parameters"));
+        if context.rounded.is_some() || text_bytes.saturating_mul(self.nodes) > ScanBudget::TINY {
+            return Err(needs_planner("these parameters"));
         }
-        let settle = |expr: &Written| match &expr.ast {
-            Some(ast) => Settle {
+        let bind_expr = |expr: &CompiledExpr| match &expr.ast {
+            Some(ast) => Binder {
                 params: context.params,
                 user: context.user,
                 now: Some(context.now),
@@ -86,28 +86,28 @@ impl PlainQuery {
             None => Ok(expr.root.clone()),
         };
         let condition = |expr| {
-            Some(settle(expr)?)
+            Some(bind_expr(expr)?)
                 .filter(|root| root.ty.may_be_boolean())
-                .ok_or_else(|| for_planner("the condition"))
+                .ok_or_else(|| needs_planner("the condition"))
         };
-        let value = |expr: &Written| {
-            Some(settle(expr)?)
+        let value = |expr: &CompiledExpr| {
+            Some(bind_expr(expr)?)
                 .filter(|root| root.ty == expr.root.ty)
-                .ok_or_else(|| for_planner("the type"))
+                .ok_or_else(|| needs_planner("the type"))
         };
         let count = |limit: Limit| {
             limit
                 .rows(context.params)
                 .and_then(|rows| u32::try_from(rows).ok())
                 .map(|rows| rows as usize)
-                .ok_or_else(|| for_planner("the limit"))
+                .ok_or_else(|| needs_planner("the limit"))
         };
         let mut joins = Vec::with_capacity(self.joins.len());
         for join in &self.joins {
             let on = condition(&join.on)?;
             let key = join
                 .key_values(&on)
-                .ok_or_else(|| for_planner("the join"))?;
+                .ok_or_else(|| needs_planner("the join"))?;
             joins.push(BoundJoin {
                 key: key
                     .into_iter()
@@ -132,7 +132,7 @@ impl PlainQuery {
                 .limit
                 .map_or(Ok(usize::MAX), count)?
                 .saturating_add(offset),
-            effort: Effort::new(Effort::SMALL),
+            budget: ScanBudget::new(ScanBudget::SMALL),
         })
     }
 }
@@ -140,7 +140,7 @@ impl PlainQuery {
 impl BoundQuery<'_> {
     /// Returns the rows to read from `table`, which must be the query's first table.
     #[must_use]
-    pub fn needed(&self, table: &TableDef) -> Needed {
+    pub fn required_rows(&self, table: &TableDef) -> RequiredRows {
         let mut restrictions = self
             .filter
             .as_ref()
@@ -153,7 +153,7 @@ impl BoundQuery<'_> {
             {
                 restrictions.push(Restriction {
                     column,
-                    allowed: Allowed::NotNull,
+                    allowed: AllowedValues::NotNull,
                 });
                 (
                     RowOrder::Columns(vec![OrderColumn {
@@ -167,7 +167,7 @@ impl BoundQuery<'_> {
             ([Aggregate::Max], Node::Seq) => (RowOrder::NewestFirst, 1),
             _ => (self.row_order(), self.end),
         };
-        Needed {
+        RequiredRows {
             restrictions,
             order,
             rows,
@@ -196,19 +196,19 @@ impl BoundQuery<'_> {
 
     /// Returns the primary key to look up in a joined table, or `None` if no row can match. `row` contains the columns
     /// of the preceding tables.
-    pub fn partner_key(
+    pub fn join_key(
         &self,
         join: usize,
         seq: SeqId,
         row: &Row,
     ) -> Result<Option<Vec<Value>>, Error> {
-        let part = |(value, data_type): &(Typed, DataType)| match equal_key(
+        let part = |(value, data_type): &(TypedNode, DataType)| match equal_key(
             self.eval(value, seq, row)?.into_owned(),
             *data_type,
         ) {
             KeyPart::Equals(value) => Ok(Some(value)),
             KeyPart::Never => Ok(None),
-            KeyPart::Unsure => Err(for_planner("the key")),
+            KeyPart::NeedsScan => Err(needs_planner("the key")),
         };
         self.joins[join].key.iter().map(part).collect()
     }
@@ -219,11 +219,11 @@ impl BoundQuery<'_> {
         join: usize,
         seq: SeqId,
         row: &mut Row,
-        partner: Option<&Row>,
+        joined_row: Option<&Row>,
     ) -> Result<bool, Error> {
         let joins = &self.query.joins;
-        if let Some(partner) = partner {
-            row.0.extend_from_slice(&partner.0);
+        if let Some(joined_row) = joined_row {
+            row.0.extend_from_slice(&joined_row.0);
             if self.holds(&self.joins[join].on, seq, row)? {
                 return Ok(true);
             }
@@ -239,7 +239,7 @@ impl BoundQuery<'_> {
     }
 
     /// Returns whether a fully joined row matches the filter.
-    pub fn passes(&self, seq: SeqId, row: &Row) -> Result<bool, Error> {
+    pub fn matches(&self, seq: SeqId, row: &Row) -> Result<bool, Error> {
         self.filter
             .as_ref()
             .map_or(Ok(true), |filter| self.holds(filter, seq, row))
@@ -304,17 +304,22 @@ impl BoundQuery<'_> {
             .unwrap_or_else(|| a_seq.cmp(b_seq))
     }
 
-    fn eval<'r>(&self, expr: &'r Typed, seq: SeqId, row: &'r Row) -> Result<Cow<'r, Value>, Error> {
+    fn eval<'r>(
+        &self,
+        expr: &'r TypedNode,
+        seq: SeqId,
+        row: &'r Row,
+    ) -> Result<Cow<'r, Value>, Error> {
         expr.eval(
             &RowValues::new(&row.0, seq),
-            Context::without_statement(&self.effort),
+            Context::without_statement(&self.budget),
         )
     }
 
-    fn holds(&self, condition: &Typed, seq: SeqId, row: &Row) -> Result<bool, Error> {
+    fn holds(&self, condition: &TypedNode, seq: SeqId, row: &Row) -> Result<bool, Error> {
         Ok(condition.truth(
             &RowValues::new(&row.0, seq),
-            Context::without_statement(&self.effort),
+            Context::without_statement(&self.budget),
         )? == Some(true))
     }
 }

@@ -10,12 +10,13 @@ use kalam_model::{OrderColumn, TableDef, TableKind};
 use sqlparser::ast::{self, LimitClause, OrderByKind, SelectItem, SelectItemQualifiedWildcardKind};
 
 use super::{
-    Aggregate, Join, JoinKind, NAME_CHARS_MAX, PlainQuery, Shape, Written, is_plain_wildcard,
+    Aggregate, CompiledExpr, Join, JoinKind, NAME_CHARS_MAX, PlainQuery, QueryShape,
+    is_plain_wildcard,
 };
 use crate::ddl::COLUMNS_MAX;
 use crate::expr::compile::{SEQ, constant, qualifies};
 use crate::expr::types::is_decimal;
-use crate::expr::{ColumnScope, Node, Ty, Typed, compile};
+use crate::expr::{ColumnScope, Node, Ty, TypedNode, compile};
 use crate::limit_clause::Limit;
 use crate::token_reader::fold;
 
@@ -34,17 +35,17 @@ struct Compiler<'a> {
 impl PlainQuery {
     /// Compiles a query, given the definitions of the tables in `shape`. Returns `None` if the query needs the planner.
     #[must_use]
-    pub fn compile(shape: &Shape<'_>, tables: &[&TableDef]) -> Option<Self> {
+    pub fn compile(shape: &QueryShape<'_>, tables: &[&TableDef]) -> Option<Self> {
         let mut compiler = Compiler {
             tables: Vec::new(),
             columns: Vec::new(),
             query: Self::default(),
         };
-        for (place, (table, (_, alias))) in tables.iter().zip(&shape.tables).enumerate() {
+        for (table_index, (table, (_, alias))) in tables.iter().zip(&shape.tables).enumerate() {
             compiler.table(
                 table,
                 alias.as_deref(),
-                place.checked_sub(1).map(|join| shape.joins[join]),
+                table_index.checked_sub(1).map(|join| shape.joins[join]),
             )?;
         }
         shape
@@ -122,24 +123,24 @@ impl<'a> Compiler<'a> {
         Some(())
     }
 
-    fn expr(&self, ast: &ast::Expr) -> Option<Written> {
+    fn expr(&self, ast: &ast::Expr) -> Option<CompiledExpr> {
         let expr = compile(ast, &ColumnScope::Tables(&self.tables))
             .ok()
-            .filter(|expr| !expr.is_volatile() && !planner_refuses(&expr.root))?;
-        Some(Written {
+            .filter(|expr| !expr.is_volatile() && !planner_rejects(&expr.root))?;
+        Some(CompiledExpr {
             ast: (!expr.root.is_column()).then(|| Box::new(ast.clone())),
             root: expr.root,
         })
     }
 
-    fn condition(&self, ast: &ast::Expr) -> Option<Written> {
+    fn condition(&self, ast: &ast::Expr) -> Option<CompiledExpr> {
         self.expr(ast)
             .filter(|condition| condition.root.ty.may_be_boolean())
     }
 
     /// Compiles an expression whose type is certain. Computed decimals are excluded, because their type depends on
     /// where the result is used.
-    fn value(&self, ast: &ast::Expr) -> Option<(Written, DataType)> {
+    fn value(&self, ast: &ast::Expr) -> Option<(CompiledExpr, DataType)> {
         let value = self.expr(ast)?;
         let data_type = value
             .root
@@ -174,18 +175,18 @@ impl<'a> Compiler<'a> {
         let before = self.query.fields.len();
         for position in 0..self.columns.len() {
             let (
-                place,
+                table_index,
                 Field {
                     name, data_type, ..
                 },
             ) = &self.columns[position];
-            let (table, alias) = self.tables[*place];
+            let (table, alias) = self.tables[*table_index];
             if qualifies(qualifier, table, alias) {
-                let root = Typed {
+                let root = TypedNode {
                     node: Node::Column(position),
                     ty: Ty::Known(*data_type),
                 };
-                self.push(name.clone(), *data_type, Written { root, ast: None })?;
+                self.push(name.clone(), *data_type, CompiledExpr { root, ast: None })?;
             }
         }
         (self.query.fields.len() > before).then_some(())
@@ -195,7 +196,7 @@ impl<'a> Compiler<'a> {
         let Some((aggregate, argument)) = Aggregate::of(expr) else {
             let (value, data_type) = self
                 .value(expr)
-                .filter(|(value, _)| has_sure_flags(value, expr))?;
+                .filter(|(value, _)| has_predictable_flags(value, expr))?;
             return self.push(name, data_type, value);
         };
         let (value, data_type) = match argument {
@@ -203,7 +204,7 @@ impl<'a> Compiler<'a> {
             Some(ast::Expr::Cast { .. }) => return None,
             Some(argument) => self.value(argument)?,
             None => (
-                Written {
+                CompiledExpr {
                     root: constant(Value::Boolean(true)),
                     ast: None,
                 },
@@ -214,7 +215,7 @@ impl<'a> Compiler<'a> {
         self.push(name, aggregate.result_type(data_type)?, value)
     }
 
-    fn push(&mut self, name: String, data_type: DataType, value: Written) -> Option<()> {
+    fn push(&mut self, name: String, data_type: DataType, value: CompiledExpr) -> Option<()> {
         let flags = match value.root.node {
             _ if !self.query.aggregates.is_empty() => Vec::new(),
             Node::Column(position) => self.columns[position].1.flags.clone(),
@@ -243,7 +244,7 @@ impl<'a> Compiler<'a> {
         };
         let value = match output {
             Some(output) => self.query.outputs.get(output)?.clone(),
-            None if self.names_renamed(&term.expr) => return None,
+            None if self.uses_shadowed_name(&term.expr) => return None,
             None => self.value(&term.expr)?.0,
         };
         if term.with_fill.is_some()
@@ -275,7 +276,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// Returns whether a column name in `expr` is also the name of a different output column.
-    fn names_renamed(&self, expr: &ast::Expr) -> bool {
+    fn uses_shadowed_name(&self, expr: &ast::Expr) -> bool {
         let is_renamed = |name: String| {
             self.field(&name)
                 .is_some_and(|output| match self.query.outputs[output].root.node {
@@ -313,7 +314,7 @@ impl<'a> Compiler<'a> {
         if !self.query.order.is_empty() {
             self.query
                 .order
-                .extend(self.tables[0].0.key_indexes().map(OrderColumn::rising));
+                .extend(self.tables[0].0.key_indexes().map(OrderColumn::ascending));
         }
         (limit_by.is_empty() && self.query.aggregates.is_empty()).then_some(())
     }
@@ -387,7 +388,7 @@ impl<'a> Compiler<'a> {
         query.columns = (0..tables.len())
             .map(|table| {
                 read.iter()
-                    .filter(|(place, _)| *place == table)
+                    .filter(|(table_index, _)| *table_index == table)
                     .map(|(_, field)| field.index)
                     .collect()
             })
@@ -407,9 +408,9 @@ fn column_name(expr: &ast::Expr) -> Option<String> {
 
 /// Returns whether the planner is certain to report the same flags and type. It propagates column flags through some
 /// casts and signs, and its own types through some functions.
-fn has_sure_flags(value: &Written, expr: &ast::Expr) -> bool {
+fn has_predictable_flags(value: &CompiledExpr, expr: &ast::Expr) -> bool {
     match expr {
-        ast::Expr::Nested(inner) => has_sure_flags(value, inner),
+        ast::Expr::Nested(inner) => has_predictable_flags(value, inner),
         ast::Expr::Cast { .. } | ast::Expr::TypedString(_) => false,
         ast::Expr::UnaryOp { op, .. } => *op == ast::UnaryOperator::Not,
         _ => {
@@ -424,16 +425,16 @@ fn has_sure_flags(value: &Written, expr: &ast::Expr) -> bool {
 
 /// Returns whether the planner would reject `expr`. It is then rejected here too, so that a query does not start
 /// failing once its table is large enough to need the planner.
-fn planner_refuses(expr: &Typed) -> bool {
-    let mut refuses = false;
+fn planner_rejects(expr: &TypedNode) -> bool {
+    let mut rejects = false;
     expr.visit(&mut |node| {
         if let Node::Like {
             operands, escape, ..
         } = node
         {
-            refuses |= *escape != '\\'
+            rejects |= *escape != '\\'
                 && !matches!(operands[1].node, Node::Constant(_) | Node::Parameter { .. });
         }
     });
-    refuses
+    rejects
 }

@@ -9,7 +9,7 @@ use crate::statement::TableRef;
 use crate::token_reader::fold;
 
 /// A query that consists only of tables, a projection, a filter, an order and a limit.
-pub struct Shape<'a> {
+pub struct QueryShape<'a> {
     pub(super) query: &'a ast::Query,
     pub(super) select: &'a ast::Select,
     /// The tables and their aliases.
@@ -27,7 +27,7 @@ pub enum JoinKind {
     Left,
 }
 
-impl<'a> Shape<'a> {
+impl<'a> QueryShape<'a> {
     #[must_use]
     pub fn of(query: &'a ast::Query) -> Option<Self> {
         let select = plain_select(query)?;

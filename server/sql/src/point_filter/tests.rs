@@ -56,7 +56,7 @@ fn other_conditions_remain() {
 }
 
 #[test]
-fn anything_else_is_no_lookup() {
+fn other_filters_are_not_lookups() {
     for filter in [
         "big > 5",
         "big = 5 OR name = 'a'",
@@ -113,7 +113,7 @@ fn keys_of_each_type_are_found() {
 }
 
 #[test]
-fn constants_of_another_kind_are_left_to_a_scan() {
+fn constants_of_another_type_need_a_scan() {
     for (column, constant) in [
         ("big", "5.0"),
         ("big", "' 5'"),

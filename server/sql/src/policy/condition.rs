@@ -14,7 +14,7 @@ use crate::expr::compile::SEQ;
 use crate::expr::{ColumnScope, Node, compile};
 use crate::functions::Function;
 use crate::parse::{canonical, parse_expr};
-use crate::plain::Shape;
+use crate::plain::QueryShape;
 use crate::predicate::Predicate;
 use crate::statement::TableRef;
 use crate::token_reader::fold;
@@ -29,7 +29,7 @@ const FORM: &str = "use AND to combine a filter on the row's columns, constants 
     column IN (SELECT column FROM table WHERE user_column = CURRENT_USER() [AND filter])";
 
 /// The context for compiling the conditions of a table's policies. `E` is the error type of `find_table`.
-pub struct Conditions<'a, E> {
+pub struct ConditionContext<'a, E> {
     pub table: &'a TableDef,
     /// A stand-in for CURRENT_USER() during type checking.
     pub user: &'a UserId,
@@ -37,26 +37,26 @@ pub struct Conditions<'a, E> {
 }
 
 /// Converts the expression after USING or WITH CHECK to its stored form.
-pub fn condition_of<E: From<Error>>(
+pub fn compile_condition<E: From<Error>>(
     written: &Expr,
-    conditions: &Conditions<'_, E>,
+    context: &ConditionContext<'_, E>,
 ) -> Result<Condition, E> {
     let sql = canonical(written);
     if sql.len() > CONDITION_BYTES_MAX {
         return Err(too_many("bytes in a condition", CONDITION_BYTES_MAX).into());
     }
-    let own = Named {
-        table: conditions.table,
+    let own = AliasedTable {
+        table: context.table,
         alias: None,
     };
     let (mut memberships, mut rest) = (Vec::new(), Vec::new());
-    for part in joined_by_and(written) {
+    for part in conjuncts(written) {
         match part {
             Expr::InSubquery {
                 expr,
                 subquery,
                 negated: false,
-            } => memberships.push(membership(own.column(expr)?, subquery, conditions)?),
+            } => memberships.push(membership(own.column(expr)?, subquery, context)?),
             other => rest.push(other),
         }
         if memberships.len() > MEMBERSHIPS_MAX {
@@ -65,7 +65,7 @@ pub fn condition_of<E: From<Error>>(
     }
     Ok(Condition {
         sql,
-        filter: own.filter(&rest, conditions.user)?,
+        filter: own.filter(&rest, context.user)?,
         memberships,
     })
 }
@@ -73,27 +73,28 @@ pub fn condition_of<E: From<Error>>(
 fn membership<E: From<Error>>(
     column: &ColumnDef,
     query: &ast::Query,
-    conditions: &Conditions<'_, E>,
+    context: &ConditionContext<'_, E>,
 ) -> Result<Membership, E> {
-    let parts = Subquery::of(query).ok_or_else(|| refused(format!("the subquery ({query})")))?;
-    let table = (conditions.find_table)(&parts.table)?;
+    let parts =
+        Subquery::of(query).ok_or_else(|| not_allowed(format!("the subquery ({query})")))?;
+    let table = (context.find_table)(&parts.table)?;
     if table.kind != TableKind::Shared {
         let (id, kind) = (&table.id, table.kind);
         let message = format!("a policy can read only SHARED tables, but `{id}` is a {kind} table");
         return Err(Error::invalid(message).into());
     }
-    let members = Named {
+    let members = AliasedTable {
         table: &table,
         alias: parts.alias.as_deref(),
     };
     let selected = members.column(parts.selected)?;
     check_comparable(column, selected)?;
-    let mut rest = joined_by_and(parts.filter);
+    let mut rest = conjuncts(parts.filter);
     let found = rest.iter().enumerate();
     let (at, user_column) = found
         .filter_map(|(at, part)| Some((at, members.user_column(part)?)))
         .min_by_key(|(_, id)| table.primary_key.first() != Some(id))
-        .ok_or_else(|| refused("a subquery without `text column = CURRENT_USER()`"))?;
+        .ok_or_else(|| not_allowed("a subquery without `text column = CURRENT_USER()`"))?;
     rest.remove(at);
     Ok(Membership {
         column: column.id,
@@ -102,7 +103,7 @@ fn membership<E: From<Error>>(
             table_id: table.id.clone(),
             selected: selected.id,
             user_column,
-            filter: members.filter(&rest, conditions.user)?,
+            filter: members.filter(&rest, context.user)?,
         },
     })
 }
@@ -118,7 +119,7 @@ struct Subquery<'a> {
 impl<'a> Subquery<'a> {
     /// Returns `None` if the query has any other clause.
     fn of(query: &'a ast::Query) -> Option<Self> {
-        let [(table, alias)] = Shape::of(query)?.tables.try_into().ok()?;
+        let [(table, alias)] = QueryShape::of(query)?.tables.try_into().ok()?;
         let (SetExpr::Select(select), None, None) =
             (&*query.body, &query.order_by, &query.limit_clause)
         else {
@@ -140,12 +141,12 @@ impl<'a> Subquery<'a> {
 
 /// A table and the alias by which expressions refer to it.
 #[derive(Clone, Copy)]
-struct Named<'a> {
+struct AliasedTable<'a> {
     table: &'a TableDef,
     alias: Option<&'a str>,
 }
 
-impl<'a> Named<'a> {
+impl<'a> AliasedTable<'a> {
     fn node(self, expr: &Expr) -> Result<Node, Error> {
         let Self { table, alias } = self;
         let compiled = compile(expr, &ColumnScope::Table { table, alias });
@@ -155,7 +156,7 @@ impl<'a> Named<'a> {
     fn column(self, expr: &Expr) -> Result<&'a ColumnDef, Error> {
         match self.node(expr)? {
             Node::Column(position) => Ok(&self.table.columns[position]),
-            _ => Err(refused(format!("`{expr}` in place of a column"))),
+            _ => Err(not_allowed(format!("`{expr}` in place of a column"))),
         }
     }
 
@@ -208,7 +209,7 @@ impl<'a> Named<'a> {
             ControlFlow::Continue(())
         });
         if named.is_break() {
-            return Err(refused("`_seq`"));
+            return Err(not_allowed("`_seq`"));
         }
         columns.sort_unstable();
         columns.dedup();
@@ -219,7 +220,7 @@ impl<'a> Named<'a> {
 }
 
 /// Returns the operands of an AND chain in source order.
-fn joined_by_and(condition: &Expr) -> Vec<&Expr> {
+fn conjuncts(condition: &Expr) -> Vec<&Expr> {
     let (mut parts, mut left_over) = (Vec::new(), vec![condition]);
     while let Some(expr) = left_over.pop() {
         match expr {
@@ -255,13 +256,13 @@ fn check_comparable(column: &ColumnDef, selected: &ColumnDef) -> Result<(), Erro
 
 fn in_policy(error: Error) -> Error {
     match error {
-        Error::NotSimple(what) => refused(what),
-        Error::MissingParameter { .. } => refused("a parameter"),
+        Error::NeedsPlanner(what) => not_allowed(what),
+        Error::MissingParameter { .. } => not_allowed("a parameter"),
         other => other,
     }
 }
 
-fn refused(what: impl std::fmt::Display) -> Error {
+fn not_allowed(what: impl std::fmt::Display) -> Error {
     Error::Invalid {
         message: format!("{what} cannot be part of a policy"),
         hint: Some(FORM),

@@ -31,7 +31,7 @@ fn found(column: &str, value: Value) -> Option<(String, Value)> {
 }
 
 #[test]
-fn only_what_is_true_passes() {
+fn only_true_conditions_match() {
     for passing in [
         "int = 100",
         "t.int = 100 AND flag",
@@ -66,7 +66,7 @@ fn only_what_is_true_passes() {
 }
 
 #[test]
-fn a_parameter_takes_the_type_of_what_it_is_compared_with() {
+fn a_parameter_takes_the_type_of_the_other_operand() {
     for (filter, params) in [
         ("big = $1", vec![json!("1000")]),
         ("big = $1", vec![json!(1000)]),
@@ -84,7 +84,7 @@ fn a_parameter_takes_the_type_of_what_it_is_compared_with() {
 }
 
 #[test]
-fn what_depends_on_more_than_the_row_is_refused() {
+fn a_filter_that_depends_on_more_than_the_row_is_rejected() {
     for filter in [
         "at < NOW()",
         "day = CURRENT_DATE",
@@ -95,12 +95,15 @@ fn what_depends_on_more_than_the_row_is_refused() {
         "regexp_like(name, 'a')",
     ] {
         let error = bound(filter, &[]).expect_err(filter);
-        assert!(matches!(error, Error::NotSimple(_)), "{filter}: {error:?}");
+        assert!(
+            matches!(error, Error::NeedsPlanner(_)),
+            "{filter}: {error:?}"
+        );
     }
 }
 
 #[test]
-fn a_filter_that_is_no_truth_value_is_refused() {
+fn a_non_boolean_filter_is_rejected() {
     for filter in ["int", "name", "int + 1"] {
         bound(filter, &[]).expect_err(filter);
     }
@@ -117,7 +120,7 @@ fn a_parameter_that_is_missing_or_does_not_fit_is_named() {
 }
 
 #[test]
-fn what_fails_for_every_row_is_refused() {
+fn a_filter_that_fails_for_every_row_is_rejected() {
     for filter in [
         "0 = (0 % 0) % 1",
         "int > 1 / 0",
@@ -146,7 +149,7 @@ fn a_decimal_is_compared_with_numbers_as_written_or_with_columns() {
 }
 
 #[test]
-fn what_fails_on_a_row_is_an_error_and_not_a_miss() {
+fn a_failure_on_one_row_is_an_error_and_not_a_mismatch() {
     let predicate = bound("100 / (int - 100) > 1", &[]).unwrap();
     predicate
         .matches(&row(), SeqId(42))
@@ -172,7 +175,7 @@ fn a_column_that_must_have_one_value_is_found() {
 }
 
 #[test]
-fn a_column_that_may_have_several_values_is_not() {
+fn a_column_with_several_possible_values_has_no_equality() {
     for filter in [
         "int = 7 OR name = 'bob'",
         "int > 7",

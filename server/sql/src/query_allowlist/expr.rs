@@ -7,7 +7,7 @@ use sqlparser::ast::{
     Interval, Value, WindowType,
 };
 
-use super::{check_order_list, refuse, single_part};
+use super::{check_order_list, reject_if, single_part};
 use crate::error::Error;
 use crate::token_reader::fold;
 
@@ -26,25 +26,25 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
             array,
             format,
         } => {
-            refuse(*kind == CastKind::SafeCast, "SAFE_CAST")?;
-            refuse(*array, "CAST to an array of another type")?;
-            refuse(format.is_some(), "FORMAT in a cast")?;
+            reject_if(*kind == CastKind::SafeCast, "SAFE_CAST")?;
+            reject_if(*array, "CAST to an array of another type")?;
+            reject_if(format.is_some(), "FORMAT in a cast")?;
             check_cast(data_type)
         }
-        Expr::Like { any, .. } | Expr::ILike { any, .. } => refuse(*any, "LIKE ANY"),
+        Expr::Like { any, .. } | Expr::ILike { any, .. } => reject_if(*any, "LIKE ANY"),
         Expr::Ceil { field, .. } | Expr::Floor { field, .. } => match field {
             CeilFloorKind::DateTimeField(sqlparser::ast::DateTimeField::NoDateTime) => Ok(()),
             _ => Err(Error::unsupported("a second argument to CEIL or FLOOR")),
         },
         Expr::Trim {
             trim_characters, ..
-        } => refuse(trim_characters.is_some(), "a second argument to TRIM"),
-        Expr::TypedString(typed) => refuse(typed.uses_odbc_syntax, "an ODBC literal"),
+        } => reject_if(trim_characters.is_some(), "a second argument to TRIM"),
+        Expr::TypedString(typed) => reject_if(typed.uses_odbc_syntax, "an ODBC literal"),
         Expr::Interval(interval) => check_interval(interval),
         Expr::CompoundFieldAccess {
             root: _,
             access_chain,
-        } => refuse(
+        } => reject_if(
             access_chain
                 .iter()
                 .any(|access| matches!(access, AccessExpr::Dot(_))),
@@ -85,12 +85,12 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
         | Expr::Array(_)
         | Expr::Wildcard(_)
         | Expr::QualifiedWildcard(..) => Ok(()),
-        other => Err(foreign(other)),
+        other => Err(unsupported_expr(other)),
     }
 }
 
 /// Returns the error for an expression from another SQL dialect.
-fn foreign(expr: &Expr) -> Error {
+fn unsupported_expr(expr: &Expr) -> Error {
     let name = match expr {
         Expr::Convert { .. } => {
             return Error::UnsupportedClause {
@@ -128,7 +128,7 @@ pub(crate) fn check_column(parts: &[Ident]) -> Result<(), Error> {
         });
     }
     // sqlparser parses a string after a dot as an identifier.
-    refuse(
+    reject_if(
         parts.iter().any(|part| part.quote_style == Some('\'')),
         "a string instead of a column name",
     )
@@ -162,8 +162,8 @@ fn check_function(function: &Function) -> Result<(), Error> {
         over,
         within_group,
     } = function;
-    refuse(*uses_odbc_syntax, "{fn …}")?;
-    refuse(
+    reject_if(*uses_odbc_syntax, "{fn …}")?;
+    reject_if(
         *parameters != FunctionArguments::None,
         "a second argument list",
     )?;
@@ -243,9 +243,9 @@ fn check_interval(interval: &Interval) -> Result<(), Error> {
         last_field,
         fractional_seconds_precision,
     } = interval;
-    refuse(
+    reject_if(
         leading_precision.is_some() || fractional_seconds_precision.is_some(),
         "INTERVAL with a precision",
     )?;
-    refuse(last_field.is_some(), "INTERVAL … TO …")
+    reject_if(last_field.is_some(), "INTERVAL … TO …")
 }

@@ -56,7 +56,7 @@ impl LiveQuery {
             })
         });
         named
-            .chain(self.key.iter().copied().map(OrderColumn::rising))
+            .chain(self.key.iter().copied().map(OrderColumn::ascending))
             .collect()
     }
 

@@ -9,7 +9,7 @@ fn read(text: &str) -> Subscription {
 
 /// Asserts that `text` fails with INVALID_SQL and a message that contains `named`.
 #[track_caller]
-fn check_refused(text: &str, named: &str) {
+fn check_rejected(text: &str, named: &str) {
     let error = match parse_subscription(text) {
         Ok(subscription) => panic!("{text}\nwas read as {subscription:?}"),
         Err(error) => error,
@@ -45,7 +45,7 @@ fn column(qualifier: &[&str], name: &str) -> ColumnName {
 }
 
 #[test]
-fn a_select_is_read_in_all_its_parts() {
+fn every_part_of_a_select_is_parsed() {
     let subscription = read(
         "SELECT m.*, ID, chat.messages.Body AS body FROM chat.Messages m \
          WHERE room = $2 ORDER BY at DESC, \"Id\" NULLS FIRST LIMIT $3",
@@ -89,7 +89,7 @@ fn a_select_is_read_in_all_its_parts() {
 }
 
 #[test]
-fn a_table_stands_for_all_its_columns() {
+fn a_bare_table_selects_all_columns() {
     let named = read("SUBSCRIBE TO chat.messages WHERE id > $1");
     assert_eq!(
         named,
@@ -137,7 +137,7 @@ fn options_are_read_after_either_form() {
 }
 
 #[test]
-fn wrong_options_are_refused_by_name() {
+fn invalid_options_are_rejected_by_name() {
     for (options, named) in [
         ("(rows=1)", "unknown option `ROWS` for SUBSCRIBE TO"),
         (
@@ -155,15 +155,15 @@ fn wrong_options_are_refused_by_name() {
         ("last_rows=1", "`(`"),
         ("(last_rows=1) LIMIT 2", "LIMIT"),
     ] {
-        check_refused(&format!("SUBSCRIBE TO t OPTIONS {options}"), named);
+        check_rejected(&format!("SUBSCRIBE TO t OPTIONS {options}"), named);
     }
     // A client's `subscribe` message has its own fields for options.
-    check_refused("SELECT * FROM t OPTIONS (last_rows=1)", "");
-    check_refused("SELECT * FROM t LIMIT 1 OPTIONS (last_rows=1)", "OPTIONS");
+    check_rejected("SELECT * FROM t OPTIONS (last_rows=1)", "");
+    check_rejected("SELECT * FROM t LIMIT 1 OPTIONS (last_rows=1)", "OPTIONS");
 }
 
 #[test]
-fn clauses_of_a_query_are_refused_by_name() {
+fn unsupported_clauses_are_rejected_by_name() {
     for (text, named) in [
         ("SELECT DISTINCT a FROM t", "DISTINCT is not supported"),
         ("SELECT DISTINCT ON (a) a FROM t", "DISTINCT ON"),
@@ -196,8 +196,8 @@ fn clauses_of_a_query_are_refused_by_name() {
         ("SELECT _deleted FROM t", "_deleted"),
         ("SELECT a FROM t WHERE _deleted", "_deleted"),
     ] {
-        check_refused(text, named);
-        check_refused(&format!("SUBSCRIBE TO {text}"), named);
+        check_rejected(text, named);
+        check_rejected(&format!("SUBSCRIBE TO {text}"), named);
     }
 }
 
@@ -217,12 +217,12 @@ fn only_columns_are_selected() {
         ("SELECT a FROM t ORDER BY 1", "ORDER BY 1"),
         ("SELECT a FROM t ORDER BY ALL", "ORDER BY ALL"),
     ] {
-        check_refused(text, named);
+        check_rejected(text, named);
     }
 }
 
 #[test]
-fn a_limit_is_a_whole_number_or_a_parameter() {
+fn a_limit_is_an_integer_or_a_parameter() {
     for (limit, shown) in [
         ("1 + 1", "1 + 1"),
         ("-1", "-1"),
@@ -232,7 +232,7 @@ fn a_limit_is_a_whole_number_or_a_parameter() {
         ("a", "a"),
         ("18446744073709551616", "18446744073709551616"),
     ] {
-        check_refused(
+        check_rejected(
             &format!("SELECT a FROM t LIMIT {limit}"),
             &format!("LIMIT in a subscription must be an integer or a parameter, not {shown}"),
         );
@@ -252,14 +252,14 @@ fn a_filter_has_no_subquery() {
         "a = (SELECT 1)",
         "a = 1 OR NOT (b > ALL (SELECT 1))",
     ] {
-        check_refused(&format!("SUBSCRIBE TO t WHERE {filter}"), "");
-        check_refused(&format!("SELECT * FROM t WHERE {filter}"), "");
+        check_rejected(&format!("SUBSCRIBE TO t WHERE {filter}"), "");
+        check_rejected(&format!("SELECT * FROM t WHERE {filter}"), "");
     }
-    check_refused("SUBSCRIBE TO t WHERE a IN (SELECT a FROM u)", "a subquery");
+    check_rejected("SUBSCRIBE TO t WHERE a IN (SELECT a FROM u)", "a subquery");
 }
 
 #[test]
-fn other_statements_are_no_subscriptions() {
+fn other_statements_are_not_subscriptions() {
     for text in [
         "INSERT INTO t VALUES (1)",
         "WITH u AS (SELECT 1) SELECT * FROM t",
@@ -270,7 +270,7 @@ fn other_statements_are_no_subscriptions() {
         "t",
         "'x'",
     ] {
-        check_refused(text, "expected SELECT or SUBSCRIBE TO");
+        check_rejected(text, "expected SELECT or SUBSCRIBE TO");
     }
     for text in [
         "SUBSCRIBE",
@@ -288,9 +288,9 @@ fn other_statements_are_no_subscriptions() {
         "SELECT FROM t",
         "SELECT * FROM \"no such name\"",
     ] {
-        check_refused(text, "");
+        check_rejected(text, "");
     }
-    check_refused(
+    check_rejected(
         "SELECT * FROM t; SELECT * FROM t",
         "a subscription must be a single statement",
     );
@@ -302,7 +302,7 @@ fn other_statements_are_no_subscriptions() {
 }
 
 #[test]
-fn an_error_says_where_it_stands() {
+fn an_error_reports_its_position() {
     let error = parse_subscription("\n  SELECT *\n  FROM t WHER a = 1").unwrap_err();
     assert!(
         error.to_string().ends_with("at line 3, column 15"),
@@ -311,7 +311,7 @@ fn an_error_says_where_it_stands() {
 }
 
 #[test]
-fn the_select_of_a_subscription_means_the_same() {
+fn to_select_returns_an_equivalent_query() {
     for (text, select) in [
         ("SUBSCRIBE TO t", "SELECT * FROM ns.t"),
         (

@@ -4,7 +4,7 @@ use kalam_link_core::DataType;
 use kalam_model::{AccessLevel, FlushPolicy, TableKind, WriteLevel};
 use kalam_sql::statement::{AlterTable, CreateTable, IfExists, NewColumn, NewOptions, Statement};
 
-use crate::{parsed, shown};
+use crate::{error_text, parsed};
 
 fn create(text: &str) -> CreateTable {
     match parsed(text) {
@@ -64,7 +64,7 @@ fn a_whole_table() {
 }
 
 #[test]
-fn kinds_and_options() {
+fn table_types_and_options() {
     for (text, kind) in [
         ("CREATE TABLE t (id INT PRIMARY KEY)", TableKind::User),
         ("CREATE USER TABLE t (id INT PRIMARY KEY)", TableKind::User),
@@ -188,7 +188,7 @@ fn types() {
         ]
         .map(|written| format!(
             "{written}: {}",
-            shown(&format!(
+            error_text(&format!(
                 "CREATE TABLE t (id BIGINT PRIMARY KEY, c {written})"
             ))
         ))
@@ -221,7 +221,7 @@ fn keys() {
 }
 
 #[test]
-fn words_of_the_language_name_columns() {
+fn keywords_can_be_column_names() {
     let table = create(
         "CREATE TABLE t (key TEXT PRIMARY KEY, value TEXT, timestamp TIMESTAMP, hour INT, version INT, date DATE,
          user TEXT, index INT, unique INT, check INT, comment TEXT, type TEXT, role TEXT, default INT, primary INT,

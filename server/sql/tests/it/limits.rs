@@ -45,7 +45,7 @@ fn chain(count: usize, term: impl Fn(usize) -> String, operator: &str) -> String
 }
 
 #[test]
-fn long_conditions_are_read() {
+fn long_conditions_are_parsed() {
     for operator in [" OR ", " AND "] {
         let condition = chain(10_000, |n| format!("id = {n}"), operator);
         assert_eq!(outcome(format!("SELECT * FROM t WHERE {condition}")), "ok");
@@ -80,7 +80,7 @@ fn a_balanced_condition_keeps_its_order() {
 }
 
 #[test]
-fn long_lists_are_read() {
+fn long_lists_are_parsed() {
     let rows = chain(20_000, |n| format!("({n}, 'text', NULL, 1.5)"), ", ");
     assert_eq!(outcome(format!("INSERT INTO t VALUES {rows}")), "ok");
     let list = chain(50_000, |n| n.to_string(), ",");
@@ -175,7 +175,7 @@ fn check_nesting(open: &str, core: &str, close: &str) {
 }
 
 #[test]
-fn deep_nesting_is_refused() {
+fn deep_nesting_is_rejected() {
     for (open, core, close) in [
         ("(", "1", ")"),
         ("- ", "1", ""),
@@ -205,7 +205,7 @@ fn deep_nesting_is_refused() {
 }
 
 #[test]
-fn deep_nesting_of_other_kinds_is_refused() {
+fn deep_nesting_of_other_kinds_is_rejected() {
     for depth in [20, 5_000, 50_000] {
         for text in [
             format!("SELECT * FROM {}t{}", "(".repeat(depth), ")".repeat(depth)),

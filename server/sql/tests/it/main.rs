@@ -22,7 +22,7 @@ fn parsed(text: &str) -> Statement {
 }
 
 #[track_caller]
-fn refused(text: &str) -> Error {
+fn rejected(text: &str) -> Error {
     match parse_one(text) {
         Ok(statement) => panic!("{text}\nwas read as {statement:?}"),
         Err(error) => error,
@@ -31,8 +31,8 @@ fn refused(text: &str) -> Error {
 
 /// Returns the code, message and hint of the error that `text` causes.
 #[track_caller]
-fn shown(text: &str) -> String {
-    let error = refused(text);
+fn error_text(text: &str) -> String {
+    let error = rejected(text);
     match error.hint() {
         Some(hint) => format!("{} {error} ({hint})", error.code()),
         None => format!("{} {error}", error.code()),

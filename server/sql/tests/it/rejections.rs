@@ -1,19 +1,19 @@
 //! Snapshots of the error messages for rejected statements.
 
-use crate::{refused, shown};
+use crate::{error_text, rejected};
 
 #[track_caller]
-fn all_shown(texts: &[&str]) -> String {
+fn error_texts(texts: &[&str]) -> String {
     texts
         .iter()
-        .map(|text| format!("{text}\n  {}", shown(text)))
+        .map(|text| format!("{text}\n  {}", error_text(text)))
         .collect::<Vec<_>>()
         .join("\n")
 }
 
 #[test]
 fn old_forms_name_the_new_one() {
-    insta::assert_snapshot!(all_shown(&[
+    insta::assert_snapshot!(error_texts(&[
         "ALTER NAMESPACE ns SET OPTIONS (a = 1)",
         "INSERT INTO t VALUES (1) AS USER 'bob'",
         "SELECT * FROM t AS USER 'bob'",
@@ -42,7 +42,7 @@ fn old_forms_name_the_new_one() {
 
 #[test]
 fn clauses_of_create_and_alter() {
-    insta::assert_snapshot!(all_shown(&[
+    insta::assert_snapshot!(error_texts(&[
         "CREATE TABLE t (id INT PRIMARY KEY UNIQUE)",
         "CREATE TABLE t (id INT PRIMARY KEY CHECK (id > 1))",
         "CREATE TABLE t (id INT PRIMARY KEY REFERENCES u (id))",
@@ -125,7 +125,7 @@ fn options() {
     let with = |option: &str| {
         format!(
             "{option}: {}",
-            shown(&format!(
+            error_text(&format!(
                 "CREATE TABLE t (id INT PRIMARY KEY) WITH ({option})"
             ))
         )
@@ -157,15 +157,15 @@ fn options() {
         .map(with)
         .join("\n")
     );
-    refused("CREATE USER TABLE t (id INT PRIMARY KEY) WITH (TYPE='SHARED')");
-    refused("CREATE STREAM TABLE t (id INT) WITH (TTL_SECONDS=1, FLUSH_POLICY='rows:1')");
-    refused("CREATE STREAM TABLE t (id INT) WITH (TTL_SECONDS=1, ACCESS_LEVEL='RESTRICTED')");
-    refused("CREATE STREAM TABLE t (id INT) WITH (TTL_SECONDS=1, USE_USER_STORAGE=true)");
+    rejected("CREATE USER TABLE t (id INT PRIMARY KEY) WITH (TYPE='SHARED')");
+    rejected("CREATE STREAM TABLE t (id INT) WITH (TTL_SECONDS=1, FLUSH_POLICY='rows:1')");
+    rejected("CREATE STREAM TABLE t (id INT) WITH (TTL_SECONDS=1, ACCESS_LEVEL='RESTRICTED')");
+    rejected("CREATE STREAM TABLE t (id INT) WITH (TTL_SECONDS=1, USE_USER_STORAGE=true)");
 }
 
 #[test]
 fn names() {
-    insta::assert_snapshot!(all_shown(&[
+    insta::assert_snapshot!(error_texts(&[
         "CREATE NAMESPACE system",
         "CREATE NAMESPACE \"Information_Schema\"",
         "CREATE NAMESPACE _x",
@@ -197,7 +197,7 @@ fn names() {
 
 #[test]
 fn clauses_of_insert_update_delete() {
-    insta::assert_snapshot!(all_shown(&[
+    insta::assert_snapshot!(error_texts(&[
         "INSERT OR REPLACE INTO t VALUES (1)",
         "INSERT IGNORE INTO t VALUES (1)",
         "INSERT OVERWRITE t VALUES (1)",
@@ -247,7 +247,7 @@ fn clauses_of_insert_update_delete() {
 
 #[test]
 fn clauses_of_queries() {
-    insta::assert_snapshot!(all_shown(&[
+    insta::assert_snapshot!(error_texts(&[
         "SELECT 1 INTO x",
         "SELECT * FROM t FOR UPDATE",
         "SELECT * FROM t FOR SHARE NOWAIT",
@@ -311,7 +311,7 @@ fn clauses_of_queries() {
 
 #[test]
 fn clauses_of_live_queries() {
-    insta::assert_snapshot!(all_shown(&[
+    insta::assert_snapshot!(error_texts(&[
         "SUBSCRIBE",
         "SUBSCRIBE t",
         "SUBSCRIBE TO",
@@ -346,7 +346,7 @@ fn clauses_of_live_queries() {
 
 #[test]
 fn other_statements() {
-    insta::assert_snapshot!(all_shown(&[
+    insta::assert_snapshot!(error_texts(&[
         "hello",
         "1",
         "'x'",

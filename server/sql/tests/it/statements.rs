@@ -8,7 +8,7 @@ use kalam_sql::statement::{
 };
 use kalam_sql::{Limit, Subscription, canonical, canonical_query, parse, parse_expr, parse_query};
 
-use crate::{parsed, refused};
+use crate::{parsed, rejected};
 
 fn table(name: &str) -> TableRef {
     match name.split_once('.') {
@@ -447,7 +447,7 @@ fn execute_as() {
         "EXECUTE AS USER 'bob' ()",
         "EXECUTE AS USER (SELECT 1)",
     ] {
-        refused(text);
+        rejected(text);
     }
 }
 
@@ -519,10 +519,10 @@ fn parameters_are_counted() {
     let parameters = |text| parse(text).unwrap()[0].parameters;
     assert_eq!(parameters("SELECT 1"), 0);
     assert_eq!(parameters("SELECT $3, '$9', $1"), 3);
-    refused("SELECT $0");
-    refused("SELECT ?");
-    refused("SELECT :name");
-    refused("SELECT $name");
+    rejected("SELECT $0");
+    rejected("SELECT ?");
+    rejected("SELECT :name");
+    rejected("SELECT $name");
 }
 
 #[track_caller]
@@ -558,11 +558,11 @@ fn live_queries() {
     ));
     let batch = parse("SUBSCRIBE TO t OPTIONS (batch_size=2); KILL LIVE QUERY 'x'").unwrap();
     assert_eq!(batch.len(), 2);
-    refused("EXECUTE AS USER 'u' (SUBSCRIBE TO t)");
+    rejected("EXECUTE AS USER 'u' (SUBSCRIBE TO t)");
 }
 
 #[test]
-fn what_is_not_built_is_named() {
+fn unimplemented_statements_are_named() {
     for (text, what) in [
         ("BACKUP DATABASE TO '/x'", "BACKUP DATABASE"),
         ("RESTORE DATABASE FROM '/x'", "RESTORE DATABASE"),
@@ -588,7 +588,7 @@ fn what_is_not_built_is_named() {
 }
 
 #[test]
-fn a_batch_is_read_as_a_whole() {
+fn a_batch_is_parsed_as_a_whole() {
     let text = "-- first\nSELECT 1;;\n  CREATE NAMESPACE a ; USE a";
     let ranges: Vec<_> = parse(text)
         .unwrap()
@@ -612,7 +612,7 @@ fn a_batch_is_read_as_a_whole() {
 }
 
 #[test]
-fn stored_text_means_the_same_again() {
+fn stored_text_round_trips() {
     for text in [
         "'it''s'",
         "'a''''b'",

@@ -28,20 +28,20 @@ fn family(now: Timestamp) -> RefreshFamily {
         user: user().id,
         user_version: 3,
         generation: 7,
-        expires_at: after(now, 100),
+        expires_at: expiry_after(now, 100),
         revoked: false,
     }
 }
 
 fn issue(kind: TokenKind, now: Timestamp) -> String {
-    Tokens::new(SECRET, 10, 100)
+    TokenSigner::new(SECRET, 10, 100)
         .issue(kind, &user(), &family(now), now)
         .unwrap()
         .token
 }
 
 fn code_of(token: &str) -> ErrorCode {
-    Tokens::new(SECRET, 10, 100)
+    TokenSigner::new(SECRET, 10, 100)
         .verify(token)
         .unwrap_err()
         .error
@@ -49,9 +49,9 @@ fn code_of(token: &str) -> ErrorCode {
 }
 
 #[test]
-fn a_token_says_what_it_was_issued_for() {
+fn a_token_carries_the_claims_it_was_issued_with() {
     let now = Timestamp::from_unix_ms(1_800_000_000_900);
-    let claims = Tokens::new(SECRET, 10, 100)
+    let claims = TokenSigner::new(SECRET, 10, 100)
         .verify(&issue(TokenKind::Refresh, now))
         .unwrap();
     assert_eq!((claims.family(), claims.generation()), ("0af1", Some(7)));
@@ -59,24 +59,24 @@ fn a_token_says_what_it_was_issued_for() {
         (claims.kind, claims.user_version, claims.exp),
         (TokenKind::Refresh, 3, 1_800_000_100)
     );
-    let access = Tokens::new(SECRET, 10, 100)
+    let access = TokenSigner::new(SECRET, 10, 100)
         .verify(&issue(TokenKind::Access, now))
         .unwrap();
     assert!(
         access
-            .check_time(Timestamp::from_unix_ms(1_800_000_009_999))
+            .check_expiry(Timestamp::from_unix_ms(1_800_000_009_999))
             .is_ok()
     );
     let late = access
-        .check_time(Timestamp::from_unix_ms(1_800_000_010_000))
+        .check_expiry(Timestamp::from_unix_ms(1_800_000_010_000))
         .unwrap_err();
     assert_eq!(late.error.code, ErrorCode::TokenExpired);
 }
 
 #[test]
-fn other_keys_algorithms_and_texts_are_refused() {
+fn wrong_keys_wrong_algorithms_and_malformed_tokens_are_rejected() {
     let token = issue(TokenKind::Access, Timestamp::now());
-    let other = Tokens::new(b"another secret of thirty-two byte", 10, 100);
+    let other = TokenSigner::new(b"another secret of thirty-two byte", 10, 100);
     assert_eq!(
         other.verify(&token).unwrap_err().error.code,
         ErrorCode::InvalidSignature
@@ -85,7 +85,7 @@ fn other_keys_algorithms_and_texts_are_refused() {
     parts[2] = "AAAA";
     assert_eq!(code_of(&parts.join(".")), ErrorCode::InvalidSignature);
 
-    let claims = Tokens::new(SECRET, 10, 100).verify(&token).unwrap();
+    let claims = TokenSigner::new(SECRET, 10, 100).verify(&token).unwrap();
     let key = EncodingKey::from_secret(SECRET);
     for algorithm in [Algorithm::HS384, Algorithm::HS512] {
         let signed = encode(&Header::new(algorithm), &claims, &key).unwrap();

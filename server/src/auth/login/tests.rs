@@ -4,7 +4,7 @@ use kalam_model::{Command, GroupId, MetaCommand};
 use kalam_store::{Store, StoreOptions, meta};
 use tempfile::TempDir;
 
-use super::super::jwt::Tokens;
+use super::super::jwt::TokenSigner;
 use super::super::oidc::Providers;
 use super::*;
 use crate::config::OidcConfig;
@@ -18,8 +18,8 @@ fn no_providers() -> Providers {
 
 /// Opens an engine and logs in as root.
 async fn logged_in() -> (TempDir, Arc<Auth>, Session) {
-    let folder = tempfile::tempdir().unwrap();
-    let store = Store::open(folder.path(), &StoreOptions::default()).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(dir.path(), &StoreOptions::default()).unwrap();
     let engine = Engine::open(store, EngineOptions::default()).unwrap();
     engine
         .users()
@@ -28,31 +28,31 @@ async fn logged_in() -> (TempDir, Arc<Auth>, Session) {
         .unwrap();
     let auth = Arc::new(Auth::new(
         engine,
-        Tokens::new(&[7; 32], 3_600, 7_200),
+        TokenSigner::new(&[7; 32], 3_600, 7_200),
         no_providers(),
     ));
     let session = auth.login("root", PASSWORD, HOME).await.unwrap();
-    assert!(auth.access_of_own(&session.access.token).is_ok());
-    (folder, auth, session)
+    assert!(auth.authenticate_local_token(&session.access.token).is_ok());
+    (dir, auth, session)
 }
 
 /// Simulates a restart with a shorter token lifetime.
 #[tokio::test]
-async fn a_logout_holds_for_tokens_that_outlive_those_of_today() {
-    let (_folder, auth, session) = logged_in().await;
+async fn logout_revokes_tokens_issued_with_a_longer_lifetime() {
+    let (_dir, auth, session) = logged_in().await;
     let token = &session.access.token;
     let today = Arc::new(Auth::new(
         Arc::clone(&auth.engine),
-        Tokens::new(&[7; 32], 0, 7_200),
+        TokenSigner::new(&[7; 32], 0, 7_200),
         no_providers(),
     ));
-    assert!(today.access_of_own(token).is_ok());
+    assert!(today.authenticate_local_token(token).is_ok());
     today.logout(token).await.unwrap();
-    assert!(today.access_of_own(token).is_err());
-    while !today.ended.read().is_empty() {
-        today.tidy();
+    assert!(today.authenticate_local_token(token).is_err());
+    while !today.revoked_sessions.read().is_empty() {
+        today.evict_expired();
     }
-    assert!(today.access_of_own(token).is_err());
+    assert!(today.authenticate_local_token(token).is_err());
 }
 
 fn is_revoked(auth: &Auth, token: &str) -> bool {
@@ -64,25 +64,25 @@ fn is_revoked(auth: &Auth, token: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_logout_ends_the_session_also_if_its_client_goes_away() {
-    let (_folder, auth, session) = logged_in().await;
+async fn logout_revokes_the_session_even_if_the_client_disconnects() {
+    let (_dir, auth, session) = logged_in().await;
     let token = &session.access.token;
     let begun = auth.logout(token).now_or_never();
     assert!(begun.is_none(), "the client does not wait for the disk");
-    assert!(auth.access_of_own(token).is_err());
+    assert!(auth.authenticate_local_token(token).is_err());
     while !is_revoked(&auth, token) {
         tokio::task::yield_now().await;
     }
 }
 
 #[tokio::test]
-async fn a_reused_refresh_token_ends_the_session_also_if_its_client_goes_away() {
-    let (_folder, auth, first) = logged_in().await;
+async fn refresh_token_reuse_revokes_the_session_even_if_the_client_disconnects() {
+    let (_dir, auth, first) = logged_in().await;
     let second = auth.refresh(&first.refresh.token).await.unwrap();
-    assert!(auth.access_of_own(&second.access.token).is_ok());
+    assert!(auth.authenticate_local_token(&second.access.token).is_ok());
     let begun = auth.refresh(&first.refresh.token).now_or_never();
     assert!(begun.is_none(), "the client does not wait for the disk");
-    while auth.access_of_own(&second.access.token).is_ok() {
+    while auth.authenticate_local_token(&second.access.token).is_ok() {
         tokio::task::yield_now().await;
     }
     assert!(is_revoked(&auth, &second.access.token));
@@ -103,13 +103,20 @@ async fn remove_record(auth: &Auth, session: &str) {
 }
 
 #[tokio::test]
-async fn a_socket_outlives_its_session_unless_somebody_ended_that() {
-    let (_folder, auth, first) = logged_in().await;
+async fn a_socket_outlives_its_session_unless_the_session_was_revoked() {
+    let (_dir, auth, first) = logged_in().await;
     let second = auth.login("root", PASSWORD, HOME).await.unwrap();
     for (session, is_ended) in [(first, false), (second, true)] {
         let token = &session.access.token;
-        let proved = auth.proof_of_token(token).unwrap().session.unwrap();
-        let is_open = || auth.account(&session.user.id, Some(&proved)).is_some();
+        let proved = auth
+            .connect_with_local_token(token)
+            .unwrap()
+            .session
+            .unwrap();
+        let is_open = || {
+            auth.current_identity(&session.user.id, Some(&proved))
+                .is_some()
+        };
         assert!(is_open());
         if is_ended {
             auth.logout(token).await.unwrap();

@@ -34,7 +34,7 @@ pub(super) enum FetchError {
     #[error("the discovery document names a different issuer: {0}")]
     OtherIssuer(String),
     #[error("the discovery document's `jwks_uri` is less secure than the document's own URL")]
-    UnsafeAddress,
+    InsecureJwksUri,
     #[error("the key set has more than {KEYS_MAX} keys")]
     TooManyKeys,
 }
@@ -53,13 +53,13 @@ struct KeySet {
 }
 
 /// The HTTP client that fetches one provider's keys.
-pub(super) struct Source {
+pub(super) struct KeyFetcher {
     client: Client,
     pub setting: ProviderSetting,
     timeout: Duration,
 }
 
-impl Source {
+impl KeyFetcher {
     pub(super) fn new(setting: &ProviderSetting, timeout: Duration) -> reqwest::Result<Self> {
         let mut client = Client::builder()
             .user_agent(concat!("kalamdb/", env!("CARGO_PKG_VERSION")))
@@ -104,17 +104,17 @@ impl Source {
                 || (is_encrypted(url) && is_encrypted(keys))
         };
         let keys = Url::parse(&jwks_uri).ok().filter(is_safe);
-        keys.ok_or(FetchError::UnsafeAddress)
+        keys.ok_or(FetchError::InsecureJwksUri)
     }
 
     async fn document<T: DeserializeOwned>(&self, url: &Url) -> Result<T, FetchError> {
-        let mut answer = self.client.get(url.clone()).send().await?;
-        let (url, status) = (url.to_string(), answer.status());
+        let mut response = self.client.get(url.clone()).send().await?;
+        let (url, status) = (url.to_string(), response.status());
         if status != StatusCode::OK {
             return Err(FetchError::Status { url, status });
         }
         let mut body = Vec::new();
-        while let Some(chunk) = answer.chunk().await? {
+        while let Some(chunk) = response.chunk().await? {
             if body.len() + chunk.len() > DOCUMENT_BYTES_MAX {
                 return Err(FetchError::TooLarge { url });
             }

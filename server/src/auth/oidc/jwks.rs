@@ -6,7 +6,7 @@ use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, crypto};
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use super::token::Signed;
+use super::token::SignedToken;
 
 /// Minimum size of an RSA modulus: 2,048 bits.
 const RSA_BYTES_MIN: usize = 256;
@@ -59,7 +59,7 @@ impl Key {
     }
 
     /// Returns whether this key signed the token. A token without `kid` may match any key.
-    pub(super) fn verifies(&self, signed: &Signed<'_>) -> bool {
+    pub(super) fn verifies(&self, signed: &SignedToken<'_>) -> bool {
         let message = signed.message.as_bytes();
         (signed.key_id.is_none() || signed.key_id == self.id)
             && self.algorithms.contains(&signed.algorithm)

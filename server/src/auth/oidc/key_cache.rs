@@ -15,24 +15,24 @@ use kalam_link_core::ErrorCode;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fetch::{FetchError, Source};
+use super::fetch::{FetchError, KeyFetcher};
 use super::jwks::Key;
-use super::token::Signed;
+use super::token::SignedToken;
 use crate::config::{OidcConfig, ProviderSetting};
-use crate::http::Failure;
+use crate::http::RequestError;
 
 /// How long cached keys stay valid while fetches fail. After that, the provider may have revoked them unnoticed.
 const OUTAGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The number of completed fetches, successful or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Edition(u64);
+pub(super) struct KeySetVersion(u64);
 
 /// The phase of the refresh task; see the module's diagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Fetching,
-    Resting,
+    Cooldown,
     Ready,
 }
 
@@ -40,67 +40,70 @@ enum Phase {
 #[derive(Clone)]
 struct State {
     phase: Phase,
-    edition: Edition,
+    version: KeySetVersion,
     keys: Arc<[Key]>,
     /// The start of the current run of failed fetches, if the last fetch failed.
     failing_since: Option<Instant>,
 }
 
 impl State {
-    fn verifies(&self, signed: &Signed<'_>) -> bool {
+    fn verifies(&self, signed: &SignedToken<'_>) -> bool {
         self.keys.iter().any(|key| key.verifies(signed))
     }
 }
 
 /// The cached signing keys of one provider.
-pub(super) struct Keys {
-    source: Source,
+pub(super) struct KeyCache {
+    source: KeyFetcher,
     state: watch::Sender<State>,
-    rest: Duration,
-    life: Duration,
+    cooldown: Duration,
+    refresh_interval: Duration,
 }
 
-impl Keys {
+impl KeyCache {
     pub(super) fn new(
         setting: &ProviderSetting,
         config: &OidcConfig,
     ) -> reqwest_of_object_store::Result<Self> {
         Ok(Self {
-            source: Source::new(setting, Duration::from_millis(config.timeout_ms))?,
+            source: KeyFetcher::new(setting, Duration::from_millis(config.timeout_ms))?,
             state: watch::Sender::new(State {
                 phase: Phase::Fetching,
-                edition: Edition(0),
+                version: KeySetVersion(0),
                 keys: Arc::default(),
                 failing_since: None,
             }),
-            rest: Duration::from_millis(config.refetch_ms),
-            life: Duration::from_secs(config.keys_seconds),
+            cooldown: Duration::from_millis(config.refetch_ms),
+            refresh_interval: Duration::from_secs(config.keys_seconds),
         })
     }
 
-    pub(super) fn edition(&self) -> Edition {
-        self.state.borrow().edition
+    pub(super) fn version(&self) -> KeySetVersion {
+        self.state.borrow().version
     }
 
     /// Succeeds if one of the provider's keys signed the token. If no cached key did, waits for one fetch, except
     /// during the cooldown.
-    pub(super) async fn verify(&self, signed: &Signed<'_>) -> Result<Edition, Failure> {
+    pub(super) async fn verify(
+        &self,
+        signed: &SignedToken<'_>,
+    ) -> Result<KeySetVersion, RequestError> {
         let known = self.state.borrow().clone();
         if known.verifies(signed) {
-            return Ok(known.edition);
+            return Ok(known.version);
         }
-        let newest = self.after(known.edition).await;
-        if newest.edition != known.edition && newest.verifies(signed) {
-            return Ok(newest.edition);
+        let newest = self.wait_for_newer(known.version).await;
+        if newest.version != known.version && newest.verifies(signed) {
+            return Ok(newest.version);
         }
         Err(match newest.failing_since {
-            Some(_) => Failure::new(
+            Some(_) => RequestError::new(
                 ErrorCode::StorageUnavailable,
                 "the keys of the token's issuer currently cannot be fetched",
             )
-            .with_word("provider_unavailable")
-            .with_retry_after(self.rest.as_secs().max(1)),
-            None => Failure::new(
+            .with_auth_code("provider_unavailable")
+            .with_retry_after(self.cooldown.as_secs().max(1)),
+            None => RequestError::new(
                 ErrorCode::InvalidSignature,
                 "the token was not signed by a key of its issuer",
             ),
@@ -108,9 +111,9 @@ impl Keys {
     }
 
     /// Triggers a fetch and returns the first state newer than `known`. During the cooldown, returns the current state.
-    async fn after(&self, known: Edition) -> State {
+    async fn wait_for_newer(&self, known: KeySetVersion) -> State {
         self.state.send_if_modified(|state| {
-            let begins = state.phase == Phase::Ready && state.edition == known;
+            let begins = state.phase == Phase::Ready && state.version == known;
             if begins {
                 state.phase = Phase::Fetching;
             }
@@ -118,23 +121,24 @@ impl Keys {
         });
         let mut states = self.state.subscribe();
         let newest =
-            states.wait_for(|state| state.edition != known || state.phase == Phase::Resting);
+            states.wait_for(|state| state.version != known || state.phase == Phase::Cooldown);
         newest.await.expect("`self` owns the sender").clone()
     }
 
     /// Runs the refresh loop. Never returns.
-    pub(super) async fn keep(&self) {
+    pub(super) async fn refresh_forever(&self) {
         let mut states = self.state.subscribe();
         loop {
             let fetched = self.source.fetch().await;
             let has_failed = fetched.is_err();
-            self.state.send_modify(|state| self.take(fetched, state));
-            sleep(self.rest).await;
+            self.state
+                .send_modify(|state| self.record_fetch(fetched, state));
+            sleep(self.cooldown).await;
             if !has_failed {
                 self.state.send_modify(|state| state.phase = Phase::Ready);
                 let asked = states.wait_for(|state| state.phase == Phase::Fetching);
                 // Fetch again when a request triggers it or when the refresh interval has passed.
-                drop(timeout(self.life.saturating_sub(self.rest), asked).await);
+                drop(timeout(self.refresh_interval.saturating_sub(self.cooldown), asked).await);
             }
             self.state
                 .send_modify(|state| state.phase = Phase::Fetching);
@@ -142,10 +146,10 @@ impl Keys {
     }
 
     /// Stores the result of a fetch. Logs the start and end of an outage rather than every failed attempt.
-    fn take(&self, fetched: Result<Vec<Key>, FetchError>, state: &mut State) {
+    fn record_fetch(&self, fetched: Result<Vec<Key>, FetchError>, state: &mut State) {
         let issuer = self.source.setting.issuer.as_str();
-        state.phase = Phase::Resting;
-        state.edition.0 += 1;
+        state.phase = Phase::Cooldown;
+        state.version.0 += 1;
         match (fetched, state.failing_since) {
             (Ok(keys), failing_since) => {
                 if keys.is_empty() {

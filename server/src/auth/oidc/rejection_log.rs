@@ -4,8 +4,8 @@ use std::num::NonZeroU32;
 
 use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 
-use super::refused;
-use crate::http::Failure;
+use super::invalid_credentials;
+use crate::http::RequestError;
 
 /// Anyone can send tokens, so the number of log lines is limited.
 const LINES_PER_MINUTE: NonZeroU32 = NonZeroU32::new(10).expect("ten is not zero");
@@ -22,11 +22,11 @@ impl RejectionLog {
     }
 
     /// Logs the reason and returns it as the error for the client.
-    pub(super) fn reject(&self, issuer: &str, reason: &str) -> Failure {
+    pub(super) fn reject(&self, issuer: &str, reason: &str) -> RequestError {
         if self.0.check().is_ok() {
             tracing::warn!(issuer = %quoted(issuer), reason, "an OIDC token was rejected");
         }
-        refused(reason)
+        invalid_credentials(reason)
     }
 }
 

@@ -10,10 +10,10 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value as Json;
 
-use super::refused;
+use super::invalid_credentials;
 use super::rejection_log::quoted;
 use crate::config::{AudienceClaim, ProviderSetting};
-use crate::http::Failure;
+use crate::http::RequestError;
 
 /// The accepted signature algorithms. All are asymmetric, so a public key can never be mistaken for a shared secret.
 const ALGORITHMS: [Algorithm; 9] = [
@@ -54,7 +54,7 @@ struct Header {
 }
 
 /// The parts of a token that signature verification needs.
-pub(super) struct Signed<'a> {
+pub(super) struct SignedToken<'a> {
     pub algorithm: Algorithm,
     pub key_id: Option<String>,
     pub message: &'a str,
@@ -105,10 +105,10 @@ impl Header {
     }
 }
 
-impl<'a> Signed<'a> {
+impl<'a> SignedToken<'a> {
     /// Parses a token without verifying it.
-    pub(super) fn read(token: &'a str) -> Result<(Self, Claims), Failure> {
-        let malformed = || refused("the token is malformed");
+    pub(super) fn read(token: &'a str) -> Result<(Self, Claims), RequestError> {
+        let malformed = || invalid_credentials("the token is malformed");
         let header = header(token)
             .filter(|header| header.crit.is_none())
             .ok_or_else(malformed)?;
@@ -116,9 +116,9 @@ impl<'a> Signed<'a> {
         let (_, payload) = message.split_once('.').ok_or_else(malformed)?;
         let claims = part::<Claims>(payload)
             .filter(|claims| (1..=ProviderLink::TEXT_BYTES_MAX).contains(&claims.subject.len()))
-            .ok_or_else(|| refused("the token has no valid `iss`, `sub` and `exp`"))?;
+            .ok_or_else(|| invalid_credentials("the token has no valid `iss`, `sub` and `exp`"))?;
         if header.is_event() || claims.events.get(LOGOUT_EVENT).is_some() {
-            return Err(refused(
+            return Err(invalid_credentials(
                 "a logout or security event token cannot sign in: send an ID token or an access token",
             ));
         }
@@ -160,16 +160,16 @@ impl Claims {
         ))
     }
 
-    pub(super) fn check_time(&self, now: Timestamp) -> Result<(), Failure> {
+    pub(super) fn check_time(&self, now: Timestamp) -> Result<(), RequestError> {
         if self.expires_at() <= now {
-            return Err(Failure::new(
+            return Err(RequestError::new(
                 ErrorCode::TokenExpired,
                 "the token has expired",
             ));
         }
         let is_ahead = |seconds: f64| time(seconds - CLOCK_AHEAD_SECONDS_MAX) > now;
         if self.nbf.into_iter().chain(self.iat).any(is_ahead) {
-            return Err(refused("the token is not valid yet"));
+            return Err(invalid_credentials("the token is not valid yet"));
         }
         Ok(())
     }

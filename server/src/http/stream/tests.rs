@@ -36,7 +36,7 @@ async fn body(
     let response = begin(rows(batches), format, BytesEncoding::Array)
         .await
         .unwrap()
-        .answer(metrics, running);
+        .into_response(metrics, running);
     assert_eq!(response.headers()[CONTENT_TYPE], format.content_type());
     response
         .into_body()
@@ -46,7 +46,7 @@ async fn body(
 }
 
 #[tokio::test]
-async fn whole_results_have_their_end() {
+async fn complete_results_end_normally() {
     for batches in [vec![], vec![vec![1, 2]], vec![vec![], vec![1], vec![2]]] {
         let given = || {
             batches
@@ -84,7 +84,7 @@ async fn whole_results_have_their_end() {
 }
 
 #[tokio::test]
-async fn i13_an_error_on_the_way_breaks_the_body() {
+async fn i13_an_error_mid_stream_aborts_the_body() {
     for format in [Format::Arrow, Format::Ndjson] {
         assert!(
             body(vec![Ok(batch(vec![1])), Err(failure())], format)
@@ -101,7 +101,8 @@ async fn i13_an_error_on_the_way_breaks_the_body() {
 
 #[test]
 fn the_accept_header_chooses_the_format() {
-    let of = |accept: &str| wanted(&HeaderMap::from_iter([(ACCEPT, accept.parse().unwrap())]));
+    let of =
+        |accept: &str| requested_format(&HeaderMap::from_iter([(ACCEPT, accept.parse().unwrap())]));
     assert_eq!(
         of("application/vnd.apache.arrow.stream"),
         Some(Format::Arrow)
@@ -112,5 +113,5 @@ fn the_accept_header_chooses_the_format() {
     );
     assert_eq!(of("application/json, application/x-ndjson"), None);
     assert_eq!(of("*/*"), None);
-    assert_eq!(wanted(&HeaderMap::new()), None);
+    assert_eq!(requested_format(&HeaderMap::new()), None);
 }

@@ -10,54 +10,60 @@ use kalam_store::Store;
 
 use super::*;
 
-async fn next(jobs: &mut Jobs) -> Done {
+async fn next(jobs: &mut BackgroundTasks) -> TaskOutcome {
     poll_fn(|cx| jobs.poll_done(cx)).await
 }
 
-fn answer() -> Answered {
-    Answered {
+fn answer() -> QueryResultFrame {
+    QueryResultFrame {
         frame: Frame::Text(String::new()),
         unsent: Vec::new(),
     }
 }
 
 #[tokio::test]
-async fn nothing_is_kept_when_everything_is_done() {
-    let mut jobs = Jobs::default();
+async fn memory_is_released_when_all_tasks_have_finished() {
+    let mut jobs = BackgroundTasks::default();
     for _ in 0..QUERIES_MAX {
-        assert!(jobs.takes_more());
+        assert!(jobs.accepts_messages());
         jobs.query(async { answer() });
     }
-    assert!(!jobs.takes_more());
+    assert!(!jobs.accepts_messages());
     for _ in 0..QUERIES_MAX {
         assert!(jobs.has_queries());
-        assert!(matches!(next(&mut jobs).await, Done::Answered(_)));
-        assert!(jobs.takes_more());
+        assert!(matches!(
+            next(&mut jobs).await,
+            TaskOutcome::QueryFinished(_)
+        ));
+        assert!(jobs.accepts_messages());
     }
     assert!(!jobs.has_queries());
     assert!(jobs.0.is_none());
 }
 
 #[tokio::test]
-async fn no_message_is_taken_during_a_login() {
-    let mut jobs = Jobs::default();
+async fn no_message_is_read_during_a_login() {
+    let mut jobs = BackgroundTasks::default();
     jobs.login(std::future::pending());
     jobs.query(async { answer() });
-    assert!(matches!(next(&mut jobs).await, Done::Answered(_)));
-    assert!(!jobs.takes_more());
+    assert!(matches!(
+        next(&mut jobs).await,
+        TaskOutcome::QueryFinished(_)
+    ));
+    assert!(!jobs.accepts_messages());
 }
 
 #[tokio::test]
-async fn a_job_that_panics_is_told() {
-    let mut jobs = Jobs::default();
+async fn a_panic_in_a_task_is_reported() {
+    let mut jobs = BackgroundTasks::default();
     jobs.query(async { panic!("deliberate panic") });
-    assert!(matches!(next(&mut jobs).await, Done::Panicked));
+    assert!(matches!(next(&mut jobs).await, TaskOutcome::Panicked));
 }
 
 #[tokio::test]
-async fn jobs_end_with_their_socket() {
+async fn tasks_are_aborted_when_their_socket_closes() {
     let (alive, gone) = tokio::sync::oneshot::channel::<()>();
-    let mut jobs = Jobs::default();
+    let mut jobs = BackgroundTasks::default();
     jobs.query(async {
         let _alive = alive;
         std::future::pending().await
@@ -68,7 +74,7 @@ async fn jobs_end_with_their_socket() {
 
 /// Subscribes repeatedly with the same id, so that each subscription replaces the previous one.
 #[tokio::test]
-async fn what_nobody_wants_any_more_does_not_wait() {
+async fn obsolete_loads_are_removed_from_the_queue() {
     let store = Store::open_in_memory().unwrap();
     let engine = Engine::open(store, EngineOptions::default()).unwrap();
     let (now, options) = (Timestamp::now(), Arc::new(ConnOptions::default()));
@@ -83,11 +89,11 @@ async fn what_nobody_wants_any_more_does_not_wait() {
         expires_at: None,
     };
     conn.upgraded(identity, None);
-    let nobody_loads = Arc::new(Turns {
-        begun: Arc::new(Semaphore::new(0)),
+    let nobody_loads = Arc::new(LoadLimiter {
+        started: Arc::new(Semaphore::new(0)),
         running: Arc::new(Semaphore::new(0)),
     });
-    let mut jobs = Jobs::default();
+    let mut jobs = BackgroundTasks::default();
     for _ in 0..100 {
         let subscription = SubscriptionRequest {
             id: SubscriptionId::new("s"),

@@ -33,7 +33,7 @@ fn read(bytes: &[u8], chop: usize, max: usize) -> (Vec<Incoming>, Option<Violati
     let mut reader = Reader::default();
     let mut all = Vec::new();
     for piece in bytes.chunks(chop) {
-        reader.room().extend_from_slice(piece);
+        reader.read_buffer().extend_from_slice(piece);
         loop {
             match reader.next(max) {
                 Ok(Some(incoming)) => all.push(incoming),
@@ -82,7 +82,7 @@ fn frames_become_messages() {
 }
 
 #[test]
-fn what_breaks_the_protocol_is_named_by_its_code() {
+fn protocol_violations_map_to_their_close_codes() {
     let mut unmasked = whole(1, b"");
     unmasked[1] &= 0x7f;
     let mut reserved = whole(1, b"x");
@@ -110,7 +110,7 @@ fn what_breaks_the_protocol_is_named_by_its_code() {
 }
 
 #[test]
-fn a_message_is_refused_by_its_header_and_takes_no_memory() {
+fn an_oversized_message_is_rejected_at_its_header_without_allocating() {
     let mut reader = Reader::default();
     reader.feed(&whole(1, &[b'x'; 11])[..6]);
     assert_eq!(reader.next(10), Err(Violation::TooLarge));
@@ -129,7 +129,7 @@ fn a_message_is_refused_by_its_header_and_takes_no_memory() {
 }
 
 #[test]
-fn the_limit_is_that_of_all_frames_of_a_message() {
+fn the_size_limit_covers_all_fragments_of_a_message() {
     let part = |opcode, is_final, bytes| frame(opcode, is_final, [9; 4], &vec![b'x'; bytes]);
     let fits = [part(1, false, 6), part(0, true, 4)].concat();
     assert_eq!(read(&fits, 1, 10).0, [text(&"x".repeat(10))]);
@@ -140,15 +140,19 @@ fn the_limit_is_that_of_all_frames_of_a_message() {
 }
 
 #[test]
-fn headers_have_the_length_that_they_need() {
+fn headers_use_the_shortest_length_encoding() {
     for (kind, bytes, expected) in [
-        (Kind::Text, 125, &[0x81, 125][..]),
-        (Kind::Binary, 126, &[0x82, 126, 0, 126]),
-        (Kind::Text, 65_535, &[0x81, 126, 255, 255]),
-        (Kind::Text, 65_536, &[0x81, 127, 0, 0, 0, 0, 0, 1, 0, 0]),
-        (Kind::Ping, 0, &[0x89, 0]),
-        (Kind::Pong, 3, &[0x8a, 3]),
-        (Kind::Close, 2, &[0x88, 2]),
+        (FrameKind::Text, 125, &[0x81, 125][..]),
+        (FrameKind::Binary, 126, &[0x82, 126, 0, 126]),
+        (FrameKind::Text, 65_535, &[0x81, 126, 255, 255]),
+        (
+            FrameKind::Text,
+            65_536,
+            &[0x81, 127, 0, 0, 0, 0, 0, 1, 0, 0],
+        ),
+        (FrameKind::Ping, 0, &[0x89, 0]),
+        (FrameKind::Pong, 3, &[0x8a, 3]),
+        (FrameKind::Close, 2, &[0x88, 2]),
     ] {
         let (header, length) = header(kind, bytes);
         assert_eq!(&header[..length], expected);
@@ -156,7 +160,7 @@ fn headers_have_the_length_that_they_need() {
 }
 
 #[test]
-fn a_long_reason_is_cut_between_characters() {
+fn a_long_reason_is_truncated_at_a_character_boundary() {
     assert_eq!(close_payload(1_001, "bye"), b"\x03\xe9bye");
     let payload = close_payload(1_001, &"ü".repeat(100));
     assert_eq!(payload.len(), 124);
@@ -180,7 +184,7 @@ fn piece() -> impl Strategy<Value = Piece> {
 
 proptest! {
     #[test]
-    fn messages_are_the_same_however_they_are_cut(
+    fn fragmentation_does_not_change_messages(
         pieces in prop::collection::vec(piece(), 0..8),
         size in 1_usize..60,
         chop in 1_usize..80,
@@ -217,7 +221,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_comes_is_read_or_refused(
+    fn arbitrary_input_is_parsed_or_rejected(
         bytes in prop::collection::vec(any::<u8>(), 0..300),
         chop in 1_usize..50,
     ) {

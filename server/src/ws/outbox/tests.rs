@@ -21,17 +21,17 @@ fn next(outbox: &Outbox) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn bytes_leave_in_order_whatever_leaves_at_a_time(
+    fn partial_writes_keep_the_byte_order(
         payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 0..100),
         taken in prop::collection::vec(1_usize..3_000, 1..20),
     ) {
         let mut outbox = Outbox::default();
         let mut expected = Vec::new();
         for payload in payloads {
-            let (header, length) = header(Kind::Binary, payload.len());
+            let (header, length) = header(FrameKind::Binary, payload.len());
             expected.extend_from_slice(&header[..length]);
             expected.extend_from_slice(&payload);
-            outbox.push(Kind::Binary, payload);
+            outbox.push(FrameKind::Binary, payload);
         }
         let mut sent = Vec::new();
         let mut taken = taken.into_iter().cycle();
@@ -50,7 +50,7 @@ proptest! {
 
 /// Otherwise a client that always pipelines its next request would be charged for every response it has ever received.
 #[tokio::test]
-async fn an_answer_counts_until_it_has_left_whatever_is_behind_it() {
+async fn a_response_is_counted_only_until_its_own_frame_is_sent() {
     let engine = Engine::open(Store::open_in_memory().unwrap(), EngineOptions::default()).unwrap();
     let limits = Limits {
         unsent_answers_bytes: 100_000,
@@ -68,10 +68,10 @@ async fn an_answer_counts_until_it_has_left_whatever_is_behind_it() {
         outcome.results.pop()?.rows?.take_unsent()
     };
     let mut outbox = Outbox::default();
-    outbox.push(Kind::Binary, vec![0; 100]);
-    outbox.keep(vec![ask().await.unwrap()]);
+    outbox.push(FrameKind::Binary, vec![0; 100]);
+    outbox.attach_guards(vec![ask().await.unwrap()]);
     let answer_bytes = outbox.bytes();
-    outbox.push(Kind::Binary, vec![0; 100]);
+    outbox.push(FrameKind::Binary, vec![0; 100]);
     outbox.advance(answer_bytes - 1);
     assert!(ask().await.is_none());
     outbox.advance(1);

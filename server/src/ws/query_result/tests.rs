@@ -5,8 +5,8 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 
-fn answer_of(rows: &str) -> Answer {
-    Answer {
+fn response_with(rows: &str) -> EncodedResponse {
+    EncodedResponse {
         status: Status::Success,
         results: vec![QueryResult {
             schema: EncodedColumns::default(),
@@ -30,14 +30,14 @@ fn decode(frame: &Frame, serialization: Serialization) -> message::QueryResult {
 
 /// Encodes `rows` and returns them as a client decodes them.
 fn read(rows: &str, serialization: Serialization) -> Json {
-    let frame = encode("7".to_owned(), answer_of(rows), serialization).frame;
+    let frame = encode("7".to_owned(), response_with(rows), serialization).frame;
     let result = decode(&frame, serialization);
     assert_eq!((result.id.as_str(), result.took), ("7", 1.5));
     json!(result.results[0].rows)
 }
 
 #[test]
-fn both_serializations_say_the_same() {
+fn json_and_msgpack_carry_the_same_rows() {
     for rows in [
         "[]",
         "[[]]",
@@ -54,7 +54,7 @@ fn both_serializations_say_the_same() {
 
 /// A fast float parser does not always round-trip the shortest decimal representation.
 #[test]
-fn numbers_keep_their_last_bit() {
+fn floats_round_trip_exactly() {
     let mut bits = 0x3ff0_0000_0000_0001_u64;
     for _ in 0..20_000 {
         bits = bits
@@ -65,7 +65,7 @@ fn numbers_keep_their_last_bit() {
             continue;
         }
         let rows = format!("[[{}]]", serde_json::to_string(&number).unwrap());
-        let frame = encode(String::new(), answer_of(&rows), Serialization::Msgpack).frame;
+        let frame = encode(String::new(), response_with(&rows), Serialization::Msgpack).frame;
         let result = decode(&frame, Serialization::Msgpack);
         let read = result.results[0].rows.as_ref().unwrap()[0][0].as_f64();
         assert_eq!(read.map(f64::to_bits), Some(bits), "{rows}");

@@ -2,7 +2,7 @@ use super::*;
 use crate::testing::TYPES;
 
 #[test]
-fn every_type_survives_in_a_field() {
+fn every_type_round_trips_through_a_field() {
     for data_type in TYPES {
         let field = typed_field("c", data_type, true);
         assert_eq!(data_type_of(&field), Some(data_type));

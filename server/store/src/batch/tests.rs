@@ -145,7 +145,7 @@ proptest! {
 }
 
 #[test]
-fn i3_a_command_sees_those_before_it_in_the_same_batch() {
+fn i3_a_command_sees_earlier_commands_in_the_same_batch() {
     let store = Store::open_in_memory().unwrap();
     let mut batch = store.batch();
     batch.put(Family::Keys, vec![1], vec![1]);
@@ -171,7 +171,7 @@ fn an_empty_batch_is_empty() {
 }
 
 #[test]
-fn a_scan_steps_over_a_deleted_range_at_once() {
+fn a_scan_skips_a_deleted_range_in_one_seek() {
     let store = Store::open_in_memory().unwrap();
     let mut batch = store.batch();
     for number in 0..10_000_u16 {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use arrow::array::ArrayRef;
 use bytes::Bytes;
-use kalam_model::{Begun, ColumnDef, ColumnSummary, Segment, SeqRange, TableDef, Timestamp, Value};
+use kalam_model::{
+    ColumnDef, ColumnSummary, PendingSegment, Segment, SeqRange, TableDef, Timestamp, Value,
+};
 use kalam_segment::{Storage, Writer, names};
 
 use super::file::{bound_type, schema_of, seqs_of};
@@ -14,7 +16,7 @@ use crate::error::Error;
 use crate::hot::Direction;
 use crate::key::Slice;
 use crate::layout::Layouts;
-use crate::slice::{Batches, SliceReader, Wanted};
+use crate::slice::{BatchScan, ScanRequest, SliceReader};
 use crate::snapshot::Snapshot;
 
 const BATCH_ROWS: usize = 8_192;
@@ -23,41 +25,45 @@ const BATCH_ROWS: usize = 8_192;
 const BOUND_BYTES_MAX: usize = 64;
 
 /// A builder that encodes a segment's file in memory, one batch at a time.
-pub struct Maker {
-    begun: Begun,
+pub struct SegmentBuilder {
+    begun: PendingSegment,
     table: Arc<TableDef>,
-    batches: Batches,
+    batches: BatchScan,
     writer: Writer,
     /// The range of the rows written so far.
     seqs: Option<SeqRange>,
 }
 
 /// An encoded segment that has not been written to a storage yet.
-pub struct Made {
+pub struct BuiltSegment {
     segment: Segment,
     bytes: Bytes,
 }
 
-impl Maker {
+impl SegmentBuilder {
     /// Starts building. `snapshot` must be taken exactly at the segment's `BeginSegment` command, because every row
     /// that is later marked dead under the segment's name must be in the file.
-    pub fn new(snapshot: &Snapshot, layouts: &Arc<Layouts>, begun: Begun) -> Result<Self, Error> {
+    pub fn new(
+        snapshot: &Snapshot,
+        layouts: &Arc<Layouts>,
+        pending: PendingSegment,
+    ) -> Result<Self, Error> {
         let table = Arc::clone(layouts.current());
         let reader = SliceReader::new(
             snapshot,
             layouts,
-            Slice::new(table.number, &begun.folder.scope),
+            Slice::new(table.number, &pending.folder.scope),
             Timestamp::default(),
         );
         Ok(Self {
             batches: reader.batches(
-                Wanted::everything(&table),
+                ScanRequest::everything(&table),
                 None,
-                begun.seqs,
+                pending.seqs,
                 Direction::Forward,
             )?,
             writer: Writer::new(schema_of(&table))?,
-            begun,
+            begun: pending,
             table,
             seqs: None,
         })
@@ -78,7 +84,7 @@ impl Maker {
     }
 
     /// Finishes the file. Returns `None` if the range had no live rows.
-    pub fn finish(self, now: Timestamp) -> Result<Option<Made>, Error> {
+    pub fn finish(self, now: Timestamp) -> Result<Option<BuiltSegment>, Error> {
         let Some((written, seqs)) = self.writer.finish()?.zip(self.seqs) else {
             return Ok(None);
         };
@@ -102,14 +108,14 @@ impl Maker {
                 .map(|((column, nulls), bounds)| summary(column, nulls, bounds))
                 .collect::<Result<_, _>>()?,
         };
-        Ok(Some(Made {
+        Ok(Some(BuiltSegment {
             segment,
             bytes: written.bytes,
         }))
     }
 }
 
-impl Made {
+impl BuiltSegment {
     /// Writes the file to the storage. The segment may be added only after this has returned.
     pub async fn store(self, storage: &Storage) -> Result<Segment, Error> {
         storage

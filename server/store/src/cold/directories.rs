@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{
-    Place, Scope, Segment, SeqId, SeqRange, SliceFolder, TableDef, TableNumber, Timestamp,
+    Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef, TableNumber,
+    Timestamp,
 };
 use kalam_segment::manifest::Manifest;
 use kalam_segment::{Storage, names};
@@ -17,12 +18,16 @@ use crate::db::Store;
 use crate::error::Error;
 use crate::key::Slice;
 use crate::layout::Layouts;
-use crate::meta::{self, FOLDERS, REPLACED, Replaced};
+use crate::meta::{self, DIRECTORIES, REPLACED, ReplacedFile};
 use crate::snapshot::Snapshot;
 
 /// Chooses the directory for a slice's new files. Pass the result to [`avoid_collision`], because the directory may be
 /// taken.
-pub fn choose(snapshot: &Snapshot, table: &TableDef, scope: &Scope) -> Result<SliceFolder, Error> {
+pub fn choose(
+    snapshot: &Snapshot,
+    table: &TableDef,
+    scope: &Scope,
+) -> Result<SliceDirectory, Error> {
     let of_user = match scope {
         Scope::User(user) if table.options.use_user_storage => meta::USERS
             .get(snapshot, user)?
@@ -34,21 +39,21 @@ pub fn choose(snapshot: &Snapshot, table: &TableDef, scope: &Scope) -> Result<Sl
         .get(snapshot, &storage)?
         .map(|def| def.templates)
         .unwrap_or_default();
-    let place = Place {
+    let location = StorageLocation {
         storage,
-        folder: names::folder(&templates, &table.id, scope),
+        folder: names::directory(&templates, &table.id, scope),
     };
     let segments = super::segments(snapshot, &Slice::new(table.number, scope), SeqRange::ALL)?;
     let mut in_use = segments.into_iter().rev().map(|segment| segment.place);
-    let older_name = names::folder_with_trailing_dots(&templates, &table.id, scope);
+    let older_name = names::directory_with_trailing_dots(&templates, &table.id, scope);
     let kept = in_use.find(|used| {
         let name = used.folder.trim_end_matches(&suffix(table.number));
-        used.storage == place.storage && (name == place.folder || name == older_name)
+        used.storage == location.storage && (name == location.folder || name == older_name)
     });
-    Ok(SliceFolder {
+    Ok(SliceDirectory {
         table: table.number,
         scope: scope.clone(),
-        place: kept.unwrap_or(place),
+        place: kept.unwrap_or(location),
     })
 }
 
@@ -56,23 +61,27 @@ pub fn choose(snapshot: &Snapshot, table: &TableDef, scope: &Scope) -> Result<Sl
 ///
 /// A directory is taken if it belongs to another slice, such as one of a dropped table with the same name. It is also
 /// taken if it has a manifest that this database does not know, because its files may be the only copy of their rows.
-pub async fn avoid_others(
+pub async fn avoid_collision(
     snapshot: &Snapshot,
     storage: &Storage,
-    mut folder: SliceFolder,
-) -> Result<SliceFolder, Error> {
+    mut directory: SliceDirectory,
+) -> Result<SliceDirectory, Error> {
     loop {
-        match FOLDERS.get(snapshot, &folder.place)? {
-            Some(owner) if owner == folder => return Ok(folder),
+        match DIRECTORIES.get(snapshot, &directory.place)? {
+            Some(owner) if owner == directory => return Ok(directory),
             Some(_) => {}
-            None if storage.get(&manifest_path(&folder.place)).await?.is_none() => {
-                return Ok(folder);
+            None if storage
+                .get(&manifest_path(&directory.place))
+                .await?
+                .is_none() =>
+            {
+                return Ok(directory);
             }
             None => {
-                tracing::warn!(place = ?folder.place, "a directory contains segments that this database does not know; leaving it untouched")
+                tracing::warn!(place = ?directory.place, "a directory contains segments that this database does not know; leaving it untouched")
             }
         }
-        folder.place.folder += &suffix(folder.table);
+        directory.place.folder += &suffix(directory.table);
     }
 }
 
@@ -80,14 +89,14 @@ fn suffix(table: TableNumber) -> String {
     format!("~{}", table.0)
 }
 
-fn manifest_path(place: &Place) -> String {
-    format!("{}/{}", place.folder, names::MANIFEST)
+fn manifest_path(location: &StorageLocation) -> String {
+    format!("{}/{}", location.folder, names::MANIFEST)
 }
 
 /// Returns whether a segment is in this directory and has the table's current columns.
 pub fn is_current(
     layouts: &Layouts,
-    folder: &SliceFolder,
+    directory: &SliceDirectory,
     segment: &Segment,
 ) -> Result<bool, Error> {
     let shape = |def: &TableDef| {
@@ -97,7 +106,7 @@ pub fn is_current(
                 .map(|column| (column.id, column.name.clone(), column.data_type)),
         )
     };
-    Ok(segment.place == folder.place
+    Ok(segment.place == directory.place
         && shape(version_of(layouts, segment)?) == shape(layouts.current()))
 }
 
@@ -106,19 +115,19 @@ pub fn is_current(
 /// available to other slices.
 ///
 /// Everything in `snapshot` must be durable, and no segment may have been added since it was taken.
-pub async fn put_in_order(
+pub async fn reconcile(
     store: &Store,
     snapshot: &Snapshot,
     storage: &Storage,
-    folder: &SliceFolder,
+    directory: &SliceDirectory,
     now: Timestamp,
 ) -> Result<(), Error> {
-    let (place, slice) = (&folder.place, Slice::of(folder));
-    let layouts = super::layouts(snapshot, folder.table)?;
+    let (location, slice) = (&directory.place, Slice::of(directory));
+    let layouts = super::layouts(snapshot, directory.table)?;
     let mut segments = super::segments(snapshot, &slice, SeqRange::ALL)?;
-    segments.retain(|segment| layouts.is_some() && segment.place == *place);
+    segments.retain(|segment| layouts.is_some() && segment.place == *location);
     let listed: BTreeSet<SeqId> = segments.iter().map(|segment| segment.name).collect();
-    let files = storage.list(&place.folder).await?;
+    let files = storage.list(&location.folder).await?;
     let present: BTreeSet<SeqId> = files
         .iter()
         .filter_map(|file| names::segment_of(file))
@@ -126,13 +135,13 @@ pub async fn put_in_order(
 
     // A restored backup can refer to files that were replaced after it was taken. Move them back.
     for name in listed.difference(&present) {
-        let path = names::path(place, *name);
+        let path = names::path(location, *name);
         storage.rename(&names::replaced(&path), &path).await?;
     }
-    let path = manifest_path(place);
+    let path = manifest_path(location);
     match layouts.filter(|_| !listed.is_empty()) {
         Some(layouts) => {
-            let manifest = manifest(snapshot, &layouts, folder, segments)?.encode();
+            let manifest = manifest(snapshot, &layouts, directory, segments)?.encode();
             if storage
                 .get(&path)
                 .await?
@@ -147,18 +156,20 @@ pub async fn put_in_order(
         .iter()
         .filter(|file| file.ends_with(names::UNFINISHED))
     {
-        storage.remove(&format!("{}/{file}", place.folder)).await?;
+        storage
+            .remove(&format!("{}/{file}", location.folder))
+            .await?;
     }
 
     let unlisted: Vec<SeqId> = present.difference(&listed).copied().collect();
-    note_replaced(store, snapshot, folder, &unlisted, now)?;
+    record_replaced(store, snapshot, directory, &unlisted, now)?;
     for name in unlisted {
-        let path = names::path(place, name);
+        let path = names::path(location, name);
         storage.rename(&path, &names::replaced(&path)).await?;
     }
     if listed.is_empty() {
         let mut batch = store.batch();
-        FOLDERS.delete(&mut batch, place);
+        DIRECTORIES.delete(&mut batch, location);
         batch.commit(Sync::Yes)?;
     }
     Ok(())
@@ -167,10 +178,10 @@ pub async fn put_in_order(
 fn manifest(
     snapshot: &Snapshot,
     layouts: &Layouts,
-    folder: &SliceFolder,
+    directory: &SliceDirectory,
     segments: Vec<Segment>,
 ) -> Result<Manifest, Error> {
-    let slice = Slice::of(folder);
+    let slice = Slice::of(directory);
     let mut versions = vec![layouts.current()];
     let mut listed = Vec::with_capacity(segments.len());
     for segment in segments {
@@ -185,21 +196,21 @@ fn manifest(
             .into_iter()
             .map(|def| TableDef::clone(def))
             .collect(),
-        scope: folder.scope.clone(),
+        scope: directory.scope.clone(),
         segments: listed,
     })
 }
 
 /// Records files as replaced. This happens before they are moved, so that a crash cannot orphan one. A purged user's
 /// files are recorded with time zero, which makes them due for deletion immediately.
-fn note_replaced(
+fn record_replaced(
     store: &Store,
     snapshot: &Snapshot,
-    folder: &SliceFolder,
+    directory: &SliceDirectory,
     files: &[SeqId],
     now: Timestamp,
 ) -> Result<(), Error> {
-    let account = match &folder.scope {
+    let account = match &directory.scope {
         Scope::User(user) => meta::USERS.get(snapshot, user)?,
         Scope::Shared => None,
     };
@@ -210,9 +221,9 @@ fn note_replaced(
     let user = account.map(|account| account.id);
     let mut batch = store.batch();
     for &name in files {
-        let replaced = Replaced {
+        let replaced = ReplacedFile {
             name,
-            place: folder.place.clone(),
+            place: directory.place.clone(),
             user: user.clone(),
             at,
             sequence: store.sequence(),
@@ -222,7 +233,7 @@ fn note_replaced(
     batch.commit(Sync::Yes)
 }
 
-impl Replaced {
+impl ReplacedFile {
     /// Returns whether a snapshot that may refer to the file is still open.
     pub fn is_in_use(&self, store: &Store) -> Result<bool, Error> {
         store.has_snapshot_before(self.sequence)

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray as _};
 use arrow::datatypes::{Int64Type, Schema, SchemaRef};
 use kalam_model::{ColumnDef, DataType, Segment, SeqId, TableDef};
-use kalam_segment::{ColumnBounds, Nulls, Picked, Reader, Run, file_field};
+use kalam_segment::{ColumnBounds, NullPresence, Reader, RowRun, SelectedRows, file_field};
 
 use crate::arrow_types::{SEQ_COLUMN, arrow_type};
 use crate::error::Error;
@@ -103,7 +103,7 @@ pub(crate) fn bounds(
     let stored = ColumnBounds {
         min: repeated(&summary.min, data_type, 1)?,
         max: repeated(&summary.max, data_type, 1)?,
-        nulls: vec![Nulls::of(summary.nulls, segment.rows)],
+        nulls: vec![NullPresence::of(summary.nulls, segment.rows)],
     };
     widened_bounds(layouts, column, stored).map(Some)
 }
@@ -171,18 +171,22 @@ impl SegmentFile {
         FILLED_BYTES_MAX.div_ceil(bytes.sum::<usize>().max(1))
     }
 
-    pub async fn seqs(&self, picked: &Picked) -> Result<ArrayRef, Error> {
+    pub async fn seqs(&self, selected: &SelectedRows) -> Result<ArrayRef, Error> {
         Ok(self
             .reader
-            .read(picked, &[self.reader.segment().columns.len()])
+            .read(selected, &[self.reader.segment().columns.len()])
             .await?
             .remove(0))
     }
 
-    pub async fn read(&self, picked: &Picked, columns: &[usize]) -> Result<Vec<ArrayRef>, Error> {
+    pub async fn read(
+        &self,
+        selected: &SelectedRows,
+        columns: &[usize],
+    ) -> Result<Vec<ArrayRef>, Error> {
         let positions = self.positions(columns);
         let stored: Vec<usize> = positions.iter().copied().flatten().collect();
-        let mut stored = self.reader.read(picked, &stored).await?.into_iter();
+        let mut stored = self.reader.read(selected, &stored).await?.into_iter();
         let layouts = &self.layouts;
         let array = |(&column, position): (&usize, Option<usize>)| match position
             .and_then(|_| stored.next())
@@ -191,7 +195,7 @@ impl SegmentFile {
             None => repeated(
                 layouts.initial(column),
                 layouts.current().columns[column].data_type,
-                picked.rows(),
+                selected.rows(),
             ),
         };
         columns.iter().zip(positions).map(array).collect()
@@ -202,7 +206,7 @@ impl SegmentFile {
         &self,
         group: usize,
         columns: &[usize],
-    ) -> Result<(Vec<Run>, Vec<Option<ColumnBounds>>), Error> {
+    ) -> Result<(Vec<RowRun>, Vec<Option<ColumnBounds>>), Error> {
         let (runs, stored) = self.reader.bounded_runs(group, &self.positions(columns))?;
         let bounds = columns.iter().zip(stored).map(|(column, stored)| {
             stored

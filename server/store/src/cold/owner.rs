@@ -12,7 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use crate::batch::{Batch, Sync};
-use crate::db::{Store, folder_error};
+use crate::db::{Store, directory_error};
 use crate::error::Error;
 use crate::meta::{STORAGE_OWNERS, STORAGES};
 
@@ -30,7 +30,7 @@ impl DirectoryId {
         let Some(directory) = store.directory() else {
             return Ok(Self::default());
         };
-        Self::read(directory).map_err(|source| folder_error(directory, source))
+        Self::read(directory).map_err(|source| directory_error(directory, source))
     }
 
     fn read(directory: &Path) -> io::Result<Self> {

@@ -11,20 +11,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kalam_model::{
-    Authentication, FileWork, GroupId, NamespaceDef, Place, Role, Scope, Segment, SeqId, SeqRange,
-    SliceFolder, TableDef, TableId, TableNumber, TableOptions, Timestamp, UserId, UserRecord,
+    Authentication, FileTask, GroupId, NamespaceDef, Role, Scope, Segment, SeqId, SeqRange,
+    SliceDirectory, StorageLocation, TableDef, TableId, TableNumber, TableOptions, Timestamp,
+    UserId, UserRecord,
 };
 use kalam_segment::manifest::Manifest;
-use kalam_segment::{FileOptions, names, wait};
+use kalam_segment::{FileOptions, block_on, names};
 
 use crate::batch::{Batch, Sync};
-use crate::db::{Store, StoreOptions, folder_error};
+use crate::db::{Store, StoreOptions, directory_error};
 use crate::error::Error;
 use crate::hot::{self, Direction};
 use crate::key::Slice;
 use crate::layout::Layouts;
-use crate::list_slices::{Census, Having};
-use crate::meta::{self, AtRisk, Replaced, Whole};
+use crate::list_slices::{SliceLister, SlicesWith};
+use crate::meta::{self, AtRisk, EmptyKey, ReplacedFile};
 use crate::slice::SliceReader;
 
 /// The number of primary key entries per commit.
@@ -32,7 +33,7 @@ const COMMIT_ROWS: u64 = 10_000;
 
 /// The numbers of tables and rows that were recovered.
 #[derive(Debug, Default)]
-pub struct Recovered {
+pub struct RecoveryReport {
     pub tables: usize,
     pub rows: u64,
 }
@@ -60,16 +61,16 @@ pub fn rebuild(
     local: &Path,
     root: &str,
     now: Timestamp,
-) -> Result<Recovered, Error> {
-    let beside = database.with_extension("recovering");
-    if beside.exists() {
-        fs::remove_dir_all(&beside).map_err(|source| folder_error(&beside, source))?;
+) -> Result<RecoveryReport, Error> {
+    let staging = database.with_extension("recovering");
+    if staging.exists() {
+        fs::remove_dir_all(&staging).map_err(|source| directory_error(&staging, source))?;
     }
     let files = FileOptions {
         local: Some(local.to_owned()),
         ..FileOptions::default()
     };
-    let store = Store::open(&beside, &StoreOptions::default())?.with_files(files);
+    let store = Store::open(&staging, &StoreOptions::default())?.with_files(files);
     let recovered = Recovery {
         store,
         local,
@@ -80,22 +81,22 @@ pub fn rebuild(
         last_seq: SeqId::ZERO,
     }
     .run()?;
-    let renamed = fs::rename(&beside, database)
+    let renamed = fs::rename(&staging, database)
         .and_then(|()| fs::File::open(database.join(".."))?.sync_all());
-    renamed.map_err(|source| folder_error(database, source))?;
+    renamed.map_err(|source| directory_error(database, source))?;
     Ok(recovered)
 }
 
 fn walk(
-    folder: &Path,
+    directory: &Path,
     visit: &mut impl FnMut(&Path) -> Result<ControlFlow<()>, Error>,
 ) -> Result<ControlFlow<()>, Error> {
-    let unreadable = |source| folder_error(folder, source);
-    for entry in fs::read_dir(folder).map_err(unreadable)? {
+    let unreadable = |source| directory_error(directory, source);
+    for entry in fs::read_dir(directory).map_err(unreadable)? {
         let entry = entry.map_err(unreadable)?;
-        let is_folder =
+        let is_directory =
             entry.file_type().map_err(unreadable)?.is_dir() && entry.file_name() != "lost+found";
-        let flow = if is_folder {
+        let flow = if is_directory {
             walk(&entry.path(), visit)?
         } else {
             visit(&entry.path())?
@@ -120,16 +121,16 @@ fn unrecoverable(path: &Path, reason: &impl ToString) -> Error {
 }
 
 /// Returns the directory of `file`, relative to `top`, as a location in `local`.
-fn place_of(file: &Path, top: &Path) -> Option<Place> {
-    let folder = file
+fn location_of(file: &Path, top: &Path) -> Option<StorageLocation> {
+    let directory = file
         .parent()?
         .strip_prefix(top)
         .ok()?
         .to_str()
-        .filter(|folder| !folder.is_empty())?;
-    Some(Place {
+        .filter(|directory| !directory.is_empty())?;
+    Some(StorageLocation {
         storage: TableOptions::LOCAL_STORAGE.to_owned(),
-        folder: folder.to_owned(),
+        folder: directory.to_owned(),
     })
 }
 
@@ -153,26 +154,26 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn run(mut self) -> Result<Recovered, Error> {
+    fn run(mut self) -> Result<RecoveryReport, Error> {
         let (mut manifests, mut replaced) = (Vec::<PathBuf>::new(), Vec::new());
         let waiting = self.local.join(names::REPLACED);
         let _ = walk(self.local, &mut |path| {
             manifests.extend(path.ends_with(names::MANIFEST).then(|| path.to_owned()));
             replaced
-                .extend(place_of(path, &waiting).zip(path.to_str().and_then(names::segment_of)));
+                .extend(location_of(path, &waiting).zip(path.to_str().and_then(names::segment_of)));
             Ok(ControlFlow::Continue(()))
         })?;
         for path in &manifests {
             read(path)?
                 .versions
                 .into_iter()
-                .try_for_each(|version| self.learn(path, version))?;
+                .try_for_each(|version| self.register_version(path, version))?;
         }
         self.put_tables()?;
         for path in &manifests {
-            self.put_folder(path)?;
+            self.put_directory(path)?;
         }
-        let mut recovered = Recovered {
+        let mut recovered = RecoveryReport {
             tables: self.tables.len(),
             rows: 0,
         };
@@ -181,14 +182,14 @@ impl Recovery<'_> {
         }
         let mut batch = self.store.batch();
         for (place, name) in replaced {
-            let user = match meta::FOLDERS
+            let user = match meta::DIRECTORIES
                 .get(&batch, &place)?
-                .map(|folder| folder.scope)
+                .map(|directory| directory.scope)
             {
                 Some(Scope::User(user)) => Some(user),
                 _ => None,
             };
-            let file = Replaced {
+            let file = ReplacedFile {
                 name,
                 place,
                 user,
@@ -199,7 +200,7 @@ impl Recovery<'_> {
         }
         meta::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &self.last_seq);
         // This makes the next start raise the resume floor, so that every live query resyncs (I6).
-        meta::AT_RISK.put(&mut batch, &Whole, &AtRisk::Everything);
+        meta::AT_RISK.put(&mut batch, &EmptyKey, &AtRisk::Everything);
         batch.commit(Sync::Yes)?;
         self.store.flush()?;
         Ok(recovered)
@@ -207,7 +208,7 @@ impl Recovery<'_> {
 
     /// Registers a schema version. Fails if two different tables have the same name or number, because nothing shows
     /// which one is current. After a backup was restored, it may be the older one.
-    fn learn(&mut self, manifest: &Path, mut version: TableDef) -> Result<(), Error> {
+    fn register_version(&mut self, manifest: &Path, mut version: TableDef) -> Result<(), Error> {
         TableOptions::LOCAL_STORAGE.clone_into(&mut version.options.storage_id);
         let number = self
             .numbers
@@ -221,7 +222,7 @@ impl Recovery<'_> {
         if (&known.id, known.number, known.created_at)
             != (&version.id, version.number, version.created_at)
         {
-            return Err(Error::RivalTables {
+            return Err(Error::ConflictingTables {
                 manifests: [found.manifest.clone(), manifest.to_owned()],
             });
         }
@@ -258,24 +259,24 @@ impl Recovery<'_> {
         batch.commit(Sync::No)
     }
 
-    fn put_folder(&mut self, path: &Path) -> Result<(), Error> {
+    fn put_directory(&mut self, path: &Path) -> Result<(), Error> {
         let Manifest {
             versions,
             scope,
             segments,
         } = read(path)?;
-        let place = place_of(path, self.local)
+        let place = location_of(path, self.local)
             .ok_or_else(|| unrecoverable(path, &"it must be in its own directory"))?;
-        let folder = SliceFolder {
+        let directory = SliceDirectory {
             table: versions[0].number,
             scope,
             place,
         };
         let mut batch = self.store.batch();
-        meta::FOLDERS.put(&mut batch, &folder.place, &folder);
-        let work = (FileWork::Folder(folder.clone()), SeqId::ZERO);
-        meta::FILE_WORK.put(&mut batch, &work, &work);
-        if let Scope::User(user) = &folder.scope
+        meta::DIRECTORIES.put(&mut batch, &directory.place, &directory);
+        let work = (FileTask::Folder(directory.clone()), SeqId::ZERO);
+        meta::FILE_TASKS.put(&mut batch, &work, &work);
+        if let Scope::User(user) = &directory.scope
             && user.as_str() != self.root
         {
             meta::USERS.put(&mut batch, user, &locked_account(user, self.now));
@@ -283,10 +284,10 @@ impl Recovery<'_> {
         for (segment, dead) in segments {
             self.last_seq = self.last_seq.max(segment.name);
             let segment = Segment {
-                place: folder.place.clone(),
+                place: directory.place.clone(),
                 ..segment
             };
-            self.put_segment(&mut batch, &Slice::of(&folder), &segment, &dead)?;
+            self.put_segment(&mut batch, &Slice::of(&directory), &segment, &dead)?;
         }
         batch.commit(Sync::No)
     }
@@ -301,7 +302,7 @@ impl Recovery<'_> {
         dead: &[SeqId],
     ) -> Result<(), Error> {
         let path = self.local.join(names::path(&segment.place, segment.name));
-        match wait(kalam_segment::verify(&self.store.files()?.local(), segment)) {
+        match block_on(kalam_segment::verify(&self.store.files()?.local(), segment)) {
             Ok(()) => {}
             Err(kalam_segment::Error::Missing { .. }) => {
                 tracing::warn!(path = %path.display(), rows = segment.rows, "segment file is missing; its rows are lost");
@@ -323,9 +324,9 @@ impl Recovery<'_> {
     /// Rebuilds a table's primary key entries, and returns its number of rows.
     fn put_keys(&self, layouts: &Arc<Layouts>) -> Result<u64, Error> {
         let (snapshot, table) = (self.store.snapshot(), layouts.current().number);
-        let (mut census, mut count) = (Census::new(table, Having::Segments), 0);
+        let (mut lister, mut count) = (SliceLister::new(table, SlicesWith::Segments), 0);
         loop {
-            let page = census.next_page(&snapshot)?;
+            let page = lister.next_page(&snapshot)?;
             if page.is_empty() {
                 return Ok(count);
             }
@@ -336,7 +337,7 @@ impl Recovery<'_> {
                     Slice::new(table, &found.scope),
                     self.now,
                 );
-                count += wait(self.put_keys_of(&reader, layouts))?;
+                count += block_on(self.put_keys_of(&reader, layouts))?;
             }
         }
     }

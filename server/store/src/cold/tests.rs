@@ -4,16 +4,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arrow::array::{ArrayRef, AsArray as _};
 use arrow::datatypes::Int64Type;
-use kalam_model::{Begun, DataType, ErrorCode, Row, Timestamp, Value};
-use kalam_segment::{FileOptions, names, wait};
+use kalam_model::{DataType, ErrorCode, PendingSegment, Row, Timestamp, Value};
+use kalam_segment::{FileOptions, block_on, names};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tempfile::TempDir;
 
 use super::*;
-use crate::testing::{cell, commit, data_type, table, user};
+use crate::testing::{commit, data_type, nullable_value, table, user};
 use crate::{
-    Bounds, Columns, Direction, Filter, Lookup, SliceReader, Store, StoreOptions, Wanted, row_codec,
+    ColumnBatch, Direction, Lookup, PruningBounds, ScanFilter, ScanRequest, SliceReader, Store,
+    StoreOptions, row_codec,
 };
 
 /// A slice in which row n has the sequence number n + 1.
@@ -67,20 +68,21 @@ impl Sample {
 
     fn flush(&self, first: u64, last: u64) -> Segment {
         let (snapshot, seqs) = (self.store.snapshot(), range(first, last));
-        let folder = directories::choose(&snapshot, self.layouts.current(), &user("ann")).unwrap();
-        let mut maker = Maker::new(
+        let directory =
+            directories::choose(&snapshot, self.layouts.current(), &user("ann")).unwrap();
+        let mut builder = SegmentBuilder::new(
             &snapshot,
             &self.layouts,
-            Begun {
+            PendingSegment {
                 name: SeqId(first << 32 | last),
                 seqs,
-                folder,
+                folder: directory,
             },
         )
         .unwrap();
-        while wait(maker.step()).unwrap() {}
-        let made = maker.finish(Timestamp(0)).unwrap().unwrap();
-        let segment = wait(made.store(&self.store.files().unwrap().local())).unwrap();
+        while block_on(builder.step()).unwrap() {}
+        let made = builder.finish(Timestamp(0)).unwrap().unwrap();
+        let segment = block_on(made.store(&self.store.files().unwrap().local())).unwrap();
         commit(&self.store, |batch| {
             batch.use_cold_tier().unwrap();
             replace(batch, &self.slice, seqs, Some(&segment)).unwrap();
@@ -99,26 +101,26 @@ impl Sample {
 
     fn rows(&self) -> Result<Vec<Row>, Error> {
         let mut rows = self.reader().rows(SeqRange::ALL, Direction::Forward)?;
-        std::iter::from_fn(|| wait(rows.next()).transpose())
+        std::iter::from_fn(|| block_on(rows.next()).transpose())
             .map(|found| Ok(found?.1))
             .collect()
     }
 
     fn scan(
         &self,
-        wanted: Wanted,
+        wanted: ScanRequest,
         seqs: SeqRange,
         direction: Direction,
         batch_rows: usize,
         mut limit: usize,
-    ) -> Vec<Columns> {
+    ) -> Vec<ColumnBatch> {
         let mut batches = self
             .reader()
             .batches(Arc::new(wanted), None, seqs, direction)
             .unwrap();
         let mut found = Vec::new();
         while limit > 0
-            && let Some(columns) = wait(batches.next(batch_rows, limit)).unwrap()
+            && let Some(columns) = block_on(batches.next(batch_rows, limit)).unwrap()
         {
             assert!(columns.rows <= batch_rows);
             limit -= columns.rows;
@@ -137,19 +139,19 @@ fn in_memory() -> Store {
 }
 
 /// Opens a store without a cache, so that every read goes to the file.
-fn on_disk(folder: &TempDir) -> Store {
+fn on_disk(directory: &TempDir) -> Store {
     let files = FileOptions {
-        local: Some(folder.path().join("storage")),
+        local: Some(directory.path().join("storage")),
         cache_bytes: 0,
         ..FileOptions::default()
     };
-    Store::open(&folder.path().join("db"), &StoreOptions::default())
+    Store::open(&directory.path().join("db"), &StoreOptions::default())
         .unwrap()
         .with_files(files)
 }
 
-fn path_of(folder: &TempDir, segment: &Segment) -> PathBuf {
-    folder
+fn path_of(directory: &TempDir, segment: &Segment) -> PathBuf {
+    directory
         .path()
         .join("storage")
         .join(names::path(&segment.place, segment.name))
@@ -161,17 +163,17 @@ fn numbers(array: &ArrayRef) -> &[i64] {
 
 /// Returns a filter for rows whose first column is at least `min` and a multiple of `step`. It counts the rows that it
 /// evaluates in `seen`.
-fn multiples(min: i64, step: i64, seen: Arc<AtomicUsize>) -> Filter {
-    Filter {
+fn multiples(min: i64, step: i64, seen: Arc<AtomicUsize>) -> ScanFilter {
+    ScanFilter {
         columns: vec![0, 1],
-        passes: Box::new(move |rows: Columns| {
+        passes: Box::new(move |rows: ColumnBatch| {
             seen.fetch_add(rows.rows, Ordering::Relaxed);
             Ok(numbers(&rows.arrays[0])
                 .iter()
                 .map(|n| Some(*n >= min && n % step == 0))
                 .collect())
         }),
-        may_pass: Some(Box::new(move |bounds: &Bounds| {
+        may_pass: Some(Box::new(move |bounds: &PruningBounds| {
             Ok(numbers(&bounds.columns[0].as_ref().unwrap().max)
                 .iter()
                 .map(|max| *max >= min)
@@ -182,14 +184,14 @@ fn multiples(min: i64, step: i64, seen: Arc<AtomicUsize>) -> Filter {
 
 fn typed_rows() -> impl Strategy<Value = (Vec<DataType>, Vec<Vec<Value>>)> {
     vec(data_type(), 1..8).prop_flat_map(|types| {
-        let row = Vec::from_iter(types.iter().map(|data_type| cell(*data_type)));
+        let row = Vec::from_iter(types.iter().map(|data_type| nullable_value(*data_type)));
         (Just(types), vec(row, 1..12))
     })
 }
 
 proptest! {
     #[test]
-    fn rows_of_all_types_come_back_bit_for_bit((types, rows) in typed_rows()) {
+    fn rows_of_all_types_round_trip_bit_for_bit((types, rows) in typed_rows()) {
         let rows = Vec::from_iter(rows.into_iter().map(Row));
         let sample = Sample::new(in_memory(), &types, &rows);
         let bytes = || Vec::from_iter(sample.rows().unwrap().iter().map(|row| row_codec::encode(&sample.layouts, row).unwrap()));
@@ -201,7 +203,7 @@ proptest! {
 }
 
 #[test]
-fn i14_any_scan_gives_the_live_rows_in_order() {
+fn i14_any_scan_returns_the_live_rows_in_order() {
     let sample = Sample::numbered(in_memory(), 14_000, 900);
     let is_dead =
         |n: u64| n <= 13_000 && (n.is_multiple_of(7) && n < 6_000 || (7_000..9_500).contains(&n));
@@ -223,7 +225,7 @@ fn i14_any_scan_gives_the_live_rows_in_order() {
         expected.truncate(limit);
         let scan = |columns| {
             let filter = filter.map(|(min, step)| multiples(min, step, Arc::default()));
-            sample.scan(Wanted { columns, filter }, range(first, last), direction, batch_rows, limit)
+            sample.scan(ScanRequest { columns, filter }, range(first, last), direction, batch_rows, limit)
         };
         prop_assert_eq!(scan(Vec::new()).iter().map(|batch| batch.rows).sum::<usize>(), expected.len());
         let found = scan(vec![2, 1, 0]);
@@ -233,7 +235,7 @@ fn i14_any_scan_gives_the_live_rows_in_order() {
     });
     proptest!(|(seqs in prop::collection::hash_set(1..15_000_u64, 1..40))| {
         let seqs = Vec::from_iter(seqs.into_iter().map(SeqId));
-        for (seq, row) in seqs.iter().zip(wait(sample.reader().rows_at(&seqs, usize::MAX)).unwrap().unwrap()) {
+        for (seq, row) in seqs.iter().zip(block_on(sample.reader().rows_at(&seqs, usize::MAX)).unwrap().unwrap()) {
             let expected = (seq.0 <= 14_000 && !is_dead(seq.0)).then(|| Value::BigInt(seq.0.cast_signed()));
             prop_assert_eq!(row.map(|row| row.0[0].clone()), expected);
         }
@@ -241,14 +243,14 @@ fn i14_any_scan_gives_the_live_rows_in_order() {
 }
 
 #[test]
-fn counts_and_bounds_spare_files_and_pages() {
-    let folder = tempfile::tempdir().unwrap();
-    let sample = Sample::numbered(on_disk(&folder), 20_000, 0);
-    fs::remove_file(path_of(&folder, &sample.flush(1, 10_000))).unwrap();
+fn counts_and_bounds_skip_files_and_pages() {
+    let directory = tempfile::tempdir().unwrap();
+    let sample = Sample::numbered(on_disk(&directory), 20_000, 0);
+    fs::remove_file(path_of(&directory, &sample.flush(1, 10_000))).unwrap();
     sample.flush(10_001, 20_000);
     let count = |filter| {
         let found = sample.scan(
-            Wanted {
+            ScanRequest {
                 columns: Vec::new(),
                 filter,
             },
@@ -271,7 +273,7 @@ fn large_rows_are_decoded_a_few_at_a_time() {
     let sample = Sample::numbered(in_memory(), 60, 1 << 20);
     sample.flush(1, 60);
     let found = sample.scan(
-        Wanted {
+        ScanRequest {
             columns: vec![1],
             filter: None,
         },
@@ -286,7 +288,7 @@ fn large_rows_are_decoded_a_few_at_a_time() {
         Vec::from_iter((1..=60).rev().map(SeqId)),
     );
     for (index, seq) in seqs.iter().enumerate() {
-        let row = wait(lookup.by_seq(*seq, &seqs[index + 1..]))
+        let row = block_on(lookup.by_seq(*seq, &seqs[index + 1..]))
             .unwrap()
             .unwrap();
         assert_eq!(row.0[0], Value::BigInt(seq.0.cast_signed()));
@@ -294,12 +296,12 @@ fn large_rows_are_decoded_a_few_at_a_time() {
 }
 
 #[test]
-fn no_flipped_bit_gives_a_wrong_row() {
+fn no_flipped_bit_produces_a_wrong_row() {
     // The small file is fetched whole, and the large one block by block.
     for (rows, flips) in [(200, 1_800), (40_000, 200)] {
-        let folder = tempfile::tempdir().unwrap();
-        let sample = Sample::numbered(on_disk(&folder), rows, 0);
-        let path = path_of(&folder, &sample.flush(1, 40_000));
+        let directory = tempfile::tempdir().unwrap();
+        let sample = Sample::numbered(on_disk(&directory), rows, 0);
+        let path = path_of(&directory, &sample.flush(1, 40_000));
         let sound = fs::read(&path).unwrap();
         assert_eq!(sound.len() > 256 << 10, rows > 200, "{}", sound.len());
         for flip in 0..flips {

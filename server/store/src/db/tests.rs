@@ -26,7 +26,7 @@ fn contents(store: &Store) -> Contents {
 }
 
 /// Copies the files of a database, and retries if background work changed them in the meantime.
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     loop {
         let before = listing(from);
         let _ = fs::remove_dir_all(to);
@@ -127,7 +127,7 @@ proptest! {
                 in_files = index + 1;
             }
             let Some(cut) = commit.cut else { continue };
-            copy_folder(&dir, &copy);
+            copy_directory(&dir, &copy);
             let log = fs::OpenOptions::new().write(true).open(newest_log(&copy)).unwrap();
             let length = log.metadata().unwrap().len();
             log.set_len(length * u64::from(cut) / u64::from(u16::MAX)).unwrap();
@@ -162,13 +162,13 @@ fn i12_a_commit_without_sync_survives_a_crash_of_the_process() {
             usize::from(number),
         );
     }
-    copy_folder(&dir, &copy);
+    copy_directory(&dir, &copy);
     let again = Store::open(&copy, &StoreOptions::default()).unwrap();
     assert_eq!(contents(&again), contents(&store));
 }
 
 #[test]
-fn a_store_is_there_after_a_restart() {
+fn a_store_survives_a_restart() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path().join("some/where");
     let before = {
@@ -192,7 +192,7 @@ fn a_store_is_there_after_a_restart() {
 }
 
 #[test]
-fn a_folder_is_opened_once() {
+fn a_directory_can_be_opened_only_once() {
     let home = tempfile::tempdir().unwrap();
     let _store = Store::open(home.path(), &StoreOptions::default()).unwrap();
     let second = Store::open(home.path(), &StoreOptions::default());
@@ -200,7 +200,7 @@ fn a_folder_is_opened_once() {
 }
 
 #[test]
-fn a_lock_that_cannot_be_made_is_not_held_by_another_process() {
+fn failing_to_create_the_lock_is_not_reported_as_in_use() {
     let home = tempfile::tempdir().unwrap();
     fs::create_dir(home.path().join("LOCK")).unwrap();
     let error = Store::open(home.path(), &StoreOptions::default()).err();
@@ -209,7 +209,7 @@ fn a_lock_that_cannot_be_made_is_not_held_by_another_process() {
 
 /// RocksDB would treat the directory as empty, and delete the remaining files on the second start.
 #[test]
-fn a_copy_that_was_broken_off_is_refused_and_stays_as_it_is() {
+fn an_incomplete_copy_is_rejected_and_left_unchanged() {
     let home = tempfile::tempdir().unwrap();
     let (dir, options) = (home.path(), StoreOptions::default());
     let store = Store::open(dir, &options).unwrap();
@@ -228,7 +228,7 @@ fn a_copy_that_was_broken_off_is_refused_and_stays_as_it_is() {
 
 /// The first start creates a manifest, `CURRENT` and the first log, in this order.
 #[test]
-fn a_first_start_that_was_killed_is_begun_again() {
+fn an_interrupted_first_start_can_be_repeated() {
     let home = tempfile::tempdir().unwrap();
     let (whole, options) = (home.path().join("whole"), StoreOptions::default());
     drop(Store::open(&whole, &options).unwrap());
@@ -293,7 +293,7 @@ fn logs(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn i12_a_missing_log_is_no_empty_one() {
+fn i12_a_missing_log_is_not_treated_as_empty() {
     let home = tempfile::tempdir().unwrap();
     let (dir, options) = (home.path(), StoreOptions::default());
     fill(dir);
@@ -321,7 +321,7 @@ fn killed_in_first_flush(home: &Path) -> PathBuf {
         while !listing(&dir).keys().any(|name| name.ends_with(".sst")) {
             std::thread::sleep(Duration::from_millis(1));
         }
-        copy_folder(&dir, &killed);
+        copy_directory(&dir, &killed);
         if logs(&killed).len() == 2 {
             return killed;
         }
@@ -330,12 +330,12 @@ fn killed_in_first_flush(home: &Path) -> PathBuf {
 }
 
 #[test]
-fn i12_the_older_of_two_logs_is_missed() {
+fn i12_losing_the_older_of_two_logs_is_detected() {
     let home = tempfile::tempdir().unwrap();
     let killed = killed_in_first_flush(home.path());
     let copy = home.path().join("copy");
     for is_there in [false, true] {
-        copy_folder(&killed, &copy);
+        copy_directory(&killed, &copy);
         let older = logs(&copy).remove(0);
         fs::remove_file(&older).unwrap();
         if is_there {
@@ -351,12 +351,12 @@ fn i12_the_older_of_two_logs_is_missed() {
 
 /// The process was killed during a flush other than the first.
 #[test]
-fn i12_the_older_of_two_logs_is_read_up_to_its_damage() {
+fn i12_the_older_of_two_logs_is_replayed_up_to_its_corruption() {
     let home = tempfile::tempdir().unwrap();
     let (dir, copy) = (home.path().join("data"), home.path().join("copy"));
     let options = StoreOptions::default();
     fill(&dir);
-    copy_folder(&dir, &copy);
+    copy_directory(&dir, &copy);
     insert(&Store::open(&dir, &options).unwrap(), 60..70);
     let newer = newest_log(&dir);
     fs::copy(&newer, copy.join(newer.file_name().unwrap())).unwrap();
@@ -369,14 +369,14 @@ fn i12_the_older_of_two_logs_is_read_up_to_its_damage() {
     fs::write(&older, bytes).unwrap();
     for _ in 0..2 {
         let error = Store::open(&copy, &options).err();
-        assert!(matches!(error, Some(Error::DamagedLog { .. })), "{error:?}");
+        assert!(matches!(error, Some(Error::CorruptLog { .. })), "{error:?}");
     }
     let store = Store::recover(&copy, &options).unwrap();
     assert_eq!(inserted(&store), damaged);
 }
 
 #[test]
-fn i11_a_folder_of_a_newer_version_is_refused() {
+fn i11_a_directory_of_a_newer_version_is_rejected() {
     let home = tempfile::tempdir().unwrap();
     {
         let store = Store::open(home.path(), &StoreOptions::default()).unwrap();
@@ -389,7 +389,7 @@ fn i11_a_folder_of_a_newer_version_is_refused() {
 }
 
 #[test]
-fn i11_a_folder_with_families_of_a_newer_version_is_refused() {
+fn i11_a_directory_with_newer_column_families_is_rejected() {
     let home = tempfile::tempdir().unwrap();
     {
         let mut settings = Options::default();
@@ -405,12 +405,12 @@ fn i11_a_folder_with_families_of_a_newer_version_is_refused() {
 }
 
 #[test]
-fn a_file_in_the_place_of_the_folder_is_an_error() {
+fn a_file_in_place_of_the_directory_is_an_error() {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("file");
     fs::write(&file, "x").unwrap();
     let error = Store::open(&file, &StoreOptions::default()).err().unwrap();
-    assert!(matches!(error, Error::Folder { .. }));
+    assert!(matches!(error, Error::Directory { .. }));
 }
 
 #[test]

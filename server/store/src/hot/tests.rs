@@ -231,7 +231,7 @@ fn old_tombstones_are_found_and_purged_and_others_stay() {
     let bury_all = |slice: &Slice, seqs: &[u64]| {
         commit(&store, |batch| {
             for seq in seqs {
-                bury(batch, slice, SeqId(seq - 1), SeqId(*seq), &row_key(1));
+                put_tombstone(batch, slice, SeqId(seq - 1), SeqId(*seq), &row_key(1));
             }
         });
     };

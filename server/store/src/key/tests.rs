@@ -50,7 +50,7 @@ proptest! {
     }
 
     #[test]
-    fn no_key_begins_with_another((_, a, b) in two_keys()) {
+    fn no_key_is_a_prefix_of_another((_, a, b) in two_keys()) {
         let (a, b) = (encode(&a), encode(&b));
         prop_assert!(a == b || !a.0.starts_with(&b.0) && !b.0.starts_with(&a.0));
     }
@@ -71,7 +71,7 @@ proptest! {
     }
 
     #[test]
-    fn i8_no_slice_begins_with_another(a in "[a-c@\u{e9}]{1,4}", b in "[a-c@\u{e9}]{1,4}", number in 1_u32..3) {
+    fn i8_no_slice_is_a_prefix_of_another(a in "[a-c@\u{e9}]{1,4}", b in "[a-c@\u{e9}]{1,4}", number in 1_u32..3) {
         let first = Slice::new(TableNumber(1), &user(&a));
         let second = Slice::new(TableNumber(number), &user(&b));
         prop_assert_eq!(first == second, a == b && number == 1);
@@ -81,12 +81,12 @@ proptest! {
 }
 
 #[test]
-fn null_is_in_no_key() {
+fn a_key_cannot_contain_null() {
     assert_eq!(encode_key(&[&Value::Int(1), &Value::Null]), None);
 }
 
 #[test]
-fn a_key_with_bytes_left_over_is_corrupt() {
+fn a_key_with_trailing_bytes_is_corrupt() {
     let error = decode_key(&RowKey(vec![1, 1]), &[DataType::Boolean]).unwrap_err();
     assert_eq!(error.code(), kalam_link_core::ErrorCode::DataCorrupt);
 }

@@ -69,7 +69,7 @@ fn pages_follow_each_other() {
 }
 
 #[test]
-fn the_history_of_a_table_is_in_order_and_its_own() {
+fn a_table_history_is_ordered_and_excludes_other_tables() {
     let store = Store::open_in_memory().unwrap();
     commit(&store, |batch| {
         for (number, version) in [(1, 1), (1, 2), (1, 300), (2, 1), (256, 1)] {
@@ -134,7 +134,7 @@ fn i2_groups_keep_their_own_schemas_and_positions() {
 }
 
 #[test]
-fn counters_give_each_number_once() {
+fn counters_return_each_number_once() {
     let store = Store::open_in_memory().unwrap();
     let mut batch = store.batch();
     assert_eq!(next_number(&mut batch, TABLE_COUNTER).unwrap(), 1);
@@ -159,7 +159,7 @@ fn audit(at: i64) -> AuditRecord {
 }
 
 #[test]
-fn audit_records_are_in_order_of_time_and_purged_by_it() {
+fn audit_records_are_ordered_and_purged_by_time() {
     let store = Store::open_in_memory().unwrap();
     commit(&store, |batch| {
         for at in [300, 100, 100, -5] {
@@ -180,7 +180,7 @@ fn audit_records_are_in_order_of_time_and_purged_by_it() {
 }
 
 #[test]
-fn of_the_named_refresh_families_those_that_ended_are_purged() {
+fn only_listed_refresh_families_that_expired_are_purged() {
     let store = Store::open_in_memory().unwrap();
     let family = |id: &str, expires_at| RefreshFamily {
         id: id.to_owned(),

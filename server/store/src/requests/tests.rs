@@ -51,7 +51,7 @@ fn a_request_is_remembered_until_it_is_purged() {
 }
 
 #[test]
-fn an_answer_is_kept_as_the_bytes_that_it_is() {
+fn a_response_is_stored_as_a_byte_string() {
     let store = Store::open_in_memory().unwrap();
     let request = record("ann", "r1");
     commit(&store, |batch| {
@@ -64,7 +64,7 @@ fn an_answer_is_kept_as_the_bytes_that_it_is() {
 }
 
 #[test]
-fn i8_requests_of_users_do_not_mix() {
+fn i8_request_ids_are_separate_for_each_user() {
     let store = Store::open_in_memory().unwrap();
     commit(&store, |batch| {
         put(

@@ -11,7 +11,7 @@ use arrow::datatypes::{Schema, SchemaRef};
 use kalam_link_core::{DataType, SeqId, Value};
 
 use super::{
-    Stored, array, corrupt, read_boolean, read_floats, read_unscaled, read_value, widen_stored,
+    StoredRow, array, corrupt, read_boolean, read_floats, read_unscaled, read_value, widen_stored,
 };
 use crate::arrow_types::{UTC, arrow_field, arrow_type, list_item, seq_field};
 use crate::error::Error;
@@ -19,7 +19,7 @@ use crate::layout::Layouts;
 
 mod text;
 
-use text::Texts;
+use text::VarLenBuilder;
 
 /// A set of Arrow builders that decodes selected columns of stored rows into a record batch.
 pub struct ColumnBuilders {
@@ -94,7 +94,7 @@ impl ColumnBuilders {
 
     /// Appends a row. After an error, the builders must not be used again.
     pub fn append(&mut self, seq: SeqId, row: &[u8]) -> Result<(), Error> {
-        let stored = Stored::parse(&self.layouts, row)?;
+        let stored = StoredRow::parse(&self.layouts, row)?;
         for column in &mut self.columns {
             let builder = &mut column.builder;
             let Source::Column(index, data_type) = column.source else {
@@ -148,22 +148,22 @@ enum Builder {
     Double(Float64Builder),
     Decimal(Decimal128Builder),
     /// TEXT and JSON. UTF-8 is validated once for all rows, when the array is finished.
-    Text(Texts),
-    Uuid(Texts),
+    Text(VarLenBuilder),
+    Uuid(VarLenBuilder),
     /// TIMESTAMP and DATETIME.
     Timestamp(TimestampMicrosecondBuilder),
     Date(Date32Builder),
     Time(Time64MicrosecondBuilder),
-    Bytes(Texts),
+    Bytes(VarLenBuilder),
     Embedding(FixedSizeListBuilder<Float32Builder>, u32),
 }
 
 /// The initial capacity in rows. Most results have fewer.
-const ROWS_AT_FIRST: usize = 512;
+const INITIAL_ROWS: usize = 512;
 
 impl Builder {
     fn new(data_type: DataType, rows_max: usize) -> Self {
-        let rows = rows_max.min(ROWS_AT_FIRST);
+        let rows = rows_max.min(INITIAL_ROWS);
         match data_type {
             DataType::Boolean => Self::Boolean(BooleanBuilder::with_capacity(rows)),
             DataType::SmallInt => Self::SmallInt(Int16Builder::with_capacity(rows)),
@@ -174,8 +174,8 @@ impl Builder {
             DataType::Decimal { .. } => Self::Decimal(
                 Decimal128Builder::with_capacity(rows).with_data_type(arrow_type(data_type)),
             ),
-            DataType::Text | DataType::Json => Self::Text(Texts::new(rows_max)),
-            DataType::Uuid => Self::Uuid(Texts::new(rows_max)),
+            DataType::Text | DataType::Json => Self::Text(VarLenBuilder::new(rows_max)),
+            DataType::Uuid => Self::Uuid(VarLenBuilder::new(rows_max)),
             DataType::Timestamp => {
                 Self::Timestamp(TimestampMicrosecondBuilder::with_capacity(rows))
             }
@@ -184,7 +184,7 @@ impl Builder {
             }
             DataType::Date => Self::Date(Date32Builder::with_capacity(rows)),
             DataType::Time => Self::Time(Time64MicrosecondBuilder::with_capacity(rows)),
-            DataType::Bytes => Self::Bytes(Texts::new(rows_max)),
+            DataType::Bytes => Self::Bytes(VarLenBuilder::new(rows_max)),
             DataType::Embedding(length) => {
                 let floats = Float32Builder::new();
                 let lists = FixedSizeListBuilder::with_capacity(floats, length as i32, rows);
@@ -294,7 +294,7 @@ impl Builder {
 /// The length of a UUID as a string.
 const UUID_CHARS: usize = 36;
 
-fn append_uuid(builder: &mut Texts, id: [u8; 16]) {
+fn append_uuid(builder: &mut VarLenBuilder, id: [u8; 16]) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut text = [b'-'; UUID_CHARS];
     let mut at = 0;

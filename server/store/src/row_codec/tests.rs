@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::layout::widens;
-use crate::testing::{cell, column, data_type, table};
+use crate::testing::{column, data_type, nullable_value, table};
 
 fn layouts(versions: &[&TableDef]) -> Arc<Layouts> {
     Arc::new(Layouts::new(versions.iter().copied().cloned().collect()))
@@ -21,7 +21,7 @@ fn rows() -> impl Strategy<Value = (Vec<DataType>, Vec<Row>)> {
     vec(data_type(), 1..12).prop_flat_map(|types| {
         let row = types
             .iter()
-            .map(|data_type| cell(*data_type))
+            .map(|data_type| nullable_value(*data_type))
             .collect::<Vec<_>>();
         (Just(types), vec(row.prop_map(Row), 1..5))
     })
@@ -243,7 +243,7 @@ fn i11_widened_columns_read_old_values() {
 }
 
 #[test]
-fn a_long_row_has_wide_ends() {
+fn a_long_row_has_32_bit_offsets() {
     let layouts = layouts(&[&table(&[DataType::Int, DataType::Text, DataType::Text])]);
     let long = "x".repeat(70_000);
     let row = Row(vec![
@@ -293,7 +293,7 @@ fn rows_of_a_version_that_does_not_exist_are_corrupt() {
 }
 
 #[test]
-fn values_of_another_type_are_refused() {
+fn values_of_another_type_are_rejected() {
     let layouts = layouts(&[&table(&[DataType::Int, DataType::Text])]);
     let check = |values: Vec<Value>| {
         assert_eq!(
@@ -320,7 +320,7 @@ fn a_projection_of_no_column_counts_rows() {
 }
 
 #[test]
-fn a_null_in_a_column_that_is_not_null_is_corrupt() {
+fn a_null_in_a_not_null_column_is_corrupt() {
     let mut def = table(&[DataType::Int]);
     let stored = encode(&layouts(&[&def]), &Row(vec![Value::Null])).unwrap();
     def.columns[0].nullable = false;

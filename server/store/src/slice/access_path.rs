@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    Allowed, IndexColumn, IndexDef, OrderColumn, Restriction, RowKey, TableDef, Value,
+    AllowedValues, IndexColumn, IndexDef, OrderColumn, Restriction, RowKey, TableDef, Value,
 };
 
 use crate::hot::{Direction, KeyRange};
@@ -17,11 +17,11 @@ use crate::key;
 const RANGES_MAX: usize = 4_096;
 
 /// The primary key or an index, narrowed by a query's restrictions.
-pub(super) struct Path<'a> {
+pub(super) struct AccessPath<'a> {
     /// The index, or `None` for the primary key.
     pub index: Option<&'a Arc<IndexDef>>,
     restrictions: &'a [Restriction],
-    parts: Vec<Part>,
+    parts: Vec<PathColumn>,
     /// The possible values of each leading column that is restricted to a list.
     fixed: Vec<&'a [Value]>,
     /// The number of columns that narrow the path: the fixed ones, plus the next one if it has bounds.
@@ -30,7 +30,7 @@ pub(super) struct Path<'a> {
 
 /// One column of an access path.
 #[derive(Clone, Copy)]
-struct Part {
+struct PathColumn {
     column: usize,
     is_nullable: bool,
     /// The index column, or `None` for a primary key column.
@@ -38,7 +38,7 @@ struct Part {
 }
 
 /// The extent to which an access path provides a requested sort order.
-pub(super) struct Sorted {
+pub(super) struct PathOrder {
     pub direction: Direction,
     /// The leading columns of the order that the path provides.
     pub columns: Vec<usize>,
@@ -46,7 +46,7 @@ pub(super) struct Sorted {
     pub is_complete: bool,
 }
 
-impl<'a> Path<'a> {
+impl<'a> AccessPath<'a> {
     pub fn new(
         table: &TableDef,
         index: Option<&'a Arc<IndexDef>>,
@@ -59,7 +59,7 @@ impl<'a> Path<'a> {
         });
         let parts: Vec<_> = indexed
             .chain(table.key_indexes().map(|column| (column, None)))
-            .map(|(column, indexed)| Part {
+            .map(|(column, indexed)| PathColumn {
                 column,
                 is_nullable: table.columns[column].nullable,
                 indexed,
@@ -104,12 +104,12 @@ impl<'a> Path<'a> {
     }
 
     /// Returns whether each of the path's [`prefixes`](Self::prefixes) is a complete primary key.
-    pub const fn names_keys(&self) -> bool {
+    pub const fn is_point_lookup(&self) -> bool {
         self.index.is_none() && self.fixed.len() == self.parts.len()
     }
 
     /// Returns the distinct key prefixes, one for each combination of the fixed values.
-    pub fn beginnings(&self) -> Vec<RowKey> {
+    pub fn prefixes(&self) -> Vec<RowKey> {
         let mut all = vec![RowKey::default()];
         for (part, values) in self.parts.iter().zip(&self.fixed) {
             all = all
@@ -123,25 +123,25 @@ impl<'a> Path<'a> {
     }
 
     /// Returns the range of entries that start with `prefix` and whose next column is within its bounds.
-    pub fn range(&self, beginning: &RowKey) -> KeyRange {
+    pub fn range(&self, prefix: &RowKey) -> KeyRange {
         let mut range = KeyRange::default();
-        range.at_least(beginning);
-        range.at_most(beginning);
+        range.at_least(prefix);
+        range.at_most(prefix);
         if let Some(part) = self.parts.get(self.fixed.len()) {
             for bound in part.bounds(self.restrictions) {
-                part.narrow(&mut range, beginning, bound);
-                part.narrow(&mut range, beginning, &Allowed::NotNull);
+                part.narrow(&mut range, prefix, bound);
+                part.narrow(&mut range, prefix, &AllowedValues::NotNull);
             }
         }
         range
     }
 
     /// Returns how much of `order` the path provides, or `None` if it provides nothing.
-    pub fn sorted(&self, order: &[OrderColumn]) -> Option<Sorted> {
+    pub fn sorted(&self, order: &[OrderColumn]) -> Option<PathOrder> {
         if self.fixed.iter().any(|values| values.len() != 1) {
             return None;
         }
-        let mut sorted = Sorted {
+        let mut sorted = PathOrder {
             direction: Direction::Forward,
             columns: Vec::new(),
             is_complete: true,
@@ -166,8 +166,8 @@ impl<'a> Path<'a> {
             let is_bounded = sorted.columns.is_empty() && self.narrowing > fixed.len();
             let places_nulls =
                 term.nulls_first == term.is_descending || !part.is_nullable || is_bounded;
-            let turns_round = !sorted.columns.is_empty() && direction != sorted.direction;
-            if part.column != term.column || !places_nulls || turns_round {
+            let reverses_direction = !sorted.columns.is_empty() && direction != sorted.direction;
+            if part.column != term.column || !places_nulls || reverses_direction {
                 sorted.is_complete = false;
                 break;
             }
@@ -183,19 +183,19 @@ fn is_short(value: &Value) -> bool {
     value.heap_bytes() <= key::KEY_BYTES_MAX
 }
 
-impl Part {
+impl PathColumn {
     fn is_descending(self) -> bool {
         self.indexed.is_some_and(|column| column.is_descending)
     }
 
-    fn bounds(self, restrictions: &[Restriction]) -> impl Iterator<Item = &Allowed> {
+    fn bounds(self, restrictions: &[Restriction]) -> impl Iterator<Item = &AllowedValues> {
         Restriction::of_column(restrictions, self.column).filter(move |allowed| match allowed {
-            Allowed::OneOf(_) => false,
-            Allowed::NotNull => self.is_nullable,
-            Allowed::Above(value)
-            | Allowed::AtLeast(value)
-            | Allowed::Below(value)
-            | Allowed::AtMost(value) => is_short(value),
+            AllowedValues::OneOf(_) => false,
+            AllowedValues::NotNull => self.is_nullable,
+            AllowedValues::Above(value)
+            | AllowedValues::AtLeast(value)
+            | AllowedValues::Below(value)
+            | AllowedValues::AtMost(value) => is_short(value),
         })
     }
 
@@ -209,21 +209,21 @@ impl Part {
         Some(RowKey(bytes))
     }
 
-    fn narrow(self, range: &mut KeyRange, beginning: &RowKey, bound: &Allowed) {
+    fn narrow(self, range: &mut KeyRange, prefix: &RowKey, bound: &AllowedValues) {
         type Narrow = fn(&mut KeyRange, &RowKey);
-        let (value, rising, falling): (_, Narrow, Narrow) = match bound {
-            Allowed::OneOf(_) => return,
-            Allowed::NotNull => (&Value::Null, KeyRange::below, KeyRange::above),
-            Allowed::Above(value) => (value, KeyRange::above, KeyRange::below),
-            Allowed::AtLeast(value) => (value, KeyRange::at_least, KeyRange::at_most),
-            Allowed::Below(value) => (value, KeyRange::below, KeyRange::above),
-            Allowed::AtMost(value) => (value, KeyRange::at_most, KeyRange::at_least),
+        let (value, ascending, descending): (_, Narrow, Narrow) = match bound {
+            AllowedValues::OneOf(_) => return,
+            AllowedValues::NotNull => (&Value::Null, KeyRange::below, KeyRange::above),
+            AllowedValues::Above(value) => (value, KeyRange::above, KeyRange::below),
+            AllowedValues::AtLeast(value) => (value, KeyRange::at_least, KeyRange::at_most),
+            AllowedValues::Below(value) => (value, KeyRange::below, KeyRange::above),
+            AllowedValues::AtMost(value) => (value, KeyRange::at_most, KeyRange::at_least),
         };
-        if let Some(end) = self.after(beginning, value) {
+        if let Some(end) = self.after(prefix, value) {
             let narrow = if self.is_descending() {
-                falling
+                descending
             } else {
-                rising
+                ascending
             };
             narrow(range, &end);
         }

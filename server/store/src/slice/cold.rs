@@ -14,29 +14,29 @@ use arrow::array::{ArrayRef, BooleanArray, UInt64Array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::take_arrays;
 use kalam_model::{Row, Segment, SeqId, SeqRange};
-use kalam_segment::{Picked, Run, give_way};
+use kalam_segment::{RowRun, SelectedRows, yield_now};
 
 use super::SliceReader;
-use super::scan_request::{Bounds, Columns, Filter, Wanted};
+use super::scan_request::{ColumnBatch, PruningBounds, ScanFilter, ScanRequest};
 use crate::cold;
 use crate::cold::file::{self, SegmentFile, seqs_of};
 use crate::error::Error;
 use crate::hot::Direction;
 
 /// The minimum number of rows to select, even for a small limit, because most of them may be dead.
-const PICKED_ROWS_MIN: usize = 1_024;
+const SELECTED_ROWS_MIN: usize = 1_024;
 
 /// The number of rows searched in one step when looking up specific sequence numbers. It takes a few milliseconds.
 const SEARCHED_ROWS: usize = 16_384;
 
 /// The rows that a scan requests, as a range or a list of sequence numbers.
-pub(super) enum Seqs {
+pub(super) enum SeqSelection {
     Range(SeqRange),
     /// Distinct sequence numbers in ascending order.
     Named(Vec<SeqId>),
 }
 
-impl Seqs {
+impl SeqSelection {
     pub fn named(mut seqs: Vec<SeqId>) -> Self {
         seqs.sort_unstable();
         seqs.dedup();
@@ -76,9 +76,19 @@ pub(super) async fn rows_at(
     seqs: Vec<SeqId>,
     bytes_max: usize,
 ) -> Result<BTreeMap<SeqId, Row>, Error> {
-    let (table, count, seqs) = (reader.layouts.current(), seqs.len(), Seqs::named(seqs));
+    let (table, count, seqs) = (
+        reader.layouts.current(),
+        seqs.len(),
+        SeqSelection::named(seqs),
+    );
     let segments = cold::segments(&reader.snapshot, &reader.slice, seqs.span())?;
-    let mut rows = ColdRows::new(reader, reader.wanted(), segments, seqs, Direction::Forward);
+    let mut rows = ColdRows::new(
+        reader,
+        reader.scan_request(),
+        segments,
+        seqs,
+        Direction::Forward,
+    );
     let (mut found, mut bytes) = (BTreeMap::new(), 0);
     while let Some(columns) = rows.next(SEARCHED_ROWS, usize::MAX).await? {
         for (seq, row) in columns.into_rows(table, &rows.request.wanted)? {
@@ -88,28 +98,28 @@ pub(super) async fn rows_at(
         if found.len() == count || bytes > bytes_max {
             break;
         }
-        give_way().await;
+        yield_now().await;
     }
     Ok(found)
 }
 
 /// An ordered scan over the live rows of several segments.
 pub(super) struct ColdRows {
-    request: Request,
+    request: ColdScanParams,
     segments: VecDeque<Segment>,
-    current: Current,
+    current: CurrentSegment,
 }
 
 /// The parameters of a scan, which stay constant while it runs.
-struct Request {
+struct ColdScanParams {
     reader: SliceReader,
-    wanted: Arc<Wanted>,
-    seqs: Seqs,
+    wanted: Arc<ScanRequest>,
+    seqs: SeqSelection,
     direction: Direction,
 }
 
 /// The unread remainder of the current segment.
-enum Current {
+enum CurrentSegment {
     /// The number of remaining rows, when only a count is needed and no file is opened.
     Counted(usize),
     File(Box<OpenFile>),
@@ -121,26 +131,26 @@ struct OpenFile {
     groups: VecDeque<usize>,
     /// The current row group. `runs` holds its unread rows.
     group: usize,
-    runs: VecDeque<Run>,
+    runs: VecDeque<RowRun>,
 }
 
 impl ColdRows {
     pub fn new(
         reader: &SliceReader,
-        wanted: Arc<Wanted>,
+        wanted: Arc<ScanRequest>,
         segments: Vec<Segment>,
-        seqs: Seqs,
+        seqs: SeqSelection,
         direction: Direction,
     ) -> Self {
         Self {
-            request: Request {
+            request: ColdScanParams {
                 reader: reader.clone(),
                 wanted,
                 seqs,
                 direction,
             },
             segments: segments.into(),
-            current: Current::Counted(0),
+            current: CurrentSegment::Counted(0),
         }
     }
 
@@ -149,32 +159,33 @@ impl ColdRows {
         &mut self,
         batch_rows: usize,
         limit: usize,
-    ) -> Result<Option<Columns>, Error> {
+    ) -> Result<Option<ColumnBatch>, Error> {
         let request = &self.request;
         let rows_max = if request.wanted.filter.is_none() {
-            batch_rows.min(limit.max(PICKED_ROWS_MIN))
+            batch_rows.min(limit.max(SELECTED_ROWS_MIN))
         } else {
             batch_rows
         };
         loop {
             match &mut self.current {
-                Current::Counted(0) => match request.take(&mut self.segments) {
+                CurrentSegment::Counted(0) => match request.take(&mut self.segments) {
                     Some(segment) => self.current = request.open(segment).await?,
                     None => return Ok(None),
                 },
-                Current::Counted(left) => {
+                CurrentSegment::Counted(left) => {
                     let rows = batch_rows.min(limit).min(*left);
                     *left -= rows;
-                    return Ok(Some(Columns::counted(rows)));
+                    return Ok(Some(ColumnBatch::counted(rows)));
                 }
-                Current::File(open) if open.runs.is_empty() => match request.take(&mut open.groups)
-                {
-                    Some(group) => {
-                        (open.group, open.runs) = (group, request.runs(&open.file, group)?)
+                CurrentSegment::File(open) if open.runs.is_empty() => {
+                    match request.take(&mut open.groups) {
+                        Some(group) => {
+                            (open.group, open.runs) = (group, request.runs(&open.file, group)?)
+                        }
+                        None => self.current = CurrentSegment::Counted(0),
                     }
-                    None => self.current = Current::Counted(0),
-                },
-                Current::File(open) => {
+                }
+                CurrentSegment::File(open) => {
                     let runs =
                         request.take_rows(&mut open.runs, rows_max.min(open.file.rows_max()));
                     return request.read(open, &runs, limit).await.map(Some);
@@ -184,7 +195,7 @@ impl ColdRows {
     }
 }
 
-impl Request {
+impl ColdScanParams {
     fn take<T>(&self, queue: &mut VecDeque<T>) -> Option<T> {
         match self.direction {
             Direction::Forward => queue.pop_front(),
@@ -192,7 +203,7 @@ impl Request {
         }
     }
 
-    async fn open(&self, segment: Segment) -> Result<Current, Error> {
+    async fn open(&self, segment: Segment) -> Result<CurrentSegment, Error> {
         let SliceReader {
             snapshot,
             layouts,
@@ -200,7 +211,7 @@ impl Request {
             ..
         } = &self.reader;
         if !self.seqs.has_some_of(segment.seqs) || !self.may_pass(&segment)? {
-            return Ok(Current::Counted(0));
+            return Ok(CurrentSegment::Counted(0));
         }
         if self.wanted.only_counts()
             && self.reader.permitted.is_none()
@@ -209,14 +220,14 @@ impl Request {
             let live = segment
                 .rows
                 .saturating_sub(cold::dead_rows(snapshot, slice, &segment)?);
-            return Ok(Current::Counted(live as usize));
+            return Ok(CurrentSegment::Counted(live as usize));
         }
         let file = SegmentFile::open(snapshot, layouts, segment).await?;
         let groups = file.reader.groups();
         let groups = (0..groups.len())
             .filter(|group| self.seqs.has_some_of(span_of(&groups[*group])))
             .collect();
-        Ok(Current::File(Box::new(OpenFile {
+        Ok(CurrentSegment::File(Box::new(OpenFile {
             file,
             groups,
             group: 0,
@@ -226,7 +237,7 @@ impl Request {
 
     /// Returns the filter if statistics may be used for pruning. They may not with a policy filter: the statistics
     /// cover hidden rows too, so whether the filter fails on a neighbouring row could reveal their values (I16).
-    fn filter_for_bounds(&self) -> Option<&Filter> {
+    fn filter_for_bounds(&self) -> Option<&ScanFilter> {
         let filter = self.wanted.filter.as_ref();
         filter.filter(|_| self.reader.permitted.is_none())
     }
@@ -242,7 +253,7 @@ impl Request {
             .columns
             .iter()
             .map(|column| file::bounds(&self.reader.layouts, segment, *column));
-        let bounds = Bounds {
+        let bounds = PruningBounds {
             sets: 1,
             columns: columns.collect::<Result<_, _>>()?,
         };
@@ -250,14 +261,14 @@ impl Request {
     }
 
     /// Returns the runs of a row group that may contain a requested row.
-    fn runs(&self, file: &SegmentFile, group: usize) -> Result<VecDeque<Run>, Error> {
-        let is_wanted = |run: &Run| self.seqs.has_some_of(run.seqs);
+    fn runs(&self, file: &SegmentFile, group: usize) -> Result<VecDeque<RowRun>, Error> {
+        let is_wanted = |run: &RowRun| self.seqs.has_some_of(run.seqs);
         let pages = &file.reader.groups()[group];
         if let Some(filter) = self.filter_for_bounds()
             && let Some(may_pass) = &filter.may_pass
         {
             let (runs, columns) = file.bounded_runs(group, &filter.columns)?;
-            let may_pass = may_pass(&Bounds {
+            let may_pass = may_pass(&PruningBounds {
                 sets: runs.len(),
                 columns,
             })
@@ -274,7 +285,7 @@ impl Request {
 
     /// Takes the next runs, up to `rows_max` rows, and returns them in file order. A run is split only if it exceeds
     /// the limit by itself.
-    fn take_rows(&self, runs: &mut VecDeque<Run>, rows_max: usize) -> Vec<Run> {
+    fn take_rows(&self, runs: &mut VecDeque<RowRun>, rows_max: usize) -> Vec<RowRun> {
         let is_forward = self.direction == Direction::Forward;
         let (mut taken, mut left) = (Vec::new(), rows_max);
         while let Some(next) = if is_forward {
@@ -294,7 +305,7 @@ impl Request {
                 } else {
                     (end - left..end, start..end - left)
                 };
-                taken.push(Run {
+                taken.push(RowRun {
                     rows,
                     seqs: next.seqs,
                 });
@@ -306,40 +317,45 @@ impl Request {
         taken
     }
 
-    async fn read(&self, open: &OpenFile, runs: &[Run], limit: usize) -> Result<Columns, Error> {
+    async fn read(
+        &self,
+        open: &OpenFile,
+        runs: &[RowRun],
+        limit: usize,
+    ) -> Result<ColumnBatch, Error> {
         let file = &open.file;
-        let mut picked = file.reader.pick(open.group, runs);
-        self.keep_live(file, &mut picked, span_of(runs)).await?;
+        let mut selected = file.reader.select(open.group, runs);
+        self.keep_live(file, &mut selected, span_of(runs)).await?;
         if let Some(permitted) = &self.reader.permitted
-            && picked.rows() > 0
+            && selected.rows() > 0
         {
-            let arrays = file.read(&picked, permitted.permit.columns()).await?;
-            picked.narrow(permitted.admitted(&arrays, picked.rows())?);
+            let arrays = file.read(&selected, permitted.filter.columns()).await?;
+            selected.narrow(permitted.allowed_mask(&arrays, selected.rows())?);
         }
         if let Some(filter) = &self.wanted.filter
-            && picked.rows() > 0
+            && selected.rows() > 0
         {
-            let arrays = file.read(&picked, &filter.columns).await?;
-            picked.narrow(filter.passing(Columns {
+            let arrays = file.read(&selected, &filter.columns).await?;
+            selected.narrow(filter.passing(ColumnBatch {
                 arrays,
-                rows: picked.rows(),
+                rows: selected.rows(),
             })?);
         }
-        let (found, is_forward) = (picked.rows(), self.direction == Direction::Forward);
+        let (found, is_forward) = (selected.rows(), self.direction == Direction::Forward);
         if found > limit {
             let kept = if is_forward {
                 0..limit
             } else {
                 found - limit..found
             };
-            picked.narrow(BooleanBuffer::collect_bool(found, |row| kept.contains(&row)).into());
+            selected.narrow(BooleanBuffer::collect_bool(found, |row| kept.contains(&row)).into());
         }
         let rows = found.min(limit);
         if rows == 0 {
-            return Ok(Columns::default());
+            return Ok(ColumnBatch::default());
         }
-        let arrays = file.read(&picked, &self.wanted.columns).await?;
-        Ok(Columns {
+        let arrays = file.read(&selected, &self.wanted.columns).await?;
+        Ok(ColumnBatch {
             arrays: if is_forward {
                 arrays
             } else {
@@ -354,7 +370,7 @@ impl Request {
     async fn keep_live(
         &self,
         file: &SegmentFile,
-        picked: &mut Picked,
+        selected: &mut SelectedRows,
         span: SeqRange,
     ) -> Result<(), Error> {
         let (
@@ -368,12 +384,14 @@ impl Request {
             for &seq in named {
                 live.extend((!cold::is_dead(snapshot, slice, name, seq)?).then_some(seq));
             }
-            picked.narrow(mask(&file.seqs(picked).await?, &live, |_, is_live| is_live));
+            selected.narrow(mask(&file.seqs(selected).await?, &live, |_, is_live| {
+                is_live
+            }));
             return Ok(());
         }
         let (range, dead) = (self.seqs.span(), cold::dead(snapshot, slice, name, span)?);
         if !dead.is_empty() || !range.covers(span) {
-            picked.narrow(mask(&file.seqs(picked).await?, &dead, |seq, is_dead| {
+            selected.narrow(mask(&file.seqs(selected).await?, &dead, |seq, is_dead| {
                 !is_dead && range.contains(seq)
             }));
         }
@@ -382,7 +400,7 @@ impl Request {
 }
 
 /// Returns the range that covers `runs`, which must be non-empty and in file order.
-fn span_of(runs: &[Run]) -> SeqRange {
+fn span_of(runs: &[RowRun]) -> SeqRange {
     SeqRange::new(runs[0].seqs.first, runs[runs.len() - 1].seqs.last)
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_model::SeqId;
 
-use super::scan_request::{Columns, Filter, Wanted};
+use super::scan_request::{ColumnBatch, ScanFilter, ScanRequest};
 use crate::error::Error;
 use crate::layout::Layouts;
 use crate::row_codec::ColumnBuilders;
@@ -12,39 +12,39 @@ use crate::row_codec::ColumnBuilders;
 /// A builder that turns stored rows into one batch.
 pub(super) struct Decoder<'a> {
     layouts: &'a Arc<Layouts>,
-    wanted: &'a Wanted,
+    wanted: &'a ScanRequest,
     rows: usize,
-    work: Work<'a>,
+    work: DecodeMode<'a>,
 }
 
 /// The processing that each incoming row gets.
-enum Work<'a> {
+enum DecodeMode<'a> {
     /// No column is requested, so rows are only counted.
     Count,
     Decode(ColumnBuilders),
     Filter {
-        filter: &'a Filter,
+        filter: &'a ScanFilter,
         columns: ColumnBuilders,
-        kept: Kept,
+        kept: BufferedRows,
     },
 }
 
 impl<'a> Decoder<'a> {
-    pub fn new(layouts: &'a Arc<Layouts>, wanted: &'a Wanted, rows_max: usize) -> Self {
-        let work = match &wanted.filter {
-            Some(filter) => Work::Filter {
+    pub fn new(layouts: &'a Arc<Layouts>, wanted: &'a ScanRequest, rows_max: usize) -> Self {
+        let mode = match &wanted.filter {
+            Some(filter) => DecodeMode::Filter {
                 filter,
                 columns: ColumnBuilders::new(layouts, &filter.columns, rows_max),
-                kept: Kept::default(),
+                kept: BufferedRows::default(),
             },
-            None if wanted.columns.is_empty() => Work::Count,
-            None => Work::Decode(ColumnBuilders::new(layouts, &wanted.columns, rows_max)),
+            None if wanted.columns.is_empty() => DecodeMode::Count,
+            None => DecodeMode::Decode(ColumnBuilders::new(layouts, &wanted.columns, rows_max)),
         };
         Self {
             layouts,
             wanted,
             rows: 0,
-            work,
+            work: mode,
         }
     }
 
@@ -55,9 +55,9 @@ impl<'a> Decoder<'a> {
     pub fn push(&mut self, seq: SeqId, row: &[u8]) -> Result<(), Error> {
         self.rows += 1;
         match &mut self.work {
-            Work::Count => Ok(()),
-            Work::Decode(columns) => columns.append(seq, row),
-            Work::Filter { columns, kept, .. } => {
+            DecodeMode::Count => Ok(()),
+            DecodeMode::Decode(columns) => columns.append(seq, row),
+            DecodeMode::Filter { columns, kept, .. } => {
                 if !self.wanted.columns.is_empty() {
                     kept.push(seq, row);
                 }
@@ -67,11 +67,11 @@ impl<'a> Decoder<'a> {
     }
 
     /// Returns up to `rows_max` rows that match the filter.
-    pub fn finish(self, rows_max: usize) -> Result<Columns, Error> {
+    pub fn finish(self, rows_max: usize) -> Result<ColumnBatch, Error> {
         match self.work {
-            Work::Count => Ok(Columns::counted(self.rows)),
-            Work::Decode(columns) => decoded(columns),
-            Work::Filter {
+            DecodeMode::Count => Ok(ColumnBatch::counted(self.rows)),
+            DecodeMode::Decode(columns) => decoded(columns),
+            DecodeMode::Filter {
                 filter,
                 columns,
                 kept,
@@ -79,7 +79,7 @@ impl<'a> Decoder<'a> {
                 let passed = filter.passing(decoded(columns)?)?;
                 let rows = passed.true_count().min(rows_max);
                 if self.wanted.columns.is_empty() {
-                    return Ok(Columns::counted(rows));
+                    return Ok(ColumnBatch::counted(rows));
                 }
                 let mut wanted = ColumnBuilders::new(self.layouts, &self.wanted.columns, rows);
                 for row in passed.values().set_indices().take(rows) {
@@ -92,19 +92,19 @@ impl<'a> Decoder<'a> {
     }
 }
 
-fn decoded(mut columns: ColumnBuilders) -> Result<Columns, Error> {
+fn decoded(mut columns: ColumnBuilders) -> Result<ColumnBatch, Error> {
     let (_, arrays, rows) = columns.finish()?.into_parts();
-    Ok(Columns { arrays, rows })
+    Ok(ColumnBatch { arrays, rows })
 }
 
 /// Copies of stored rows, kept so that the matching ones can be decoded after filtering.
 #[derive(Default)]
-struct Kept {
+struct BufferedRows {
     bytes: Vec<u8>,
     rows: Vec<(SeqId, usize)>,
 }
 
-impl Kept {
+impl BufferedRows {
     fn push(&mut self, seq: SeqId, row: &[u8]) {
         self.bytes.extend_from_slice(row);
         self.rows.push((seq, self.bytes.len()));

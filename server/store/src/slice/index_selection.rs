@@ -10,11 +10,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use kalam_model::{GroupId, IndexDef, IndexState, Narrowed, OrderColumn, Restriction, SeqId};
+use kalam_model::{
+    GroupId, IndexDef, IndexState, OrderColumn, Restriction, RuleRestrictions, SeqId,
+};
 
 use super::SliceReader;
-use super::access_path::Path;
-use super::top_n::FirstRows;
+use super::access_path::AccessPath;
+use super::top_n::TopNScan;
 use crate::error::Error;
 use crate::hot::{Direction, KeyRange, KeyScan};
 use crate::meta::INDEX_COPIES;
@@ -29,7 +31,7 @@ const SORTED_ROWS_MAX: usize = 1_024;
 
 /// A selector that finds the candidate rows for a filter through the best key or index.
 #[derive(Clone, Copy)]
-pub struct Finder<'a> {
+pub struct IndexSelector<'a> {
     pub reader: &'a SliceReader,
     /// The indexes to consider. The list may be older or newer than the reader's snapshot, which decides whether an
     /// index is usable.
@@ -39,7 +41,7 @@ pub struct Finder<'a> {
 
 /// The key or index through which rows were found. It displays in the form that EXPLAIN shows.
 #[derive(Clone, Debug)]
-pub enum Via {
+pub enum AccessMethod {
     Keys(usize),
     KeyRange,
     Index(Arc<IndexDef>),
@@ -47,27 +49,27 @@ pub enum Via {
 
 /// The sequence numbers of all rows that may match a filter. Some may no longer be live.
 #[derive(Clone, Debug)]
-pub struct Listed {
-    pub via: Via,
+pub struct CandidateRows {
+    pub via: AccessMethod,
     /// The sequence numbers in ascending order.
     pub seqs: Arc<[SeqId]>,
 }
 
 /// The strategy for reading the first rows in a sort order.
-pub enum Route {
+pub enum TopNStrategy {
     Scan,
-    Listed(Listed),
-    Sorted(Box<FirstRows>),
+    Listed(CandidateRows),
+    Sorted(Box<TopNScan>),
 }
 
-type Seqs<'a> = Box<dyn Iterator<Item = Result<SeqId, Error>> + 'a>;
+type SeqIter<'a> = Box<dyn Iterator<Item = Result<SeqId, Error>> + 'a>;
 
-impl<'a> Finder<'a> {
+impl<'a> IndexSelector<'a> {
     /// Lists the candidate rows. Returns `None` if no access path narrows them to at most `rows_max`.
-    pub fn list(self, rows_max: usize) -> Result<Option<Listed>, Error> {
-        match self.reader.permit() {
-            Some(permit) => self.list_parts(&permit.narrow(self.restrictions), rows_max),
-            None => self.race(&self.paths(Path::narrows)?, rows_max),
+    pub fn list(self, rows_max: usize) -> Result<Option<CandidateRows>, Error> {
+        match self.reader.policy_filter() {
+            Some(filter) => self.list_parts(&filter.narrow(self.restrictions), rows_max),
+            None => self.race(&self.paths(AccessPath::narrows)?, rows_max),
         }
     }
 
@@ -78,32 +80,33 @@ impl<'a> Finder<'a> {
         order: &[OrderColumn],
         rows: usize,
         rows_max: usize,
-    ) -> Result<Route, Error> {
-        let Some(permit) = self.reader.permit() else {
+    ) -> Result<TopNStrategy, Error> {
+        let Some(filter) = self.reader.policy_filter() else {
             return self.first_along(|_| true, order, rows, rows_max);
         };
-        match &permit.narrow(self.restrictions)[..] {
+        match &filter.narrow(self.restrictions)[..] {
             [part] => {
-                let may_walk = |path: &Path<'_>| keeps_to(path, part);
+                let may_walk = |path: &AccessPath<'_>| is_confined(path, part);
                 self.of(part).first_along(may_walk, order, rows, rows_max)
             }
             parts => Ok(self
                 .list_parts(parts, rows_max)?
-                .map_or(Route::Scan, Route::Listed)),
+                .map_or(TopNStrategy::Scan, TopNStrategy::Listed)),
         }
     }
 
     /// Returns whether every key or index that a search may use is confined to the rows that policies allow, so that
     /// hidden rows elsewhere cannot slow it down. Always true without a policy filter.
-    pub fn keeps_to_permit(self) -> Result<bool, Error> {
+    pub fn is_confined_by_policies(self) -> Result<bool, Error> {
         let parts = self
             .reader
-            .permit()
-            .map(|permit| permit.narrow(self.restrictions));
+            .policy_filter()
+            .map(|filter| filter.narrow(self.restrictions));
         for part in parts.iter().flatten() {
-            let paths = self.of(part).paths(Path::narrows)?;
-            let (near, far): (Vec<_>, Vec<_>) = paths.iter().partition(|path| keeps_to(path, part));
-            let loses = |far: &&Path<'_>| {
+            let paths = self.of(part).paths(AccessPath::narrows)?;
+            let (near, far): (Vec<_>, Vec<_>) =
+                paths.iter().partition(|path| is_confined(path, part));
+            let loses = |far: &&AccessPath<'_>| {
                 near.iter()
                     .any(|near| near.is_as_narrow_as(far) && !far.is_as_narrow_as(near))
             };
@@ -114,22 +117,26 @@ impl<'a> Finder<'a> {
         Ok(true)
     }
 
-    fn of<'b>(self, part: &'b Narrowed) -> Finder<'b>
+    fn of<'b>(self, part: &'b RuleRestrictions) -> IndexSelector<'b>
     where
         'a: 'b,
     {
-        Finder {
+        IndexSelector {
             reader: self.reader,
             indexes: self.indexes,
             restrictions: &part.restrictions,
         }
     }
 
-    fn list_parts(self, parts: &[Narrowed], rows_max: usize) -> Result<Option<Listed>, Error> {
-        let (mut via, mut seqs) = (Via::Keys(0), Vec::new());
-        for finder in parts.iter().map(|part| self.of(part)) {
-            let paths = finder.paths(Path::narrows)?;
-            let Some(listed) = finder.race(&paths, rows_max.saturating_sub(seqs.len()))? else {
+    fn list_parts(
+        self,
+        parts: &[RuleRestrictions],
+        rows_max: usize,
+    ) -> Result<Option<CandidateRows>, Error> {
+        let (mut via, mut seqs) = (AccessMethod::Keys(0), Vec::new());
+        for selector in parts.iter().map(|part| self.of(part)) {
+            let paths = selector.paths(AccessPath::narrows)?;
+            let Some(listed) = selector.race(&paths, rows_max.saturating_sub(seqs.len()))? else {
                 return Ok(None);
             };
             via = listed.via;
@@ -138,17 +145,17 @@ impl<'a> Finder<'a> {
         seqs.sort_unstable();
         seqs.dedup();
         let seqs = seqs.into();
-        Ok(Some(Listed { via, seqs }))
+        Ok(Some(CandidateRows { via, seqs }))
     }
 
     /// Chooses the strategy. `may_walk` tells which paths may be followed for their order.
     fn first_along(
         self,
-        may_walk: impl Fn(&Path<'_>) -> bool,
+        may_walk: impl Fn(&AccessPath<'_>) -> bool,
         order: &[OrderColumn],
         rows: usize,
         rows_max: usize,
-    ) -> Result<Route, Error> {
+    ) -> Result<TopNStrategy, Error> {
         let mut paths = self.paths(|path| path.narrows() || path.sorted(order).is_some())?;
         paths.retain(|path| path.narrows() || may_walk(path));
         let sorted = paths
@@ -169,21 +176,21 @@ impl<'a> Finder<'a> {
         let Some((at, sorted)) = best else {
             return Ok(self
                 .race(&paths, rows_max)?
-                .map_or(Route::Scan, Route::Listed));
+                .map_or(TopNStrategy::Scan, TopNStrategy::Listed));
         };
         let path = paths.remove(at);
         paths.retain(|other| !path.is_as_narrow_as(other));
         if let Some(listed) = self.race(&paths, rows.max(SORTED_ROWS_MAX).min(rows_max))? {
-            return Ok(Route::Listed(listed));
+            return Ok(TopNStrategy::Listed(listed));
         }
-        let Some(beginning) = path.beginnings().pop() else {
-            return Ok(Route::Listed(Listed {
-                via: Via::Keys(0),
+        let Some(prefix) = path.prefixes().pop() else {
+            return Ok(TopNStrategy::Listed(CandidateRows {
+                via: AccessMethod::Keys(0),
                 seqs: Arc::default(),
             }));
         };
-        let scan = self.scan(&path, &path.range(&beginning), sorted.direction);
-        Ok(Route::Sorted(Box::new(FirstRows::new(
+        let scan = self.scan(&path, &path.range(&prefix), sorted.direction);
+        Ok(TopNStrategy::Sorted(Box::new(TopNScan::new(
             via(&path),
             scan,
             sorted,
@@ -192,14 +199,17 @@ impl<'a> Finder<'a> {
     }
 
     /// Returns an access method that a restriction on this column narrows, if there is one.
-    pub fn serving(self, column: usize) -> Result<Option<Via>, Error> {
+    pub fn serving(self, column: usize) -> Result<Option<AccessMethod>, Error> {
         Ok(self
             .paths(|path| path.is_narrowed_by(column))?
             .first()
             .map(via))
     }
 
-    fn paths(self, is_useful: impl Fn(&Path<'a>) -> bool) -> Result<Vec<Path<'a>>, Error> {
+    fn paths(
+        self,
+        is_useful: impl Fn(&AccessPath<'a>) -> bool,
+    ) -> Result<Vec<AccessPath<'a>>, Error> {
         let (table, mut paths) = (self.reader.layouts.current(), Vec::new());
         // STREAM tables have neither keys nor indexes.
         if self.reader.stream_floor.is_some() {
@@ -211,7 +221,7 @@ impl<'a> Finder<'a> {
                 .filter(|index| index.fits(table))
                 .map(Some),
         ) {
-            let path = Path::new(table, index, self.restrictions);
+            let path = AccessPath::new(table, index, self.restrictions);
             if is_useful(&path) && index.map_or(Ok(true), |index| self.reader.can_read(index))? {
                 paths.push(path);
             }
@@ -220,15 +230,22 @@ impl<'a> Finder<'a> {
     }
 
     /// Scans the paths in lockstep, and returns the rows of the first to finish within `rows_max`.
-    fn race(self, paths: &[Path<'_>], rows_max: usize) -> Result<Option<Listed>, Error> {
-        let mut rivals: Vec<&Path<'_>> = Vec::new();
+    fn race(
+        self,
+        paths: &[AccessPath<'_>],
+        rows_max: usize,
+    ) -> Result<Option<CandidateRows>, Error> {
+        let mut candidates: Vec<&AccessPath<'_>> = Vec::new();
         for path in paths {
-            if !rivals.iter().any(|rival| rival.is_as_narrow_as(path)) {
-                rivals.retain(|rival| !path.is_as_narrow_as(rival));
-                rivals.push(path);
+            if !candidates
+                .iter()
+                .any(|candidate| candidate.is_as_narrow_as(path))
+            {
+                candidates.retain(|candidate| !path.is_as_narrow_as(candidate));
+                candidates.push(path);
             }
         }
-        let mut runs: Vec<_> = rivals
+        let mut runs: Vec<_> = candidates
             .into_iter()
             .map(|path| (path, self.seqs(path), Vec::new()))
             .collect();
@@ -239,7 +256,7 @@ impl<'a> Finder<'a> {
             for (path, seqs, found) in &mut runs {
                 let Some(seq) = seqs.next() else {
                     found.sort_unstable();
-                    return Ok(Some(Listed {
+                    return Ok(Some(CandidateRows {
                         via: via(path),
                         seqs: found.as_slice().into(),
                     }));
@@ -250,18 +267,20 @@ impl<'a> Finder<'a> {
         Ok(None)
     }
 
-    fn seqs(self, path: &'a Path<'a>) -> Seqs<'a> {
-        let beginnings = path.beginnings().into_iter();
-        if path.names_keys() {
-            Box::new(beginnings.filter_map(move |key| self.reader.seq_of(&key).transpose()))
+    fn seqs(self, path: &'a AccessPath<'a>) -> SeqIter<'a> {
+        let prefixes = path.prefixes().into_iter();
+        if path.is_point_lookup() {
+            Box::new(prefixes.filter_map(move |key| self.reader.seq_of(&key).transpose()))
         } else {
-            Box::new(beginnings.flat_map(move |beginning| {
-                self.scan(path, &path.range(&beginning), Direction::Forward)
-            }))
+            Box::new(
+                prefixes.flat_map(move |prefix| {
+                    self.scan(path, &path.range(&prefix), Direction::Forward)
+                }),
+            )
         }
     }
 
-    fn scan(self, path: &Path<'_>, range: &KeyRange, direction: Direction) -> KeyScan {
+    fn scan(self, path: &AccessPath<'_>, range: &KeyRange, direction: Direction) -> KeyScan {
         let SliceReader {
             snapshot, slice, ..
         } = self.reader;
@@ -274,28 +293,28 @@ impl<'a> Finder<'a> {
             ),
             None => KeyScan::new(snapshot, slice.prefix(), range, direction),
         };
-        scan.within(self.reader.permitted.clone())
+        scan.with_policy_check(self.reader.permitted.clone())
     }
 }
 
 /// Returns whether the path looks up complete keys or is narrowed by a policy rule.
-fn keeps_to(path: &Path<'_>, part: &Narrowed) -> bool {
-    path.names_keys()
+fn is_confined(path: &AccessPath<'_>, part: &RuleRestrictions) -> bool {
+    path.is_point_lookup()
         || part
             .columns
             .iter()
             .any(|column| path.is_narrowed_by(*column))
 }
 
-fn via(path: &Path<'_>) -> Via {
+fn via(path: &AccessPath<'_>) -> AccessMethod {
     match path.index {
-        Some(index) => Via::Index(Arc::clone(index)),
-        None if path.names_keys() => Via::Keys(path.beginnings().len()),
-        None => Via::KeyRange,
+        Some(index) => AccessMethod::Index(Arc::clone(index)),
+        None if path.is_point_lookup() => AccessMethod::Keys(path.prefixes().len()),
+        None => AccessMethod::KeyRange,
     }
 }
 
-impl fmt::Display for Via {
+impl fmt::Display for AccessMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Keys(count) => write!(f, "keys={count}"),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use kalam_model::{Row, RowKey, SeqId};
 
 use super::SliceReader;
-use super::cold::{self, Seqs};
+use super::cold::{self, SeqSelection};
 use crate::db::Reader as _;
 use crate::error::Error;
 
@@ -47,7 +47,7 @@ impl Lookup {
         let Some(seq) = self.reader.seq_of(key)? else {
             return Ok(None);
         };
-        let mut row = self.at_hand(seq)?;
+        let mut row = self.prefetched_or_hot(seq)?;
         if row.is_none() {
             let mut seqs = Vec::new();
             for key in upcoming.iter().take(self.ahead_rows) {
@@ -62,7 +62,7 @@ impl Lookup {
     /// Returns the row with this sequence number if it is live. `upcoming` lists the sequence numbers that will be
     /// requested next.
     pub async fn by_seq(&mut self, seq: SeqId, upcoming: &[SeqId]) -> Result<Option<Row>, Error> {
-        match self.at_hand(seq)? {
+        match self.prefetched_or_hot(seq)? {
             None if !self.fetched.contains_key(&seq) => Box::pin(self.fetch(seq, upcoming)).await,
             row => Ok(row),
         }
@@ -77,7 +77,7 @@ impl Lookup {
         if !snapshot.may_have_segments() {
             return Ok(Vec::new());
         }
-        let versions = Seqs::named(versions.collect());
+        let versions = SeqSelection::named(versions.collect());
         let segments = crate::cold::segments(snapshot, slice, versions.span())?;
         Ok(segments
             .iter()
@@ -87,7 +87,7 @@ impl Lookup {
             .collect())
     }
 
-    fn at_hand(&self, seq: SeqId) -> Result<Option<Row>, Error> {
+    fn prefetched_or_hot(&self, seq: SeqId) -> Result<Option<Row>, Error> {
         match self.fetched.get(&seq) {
             Some(Some(row)) => Ok(Some(row.clone())),
             _ => self.reader.hot_row(seq),
@@ -96,14 +96,14 @@ impl Lookup {
 
     async fn fetch(&mut self, seq: SeqId, upcoming: &[SeqId]) -> Result<Option<Row>, Error> {
         loop {
-            let mut asked = [&upcoming[..upcoming.len().min(self.ahead_rows)], &[seq]].concat();
-            let found = cold::rows_at(&self.reader, asked.clone(), AHEAD_BYTES).await?;
+            let mut requested = [&upcoming[..upcoming.len().min(self.ahead_rows)], &[seq]].concat();
+            let found = cold::rows_at(&self.reader, requested.clone(), AHEAD_BYTES).await?;
             if found.values().map(Row::encoded_bytes).sum::<usize>() > AHEAD_BYTES {
                 // The search stopped early, so nothing is known about the other sequence numbers.
-                asked.clear();
+                requested.clear();
                 self.ahead_rows = found.len() / 2;
             }
-            self.fetched = asked.into_iter().map(|seq| (seq, None)).collect();
+            self.fetched = requested.into_iter().map(|seq| (seq, None)).collect();
             self.fetched
                 .extend(found.into_iter().map(|(seq, row)| (seq, Some(row))));
             if let Some(row) = self.fetched.get(&seq) {

@@ -8,21 +8,21 @@ use std::collections::VecDeque;
 use arrow::array::{Array, ArrayRef};
 use arrow::compute::interleave;
 
-use super::scan_request::Columns;
+use super::scan_request::ColumnBatch;
 
 /// A buffer of scan pieces whose rows have not been returned yet.
 #[derive(Default)]
-pub(super) struct Gathered {
-    pieces: VecDeque<Columns>,
+pub(super) struct Rebatcher {
+    pieces: VecDeque<ColumnBatch>,
     /// The number of rows of the first piece that were already returned.
-    given: usize,
+    returned: usize,
     rows: usize,
     /// The total size of all buffered pieces.
     bytes: usize,
 }
 
-impl Gathered {
-    pub fn push(&mut self, piece: Columns) {
+impl Rebatcher {
+    pub fn push(&mut self, piece: ColumnBatch) {
         if piece.rows > 0 {
             self.rows += piece.rows;
             self.bytes += bytes_of(&piece);
@@ -39,11 +39,11 @@ impl Gathered {
     }
 
     /// Takes up to `rows_max` rows from the front. Returns `None` if the buffer is empty.
-    pub fn take(&mut self, rows_max: usize) -> Option<Columns> {
+    pub fn take(&mut self, rows_max: usize) -> Option<ColumnBatch> {
         let width = self.pieces.front()?.arrays.len();
         let pieces = self.pieces.iter().enumerate();
         let places = pieces.flat_map(|(at, piece)| (0..piece.rows).map(move |row| (at, row)));
-        let places = Vec::from_iter(places.skip(self.given).take(rows_max));
+        let places = Vec::from_iter(places.skip(self.returned).take(rows_max));
         let column = |column: usize| {
             let arrays = self.pieces.iter().map(|piece| &*piece.arrays[column]);
             interleave(&Vec::<&dyn Array>::from_iter(arrays), &places)
@@ -51,17 +51,20 @@ impl Gathered {
         };
         let (arrays, rows) = ((0..width).map(column).collect(), places.len());
         self.rows -= rows;
-        self.given += rows;
-        while let Some(first) = self.pieces.pop_front_if(|first| first.rows <= self.given) {
-            self.given -= first.rows;
+        self.returned += rows;
+        while let Some(first) = self
+            .pieces
+            .pop_front_if(|first| first.rows <= self.returned)
+        {
+            self.returned -= first.rows;
             self.bytes -= bytes_of(&first);
         }
-        Some(Columns { arrays, rows })
+        Some(ColumnBatch { arrays, rows })
     }
 }
 
 /// Returns the size of the values, regardless of their buffers' capacity.
-fn bytes_of(piece: &Columns) -> usize {
+fn bytes_of(piece: &ColumnBatch) -> usize {
     let bytes = |array: &ArrayRef| array.to_data().get_slice_memory_size().unwrap_or(0);
     piece.arrays.iter().map(bytes).sum()
 }

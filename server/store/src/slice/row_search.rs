@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use arrow::array::Array as _;
 use kalam_model::{Segment, SeqId, SeqRange, TableKind, Timestamp};
-use kalam_segment::wait;
+use kalam_segment::block_on;
 
-use super::{SliceReader, Wanted};
+use super::{ScanRequest, SliceReader};
 use crate::cold::{self, file};
 use crate::db::Family;
 use crate::error::Error;
 use crate::hot::{self, Direction};
 use crate::key::Slice;
 use crate::layout::Layouts;
-use crate::list_slices::{Census, Having};
+use crate::list_slices::{SliceLister, SlicesWith};
 use crate::snapshot::Snapshot;
 use crate::{row_codec, stream};
 
@@ -71,14 +71,14 @@ impl RowSearch {
     }
 
     fn finds_cold(&self, searched: Option<&Snapshot>) -> Result<bool, Error> {
-        let mut census = Census::new(self.layouts.current().number, Having::Segments);
+        let mut lister = SliceLister::new(self.layouts.current().number, SlicesWith::Segments);
         loop {
-            let page = census.next_page(&self.snapshot)?;
+            let page = lister.next_page(&self.snapshot)?;
             if page.is_empty() {
                 return Ok(false);
             }
             for found in page {
-                let slice = Slice::new(census.table(), &found.scope);
+                let slice = Slice::new(lister.table(), &found.scope);
                 let known = searched
                     .map(|searched| cold::segments(searched, &slice, SeqRange::ALL))
                     .transpose()?;
@@ -97,28 +97,28 @@ impl RowSearch {
 
     /// Searches one segment. The file is read only if all candidate rows might be dead.
     fn finds_in(&self, slice: &Slice, segment: &Segment) -> Result<bool, Error> {
-        let in_question = self.null_column.map_or(segment.rows, |column| {
+        let candidates = self.null_column.map_or(segment.rows, |column| {
             match file::position(&self.layouts, segment, column) {
                 Some(stored) => segment.columns[stored].nulls,
                 None if self.layouts.initial(column).is_null() => segment.rows,
                 None => 0,
             }
         });
-        if in_question == 0 {
+        if candidates == 0 {
             return Ok(false);
         }
         let dead = cold::dead_rows(&self.snapshot, slice, segment)?;
-        let Some(column) = self.null_column.filter(|_| in_question <= dead) else {
-            return Ok(in_question > dead);
+        let Some(column) = self.null_column.filter(|_| candidates <= dead) else {
+            return Ok(candidates > dead);
         };
         let reader = SliceReader::new(&self.snapshot, &self.layouts, slice.clone(), self.now);
         let mut batches = reader.batches(
-            Wanted::of_columns(vec![column]),
+            ScanRequest::of_columns(vec![column]),
             None,
             segment.seqs,
             Direction::Forward,
         )?;
-        while let Some(columns) = wait(batches.next(BATCH_ROWS, usize::MAX))? {
+        while let Some(columns) = block_on(batches.next(BATCH_ROWS, usize::MAX))? {
             if columns.arrays.iter().any(|array| array.null_count() > 0) {
                 return Ok(true);
             }

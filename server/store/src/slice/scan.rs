@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use kalam_model::{Row, SeqId, SeqRange};
-use kalam_segment::give_way;
+use kalam_segment::yield_now;
 
-use super::cold::{ColdRows, Seqs};
+use super::cold::{ColdRows, SeqSelection};
 use super::decode::Decoder;
 use super::hot::HotRows;
-use super::rebatch::Gathered;
-use super::scan_request::{Columns, Wanted};
-use super::{Listed, SliceReader};
+use super::rebatch::Rebatcher;
+use super::scan_request::{ColumnBatch, ScanRequest};
+use super::{CandidateRows, SliceReader};
 use crate::cold;
 use crate::error::Error;
 use crate::hot::Direction;
@@ -24,10 +24,10 @@ const SCANNED_PER_LISTED_MAX: u64 = 3;
 const BATCH_BYTES: usize = 4 << 20;
 
 /// The number of cold rows that [`RowScan`] decodes at a time, which is one page.
-const ROWS_AT_ONCE: usize = 1_024;
+const DECODE_BATCH_ROWS: usize = 1_024;
 
 /// A scan yields to other tasks after skipping this many hot rows that policies hide, which takes a few milliseconds.
-const HIDDEN_AT_ONCE: usize = 32_768;
+const HIDDEN_ROWS_PER_YIELD: usize = 32_768;
 
 /// The cold or hot part of a scan.
 enum Part {
@@ -36,25 +36,25 @@ enum Part {
 }
 
 /// A scan that returns rows in columnar batches.
-pub struct Batches {
+pub struct BatchScan {
     reader: SliceReader,
-    wanted: Arc<Wanted>,
+    wanted: Arc<ScanRequest>,
     /// The remaining parts. The last one is being read.
     parts: Vec<Part>,
     /// The buffer for rebatching, used only with a policy filter.
-    gathered: Gathered,
+    rebatcher: Rebatcher,
 }
 
-impl Batches {
+impl BatchScan {
     pub(super) fn new(
         reader: &SliceReader,
-        wanted: Arc<Wanted>,
-        listed: Option<&Listed>,
+        wanted: Arc<ScanRequest>,
+        listed: Option<&CandidateRows>,
         range: SeqRange,
         direction: Direction,
     ) -> Result<Self, Error> {
         let seqs = match listed {
-            Some(listed) => Seqs::named(
+            Some(listed) => SeqSelection::named(
                 listed
                     .seqs
                     .iter()
@@ -62,7 +62,7 @@ impl Batches {
                     .filter(|seq| range.contains(*seq))
                     .collect(),
             ),
-            None => Seqs::Range(range),
+            None => SeqSelection::Range(range),
         };
         let segments = cold::segments(&reader.snapshot, &reader.slice, seqs.span())?;
         let mut hot = cold::hot_part(seqs.span(), &segments);
@@ -70,7 +70,7 @@ impl Batches {
             hot.first = *first;
         }
         let mut parts = vec![Part::Hot(match seqs.named_in(hot) {
-            Some(named) if !lie_close(reader, named)? => {
+            Some(named) if !are_dense(reader, named)? => {
                 HotRows::of_seqs(reader, named.to_vec(), direction)
             }
             _ => HotRows::of_range(reader, hot, direction)?,
@@ -91,7 +91,7 @@ impl Batches {
             reader: reader.clone(),
             wanted,
             parts,
-            gathered: Gathered::default(),
+            rebatcher: Rebatcher::default(),
         })
     }
 
@@ -103,28 +103,28 @@ impl Batches {
         &mut self,
         batch_rows: usize,
         limit: usize,
-    ) -> Result<Option<Columns>, Error> {
+    ) -> Result<Option<ColumnBatch>, Error> {
         if self.reader.permitted.is_none() {
             return self.next_piece(batch_rows, limit).await;
         }
         let rows_max = batch_rows.min(limit);
-        while self.gathered.rows() < rows_max
-            && self.gathered.bytes() < BATCH_BYTES
+        while self.rebatcher.rows() < rows_max
+            && self.rebatcher.bytes() < BATCH_BYTES
             && let Some(piece) = self
-                .next_piece(batch_rows, limit - self.gathered.rows())
+                .next_piece(batch_rows, limit - self.rebatcher.rows())
                 .await?
         {
-            self.gathered.push(piece);
-            give_way().await;
+            self.rebatcher.push(piece);
+            yield_now().await;
         }
-        Ok(self.gathered.take(rows_max))
+        Ok(self.rebatcher.take(rows_max))
     }
 
     async fn next_piece(
         &mut self,
         batch_rows: usize,
         limit: usize,
-    ) -> Result<Option<Columns>, Error> {
+    ) -> Result<Option<ColumnBatch>, Error> {
         while let Some(part) = self.parts.last_mut() {
             let columns = match part {
                 Part::Cold(rows) => Box::pin(rows.next(batch_rows, limit)).await?,
@@ -140,7 +140,7 @@ impl Batches {
 }
 
 /// Returns whether these hot rows, in ascending order, are dense enough for a range scan.
-fn lie_close(reader: &SliceReader, seqs: &[SeqId]) -> Result<bool, Error> {
+fn are_dense(reader: &SliceReader, seqs: &[SeqId]) -> Result<bool, Error> {
     if seqs.len() <= SINGLE_READS_MAX {
         return Ok(false);
     }
@@ -157,20 +157,20 @@ fn lie_close(reader: &SliceReader, seqs: &[SeqId]) -> Result<bool, Error> {
 fn hot_batch(
     rows: &mut HotRows,
     reader: &SliceReader,
-    wanted: &Wanted,
+    wanted: &ScanRequest,
     batch_rows: usize,
     limit: usize,
-) -> Result<Option<Columns>, Error> {
+) -> Result<Option<ColumnBatch>, Error> {
     let rows_max = if wanted.filter.is_none() {
         limit.min(batch_rows)
     } else {
         batch_rows
     };
     let (mut decoder, mut bytes, mut hidden) = (None, 0, 0);
-    while hidden < HIDDEN_AT_ONCE
+    while hidden < HIDDEN_ROWS_PER_YIELD
         && let Some((seq, row)) = rows.next()?
     {
-        if !reader.admits_stored(row)? {
+        if !reader.allows_stored(row)? {
             hidden += 1;
             continue;
         }
@@ -184,18 +184,18 @@ fn hot_batch(
     }
     match decoder {
         Some(decoder) => decoder.finish(limit).map(Some),
-        None => Ok((hidden == HIDDEN_AT_ONCE).then(Columns::default)),
+        None => Ok((hidden == HIDDEN_ROWS_PER_YIELD).then(ColumnBatch::default)),
     }
 }
 
 /// A scan that returns rows one by one.
-pub struct Rows {
-    batches: Batches,
+pub struct RowScan {
+    batches: BatchScan,
     decoded: std::vec::IntoIter<(SeqId, Row)>,
 }
 
-impl Rows {
-    pub(super) fn new(batches: Batches) -> Self {
+impl RowScan {
+    pub(super) fn new(batches: BatchScan) -> Self {
         Self {
             batches,
             decoded: Vec::new().into_iter(),
@@ -203,7 +203,7 @@ impl Rows {
     }
 
     pub async fn next(&mut self) -> Result<Option<(SeqId, Row)>, Error> {
-        let Batches {
+        let BatchScan {
             reader,
             wanted,
             parts,
@@ -213,19 +213,20 @@ impl Rows {
         while self.decoded.len() == 0
             && let Some(part) = parts.last_mut()
         {
-            if hidden == HIDDEN_AT_ONCE {
+            if hidden == HIDDEN_ROWS_PER_YIELD {
                 hidden = 0;
-                give_way().await;
+                yield_now().await;
             }
             match part {
                 Part::Hot(rows) => match rows.next()? {
-                    Some((_, bytes)) if !reader.admits_stored(bytes)? => hidden += 1,
+                    Some((_, bytes)) if !reader.allows_stored(bytes)? => hidden += 1,
                     Some((seq, bytes)) => {
                         return Ok(Some((seq, reader.decode(bytes)?)));
                     }
                     None => drop(parts.pop()),
                 },
-                Part::Cold(rows) => match Box::pin(rows.next(ROWS_AT_ONCE, usize::MAX)).await? {
+                Part::Cold(rows) => match Box::pin(rows.next(DECODE_BATCH_ROWS, usize::MAX)).await?
+                {
                     Some(columns) => {
                         self.decoded = columns
                             .into_rows(reader.layouts.current(), wanted)?

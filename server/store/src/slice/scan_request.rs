@@ -13,43 +13,43 @@ use crate::cold::file::seqs_of;
 use crate::error::Error;
 
 /// The projection and filter of a scan.
-pub struct Wanted {
+pub struct ScanRequest {
     pub columns: Vec<usize>,
 
-    pub filter: Option<Filter>,
+    pub filter: Option<ScanFilter>,
 }
 
 /// An error from a filter. The store returns it unchanged as [`Error::Filter`].
 pub type FilterError = Box<dyn std::error::Error + Send + Sync>;
 
-type Passes = dyn Fn(Columns) -> Result<BooleanArray, FilterError> + Send + Sync;
-type MayPass = dyn Fn(&Bounds) -> Result<Vec<bool>, FilterError> + Send + Sync;
+type BatchPredicate = dyn Fn(ColumnBatch) -> Result<BooleanArray, FilterError> + Send + Sync;
+type BoundsPredicate = dyn Fn(&PruningBounds) -> Result<Vec<bool>, FilterError> + Send + Sync;
 
 /// A scan's filter, given as two closures because the store cannot evaluate expressions.
-pub struct Filter {
+pub struct ScanFilter {
     /// The columns that the closures receive, in this order.
     pub columns: Vec<usize>,
     /// Evaluates the filter. It sees only live rows.
-    pub passes: Box<Passes>,
+    pub passes: Box<BatchPredicate>,
     /// Returns false for each set of rows whose statistics rule out a match. `None` if statistics cannot help with this
     /// filter.
-    pub may_pass: Option<Box<MayPass>>,
+    pub may_pass: Option<Box<BoundsPredicate>>,
 }
 
 /// Column statistics for several sets of rows, such as segments or pages, available without reading the rows.
-pub struct Bounds {
+pub struct PruningBounds {
     pub sets: usize,
     pub columns: Vec<Option<ColumnBounds>>,
 }
 
 /// A batch of rows in columnar form. An empty batch may have no arrays.
 #[derive(Default)]
-pub struct Columns {
+pub struct ColumnBatch {
     pub arrays: Vec<ArrayRef>,
     pub rows: usize,
 }
 
-impl Wanted {
+impl ScanRequest {
     /// Requests all rows, with all columns and `_seq`.
     #[must_use]
     pub fn everything(table: &TableDef) -> Arc<Self> {
@@ -70,9 +70,9 @@ impl Wanted {
     }
 }
 
-impl Filter {
+impl ScanFilter {
     /// Evaluates the filter. A NULL result counts as false.
-    pub(super) fn passing(&self, columns: Columns) -> Result<BooleanArray, Error> {
+    pub(super) fn passing(&self, columns: ColumnBatch) -> Result<BooleanArray, Error> {
         let passed = (self.passes)(columns).map_err(Error::Filter)?;
         Ok(if passed.null_count() > 0 {
             prep_null_mask_filter(&passed)
@@ -82,7 +82,7 @@ impl Filter {
     }
 }
 
-impl Columns {
+impl ColumnBatch {
     pub(super) fn counted(rows: usize) -> Self {
         Self {
             arrays: Vec::new(),
@@ -94,7 +94,7 @@ impl Columns {
     pub(super) fn into_rows(
         self,
         table: &TableDef,
-        wanted: &Wanted,
+        request: &ScanRequest,
     ) -> Result<Vec<(SeqId, Row)>, Error> {
         let Some((seqs, arrays)) = self.arrays.split_last() else {
             return Ok(Vec::new());
@@ -102,7 +102,7 @@ impl Columns {
         let mut rows: Vec<_> = seqs_of(seqs)
             .map(|seq| (seq, Row(vec![Value::Null; table.columns.len()])))
             .collect();
-        for (&column, array) in wanted.columns.iter().zip(arrays) {
+        for (&column, array) in request.columns.iter().zip(arrays) {
             for ((_, row), value) in rows
                 .iter_mut()
                 .zip(stored_values(table.columns[column].data_type, array))

@@ -7,20 +7,20 @@ use std::cmp::Ordering;
 
 use kalam_model::{Row, SeqId, Value};
 
-use super::access_path::Sorted;
-use super::index_selection::Via;
+use super::access_path::PathOrder;
+use super::index_selection::AccessMethod;
 use crate::error::Error;
 use crate::hot::KeyScan;
 
 /// The maximum number of rows to request at a time, which is one page of a segment.
-const AT_ONCE_MAX: usize = 1_024;
+const FETCH_ROWS_MAX: usize = 1_024;
 
 /// The state of an ordered scan with a limit. The reader fetches the rows for [`next_seqs`](Self::next_seqs), and stops
 /// at the first for which [`reaches`](Self::reaches) returns false.
-pub struct FirstRows {
-    pub via: Via,
+pub struct TopNScan {
+    pub via: AccessMethod,
     scan: KeyScan,
-    sorted: Sorted,
+    sorted: PathOrder,
     state: State,
     /// The number of fetched rows that did not count towards the limit. The next fetch expects as many again.
     passed_over: usize,
@@ -34,8 +34,13 @@ enum State {
     Done,
 }
 
-impl FirstRows {
-    pub(super) const fn new(via: Via, scan: KeyScan, sorted: Sorted, rows: usize) -> Self {
+impl TopNScan {
+    pub(super) const fn new(
+        via: AccessMethod,
+        scan: KeyScan,
+        sorted: PathOrder,
+        rows: usize,
+    ) -> Self {
         let state = if rows == 0 {
             State::Done
         } else {
@@ -59,7 +64,7 @@ impl FirstRows {
         };
         let count = missing
             .saturating_add(self.passed_over + usize::from(!self.sorted.is_complete))
-            .min(AT_ONCE_MAX);
+            .min(FETCH_ROWS_MAX);
         self.passed_over += count;
         (&mut self.scan).take(count).collect()
     }

@@ -8,13 +8,13 @@ use kalam_model::Timestamp;
 use kalam_model::topic::{GroupName, Incarnation, Partition, TopicNumber};
 use serde::{Deserialize, Serialize};
 
-use super::{clear_under, extent, heads};
+use super::{clear_under, extent, headers};
 use crate::batch::Batch;
 use crate::db::Reader;
 use crate::error::Error;
 use crate::meta::{PrefixOf, Space};
 
-const POSITIONS: Space<(Partition, GroupName), Position> =
+const POSITIONS: Space<(Partition, GroupName), GroupPosition> =
     Space::new(35, "consumer group position");
 /// The bitmap of acknowledged offsets. Word n covers the offsets from 64 × n, lowest bit first. No bit below the
 /// position is set.
@@ -24,7 +24,7 @@ const WORD_BITS: u64 = u64::BITS as u64;
 
 /// The position and counters of a consumer group in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
+pub struct GroupPosition {
     pub partition: Partition,
     pub group: GroupName,
     /// The offset of the oldest unacknowledged message, or the end of the partition.
@@ -51,16 +51,16 @@ pub fn position(
     reader: &impl Reader,
     partition: Partition,
     group: &GroupName,
-) -> Result<Option<Position>, Error> {
+) -> Result<Option<GroupPosition>, Error> {
     POSITIONS.get(reader, &(partition, group.clone()))
 }
 
 /// Returns the positions of all groups in a partition, ordered by name.
-pub fn positions(reader: &impl Reader, partition: Partition) -> Result<Vec<Position>, Error> {
+pub fn positions(reader: &impl Reader, partition: Partition) -> Result<Vec<GroupPosition>, Error> {
     POSITIONS.under(reader, &partition)
 }
 
-impl Position {
+impl GroupPosition {
     /// Starts a group at `offset`, or at the oldest message after it.
     pub fn begin(
         batch: &mut Batch,
@@ -128,7 +128,7 @@ impl Position {
     }
 
     /// Deletes the group's progress in this partition.
-    pub fn forget(self, batch: &mut Batch) -> Result<(), Error> {
+    pub fn delete(self, batch: &mut Batch) -> Result<(), Error> {
         let key = (self.partition, self.group);
         POSITIONS.delete(batch, &key);
         clear_under(batch, WORDS.key(&key))
@@ -140,7 +140,7 @@ impl Position {
         loop {
             let bits = self.bits(batch, self.next / WORD_BITS)? >> (self.next % WORD_BITS);
             let next = match bits.trailing_ones() {
-                0 => heads(batch, self.partition, self.next, 1)?
+                0 => headers(batch, self.partition, self.next, 1)?
                     .pop()
                     .map_or(end, |head| head.offset),
                 acknowledged => self.next + u64::from(acknowledged),
@@ -193,7 +193,11 @@ impl Position {
 
 /// Advances all groups to `first`, and counts the unacknowledged messages on the way as missed. Call it before removing
 /// the messages below `first`.
-pub(super) fn pass(batch: &mut Batch, partition: Partition, first: u64) -> Result<(), Error> {
+pub(super) fn advance_all(
+    batch: &mut Batch,
+    partition: Partition,
+    first: u64,
+) -> Result<(), Error> {
     for mut position in positions(batch, partition)? {
         if position.next < first {
             position.missed += position.move_to(batch, first)?;
@@ -204,7 +208,7 @@ pub(super) fn pass(batch: &mut Batch, partition: Partition, first: u64) -> Resul
 }
 
 /// Acknowledges these offsets for all groups, so that none waits for them. Call it before purging the messages.
-pub(super) fn excuse(
+pub(super) fn acknowledge_for_all(
     batch: &mut Batch,
     partition: Partition,
     offsets: &[u64],
@@ -215,7 +219,7 @@ pub(super) fn excuse(
     Ok(())
 }
 
-pub(super) fn forget_all(batch: &mut Batch, topic: TopicNumber) -> Result<(), Error> {
+pub(super) fn delete_all(batch: &mut Batch, topic: TopicNumber) -> Result<(), Error> {
     clear_under(batch, POSITIONS.key(&topic))?;
     clear_under(batch, WORDS.key(&topic))
 }

@@ -7,8 +7,10 @@ use kalam_link::{Auth, Client as Link};
 use serde_json::json;
 
 use super::user_tokens::token_for;
-use super::{ENDED, INVALID, api_key, field, log_out, me, refresh, rows, socket, who};
-use crate::harness::{Answer, ServerProcess, TestNode};
+use super::{
+    ENDED, INVALID, api_key, field, log_out, me, refresh, rows, socket, user_or_error_code,
+};
+use crate::harness::{ServerProcess, TestNode, TestResponse};
 use crate::ws::client::Client;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -19,11 +21,11 @@ async fn a_key_works_wherever_a_token_does() {
         .await;
     let key = api_key(&node, "'k' FOR 'bot'").await;
     let node = node.restart().await;
-    assert_eq!(who(&node, &key).await, "bot");
+    assert_eq!(user_or_error_code(&node, &key).await, "bot");
     assert_eq!(me(&node, &key).await.json()["user"]["role"], "service");
-    for answer in [refresh(&node, &key).await, log_out(&node, &key).await] {
-        assert_eq!(answer.status, 401);
-        assert!(field(&answer, "message").contains("DROP API KEY"));
+    for response in [refresh(&node, &key).await, log_out(&node, &key).await] {
+        assert_eq!(response.status, 401);
+        assert!(field(&response, "message").contains("DROP API KEY"));
     }
     let mut on_upgrade = Client::connect(&node.url(), "", Some(&key)).await;
     assert_eq!(on_upgrade.next().await["user_id"], "bot");
@@ -46,29 +48,29 @@ async fn a_key_works_wherever_a_token_does() {
         known.to_owned(),
         "kalam_".to_owned(),
     ] {
-        assert_eq!(who(&node, &wrong).await, INVALID, "{wrong}");
+        assert_eq!(user_or_error_code(&node, &wrong).await, INVALID, "{wrong}");
     }
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dropped_key_ends_alone_and_for_good() {
+async fn dropping_a_key_permanently_revokes_only_that_key() {
     let node = TestNode::start().await;
     node.create_user("bot", "service").await;
     let key = api_key(&node, "'k' FOR 'bot'").await;
     let other = api_key(&node, "'other' FOR 'bot'").await;
     let (mut ending, mut staying) = (socket(&node, &key).await, socket(&node, &other).await);
     node.sql_ok("root", "DROP API KEY 'k'").await;
-    assert_eq!(ending.end().await.1, ENDED);
+    assert_eq!(ending.read_until_closed().await.1, ENDED);
     assert_eq!(staying.query("SELECT 1").await["status"], "success");
     api_key(&node, "'k' FOR 'bot'").await;
-    assert_eq!(who(&node, &key).await, INVALID);
-    assert_eq!(who(&node, &other).await, "bot");
+    assert_eq!(user_or_error_code(&node, &key).await, INVALID);
+    assert_eq!(user_or_error_code(&node, &other).await, "bot");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_changed_account_ends_its_keys() {
+async fn changing_an_account_revokes_its_keys() {
     let node = TestNode::start().await;
     for (user, change) in [
         ("a", "ALTER USER 'a' SET PASSWORD 'another long one'"),
@@ -79,33 +81,33 @@ async fn a_changed_account_ends_its_keys() {
         let key = api_key(&node, &format!("'{user}' FOR '{user}'")).await;
         let mut client = socket(&node, &key).await;
         node.sql_ok("root", change).await;
-        assert_eq!(client.end().await.1, ENDED, "{change}");
-        assert_eq!(who(&node, &key).await, INVALID, "{change}");
+        assert_eq!(client.read_until_closed().await.1, ENDED, "{change}");
+        assert_eq!(user_or_error_code(&node, &key).await, INVALID, "{change}");
     }
     node.stop().await;
 }
 
 /// This includes the sockets of clients that do not support token renewal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_expires_with_all_that_rests_on_it() {
+async fn key_expiry_also_expires_its_tokens_and_sockets() {
     let node = TestNode::start().await;
     node.create_user("ann", "user").await;
     let end = (Utc::now() + TimeDelta::seconds(5)).to_rfc3339();
     let key = api_key(&node, &format!("'k' FOR 'root' EXPIRES '{end}'")).await;
     let token = field(&token_for(&node, &key, "ann").await, "access_token");
     for mut client in [socket(&node, &key).await, socket(&node, &token).await] {
-        assert_eq!(client.end().await.1, ENDED);
+        assert_eq!(client.read_until_closed().await.1, ENDED);
     }
     for ended in [key, token] {
-        assert_eq!(who(&node, &ended).await, "TOKEN_EXPIRED");
+        assert_eq!(user_or_error_code(&node, &ended).await, "TOKEN_EXPIRED");
     }
     let status = rows(&node, "SELECT status FROM system.api_keys").await;
     assert_eq!(status, json!([["expired"]]));
     node.stop().await;
 }
 
-fn is_in_files(folder: &Path, text: &str) -> bool {
-    std::fs::read_dir(folder).unwrap().any(|entry| {
+fn is_in_files(dir: &Path, text: &str) -> bool {
+    std::fs::read_dir(dir).unwrap().any(|entry| {
         let path = entry.unwrap().path();
         if path.is_dir() {
             return is_in_files(&path, text);
@@ -119,7 +121,7 @@ async fn a_key_is_shown_once_and_written_nowhere() {
     let server = ServerProcess::start(&[("KALAMDB_LOG_LEVEL", "trace")]).await;
     let post = async |path: &str, token: &str, body| {
         let request = server.client().post(format!("{}{path}", server.url()));
-        Answer::of(request.bearer_auth(token).json(&body)).await
+        TestResponse::of(request.bearer_auth(token).json(&body)).await
     };
     let create = json!({"sql": "CREATE API KEY 'k' FOR 'root'", "request_id": "once"});
     let created = post("/v1/api/sql", server.token(), create.clone())

@@ -6,7 +6,7 @@ use jsonwebtoken::Algorithm;
 use serde_json::{Value, json};
 
 use super::{JWT_SECRET, claims, me, refresh, session, signed, sql_with};
-use crate::harness::{Answer, ROOT_PASSWORD, TestNode, USER_PASSWORD};
+use crate::harness::{ROOT_PASSWORD, TestNode, TestResponse, USER_PASSWORD};
 
 fn with(claims: &Value, name: &str, value: impl Into<Value>) -> Value {
     let mut claims = claims.clone();
@@ -15,11 +15,11 @@ fn with(claims: &Value, name: &str, value: impl Into<Value>) -> Value {
 }
 
 /// Returns invalid `Authorization` headers, each with a description and the expected error code.
-fn refused_headers(
+fn rejected_headers(
     access: &str,
     refresh: &str,
 ) -> Vec<(&'static str, Option<String>, &'static str)> {
-    let said = claims(access);
+    let token_claims = claims(access);
     let forged = |claims: Value| {
         Some(format!(
             "Bearer {}",
@@ -27,7 +27,7 @@ fn refused_headers(
         ))
     };
     let parts: Vec<&str> = access.split('.').collect();
-    let system = URL_SAFE_NO_PAD.encode(with(&said, "role", "system").to_string());
+    let system = URL_SAFE_NO_PAD.encode(with(&token_claims, "role", "system").to_string());
     let unsigned = |header: &str, signature: &str| {
         Some(format!(
             "Bearer {}.{}.{signature}",
@@ -61,7 +61,7 @@ fn refused_headers(
         ),
         (
             "expired",
-            forged(with(&said, "exp", 1_700_000_000)),
+            forged(with(&token_claims, "exp", 1_700_000_000)),
             "TOKEN_EXPIRED",
         ),
         (
@@ -69,7 +69,7 @@ fn refused_headers(
             Some(format!(
                 "Bearer {}",
                 signed(
-                    &said,
+                    &token_claims,
                     Algorithm::HS256,
                     "another-secret-of-at-least-32-bytes"
                 )
@@ -85,7 +85,7 @@ fn refused_headers(
             "another algorithm",
             Some(format!(
                 "Bearer {}",
-                signed(&said, Algorithm::HS512, JWT_SECRET)
+                signed(&token_claims, Algorithm::HS512, JWT_SECRET)
             )),
             "INVALID_CREDENTIALS",
         ),
@@ -106,51 +106,56 @@ fn refused_headers(
         ),
         (
             "an unknown session",
-            forged(with(&said, "jti", "0000.1")),
+            forged(with(&token_claims, "jti", "0000.1")),
             "INVALID_CREDENTIALS",
         ),
         (
             "another version of the account",
-            forged(with(&said, "ver", 99)),
+            forged(with(&token_claims, "ver", 99)),
             "INVALID_CREDENTIALS",
         ),
         (
             "nobody",
-            forged(with(&said, "sub", "nobody")),
+            forged(with(&token_claims, "sub", "nobody")),
             "INVALID_CREDENTIALS",
         ),
         (
             "no end",
-            forged(with(&said, "exp", Value::Null)),
+            forged(with(&token_claims, "exp", Value::Null)),
             "INVALID_CREDENTIALS",
         ),
     ]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_without_valid_credentials_are_refused() {
+async fn requests_without_valid_credentials_are_rejected() {
     let node = TestNode::start_with(&[("KALAMDB_JWT_SECRET", JWT_SECRET)]).await;
     node.create_user("alice", "user").await;
     let (access, refresh) = session(&node, "alice").await;
-    for (what, header, code) in refused_headers(&access, &refresh) {
+    for (what, header, code) in rejected_headers(&access, &refresh) {
         let with_header = |request: reqwest::RequestBuilder| match &header {
             Some(header) => request.header("authorization", header),
             None => request,
         };
-        let answer =
-            Answer::of(with_header(node.post("/v1/api/sql")).json(&json!({"sql": "SELECT 1"})))
-                .await;
+        let response = TestResponse::of(
+            with_header(node.post("/v1/api/sql")).json(&json!({"sql": "SELECT 1"})),
+        )
+        .await;
         assert_eq!(
-            answer.refusal(),
+            response.status_and_code(),
             (401, code.to_owned()),
             "{what}: {}",
-            answer.text()
+            response.text()
         );
-        assert_eq!(answer.header("www-authenticate"), Some("Bearer"), "{what}");
-        assert_eq!(answer.json()["results"], json!([]));
-        let answer = Answer::of(with_header(node.get("/v1/api/auth/me"))).await;
         assert_eq!(
-            (answer.status, &answer.json()["error"]),
+            response.header("www-authenticate"),
+            Some("Bearer"),
+            "{what}"
+        );
+        assert_eq!(response.json()["results"], json!([]));
+        let response = TestResponse::of(with_header(node.get("/v1/api/auth/me"))).await;
+        assert_eq!(
+            (response.status, &response.json()["error"]),
             (401, &json!("unauthorized")),
             "{what}"
         );
@@ -160,16 +165,19 @@ async fn requests_without_valid_credentials_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn credentials_are_looked_at_before_the_body() {
+async fn credentials_are_checked_before_the_body() {
     let node = TestNode::start().await;
-    let answer = Answer::of(node.post("/v1/api/sql").body("{")).await;
-    assert_eq!(answer.refusal(), (401, "MISSING_AUTHORIZATION".to_owned()));
+    let response = TestResponse::of(node.post("/v1/api/sql").body("{")).await;
+    assert_eq!(
+        response.status_and_code(),
+        (401, "MISSING_AUTHORIZATION".to_owned())
+    );
     node.stop().await;
 }
 
 /// The role in a token is informational. Permissions come from the account.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rights_follow_the_account_and_not_the_token() {
+async fn permissions_come_from_the_account_and_not_the_token() {
     let node = TestNode::start_with(&[("KALAMDB_JWT_SECRET", JWT_SECRET)]).await;
     node.create_user("alice", "user").await;
     let (access, _) = session(&node, "alice").await;
@@ -179,8 +187,12 @@ async fn rights_follow_the_account_and_not_the_token() {
         JWT_SECRET,
     );
     let body = json!({"sql": "CREATE NAMESPACE mine"});
-    let answer = Answer::of(node.post("/v1/api/sql").bearer_auth(promoted).json(&body)).await;
-    assert_eq!(answer.refusal(), (403, "PERMISSION_DENIED".to_owned()));
+    let response =
+        TestResponse::of(node.post("/v1/api/sql").bearer_auth(promoted).json(&body)).await;
+    assert_eq!(
+        response.status_and_code(),
+        (403, "PERMISSION_DENIED".to_owned())
+    );
     node.stop().await;
 }
 
@@ -190,7 +202,7 @@ async fn basic_credentials_run_statements() {
     node.create_user("alice", "user").await;
     let sql = json!({"sql": "SELECT CURRENT_USER()"});
     let ask = async |user: &str, password: &str| {
-        Answer::of(
+        TestResponse::of(
             node.post("/v1/api/sql")
                 .basic_auth(user, Some(password))
                 .json(&sql),
@@ -204,21 +216,24 @@ async fn basic_credentials_run_statements() {
         );
     }
     let wrong = ask("alice", ROOT_PASSWORD).await;
-    assert_eq!(wrong.refusal(), (401, "INVALID_CREDENTIALS".to_owned()));
+    assert_eq!(
+        wrong.status_and_code(),
+        (401, "INVALID_CREDENTIALS".to_owned())
+    );
     for (user, password) in [
         ("nobody", USER_PASSWORD),
         ("", ""),
         ("alice", ""),
         ("Alice", USER_PASSWORD),
     ] {
-        let answer = ask(user, password).await;
+        let response = ask(user, password).await;
         assert_eq!(
-            answer.refusal(),
+            response.status_and_code(),
             (401, "INVALID_CREDENTIALS".to_owned()),
             "{user}"
         );
         assert_eq!(
-            answer.json()["error"],
+            response.json()["error"],
             wrong.json()["error"],
             "the answer does not say what is wrong"
         );
@@ -228,22 +243,23 @@ async fn basic_credentials_run_statements() {
         "Basic ???".to_owned(),
         format!("Basic {}", STANDARD.encode("root")),
     ] {
-        let answer = Answer::of(
+        let response = TestResponse::of(
             node.post("/v1/api/sql")
                 .header("authorization", &malformed)
                 .json(&sql),
         )
         .await;
         assert_eq!(
-            answer.refusal(),
+            response.status_and_code(),
             (401, "INVALID_CREDENTIALS".to_owned()),
             "{malformed}"
         );
     }
     for path in ["/v1/api/auth/refresh", "/v1/api/auth/logout"] {
-        let answer = Answer::of(node.post(path).basic_auth("root", Some(ROOT_PASSWORD))).await;
+        let response =
+            TestResponse::of(node.post(path).basic_auth("root", Some(ROOT_PASSWORD))).await;
         assert_eq!(
-            (answer.status, &answer.json()["error"]),
+            (response.status, &response.json()["error"]),
             (401, &json!("unauthorized")),
             "{path} is about tokens"
         );
@@ -252,20 +268,23 @@ async fn basic_credentials_run_statements() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_ends_when_it_says() {
+async fn a_token_expires_at_its_stated_time() {
     let node = TestNode::start_with(&[
         ("KALAMDB_JWT_ACCESS_SECONDS", "1"),
         ("KALAMDB_JWT_REFRESH_SECONDS", "3600"),
     ])
     .await;
     let (access, refresh_token) = session(&node, "root").await;
-    let refused = loop {
-        let answer = sql_with(&node, &access).await;
-        if answer.status != 200 {
-            break answer;
+    let rejected = loop {
+        let response = sql_with(&node, &access).await;
+        if response.status != 200 {
+            break response;
         }
     };
-    assert_eq!(refused.refusal(), (401, "TOKEN_EXPIRED".to_owned()));
+    assert_eq!(
+        rejected.status_and_code(),
+        (401, "TOKEN_EXPIRED".to_owned())
+    );
     assert_eq!(me(&node, &access).await.status, 401);
     assert_eq!(
         refresh(&node, &refresh_token).await.status,

@@ -3,24 +3,24 @@
 use serde_json::json;
 
 use super::{log_in, log_in_with, session, sql_with};
-use crate::harness::{Answer, TestNode, USER_PASSWORD};
+use crate::harness::{TestNode, TestResponse, USER_PASSWORD};
 
 const FAILURES_MAX: usize = 5;
 
-fn check_locked(answer: &Answer) {
-    let seconds: u64 = answer.header("retry-after").unwrap().parse().unwrap();
+fn check_locked(response: &TestResponse) {
+    let seconds: u64 = response.header("retry-after").unwrap().parse().unwrap();
     assert!((1..=900).contains(&seconds), "{seconds}");
-    assert_eq!(answer.status, 429, "{}", answer.text());
+    assert_eq!(response.status, 429, "{}", response.text());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wrong_passwords_lock_an_address_out_of_a_name() {
+async fn wrong_passwords_lock_a_name_for_one_address() {
     let node = TestNode::start().await;
     node.create_user("alice", "user").await;
     let (access, _) = session(&node, "alice").await;
     let basic = async |password: &str| {
         let request = node.post("/v1/api/sql").basic_auth("alice", Some(password));
-        Answer::of(request.json(&json!({"sql": "SELECT 1"}))).await
+        TestResponse::of(request.json(&json!({"sql": "SELECT 1"}))).await
     };
     for _ in 1..FAILURES_MAX {
         assert_eq!(
@@ -35,7 +35,7 @@ async fn wrong_passwords_lock_an_address_out_of_a_name() {
     );
     for _ in 0..FAILURES_MAX {
         assert_eq!(
-            basic("wrong-password").await.refusal(),
+            basic("wrong-password").await.status_and_code(),
             (401, "INVALID_CREDENTIALS".to_owned())
         );
     }
@@ -86,39 +86,40 @@ async fn a_name_that_does_not_exist_is_locked_too() {
 }
 
 /// Logs in as alice through a proxy. The client is the last address in `forwarded_for`.
-async fn log_in_through(node: &TestNode, forwarded_for: &str, password: &str) -> Answer {
+async fn log_in_through(node: &TestNode, forwarded_for: &str, password: &str) -> TestResponse {
     let request = node
         .post("/v1/api/auth/login")
         .header("x-forwarded-for", forwarded_for);
-    Answer::of(request.json(&json!({"user": "alice", "password": password}))).await
+    TestResponse::of(request.json(&json!({"user": "alice", "password": password}))).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_does_not_keep_the_owner_out() {
+async fn a_lockout_does_not_affect_other_addresses() {
     let node = TestNode::start_with(&[("KALAMDB_SERVER_TRUSTED_PROXIES", "127.0.0.1")]).await;
     node.create_user("alice", "user").await;
     for made_up in 0..FAILURES_MAX {
         let forwarded_for = format!("198.51.100.{made_up}, 203.0.113.7");
-        let answer = log_in_through(&node, &forwarded_for, "wrong-password").await;
-        assert_eq!(answer.status, 401, "{}", answer.text());
+        let response = log_in_through(&node, &forwarded_for, "wrong-password").await;
+        assert_eq!(response.status, 401, "{}", response.text());
     }
     check_locked(&log_in_through(&node, "203.0.113.7", USER_PASSWORD).await);
     let owner = log_in_through(&node, "198.51.100.4", USER_PASSWORD).await;
     assert_eq!(owner.status, 200, "{}", owner.text());
     let sql = "SELECT failed_login_attempts, locked_until IS NOT NULL FROM system.users \
                WHERE user_id = 'alice'";
-    let answer = node.sql_ok("root", sql).await;
-    assert_eq!(answer["results"][0]["rows"], json!([["5", true]]));
+    let response = node.sql_ok("root", sql).await;
+    assert_eq!(response["results"][0]["rows"], json!([["5", true]]));
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_chooses_an_address_without_a_trusted_proxy() {
+async fn x_forwarded_for_is_ignored_without_a_trusted_proxy() {
     let node = TestNode::start().await;
     node.create_user("alice", "user").await;
     for number in 0..FAILURES_MAX {
-        let answer = log_in_through(&node, &format!("203.0.113.{number}"), "wrong-password").await;
-        assert_eq!(answer.status, 401, "{}", answer.text());
+        let response =
+            log_in_through(&node, &format!("203.0.113.{number}"), "wrong-password").await;
+        assert_eq!(response.status, 401, "{}", response.text());
     }
     check_locked(&log_in_through(&node, "203.0.113.99", USER_PASSWORD).await);
     node.stop().await;

@@ -4,7 +4,7 @@ use chrono::{DateTime, Utc};
 use serde_json::{Value, json};
 
 use super::{claims, field, log_in, log_in_with, me};
-use crate::harness::{Answer, ROOT_PASSWORD, TestNode};
+use crate::harness::{ROOT_PASSWORD, TestNode, TestResponse};
 
 fn keys(object: &Value) -> Vec<&str> {
     let mut keys: Vec<&str> = object
@@ -24,12 +24,12 @@ fn time(value: &Value) -> DateTime<Utc> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn login_answers_with_account_and_tokens() {
+async fn login_returns_the_account_and_tokens() {
     let node = TestNode::start().await;
-    let answer = log_in(&node, "root").await;
-    let body = answer.json();
-    assert_eq!(answer.status, 200);
-    assert_eq!(answer.header("cache-control"), Some("no-store"));
+    let response = log_in(&node, "root").await;
+    let body = response.json();
+    assert_eq!(response.status, 200);
+    assert_eq!(response.header("cache-control"), Some("no-store"));
     assert_eq!(
         keys(&body),
         [
@@ -66,7 +66,7 @@ async fn login_answers_with_account_and_tokens() {
         ("access_token", "expires_at", 3_600),
         ("refresh_token", "refresh_expires_at", 604_800),
     ] {
-        let said = claims(&field(&answer, token));
+        let said = claims(&field(&response, token));
         assert_eq!(
             said["exp"].as_i64().unwrap(),
             time(&body[expiry]).timestamp(),
@@ -79,7 +79,7 @@ async fn login_answers_with_account_and_tokens() {
         );
         assert!(!said.to_string().contains(ROOT_PASSWORD));
     }
-    let again = Answer::of(
+    let again = TestResponse::of(
         node.post("/v1/api/auth/login")
             .json(&json!({"username": "root", "password": ROOT_PASSWORD, "more": 1})),
     )
@@ -120,7 +120,7 @@ async fn every_role_may_log_in() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_login_does_not_say_why() {
+async fn a_rejected_login_does_not_reveal_the_reason() {
     let node = TestNode::start().await;
     for name in ["alice", "gone"] {
         node.create_user(name, "user").await;
@@ -139,9 +139,9 @@ async fn a_refused_login_does_not_say_why() {
         ("a/b", "x"),
         ("alice", ""),
     ] {
-        let answer = log_in_with(&node, name, password).await;
+        let response = log_in_with(&node, name, password).await;
         assert_eq!(
-            (answer.status, answer.text()),
+            (response.status, response.text()),
             (401, wrong.text()),
             "{name}"
         );
@@ -150,7 +150,7 @@ async fn a_refused_login_does_not_say_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_page_that_may_not_be_here_logs_nobody_in_and_locks_nobody_out() {
+async fn a_disallowed_origin_can_neither_log_in_nor_lock_an_account() {
     let node = TestNode::start().await;
     // Send it as an HTML form does, without a CORS preflight.
     let send = async |site: &str, origin: &str, password: &str| {
@@ -160,17 +160,17 @@ async fn a_page_that_may_not_be_here_logs_nobody_in_and_locks_nobody_out() {
             .header("content-type", "text/plain")
             .header("sec-fetch-site", site)
             .header("origin", origin);
-        Answer::of(request.body(body)).await
+        TestResponse::of(request.body(body)).await
     };
     for origin in ["https://evil.example.com", "null"] {
         for site in ["cross-site", "same-site"] {
             for password in ["wrong-password", "wrong-password", ROOT_PASSWORD] {
-                let answer = send(site, origin, password).await;
+                let response = send(site, origin, password).await;
                 assert_eq!(
-                    (answer.status, &answer.json()["error"]),
+                    (response.status, &response.json()["error"]),
                     (403, &json!("forbidden"))
                 );
-                assert!(answer.headers.get("set-cookie").is_none());
+                assert!(response.headers.get("set-cookie").is_none());
             }
         }
     }
@@ -178,15 +178,15 @@ async fn a_page_that_may_not_be_here_logs_nobody_in_and_locks_nobody_out() {
         ("cross-site", "http://localhost:5173"),
         ("same-origin", "https://name.of.a.proxy"),
     ] {
-        let answer = send(site, origin, ROOT_PASSWORD).await;
-        assert_eq!(answer.status, 200, "{origin}: {}", answer.text());
+        let response = send(site, origin, ROOT_PASSWORD).await;
+        assert_eq!(response.status, 200, "{origin}: {}", response.text());
     }
     node.stop().await;
 }
 
 /// Returns the name, value and attributes of each cookie that a response sets.
-fn cookies(answer: &Answer) -> Vec<(String, String, Vec<String>)> {
-    let headers = answer
+fn cookies(response: &TestResponse) -> Vec<(String, String, Vec<String>)> {
+    let headers = response
         .headers
         .get_all("set-cookie")
         .iter()
@@ -204,15 +204,15 @@ fn cookies(answer: &Answer) -> Vec<(String, String, Vec<String>)> {
     headers.map(read).collect()
 }
 
-fn check_cookies(answer: &Answer, secure: bool) {
-    let cookies = cookies(answer);
+fn check_cookies(response: &TestResponse, secure: bool) {
+    let cookies = cookies(response);
     let names: Vec<&str> = cookies.iter().map(|(name, ..)| name.as_str()).collect();
     assert_eq!(names, ["kalamdb_access", "kalamdb_refresh"]);
     for ((_, value, attributes), (token, seconds)) in cookies
         .iter()
         .zip([("access_token", 3_600_u64), ("refresh_token", 604_800)])
     {
-        assert_eq!(*value, field(answer, token));
+        assert_eq!(*value, field(response, token));
         let age = attributes
             .iter()
             .find_map(|attribute| attribute.strip_prefix("Max-Age="))
@@ -233,19 +233,19 @@ fn check_cookies(answer: &Answer, secure: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cookies_stand_for_tokens_on_auth_routes_only() {
+async fn cookies_are_accepted_on_auth_routes_only() {
     let node = TestNode::start().await;
     let first = log_in(&node, "root").await;
     check_cookies(&first, false);
-    let cookie = |answer: &Answer| {
-        let pairs: Vec<String> = cookies(answer)
+    let cookie = |response: &TestResponse| {
+        let pairs: Vec<String> = cookies(response)
             .into_iter()
             .map(|(name, value, _)| format!("{name}={value}"))
             .collect();
         pairs.join("; ")
     };
     let with_cookies = async |request: reqwest::RequestBuilder, cookie: String| {
-        Answer::of(request.header("cookie", cookie)).await
+        TestResponse::of(request.header("cookie", cookie)).await
     };
     assert_eq!(
         with_cookies(node.get("/v1/api/auth/me"), cookie(&first))
@@ -254,9 +254,9 @@ async fn cookies_stand_for_tokens_on_auth_routes_only() {
         "root"
     );
     let sql = node.post("/v1/api/sql").json(&json!({"sql": "SELECT 1"}));
-    let answer = with_cookies(sql, cookie(&first)).await;
+    let response = with_cookies(sql, cookie(&first)).await;
     assert_eq!(
-        answer.refusal(),
+        response.status_and_code(),
         (401, "MISSING_AUTHORIZATION".to_owned()),
         "no page makes a browser run statements"
     );

@@ -81,15 +81,15 @@ pub enum Reply {
 
 /// The configured responses, and the paths requested so far.
 #[derive(Default)]
-struct Site {
+struct MockState {
     replies: Vec<(&'static str, Reply)>,
-    asked: Vec<String>,
+    requested_paths: Vec<String>,
 }
 
 /// A running mock provider. It stops when it is dropped.
 pub struct Issuer {
     pub url: String,
-    site: Arc<Mutex<Site>>,
+    site: Arc<Mutex<MockState>>,
     task: JoinHandle<()>,
 }
 
@@ -105,7 +105,9 @@ impl Issuer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let site = Arc::default();
-        let router = Router::new().fallback(answer).with_state(Arc::clone(&site));
+        let router = Router::new()
+            .fallback(respond)
+            .with_state(Arc::clone(&site));
         let task = tokio::spawn(async { axum::serve(listener, router).await.unwrap() });
         let issuer = Self { url, site, task };
         issuer.describe(&issuer.url, &issuer.at(KEYS));
@@ -131,9 +133,12 @@ impl Issuer {
     }
 
     /// Returns how often the path was requested.
-    pub fn asked(&self, path: &str) -> usize {
+    pub fn request_count(&self, path: &str) -> usize {
         let site = self.site.lock().unwrap();
-        site.asked.iter().filter(|asked| *asked == path).count()
+        site.requested_paths
+            .iter()
+            .filter(|asked| *asked == path)
+            .count()
     }
 
     /// Returns this provider's entry for `oidc.providers`.
@@ -157,23 +162,23 @@ impl Issuer {
 
     /// Starts a server that trusts this provider, with the account `ann` linked to the subject `42`.
     pub async fn node(&self, settings: &[(&str, &str)]) -> TestNode {
-        let node = trusting(&json!([self.setting()]), settings).await;
+        let node = start_with_providers(&json!([self.setting()]), settings).await;
         let sql = format!("CREATE USER 'ann' WITH OAUTH '{}'", self.identity("42"));
         node.sql_ok("root", &sql).await;
         node
     }
 }
 
-pub async fn trusting(providers: &Value, settings: &[(&str, &str)]) -> TestNode {
+pub async fn start_with_providers(providers: &Value, settings: &[(&str, &str)]) -> TestNode {
     let providers = providers.to_string();
     let all = [&[("KALAMDB_OIDC_PROVIDERS", providers.as_str())], settings].concat();
     TestNode::start_with(&all).await
 }
 
-async fn answer(State(site): State<Arc<Mutex<Site>>>, request: Request) -> Response {
+async fn respond(State(site): State<Arc<Mutex<MockState>>>, request: Request) -> Response {
     let reply = {
         let (mut site, path) = (site.lock().unwrap(), request.uri().path());
-        site.asked.push(path.to_owned());
+        site.requested_paths.push(path.to_owned());
         let found = site.replies.iter().find(|(known, _)| *known == path);
         found.map(|(_, reply)| reply.clone())
     };

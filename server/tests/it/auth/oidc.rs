@@ -10,9 +10,10 @@ use jsonwebtoken::{Algorithm, get_current_timestamp};
 use kalam_link::{Auth, Client as Link};
 use serde_json::{Value, json};
 
-use super::mock_oidc_provider::{AUDIENCE, DISCOVERY, Issuer, KEYS, Key, trusting};
+use super::mock_oidc_provider::{AUDIENCE, DISCOVERY, Issuer, KEYS, Key, start_with_providers};
 use super::{
-    ENDED, INVALID, field, log_in_with, log_out, me, refresh, rows, signed, socket, sql_with, who,
+    ENDED, INVALID, field, log_in_with, log_out, me, refresh, rows, signed, socket, sql_with,
+    user_or_error_code,
 };
 use crate::harness::USER_PASSWORD;
 use crate::ws::client::{Client, all_features};
@@ -28,22 +29,26 @@ fn with(mut object: Value, fields: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_providers_token_works_wherever_a_token_does() {
+async fn an_oidc_token_works_wherever_a_token_does() {
     let issuer = Issuer::start().await;
     let node = issuer.node(&[]).await.restart().await;
     let token = issuer.token("42");
-    assert_eq!(who(&node, &token).await, "ann");
+    assert_eq!(user_or_error_code(&node, &token).await, "ann");
     assert_eq!(me(&node, &token).await.json()["user"]["id"], "ann");
-    for answer in [refresh(&node, &token).await, log_out(&node, &token).await] {
-        assert_eq!(answer.status, 401);
-        assert!(field(&answer, "message").contains("provider"));
+    for response in [refresh(&node, &token).await, log_out(&node, &token).await] {
+        assert_eq!(response.status, 401);
+        assert!(field(&response, "message").contains("provider"));
     }
     let mut on_upgrade = Client::connect(&node.url(), "", Some(&token)).await;
     assert_eq!(on_upgrade.next().await["user_id"], "ann");
     let mut in_band = Client::open_by_token(&node, &token, all_features()).await;
     in_band.authenticate(&issuer.token("42"), Value::Null).await;
-    let answer = in_band.query("SELECT CURRENT_USER()").await;
-    assert_eq!(answer["results"][0]["rows"], json!([["ann"]]), "{answer}");
+    let response = in_band.query("SELECT CURRENT_USER()").await;
+    assert_eq!(
+        response["results"][0]["rows"],
+        json!([["ann"]]),
+        "{response}"
+    );
 
     let auth = Auth::provider(move |_| std::future::ready(Ok(token.clone())));
     let link = Link::builder(node.url()).auth(auth).build().unwrap();
@@ -54,7 +59,7 @@ async fn a_providers_token_works_wherever_a_token_does() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_asymmetric_algorithm_is_taken_and_no_other() {
+async fn only_asymmetric_algorithms_are_accepted() {
     use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
     let keys = [
         RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, EdDSA,
@@ -73,20 +78,23 @@ async fn every_asymmetric_algorithm_is_taken_and_no_other() {
     issuer.publish(&published);
     let (node, claims) = (issuer.node(&[]).await, issuer.claims("42"));
     for mut key in keys {
-        assert_eq!(who(&node, &key.sign(&claims)).await, "ann");
+        assert_eq!(user_or_error_code(&node, &key.sign(&claims)).await, "ann");
         key.header.kid = None;
-        assert_eq!(who(&node, &key.sign(&claims)).await, "ann");
+        assert_eq!(user_or_error_code(&node, &key.sign(&claims)).await, "ann");
     }
     let mut other_algorithm = Key::of(RS256);
     other_algorithm.header.alg = PS256;
     for key in [weak, encrypting, other_algorithm] {
-        assert_eq!(who(&node, &key.sign(&claims)).await, UNSIGNED);
+        assert_eq!(
+            user_or_error_code(&node, &key.sign(&claims)).await,
+            UNSIGNED
+        );
     }
     let shared = signed(&claims, Algorithm::HS256, "shared");
-    assert_eq!(who(&node, &shared).await, UNSIGNED);
+    assert_eq!(user_or_error_code(&node, &shared).await, UNSIGNED);
     // {"alg":"none"}
     let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", shared.split('.').nth(1).unwrap());
-    assert_eq!(who(&node, &unsigned).await, INVALID);
+    assert_eq!(user_or_error_code(&node, &unsigned).await, INVALID);
     node.stop().await;
 }
 
@@ -114,18 +122,18 @@ async fn every_claim_is_checked() {
         let token = Key::numbered(0).sign(&with(issuer.claims("42"), &fields));
         // The second attempt hits the cache.
         for _ in 0..2 {
-            assert_eq!(who(&node, &token).await, wanted, "{fields}");
+            assert_eq!(user_or_error_code(&node, &token).await, wanted, "{fields}");
         }
     }
     let mut critical = Key::numbered(0);
     critical.header.crit = Some(vec!["b64".to_owned()]);
     let token = critical.sign(&issuer.claims("42"));
-    assert_eq!(who(&node, &token).await, INVALID);
+    assert_eq!(user_or_error_code(&node, &token).await, INVALID);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_address_and_no_key_is_taken_from_a_token() {
+async fn urls_and_keys_in_a_token_are_ignored() {
     let (issuer, stranger) = (Issuer::start().await, Issuer::start().await);
     let node = issuer.node(&[]).await;
     let mut key = Key::numbered(7);
@@ -133,9 +141,18 @@ async fn no_address_and_no_key_is_taken_from_a_token() {
     key.header.jwk = Some(serde_json::from_value(key.public()).unwrap());
     key.header.jku = Some(stranger.at(KEYS));
     key.header.x5u = Some(stranger.at(KEYS));
-    assert_eq!(who(&node, &key.sign(&issuer.claims("42"))).await, UNSIGNED);
-    assert_eq!(who(&node, &key.sign(&stranger.claims("42"))).await, INVALID);
-    assert_eq!(stranger.asked(KEYS) + stranger.asked(DISCOVERY), 0);
+    assert_eq!(
+        user_or_error_code(&node, &key.sign(&issuer.claims("42"))).await,
+        UNSIGNED
+    );
+    assert_eq!(
+        user_or_error_code(&node, &key.sign(&stranger.claims("42"))).await,
+        INVALID
+    );
+    assert_eq!(
+        stranger.request_count(KEYS) + stranger.request_count(DISCOVERY),
+        0
+    );
     node.stop().await;
 }
 
@@ -143,7 +160,7 @@ async fn no_address_and_no_key_is_taken_from_a_token() {
 async fn accounts_match_by_issuer_and_subject_alone() {
     let (one, other) = (Issuer::start().await, Issuer::start().await);
     other.publish(&[Key::numbered(1).public()]);
-    let node = trusting(&json!([one.setting(), other.setting()]), &[]).await;
+    let node = start_with_providers(&json!([one.setting(), other.setting()]), &[]).await;
     let create = format!(
         "CREATE USER 'ann' WITH OAUTH '{}' EMAIL 'ann@example.com'",
         one.identity("42")
@@ -152,12 +169,22 @@ async fn accounts_match_by_issuer_and_subject_alone() {
     let lookalike = json!({"email": "ann@example.com", "preferred_username": "ann"});
     for subject in ["ann", "root", "ann@example.com"] {
         let token = Key::numbered(0).sign(&with(one.claims(subject), &lookalike));
-        assert_eq!(who(&node, &token).await, INVALID, "{subject}");
+        assert_eq!(
+            user_or_error_code(&node, &token).await,
+            INVALID,
+            "{subject}"
+        );
     }
     let of_other = |claims: Value| Key::numbered(1).sign(&claims);
-    assert_eq!(who(&node, &of_other(other.claims("42"))).await, INVALID);
-    assert_eq!(who(&node, &of_other(one.claims("42"))).await, UNSIGNED);
-    assert_eq!(who(&node, &one.token("42")).await, "ann");
+    assert_eq!(
+        user_or_error_code(&node, &of_other(other.claims("42"))).await,
+        INVALID
+    );
+    assert_eq!(
+        user_or_error_code(&node, &of_other(one.claims("42"))).await,
+        UNSIGNED
+    );
+    assert_eq!(user_or_error_code(&node, &one.token("42")).await, "ann");
     node.stop().await;
 }
 
@@ -171,20 +198,20 @@ async fn an_account_changes_between_password_and_provider() {
     let of_provider = Key::numbered(0).sign(&older);
     let link = format!("ALTER USER 'ben' SET OAUTH '{}'", issuer.identity("7"));
     node.sql_ok("root", &link).await;
-    assert_eq!(who(&node, &of_provider).await, "ben");
-    assert_eq!(who(&node, &of_password).await, INVALID);
+    assert_eq!(user_or_error_code(&node, &of_provider).await, "ben");
+    assert_eq!(user_or_error_code(&node, &of_password).await, INVALID);
     assert_eq!(log_in_with(&node, "ben", USER_PASSWORD).await.status, 401);
 
     let mut client = socket(&node, &of_provider).await;
     let password = format!("ALTER USER 'ben' SET PASSWORD '{USER_PASSWORD}'");
     node.sql_ok("root", &password).await;
-    assert_eq!(client.end().await.1, ENDED);
-    assert_eq!(who(&node, &issuer.token("7")).await, INVALID);
+    assert_eq!(client.read_until_closed().await.1, ENDED);
+    assert_eq!(user_or_error_code(&node, &issuer.token("7")).await, INVALID);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_changed_account_ends_the_tokens_of_its_provider() {
+async fn changing_an_account_revokes_its_oidc_tokens() {
     let issuer = Issuer::start().await;
     let node = issuer.node(&[]).await;
     for (user, change) in [
@@ -205,24 +232,31 @@ async fn a_changed_account_ends_the_tokens_of_its_provider() {
         let mut client = socket(&node, &old).await;
         let email = format!("ALTER USER '{user}' SET EMAIL 'a@example.com'");
         node.sql_ok("root", &email).await;
-        assert_eq!(who(&node, &old).await, user);
+        assert_eq!(user_or_error_code(&node, &old).await, user);
         node.sql_ok("root", &change).await;
-        assert_eq!(client.end().await.1, ENDED, "{change}");
-        assert_eq!(who(&node, &old).await, INVALID, "{change}");
-        assert_eq!(who(&node, &issuer.token(user)).await, user, "{change}");
+        assert_eq!(client.read_until_closed().await.1, ENDED, "{change}");
+        assert_eq!(user_or_error_code(&node, &old).await, INVALID, "{change}");
+        assert_eq!(
+            user_or_error_code(&node, &issuer.token(user)).await,
+            user,
+            "{change}"
+        );
     }
     node.sql_ok("root", "DROP USER 'ann'").await;
-    assert_eq!(who(&node, &issuer.token("42")).await, INVALID);
+    assert_eq!(
+        user_or_error_code(&node, &issuer.token("42")).await,
+        INVALID
+    );
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subject_signs_up_once_and_takes_nobodys_account() {
+async fn a_subject_signs_up_once_and_cannot_take_over_an_account() {
     let issuer = Issuer::start().await;
     let setting = with(issuer.setting(), &json!({"sign_up_prefix": "id:"}));
-    let node = trusting(&json!([setting]), &[]).await;
+    let node = start_with_providers(&json!([setting]), &[]).await;
     let token = Key::numbered(0).sign(&with(issuer.claims("42"), &json!({"role": "dba"})));
-    let tabs = join_all((0..8).map(|_| who(&node, &token))).await;
+    let tabs = join_all((0..8).map(|_| user_or_error_code(&node, &token))).await;
     assert_eq!(tabs, ["id:42"; 8]);
     let accounts =
         "SELECT user_id, role, oauth_subject FROM system.users WHERE auth_type = 'oauth'";
@@ -236,9 +270,9 @@ async fn a_subject_signs_up_once_and_takes_nobodys_account() {
     node.create_user("id:7", "dba").await;
     node.sql_ok("root", "DROP USER 'id:42'").await;
     for (subject, reason) in [("7", "taken"), ("a/b", "user name"), ("42", "no account")] {
-        let answer = sql_with(&node, &issuer.token(subject)).await;
-        assert_eq!(answer.code(), INVALID, "{subject}");
-        assert!(answer.text().contains(reason), "{}", answer.text());
+        let response = sql_with(&node, &issuer.token(subject)).await;
+        assert_eq!(response.code(), INVALID, "{subject}");
+        assert!(response.text().contains(reason), "{}", response.text());
     }
     node.stop().await;
 }

@@ -4,20 +4,20 @@ use jsonwebtoken::Algorithm;
 use serde_json::Value;
 
 use super::{
-    JWT_SECRET, assert_void, claims, log_in, log_in_with, log_out, me, refresh, session, signed,
+    JWT_SECRET, assert_revoked, claims, log_in, log_in_with, log_out, me, refresh, session, signed,
     sql_with, tokens,
 };
 use crate::harness::{TestNode, USER_PASSWORD};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refresh_gives_new_tokens() {
+async fn a_refresh_returns_new_tokens() {
     let node = TestNode::start().await;
     let login = log_in(&node, "root").await;
     let (first_access, first_refresh) = tokens(&login);
-    let answer = refresh(&node, &first_refresh).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    let names = |answer: &crate::harness::Answer| {
-        answer
+    let response = refresh(&node, &first_refresh).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    let names = |response: &crate::harness::TestResponse| {
+        response
             .json()
             .as_object()
             .unwrap()
@@ -25,9 +25,9 @@ async fn a_refresh_gives_new_tokens() {
             .cloned()
             .collect::<Vec<_>>()
     };
-    assert_eq!(names(&answer), names(&login), "as login answers");
-    assert_eq!(answer.json()["user"], login.json()["user"]);
-    let (second_access, second_refresh) = tokens(&answer);
+    assert_eq!(names(&response), names(&login), "as login answers");
+    assert_eq!(response.json()["user"], login.json()["user"]);
+    let (second_access, second_refresh) = tokens(&response);
     assert!(second_access != first_access && second_refresh != first_refresh);
     assert_eq!(sql_with(&node, &second_access).await.status, 200);
     let third = refresh(&node, &second_refresh).await;
@@ -43,14 +43,14 @@ async fn a_refresh_gives_new_tokens() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refresh_token_that_is_used_twice_ends_its_session() {
+async fn reusing_a_refresh_token_revokes_its_session() {
     let node = TestNode::start().await;
     let (other_access, other_refresh) = session(&node, "root").await;
     let (first_access, first_refresh) = session(&node, "root").await;
     let (second_access, second_refresh) = tokens(&refresh(&node, &first_refresh).await);
     let reused = refresh(&node, &first_refresh).await;
     assert_eq!(reused.status, 401, "{}", reused.text());
-    let node = assert_all_void(
+    let node = assert_all_revoked(
         node,
         [first_access, first_refresh, second_access, second_refresh],
     )
@@ -65,37 +65,37 @@ async fn a_refresh_token_that_is_used_twice_ends_its_session() {
 }
 
 /// Asserts that the tokens are rejected both before and after a restart.
-async fn assert_all_void<const N: usize>(node: TestNode, tokens: [String; N]) -> TestNode {
+async fn assert_all_revoked<const N: usize>(node: TestNode, tokens: [String; N]) -> TestNode {
     for token in &tokens {
-        assert_void(&node, token).await;
+        assert_revoked(&node, token).await;
     }
     let node = node.restart().await;
     for token in &tokens {
-        assert_void(&node, token).await;
+        assert_revoked(&node, token).await;
     }
     node
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_refreshes_at_the_same_time_one_is_a_reuse() {
+async fn one_of_two_concurrent_refreshes_counts_as_reuse() {
     let node = TestNode::start().await;
     let (_, token) = session(&node, "root").await;
     let (one, two) = tokio::join!(refresh(&node, &token), refresh(&node, &token));
     let granted = [one, two]
         .into_iter()
-        .filter(|answer| answer.status == 200)
+        .filter(|response| response.status == 200)
         .collect::<Vec<_>>();
     assert!(granted.len() <= 1);
-    for answer in &granted {
-        let (access, token) = tokens(answer);
-        assert_void(&node, &access).await;
-        assert_void(&node, &token).await;
+    for response in &granted {
+        let (access, token) = tokens(response);
+        assert_revoked(&node, &access).await;
+        assert_revoked(&node, &token).await;
     }
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn logout_ends_the_session_for_good() {
+async fn logout_revokes_the_session_permanently() {
     let node = TestNode::start().await;
     let (other, _) = session(&node, "root").await;
     let (access, refresh_token) = session(&node, "root").await;
@@ -103,7 +103,8 @@ async fn logout_ends_the_session_for_good() {
     assert_eq!(sql_with(&node, &access).await.status, 200);
     assert_eq!(log_out(&node, &access).await.status, 200);
     assert_eq!(log_out(&node, &by_refresh).await.status, 200);
-    let node = assert_all_void(node, [access, refresh_token, by_refresh_access, by_refresh]).await;
+    let node =
+        assert_all_revoked(node, [access, refresh_token, by_refresh_access, by_refresh]).await;
     assert_eq!(
         sql_with(&node, &other).await.status,
         200,
@@ -113,22 +114,22 @@ async fn logout_ends_the_session_for_good() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expired_access_token_ends_its_session() {
+async fn logout_accepts_an_expired_access_token() {
     let node = TestNode::start_with(&[("KALAMDB_JWT_SECRET", JWT_SECRET)]).await;
     let (access, refresh_token) = session(&node, "root").await;
-    let mut said = claims(&access);
-    said["exp"] = 1_700_000_000.into();
-    let expired = signed(&said, Algorithm::HS256, JWT_SECRET);
+    let mut token_claims = claims(&access);
+    token_claims["exp"] = 1_700_000_000.into();
+    let expired = signed(&token_claims, Algorithm::HS256, JWT_SECRET);
     assert_eq!(sql_with(&node, &expired).await.code(), "TOKEN_EXPIRED");
     assert_eq!(log_out(&node, &expired).await.status, 200);
-    assert_void(&node, &refresh_token).await;
-    assert_void(&node, &access).await;
+    assert_revoked(&node, &refresh_token).await;
+    assert_revoked(&node, &access).await;
     assert_eq!(log_out(&node, &expired).await.status, 401);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_changed_account_voids_its_tokens() {
+async fn changing_an_account_revokes_its_tokens() {
     let node = TestNode::start().await;
     for (name, change) in [
         (
@@ -145,8 +146,8 @@ async fn a_changed_account_voids_its_tokens() {
         let (access, refresh_token) = session(&node, name).await;
         assert_eq!(sql_with(&node, &access).await.status, 200, "{name}");
         node.sql_ok("root", change).await;
-        assert_void(&node, &access).await;
-        assert_void(&node, &refresh_token).await;
+        assert_revoked(&node, &access).await;
+        assert_revoked(&node, &refresh_token).await;
         assert_eq!(me(&node, &access).await.status, 401, "{name}");
     }
     assert_eq!(
@@ -172,12 +173,12 @@ async fn a_changed_account_voids_its_tokens() {
 /// Returns alice's `last_seen` in microseconds since 1970, or null.
 async fn last_seen_of_alice(node: &TestNode) -> Value {
     let sql = "SELECT last_seen FROM system.users WHERE user_id = 'alice'";
-    let answer = node.sql_ok("root", sql).await;
-    answer["results"][0]["rows"][0][0].clone()
+    let response = node.sql_ok("root", sql).await;
+    response["results"][0]["rows"][0][0].clone()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_use_of_an_account_outlives_a_restart() {
+async fn last_seen_survives_a_restart() {
     let node = TestNode::start().await;
     node.create_user("alice", "user").await;
     assert_eq!(last_seen_of_alice(&node).await, Value::Null);

@@ -9,7 +9,7 @@ use crate::harness::TestNode;
 const LARGE_ROWS: usize = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_socket_that_is_not_read_ends_with_its_account_and_gets_nothing_newer() {
+async fn revocation_closes_an_unread_socket_without_sending_newer_rows() {
     let node = TestNode::start().await;
     let board =
         "CREATE SHARED TABLE board (id INT PRIMARY KEY, body TEXT) WITH (ACCESS_LEVEL='PUBLIC')";
@@ -20,14 +20,14 @@ async fn a_socket_that_is_not_read_ends_with_its_account_and_gets_nothing_newer(
     for id in 0..LARGE_ROWS {
         let insert = "INSERT INTO board VALUES ($1, $2)";
         let params = json!([id, "x".repeat(500_000)]);
-        let answer = node.sql_params("root", insert, params).await;
-        assert_eq!(answer["status"], "success", "{answer}");
+        let response = node.sql_params("root", insert, params).await;
+        assert_eq!(response["status"], "success", "{response}");
     }
     let drop = "DROP USER 'ann'; INSERT INTO board VALUES (-1, 'newer')";
     node.sql_ok("root", drop).await;
     let sessions = "SELECT count(*) FROM system.sessions";
     until(async || rows(&node, sessions).await == json!([["0"]])).await;
-    let (messages, _) = client.end().await;
+    let (messages, _) = client.read_until_closed().await;
     let is_newer = |message: &Value| message.to_string().contains("newer");
     assert!(!messages.iter().any(is_newer));
     node.stop().await;

@@ -2,14 +2,14 @@
 
 use serde_json::json;
 
-use super::{ENDED, INVALID, api_key, field, log_out, refresh, rows, socket, who};
-use crate::harness::{Answer, TestNode, USER_PASSWORD};
+use super::{ENDED, INVALID, api_key, field, log_out, refresh, rows, socket, user_or_error_code};
+use crate::harness::{TestNode, TestResponse, USER_PASSWORD};
 
 const PATH: &str = "/v1/api/auth/token";
 
-pub async fn token_for(node: &TestNode, asking: &str, user: &str) -> Answer {
+pub async fn token_for(node: &TestNode, asking: &str, user: &str) -> TestResponse {
     let request = node.post(PATH).bearer_auth(asking);
-    Answer::of(request.json(&json!({"user": user}))).await
+    TestResponse::of(request.json(&json!({"user": user}))).await
 }
 
 /// Starts a server with the service `bot` and the passwordless user `ann`.
@@ -25,16 +25,16 @@ async fn a_service_gets_an_access_token_and_nothing_else() {
     let node = node().await;
     let request = node.post(PATH).basic_auth("bot", Some(USER_PASSWORD));
     let request = request.header("x-request-id", "r1");
-    let answer = Answer::of(request.json(&json!({"user": "ann"}))).await;
-    let body = answer.json();
+    let response = TestResponse::of(request.json(&json!({"user": "ann"}))).await;
+    let body = response.json();
     let names = Vec::from_iter(body.as_object().unwrap().keys());
     assert_eq!(names.len(), 3, "{body}");
     assert_eq!(body["user"]["id"], "ann");
-    chrono::DateTime::parse_from_rfc3339(&field(&answer, "expires_at")).unwrap();
-    assert_eq!(answer.header("set-cookie"), None);
+    chrono::DateTime::parse_from_rfc3339(&field(&response, "expires_at")).unwrap();
+    assert_eq!(response.header("set-cookie"), None);
 
-    let (token, node) = (field(&answer, "access_token"), node.restart().await);
-    assert_eq!(who(&node, &token).await, "ann");
+    let (token, node) = (field(&response, "access_token"), node.restart().await);
+    assert_eq!(user_or_error_code(&node, &token).await, "ann");
     assert_eq!(refresh(&node, &token).await.status, 401);
     let audited = "SELECT actor_user_id, target, result, ip_address, request_id \
                    FROM system.audit_log WHERE action = 'ISSUE_TOKEN'";
@@ -43,13 +43,13 @@ async fn a_service_gets_an_access_token_and_nothing_else() {
 
     let mut client = socket(&node, &token).await;
     assert_eq!(log_out(&node, &token).await.status, 200);
-    assert_eq!(client.end().await.1, ENDED);
-    assert_eq!(who(&node, &token).await, INVALID);
+    assert_eq!(client.read_until_closed().await.1, ENDED);
+    assert_eq!(user_or_error_code(&node, &token).await, INVALID);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_services_and_above_ask_and_only_for_users() {
+async fn only_privileged_roles_can_request_tokens_and_only_for_users() {
     let node = node().await;
     let gone = "CREATE USER 'gone' WITH INTERNAL; DROP USER 'gone'";
     node.sql_ok("root", gone).await;
@@ -65,8 +65,8 @@ async fn only_services_and_above_ask_and_only_for_users() {
         (&bot, "a/b", 400),
         ("no token", "ann", 401),
     ] {
-        let answer = token_for(&node, asking, user).await;
-        assert_eq!(answer.status, status, "{user}: {}", answer.text());
+        let response = token_for(&node, asking, user).await;
+        assert_eq!(response.status, status, "{user}: {}", response.text());
     }
     let denied =
         "SELECT count(*) FROM system.audit_log WHERE action = 'ISSUE_TOKEN' AND result = 'denied'";
@@ -75,16 +75,16 @@ async fn only_services_and_above_ask_and_only_for_users() {
     let by_cookie = node
         .post(PATH)
         .header("cookie", format!("kalamdb_access={bot}"));
-    let answer = Answer::of(by_cookie.json(&json!({"user": "ann"}))).await;
-    assert_eq!(answer.status, 401);
+    let response = TestResponse::of(by_cookie.json(&json!({"user": "ann"}))).await;
+    assert_eq!(response.status, 401);
     let more = json!({"user": "ann", "role": "dba"});
-    let answer = Answer::of(node.post(PATH).bearer_auth(&bot).json(&more)).await;
-    assert_eq!(answer.status, 400);
+    let response = TestResponse::of(node.post(PATH).bearer_auth(&bot).json(&more)).await;
+    assert_eq!(response.status, 400);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_ends_with_its_user_and_with_who_asked_for_it() {
+async fn a_token_is_revoked_with_its_user_or_its_requester() {
     let node = node().await;
     let staying = token_for(&node, &node.token("bot").await, "ann").await;
     let mut staying = socket(&node, &field(&staying, "access_token")).await;
@@ -114,8 +114,8 @@ async fn a_token_ends_with_its_user_and_with_who_asked_for_it() {
         }
         node.sql_ok("root", &named(change)).await;
         for (mut client, token) in given {
-            assert_eq!(client.end().await.1, ENDED, "{change}");
-            assert_eq!(who(&node, &token).await, INVALID, "{change}");
+            assert_eq!(client.read_until_closed().await.1, ENDED, "{change}");
+            assert_eq!(user_or_error_code(&node, &token).await, INVALID, "{change}");
         }
     }
     assert_eq!(staying.query("SELECT 1").await["status"], "success");
@@ -123,18 +123,18 @@ async fn a_token_ends_with_its_user_and_with_who_asked_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renewed_socket_rests_on_its_newest_token() {
+async fn a_renewed_socket_depends_on_its_newest_token() {
     let node = node().await;
     let mut tokens = Vec::new();
     for name in ["'old' FOR 'bot'", "'new' FOR 'root'"] {
-        let answer = token_for(&node, &api_key(&node, name).await, "ann").await;
-        tokens.push(field(&answer, "access_token"));
+        let response = token_for(&node, &api_key(&node, name).await, "ann").await;
+        tokens.push(field(&response, "access_token"));
     }
     let mut client = socket(&node, &tokens[0]).await;
     client.authenticate(&tokens[1], json!(null)).await;
     node.sql_ok("root", "DROP USER 'bot'").await;
     assert_eq!(client.query("SELECT 1").await["status"], "success");
     node.sql_ok("root", "DROP API KEY 'new'").await;
-    assert_eq!(client.end().await.1, ENDED);
+    assert_eq!(client.read_until_closed().await.1, ENDED);
     node.stop().await;
 }

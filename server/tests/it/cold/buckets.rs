@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 
 use super::fault_proxy::{Fault, Proxy};
-use super::{FLUSH, TABLE, TIERS, TOTALS, insert, refusal, replace_by_copy, run, until};
+use super::{FLUSH, TABLE, TIERS, TOTALS, error_message, insert, replace_by_copy, run, until};
 use crate::harness::TestNode;
 
 const BUCKET: &str = "segments";
@@ -40,11 +40,11 @@ struct Bucket {
 
 impl Bucket {
     async fn start() -> Self {
-        let folder = tempfile::Builder::new().prefix("test").tempdir().unwrap();
+        let dir = tempfile::Builder::new().prefix("test").tempdir().unwrap();
         let named = std::env::var("KALAM_TEST_BUCKET").unwrap_or_default();
         let (kind, server) = match named.split_once(':') {
             Some((kind, port)) => (kind, format!("127.0.0.1:{port}").parse().unwrap()),
-            None => ("s3", serve_s3(&folder).await),
+            None => ("s3", serve_s3(&dir).await),
         };
         let proxy = Proxy::start(server).await;
         let (credentials, config) = match kind {
@@ -58,7 +58,7 @@ impl Bucket {
             ),
         };
         let (prefix, credentials) = (
-            folder.path().file_name().unwrap().display(),
+            dir.path().file_name().unwrap().display(),
             format!("CREDENTIALS '{credentials}'"),
         );
         let create = format!(
@@ -68,7 +68,7 @@ impl Bucket {
             proxy,
             create,
             credentials,
-            _folder: folder,
+            _folder: dir,
         }
     }
 
@@ -89,9 +89,9 @@ impl Bucket {
     }
 }
 
-async fn serve_s3(folder: &TempDir) -> SocketAddr {
-    std::fs::create_dir(folder.path().join(BUCKET)).unwrap();
-    let mut service = S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder.path()).unwrap());
+async fn serve_s3(dir: &TempDir) -> SocketAddr {
+    std::fs::create_dir(dir.path().join(BUCKET)).unwrap();
+    let mut service = S3ServiceBuilder::new(s3s_fs::FileSystem::new(dir.path()).unwrap());
     service.set_auth(SimpleAuth::from_single(ACCOUNT, KEY));
     let (service, listener) = (
         service.build(),
@@ -157,7 +157,7 @@ async fn i14_rows_in_a_bucket_are_read_changed_and_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_answers_and_a_few_errors_go_unnoticed() {
+async fn slow_responses_and_transient_errors_are_tolerated() {
     let bucket = Bucket::start().await;
     let node = bucket.node().await;
     for (fault, sum) in [(Fault::Errors(2), 20), (Fault::Slow, 30)] {
@@ -174,12 +174,12 @@ async fn check_outage(fault: Fault) {
     let bucket = Bucket::start().await;
     let node = bucket.node().await;
     bucket.proxy.set(fault);
-    let message = refusal(&node, TOTALS, "STORAGE_UNAVAILABLE").await;
+    let message = error_message(&node, TOTALS, "STORAGE_UNAVAILABLE").await;
     assert!(
         message.contains("user/root/default.t/batch-") && !message.contains("127.0.0.1"),
         "{message}"
     );
-    refusal(&node, "DELETE FROM t WHERE id = 1", "STORAGE_UNAVAILABLE").await;
+    error_message(&node, "DELETE FROM t WHERE id = 1", "STORAGE_UNAVAILABLE").await;
     let hot = [
         &insert(11, 11),
         "UPDATE t SET n = 2 WHERE id = 11",
@@ -188,7 +188,7 @@ async fn check_outage(fault: Fault) {
     ];
     assert_eq!(run(&node, &hot).await, json!([[11]]));
     assert!(
-        refusal(&node, FLUSH, "STORAGE_UNAVAILABLE")
+        error_message(&node, FLUSH, "STORAGE_UNAVAILABLE")
             .await
             .contains("will retry")
     );
@@ -202,17 +202,17 @@ async fn check_outage(fault: Fault) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_go_on_while_a_bucket_answers_500() {
+async fn writes_continue_while_a_bucket_returns_500() {
     check_outage(Fault::Errors(u32::MAX)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_go_on_while_a_bucket_does_not_answer() {
+async fn writes_continue_while_a_bucket_is_unresponsive() {
     check_outage(Fault::Silence).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_server_only_reads_until_it_is_ordered_to_write() {
+async fn a_second_server_is_read_only_until_it_takes_the_lease() {
     let (bucket, backup) = (Bucket::start().await, tempfile::tempdir().unwrap());
     let original = bucket
         .node()
@@ -230,7 +230,7 @@ async fn a_second_server_only_reads_until_it_is_ordered_to_write() {
         json!([[30, 30]])
     );
     assert!(
-        refusal(&copy, FLUSH, "STORAGE_UNAVAILABLE")
+        error_message(&copy, FLUSH, "STORAGE_UNAVAILABLE")
             .await
             .contains("TAKE LEASE")
     );
@@ -251,7 +251,7 @@ async fn a_second_server_only_reads_until_it_is_ordered_to_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn credentials_are_sealed_and_can_be_given_again() {
+async fn credentials_are_encrypted_and_can_be_replaced() {
     let bucket = Bucket::start().await;
     let node = bucket.node().await;
     let shown = node
@@ -272,7 +272,7 @@ async fn credentials_are_sealed_and_can_be_given_again() {
         .restart_after(|data| std::fs::remove_file(data.join("storage-key")).unwrap())
         .await;
     assert!(
-        refusal(&node, TOTALS, "STORAGE_UNAVAILABLE")
+        error_message(&node, TOTALS, "STORAGE_UNAVAILABLE")
             .await
             .contains("storage-key")
     );

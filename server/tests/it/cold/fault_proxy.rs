@@ -56,34 +56,34 @@ impl Proxy {
 
     async fn relay(self, mut client: TcpStream, bucket: SocketAddr) -> io::Result<()> {
         let mut bucket = TcpStream::connect(bucket).await?;
-        let (mut request, mut answer) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+        let (mut request, mut response) = (vec![0; 1 << 16], vec![0; 1 << 16]);
         loop {
             tokio::select! {
                 read = client.read(&mut request) => match read? {
                     0 => return Ok(()),
-                    _ if self.takes_error() => return refuse(client).await,
+                    _ if self.takes_error() => return send_500(client).await,
                     bytes => bucket.write_all(&request[..bytes]).await?,
                 },
-                read = bucket.read(&mut answer) => match read? {
+                read = bucket.read(&mut response) => match read? {
                     0 => return Ok(()),
-                    bytes => self.pass_on(&answer[..bytes], &mut client).await?,
+                    bytes => self.forward_response(&response[..bytes], &mut client).await?,
                 },
             }
         }
     }
 
-    async fn pass_on(&self, answer: &[u8], client: &mut TcpStream) -> io::Result<()> {
+    async fn forward_response(&self, response: &[u8], client: &mut TcpStream) -> io::Result<()> {
         let fault = *self.fault.lock();
         match fault {
             Fault::Silence => return Ok(()),
             Fault::Slow => tokio::time::sleep(Duration::from_millis(100)).await,
             Fault::None | Fault::Errors(_) => {}
         }
-        client.write_all(answer).await
+        client.write_all(response).await
     }
 }
 
-async fn refuse(mut client: TcpStream) -> io::Result<()> {
+async fn send_500(mut client: TcpStream) -> io::Result<()> {
     client
         .write_all(
             b"HTTP/1.1 500 Internal Server Error\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",

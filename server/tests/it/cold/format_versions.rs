@@ -9,15 +9,15 @@ use kalam_model::{Namespace, TableId, Timestamp, UserId, ViewDef, record};
 use kalam_store::{Family, Reader as _, Store, StoreOptions, Sync, meta};
 use serde_json::json;
 
-use super::{FLUSH, refusal, run};
+use super::{FLUSH, error_message, run};
 use crate::harness::TestNode;
-use crate::package_folder;
+use crate::package_dir;
 
 const EVERYTHING: &str = "SELECT * FROM t; SELECT * FROM rooms; SELECT * FROM odd ORDER BY id; EXECUTE AS USER 'ann' (SELECT * FROM t)";
 
 fn unpack(version: u32, data: &Path) {
     fs::remove_dir_all(data.join("db")).unwrap();
-    let archive = package_folder().join(format!("tests/fixtures/format-{version}.tar.gz"));
+    let archive = package_dir().join(format!("tests/fixtures/format-{version}.tar.gz"));
     assert!(
         Command::new("tar")
             .arg("-xzf")
@@ -45,7 +45,7 @@ fn format_of(data: &Path) -> (u32, bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i11_each_format_opens_whole_and_rises_with_the_first_flush_only() {
+async fn i11_each_format_opens_and_is_upgraded_only_by_the_first_flush() {
     let fresh = TestNode::start().await;
     fresh
         .sql_ok("root", include_str!("../../fixtures/content.sql"))
@@ -111,7 +111,7 @@ async fn i11_credentials_and_manifests_of_format_2_are_readable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i11_the_first_index_makes_format_3_whose_entries_stay_readable() {
+async fn i11_the_first_index_upgrades_to_format_3_whose_entries_stay_readable() {
     const FIND: &str = "SELECT id FROM t WHERE n = 1 AND body > 'G'";
     for version in [1, 2, 3] {
         let node = TestNode::start()
@@ -134,7 +134,7 @@ async fn i11_the_first_index_makes_format_3_whose_entries_stay_readable() {
             run(&node, &[&format!("EXPLAIN {FIND}")]).await[2][1],
             "DirectRead: table=default.t, index=by_n, rows_read=1"
         );
-        refusal(
+        error_message(
             &node,
             "INSERT INTO t (id, n, body) VALUES (99, 1, 'Grüße')",
             "CONSTRAINT_VIOLATION",
@@ -145,7 +145,7 @@ async fn i11_the_first_index_makes_format_3_whose_entries_stay_readable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i11_the_first_policy_topic_key_or_provider_makes_format_4() {
+async fn i11_the_first_policy_topic_key_or_provider_upgrades_to_format_4() {
     let firsts = [
         (1, "CREATE POLICY all_rows ON rooms USING (true)"),
         (2, "CREATE TOPIC default.news"),
@@ -181,10 +181,10 @@ async fn i11_policies_topics_keys_and_providers_of_format_4_are_readable() {
     let of_ann = "EXECUTE AS USER 'ann' (SELECT id FROM posts ORDER BY id)";
     assert_eq!(run(&node, &[of_ann]).await, json!([[1], [2], [3]]));
     let forged = "EXECUTE AS USER 'ann' (INSERT INTO posts VALUES (1, 9, 'bob', ''))";
-    refusal(&node, forged, "PERMISSION_DENIED").await;
+    error_message(&node, forged, "PERMISSION_DENIED").await;
     let same_subject =
         r#"CREATE USER 'x' WITH OAUTH '{"issuer": "https://id.example.com", "subject": "42"}'"#;
-    refusal(&node, same_subject, "ALREADY_EXISTS").await;
+    error_message(&node, same_subject, "ALREADY_EXISTS").await;
 
     let post = "EXECUTE AS USER 'bob' (INSERT INTO posts (room, id, body) VALUES (2, 5, 'five'))";
     let messages = run(&node, &[post, "CONSUME FROM default.news GROUP 'g'"]).await;

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use super::mock_bucket::MockBucket;
-use super::{FLUSH, TABLE, insert, refusal, run, until};
+use super::{FLUSH, TABLE, error_message, insert, run, until};
 use crate::harness::TestNode;
 
 const SETTINGS: [(&str, &str); 1] = [("KALAMDB_STORAGE_SEGMENT_CACHE_BYTES", "0")];
@@ -29,7 +29,7 @@ async fn i15_a_build_resumes_after_an_outage_of_its_bucket() {
     let node = start(&bucket.create_storage("s3")).await;
     let second = bucket.segments("user/").remove(1);
     bucket.fail(move |_, key| (key == second).then_some(503));
-    let message = refusal(&node, CREATE, "STORAGE_UNAVAILABLE").await;
+    let message = error_message(&node, CREATE, "STORAGE_UNAVAILABLE").await;
     assert!(message.contains("will retry"), "{message}");
     let meanwhile = [
         "CREATE TABLE other (id INT PRIMARY KEY, n INT)",
@@ -54,8 +54,8 @@ async fn i15_a_build_resumes_after_an_outage_of_its_bucket() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_build_that_waits_for_its_disk_can_be_killed_dropped_or_finished() {
-    let folder = tempfile::tempdir().unwrap();
-    let (disk, away) = (folder.path().join("disk"), folder.path().join("away"));
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, away) = (dir.path().join("disk"), dir.path().join("away"));
     let path = disk.display();
     let node = start(&format!(
         "CREATE STORAGE far TYPE 'filesystem' PATH '{path}'"
@@ -63,7 +63,7 @@ async fn a_build_that_waits_for_its_disk_can_be_killed_dropped_or_finished() {
     .await;
     fs::rename(&disk, &away).unwrap();
 
-    refusal(&node, CREATE, "STORAGE_UNAVAILABLE").await;
+    error_message(&node, CREATE, "STORAGE_UNAVAILABLE").await;
     let waiting = "SELECT job_id FROM system.jobs WHERE job_type = 'index'";
     let job = run(&node, &[waiting]).await;
     run(
@@ -78,11 +78,11 @@ async fn a_build_that_waits_for_its_disk_can_be_killed_dropped_or_finished() {
     )
     .await;
 
-    refusal(&node, CREATE, "STORAGE_UNAVAILABLE").await;
+    error_message(&node, CREATE, "STORAGE_UNAVAILABLE").await;
     run(&node, &["DROP INDEX by_n"]).await;
     until(&node, JOBS, json!([["cancelled"], ["cancelled"]])).await;
 
-    refusal(&node, CREATE, "STORAGE_UNAVAILABLE").await;
+    error_message(&node, CREATE, "STORAGE_UNAVAILABLE").await;
     fs::rename(&away, &disk).unwrap();
     let statuses = json!([["cancelled"], ["cancelled"], ["completed"]]);
     until(&node, JOBS, statuses).await;

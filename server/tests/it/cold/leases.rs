@@ -7,7 +7,7 @@ use kalam_store::cold::owner;
 use kalam_store::{Store, StoreOptions, Sync};
 use serde_json::json;
 
-use super::{FLUSH, TABLE, TOTALS, insert, refusal, replace_by_copy, run, segments_in};
+use super::{FLUSH, TABLE, TOTALS, error_message, insert, replace_by_copy, run, segments_in};
 use crate::harness::TestNode;
 
 const SETTINGS: [(&str, &str); 1] = [("KALAMDB_STORAGE_KEEP_REPLACED_HOURS", "0")];
@@ -49,8 +49,8 @@ async fn check_status(node: &TestNode, status: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_starts_first_leaves_the_files_of_the_original_alone() {
-    let folder = tempfile::tempdir().unwrap();
-    let (disk, kept) = (folder.path().join("disk"), folder.path().join("original"));
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, kept) = (dir.path().join("disk"), dir.path().join("original"));
     let node = node_with_storage(&disk).await;
     run(&node, &[FLUSH]).await;
     let files = segments_in(&disk.join("user/root/default.t"));
@@ -60,7 +60,7 @@ async fn a_copy_that_starts_first_leaves_the_files_of_the_original_alone() {
         run(&copy, &["DELETE FROM t WHERE id > 5", TOTALS]).await,
         json!([[5, 5]])
     );
-    let message = refusal(&copy, "STORAGE COMPACT TABLE t", "STORAGE_UNAVAILABLE").await;
+    let message = error_message(&copy, "STORAGE COMPACT TABLE t", "STORAGE_UNAVAILABLE").await;
     assert!(
         message.contains("is a copy") && message.contains("TAKE LEASE"),
         "{message}"
@@ -81,15 +81,15 @@ async fn a_copy_that_starts_first_leaves_the_files_of_the_original_alone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_made_before_the_first_flush_needs_take_lease_too() {
-    let folder = tempfile::tempdir().unwrap();
-    let (disk, kept) = (folder.path().join("disk"), folder.path().join("original"));
+    let dir = tempfile::tempdir().unwrap();
+    let (disk, kept) = (dir.path().join("disk"), dir.path().join("original"));
     let copy = switch_to_copy(node_with_storage(&disk).await, &kept).await;
     check_status(&copy, "read_only").await;
     assert!(!disk.exists());
 
     let own = format!(
         "CREATE STORAGE own TYPE 'filesystem' PATH '{}'",
-        folder.path().join("own").display()
+        dir.path().join("own").display()
     );
     let findings = run(&copy, &[&own, "STORAGE CHECK own"]).await;
     assert_eq!(findings[0][1], "healthy");
@@ -105,8 +105,8 @@ async fn a_copy_made_before_the_first_flush_needs_take_lease_too() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_a_lease_without_an_owner_keeps_working_and_gets_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = node_with_storage(&folder.path().join("disk")).await;
+    let dir = tempfile::tempdir().unwrap();
+    let node = node_with_storage(&dir.path().join("disk")).await;
     run(&node, &[FLUSH]).await;
     // Formats 2 to 4 have the same lease records and lease files, and no owners.
     let remove_owners = |data: &Path| {
@@ -118,7 +118,7 @@ async fn i11_a_lease_without_an_owner_keeps_working_and_gets_one() {
     let upgraded = node.restart_after(remove_owners).await;
     run(&upgraded, &[&insert(11, 11), FLUSH]).await;
 
-    let copy = switch_to_copy(upgraded, &folder.path().join("original")).await;
+    let copy = switch_to_copy(upgraded, &dir.path().join("original")).await;
     check_status(&copy, "read_only").await;
     copy.stop().await;
 }

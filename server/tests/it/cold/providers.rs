@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::mock_bucket::{Conditions, MockBucket, Operation};
-use super::{FLUSH, TABLE, TOTALS, insert, refusal, run, until};
+use super::{FLUSH, TABLE, TOTALS, error_message, insert, run, until};
 use crate::harness::TestNode;
 
 /// Disables the cache, so that every read goes to the bucket. The long timeout keeps a paused bucket paused for the
@@ -47,15 +47,15 @@ async fn an_error_for_one_object_does_not_pause_the_bucket() {
     // An archived object is a 403 on S3 and a 409 on Azure.
     for status in [403, 409, 400] {
         bucket.fail(move |_, key| key.starts_with("user/root/").then_some(status));
-        refusal(&node, TOTALS, "STORAGE_UNAVAILABLE").await;
-        let answer = node.sql_ok("ann", TOTALS).await;
-        assert_eq!(answer["results"][0]["rows"], json!([[3, 3]]), "{status}");
+        error_message(&node, TOTALS, "STORAGE_UNAVAILABLE").await;
+        let response = node.sql_ok("ann", TOTALS).await;
+        assert_eq!(response["results"][0]["rows"], json!([[3, 3]]), "{status}");
     }
 
     bucket.fail(|_, key| key.starts_with("user/root/").then_some(403));
     run(&node, &[&insert(11, 11)]).await;
     node.sql_ok("ann", &insert(4, 4)).await;
-    refusal(&node, FLUSH, "STORAGE_UNAVAILABLE").await;
+    error_message(&node, FLUSH, "STORAGE_UNAVAILABLE").await;
     let of_ann = "SELECT cold_rows::INT FROM system.manifest WHERE scope = 'ann'";
     assert_eq!(run(&node, &[of_ann]).await, json!([[4]]));
     node.stop().await;
@@ -66,9 +66,9 @@ async fn a_5xx_or_429_pauses_the_bucket_until_it_is_checked() {
     let pause = async |status: u16| {
         let (bucket, node) = start("s3").await;
         bucket.fail(move |_, key| key.ends_with(".parquet").then_some(status));
-        refusal(&node, TOTALS, "STORAGE_UNAVAILABLE").await;
+        error_message(&node, TOTALS, "STORAGE_UNAVAILABLE").await;
         bucket.recover();
-        refusal(&node, TOTALS, "STORAGE_UNAVAILABLE").await;
+        error_message(&node, TOTALS, "STORAGE_UNAVAILABLE").await;
         assert_eq!(run(&node, &[CHECK, TOTALS]).await, json!([[10, 10]]));
         node.stop().await;
     };
@@ -90,7 +90,7 @@ async fn a_rename_on_gcs_can_be_repeated_after_its_copy() {
     let old = bucket.segments("user/");
     bucket.fail(|operation, _| (operation == Operation::Delete).then_some(403));
     run(&node, &["DELETE FROM t WHERE id = 1"]).await;
-    refusal(&node, FLUSH, "STORAGE_UNAVAILABLE").await;
+    error_message(&node, FLUSH, "STORAGE_UNAVAILABLE").await;
     assert_eq!(bucket.segments(".replaced/").len(), 1);
     assert!(bucket.segments("user/").contains(&old[0]));
 
@@ -106,7 +106,7 @@ async fn a_copy_that_fails_with_a_conflict_keeps_its_source() {
     let old = bucket.segments("user/");
     bucket.fail(|operation, _| (operation == Operation::Copy).then_some(409));
     run(&node, &["DELETE FROM t WHERE id = 1"]).await;
-    refusal(&node, FLUSH, "STORAGE_UNAVAILABLE").await;
+    error_message(&node, FLUSH, "STORAGE_UNAVAILABLE").await;
     assert!(bucket.segments("user/").contains(&old[0]));
 
     bucket.recover();
@@ -193,7 +193,7 @@ async fn a_name_that_ends_with_a_dot_gets_a_directory_of_its_own() {
     run(&node, &[FLUSH]).await;
     assert_eq!(bucket.segments("user/root/").len(), 1);
     assert_eq!(bucket.segments("user/root%2E/").len(), 1);
-    let answer = node.sql_ok("root.", TOTALS).await;
-    assert_eq!(answer["results"][0]["rows"], json!([[3, 3]]));
+    let response = node.sql_ok("root.", TOTALS).await;
+    assert_eq!(response["results"][0]["rows"], json!([[3, 3]]));
     node.stop().await;
 }

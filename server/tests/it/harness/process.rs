@@ -17,7 +17,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(30);
 /// A `kalamdb-server` process on a free port. It is killed when it is dropped.
 pub struct ServerProcess {
     child: Child,
-    folder: Arc<TempDir>,
+    dir: Arc<TempDir>,
     settings: Vec<(String, String)>,
     log: Arc<Mutex<String>>,
     session: Session,
@@ -61,11 +61,11 @@ impl ServerProcess {
     }
 
     async fn start_in(
-        folder: Arc<TempDir>,
+        dir: Arc<TempDir>,
         settings: Vec<(String, String)>,
         arguments: &[&str],
     ) -> Self {
-        let mut command = command(&folder, &settings);
+        let mut command = command(&dir, &settings);
         let mut child = command.args(arguments).spawn().unwrap();
         let log = Arc::new(Mutex::new(String::new()));
         collect(child.stderr.take().unwrap(), Arc::clone(&log));
@@ -78,7 +78,7 @@ impl ServerProcess {
         let token = login(&client, &url, "root", ROOT_PASSWORD).await;
         Self {
             child,
-            folder,
+            dir,
             settings,
             log,
             session: Session { client, url, token },
@@ -97,33 +97,33 @@ impl ServerProcess {
 
     /// Restarts as `start_again` does, with extra command-line arguments.
     pub async fn start_again_with(mut self, arguments: &[&str]) -> Self {
-        self.end();
-        Self::start_in(Arc::clone(&self.folder), self.settings.clone(), arguments).await
+        self.kill_and_wait();
+        Self::start_in(Arc::clone(&self.dir), self.settings.clone(), arguments).await
     }
 
     /// Kills the process, starts a new one that must fail to start, and returns its standard error.
-    pub fn refused_start(&mut self) -> String {
-        self.end();
-        let output = command(&self.folder, &self.settings).output().unwrap();
+    pub fn failed_start(&mut self) -> String {
+        self.kill_and_wait();
+        let output = command(&self.dir, &self.settings).output().unwrap();
         assert!(!output.status.success());
         String::from_utf8(output.stderr).unwrap()
     }
 
-    fn end(&mut self) {
+    fn kill_and_wait(&mut self) {
         let _ = self.child.kill();
         self.child.wait().unwrap();
     }
 
     /// Returns the server's data directory.
     pub fn data(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.dir.path().join("data")
     }
 
     /// Shuts the process down gracefully, and starts a new one on the same data directory.
     pub async fn stop_and_start_again(self) -> Self {
-        let (folder, settings) = (Arc::clone(&self.folder), self.settings.clone());
+        let (dir, settings) = (Arc::clone(&self.dir), self.settings.clone());
         self.stop().await;
-        Self::start_in(folder, settings, &[]).await
+        Self::start_in(dir, settings, &[]).await
     }
 
     /// Shuts the process down gracefully, and asserts that it exits successfully.
@@ -192,21 +192,21 @@ impl ServerProcess {
 
     /// Runs a statement as root and returns the response body, whether it succeeded or not.
     pub async fn sql(&self, sql: &str) -> Value {
-        let answer = self.session.try_sql(sql, Value::Null).await;
-        answer.unwrap_or_else(|| panic!("no response: {}", self.log()))
+        let response = self.session.try_sql(sql, Value::Null).await;
+        response.unwrap_or_else(|| panic!("no response: {}", self.log()))
     }
 
     /// Runs a statement that must succeed, and returns the response body.
     pub async fn sql_ok(&self, sql: &str) -> Value {
-        let answer = self.sql(sql).await;
-        assert_eq!(answer["status"], "success", "{sql}: {answer}");
-        answer
+        let response = self.sql(sql).await;
+        assert_eq!(response["status"], "success", "{sql}: {response}");
+        response
     }
 }
 
 /// Returns a command for the binary, isolated from the developer's environment. It inherits no `KALAMDB_*` variables,
 /// and its discovery file is written under `dir`.
-pub fn program(folder: &Path) -> Command {
+pub fn program(dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kalamdb-server"));
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("KALAMDB_") {
@@ -214,14 +214,14 @@ pub fn program(folder: &Path) -> Command {
         }
     }
     command
-        .env("HOME", folder)
-        .env("XDG_CONFIG_HOME", folder.join("config"));
+        .env("HOME", dir)
+        .env("XDG_CONFIG_HOME", dir.join("config"));
     command
 }
 
-fn command(folder: &TempDir, settings: &[(String, String)]) -> Command {
-    let data: PathBuf = folder.path().join("data");
-    let mut command = program(folder.path());
+fn command(dir: &TempDir, settings: &[(String, String)]) -> Command {
+    let data: PathBuf = dir.path().join("data");
+    let mut command = program(dir.path());
     command
         .args(["--port", "0", "--data-dir"])
         .arg(data)

@@ -4,13 +4,13 @@ use reqwest::header::HeaderMap;
 use serde_json::Value;
 
 /// The status, headers and body of an HTTP response.
-pub struct Answer {
+pub struct TestResponse {
     pub status: u16,
     pub headers: HeaderMap,
     pub bytes: Vec<u8>,
 }
 
-impl Answer {
+impl TestResponse {
     /// Sends a request and reads the whole response.
     pub async fn of(request: reqwest::RequestBuilder) -> Self {
         let response = request.send().await.unwrap();
@@ -44,7 +44,7 @@ impl Answer {
     }
 
     /// Returns the HTTP status and error code of a rejected request.
-    pub fn refusal(&self) -> (u16, String) {
+    pub fn status_and_code(&self) -> (u16, String) {
         (self.status, self.code())
     }
 

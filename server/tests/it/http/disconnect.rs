@@ -37,7 +37,7 @@ async fn wait_until_gone(node: &TestNode) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_goes_away_cancels_its_statement() {
+async fn a_disconnect_cancels_the_statement() {
     let node = prepared().await;
     let sql = "SELECT count(*) FROM app.t a, app.t b WHERE length(concat(repeat('x', 1000), a.id, b.id)) < 0";
     let request = node.sql_request("root", &json!({"sql": sql})).await;

@@ -6,7 +6,7 @@ use kalam_model::{Scope, Value as Cell};
 use kalam_store::{Slice, Store, StoreOptions, Sync, hot, key, meta};
 use serde_json::json;
 
-use crate::harness::{Answer, TestNode};
+use crate::harness::{TestNode, TestResponse};
 
 async fn prepared(settings: &[(&str, &str)]) -> TestNode {
     let node = TestNode::start_with(settings).await;
@@ -37,7 +37,7 @@ fn damage(data: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i13_a_damaged_row_is_an_error_and_not_left_out() {
+async fn i13_a_damaged_row_is_an_error_and_is_not_skipped() {
     let node = prepared(&[]).await;
     node.sql_ok(
         "root",
@@ -55,15 +55,15 @@ async fn i13_a_damaged_row_is_an_error_and_not_left_out() {
                 .sql_request("root", &json!({"sql": sql}))
                 .await
                 .header("accept", accept);
-            let answer = Answer::of(request).await;
+            let response = TestResponse::of(request).await;
             assert_eq!(
-                answer.refusal(),
+                response.status_and_code(),
                 (500, "DATA_CORRUPT".to_owned()),
                 "{sql}: {}",
-                answer.text()
+                response.text()
             );
             assert!(
-                !answer.text().contains("no row"),
+                !response.text().contains("no row"),
                 "what is stored is not shown"
             );
         }
@@ -96,28 +96,28 @@ fn fill_disk(db: &Path) -> Vec<std::path::PathBuf> {
 
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i12_a_full_disk_refuses_writes_and_loses_nothing() {
+async fn i12_a_full_disk_rejects_writes_and_loses_nothing() {
     // A small write buffer makes RocksDB switch to a new log file soon.
     let node = prepared(&[("KALAMDB_STORAGE_WRITE_BUFFER_BYTES", "262144")]).await;
     let links = fill_disk(&node.data().join("db"));
     let insert = |id: u64| json!({"sql": "INSERT INTO app.t VALUES ($1, $2)", "params": [id, "x".repeat(20_000)]});
     let mut acknowledged = 0_u64;
-    let refused = loop {
-        let answer = node.answer("root", &insert(acknowledged)).await;
-        if answer.status != 200 {
-            break answer;
+    let rejected = loop {
+        let response = node.sql_response("root", &insert(acknowledged)).await;
+        if response.status != 200 {
+            break response;
         }
         acknowledged += 1;
     };
     assert_eq!(
-        refused.refusal(),
+        rejected.status_and_code(),
         (503, "DISK_FULL".to_owned()),
         "{}",
-        refused.text()
+        rejected.text()
     );
-    let again = node.answer("root", &insert(acknowledged)).await;
+    let again = node.sql_response("root", &insert(acknowledged)).await;
     assert_eq!(
-        again.refusal(),
+        again.status_and_code(),
         (503, "DISK_FULL".to_owned()),
         "{}",
         again.text()
@@ -125,12 +125,12 @@ async fn i12_a_full_disk_refuses_writes_and_loses_nothing() {
     let count = json!([[acknowledged.to_string()]]);
     let rows = node.sql_ok("root", "SELECT count(*) FROM app.t").await;
     assert_eq!(rows["results"][0]["rows"], count, "reads go on");
-    let ready = Answer::of(node.get("/readyz")).await;
+    let ready = TestResponse::of(node.get("/readyz")).await;
     assert_eq!(
         (ready.status, ready.json()),
         (503, json!({"status": "storage_unavailable"}))
     );
-    assert_eq!(Answer::of(node.get("/livez")).await.status, 200);
+    assert_eq!(TestResponse::of(node.get("/livez")).await.status, 200);
 
     let node = node
         .restart_after(|_| {
@@ -144,6 +144,11 @@ async fn i12_a_full_disk_refuses_writes_and_loses_nothing() {
         rows["results"][0]["rows"], count,
         "what was acknowledged is there after there is room again"
     );
-    assert_eq!(node.answer("root", &insert(acknowledged)).await.status, 200);
+    assert_eq!(
+        node.sql_response("root", &insert(acknowledged))
+            .await
+            .status,
+        200
+    );
     node.stop().await;
 }

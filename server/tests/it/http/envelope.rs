@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::keys;
-use crate::harness::{Answer, TestNode};
+use crate::harness::{TestNode, TestResponse};
 
 async fn prepared() -> TestNode {
     let node = TestNode::start().await;
@@ -18,9 +18,9 @@ async fn prepared() -> TestNode {
 
 /// Asserts that a statement's response, apart from `took`, has exactly the expected results.
 async fn check(node: &TestNode, sql: &str, expected_results: Value) {
-    let answer = node.answer("root", &json!({"sql": sql})).await;
-    let mut body = answer.json();
-    assert_eq!(answer.status, 200, "{sql}: {body}");
+    let response = node.sql_response("root", &json!({"sql": sql})).await;
+    let mut body = response.json();
+    assert_eq!(response.status, 200, "{sql}: {body}");
     assert!(
         body.as_object_mut()
             .unwrap()
@@ -35,7 +35,7 @@ async fn check(node: &TestNode, sql: &str, expected_results: Value) {
     );
 }
 
-fn said(row_count: u64, message: &str) -> Value {
+fn message_result(row_count: u64, message: &str) -> Value {
     json!([{"row_count": row_count, "message": message, "as_user": "root", "truncated": false}])
 }
 
@@ -45,7 +45,7 @@ fn rows(schema: Value, rows: Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_have_exactly_the_keys_of_the_contract() {
+async fn responses_have_exactly_the_documented_keys() {
     let node = prepared().await;
     let id = json!({"name": "id", "data_type": "BigInt", "index": 0, "flags": ["pk", "nn"]});
     let body = json!({"name": "body", "data_type": "Text", "index": 1});
@@ -53,13 +53,13 @@ async fn answers_have_exactly_the_keys_of_the_contract() {
     check(
         &node,
         "CREATE NAMESPACE other",
-        said(0, "Namespace 'other' created successfully"),
+        message_result(0, "Namespace 'other' created successfully"),
     )
     .await;
     check(
         &node,
         "INSERT INTO app.t VALUES (1, 'hi'), (2, NULL)",
-        said(2, "Inserted 2 row(s)"),
+        message_result(2, "Inserted 2 row(s)"),
     )
     .await;
     check(
@@ -83,19 +83,19 @@ async fn answers_have_exactly_the_keys_of_the_contract() {
     check(
         &node,
         "UPDATE app.t SET body = 'ho' WHERE id = 1",
-        said(1, "Updated 1 row(s)"),
+        message_result(1, "Updated 1 row(s)"),
     )
     .await;
     check(
         &node,
         "UPDATE app.t SET body = 'ho' WHERE id = 9",
-        said(0, "Updated 0 row(s)"),
+        message_result(0, "Updated 0 row(s)"),
     )
     .await;
     check(
         &node,
         "DELETE FROM app.t WHERE id = 2",
-        said(1, "Deleted 1 row(s)"),
+        message_result(1, "Deleted 1 row(s)"),
     )
     .await;
     let mut returned = rows(json!([id]), json!([["3"]]));
@@ -108,7 +108,7 @@ async fn answers_have_exactly_the_keys_of_the_contract() {
     .await;
     let number = json!([{"name": "n", "data_type": "BigInt", "index": 0}]);
     let decimal = json!([{"name": "n", "data_type": {"Decimal": {"precision": 10, "scale": 2}}, "index": 0, "flags": ["nn"]}]);
-    let one = |answer: Value| answer[0].clone();
+    let one = |response: Value| response[0].clone();
     check(
         &node,
         "SELECT count(*) AS n FROM app.t; SELECT CAST(1.5 AS DECIMAL(10,2)) AS n",
@@ -130,8 +130,8 @@ async fn took_is_a_number_with_at_most_three_decimals() {
         "SELEC",
         "INSERT INTO app.t VALUES (1, 'x')",
     ] {
-        let answer = node.answer("root", &json!({"sql": sql})).await;
-        let (_, rest) = answer.text().split_once("\"took\":").unwrap();
+        let response = node.sql_response("root", &json!({"sql": sql})).await;
+        let (_, rest) = response.text().split_once("\"took\":").unwrap();
         let (whole, decimals) = rest[..rest.find([',', '}']).unwrap()]
             .split_once('.')
             .unwrap();
@@ -145,7 +145,7 @@ async fn took_is_a_number_with_at_most_three_decimals() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_status_follows_from_the_code() {
+async fn the_error_code_determines_the_status() {
     let node = prepared().await;
     node.create_user("alice", "user").await;
     node.sql_ok("root", "INSERT INTO app.t VALUES (1, 'x')")
@@ -209,14 +209,14 @@ async fn the_status_follows_from_the_code() {
         ("root", sql("CREATE NAMESPACE app"), 409, "ALREADY_EXISTS"),
         ("root", sql("BACKUP DATABASE TO 'file'"), 501, "UNSUPPORTED"),
     ] {
-        let answer = node.answer(user, &body).await;
+        let response = node.sql_response(user, &body).await;
         assert_eq!(
-            answer.refusal(),
+            response.status_and_code(),
             (status, code.to_owned()),
             "{body}: {}",
-            answer.text()
+            response.text()
         );
-        let envelope = answer.json();
+        let envelope = response.json();
         assert_eq!(
             keys(&envelope),
             ["error", "results", "status", "took"],
@@ -237,7 +237,7 @@ async fn the_status_follows_from_the_code() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_words_that_old_clients_match_are_there() {
+async fn messages_keep_the_words_that_old_clients_match() {
     let node = prepared().await;
     node.create_user("alice", "user").await;
     node.sql_ok("root", "INSERT INTO app.t VALUES (1, 'x')")
@@ -262,12 +262,12 @@ async fn the_words_that_old_clients_match_are_there() {
         ),
         ("alice", "DROP NAMESPACE app", "permission"),
     ] {
-        let answer = node.answer(user, &json!({"sql": sql})).await.json();
-        let message = answer["error"]["message"].as_str().unwrap();
+        let response = node.sql_response(user, &json!({"sql": sql})).await.json();
+        let message = response["error"]["message"].as_str().unwrap();
         assert!(message.contains(word), "{sql}: {message}");
     }
     let hinted = node
-        .answer("root", &json!({"sql": "SELECT * FROM app.tt"}))
+        .sql_response("root", &json!({"sql": "SELECT * FROM app.tt"}))
         .await
         .json();
     assert_eq!(hinted["error"]["hint"], "did you mean `app.t`?");
@@ -278,12 +278,15 @@ async fn the_words_that_old_clients_match_are_there() {
 async fn the_first_failing_statement_stops_a_batch() {
     let node = prepared().await;
     let sql = "INSERT INTO app.t VALUES (1, 'a'); INSERT INTO app.t VALUES (1, 'b'); INSERT INTO app.t VALUES (2, 'c')";
-    let answer = node.answer("root", &json!({"sql": sql})).await;
-    assert_eq!(answer.refusal(), (400, "CONSTRAINT_VIOLATION".to_owned()));
-    let body = answer.json();
+    let response = node.sql_response("root", &json!({"sql": sql})).await;
+    assert_eq!(
+        response.status_and_code(),
+        (400, "CONSTRAINT_VIOLATION".to_owned())
+    );
+    let body = response.json();
     assert_eq!(
         body["results"],
-        said(1, "Inserted 1 row(s)"),
+        message_result(1, "Inserted 1 row(s)"),
         "what came before is answered and stays"
     );
     let message = body["error"]["message"].as_str().unwrap();
@@ -294,13 +297,13 @@ async fn the_first_failing_statement_stops_a_batch() {
     let left = node.sql_ok("root", "SELECT id, body FROM app.t").await;
     assert_eq!(left["results"][0]["rows"], json!([["1", "a"]]));
 
-    let answer = node
-        .answer(
+    let response = node
+        .sql_response(
             "root",
             &json!({"sql": "INSERT INTO app.t VALUES (3, 'd'); SELEC"}),
         )
         .await;
-    assert_eq!(answer.code(), "BATCH_PARSE_ERROR");
+    assert_eq!(response.code(), "BATCH_PARSE_ERROR");
     let left = node.sql_ok("root", "SELECT count(*) FROM app.t").await;
     assert_eq!(
         left["results"][0]["rows"],
@@ -311,38 +314,38 @@ async fn the_first_failing_statement_stops_a_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn parameters_fill_in_cells_of_every_form() {
+async fn parameters_accept_every_value_encoding() {
     let node = prepared().await;
     let body = json!({"sql": "INSERT INTO app.t VALUES ($1, $2) RETURNING *", "params": ["9007199254740993", "it's"]});
-    let answer = node.answer("root", &body).await.json();
+    let response = node.sql_response("root", &body).await.json();
     assert_eq!(
-        answer["results"][0]["rows"],
+        response["results"][0]["rows"],
         json!([["9007199254740993", "it's"]])
     );
     for params in [
         json!([9_007_199_254_740_993_i64]),
         json!(["9007199254740993"]),
     ] {
-        let answer = node
-            .answer(
+        let response = node
+            .sql_response(
                 "root",
                 &json!({"sql": "SELECT body FROM app.t WHERE id = $1", "params": params}),
             )
             .await;
         assert_eq!(
-            answer.json()["results"][0]["rows"],
+            response.json()["results"][0]["rows"],
             json!([["it's"]]),
             "{params}"
         );
     }
     let wrong = json!({"sql": "SELECT body FROM app.t WHERE id = $1", "params": "9"});
     assert_eq!(
-        node.answer("root", &wrong).await.refusal(),
+        node.sql_response("root", &wrong).await.status_and_code(),
         (400, "INVALID_INPUT".to_owned())
     );
     let null = json!({"sql": "SELECT count(*) FROM app.t", "params": null, "namespace_id": null, "request_id": null});
     assert_eq!(
-        node.answer("root", &null).await.status,
+        node.sql_response("root", &null).await.status,
         200,
         "null stands for absent"
     );
@@ -350,7 +353,7 @@ async fn parameters_fill_in_cells_of_every_form() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_decimal_refuses_a_number_that_json_has_rounded() {
+async fn a_decimal_rejects_a_number_that_json_has_rounded() {
     let node = prepared().await;
     node.sql_ok(
         "root",
@@ -361,14 +364,17 @@ async fn a_decimal_refuses_a_number_that_json_has_rounded() {
     let insert = async |param: &str| {
         let sql = "INSERT INTO app.sums VALUES (1, $1) RETURNING total";
         let body = format!(r#"{{"sql":"{sql}","params":[{param}]}}"#);
-        Answer::of(node.post("/v1/api/sql").bearer_auth(&token).body(body)).await
+        TestResponse::of(node.post("/v1/api/sql").bearer_auth(&token).body(body)).await
     };
-    let refused = insert("99999999999999.999").await;
-    assert_eq!(refused.refusal(), (400, "INVALID_PARAMETER".to_owned()));
+    let rejected = insert("99999999999999.999").await;
+    assert_eq!(
+        rejected.status_and_code(),
+        (400, "INVALID_PARAMETER".to_owned())
+    );
     assert!(
-        refused.text().contains("parameter $1"),
+        rejected.text().contains("parameter $1"),
         "{}",
-        refused.text()
+        rejected.text()
     );
     let taken = insert("\"99999999999999.999\"").await.json();
     assert_eq!(taken["results"][0]["rows"], json!([["99999999999999.999"]]));
@@ -376,9 +382,9 @@ async fn a_decimal_refuses_a_number_that_json_has_rounded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn namespace_id_and_use_hold_for_one_request() {
+async fn namespace_id_and_use_apply_to_one_request() {
     let node = prepared().await;
-    let ask = async |body: Value| node.answer("root", &body).await;
+    let ask = async |body: Value| node.sql_response("root", &body).await;
     ask(json!({"sql": "INSERT INTO t VALUES (1, 'x')", "namespace_id": "app"})).await;
     let found = ask(json!({"sql": "SELECT id FROM t", "namespace_id": "app"}))
         .await
@@ -386,7 +392,7 @@ async fn namespace_id_and_use_hold_for_one_request() {
     assert_eq!(found["results"][0]["rows"], json!([["1"]]));
     let without = ask(json!({"sql": "SELECT id FROM t"})).await;
     assert_eq!(
-        without.refusal(),
+        without.status_and_code(),
         (404, "TABLE_NOT_FOUND".to_owned()),
         "the namespace was another request's"
     );
@@ -406,7 +412,7 @@ async fn namespace_id_and_use_hold_for_one_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn as_user_names_whose_rows_were_meant() {
+async fn as_user_is_the_effective_user() {
     let node = prepared().await;
     node.create_user("alice", "user").await;
     let as_user =
@@ -421,12 +427,12 @@ async fn as_user_names_whose_rows_were_meant() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscription_is_answered_with_the_address_that_the_client_has() {
+async fn subscribe_returns_a_url_with_the_host_that_the_client_used() {
     let node = prepared().await;
     let subscribe = json!({"sql": "SUBSCRIBE TO app.t WHERE id > 1 OPTIONS (last_rows=2)"});
     let offered = async |name: &'static str, value: &'static str| {
         let request = node.sql_request("root", &subscribe).await;
-        let body = Answer::of(request.header(name, value)).await.json();
+        let body = TestResponse::of(request.header(name, value)).await.json();
         let result = body["results"][0].clone();
         assert_eq!(result["row_count"], 1, "{body}");
         let names: Vec<_> = result["schema"]
@@ -452,7 +458,7 @@ async fn a_subscription_is_answered_with_the_address_that_the_client_has() {
 }
 
 #[tokio::test]
-async fn a_double_comes_back_to_the_last_bit() {
+async fn a_double_round_trips_exactly() {
     let node = prepared().await;
     node.sql_ok(
         "root",
@@ -465,12 +471,12 @@ async fn a_double_comes_back_to_the_last_bit() {
     {
         let sql = "INSERT INTO app.measured VALUES ($1, $2) RETURNING value";
         let body = json!({"sql": sql, "params": [id, value]});
-        let answer = node.answer("root", &body).await.json();
-        let back = answer["results"][0]["rows"][0][0].as_f64();
+        let response = node.sql_response("root", &body).await.json();
+        let back = response["results"][0]["rows"][0][0].as_f64();
         assert_eq!(
             back.map(f64::to_bits),
             Some(f64::to_bits(value)),
-            "{answer}"
+            "{response}"
         );
     }
 }

@@ -7,7 +7,7 @@ use axum::routing::get;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use crate::harness::{Answer, TestNode, client};
+use crate::harness::{TestNode, TestResponse, client};
 
 /// A route that blocks until the test releases it.
 struct Gate {
@@ -38,7 +38,7 @@ impl Gate {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopping_server_ends_what_runs_and_refuses_the_rest() {
+async fn shutdown_finishes_running_requests_and_rejects_new_ones() {
     let gate = Gate::new();
     let node = TestNode::start_with_routes(
         &[("KALAMDB_SERVER_DRAIN_TIMEOUT_MS", "3600000")],
@@ -46,7 +46,7 @@ async fn a_stopping_server_ends_what_runs_and_refuses_the_rest() {
     )
     .await;
     let url = node.url();
-    let running = tokio::spawn(Answer::of(node.get("/test/gate")));
+    let running = tokio::spawn(TestResponse::of(node.get("/test/gate")));
     gate.entered.acquire().await.unwrap().forget();
     let stopping = tokio::spawn(node.stop());
 
@@ -65,22 +65,25 @@ async fn a_stopping_server_ends_what_runs_and_refuses_the_rest() {
         }
     };
     assert_eq!(ready, (503, json!({"status": "stopping"})));
-    let refused = Answer::of(
+    let rejected = TestResponse::of(
         client()
             .post(format!("{url}/v1/api/sql"))
             .json(&json!({"sql": "SELECT 1"})),
     )
     .await;
-    assert_eq!(refused.refusal(), (503, "SHUTTING_DOWN".to_owned()));
-    assert_eq!(refused.json()["results"], json!([]));
-    assert_eq!(refused.header("connection"), Some("close"));
-    let refused = Answer::of(get("/v1/api/auth/me")).await;
     assert_eq!(
-        (refused.status, &refused.json()["error"]),
+        rejected.status_and_code(),
+        (503, "SHUTTING_DOWN".to_owned())
+    );
+    assert_eq!(rejected.json()["results"], json!([]));
+    assert_eq!(rejected.header("connection"), Some("close"));
+    let rejected = TestResponse::of(get("/v1/api/auth/me")).await;
+    assert_eq!(
+        (rejected.status, &rejected.json()["error"]),
         (503, &json!("shutting_down"))
     );
     assert_eq!(
-        Answer::of(get("/livez")).await.status,
+        TestResponse::of(get("/livez")).await.status,
         200,
         "it still lives"
     );
@@ -96,7 +99,7 @@ async fn a_stopping_server_ends_what_runs_and_refuses_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_does_not_end_does_not_hold_the_server() {
+async fn a_hanging_request_does_not_block_shutdown() {
     let gate = Gate::new();
     let node =
         TestNode::start_with_routes(&[("KALAMDB_SERVER_DRAIN_TIMEOUT_MS", "0")], gate.routes())

@@ -25,28 +25,28 @@ fn insert(request_id: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repeated_write_gets_the_first_answer_byte_for_byte() {
+async fn a_retried_write_returns_the_first_response_byte_for_byte() {
     let node = prepared().await;
-    let first = node.answer("root", &insert("one")).await;
+    let first = node.sql_response("root", &insert("one")).await;
     assert_eq!(first.status, 200, "{}", first.text());
-    let again = node.answer("root", &insert("one")).await;
+    let again = node.sql_response("root", &insert("one")).await;
     assert_eq!(again.text_without_took(), first.text_without_took());
-    let other = node.answer("root", &insert("two")).await;
+    let other = node.sql_response("root", &insert("two")).await;
     assert_ne!(other.text_without_took(), first.text_without_took());
     assert_eq!(count(&node).await, "2");
 
     let batch = json!({"sql": "INSERT INTO app.t VALUES (1, 'a'); UPDATE app.t SET body = body || '+' WHERE id = 1 RETURNING body",
         "request_id": "batch"});
-    let first_batch = node.answer("root", &batch).await;
+    let first_batch = node.sql_response("root", &batch).await;
     assert_eq!(first_batch.json()["results"][1]["rows"], json!([["a+"]]));
     assert_eq!(
-        node.answer("root", &batch).await.text_without_took(),
+        node.sql_response("root", &batch).await.text_without_took(),
         first_batch.text_without_took()
     );
 
     let transaction = json!({"sql": "BEGIN; INSERT INTO app.t VALUES (2, 'b') RETURNING _seq; DELETE FROM app.t WHERE id = 1; COMMIT",
         "request_id": "transaction"});
-    let first_transaction = node.answer("root", &transaction).await;
+    let first_transaction = node.sql_response("root", &transaction).await;
     assert_eq!(
         first_transaction.status,
         200,
@@ -54,20 +54,22 @@ async fn a_repeated_write_gets_the_first_answer_byte_for_byte() {
         first_transaction.text()
     );
     assert_eq!(
-        node.answer("root", &transaction).await.text_without_took(),
+        node.sql_response("root", &transaction)
+            .await
+            .text_without_took(),
         first_transaction.text_without_took()
     );
 
     let node = node.restart().await;
-    for (body, answer) in [
+    for (body, response) in [
         (insert("one"), first),
         (batch, first_batch),
         (transaction, first_transaction),
     ] {
-        let again = node.answer("root", &body).await;
+        let again = node.sql_response("root", &body).await;
         assert_eq!(
             again.text_without_took(),
-            answer.text_without_took(),
+            response.text_without_took(),
             "after a restart"
         );
     }
@@ -79,41 +81,43 @@ async fn a_repeated_write_gets_the_first_answer_byte_for_byte() {
 async fn a_request_id_belongs_to_one_statement_of_one_user() {
     let node = prepared().await;
     node.create_user("service", "service").await;
-    assert_eq!(node.answer("root", &insert("one")).await.status, 200);
+    assert_eq!(node.sql_response("root", &insert("one")).await.status, 200);
     let mut other_params = insert("one");
     other_params["params"] = json!(["y"]);
     let mut other_sql = insert("one");
     other_sql["sql"] = json!("INSERT INTO app.t (body) VALUES ($1)");
     for body in [other_params, other_sql] {
-        let answer = node.answer("root", &body).await;
+        let response = node.sql_response("root", &body).await;
         assert_eq!(
-            answer.refusal(),
+            response.status_and_code(),
             (409, "CONFLICT".to_owned()),
             "{}",
-            answer.text()
+            response.text()
         );
         assert!(
-            answer.text().contains("request id `one`"),
+            response.text().contains("request id `one`"),
             "{}",
-            answer.text()
+            response.text()
         );
     }
     assert_eq!(count(&node).await, "1");
     assert_eq!(
-        node.answer("service", &insert("one")).await.status,
+        node.sql_response("service", &insert("one")).await.status,
         200,
         "another user's ids are their own"
     );
     assert_eq!(count(&node).await, "2");
     for id in ["", &"x".repeat(129)] {
         assert_eq!(
-            node.answer("root", &insert(id)).await.refusal(),
+            node.sql_response("root", &insert(id))
+                .await
+                .status_and_code(),
             (400, "INVALID_INPUT".to_owned())
         );
     }
     let read = json!({"sql": "SELECT count(*) FROM app.t", "request_id": "one"});
     assert_eq!(
-        node.answer("root", &read).await.json()["results"][0]["rows"],
+        node.sql_response("root", &read).await.json()["results"][0]["rows"],
         json!([["2"]]),
         "reads are not repeated"
     );
@@ -121,12 +125,12 @@ async fn a_request_id_belongs_to_one_statement_of_one_user() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tries_at_the_same_time_write_once() {
+async fn concurrent_retries_write_once() {
     let node = prepared().await;
     let body = insert("one");
-    let tries = futures::future::join_all((0..16).map(|_| node.answer("root", &body))).await;
-    for answer in &tries {
-        assert_eq!(answer.text_without_took(), tries[0].text_without_took());
+    let tries = futures::future::join_all((0..16).map(|_| node.sql_response("root", &body))).await;
+    for response in &tries {
+        assert_eq!(response.text_without_took(), tries[0].text_without_took());
     }
     assert_eq!(tries[0].status, 200, "{}", tries[0].text());
     assert_eq!(count(&node).await, "1");
@@ -134,26 +138,26 @@ async fn tries_at_the_same_time_write_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_failed_is_tried_anew() {
+async fn a_failed_write_is_executed_again_on_retry() {
     let node = prepared().await;
     node.sql_ok("root", "INSERT INTO app.t VALUES (1, 'in the way')")
         .await;
     let body = json!({"sql": "INSERT INTO app.t VALUES (1, 'x')", "request_id": "one"});
     assert_eq!(
-        node.answer("root", &body).await.code(),
+        node.sql_response("root", &body).await.code(),
         "CONSTRAINT_VIOLATION"
     );
     node.sql_ok("root", "DELETE FROM app.t").await;
-    assert_eq!(node.answer("root", &body).await.status, 200);
+    assert_eq!(node.sql_response("root", &body).await.status, 200);
     assert_eq!(count(&node).await, "1");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_answer_that_is_kept_does_not_count_as_written() {
+async fn the_stored_response_does_not_count_towards_the_write_limit() {
     let node = prepared().await;
     let sql = "INSERT INTO app.t (body) SELECT repeat('x', 100000) FROM generate_series(1, 90) RETURNING body";
     let request = json!({"sql": sql, "request_id": "large"});
-    assert_eq!(node.answer("root", &request).await.status, 200);
+    assert_eq!(node.sql_response("root", &request).await.status, 200);
     assert_eq!(count(&node).await, "90");
 }

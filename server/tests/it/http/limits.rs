@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, ROOT_PASSWORD, TestNode};
+use crate::harness::{ROOT_PASSWORD, TestNode, TestResponse};
 
 const BODY_BYTES_MAX: usize = 10 * 1024 * 1024;
 
@@ -14,7 +14,7 @@ const ENDLESS: &str =
     "WITH RECURSIVE t AS (SELECT 1 AS n UNION ALL SELECT n + 1 FROM t) SELECT count(*) FROM t";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_body_over_ten_megabytes_is_refused() {
+async fn a_body_over_ten_megabytes_is_rejected() {
     let node = TestNode::start().await;
     let token = node.token("root").await;
     let post = |body: reqwest::Body| node.post("/v1/api/sql").bearer_auth(&token).body(body);
@@ -35,7 +35,7 @@ async fn a_body_over_ten_megabytes_is_refused() {
         chunked(padded(BODY_BYTES_MAX)),
     ] {
         assert_eq!(
-            Answer::of(post(body)).await.status,
+            TestResponse::of(post(body)).await.status,
             200,
             "as large as allowed"
         );
@@ -44,15 +44,18 @@ async fn a_body_over_ten_megabytes_is_refused() {
         padded(BODY_BYTES_MAX + 1).into(),
         chunked(padded(BODY_BYTES_MAX + 1)),
     ] {
-        let answer = Answer::of(post(body)).await;
-        assert_eq!(answer.refusal(), (413, "BODY_TOO_LARGE".to_owned()));
+        let response = TestResponse::of(post(body)).await;
+        assert_eq!(
+            response.status_and_code(),
+            (413, "BODY_TOO_LARGE".to_owned())
+        );
     }
     node.sql_ok("root", "SELECT 1").await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_login_has_sixteen_kilobytes_at_most() {
+async fn a_login_body_is_limited_to_sixteen_kilobytes() {
     const BYTES_MAX: usize = 16 * 1024;
     let node = TestNode::start().await;
     let log_in = async |bytes: usize| {
@@ -60,13 +63,13 @@ async fn a_login_has_sixteen_kilobytes_at_most() {
             .to_string()
             .into_bytes();
         body.resize(bytes, b' ');
-        Answer::of(node.post("/v1/api/auth/login").body(body)).await
+        TestResponse::of(node.post("/v1/api/auth/login").body(body)).await
     };
     assert_eq!(log_in(BYTES_MAX).await.status, 200);
     for bytes in [BYTES_MAX + 1, BODY_BYTES_MAX + 1] {
-        let answer = log_in(bytes).await;
+        let response = log_in(bytes).await;
         assert_eq!(
-            (answer.status, &answer.json()["error"]),
+            (response.status, &response.json()["error"]),
             (413, &json!("body_too_large")),
             "{bytes}"
         );
@@ -75,7 +78,7 @@ async fn a_login_has_sixteen_kilobytes_at_most() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_body_that_is_no_request_is_refused() {
+async fn a_malformed_body_is_rejected() {
     let node = TestNode::start().await;
     let token = node.token("root").await;
     let post = |body: &'static str| node.post("/v1/api/sql").bearer_auth(&token).body(body);
@@ -90,37 +93,45 @@ async fn a_body_that_is_no_request_is_refused() {
         "SELECT 1",
         "\u{feff}{}",
     ] {
-        let answer = Answer::of(post(body)).await;
+        let response = TestResponse::of(post(body)).await;
         assert_eq!(
-            answer.refusal(),
+            response.status_and_code(),
             (400, "INVALID_INPUT".to_owned()),
             "{body}"
         );
     }
     let deep = "[".repeat(100_000);
-    let answer = Answer::of(node.post("/v1/api/sql").bearer_auth(&token).body(deep)).await;
-    assert_eq!(answer.refusal(), (400, "INVALID_INPUT".to_owned()));
-    let answer = Answer::of(post(r#"{"sql":"SELECT 1"}"#).header("content-type", "text/xml")).await;
-    assert_eq!(answer.refusal(), (400, "INVALID_INPUT".to_owned()));
+    let response = TestResponse::of(node.post("/v1/api/sql").bearer_auth(&token).body(deep)).await;
+    assert_eq!(
+        response.status_and_code(),
+        (400, "INVALID_INPUT".to_owned())
+    );
+    let response =
+        TestResponse::of(post(r#"{"sql":"SELECT 1"}"#).header("content-type", "text/xml")).await;
+    assert_eq!(
+        response.status_and_code(),
+        (400, "INVALID_INPUT".to_owned())
+    );
     let form = "multipart/form-data; boundary=x";
-    let answer = Answer::of(post("--x--").header("content-type", form)).await;
-    assert_eq!(answer.refusal(), (501, "UNSUPPORTED".to_owned()));
-    assert!(answer.text().contains("multipart/form-data"));
+    let response = TestResponse::of(post("--x--").header("content-type", form)).await;
+    assert_eq!(response.status_and_code(), (501, "UNSUPPORTED".to_owned()));
+    assert!(response.text().contains("multipart/form-data"));
     for kind in [
         "application/json",
         "application/json; charset=utf-8",
         "text/plain",
         "application/x-www-form-urlencoded",
     ] {
-        let answer =
-            Answer::of(post(r#"{"sql":"SELECT 1","unknown":true}"#).header("content-type", kind))
-                .await;
-        assert_eq!(answer.status, 200, "{kind}");
+        let response = TestResponse::of(
+            post(r#"{"sql":"SELECT 1","unknown":true}"#).header("content-type", kind),
+        )
+        .await;
+        assert_eq!(response.status, 200, "{kind}");
     }
     for body in ["", "{", r#"{"user":"root"}"#, r#"{"password":"x"}"#] {
-        let answer = Answer::of(node.post("/v1/api/auth/login").body(body)).await;
+        let response = TestResponse::of(node.post("/v1/api/auth/login").body(body)).await;
         assert_eq!(
-            (answer.status, &answer.json()["error"]),
+            (response.status, &response.json()["error"]),
             (400, &json!("invalid_input")),
             "{body}"
         );
@@ -129,28 +140,28 @@ async fn a_body_that_is_no_request_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_body_that_does_not_arrive_is_not_waited_for() {
+async fn an_incomplete_body_times_out() {
     let node = TestNode::start_with(&[("KALAMDB_SERVER_BODY_TIMEOUT_MS", "1")]).await;
     let address = node.url().replace("http://", "");
     let request = "POST /v1/api/auth/login HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\nConnection: close\r\n\r\n{";
     let read = tokio::task::spawn_blocking(move || {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
     });
-    let answer = read.await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
+    let response = read.await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 400 "), "{response}");
     assert!(
-        answer.contains("invalid_input") && answer.contains("did not arrive"),
-        "{answer}"
+        response.contains("invalid_input") && response.contains("did not arrive"),
+        "{response}"
     );
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i13_a_result_over_a_limit_is_an_error_and_never_cut() {
+async fn i13_a_result_over_a_limit_is_an_error_and_never_truncated() {
     let settings = [
         ("KALAMDB_LIMITS_RESULT_ROWS_MAX", "10"),
         ("KALAMDB_LIMITS_RESULT_BYTES_MAX", "4000"),
@@ -184,19 +195,19 @@ async fn i13_a_result_over_a_limit_is_an_error_and_never_cut() {
         "SELECT body FROM app.t WHERE body LIKE 'yy%'".to_owned(),
         "UPDATE app.t SET body = body WHERE id > 0 RETURNING id".to_owned(),
     ] {
-        let answer = node.answer("root", &json!({"sql": sql})).await;
+        let response = node.sql_response("root", &json!({"sql": sql})).await;
         assert_eq!(
-            answer.refusal(),
+            response.status_and_code(),
             (413, "RESULT_TOO_LARGE".to_owned()),
             "{sql}: {}",
-            answer.text()
+            response.text()
         );
-        assert_eq!(answer.json()["results"], json!([]), "{sql}");
+        assert_eq!(response.json()["results"], json!([]), "{sql}");
     }
     let streamed = node
         .sql_request("root", &json!({"sql": "SELECT id, body FROM app.t"}))
         .await;
-    let streamed = Answer::of(streamed.header("accept", "application/x-ndjson")).await;
+    let streamed = TestResponse::of(streamed.header("accept", "application/x-ndjson")).await;
     assert_eq!(
         streamed.text().lines().count(),
         12,
@@ -220,12 +231,12 @@ async fn a_statement_over_a_limit_writes_nothing() {
     .await;
     let write = json!({"sql": "INSERT INTO app.t VALUES (1, 'small'), (2, $1)", "params": ["x".repeat(10_001)]});
     assert_eq!(
-        node.answer("root", &write).await.refusal(),
+        node.sql_response("root", &write).await.status_and_code(),
         (413, "STATEMENT_TOO_LARGE".to_owned())
     );
     let text = json!({"sql": format!("SELECT '{}'", "x".repeat(2_000))});
     assert_eq!(
-        node.answer("root", &text).await.refusal(),
+        node.sql_response("root", &text).await.status_and_code(),
         (413, "STATEMENT_TOO_LARGE".to_owned())
     );
     let left = node.sql_ok("root", "SELECT count(*) FROM app.t").await;
@@ -245,12 +256,12 @@ async fn a_statement_that_takes_too_long_is_cancelled() {
             .sql_request("root", &json!({"sql": ENDLESS}))
             .await
             .header("accept", accept);
-        let answer = Answer::of(request).await;
+        let response = TestResponse::of(request).await;
         assert_eq!(
-            answer.refusal(),
+            response.status_and_code(),
             (422, "STATEMENT_TIMEOUT".to_owned()),
             "{accept}: {}",
-            answer.text()
+            response.text()
         );
     }
     node.sql_ok("root", "SELECT 1").await;
@@ -258,7 +269,7 @@ async fn a_statement_that_takes_too_long_is_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i13_a_stream_that_takes_too_long_has_no_proper_end() {
+async fn i13_a_stream_that_times_out_is_aborted() {
     let node = TestNode::start_with(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "1000")]).await;
     let body = json!({"sql": "SELECT value FROM generate_series(1, 1000000000000)"});
     for accept in [
@@ -293,20 +304,20 @@ async fn a_user_of_a_network_listener_has_a_rate_limit() {
     ];
     let node = TestNode::start_with(&settings).await;
     let batch = json!({"sql": "SELECT 1; SELECT 2; SELECT 3; SELECT 4"});
-    let check = |answer: &Answer| {
+    let check = |response: &TestResponse| {
         assert_eq!(
-            answer.refusal(),
+            response.status_and_code(),
             (429, "RATE_LIMIT_EXCEEDED".to_owned()),
             "{}",
-            answer.text()
+            response.text()
         );
         assert_eq!(
-            answer.json()["results"],
+            response.json()["results"],
             json!([]),
             "all of a request runs, or nothing"
         );
     };
-    let never = node.answer("root", &batch).await;
+    let never = node.sql_response("root", &batch).await;
     check(&never);
     assert_eq!(
         never.header("retry-after"),
@@ -317,8 +328,8 @@ async fn a_user_of_a_network_listener_has_a_rate_limit() {
     let single = json!({"sql": "SELECT 1"});
     let refused = loop {
         let answers =
-            futures::future::join_all((0..32).map(|_| node.answer("root", &single))).await;
-        if let Some(refused) = answers.into_iter().find(|answer| answer.status != 200) {
+            futures::future::join_all((0..32).map(|_| node.sql_response("root", &single))).await;
+        if let Some(refused) = answers.into_iter().find(|response| response.status != 200) {
             break refused;
         }
     };

@@ -36,7 +36,7 @@ fn never(_: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn headers_over_a_limit_are_refused() {
+async fn oversized_headers_are_rejected() {
     let node = TestNode::start().await;
     let long = format!(
         "GET /livez HTTP/1.1\r\nHost: x\r\nA: {}\r\n\r\n",
@@ -54,7 +54,7 @@ async fn headers_over_a_limit_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_http_is_refused() {
+async fn invalid_http_is_rejected() {
     let node = TestNode::start().await;
     for request in [
         "GARBAGE\r\n\r\n",
@@ -68,7 +68,7 @@ async fn what_is_no_http_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_does_not_wait_for_the_next_request() {
+async fn a_response_does_not_wait_for_the_next_pipelined_request() {
     let node = TestNode::start().await;
     let pipelined = "GET /livez HTTP/1.1\r\nHost: x\r\n\r\nGET /readyz HTTP/1.1\r\nHo";
     let answer = exchange(&node, pipelined.into(), has_head).await;
@@ -77,7 +77,7 @@ async fn an_answer_does_not_wait_for_the_next_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn headers_that_do_not_arrive_are_not_waited_for() {
+async fn incomplete_headers_time_out() {
     let node = TestNode::start_with(&[("KALAMDB_SERVER_HEADER_TIMEOUT_MS", "1")]).await;
     for begun in ["", "GET /livez HTTP/1.1\r\nHost:"] {
         // The exchange ends because the server closes the connection.
@@ -91,7 +91,7 @@ async fn headers_that_do_not_arrive_are_not_waited_for() {
 const LARGE_BODY_BYTES: usize = 9_000_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_reaches_a_client_that_is_still_sending() {
+async fn an_error_response_reaches_a_client_that_is_still_sending() {
     let node = TestNode::start().await;
     for (request, status) in [
         ("POST /v1/api/sql", 401),
@@ -115,7 +115,7 @@ async fn a_refusal_reaches_a_client_that_is_still_sending() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_body_that_is_announced_too_large_is_not_waited_for() {
+async fn an_oversized_content_length_is_rejected_without_waiting_for_the_body() {
     let node = TestNode::start_with(&[("KALAMDB_SERVER_BODY_TIMEOUT_MS", "1")]).await;
     for (header, begun) in [("", "{"), ("Expect: 100-continue\r\n", "")] {
         let request = format!(

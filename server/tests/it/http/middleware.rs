@@ -6,10 +6,10 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::metric;
-use crate::harness::{Answer, TestNode};
+use crate::harness::{TestNode, TestResponse};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_request_id_of_the_client_comes_back() {
+async fn the_request_id_is_echoed() {
     let node = TestNode::start().await;
     let sql = node.sql_request("root", &json!({"sql": "SELECT 1"})).await;
     for request in [
@@ -19,8 +19,8 @@ async fn the_request_id_of_the_client_comes_back() {
         node.get("/v1/api/sql"),
         node.post("/v1/api/sql"),
     ] {
-        let answer = Answer::of(request.header("X-Request-ID", "my-id/1")).await;
-        assert_eq!(answer.header("x-request-id"), Some("my-id/1"));
+        let response = TestResponse::of(request.header("X-Request-ID", "my-id/1")).await;
+        assert_eq!(response.header("x-request-id"), Some("my-id/1"));
     }
     let mut made = Vec::new();
     for request in [
@@ -31,7 +31,7 @@ async fn the_request_id_of_the_client_comes_back() {
         node.get("/health").header("X-Request-ID", "x".repeat(129)),
     ] {
         made.push(
-            Answer::of(request)
+            TestResponse::of(request)
                 .await
                 .header("x-request-id")
                 .unwrap()
@@ -49,7 +49,7 @@ async fn the_request_id_of_the_client_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_panic_is_answered_and_leaves_the_server_up() {
+async fn a_panic_returns_an_error_and_the_server_keeps_running() {
     let routes = Router::new()
         .route(
             "/test/panic",
@@ -60,25 +60,29 @@ async fn a_panic_is_answered_and_leaves_the_server_up() {
             get(async || -> &'static str { panic!("of the test") }),
         );
     let node = TestNode::start_with_routes(&[], routes).await;
-    let answer = Answer::of(node.get("/test/panic").header("X-Request-ID", "find-me")).await;
-    assert_eq!(answer.refusal(), (500, "INTERNAL_ERROR".to_owned()));
-    assert_eq!(answer.header("x-request-id"), Some("find-me"));
+    let response =
+        TestResponse::of(node.get("/test/panic").header("X-Request-ID", "find-me")).await;
+    assert_eq!(
+        response.status_and_code(),
+        (500, "INTERNAL_ERROR".to_owned())
+    );
+    assert_eq!(response.header("x-request-id"), Some("find-me"));
     assert!(
-        !answer.text().contains("of the test"),
+        !response.text().contains("of the test"),
         "what went wrong is for the log only"
     );
-    let answer = Answer::of(node.get("/v1/api/auth/panic")).await;
+    let response = TestResponse::of(node.get("/v1/api/auth/panic")).await;
     assert_eq!(
-        (answer.status, &answer.json()["error"]),
+        (response.status, &response.json()["error"]),
         (500, &json!("internal_error"))
     );
     assert!((metric(&node, "kalamdb_panics_total").await - 2.0).abs() < f64::EPSILON);
     node.sql_ok("root", "SELECT 1").await;
-    assert_eq!(Answer::of(node.get("/readyz")).await.status, 200);
+    assert_eq!(TestResponse::of(node.get("/readyz")).await.status, 200);
     node.stop().await;
 }
 
-async fn preflight(node: &TestNode, origin: &str) -> Answer {
+async fn preflight(node: &TestNode, origin: &str) -> TestResponse {
     let request = node
         .client()
         .request(Method::OPTIONS, node.url() + "/v1/api/sql");
@@ -89,24 +93,24 @@ async fn preflight(node: &TestNode, origin: &str) -> Answer {
             "access-control-request-headers",
             "authorization,content-type,x-request-id",
         );
-    Answer::of(request).await
+    TestResponse::of(request).await
 }
 
-fn assert_allowed(answer: &Answer, origin: &str) {
-    assert_eq!(answer.header("access-control-allow-origin"), Some(origin));
+fn assert_allowed(response: &TestResponse, origin: &str) {
+    assert_eq!(response.header("access-control-allow-origin"), Some(origin));
     assert_eq!(
-        answer.header("access-control-allow-credentials"),
+        response.header("access-control-allow-credentials"),
         Some("true")
     );
     assert!(
-        answer
+        response
             .header("vary")
             .is_some_and(|vary| vary.to_lowercase().contains("origin"))
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_of_allowed_origins_may_call_and_others_not() {
+async fn cors_allows_only_configured_origins() {
     let settings = [
         ("KALAMDB_SERVER_HOST", "0.0.0.0"),
         (
@@ -115,20 +119,20 @@ async fn pages_of_allowed_origins_may_call_and_others_not() {
         ),
     ];
     let node = TestNode::start_with(&settings).await;
-    let answer = preflight(&node, "https://app.example.com").await;
-    assert_eq!(answer.status, 200);
-    assert_allowed(&answer, "https://app.example.com");
+    let response = preflight(&node, "https://app.example.com").await;
+    assert_eq!(response.status, 200);
+    assert_allowed(&response, "https://app.example.com");
     assert!(
-        answer
+        response
             .header("access-control-allow-methods")
             .unwrap()
             .contains("POST")
     );
-    let headers = answer.header("access-control-allow-headers").unwrap();
+    let headers = response.header("access-control-allow-headers").unwrap();
     for header in ["authorization", "content-type", "x-request-id"] {
         assert!(headers.contains(header), "{headers}");
     }
-    let simple = Answer::of(
+    let simple = TestResponse::of(
         node.get("/health")
             .header("origin", "https://app.example.com"),
     )
@@ -141,12 +145,12 @@ async fn pages_of_allowed_origins_may_call_and_others_not() {
     );
 
     for origin in ["https://evil.example.com", "http://localhost:5173", "null"] {
-        for answer in [
+        for response in [
             preflight(&node, origin).await,
-            Answer::of(node.get("/health").header("origin", origin)).await,
+            TestResponse::of(node.get("/health").header("origin", origin)).await,
         ] {
             assert_eq!(
-                answer.header("access-control-allow-origin"),
+                response.header("access-control-allow-origin"),
                 None,
                 "{origin}"
             );
@@ -156,7 +160,7 @@ async fn pages_of_allowed_origins_may_call_and_others_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_of_this_machine_may_call_a_loopback_listener() {
+async fn cors_allows_loopback_origins_on_a_loopback_listener() {
     let node = TestNode::start().await;
     for origin in [
         "http://localhost:5173",

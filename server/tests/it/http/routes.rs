@@ -6,7 +6,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::keys;
-use crate::harness::{Answer, ROOT_PASSWORD, TestNode};
+use crate::harness::{ROOT_PASSWORD, TestNode, TestResponse};
 
 /// The method and path of every route.
 const ROUTES: &[(&str, &str)] = &[
@@ -41,17 +41,17 @@ fn request(node: &TestNode, method: &str, path: &str) -> reqwest::RequestBuilder
 async fn health_routes_describe_the_server() {
     let node = TestNode::start().await;
     for path in ["/livez", "/readyz"] {
-        let answer = Answer::of(node.get(path)).await;
+        let response = TestResponse::of(node.get(path)).await;
         assert_eq!(
-            (answer.status, answer.json()),
+            (response.status, response.json()),
             (200, json!({"status": "ok"})),
             "{path}"
         );
     }
     for path in ["/health", "/v1/api/healthcheck"] {
-        let answer = Answer::of(node.get(path)).await;
-        let body = answer.json();
-        assert_eq!(answer.status, 200, "{path}");
+        let response = TestResponse::of(node.get(path)).await;
+        let body = response.json();
+        assert_eq!(response.status, 200, "{path}");
         assert_eq!(
             keys(&body),
             ["api_version", "build_date", "status", "version"],
@@ -62,18 +62,18 @@ async fn health_routes_describe_the_server() {
         assert_eq!(body["version"], env!("CARGO_PKG_VERSION"));
         chrono::NaiveDate::parse_from_str(body["build_date"].as_str().unwrap(), "%Y-%m-%d")
             .unwrap();
-        assert_eq!(answer.header("content-type"), Some("application/json"));
-        assert_eq!(answer.header("cache-control"), Some("no-store"));
+        assert_eq!(response.header("content-type"), Some("application/json"));
+        assert_eq!(response.header("cache-control"), Some("no-store"));
     }
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openapi_lists_every_route_and_each_of_them_answers() {
+async fn openapi_lists_every_route_and_each_one_responds() {
     let node = TestNode::start().await;
-    let answer = Answer::of(node.get("/v1/openapi.json")).await;
-    let description = answer.json();
-    assert_eq!(answer.status, 200);
+    let response = TestResponse::of(node.get("/v1/openapi.json")).await;
+    let description = response.json();
+    assert_eq!(response.status, 200);
     assert!(description["openapi"].as_str().unwrap().starts_with("3."));
     assert_eq!(description["info"]["version"], env!("CARGO_PKG_VERSION"));
 
@@ -88,11 +88,11 @@ async fn openapi_lists_every_route_and_each_of_them_answers() {
         .map(|(method, path)| ((*method).to_owned(), (*path).to_owned()));
     assert_eq!(described, expected.collect());
     for (method, path) in ROUTES {
-        let answer = Answer::of(request(&node, method, path)).await;
+        let response = TestResponse::of(request(&node, method, path)).await;
         assert!(
-            ![404, 405, 500].contains(&answer.status),
+            ![404, 405, 500].contains(&response.status),
             "{method} {path}: {}",
-            answer.status
+            response.status
         );
     }
     let text = description.to_string();
@@ -110,9 +110,9 @@ async fn openapi_lists_every_route_and_each_of_them_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openapi_names_the_cookies_that_each_route_takes() {
+async fn openapi_lists_the_cookies_that_each_route_accepts() {
     let node = TestNode::start().await;
-    let description = Answer::of(node.get("/v1/openapi.json")).await.json();
+    let description = TestResponse::of(node.get("/v1/openapi.json")).await.json();
     node.stop().await;
     let cookies = |method: &str, path: &str| -> Vec<String> {
         let schemes = &description["components"]["securitySchemes"];
@@ -134,7 +134,7 @@ async fn openapi_names_the_cookies_that_each_route_takes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_route_gets_a_typed_404() {
+async fn an_unknown_route_gets_a_typed_404() {
     let node = TestNode::start().await;
     for (method, path) in [
         ("GET", "/nowhere"),
@@ -142,67 +142,67 @@ async fn what_is_no_route_gets_a_typed_404() {
         ("GET", "/v1/api/sql/"),
         ("DELETE", "/"),
     ] {
-        let answer = Answer::of(request(&node, method, path)).await;
+        let response = TestResponse::of(request(&node, method, path)).await;
         let message = format!("not found: no route `{method} {path}`");
         let error = json!({"code": "NOT_FOUND", "message": message, "details": null});
-        assert_eq!(answer.status, 404);
+        assert_eq!(response.status, 404);
         assert_eq!(
-            answer.json(),
+            response.json(),
             json!({"status": "error", "results": [], "took": 0.0, "error": error})
         );
-        assert!(answer.header("x-request-id").is_some());
+        assert!(response.header("x-request-id").is_some());
     }
-    let answer = Answer::of(node.post("/v1/api/auth/nothing")).await;
+    let response = TestResponse::of(node.post("/v1/api/auth/nothing")).await;
     let message = "not found: no route `POST /v1/api/auth/nothing`";
     assert_eq!(
-        (answer.status, answer.json()),
+        (response.status, response.json()),
         (404, json!({"error": "not_found", "message": message}))
     );
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_method_is_named_with_those_that_are_allowed() {
+async fn a_wrong_method_gets_the_list_of_allowed_methods() {
     let node = TestNode::start().await;
     for (method, path, allowed) in [
         ("GET", "/v1/api/sql", "POST"),
         ("PUT", "/v1/api/sql", "POST"),
         ("POST", "/health", "GET,HEAD"),
     ] {
-        let answer = Answer::of(request(&node, method, path)).await;
+        let response = TestResponse::of(request(&node, method, path)).await;
         assert_eq!(
-            answer.refusal(),
+            response.status_and_code(),
             (405, "INVALID_INPUT".to_owned()),
             "{method} {path}"
         );
         assert!(
-            answer
+            response
                 .text()
                 .contains(&format!("`{path}` does not support the method {method}")),
             "{}",
-            answer.text()
+            response.text()
         );
-        assert_eq!(answer.header("allow"), Some(allowed), "{method} {path}");
+        assert_eq!(response.header("allow"), Some(allowed), "{method} {path}");
     }
-    let answer = Answer::of(node.get("/v1/api/auth/login")).await;
+    let response = TestResponse::of(node.get("/v1/api/auth/login")).await;
     assert_eq!(
-        (answer.status, keys(&answer.json())),
+        (response.status, keys(&response.json())),
         (405, vec!["error", "message"])
     );
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_server_is_set_up_from_the_first_start_on() {
+async fn the_server_never_needs_setup() {
     let node = TestNode::start().await;
-    let status = Answer::of(node.get("/v1/api/auth/status")).await;
+    let status = TestResponse::of(node.get("/v1/api/auth/status")).await;
     let body = status.json();
     assert_eq!(
         (status.status, keys(&body), &body["needs_setup"]),
         (200, vec!["message", "needs_setup"], &Value::Bool(false))
     );
     let body = json!({"username": "root", "password": "another-password"});
-    let setup = Answer::of(node.post("/v1/api/auth/setup").json(&body)).await;
+    let setup = TestResponse::of(node.post("/v1/api/auth/setup").json(&body)).await;
     assert_eq!(
         (setup.status, keys(&setup.json())),
         (409, vec!["error", "message"])
@@ -216,10 +216,10 @@ async fn the_server_is_set_up_from_the_first_start_on() {
 async fn metrics_are_open_on_a_loopback_listener() {
     let node = TestNode::start().await;
     node.sql_ok("root", "SELECT 1").await;
-    let answer = Answer::of(node.get("/metrics")).await;
-    assert_eq!(answer.status, 200);
+    let response = TestResponse::of(node.get("/metrics")).await;
+    assert_eq!(response.status, 200);
     assert!(
-        answer
+        response
             .header("content-type")
             .unwrap()
             .starts_with("text/plain")
@@ -233,26 +233,29 @@ async fn metrics_are_open_on_a_loopback_listener() {
         "kalamdb_sql_running 0",
     ] {
         assert!(
-            answer.text().lines().any(|found| found == line),
+            response.text().lines().any(|found| found == line),
             "no `{line}` in:\n{}",
-            answer.text()
+            response.text()
         );
     }
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_that_a_proxy_asks_for_need_a_token() {
+async fn forwarded_metrics_requests_need_a_token() {
     let node = TestNode::start().await;
     for (name, value) in [
         ("x-forwarded-for", "203.0.113.7"),
         ("forwarded", "for=203.0.113.7"),
     ] {
         let metrics = || node.get("/metrics").header(name, value);
-        let refused = Answer::of(metrics()).await;
-        assert_eq!(refused.refusal(), (401, "MISSING_AUTHORIZATION".to_owned()));
+        let rejected = TestResponse::of(metrics()).await;
+        assert_eq!(
+            rejected.status_and_code(),
+            (401, "MISSING_AUTHORIZATION".to_owned())
+        );
         let granted = metrics().bearer_auth(node.token("root").await);
-        assert_eq!(Answer::of(granted).await.status, 200, "{name}");
+        assert_eq!(TestResponse::of(granted).await.status, 200, "{name}");
     }
     node.stop().await;
 }
@@ -272,13 +275,13 @@ async fn metrics_of_a_network_listener_need_a_token() {
         node.token("alice").await,
     );
     let check = async |request: reqwest::RequestBuilder, expected: (u16, &str)| {
-        let answer = Answer::of(request).await;
-        assert_eq!(answer.status, expected.0, "{}", answer.text());
+        let response = TestResponse::of(request).await;
+        assert_eq!(response.status, expected.0, "{}", response.text());
         if expected.0 == 200 {
-            assert!(answer.text().contains(expected.1));
+            assert!(response.text().contains(expected.1));
         } else {
-            assert_eq!(answer.code(), expected.1);
-            assert!(!answer.text().contains("kalamdb_"));
+            assert_eq!(response.code(), expected.1);
+            assert!(!response.text().contains("kalamdb_"));
         }
     };
     let metrics = || node.get("/metrics");
@@ -305,27 +308,30 @@ async fn metrics_of_a_network_listener_need_a_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_of_a_loopback_listener_ask_for_the_token_that_is_set() {
+async fn a_configured_metrics_token_is_required_on_loopback_too() {
     let node = TestNode::start_with(&[("KALAMDB_METRICS_TOKEN", "metrics-token-of-tests")]).await;
-    let refused = Answer::of(node.get("/metrics")).await;
-    assert_eq!(refused.refusal(), (401, "MISSING_AUTHORIZATION".to_owned()));
+    let rejected = TestResponse::of(node.get("/metrics")).await;
+    assert_eq!(
+        rejected.status_and_code(),
+        (401, "MISSING_AUTHORIZATION".to_owned())
+    );
     let request = node.get("/metrics").bearer_auth("metrics-token-of-tests");
-    assert_eq!(Answer::of(request).await.status, 200);
+    assert_eq!(TestResponse::of(request).await.status, 200);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_loopback_listener_behind_a_proxy_is_open_to_the_network() {
+async fn a_loopback_listener_behind_a_proxy_is_treated_as_public() {
     let settings = [
         ("KALAMDB_SERVER_BEHIND_PROXY", "true"),
         ("KALAMDB_LIMITS_STATEMENTS_PER_SECOND", "1"),
     ];
     let node = TestNode::start_with(&settings).await;
-    assert_eq!(Answer::of(node.get("/metrics")).await.status, 401);
+    assert_eq!(TestResponse::of(node.get("/metrics")).await.status, 401);
     let batch = json!({"sql": "SELECT 1; SELECT 2"});
-    assert_eq!(node.answer("root", &batch).await.status, 429);
+    assert_eq!(node.sql_response("root", &batch).await.status, 429);
     let login = json!({"user": "root", "password": ROOT_PASSWORD});
-    let login = Answer::of(node.post("/v1/api/auth/login").json(&login)).await;
+    let login = TestResponse::of(node.post("/v1/api/auth/login").json(&login)).await;
     assert!(login.header("set-cookie").unwrap().ends_with("; Secure"));
     node.stop().await;
 }

@@ -5,13 +5,13 @@ use arrow::datatypes::{DataType, Decimal128Type, Int64Type, SchemaRef};
 use arrow::ipc::reader::StreamReader;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, TestNode};
+use crate::harness::{TestNode, TestResponse};
 
 const ARROW: &str = "application/vnd.apache.arrow.stream";
 const NDJSON: &str = "application/x-ndjson";
 
-async fn ask(node: &TestNode, accept: &str, sql: &str) -> Answer {
-    Answer::of(
+async fn query(node: &TestNode, accept: &str, sql: &str) -> TestResponse {
+    TestResponse::of(
         node.sql_request("root", &json!({"sql": sql}))
             .await
             .header("accept", accept),
@@ -19,21 +19,21 @@ async fn ask(node: &TestNode, accept: &str, sql: &str) -> Answer {
     .await
 }
 
-fn decoded(answer: &Answer) -> (SchemaRef, Vec<RecordBatch>) {
+fn decoded(response: &TestResponse) -> (SchemaRef, Vec<RecordBatch>) {
     assert_eq!(
-        (answer.status, answer.header("content-type")),
+        (response.status, response.header("content-type")),
         (200, Some(ARROW))
     );
-    let reader = StreamReader::try_new(answer.bytes.as_slice(), None).unwrap();
+    let reader = StreamReader::try_new(response.bytes.as_slice(), None).unwrap();
     (reader.schema(), reader.map(Result::unwrap).collect())
 }
 
-fn lines(answer: &Answer) -> Vec<Value> {
+fn lines(response: &TestResponse) -> Vec<Value> {
     assert_eq!(
-        (answer.status, answer.header("content-type")),
+        (response.status, response.header("content-type")),
         (200, Some(NDJSON))
     );
-    answer
+    response
         .text()
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
@@ -67,12 +67,15 @@ async fn ndjson_lines_are_the_rows_of_json() {
     ] {
         let rows = node.sql_ok("root", sql).await["results"][0]["rows"].clone();
         assert_eq!(
-            Value::from(lines(&ask(&node, NDJSON, sql).await)),
+            Value::from(lines(&query(&node, NDJSON, sql).await)),
             rows,
             "{sql}"
         );
     }
-    assert_eq!(lines(&ask(&node, NDJSON, TEN_THOUSAND).await).len(), 10_000);
+    assert_eq!(
+        lines(&query(&node, NDJSON, TEN_THOUSAND).await).len(),
+        10_000
+    );
     node.stop().await;
 }
 
@@ -80,7 +83,7 @@ async fn ndjson_lines_are_the_rows_of_json() {
 async fn arrow_batches_hold_typed_columns() {
     let node = prepared().await;
     let sql = "SELECT * FROM app.t ORDER BY id";
-    let (schema, batches) = decoded(&ask(&node, ARROW, sql).await);
+    let (schema, batches) = decoded(&query(&node, ARROW, sql).await);
     let json = node.sql_ok("root", sql).await["results"][0].clone();
     for (field, column) in schema
         .fields()
@@ -110,7 +113,7 @@ async fn arrow_batches_hold_typed_columns() {
         "NULL stays NULL"
     );
 
-    let (_, batches) = decoded(&ask(&node, ARROW, TEN_THOUSAND).await);
+    let (_, batches) = decoded(&query(&node, ARROW, TEN_THOUSAND).await);
     let mut numbers: Vec<i64> = batches
         .iter()
         .flat_map(|batch| {
@@ -123,7 +126,8 @@ async fn arrow_batches_hold_typed_columns() {
         .collect();
     numbers.sort_unstable();
     assert_eq!(numbers, (0..10_000).collect::<Vec<_>>());
-    let (schema, batches) = decoded(&ask(&node, ARROW, "SELECT id FROM app.t WHERE id = 9").await);
+    let (schema, batches) =
+        decoded(&query(&node, ARROW, "SELECT id FROM app.t WHERE id = 9").await);
     assert_eq!(
         (
             schema.fields().len(),
@@ -135,7 +139,7 @@ async fn arrow_batches_hold_typed_columns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_fails_before_the_first_row_is_answered_in_the_envelope() {
+async fn an_error_before_the_first_row_is_returned_in_the_envelope() {
     let node = prepared().await;
     for accept in [ARROW, NDJSON] {
         for (sql, status, code) in [
@@ -149,9 +153,13 @@ async fn what_fails_before_the_first_row_is_answered_in_the_envelope() {
             ("INSERT INTO app.t (id) VALUES (3)", 501, "UNSUPPORTED"),
             ("SELECT 1; SELECT 2", 501, "UNSUPPORTED"),
         ] {
-            let answer = ask(&node, accept, sql).await;
-            assert_eq!(answer.refusal(), (status, code.to_owned()), "{sql}");
-            assert_eq!(answer.header("content-type"), Some("application/json"));
+            let response = query(&node, accept, sql).await;
+            assert_eq!(
+                response.status_and_code(),
+                (status, code.to_owned()),
+                "{sql}"
+            );
+            assert_eq!(response.header("content-type"), Some("application/json"));
         }
     }
     let left = node.sql_ok("root", "SELECT count(*) FROM app.t").await;
@@ -161,12 +169,12 @@ async fn what_fails_before_the_first_row_is_answered_in_the_envelope() {
         "what is refused is not executed"
     );
     let body = json!({"sql": "SELECT id FROM app.t WHERE id = $1", "params": [2]});
-    let answer = Answer::of(
+    let response = TestResponse::of(
         node.sql_request("root", &body)
             .await
             .header("accept", NDJSON),
     )
     .await;
-    assert_eq!(lines(&answer), [json!(["2"])]);
+    assert_eq!(lines(&response), [json!(["2"])]);
     node.stop().await;
 }

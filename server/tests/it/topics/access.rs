@@ -4,7 +4,9 @@ use kalam_link::{Auth, Client, SubscribeOptions};
 use serde_json::{Value, json};
 
 use super::routes::post;
-use super::{NONE, POLL, connect, of_group, report, start, take, until_group_has, write};
+use super::{
+    NONE, POLL, connect, consume_offsets, group_columns, report, start, until_group_has, write,
+};
 use crate::harness::TestNode;
 
 const WRITERS: [&str; 6] = ["root", "dora", "tenant", "open", "bot", "ann"];
@@ -21,8 +23,8 @@ async fn start_with_writers() -> TestNode {
 /// Returns the `user` of each message that a CONSUME returns.
 async fn users(node: &TestNode, consumer: &str, clauses: &str) -> Value {
     let sql = format!("CONSUME FROM ai.news {clauses} FROM EARLIEST");
-    let answer = node.sql_ok(consumer, &sql).await;
-    let rows = answer["results"][0]["rows"].as_array().unwrap();
+    let response = node.sql_ok(consumer, &sql).await;
+    let rows = response["results"][0]["rows"].as_array().unwrap();
     Value::from_iter(rows.iter().map(|row| row[6].clone()))
 }
 
@@ -42,9 +44,12 @@ async fn i17_a_consumer_receives_per_user_rows_of_those_it_may_impersonate() {
         assert_eq!(users(&node, consumer, &group).await, json!(expected));
         let skipped = WRITERS.len() - expected.len();
         let reading = json!({"topic_id": "ai.news", "start": "Earliest"});
-        let (_, answer) = post(&node, consumer, "consume", &reading).await;
-        assert_eq!(answer["messages"].as_array().unwrap().len(), expected.len());
-        assert_eq!(answer["skipped"], skipped);
+        let (_, response) = post(&node, consumer, "consume", &reading).await;
+        assert_eq!(
+            response["messages"].as_array().unwrap().len(),
+            expected.len()
+        );
+        assert_eq!(response["skipped"], skipped);
         let sql = format!("SELECT skipped, lag FROM system.topics WHERE group_id = '{consumer}'");
         let counts = node.sql_ok(consumer, &sql).await["results"][0]["rows"].take();
         assert_eq!(
@@ -61,7 +66,7 @@ async fn i17_a_consumer_receives_per_user_rows_of_those_it_may_impersonate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i17_every_consumer_receives_shared_rows_also_cold_ones_and_under_policies() {
+async fn i17_every_consumer_receives_shared_rows_including_cold_rows_and_rows_with_policies() {
     let node = start_with_writers().await;
     let setup = "CREATE SHARED TABLE ai.docs (owner TEXT PRIMARY KEY, id INT);
         CREATE POLICY own ON ai.docs FOR SELECT USING (owner = CURRENT_USER());
@@ -92,19 +97,22 @@ async fn skipped_messages_delay_nobody_and_are_counted_once() {
     let node = start().await;
     let worker = connect(&node).await;
     let many = "INSERT INTO ai.notes SELECT value, 'x' FROM generate_series(1, 5000)";
-    let (taken, ()) = tokio::join!(take(&worker, "LIMIT 1 ONE PER USER WAIT 300"), async {
-        until_group_has(&node, "lag", 0).await;
-        node.sql_ok("root", many).await;
-        write(&node, 9000, &["ann", "root"]).await;
-    });
+    let (taken, ()) = tokio::join!(
+        consume_offsets(&worker, "LIMIT 1 ONE PER USER WAIT 300"),
+        async {
+            until_group_has(&node, "lag", 0).await;
+            node.sql_ok("root", many).await;
+            write(&node, 9000, &["ann", "root"]).await;
+        }
+    );
     assert_eq!(taken, [5000]);
     report(&worker, "ACK", "OFFSETS (5000)").await;
-    assert_eq!(take(&worker, "").await, NONE);
+    assert_eq!(consume_offsets(&worker, "").await, NONE);
     worker.close().await;
 
     let node = node.restart().await;
-    assert_eq!(take(&connect(&node).await, "").await, NONE);
-    let state = of_group(&node, "skipped, missed, lag, positions").await;
+    assert_eq!(consume_offsets(&connect(&node).await, "").await, NONE);
+    let state = group_columns(&node, "skipped, missed, lag, positions").await;
     assert_eq!(state, json!(["5001", "0", "0", "[5002]"]));
     node.stop().await;
 }
@@ -114,27 +122,27 @@ async fn permissions_are_checked_at_each_delivery() {
     let node = start_with_writers().await;
     write(&node, 0, &["open", "ann", "bob"]).await;
     let worker = connect(&node).await;
-    assert_eq!(take(&worker, "").await, [0, 1, 2]);
+    assert_eq!(consume_offsets(&worker, "").await, [0, 1, 2]);
     report(&worker, "NACK", "OFFSETS (0, 1, 2)").await;
     let changes =
         "ALTER USER 'open' DENY IMPERSONATION; ALTER USER 'ann' SET ROLE dba; DROP USER 'bob'";
     node.sql_ok("root", changes).await;
-    assert_eq!(take(&worker, "").await, [2]);
-    assert_eq!(of_group(&node, "skipped").await, json!(["2"]));
+    assert_eq!(consume_offsets(&worker, "").await, [2]);
+    assert_eq!(group_columns(&node, "skipped").await, json!(["2"]));
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wait_on_behalf_of_a_service_ends_when_that_denies_impersonation() {
+async fn a_wait_on_behalf_of_a_service_ends_when_it_denies_impersonation() {
     let node = start_with_writers().await;
     let wait = "EXECUTE AS USER 'open' (CONSUME FROM ai.news GROUP 'g' WAIT 300)";
-    let (answer, ()) = tokio::join!(node.sql("tenant", wait), async {
+    let (response, ()) = tokio::join!(node.sql("tenant", wait), async {
         until_group_has(&node, "lag", 0).await;
         node.sql_ok("root", "ALTER USER 'open' DENY IMPERSONATION")
             .await;
         write(&node, 0, &["open"]).await;
     });
-    assert_eq!(answer["error"]["code"], "PERMISSION_DENIED");
+    assert_eq!(response["error"]["code"], "PERMISSION_DENIED");
     node.stop().await;
 }
 
@@ -149,8 +157,8 @@ async fn a_service_gets_neither_the_token_nor_the_live_queries_of_another() {
         .await
         .unwrap();
     let seen_by = async |user: &str| {
-        let answer = node.sql_ok(user, "SELECT query FROM system.live").await;
-        answer["results"][0]["row_count"].as_u64().unwrap()
+        let response = node.sql_ok(user, "SELECT query FROM system.live").await;
+        response["results"][0]["row_count"].as_u64().unwrap()
     };
     while seen_by("dora").await == 0 {
         tokio::time::sleep(POLL).await;
@@ -160,7 +168,7 @@ async fn a_service_gets_neither_the_token_nor_the_live_queries_of_another() {
     let request = node
         .post("/v1/api/auth/token")
         .bearer_auth(node.token("bot").await);
-    let answer = request.json(&json!({"user": "tenant"})).send().await;
-    assert_eq!(answer.unwrap().status(), 404);
+    let response = request.json(&json!({"user": "tenant"})).send().await;
+    assert_eq!(response.unwrap().status(), 404);
     node.stop().await;
 }

@@ -12,11 +12,11 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::{POLL, SETUP};
 use crate::harness::{ServerProcess, Session};
-use crate::text_generator::Numbers;
+use crate::text_generator::SeededRng;
 
 const WRITERS: u64 = 16;
 const WORKERS: u64 = 4;
-const ROWS_OF_A_STATEMENT: u64 = 5;
+const ROWS_PER_STATEMENT: u64 = 5;
 /// One in this many handler calls fails.
 const FAILING: u64 = 500;
 
@@ -24,7 +24,7 @@ const FAILING: u64 = 500;
 #[derive(Clone, Copy)]
 struct Size {
     users: u64,
-    changes_of_a_user: u64,
+    changes_per_user: u64,
     server_kills: u64,
     /// The maximum number of messages handled between two worker kills.
     worker_life: u64,
@@ -35,7 +35,7 @@ fn size() -> Size {
     let is_long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
     Size {
         users: if is_long { 1_000 } else { 100 },
-        changes_of_a_user: if is_long { 100 } else { 30 },
+        changes_per_user: if is_long { 100 } else { 30 },
         server_kills: if is_long { 10 } else { 2 },
         worker_life: if is_long { 1_000 } else { 200 },
     }
@@ -48,11 +48,11 @@ struct Ledger {
     next: Mutex<BTreeMap<String, u64>>,
     handled: AtomicU64,
     repeated: AtomicU64,
-    overtakers: Mutex<Vec<Event>>,
+    out_of_order: Mutex<Vec<Event>>,
 }
 
 impl Ledger {
-    fn note(&self, event: Event) {
+    fn record(&self, event: Event) {
         let id = event.row["id"].as_u64().unwrap();
         let mut users = self.next.lock().unwrap();
         let next = users.entry(event.user.to_string()).or_default();
@@ -62,7 +62,7 @@ impl Ledger {
         } else if id < *next {
             self.repeated.fetch_add(1, Ordering::Relaxed);
         } else {
-            self.overtakers.lock().unwrap().push(event);
+            self.out_of_order.lock().unwrap().push(event);
         }
     }
 }
@@ -76,7 +76,7 @@ impl Worker {
     fn start(server: &ServerProcess, ledger: &Arc<Ledger>, seed: u64) -> Self {
         let builder = Client::builder(server.url()).auth(Auth::jwt(server.token()));
         let client = builder.build().unwrap();
-        let (ledger, mut numbers) = (Arc::clone(ledger), Numbers::seeded(seed));
+        let (ledger, mut numbers) = (Arc::clone(ledger), SeededRng::seeded(seed));
         let handler = move |event| {
             let ledger = Arc::clone(&ledger);
             let (turns, fails) = (numbers.below(4), numbers.below(FAILING) == 0);
@@ -87,7 +87,7 @@ impl Worker {
                 if fails {
                     return Err("by chance");
                 }
-                ledger.note(event);
+                ledger.record(event);
                 Ok(())
             }
         };
@@ -110,8 +110,8 @@ impl Worker {
 
 /// Retries each statement until it gets a response, across server restarts.
 async fn write(mut sessions: watch::Receiver<Session>, writer: u64, size: Size) {
-    for first in (0..size.changes_of_a_user).step_by(ROWS_OF_A_STATEMENT as usize) {
-        let rows = (first..first + ROWS_OF_A_STATEMENT).map(|id| format!("({id}, 'text')"));
+    for first in (0..size.changes_per_user).step_by(ROWS_PER_STATEMENT as usize) {
+        let rows = (first..first + ROWS_PER_STATEMENT).map(|id| format!("({id}, 'text')"));
         let rows = Vec::from_iter(rows).join(", ");
         for user in (writer..size.users).step_by(WRITERS as usize) {
             let sql = format!(
@@ -120,7 +120,9 @@ async fn write(mut sessions: watch::Receiver<Session>, writer: u64, size: Size) 
             loop {
                 let session = sessions.borrow_and_update().clone();
                 match session.try_sql(&sql, Value::Null).await {
-                    Some(answer) => break assert_eq!(answer["status"], "success", "{answer}"),
+                    Some(response) => {
+                        break assert_eq!(response["status"], "success", "{response}");
+                    }
                     None => sessions.changed().await.unwrap(),
                 }
             }
@@ -129,9 +131,9 @@ async fn write(mut sessions: watch::Receiver<Session>, writer: u64, size: Size) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i17_no_message_is_missing_or_overtakes_when_workers_and_server_are_killed() {
+async fn i17_no_message_is_lost_or_reordered_when_workers_and_server_are_killed() {
     let size = size();
-    let total = size.users * size.changes_of_a_user;
+    let total = size.users * size.changes_per_user;
     let mut server = ServerProcess::start(&[]).await;
     server.sql_ok(SETUP).await;
     let users = (0..size.users).map(|user| format!("CREATE USER 'u{user}' WITH INTERNAL;"));
@@ -139,7 +141,7 @@ async fn i17_no_message_is_missing_or_overtakes_when_workers_and_server_are_kill
     let (sessions, session) = watch::channel(server.session());
     let writers = JoinSet::from_iter((0..WRITERS).map(|n| write(session.clone(), n, size)));
 
-    let (ledger, mut numbers) = (Arc::new(Ledger::default()), Numbers::seeded(17));
+    let (ledger, mut numbers) = (Arc::new(Ledger::default()), SeededRng::seeded(17));
     let (mut workers, mut worker_kills, mut server_kills) = (Vec::new(), 0, 0);
     let mut handled = 0;
     while handled < total {
@@ -149,7 +151,7 @@ async fn i17_no_message_is_missing_or_overtakes_when_workers_and_server_are_kill
         let goal = total.min(handled + 1 + numbers.below(size.worker_life));
         while handled < goal && !workers.iter().all(|worker| worker.task.is_finished()) {
             tokio::time::sleep(POLL).await;
-            assert_eq!(*ledger.overtakers.lock().unwrap(), []);
+            assert_eq!(*ledger.out_of_order.lock().unwrap(), []);
             handled = ledger.handled.load(Ordering::Relaxed);
         }
         if server_kills
@@ -179,7 +181,7 @@ async fn i17_no_message_is_missing_or_overtakes_when_workers_and_server_are_kill
     }
     let rows = &server.sql_ok(state).await["results"][0]["rows"];
     assert_eq!(*rows, json!([[total.to_string(), "0", "0"]]));
-    assert_eq!(*ledger.overtakers.lock().unwrap(), []);
+    assert_eq!(*ledger.out_of_order.lock().unwrap(), []);
     assert!(server_kills > 0 && worker_kills > 0);
     let repeated = ledger.repeated.load(Ordering::Relaxed);
     println!(

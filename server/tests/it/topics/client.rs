@@ -6,10 +6,10 @@ use kalam_link::{Error, Event};
 use serde_json::json;
 use tokio::sync::Notify;
 
-use super::{connect, of_group, start, take, until_group_has, write};
+use super::{connect, consume_offsets, group_columns, start, until_group_has, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_message_comes_again_before_the_next_of_its_user() {
+async fn a_failed_message_is_redelivered_before_the_users_next_one() {
     let node = start().await;
     write(&node, 0, &["ann", "ann", "bob"]).await;
     let (client, mut seen) = (connect(&node).await, Vec::new());
@@ -25,12 +25,15 @@ async fn a_failed_message_comes_again_before_the_next_of_its_user() {
 
     // The CONSUME that is still waiting nacks whatever it receives.
     write(&node, 3, &["bob"]).await;
-    assert_eq!(take(&connect(&node).await, "WAIT 300").await, [3]);
+    assert_eq!(
+        consume_offsets(&connect(&node).await, "WAIT 300").await,
+        [3]
+    );
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_connection_cancels_the_handler_and_the_worker_goes_on() {
+async fn a_lost_connection_cancels_the_handler_and_the_worker_continues() {
     let node = start().await;
     write(&node, 0, &["ann", "ann"]).await;
     let client = connect(&node).await;
@@ -52,12 +55,12 @@ async fn a_lost_connection_cancels_the_handler_and_the_worker_goes_on() {
     let consumer = client.consume("ai.news", "g");
     consumer.run_until(last.notified(), handler).await.unwrap();
     assert_eq!(*handled.lock().unwrap(), [0, 1]);
-    assert_eq!(of_group(&node, "lag").await, json!(["0"]));
+    assert_eq!(group_columns(&node, "lag").await, json!(["0"]));
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_asking_again_does_not_mend_ends_the_worker() {
+async fn a_permanent_error_stops_the_worker() {
     let node = start().await;
     let client = connect(&node).await;
     let run = |topic| {

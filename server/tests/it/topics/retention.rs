@@ -8,14 +8,16 @@ use std::path::Path;
 use kalam_engine::{Applier, Engine, EngineOptions};
 use kalam_model::topic::Author;
 use kalam_model::{
-    Applied, Command, GroupId, MetaCommand, Mutation, Namespace, Row, Scope, TableId, TableWrite,
-    Timestamp, UserId, Value, WriteCommand,
+    ApplyResult, Command, GroupId, MetaCommand, Mutation, Namespace, Row, Scope, TableId,
+    TableWrite, Timestamp, UserId, Value, WriteCommand,
 };
 use kalam_segment::FileOptions;
 use kalam_store::{Family, Reader, Store, StoreOptions, Sync};
 use serde_json::json;
 
-use super::{NONE, connect, events, of_group, report, start, take, until_group_has, write};
+use super::{
+    NONE, connect, consume_offsets, events, group_columns, report, start, until_group_has, write,
+};
 use crate::harness::TestNode;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -79,18 +81,18 @@ fn insert(applier: &Applier, table: &str, id: i32, time: Timestamp) -> Command {
 
 /// Applies an insert without committing it. Returns the entries that it would add, and whether its commit would be
 /// fsynced.
-fn rehearse(data: &Path, table: &str, time: Timestamp) -> (Entries, bool) {
+fn dry_run(data: &Path, table: &str, time: Timestamp) -> (Entries, bool) {
     let store = open(data);
     let (mut applier, mut batch) = (Applier::load(&store).unwrap(), store.batch());
     let command = insert(&applier, table, 1, time);
     let applied = applier.apply(&mut batch, command).unwrap();
-    assert!(matches!(applied, Applied::Written(_)), "{applied:?}");
+    assert!(matches!(applied, ApplyResult::Written(_)), "{applied:?}");
     let is_synced = applier.finish(&mut batch).needs_sync();
     (&entries(&batch) - &entries(&store.snapshot()), is_synced)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i17_only_a_source_writes_more_and_then_also_a_stream_is_synced() {
+async fn i17_only_a_source_table_writes_messages_and_is_synced_even_as_a_stream() {
     let node = TestNode::start().await;
     let tables = "CREATE NAMESPACE ai;
         CREATE TABLE ai.plain (id INT PRIMARY KEY, body TEXT);
@@ -99,7 +101,7 @@ async fn i17_only_a_source_writes_more_and_then_also_a_stream_is_synced() {
     node.sql_ok("root", tables).await;
     // Use a time after the server's own seqs, so that every dry run gets the same seq.
     let time = Timestamp::now().plus_ms(24 * HOUR_MS);
-    let all = |data: &Path| ["plain", "quiet", "heard"].map(|table| rehearse(data, table, time));
+    let all = |data: &Path| ["plain", "quiet", "heard"].map(|table| dry_run(data, table, time));
     let mut before = None;
     let node = node.restart_after(|data| before = Some(all(data))).await;
     let topic = "CREATE TOPIC ai.news; ALTER TOPIC ai.news ADD SOURCE ai.heard ON INSERT";
@@ -118,7 +120,7 @@ async fn an_idle_topic_writes_nothing() {
     let node = start().await;
     write(&node, 0, &["ann"]).await;
     let worker = connect(&node).await;
-    assert_eq!(take(&worker, "").await, [0]);
+    assert_eq!(consume_offsets(&worker, "").await, [0]);
     report(&worker, "ACK", "OFFSETS (0)").await;
     let log_bytes = || -> u64 {
         let files = std::fs::read_dir(node.data().join("db")).unwrap();
@@ -128,7 +130,7 @@ async fn an_idle_topic_writes_nothing() {
     };
     let before = log_bytes();
     for _ in 0..2 {
-        assert_eq!(take(&worker, "WAIT 1").await, NONE);
+        assert_eq!(consume_offsets(&worker, "WAIT 1").await, NONE);
     }
     assert_eq!(log_bytes(), before);
     write(&node, 1, &["ann"]).await;
@@ -154,10 +156,10 @@ async fn a_message_stays_for_its_retention_and_no_longer() {
     });
     let node = node.await;
     let worker = connect(&node).await;
-    assert_eq!(take(&worker, "").await, [2]);
+    assert_eq!(consume_offsets(&worker, "").await, [2]);
     report(&worker, "ACK", "OFFSETS (2)").await;
     until_group_has(&node, "messages", 1).await;
-    assert_eq!(of_group(&node, "lag, missed").await, json!(["0", "2"]));
+    assert_eq!(group_columns(&node, "lag, missed").await, json!(["0", "2"]));
     let kept = events(&worker, "CONSUME FROM ai.news FROM EARLIEST").await;
     assert_eq!(Vec::from_iter(kept.iter().map(|event| event.offset)), [2]);
     node.stop().await;
@@ -178,16 +180,19 @@ async fn the_purge_of_a_user_removes_their_messages() {
         let at = Timestamp::now();
         let purge = Command::Meta(MetaCommand::PurgeUser { id, revision, at });
         let applied = futures::executor::block_on(engine.propose(GroupId::Meta, purge));
-        assert_eq!(applied.unwrap(), Applied::Done);
+        assert_eq!(applied.unwrap(), ApplyResult::Done);
         assert!(!has_text(&store, "note of ann") && has_text(&store, "note of bob"));
     });
     let node = node.await;
-    let state = of_group(&node, "messages, lag, missed").await;
+    let state = group_columns(&node, "messages, lag, missed").await;
     assert_eq!(state, json!(["1", "1", "0"]));
     let worker = connect(&node).await;
-    assert_eq!(take(&worker, "").await, [1]);
+    assert_eq!(consume_offsets(&worker, "").await, [1]);
     report(&worker, "ACK", "OFFSETS (1)").await;
-    assert_eq!(of_group(&node, "lag, positions").await, json!(["0", "[3]"]));
+    assert_eq!(
+        group_columns(&node, "lag, positions").await,
+        json!(["0", "[3]"])
+    );
     node.stop().await;
 }
 

@@ -4,13 +4,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::{of_group, start, until_group_has, write};
-use crate::harness::{Answer, TestNode};
+use super::{group_columns, start, until_group_has, write};
+use crate::harness::{TestNode, TestResponse};
 
 pub(super) async fn post(node: &TestNode, user: &str, route: &str, body: &Value) -> (u16, Value) {
     let request = node.post(&format!("/v1/api/topics/{route}"));
-    let answer = Answer::of(request.bearer_auth(node.token(user).await).json(body)).await;
-    (answer.status, answer.json())
+    let response = TestResponse::of(request.bearer_auth(node.token(user).await).json(body)).await;
+    (response.status, response.json())
 }
 
 fn consume(start: Value, timeout_seconds: u32) -> Value {
@@ -23,10 +23,10 @@ pub(super) fn ack(upto_offset: u64) -> Value {
 }
 
 /// Returns the offsets of the messages, `next_offset` and `has_more`.
-fn outline(answer: &Value) -> Value {
-    let messages = answer["messages"].as_array().unwrap();
+fn outline(response: &Value) -> Value {
+    let messages = response["messages"].as_array().unwrap();
     let offsets = Value::from_iter(messages.iter().map(|message| message["offset"].clone()));
-    json!([offsets, answer["next_offset"], answer["has_more"]])
+    json!([offsets, response["next_offset"], response["has_more"]])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -59,7 +59,10 @@ async fn a_consumer_polls_and_acknowledges_up_to_an_offset() {
         (200, acknowledged)
     );
     assert_eq!(post(&node, "bot", "ack", &ack(0)).await.0, 200);
-    assert_eq!(of_group(&node, "lag, in_flight").await, json!(["1", "1"]));
+    assert_eq!(
+        group_columns(&node, "lag, in_flight").await,
+        json!(["1", "1"])
+    );
 
     let node = node.restart().await;
     let (_, again) = post(&node, "bot", "consume", &earliest).await;
@@ -79,8 +82,8 @@ async fn a_payload_names_its_table_and_says_whether_the_row_was_deleted() {
         DELETE FROM ai.notes WHERE id = 1";
     node.sql_ok("root", changes).await;
     let reading = json!({"topic_id": "ai.news", "start": "Earliest"});
-    let (_, answer) = post(&node, "root", "consume", &reading).await;
-    let found = answer["messages"]
+    let (_, response) = post(&node, "root", "consume", &reading).await;
+    let found = response["messages"]
         .as_array()
         .unwrap()
         .iter()
@@ -103,31 +106,31 @@ async fn a_poll_waits_for_the_first_message() {
     let node = start().await;
     write(&node, 0, &["ann"]).await;
     let latest = consume(json!("Latest"), 300);
-    let ((_, answer), ()) = tokio::join!(post(&node, "bot", "consume", &latest), async {
+    let ((_, response), ()) = tokio::join!(post(&node, "bot", "consume", &latest), async {
         until_group_has(&node, "lag", 0).await;
         write(&node, 1, &["bob"]).await;
     });
-    assert_eq!(outline(&answer), json!([[1], 2, false]));
+    assert_eq!(outline(&response), json!([[1], 2, false]));
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_poll_gives_nothing_to_an_account_that_has_lost_its_role_meanwhile() {
+async fn a_poll_returns_nothing_if_the_account_loses_its_role_while_waiting() {
     let node = start().await;
     node.create_user("former", "service").await;
     let latest = consume(json!("Latest"), 300);
-    let ((status, answer), ()) = tokio::join!(post(&node, "former", "consume", &latest), async {
+    let ((status, response), ()) = tokio::join!(post(&node, "former", "consume", &latest), async {
         until_group_has(&node, "lag", 0).await;
         node.sql_ok("root", "ALTER USER 'former' SET ROLE user")
             .await;
         write(&node, 0, &["ann"]).await;
     });
-    assert_eq!((status, &answer["code"]), (403, &json!("FORBIDDEN")));
+    assert_eq!((status, &response["code"]), (403, &json!("FORBIDDEN")));
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_have_a_sentence_and_a_code() {
+async fn errors_have_a_message_and_a_code() {
     let node = start().await;
     node.create_user("cleo", "user").await;
     let with = |field: &str, value: Value| {
@@ -156,11 +159,11 @@ async fn refusals_have_a_sentence_and_a_code() {
         ),
         ("bot", "ack", ack(u64::MAX), invalid),
     ] {
-        let (found, answer) = post(&node, user, route, &body).await;
-        assert_eq!((found, &answer["code"]), (status, &json!(code)), "{body}");
-        assert!(answer["error"].is_string());
+        let (found, response) = post(&node, user, route, &body).await;
+        assert_eq!((found, &response["code"]), (status, &json!(code)), "{body}");
+        assert!(response["error"].is_string());
     }
-    let nobody = Answer::of(node.post("/v1/api/topics/ack").json(&ack(0))).await;
+    let nobody = TestResponse::of(node.post("/v1/api/topics/ack").json(&ack(0))).await;
     assert_eq!(nobody.status, 401);
     node.stop().await;
 }

@@ -56,7 +56,7 @@ async fn a_payload_has_the_row_its_key_or_what_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_looks_at_the_new_row_and_loses_nothing_if_it_fails() {
+async fn where_checks_the_new_row_and_loses_nothing_if_it_fails() {
     let node = start().await;
     let rest = "WHERE 10 / id > 2 AND body <> 'it''s' WITH (payload = 'key')";
     topic(&node, "ai.some", "ai.notes", ALL, rest).await;
@@ -75,7 +75,7 @@ async fn where_looks_at_the_new_row_and_loses_nothing_if_it_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shared_row_is_of_who_wrote_it() {
+async fn the_user_of_a_shared_row_is_its_writer() {
     let node = start().await;
     node.create_user("dora", "dba").await;
     let table = "CREATE SHARED TABLE ai.room (id INT PRIMARY KEY) WITH (ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC')";
@@ -106,7 +106,7 @@ async fn a_shared_row_is_of_who_wrote_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i17_a_write_that_fails_gives_no_message_and_a_repeated_one_no_second() {
+async fn i17_failed_and_retried_writes_produce_no_extra_message() {
     let node = start().await;
     let twice = "INSERT INTO ai.notes VALUES (1, 'a'), (1, 'b')";
     assert_eq!(node.sql("bot", twice).await["status"], "error");
@@ -124,7 +124,7 @@ async fn i17_a_write_that_fails_gives_no_message_and_a_repeated_one_no_second() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i17_deletes_of_many_cold_rows_are_all_told() {
+async fn i17_every_delete_of_many_cold_rows_produces_a_message() {
     const ROWS: usize = 300;
     let node = start().await;
     topic(&node, "ai.gone", "ai.notes", &["DELETE"], "").await;
@@ -150,7 +150,7 @@ async fn i17_deletes_of_many_cold_rows_are_all_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_that_ends_with_its_socket_gives_a_delete() {
+async fn a_row_deleted_on_disconnect_produces_a_delete() {
     let node = start().await;
     node.create_user("cleo", "user").await;
     let table = "CREATE STREAM TABLE ai.here (place TEXT) WITH (TTL_SECONDS = 3600, ACCESS_LEVEL = 'PUBLIC', ON_DISCONNECT = 'DELETE')";
@@ -173,7 +173,7 @@ async fn a_row_that_ends_with_its_socket_gives_a_delete() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_that_is_older_than_the_source_gives_a_delete_on_disconnect() {
+async fn a_row_older_than_the_source_produces_a_delete_on_disconnect() {
     let node = start().await;
     let table = "CREATE STREAM TABLE ai.here (place TEXT) WITH (TTL_SECONDS = 3600, ON_DISCONNECT = 'DELETE')";
     node.sql_ok("root", table).await;
@@ -190,7 +190,7 @@ async fn a_row_that_is_older_than_the_source_gives_a_delete_on_disconnect() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_source_follows_its_table_also_over_a_restart() {
+async fn a_source_follows_its_table_across_a_restart() {
     let node = start().await;
     let table = "CREATE TABLE ai.t (a INT, id INT PRIMARY KEY, n INT)";
     node.sql_ok("root", table).await;
@@ -220,13 +220,13 @@ async fn a_source_follows_its_table_also_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i13_a_write_whose_message_is_too_large_is_refused() {
+async fn i13_a_write_whose_message_is_too_large_is_rejected() {
     let node = start().await;
     // JSON escapes this character with six bytes.
     let large = json!(["\u{1}".repeat(1 << 20)]);
     let sql = "INSERT INTO ai.notes VALUES (1, $1 || $1 || $1)";
-    let answer = node.sql_params("bot", sql, large).await;
-    assert_eq!(answer["error"]["code"], "STATEMENT_TOO_LARGE");
+    let response = node.sql_params("bot", sql, large).await;
+    assert_eq!(response["error"]["code"], "STATEMENT_TOO_LARGE");
     let rows = node.sql_ok("bot", "SELECT id FROM ai.notes").await;
     assert_eq!(rows["results"][0]["row_count"], 0);
     node.stop().await;

@@ -5,7 +5,7 @@ use serde_json::json;
 use tokio::sync::Notify;
 
 use super::routes::{ack, post};
-use super::{NONE, connect, events, of_group, report, start, take, write};
+use super::{NONE, connect, consume_offsets, events, group_columns, report, start, write};
 use crate::harness::TestNode;
 
 const CONSUME: &str = "CONSUME FROM ai.news GROUP 'g' FROM EARLIEST";
@@ -32,7 +32,7 @@ async fn i17_a_late_ack_does_not_acknowledge_the_message_of_a_new_topic() {
         let node = start().await;
         write(&node, 0, &["ann"]).await;
         let (worker, other) = (connect(&node).await, connect(&node).await);
-        assert_eq!(take(&worker, "").await, [0]);
+        assert_eq!(consume_offsets(&worker, "").await, [0]);
         recreate(&node, drop, 1).await;
 
         assert_eq!(report(&worker, "KEEP", "OFFSETS (0)").await, 0);
@@ -43,12 +43,12 @@ async fn i17_a_late_ack_does_not_acknowledge_the_message_of_a_new_topic() {
             let message = node.sql_ok("bot", &sql).await["results"][0]["message"].take();
             assert!(message.as_str().unwrap().starts_with("Ignored"), "{drop}");
         }
-        let (status, answer) = post(&node, "bot", "ack", &ack(0)).await;
-        assert_eq!((status, &answer["success"]), (200, &json!(false)));
+        let (status, response) = post(&node, "bot", "ack", &ack(0)).await;
+        assert_eq!((status, &response["success"]), (200, &json!(false)));
 
-        assert_eq!(take(&worker, "").await, [0], "{drop}");
+        assert_eq!(consume_offsets(&worker, "").await, [0], "{drop}");
         report(&worker, "ACK", "OFFSETS (0)").await;
-        assert_eq!(of_group(&node, "lag").await, json!(["0"]), "{drop}");
+        assert_eq!(group_columns(&node, "lag").await, json!(["0"]), "{drop}");
         node.stop().await;
     }
 }
@@ -64,11 +64,11 @@ async fn i17_a_late_ack_is_ignored_after_restarts() {
     assert_eq!(post(&node, "bot", "ack", &ack(0)).await.1["success"], false);
 
     // A delivery can still be acknowledged from another connection, and repeatedly.
-    assert_eq!(take(&connect(&node).await, "").await, [0]);
+    assert_eq!(consume_offsets(&connect(&node).await, "").await, [0]);
     for _ in 0..2 {
         assert_eq!(post(&node, "bot", "ack", &ack(0)).await.1["success"], true);
     }
-    assert_eq!(of_group(&node, "lag").await, json!(["0"]));
+    assert_eq!(group_columns(&node, "lag").await, json!(["0"]));
     node.stop().await;
 }
 
@@ -77,27 +77,27 @@ async fn i17_a_late_ack_neither_restores_nor_advances_a_dropped_group() {
     let node = start().await;
     write(&node, 0, &["ann", "bob", "ann"]).await;
     let (first, second) = (connect(&node).await, connect(&node).await);
-    assert_eq!(take(&first, "").await, [0, 1, 2]);
+    assert_eq!(consume_offsets(&first, "").await, [0, 1, 2]);
     node.sql_ok("root", "ALTER TOPIC ai.news DROP GROUP 'g'")
         .await;
     report(&first, "ACK", "UPTO OFFSET 2").await;
-    assert!(of_group(&node, "lag").await.is_null());
+    assert!(group_columns(&node, "lag").await.is_null());
 
-    assert_eq!(take(&second, "LIMIT 1").await, [0]);
-    assert_eq!(take(&first, "").await, [1]);
+    assert_eq!(consume_offsets(&second, "LIMIT 1").await, [0]);
+    assert_eq!(consume_offsets(&first, "").await, [1]);
     report(&first, "ACK", "UPTO OFFSET 2").await;
-    assert_eq!(of_group(&node, "lag").await, json!(["3"]));
+    assert_eq!(group_columns(&node, "lag").await, json!(["3"]));
     // Only offset 1 was delivered to this socket by the new group.
     report(&first, "ACK", "UPTO OFFSET 1").await;
     report(&first, "ACK", "OFFSETS (0, 1, 2)").await;
-    assert_eq!(of_group(&node, "lag").await, json!(["2"]));
+    assert_eq!(group_columns(&node, "lag").await, json!(["2"]));
     second.close().await;
-    assert_eq!(take(&first, "WAIT 300").await, [0, 2]);
+    assert_eq!(consume_offsets(&first, "WAIT 300").await, [0, 2]);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i17_the_incarnation_tells_two_deliveries_of_an_offset_apart() {
+async fn i17_the_incarnation_distinguishes_two_deliveries_of_an_offset() {
     let node = start().await;
     write(&node, 0, &["ann"]).await;
     let worker = connect(&node).await;
@@ -111,13 +111,16 @@ async fn i17_the_incarnation_tells_two_deliveries_of_an_offset_apart() {
     let mut body = ack(0);
     body["incarnation"] = json!(old);
     assert_eq!(post(&node, "bot", "ack", &body).await.1["success"], false);
-    assert_eq!(of_group(&node, "lag, in_flight").await, json!(["1", "1"]));
+    assert_eq!(
+        group_columns(&node, "lag, in_flight").await,
+        json!(["1", "1"])
+    );
 
     worker.close().await;
     let node = node.restart().await;
     body["incarnation"] = json!(new);
     assert_eq!(post(&node, "bot", "ack", &body).await.1["success"], true);
-    assert_eq!(take(&connect(&node).await, "").await, NONE);
+    assert_eq!(consume_offsets(&connect(&node).await, "").await, NONE);
     node.stop().await;
 }
 
@@ -129,7 +132,7 @@ async fn i17_the_rust_consumer_acknowledges_only_what_it_handled() {
     let handler = |_: Event| async {
         recreate(&node, DROPS[0], 1).await;
         // The same socket now has the new message too, so only the incarnation tells them apart.
-        assert_eq!(take(&client, "").await, [0]);
+        assert_eq!(consume_offsets(&client, "").await, [0]);
         handled.notify_one();
         Ok::<_, Error>(())
     };
@@ -139,7 +142,7 @@ async fn i17_the_rust_consumer_acknowledges_only_what_it_handled() {
         .run_until(handled.notified(), handler)
         .await
         .unwrap();
-    assert_eq!(of_group(&node, "lag").await, json!(["1"]));
+    assert_eq!(group_columns(&node, "lag").await, json!(["1"]));
     node.stop().await;
 }
 
@@ -150,6 +153,6 @@ async fn a_group_that_only_stores_offsets_keeps_working_after_a_drop() {
     assert_eq!(post(&node, "bot", "ack", &ack(0)).await.1["success"], true);
     recreate(&node, DROPS[0], 1).await;
     assert_eq!(post(&node, "bot", "ack", &ack(0)).await.1["success"], true);
-    assert_eq!(of_group(&node, "lag").await, json!(["0"]));
+    assert_eq!(group_columns(&node, "lag").await, json!(["0"]));
     node.stop().await;
 }

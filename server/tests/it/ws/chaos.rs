@@ -12,13 +12,13 @@ use kalam_link::{Auth, BackoffOptions, Client, HeartbeatOptions, Live, LiveStatu
 use serde_json::Value;
 
 use super::proxy::Proxy;
-use super::raw_client::GUARD;
+use super::raw_client::HANG_TIMEOUT;
 
 /// Builds a client that reconnects quickly and does not mistake a slow link for a dead one.
 fn client(proxy: &Proxy, token: &str) -> Client {
     Client::builder(proxy.url())
         .auth(Auth::jwt(token))
-        .connect_timeout(GUARD)
+        .connect_timeout(HANG_TIMEOUT)
         .backoff(BackoffOptions {
             delay_first_ms: 20,
             delay_max_ms: 500,
@@ -30,7 +30,7 @@ fn client(proxy: &Proxy, token: &str) -> Client {
 }
 
 fn patient() -> HeartbeatOptions {
-    let guard_ms = u64::try_from(GUARD.as_millis()).unwrap();
+    let guard_ms = u64::try_from(HANG_TIMEOUT.as_millis()).unwrap();
     HeartbeatOptions {
         idle_ms: guard_ms,
         answer_ms: guard_ms,
@@ -48,14 +48,14 @@ fn cells(rows: &[Arc<Row>], columns: &[&str]) -> Vec<Value> {
 }
 
 /// Waits until a live query is connected and has these rows, in this order.
-async fn ends_as(live: &mut Live, columns: &[&str], selected: &Value, name: &str) {
+async fn converges_to(live: &mut Live, columns: &[&str], selected: &Value, name: &str) {
     let selected = selected.as_array().map_or(&[][..], Vec::as_slice);
     loop {
         let is_live = live.status() == LiveStatus::Live;
         if is_live && cells(&live.rows(), columns) == selected {
             return;
         }
-        match tokio::time::timeout(GUARD, live.next()).await {
+        match tokio::time::timeout(HANG_TIMEOUT, live.next()).await {
             Ok(Some(Ok(_))) => {}
             ended => panic!(
                 "{name}: {ended:?} in {:?} with\n{:?}\ninstead of\n{selected:?}",
@@ -73,7 +73,7 @@ async fn until(condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(GUARD, waiting)
+    tokio::time::timeout(HANG_TIMEOUT, waiting)
         .await
         .expect("what was waited for comes");
 }

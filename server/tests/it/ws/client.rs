@@ -14,12 +14,12 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
 
 use super::msgpack;
-use super::raw_client::{GUARD, assert_known};
+use super::raw_client::{HANG_TIMEOUT, assert_known};
 use crate::harness::TestNode;
 
 /// The kind of frame in which a message arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Carrier {
+pub enum FrameEncoding {
     Text,
     Binary,
     Gzip,
@@ -29,7 +29,7 @@ pub enum Carrier {
 #[derive(Clone, Debug)]
 pub struct Delivery {
     pub message: Value,
-    pub carrier: Carrier,
+    pub carrier: FrameEncoding,
     /// The size before decompression. `message_bytes` is the size after it.
     pub frame_bytes: usize,
     pub message_bytes: usize,
@@ -37,7 +37,7 @@ pub struct Delivery {
 
 /// The close code of a socket, or `None` if it ended without a close frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ending(pub Option<u16>);
+pub struct CloseStatus(pub Option<u16>);
 
 /// A test connection to `/v1/ws`.
 pub struct Client {
@@ -56,7 +56,7 @@ pub enum Serialization {
 
 /// Everything that a subscription sent before its live changes.
 #[derive(Debug)]
-pub struct Load {
+pub struct InitialSnapshot {
     pub ack: Value,
     pub rows: Vec<Value>,
     /// The `batch_control` of each batch.
@@ -65,7 +65,7 @@ pub struct Load {
     pub changes: Vec<Value>,
 }
 
-impl Load {
+impl InitialSnapshot {
     /// Returns one column of the rows.
     pub fn column(&self, name: &str) -> Vec<Value> {
         column(&self.rows, name)
@@ -139,12 +139,12 @@ impl Client {
             .await;
         assert_eq!(answer["type"], "auth_success", "{answer}");
         if msgpack {
-            self.speak(Serialization::Msgpack);
+            self.set_serialization(Serialization::Msgpack);
         }
     }
 
     /// Switches the serialization for all later messages.
-    pub fn speak(&mut self, serialization: Serialization) {
+    pub fn set_serialization(&mut self, serialization: Serialization) {
         self.serialization = serialization;
     }
 
@@ -165,29 +165,34 @@ impl Client {
     }
 
     pub async fn send_frame(&mut self, frame: Message) {
-        let _ = tokio::time::timeout(GUARD, self.socket.send(frame))
+        let _ = tokio::time::timeout(HANG_TIMEOUT, self.socket.send(frame))
             .await
             .expect("the server reads the frame in time");
     }
 
     /// Returns the next message from the wire, or the close status.
-    pub async fn receive(&mut self) -> Result<Delivery, Ending> {
+    pub async fn receive(&mut self) -> Result<Delivery, CloseStatus> {
         loop {
-            let next = tokio::time::timeout(GUARD, self.socket.next())
+            let next = tokio::time::timeout(HANG_TIMEOUT, self.socket.next())
                 .await
                 .expect("the server sends a message in time");
             match next {
                 Some(Ok(Message::Text(text))) => {
                     let message = serde_json::from_str(&text).unwrap();
-                    return Ok(delivery(message, Carrier::Text, text.len(), text.len()));
+                    return Ok(delivery(
+                        message,
+                        FrameEncoding::Text,
+                        text.len(),
+                        text.len(),
+                    ));
                 }
                 Some(Ok(Message::Binary(bytes))) => return Ok(self.decode(&bytes)),
                 Some(Ok(Message::Close(frame))) => {
                     self.wait_for_the_connection_to_end().await;
-                    return Err(Ending(frame.map(|frame| frame.code.into())));
+                    return Err(CloseStatus(frame.map(|frame| frame.code.into())));
                 }
                 Some(Ok(_)) => {}
-                Some(Err(_)) | None => return Err(Ending(None)),
+                Some(Err(_)) | None => return Err(CloseStatus(None)),
             }
         }
     }
@@ -195,7 +200,7 @@ impl Client {
     /// Completes the close handshake. The side that sent the first close frame closes the connection.
     async fn wait_for_the_connection_to_end(&mut self) {
         let end = async { while let Some(Ok(_)) = self.socket.next().await {} };
-        tokio::time::timeout(GUARD, end)
+        tokio::time::timeout(HANG_TIMEOUT, end)
             .await
             .expect("the server closes the connection");
     }
@@ -205,7 +210,7 @@ impl Client {
             assert_eq!(self.serialization, Serialization::Msgpack, "a binary frame");
             return delivery(
                 msgpack::read(bytes),
-                Carrier::Binary,
+                FrameEncoding::Binary,
                 bytes.len(),
                 bytes.len(),
             );
@@ -218,7 +223,7 @@ impl Client {
             Serialization::Json => serde_json::from_slice(&inflated).unwrap(),
             Serialization::Msgpack => msgpack::read(&inflated),
         };
-        delivery(message, Carrier::Gzip, bytes.len(), inflated.len())
+        delivery(message, FrameEncoding::Gzip, bytes.len(), inflated.len())
     }
 
     /// Returns the next message that has not been consumed yet.
@@ -312,7 +317,7 @@ impl Client {
     }
 
     /// Reads until the socket closes. Returns the messages and the close status.
-    pub async fn end(&mut self) -> (Vec<Value>, Ending) {
+    pub async fn read_until_closed(&mut self) -> (Vec<Value>, CloseStatus) {
         let mut messages: Vec<Value> = self.waiting.drain(..).collect();
         loop {
             match self.receive().await {
@@ -332,19 +337,19 @@ impl Client {
     }
 
     /// Subscribes and reads the whole initial snapshot.
-    pub async fn subscribe(&mut self, id: &str, sql: &str) -> Load {
+    pub async fn subscribe(&mut self, id: &str, sql: &str) -> InitialSnapshot {
         self.subscribe_with(id, sql, json!({})).await
     }
 
-    pub async fn subscribe_with(&mut self, id: &str, sql: &str, options: Value) -> Load {
+    pub async fn subscribe_with(&mut self, id: &str, sql: &str, options: Value) -> InitialSnapshot {
         self.request(id, sql, options).await;
         self.load(id).await
     }
 
     /// Reads the acknowledgement, then requests and reads every batch.
-    pub async fn load(&mut self, id: &str) -> Load {
+    pub async fn load(&mut self, id: &str) -> InitialSnapshot {
         let ack = self.next_typed(id, "subscription_ack").await;
-        let mut load = Load {
+        let mut load = InitialSnapshot {
             rows: Vec::new(),
             batches: Vec::new(),
             changes: Vec::new(),
@@ -406,7 +411,7 @@ pub fn is_type(message: &Value, wanted: &str) -> bool {
 
 fn delivery(
     message: Value,
-    carrier: Carrier,
+    carrier: FrameEncoding,
     frame_bytes: usize,
     message_bytes: usize,
 ) -> Delivery {

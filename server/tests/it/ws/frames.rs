@@ -25,12 +25,12 @@ const PING_JSON: &str = r#"{"type":"ping"}"#;
 
 /// The serialization of a case's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum MessageFormat {
     Json,
     Msgpack,
 }
 
-impl Form {
+impl MessageFormat {
     const BOTH: [Self; 2] = [Self::Json, Self::Msgpack];
 
     fn opcode(self) -> u8 {
@@ -71,29 +71,29 @@ impl Form {
 
 /// The expected end of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum ExpectedClose {
     /// The client closes the socket normally, with no error.
-    Fine,
+    Normal,
     /// The server closes with one of these codes, unless the socket is already closed.
     Failed(&'static [u16]),
     /// The client has sent a close frame, and the server replies with this code.
     Closed(Option<u16>),
 }
 
-const PROTOCOL_ERROR: End = End::Failed(&[1002]);
-const NO_UTF8: End = End::Failed(&[1007]);
+const PROTOCOL_ERROR: ExpectedClose = ExpectedClose::Failed(&[1002]);
+const NO_UTF8: ExpectedClose = ExpectedClose::Failed(&[1007]);
 
 /// A test case: the frames to send and the expected response.
 #[derive(Clone, Debug)]
 struct Case {
     number: String,
-    form: Form,
+    form: MessageFormat,
     sent: Vec<Sent>,
     /// The number of `ping` messages that get a response.
     answers: usize,
     /// The expected payloads of the pong frames, in order.
     pongs: Vec<Vec<u8>>,
-    end: End,
+    end: ExpectedClose,
 }
 
 #[derive(Clone, Debug)]
@@ -104,19 +104,19 @@ struct Sent {
 }
 
 impl Case {
-    fn new(number: impl Into<String>, form: Form) -> Self {
+    fn new(number: impl Into<String>, form: MessageFormat) -> Self {
         Self {
             number: number.into(),
             form,
             sent: Vec::new(),
             answers: 0,
             pongs: Vec::new(),
-            end: End::Fine,
+            end: ExpectedClose::Normal,
         }
     }
 
     fn json(number: impl Into<String>) -> Self {
-        Self::new(number, Form::Json)
+        Self::new(number, MessageFormat::Json)
     }
 
     /// Sends a frame in a separate write.
@@ -139,7 +139,7 @@ impl Case {
     }
 
     /// Sends all frames in a single write.
-    fn at_once(mut self) -> Self {
+    fn in_one_write(mut self) -> Self {
         let bytes: Vec<u8> = self.sent.drain(..).flat_map(|sent| sent.bytes).collect();
         self.sent = vec![Sent {
             chop: bytes.len(),
@@ -150,7 +150,7 @@ impl Case {
 
     /// Sends all frames in writes of `size` bytes.
     fn in_chops(mut self, size: usize) -> Self {
-        self = self.at_once();
+        self = self.in_one_write();
         self.sent[0].chop = size;
         self
     }
@@ -165,7 +165,7 @@ impl Case {
         self
     }
 
-    fn ends(mut self, end: End) -> Self {
+    fn ends(mut self, end: ExpectedClose) -> Self {
         self.end = end;
         self
     }
@@ -178,7 +178,7 @@ impl Case {
         };
         vec![
             way(self.clone(), "in frames"),
-            way(self.clone().at_once(), "at once"),
+            way(self.clone().in_one_write(), "at once"),
             way(self.clone().in_chops(1), "in bytes"),
         ]
     }
@@ -186,8 +186,8 @@ impl Case {
     async fn run(&self, url: &str, token: &str) {
         let mut socket = RawSocket::open(url, "/v1/ws", &[]).await.unwrap();
         let serialization = match self.form {
-            Form::Json => "json",
-            Form::Msgpack => "msgpack",
+            MessageFormat::Json => "json",
+            MessageFormat::Msgpack => "msgpack",
         };
         let protocol =
             json!({"serialization": serialization, "compression": "none", "features": ["pong"]});
@@ -195,36 +195,39 @@ impl Case {
         for sent in &self.sent {
             socket.send_in_chops(&sent.bytes, sent.chop).await;
         }
-        if self.end == End::Fine {
+        if self.end == ExpectedClose::Normal {
             socket.send_frame(&Frame::close(1000, "")).await;
         }
-        let mut came = Came::default();
+        let mut actual = ReceivedFrames::default();
         for received in socket.rest().await {
-            came.add(&received, &self.number);
+            actual.add(&received, &self.number);
         }
-        self.check(&came);
+        self.check(&actual);
     }
 
-    fn check(&self, came: &Came) {
+    fn check(&self, actual: &ReceivedFrames) {
         let number = &self.number;
-        assert_eq!(came.answers, self.answers, "{number}: answers: {came:?}");
-        assert_eq!(came.pongs, self.pongs, "{number}: pongs");
-        let failed = matches!(self.end, End::Failed(_));
-        assert!(failed || came.errors.is_empty(), "{number}: {came:?}");
-        match (self.end, came.closed.as_slice()) {
-            (End::Fine, [Some(1000)]) => {}
-            (End::Failed(codes), [Some(code)]) => {
+        assert_eq!(
+            actual.answers, self.answers,
+            "{number}: answers: {actual:?}"
+        );
+        assert_eq!(actual.pongs, self.pongs, "{number}: pongs");
+        let failed = matches!(self.end, ExpectedClose::Failed(_));
+        assert!(failed || actual.errors.is_empty(), "{number}: {actual:?}");
+        match (self.end, actual.closed.as_slice()) {
+            (ExpectedClose::Normal, [Some(1000)]) => {}
+            (ExpectedClose::Failed(codes), [Some(code)]) => {
                 assert!(codes.contains(code), "{number}: closed with {code}");
             }
-            (End::Closed(code), [closed]) => assert_eq!(*closed, code, "{number}"),
-            (end, closed) => panic!("{number}: {closed:?} instead of {end:?}: {came:?}"),
+            (ExpectedClose::Closed(code), [closed]) => assert_eq!(*closed, code, "{number}"),
+            (end, closed) => panic!("{number}: {closed:?} instead of {end:?}: {actual:?}"),
         }
     }
 }
 
 /// The received frames, grouped by kind because control frames may overtake messages.
 #[derive(Debug, Default)]
-struct Came {
+struct ReceivedFrames {
     answers: usize,
     pongs: Vec<Vec<u8>>,
     errors: Vec<Value>,
@@ -232,7 +235,7 @@ struct Came {
     closed: Vec<Option<u16>>,
 }
 
-impl Came {
+impl ReceivedFrames {
     fn add(&mut self, received: &Received, number: &str) {
         if let Some(message) = received.message() {
             assert_known(&message);

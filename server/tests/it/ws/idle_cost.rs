@@ -77,7 +77,7 @@ async fn watch(sockets: &mut [RawSocket], numbers: std::ops::Range<usize>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscription_with_a_text_of_its_own_costs_some_hundred_bytes() {
+async fn a_subscription_with_unique_sql_costs_a_few_hundred_bytes() {
     // Sockets that the test is not currently reading do not respond to pings.
     let settings = [("KALAMDB_WEBSOCKET_PING_AFTER_MS", "600000")];
     let server = ServerProcess::start(&settings).await;

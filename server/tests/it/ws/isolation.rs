@@ -110,10 +110,10 @@ async fn insert(node: &TestNode, user: &str, id: u32) {
 async fn seqs(node: &TestNode, user: &str) -> BTreeSet<u64> {
     let mut seqs = BTreeSet::new();
     for table in ["notes", "typing"] {
-        let answer = node
+        let response = node
             .sql_ok(user, &format!("SELECT _seq FROM app.{table}"))
             .await;
-        for row in answer["results"][0]["rows"].as_array().unwrap() {
+        for row in response["results"][0]["rows"].as_array().unwrap() {
             seqs.insert(row[0].as_str().unwrap().parse().unwrap());
         }
     }
@@ -151,7 +151,7 @@ async fn write(node: &TestNode, user: &str, round: u32) -> BTreeSet<u64> {
 struct Listener {
     me: &'static str,
     client: Client,
-    heard: Vec<Value>,
+    received: Vec<Value>,
 }
 
 impl Listener {
@@ -173,7 +173,7 @@ impl Listener {
         let mut listener = Self {
             me,
             client,
-            heard: Vec::new(),
+            received: Vec::new(),
         };
         listener.listen().await;
         listener
@@ -183,24 +183,24 @@ impl Listener {
     async fn listen(&mut self) {
         loop {
             self.client.ping().await;
-            let heard = self.client.received();
-            if heard.is_empty() {
+            let received = self.client.received();
+            if received.is_empty() {
                 return;
             }
-            for message in heard {
-                self.hear(message).await;
+            for message in received {
+                self.record(message).await;
             }
         }
     }
 
     /// Records a message, and requests the next batch if there is one.
-    async fn hear(&mut self, message: Value) {
+    async fn record(&mut self, message: Value) {
         let has_more = message["batch_control"]["has_more"] == true;
         if has_more && message["type"] == "initial_data_batch" {
             let id = message["subscription_id"].as_str().unwrap();
             self.client.next_batch(id).await;
         }
-        self.heard.push(message);
+        self.received.push(message);
     }
 
     /// Receives until the unfiltered subscription delivers `canary`, which the user wrote after all other writes.
@@ -208,9 +208,9 @@ impl Listener {
         let has_come = |message: &Value| {
             message["subscription_id"] == "0" && message["rows"].to_string().contains(canary)
         };
-        while !self.heard.iter().any(has_come) {
+        while !self.received.iter().any(has_come) {
             let message = self.client.next().await;
-            self.hear(message).await;
+            self.record(message).await;
         }
         self.listen().await;
     }
@@ -221,7 +221,7 @@ impl Listener {
         let canary = format!("CANARY-{other}");
         let bytes: Vec<String> = canary.bytes().map(|byte| byte.to_string()).collect();
         let mut own = 0;
-        for message in &self.heard {
+        for message in &self.received {
             let text = message.to_string();
             assert!(!text.contains(&canary), "{} hears {text}", self.me);
             assert!(!text.contains(&bytes.join(",")), "{} hears {text}", self.me);
@@ -272,7 +272,7 @@ fn row_seqs(value: &Value, found: &mut BTreeSet<u64>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i8_subscriptions_of_every_form_tell_each_user_only_of_their_own_rows() {
+async fn i8_subscriptions_of_every_form_send_each_user_only_their_own_rows() {
     let node = node().await;
     let mut all_seqs = [seqs(&node, "alice").await, seqs(&node, "bob").await];
     let mut listeners = Vec::new();
@@ -319,23 +319,23 @@ async fn i8_the_same_id_of_two_users_is_two_subscriptions() {
 
 /// Trying to kill another user's subscription does not reveal whether it exists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i8_the_subscriptions_of_others_are_neither_seen_nor_ended() {
+async fn i8_other_users_subscriptions_cannot_be_seen_or_killed() {
     let node = node().await;
     let mut alice = Client::open(&node, "alice").await;
     alice.subscribe("s", "SELECT * FROM app.notes").await;
     let live = "SELECT live_id FROM system.live WHERE user_id = 'alice'";
     let rows = node.sql_ok("root", live).await["results"][0]["rows"].clone();
     let id = rows[0][0].as_str().unwrap();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for target in [id, "no-such-id"] {
-        let mut answer = node
+        let mut response = node
             .sql("bob", &format!("KILL LIVE QUERY '{target}'"))
             .await;
-        answer["took"] = json!(0);
-        assert_eq!(answer["status"], "error", "{answer}");
-        answers.push(answer.to_string().replace(target, "{id}"));
+        response["took"] = json!(0);
+        assert_eq!(response["status"], "error", "{response}");
+        responses.push(response.to_string().replace(target, "{id}"));
     }
-    assert_eq!(answers[0], answers[1]);
+    assert_eq!(responses[0], responses[1]);
     let seen = node.sql_ok("bob", "SELECT * FROM system.live").await;
     assert_eq!(seen["results"][0]["rows"], json!([]));
     insert(&node, "alice", 50).await;
@@ -373,31 +373,31 @@ async fn check_probes(client: &mut Client, when: &str) {
             json!({"from": 0}),
             json!({"last_rows": 0}),
         ] {
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for table in ["hidden", "absent"] {
                 client
                     .request("probe", &probe.replace("{t}", table), options.clone())
                     .await;
-                let answer = client.error_of("probe").await.to_string();
-                assert!(!answer.contains("CANARY"), "{when}: {probe}: {answer}");
-                answers.push(answer.replace(table, "{t}"));
+                let response = client.error_of("probe").await.to_string();
+                assert!(!response.contains("CANARY"), "{when}: {probe}: {response}");
+                responses.push(response.replace(table, "{t}"));
             }
-            assert_eq!(answers[0], answers[1], "{when}: {probe}");
+            assert_eq!(responses[0], responses[1], "{when}: {probe}");
         }
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for table in ["hidden", "absent"] {
-            let mut answer = client.query(&probe.replace("{t}", table)).await;
-            answer["took"] = json!(0);
-            answer["id"] = json!("");
-            answers.push(answer.to_string().replace(table, "{t}"));
+            let mut response = client.query(&probe.replace("{t}", table)).await;
+            response["took"] = json!(0);
+            response["id"] = json!("");
+            responses.push(response.to_string().replace(table, "{t}"));
         }
-        assert_eq!(answers[0], answers[1], "{when}: {probe}");
+        assert_eq!(responses[0], responses[1], "{when}: {probe}");
     }
     client.assert_quiet().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i8_missing_and_forbidden_tables_are_byte_equal() {
+async fn i8_missing_and_forbidden_tables_get_identical_responses() {
     let node = node().await;
     node.sql_ok("root", "CREATE NAMESPACE secret").await;
     node.sql_ok("root", HIDDEN).await;
@@ -428,7 +428,7 @@ async fn i8_missing_and_forbidden_tables_are_byte_equal() {
 
 /// Once a public table becomes private, it behaves like a table that never existed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i8_a_table_that_became_private_tells_no_more() {
+async fn i8_a_table_that_became_private_reveals_nothing() {
     let node = node().await;
     let open = HIDDEN.replace("PRIVATE", "PUBLIC");
     node.sql_ok("root", "CREATE NAMESPACE secret").await;

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::client::{Client, Load};
+use super::client::{Client, InitialSnapshot};
 
 /// The current rows of one subscription, by key.
-pub struct View {
+pub struct ClientRows {
     id: String,
     key: Vec<String>,
     rows: BTreeMap<String, Value>,
 }
 
-impl View {
-    pub fn new(id: &str, load: &Load) -> Self {
+impl ClientRows {
+    pub fn new(id: &str, load: &InitialSnapshot) -> Self {
         let fields = load.ack["key"].as_array().unwrap();
         let mut view = Self {
             id: id.to_owned(),
@@ -29,7 +29,7 @@ impl View {
     }
 
     /// Applies an initial snapshot or a resume on top of the current rows.
-    pub fn load(&mut self, load: &Load) {
+    pub fn load(&mut self, load: &InitialSnapshot) {
         for row in &load.rows {
             self.put(row);
         }
@@ -85,7 +85,7 @@ impl View {
 
     /// Applies changes until the rows equal a SELECT's result, then applies any that are still in flight.
     pub async fn follow(&mut self, client: &mut Client, columns: &[&str], selected: &Value) {
-        while !self.is(columns, selected) {
+        while !self.matches_select(columns, selected) {
             let message = client.next_of(&self.id).await;
             self.change(&message);
         }
@@ -93,11 +93,15 @@ impl View {
         for message in client.received_of(&self.id) {
             self.change(&message);
         }
-        assert!(self.is(columns, selected), "{}: {selected}", self.id);
+        assert!(
+            self.matches_select(columns, selected),
+            "{}: {selected}",
+            self.id
+        );
     }
 
     /// Returns whether the rows equal a SELECT's result, ignoring order.
-    pub fn is(&self, columns: &[&str], selected: &Value) -> bool {
+    pub fn matches_select(&self, columns: &[&str], selected: &Value) -> bool {
         sorted(self.cells(columns)) == sorted(selected.as_array().unwrap().clone())
     }
 }

@@ -8,7 +8,7 @@ use super::raw_client::{
     BINARY, CLOSE, CONTINUATION, Frame, PING, PONG, RawSocket, Received, TEXT, assert_known,
 };
 use crate::harness::ServerProcess;
-use crate::text_generator::{Numbers, message};
+use crate::text_generator::{SeededRng, message};
 
 /// The number of sequences by default. `KALAMDB_LONG_TESTS=1` sends ten times as many.
 const SEQUENCES: u64 = 10_000;
@@ -23,7 +23,7 @@ const CLOSES: [u16; 5] = [1002, 1003, 1007, 1008, 1009];
 const ALL: &str = "SELECT * FROM app.t";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hostile_peers_get_their_error_and_leave_the_server_as_it_was() {
+async fn misbehaving_clients_get_errors_and_do_not_harm_the_server() {
     let server = ServerProcess::start(&[]).await;
     server.sql_ok("CREATE NAMESPACE app").await;
     server
@@ -57,8 +57,8 @@ async fn hostile_peers_get_their_error_and_leave_the_server_as_it_was() {
         after <= before + GROWTH_MAX_KIB,
         "memory grew from {before} to {after} KiB"
     );
-    let answer = server.sql_ok("SELECT count(*) FROM app.t").await;
-    assert_eq!(answer["results"][0]["rows"], json!([["200"]]));
+    let response = server.sql_ok("SELECT count(*) FROM app.t").await;
+    assert_eq!(response["results"][0]["rows"], json!([["200"]]));
     let metrics = server
         .client()
         .get(format!("{}/metrics", server.url()))
@@ -76,7 +76,7 @@ async fn run(server: &ServerProcess, seeds: std::ops::Range<u64>) {
         .for_each_concurrent(PARALLEL, |seed| async move {
             let mut sequence = Sequence {
                 seed,
-                numbers: Numbers::seeded(seed + 1),
+                numbers: SeededRng::seeded(seed + 1),
                 url: server.url(),
                 token: server.token(),
             };
@@ -88,7 +88,7 @@ async fn run(server: &ServerProcess, seeds: std::ops::Range<u64>) {
 /// The randomized behaviour of one client.
 struct Sequence<'a> {
     seed: u64,
-    numbers: Numbers,
+    numbers: SeededRng,
     url: &'a str,
     token: &'a str,
 }
@@ -114,11 +114,11 @@ impl Outcome {
 impl Sequence<'_> {
     async fn run(&mut self) {
         match self.numbers.below(24) {
-            0 => self.stranger_asks().await,
-            1 => self.stranger_sends_garbage().await,
-            2 => self.stranger_lies().await,
-            3 => self.stranger_sends_too_much().await,
-            4 => self.peer_breaks_off_the_upgrade().await,
+            0 => self.unauthenticated_sends_a_request().await,
+            1 => self.unauthenticated_sends_garbage().await,
+            2 => self.unauthenticated_sends_bad_credentials().await,
+            3 => self.unauthenticated_sends_too_much().await,
+            4 => self.peer_aborts_the_upgrade().await,
             5 | 6 => self.known_peer_mutates_messages().await,
             7 => self.known_peer_sends_wrong_types().await,
             8 => self.known_peer_names_unknown_ids().await,
@@ -138,13 +138,13 @@ impl Sequence<'_> {
         }
     }
 
-    async fn stranger(&self) -> RawSocket {
+    async fn unauthenticated(&self) -> RawSocket {
         RawSocket::open(self.url, "/v1/ws", &[]).await.unwrap()
     }
 
     /// Opens an authenticated socket.
-    async fn known(&self, serialization: &str) -> RawSocket {
-        let mut socket = self.stranger().await;
+    async fn authenticated(&self, serialization: &str) -> RawSocket {
+        let mut socket = self.unauthenticated().await;
         let protocol =
             json!({"serialization": serialization, "features": ["pong", "seq", "resync"]});
         socket.authenticate(self.token, &protocol).await;
@@ -184,7 +184,7 @@ impl Sequence<'_> {
     }
 
     /// Asserts that the server sends one of these error codes. It may or may not close the socket.
-    async fn assert_refused(&self, socket: &mut RawSocket, wanted: &[&str]) {
+    async fn assert_rejected(&self, socket: &mut RawSocket, wanted: &[&str]) {
         let outcome = self.outcome(socket).await;
         let codes = outcome.codes();
         assert!(
@@ -220,8 +220,8 @@ impl Sequence<'_> {
     }
 
     /// Returns a random valid message.
-    fn sound(&mut self) -> Value {
-        let sound = [
+    fn valid_message(&mut self) -> Value {
+        let valid = [
             json!({"type": "subscribe", "subscription": {"id": "s", "sql": ALL, "options": {"batch_size": 10, "last_rows": 5}}}),
             json!({"type": "subscribe", "subscription": {"id": "s", "sql": "SELECT * FROM app.t WHERE id = $1", "params": ["1"], "options": {"from": 0}}}),
             json!({"type": "next_batch", "subscription_id": "s", "last_seq_id": 1}),
@@ -229,7 +229,7 @@ impl Sequence<'_> {
             json!({"type": "query", "id": "q", "sql": "SELECT $1", "params": [1], "namespace_id": "app"}),
             json!({"type": "ping"}),
         ];
-        self.pick(&sound)
+        self.pick(&valid)
     }
 
     fn mutated(&mut self, mut bytes: Vec<u8>) -> Vec<u8> {
@@ -247,15 +247,16 @@ impl Sequence<'_> {
         bytes
     }
 
-    async fn stranger_asks(&mut self) {
-        let mut socket = self.stranger().await;
-        let message = self.sound();
+    async fn unauthenticated_sends_a_request(&mut self) {
+        let mut socket = self.unauthenticated().await;
+        let message = self.valid_message();
         socket.send_message(&message).await;
-        self.stranger_refused(&mut socket, &["AUTH_REQUIRED"]).await;
+        self.assert_unauthenticated_is_rejected(&mut socket, &["AUTH_REQUIRED"])
+            .await;
     }
 
     /// Waits for the error or close directly, because an unauthenticated client cannot use a ping.
-    async fn stranger_refused(&self, socket: &mut RawSocket, wanted: &[&str]) {
+    async fn assert_unauthenticated_is_rejected(&self, socket: &mut RawSocket, wanted: &[&str]) {
         let received = socket.next().await;
         match received {
             Received::Close(Some(code)) => assert!(CLOSES.contains(&code), "{}: {code}", self.seed),
@@ -274,8 +275,8 @@ impl Sequence<'_> {
         }
     }
 
-    async fn stranger_sends_garbage(&mut self) {
-        let mut socket = self.stranger().await;
+    async fn unauthenticated_sends_garbage(&mut self) {
+        let mut socket = self.unauthenticated().await;
         let text = match self.numbers.below(4) {
             0 => message(&mut self.numbers),
             1 => r#"{"type":"authenticate","method":"jwt","tok"#.to_owned(),
@@ -283,12 +284,12 @@ impl Sequence<'_> {
             _ => String::new(),
         };
         socket.send_frame(&Frame::new(TEXT, text)).await;
-        self.stranger_refused(&mut socket, &["PROTOCOL", "AUTH_REQUIRED"])
+        self.assert_unauthenticated_is_rejected(&mut socket, &["PROTOCOL", "AUTH_REQUIRED"])
             .await;
     }
 
-    async fn stranger_lies(&mut self) {
-        let mut socket = self.stranger().await;
+    async fn unauthenticated_sends_bad_credentials(&mut self) {
+        let mut socket = self.unauthenticated().await;
         let token = self.pick(&[
             "",
             "abc",
@@ -311,18 +312,18 @@ impl Sequence<'_> {
         );
     }
 
-    async fn stranger_sends_too_much(&mut self) {
-        let mut socket = self.stranger().await;
+    async fn unauthenticated_sends_too_much(&mut self) {
+        let mut socket = self.unauthenticated().await;
         let bytes = self.pick(&[16_385, 100_000, 2_000_000, 1 << 40]);
         let opcode = self.pick(&[TEXT, BINARY]);
         socket
             .send_frame(&Frame::new(opcode, "").declared(bytes))
             .await;
-        self.stranger_refused(&mut socket, &["MESSAGE_TOO_LARGE"])
+        self.assert_unauthenticated_is_rejected(&mut socket, &["MESSAGE_TOO_LARGE"])
             .await;
     }
 
-    async fn peer_breaks_off_the_upgrade(&mut self) {
+    async fn peer_aborts_the_upgrade(&mut self) {
         use tokio::io::AsyncWriteExt as _;
         let address = self.url.trim_start_matches("http://");
         let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
@@ -332,18 +333,18 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_mutates_messages(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         for _ in 0..=self.size(5) {
-            let sound = self.sound().to_string().into_bytes();
-            let bytes = self.mutated(sound);
+            let valid = self.valid_message().to_string().into_bytes();
+            let bytes = self.mutated(valid);
             socket.send_frame(&Frame::new(TEXT, bytes)).await;
         }
         self.outcome(&mut socket).await;
     }
 
     async fn known_peer_sends_wrong_types(&mut self) {
-        let mut socket = self.known("json").await;
-        let mut message = self.sound();
+        let mut socket = self.authenticated("json").await;
+        let mut message = self.valid_message();
         let values = [
             json!(null),
             json!(1.5),
@@ -362,7 +363,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_names_unknown_ids(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         for _ in 0..=self.size(10) {
             let id = message(&mut self.numbers);
             let kind = self.pick(&["next_batch", "unsubscribe"]);
@@ -375,7 +376,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_names_invalid_ids(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         let id = self.pick(&[String::new(), "x".repeat(257), "ü".repeat(1_000)]);
         let subscription = json!({"id": id, "sql": ALL});
         socket
@@ -391,7 +392,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_subscribes_twice(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         let options = self.pick(&[
             json!({"batch_size": 1}),
             json!({"last_rows": 0}),
@@ -455,7 +456,7 @@ impl Sequence<'_> {
             "DROP TABLE",
             "KILL LIVE QUERY",
         ];
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         for n in 0..=self.size(5) {
             let words: Vec<&str> = (0..self.size(25)).map(|_| self.pick(WORDS)).collect();
             let sql = if n == 0 {
@@ -477,7 +478,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_floods(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         let mut bytes = Vec::new();
         let frame = match self.numbers.below(3) {
             0 => Frame::new(PING, "x"),
@@ -493,14 +494,14 @@ impl Sequence<'_> {
 
     /// Sends random bytes and disconnects. The server may or may not send a close frame.
     async fn known_peer_sends_random_bytes(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         let bytes = self.bytes(300);
         socket.send(&bytes).await;
         drop(socket);
     }
 
     async fn known_peer_breaks_frames(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         let opcode = self.pick(&[3, 4, 5, 6, 7, 11, 12, 13, 14, 15]);
         let bits = 1 + u8::try_from(self.size(7)).unwrap();
         let wrong = [
@@ -525,7 +526,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_sends_too_much(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         if self.numbers.below(2) == 0 {
             let bytes = self.pick(&[1_048_577, 1 << 30, 1 << 62]);
             socket
@@ -544,8 +545,8 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_stops_in_the_middle(&mut self) {
-        let mut socket = self.known("json").await;
-        let whole = Frame::new(TEXT, self.sound().to_string()).bytes();
+        let mut socket = self.authenticated("json").await;
+        let whole = Frame::new(TEXT, self.valid_message().to_string()).bytes();
         let end = self.size(whole.len());
         socket.send(&whole[..end]).await;
         if self.numbers.below(2) == 0 {
@@ -556,7 +557,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_leaves_a_load(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         let batch_size = 1 + self.size(50);
         for n in 0..=self.size(5) {
             let subscription =
@@ -571,7 +572,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_sends_bad_messagepack(&mut self) {
-        let mut socket = self.known("msgpack").await;
+        let mut socket = self.authenticated("msgpack").await;
         let bytes = match self.numbers.below(3) {
             0 => self.bytes(200),
             1 => {
@@ -579,8 +580,8 @@ impl Sequence<'_> {
                 bomb[..1 + self.size(5)].to_vec()
             }
             _ => {
-                let sound = msgpack::write(&self.sound());
-                self.mutated(sound)
+                let valid = msgpack::write(&self.valid_message());
+                self.mutated(valid)
             }
         };
         socket.send_frame(&Frame::new(BINARY, bytes)).await;
@@ -588,7 +589,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_queries_garbage(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         let sql = message(&mut self.numbers);
         let params = self.pick(&[json!(null), json!([]), json!([1, "x", null, {"a": 1}])]);
         let query = json!({"type": "query", "id": sql, "sql": sql, "params": params, "namespace_id": "no\u{0}such"});
@@ -609,7 +610,7 @@ impl Sequence<'_> {
 
     /// Lets responses pile up until the client disconnects.
     async fn known_peer_does_not_read(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         for n in 0..5 {
             let subscription = json!({"id": n.to_string(), "sql": ALL, "options": {}});
             socket
@@ -621,10 +622,10 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_sends_binary(&mut self) {
-        let mut socket = self.known("json").await;
+        let mut socket = self.authenticated("json").await;
         let bytes = self.bytes(100);
         socket.send_frame(&Frame::new(BINARY, bytes)).await;
-        self.assert_refused(&mut socket, &["UNSUPPORTED_DATA"])
+        self.assert_rejected(&mut socket, &["UNSUPPORTED_DATA"])
             .await;
     }
 }

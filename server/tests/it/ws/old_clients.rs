@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use tokio_tungstenite::tungstenite::Message;
 
-use super::client::{Carrier, Client, Delivery, Serialization};
+use super::client::{Client, Delivery, FrameEncoding, Serialization};
 use crate::harness::{TestNode, USER_PASSWORD};
-use crate::package_folder;
+use crate::package_dir;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_authenticates_by_password_in_band_works_unchanged() {
@@ -53,7 +53,7 @@ impl Player {
     }
 
     async fn play(mut self, fixture: &str) {
-        let path = package_folder().join("tests/it/ws/fixtures");
+        let path = package_dir().join("tests/it/ws/fixtures");
         let text = std::fs::read_to_string(path.join(fixture)).unwrap();
         for (number, line) in (1..).zip(text.lines()) {
             let step: Value = serde_json::from_str(line).unwrap();
@@ -109,23 +109,23 @@ impl Player {
                 .await;
         } else {
             let form = self.form;
-            self.client().speak(form);
+            self.client().set_serialization(form);
             self.client().send_unchecked(filled).await;
         }
     }
 
     async fn receive(&mut self) -> Delivery {
         let form = self.form;
-        self.client().speak(form);
+        self.client().set_serialization(form);
         let received = self.client().receive().await;
         received.unwrap_or_else(|ending| panic!("{ending:?}"))
     }
 
     fn check_carrier(&self, delivery: &Delivery, wanted: Option<&Value>, place: &str) {
         let carrier = match (wanted.and_then(Value::as_str), self.form) {
-            (Some("text"), _) | (None, Serialization::Json) => Carrier::Text,
-            (Some("gzip"), _) => Carrier::Gzip,
-            (None, Serialization::Msgpack) => Carrier::Binary,
+            (Some("text"), _) | (None, Serialization::Json) => FrameEncoding::Text,
+            (Some("gzip"), _) => FrameEncoding::Gzip,
+            (None, Serialization::Msgpack) => FrameEncoding::Binary,
             (other, _) => panic!("{place}: {other:?}"),
         };
         assert_eq!(delivery.carrier, carrier, "{place}: {}", delivery.message);

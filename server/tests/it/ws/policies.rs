@@ -44,7 +44,7 @@ async fn reloaded(client: &mut Client, id: &str, reason: &str) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn i16_a_change_of_membership_resyncs_the_subscriptions_that_it_concerns() {
+async fn i16_a_membership_change_resyncs_the_affected_subscriptions() {
     let node = chat().await;
     let mut alice = Client::open(&node, "alice").await;
     assert_eq!(alice.subscribe("all", ALL).await.column("room_id"), [1; 3]);
@@ -106,7 +106,7 @@ async fn i16_a_load_ends_when_its_user_leaves_the_room() {
 }
 
 #[tokio::test]
-async fn i16_a_resume_is_a_resync_after_other_memberships_policies_or_roles() {
+async fn i16_a_resume_becomes_a_resync_after_memberships_policies_or_roles_change() {
     let node = chat().await;
     let from = Client::open(&node, "alice")
         .await
@@ -164,7 +164,7 @@ async fn i16_a_resume_is_a_resync_after_other_memberships_policies_or_roles() {
 }
 
 #[tokio::test]
-async fn i16_memberships_that_end_cold_and_by_the_thousand_resync_too() {
+async fn i16_bulk_deletes_of_cold_memberships_resync_too() {
     let node = chat().await;
     let many = "ALTER TABLE app.members ADD COLUMN note TEXT;
         INSERT INTO app.members SELECT 'a' || value, 1, 0, repeat('x', 1000) FROM generate_series(1, 2000);
@@ -211,7 +211,7 @@ async fn the_rooms_of_a_user_are_ranges_of_the_key() {
 }
 
 #[tokio::test]
-async fn too_many_memberships_are_an_error_for_their_user_alone() {
+async fn too_many_memberships_are_an_error_only_for_their_user() {
     let node = chat().await;
     let many = "INSERT INTO app.members SELECT 'bob', value, 0 FROM generate_series(1, 32768)";
     node.sql_ok("root", many).await;

@@ -35,9 +35,9 @@ enum Pace {
 
 /// The handle that releases chunks through a throttled proxy.
 #[derive(Clone)]
-pub struct Valve(Arc<Semaphore>);
+pub struct Throttle(Arc<Semaphore>);
 
-impl Valve {
+impl Throttle {
     pub fn pass(&self, chunks: usize) {
         self.0.add_permits(chunks);
     }
@@ -54,10 +54,10 @@ impl Proxy {
     }
 
     /// Starts a proxy that forwards the server's bytes only when the throttle releases them.
-    pub async fn slow(server: &str) -> (Self, Valve) {
+    pub async fn slow(server: &str) -> (Self, Throttle) {
         let permits = Arc::new(Semaphore::new(0));
         let proxy = Self::with_pace(server, Pace::Permits(Arc::clone(&permits))).await;
-        (proxy, Valve(permits))
+        (proxy, Throttle(permits))
     }
 
     async fn with_pace(server: &str, pace: Pace) -> Self {
@@ -112,7 +112,7 @@ async fn accept(listener: TcpListener, server: SocketAddr, pace: Pace, links: Li
         let pace = pace.clone();
         let links = Arc::clone(&links);
         tokio::spawn(async move {
-            pass(client, server, &pace, &cut).await;
+            forward(client, server, &pace, &cut).await;
             links
                 .lock()
                 .unwrap()
@@ -123,17 +123,17 @@ async fn accept(listener: TcpListener, server: SocketAddr, pace: Pace, links: Li
 
 /// Forwards bytes until one side closes or the link is cut. Bytes that were read but not forwarded are lost, as on a
 /// real network.
-async fn pass(client: TcpStream, server: TcpStream, pace: &Pace, cut: &Notify) {
+async fn forward(client: TcpStream, server: TcpStream, pace: &Pace, cut: &Notify) {
     let (mut from_client, to_client) = client.into_split();
     let (from_server, mut to_server) = server.into_split();
     tokio::select! {
         () = cut.notified() => {}
-        () = pass_down(from_server, to_client, pace) => {}
+        () = forward_to_client(from_server, to_client, pace) => {}
         _ = copy(&mut from_client, &mut to_server) => {}
     }
 }
 
-async fn pass_down(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, pace: &Pace) {
+async fn forward_to_client(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, pace: &Pace) {
     let mut buffer = match pace {
         Pace::Full => vec![0; CHUNK_BYTES],
         Pace::Permits(_) => vec![0; SLOW_BUFFER_BYTES as usize],

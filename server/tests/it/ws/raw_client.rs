@@ -20,7 +20,7 @@ pub const PING: u8 = 9;
 pub const PONG: u8 = 10;
 
 /// A generous timeout that turns a hang into a test failure.
-pub const GUARD: Duration = Duration::from_secs(60);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The `Sec-WebSocket-Key`: 16 arbitrary bytes in base64.
 const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
@@ -141,7 +141,7 @@ impl Received {
 
 /// The HTTP response to a rejected upgrade.
 #[derive(Debug)]
-pub struct Refused {
+pub struct RejectedUpgrade {
     pub status: u16,
     pub head: String,
 }
@@ -158,7 +158,11 @@ pub struct RawSocket {
 
 impl RawSocket {
     /// Upgrades a connection to `url`. `path` begins with `/v1/ws`.
-    pub async fn open(url: &str, path: &str, headers: &[(&str, &str)]) -> Result<Self, Refused> {
+    pub async fn open(
+        url: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Self, RejectedUpgrade> {
         let address = url.trim_start_matches("http://");
         let mut request = format!(
             "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
@@ -172,7 +176,7 @@ impl RawSocket {
         let status: u16 = socket.head.split(' ').nth(1).unwrap().parse().unwrap();
         if status != 101 {
             let head = std::mem::take(&mut socket.head);
-            return Err(Refused { status, head });
+            return Err(RejectedUpgrade { status, head });
         }
         let accepted = format!(
             "sec-websocket-accept: {}",
@@ -219,19 +223,19 @@ impl RawSocket {
             json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": protocol});
         self.send_frame(&Frame::new(TEXT, message.to_string()))
             .await;
-        let answer = loop {
+        let response = loop {
             match self.next().await {
                 Received::Ping(_) => {}
-                answer => break answer,
+                response => break response,
             }
         };
-        let message = answer.message().unwrap_or_else(|| panic!("{answer:?}"));
+        let message = response.message().unwrap_or_else(|| panic!("{response:?}"));
         assert_eq!(message["type"], "auth_success", "{message}");
     }
 
     /// Sends raw bytes. Write errors are ignored, because the server may close early and the test checks what it sent.
     pub async fn send(&mut self, bytes: &[u8]) {
-        let _ = tokio::time::timeout(GUARD, self.stream.write_all(bytes))
+        let _ = tokio::time::timeout(HANG_TIMEOUT, self.stream.write_all(bytes))
             .await
             .expect("the server reads the bytes in time");
     }
@@ -331,7 +335,7 @@ impl RawSocket {
 
     /// Reads more input. Returns false at the end of the stream.
     async fn fill(&mut self) -> bool {
-        let read = tokio::time::timeout(GUARD, self.stream.read_buf(&mut self.received))
+        let read = tokio::time::timeout(HANG_TIMEOUT, self.stream.read_buf(&mut self.received))
             .await
             .expect("the server sends data or closes the connection in time");
         matches!(read, Ok(read) if read > 0)

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::client::{Client, Load};
+use super::client::{Client, InitialSnapshot};
 use crate::harness::ServerProcess;
 
 const ALL: &str = "SELECT * FROM app.board";
@@ -30,7 +30,7 @@ async fn connected(server: &ServerProcess) -> Client {
     client
 }
 
-async fn loaded(server: &ServerProcess) -> Load {
+async fn loaded(server: &ServerProcess) -> InitialSnapshot {
     connected(server).await.subscribe("s", ALL).await
 }
 
@@ -54,7 +54,7 @@ async fn assert_resumes(server: &ServerProcess, from: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i6_who_comes_back_after_a_kill_with_relaxed_loads_anew() {
+async fn i6_reconnecting_after_a_kill_with_relaxed_resyncs() {
     let mut server = started("relaxed:60000ms").await;
     let from = loaded(&server).await.last_seq();
     change(&server).await;
@@ -80,7 +80,7 @@ async fn i6_who_comes_back_after_a_kill_with_relaxed_loads_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i6_who_comes_back_after_a_stop_with_relaxed_goes_on() {
+async fn i6_reconnecting_after_a_shutdown_with_relaxed_resumes() {
     let server = started("relaxed:60000ms").await;
     let from = loaded(&server).await.last_seq();
     change(&server).await;
@@ -90,7 +90,7 @@ async fn i6_who_comes_back_after_a_stop_with_relaxed_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i6_who_comes_back_after_a_kill_with_sync_goes_on() {
+async fn i6_reconnecting_after_a_kill_with_sync_resumes() {
     let mut server = started("sync").await;
     let from = loaded(&server).await.last_seq();
     change(&server).await;

@@ -34,17 +34,18 @@ pub struct ParquetFile {
 
 impl ParquetFile {
     pub fn open(input: &Input) -> Result<Self, Error> {
-        let metadata = ArrowReaderMetadata::load(&input.whole_file()?, ArrowReaderOptions::new())
-            .map_err(|source| broken(input, source))?;
+        let metadata =
+            ArrowReaderMetadata::load(&input.open_seekable()?, ArrowReaderOptions::new())
+                .map_err(|source| parquet_error(input, source))?;
         let mut file = Self {
             input: input.clone(),
             default_metadata: metadata.clone(),
             metadata,
         };
-        if (0..file.fields().len()).any(|place| file.is_int96(place)) {
+        if (0..file.fields().len()).any(|index| file.is_int96(index)) {
             file.metadata = file
                 .with_int96_as_microseconds()
-                .map_err(|source| broken(input, source))?;
+                .map_err(|source| parquet_error(input, source))?;
         }
         Ok(file)
     }
@@ -57,15 +58,15 @@ impl ParquetFile {
         self.metadata.metadata().file_metadata()
     }
 
-    pub fn parquet_type(&self, place: usize) -> &Type {
-        &self.footer().schema().get_fields()[place]
+    pub fn parquet_type(&self, index: usize) -> &Type {
+        &self.footer().schema().get_fields()[index]
     }
 
     /// Returns whether a column has the legacy nanosecond timestamps of Spark, Hive and Impala.
-    pub fn is_int96(&self, place: usize) -> bool {
+    pub fn is_int96(&self, index: usize) -> bool {
         let (column, field) = (
-            self.parquet_type(place),
-            self.default_metadata.schema().field(place),
+            self.parquet_type(index),
+            self.default_metadata.schema().field(index),
         );
         column.is_primitive()
             && column.get_physical_type() == PhysicalType::INT96
@@ -75,31 +76,31 @@ impl ParquetFile {
             )
     }
 
-    pub fn read(&self, places: Vec<usize>) -> Result<ParquetRecordBatchReader, Error> {
-        self.read_with(&self.metadata, places)
+    pub fn read(&self, indexes: Vec<usize>) -> Result<ParquetRecordBatchReader, Error> {
+        self.read_with(&self.metadata, indexes)
     }
 
     /// Reads an INT96 column as nanoseconds, for [`has_nanoseconds`].
-    pub fn read_int96(&self, place: usize) -> Result<ParquetRecordBatchReader, Error> {
-        self.read_with(&self.default_metadata, vec![place])
+    pub fn read_int96(&self, index: usize) -> Result<ParquetRecordBatchReader, Error> {
+        self.read_with(&self.default_metadata, vec![index])
     }
 
     fn read_with(
         &self,
         metadata: &ArrowReaderMetadata,
-        places: Vec<usize>,
+        indexes: Vec<usize>,
     ) -> Result<ParquetRecordBatchReader, Error> {
-        let file = self.input.whole_file()?;
+        let file = self.input.open_seekable()?;
         ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata.clone())
-            .with_projection(ProjectionMask::roots(metadata.parquet_schema(), places))
+            .with_projection(ProjectionMask::roots(metadata.parquet_schema(), indexes))
             .with_batch_size(BATCH_ROWS)
             .build()
-            .map_err(|source| broken(&self.input, source))
+            .map_err(|source| parquet_error(&self.input, source))
     }
 
     fn with_int96_as_microseconds(&self) -> Result<ArrowReaderMetadata, ParquetError> {
-        let convert = |(place, field): (usize, &FieldRef)| match field.data_type() {
-            ArrowType::Timestamp(_, zone) if self.is_int96(place) => {
+        let convert = |(index, field): (usize, &FieldRef)| match field.data_type() {
+            ArrowType::Timestamp(_, zone) if self.is_int96(index) => {
                 let microseconds = ArrowType::Timestamp(TimeUnit::Microsecond, zone.clone());
                 Arc::new(field.as_ref().clone().with_data_type(microseconds))
             }
@@ -121,7 +122,7 @@ pub fn has_nanoseconds(microseconds: &ArrayRef, nanoseconds: &ArrayRef) -> Boole
         .collect()
 }
 
-fn broken(input: &Input, source: ParquetError) -> Error {
-    let name = input.place.to_string();
+fn parquet_error(input: &Input, source: ParquetError) -> Error {
+    let name = input.location.to_string();
     Error::Parquet { name, source }
 }

@@ -8,8 +8,8 @@ use serde::Deserialize;
 
 use super::file::ParquetFile;
 use crate::transfer::error::Error;
-use crate::transfer::file_format::Place;
-use crate::transfer::notices::Notes;
+use crate::transfer::file_format::Location;
+use crate::transfer::notices::Notices;
 
 /// The last column of every segment. It is not part of the table.
 pub const SEQ_COLUMN: &str = "_seq";
@@ -38,8 +38,8 @@ pub fn is_segment(file: &ParquetFile) -> bool {
 
 impl Manifest {
     /// Loads the manifest next to a segment. The result is empty unless the file is a segment that the manifest lists.
-    pub fn of(file: &ParquetFile, notes: &mut Notes) -> Result<Self, Error> {
-        let (Place::File(segment), true) = (&file.input.place, is_segment(file)) else {
+    pub fn load_for(file: &ParquetFile, notices: &mut Notices) -> Result<Self, Error> {
+        let (Location::File(segment), true) = (&file.input.location, is_segment(file)) else {
             return Ok(Self::default());
         };
         let path = segment.with_file_name("manifest.json");
@@ -61,7 +61,7 @@ impl Manifest {
             return Ok(Self::default());
         };
         if !listed.dead_seqs.is_empty() {
-            notes.warn(format_args!(
+            notices.warn(format_args!(
                 "this segment has rows that were later updated or deleted ({} in `dead_seqs` of {}); they are imported too",
                 listed.dead_seqs.len(),
                 path.display()

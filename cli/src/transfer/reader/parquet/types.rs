@@ -28,12 +28,12 @@ pub enum Destination {
 /// Chooses the type to read a column as. Returns `None` if no column type can hold its values.
 pub fn choose(
     file: &ParquetFile,
-    place: usize,
+    index: usize,
     destination: Destination,
 ) -> Result<Option<DataType>, Error> {
     use Destination::{Existing, New};
-    let field = &file.fields()[place];
-    let annotations = file.parquet_type(place).get_basic_info();
+    let field = &file.fields()[index];
+    let annotations = file.parquet_type(index).get_basic_info();
     let is_json = annotations.converted_type() == ConvertedType::JSON;
     let is_uuid = matches!(annotations.logical_type_ref(), Some(LogicalType::Uuid));
     let nearest = value_encoding::column(field).map(|column| column.data_type);
@@ -53,14 +53,14 @@ pub fn choose(
         (ArrowType::UInt64, Existing(DataType::Decimal { .. } | DataType::Text)) => {
             Some(UNSIGNED_BIGINT)
         }
-        (ArrowType::UInt64, New { .. }) => find_map(file, place, type_above_bigint)?.or(nearest),
+        (ArrowType::UInt64, New { .. }) => find_map(file, index, type_above_bigint)?.or(nearest),
         (list, _) if nearest.is_none() && is_list_of_floats(list) => match destination {
             Existing(embedding @ DataType::Embedding(_))
             | New {
                 declared: Some(embedding @ DataType::Embedding(_)),
             } => Some(embedding),
             Existing(_) => None,
-            New { .. } => find_map(file, place, type_of_first_list)?,
+            New { .. } => find_map(file, index, type_of_first_list)?,
         },
         _ => nearest,
     })
@@ -77,11 +77,11 @@ fn is_list_of_floats(arrow: &ArrowType) -> bool {
 /// Reads a column batch by batch until `find` returns a type.
 fn find_map(
     file: &ParquetFile,
-    place: usize,
+    index: usize,
     find: fn(&ArrayRef) -> Option<DataType>,
 ) -> Result<Option<DataType>, Error> {
-    for batch in file.read(vec![place])? {
-        file.input.watch.check()?;
+    for batch in file.read(vec![index])? {
+        file.input.monitor.check()?;
         if let Some(found) = find(batch.map_err(Error::Decode)?.column(0)) {
             return Ok(Some(found));
         }

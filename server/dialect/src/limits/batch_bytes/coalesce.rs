@@ -16,30 +16,33 @@ use super::value_sizes::batch_bytes;
 use crate::limits::VALUES_BYTES_MAX;
 
 /// Coalesces `input` into batches of `rows` rows, or of fewer rows if the rows are large.
-pub(super) fn gathered(input: SendableRecordBatchStream, rows: usize) -> SendableRecordBatchStream {
+pub(super) fn coalesce_batches(
+    input: SendableRecordBatchStream,
+    rows: usize,
+) -> SendableRecordBatchStream {
     let schema = input.schema();
-    let gathering = Gathering {
+    let coalescer = Coalescer {
         input: input.fuse(),
         batches: BatchCoalescer::new(Arc::clone(&schema), rows)
             .with_biggest_coalesce_batch_size(Some(rows / 2)),
         bytes: 0,
     };
-    let batches = stream::try_unfold(gathering, |mut gathering: Gathering| async move {
-        let next = gathering.next().await;
-        next.map(|batch| batch.map(|batch| (batch, gathering)))
+    let batches = stream::try_unfold(coalescer, |mut coalescer: Coalescer| async move {
+        let next = coalescer.next().await;
+        next.map(|batch| batch.map(|batch| (batch, coalescer)))
     });
     Box::pin(RecordBatchStreamAdapter::new(schema, batches))
 }
 
 /// The state of a coalescing stream.
-struct Gathering {
+struct Coalescer {
     input: Fuse<SendableRecordBatchStream>,
     batches: BatchCoalescer,
     /// An upper bound on the size of the buffered rows.
     bytes: usize,
 }
 
-impl Gathering {
+impl Coalescer {
     async fn next(&mut self) -> Result<Option<RecordBatch>> {
         loop {
             if let Some(batch) = self.batches.next_completed_batch() {

@@ -35,19 +35,19 @@ use crate::common::plan_inspection::join_type;
 use crate::limits::VALUES_BYTES_MAX;
 
 /// The right shift that each lane applies to the default batch size, which gives 8,192, 256, 16 and 1 rows.
-const LANES: [u32; 4] = [0, 5, 9, 13];
+const LANE_SHIFTS: [u32; 4] = [0, 5, 9, 13];
 
 /// The execution state of one join operator.
 #[derive(Default)]
-pub(super) struct Lanes {
+pub(super) struct JoinLanes {
     /// The running join, if all partitions share one build side.
-    shared: Mutex<Option<Running>>,
+    shared: Mutex<Option<RunningJoin>>,
     /// The metrics of finished partitions, if each partition has its own build side. Such a build side is freed when
     /// its partition finishes.
-    ended: Arc<Mutex<MetricsSet>>,
+    finished_metrics: Arc<Mutex<MetricsSet>>,
 }
 
-impl Lanes {
+impl JoinLanes {
     /// Runs a partition of `join`. `bytes` is the size of the subquery values that the join repeats for each output
     /// row.
     pub fn execute(
@@ -59,8 +59,8 @@ impl Lanes {
     ) -> Result<SendableRecordBatchStream> {
         let hash = join.downcast_ref::<HashJoinExec>();
         if hash.is_some_and(|join| join.mode == PartitionMode::Partitioned) {
-            let running = Running::new(join, partition, partition..partition + 1, bytes)?;
-            return running.partition(0, context, Some(Arc::clone(&self.ended)));
+            let running = RunningJoin::new(join, partition, partition..partition + 1, bytes)?;
+            return running.partition(0, context, Some(Arc::clone(&self.finished_metrics)));
         }
         let running = {
             let mut shared = self.shared.lock();
@@ -69,7 +69,8 @@ impl Lanes {
                 None => {
                     let inputs = join.children();
                     let partitioning = inputs[1].properties().output_partitioning();
-                    let running = Running::new(join, 0, 0..partitioning.partition_count(), bytes)?;
+                    let running =
+                        RunningJoin::new(join, 0, 0..partitioning.partition_count(), bytes)?;
                     shared.insert(running).clone()
                 }
             }
@@ -80,20 +81,20 @@ impl Lanes {
     pub fn metrics(&self) -> Option<MetricsSet> {
         match &*self.shared.lock() {
             Some(running) => running.join.metrics(),
-            None => Some(self.ended.lock().clone()),
+            None => Some(self.finished_metrics.lock().clone()),
         }
     }
 }
 
 /// A copy of a join whose probe side is divided into lanes.
 #[derive(Clone)]
-struct Running {
+struct RunningJoin {
     /// The join, which has one partition for each lane of each entry of `probes`.
     join: Arc<dyn ExecutionPlan>,
-    probes: Vec<Arc<Mutex<Probe>>>,
+    probes: Vec<Arc<Mutex<ProbePartition>>>,
 }
 
-impl Running {
+impl RunningJoin {
     /// Copies `join` for one partition of its build side and a range of partitions of its probe side.
     fn new(
         join: &Arc<dyn ExecutionPlan>,
@@ -105,10 +106,10 @@ impl Running {
         let largest = Arc::new(AtomicUsize::new(0));
         let probes = probes
             .map(|_| {
-                Arc::new(Mutex::new(Probe {
+                Arc::new(Mutex::new(ProbePartition {
                     input: None,
-                    waiting: None,
-                    beside: bytes,
+                    pending: None,
+                    subquery_bytes: bytes,
                     build: Arc::clone(&largest),
                 }))
             })
@@ -138,23 +139,23 @@ impl Running {
         self,
         number: usize,
         context: Arc<TaskContext>,
-        ended: Option<Arc<Mutex<MetricsSet>>>,
+        finished_metrics: Option<Arc<Mutex<MetricsSet>>>,
     ) -> Result<SendableRecordBatchStream> {
-        let mut lanes = number * LANES.len()..(number + 1) * LANES.len();
+        let mut lanes = number * LANE_SHIFTS.len()..(number + 1) * LANE_SHIFTS.len();
         let first = lanes.next().unwrap_or_default();
-        let joined = Joined {
+        let joined = LaneStream {
             current: self.join.execute(first, Arc::clone(&context))?,
             lanes,
             probe: Arc::clone(&self.probes[number]),
-            rows_usual: context.session_config().batch_size(),
+            default_batch_rows: context.session_config().batch_size(),
             rows_left: self.join.fetch().unwrap_or(usize::MAX),
-            ends_with_build: ends_with_build(&self.join),
+            emits_build_rows_last: emits_build_rows_last(&self.join),
             context,
             join: self.join,
-            ended,
+            ended: finished_metrics,
         };
         let schema = joined.join.schema();
-        let batches = stream::try_unfold(joined, |mut joined: Joined| async move {
+        let batches = stream::try_unfold(joined, |mut joined: LaneStream| async move {
             let next = joined.next().await;
             next.map(|batch| batch.map(|batch| (batch, joined)))
         });
@@ -164,7 +165,7 @@ impl Running {
 
 /// Returns whether the join emits build rows after its last partition has finished. Every lane of such a join must run,
 /// even if it has no input.
-fn ends_with_build(join: &Arc<dyn ExecutionPlan>) -> bool {
+fn emits_build_rows_last(join: &Arc<dyn ExecutionPlan>) -> bool {
     matches!(
         join_type(join),
         Some(
@@ -178,21 +179,21 @@ fn ends_with_build(join: &Arc<dyn ExecutionPlan>) -> bool {
 }
 
 /// The output stream of one partition, which runs its lanes one after another.
-struct Joined {
+struct LaneStream {
     current: SendableRecordBatchStream,
     /// The lanes that have not started yet.
     lanes: Range<usize>,
-    probe: Arc<Mutex<Probe>>,
-    rows_usual: usize,
+    probe: Arc<Mutex<ProbePartition>>,
+    default_batch_rows: usize,
     /// The number of rows that may still be returned. A LIMIT applies to all lanes together.
     rows_left: usize,
-    ends_with_build: bool,
+    emits_build_rows_last: bool,
     context: Arc<TaskContext>,
     join: Arc<dyn ExecutionPlan>,
     ended: Option<Arc<Mutex<MetricsSet>>>,
 }
 
-impl Joined {
+impl LaneStream {
     async fn next(&mut self) -> Result<Option<RecordBatch>> {
         while self.rows_left > 0 {
             if let Some(batch) = self.current.try_next().await? {
@@ -209,37 +210,37 @@ impl Joined {
 
     /// Starts the next lane. Returns `false` if the partition is finished.
     fn change_lane(&mut self) -> Result<bool> {
-        let goes_on = self.probe.lock().waiting.is_some();
-        if !goes_on && !self.ends_with_build {
+        let has_more_input = self.probe.lock().pending.is_some();
+        if !has_more_input && !self.emits_build_rows_last {
             return Ok(false);
         }
         let Some(lane) = self.lanes.next() else {
             return Ok(false);
         };
-        if goes_on {
-            let rows = self.rows_usual >> LANES[lane % LANES.len()];
-            self.context = Arc::new(with_rows(&self.context, rows.max(1)));
+        if has_more_input {
+            let rows = self.default_batch_rows >> LANE_SHIFTS[lane % LANE_SHIFTS.len()];
+            self.context = Arc::new(with_batch_size(&self.context, rows.max(1)));
         }
         self.current = self.join.execute(lane, Arc::clone(&self.context))?;
         Ok(true)
     }
 }
 
-impl Drop for Joined {
+impl Drop for LaneStream {
     fn drop(&mut self) {
         // A LIMIT may stop the join early. The plan outlives this stream and would keep the unread input in memory.
         let mut probe = self.probe.lock();
-        (probe.input, probe.waiting) = (None, None);
+        (probe.input, probe.pending) = (None, None);
         drop(probe);
-        if let (Some(ended), Some(metrics)) = (&self.ended, self.join.metrics()) {
-            ended.lock().extend(metrics);
+        if let (Some(finished_metrics), Some(metrics)) = (&self.ended, self.join.metrics()) {
+            finished_metrics.lock().extend(metrics);
         }
     }
 }
 
 /// Returns a context with the batch size `rows`. It has no function registry, because a join does not look up
 /// functions.
-fn with_rows(context: &TaskContext, rows: usize) -> TaskContext {
+fn with_batch_size(context: &TaskContext, rows: usize) -> TaskContext {
     TaskContext::new(
         context.task_id(),
         context.session_id(),
@@ -253,18 +254,18 @@ fn with_rows(context: &TaskContext, rows: usize) -> TaskContext {
 }
 
 /// One partition of the probe side, which its lanes read in turn.
-struct Probe {
+struct ProbePartition {
     /// The input stream, or `None` before the first lane starts and after the last row.
     input: Option<SendableRecordBatchStream>,
     /// A batch that was read but not yet passed to the join, with the size of its largest row in bytes.
-    waiting: Option<(RecordBatch, usize)>,
+    pending: Option<(RecordBatch, usize)>,
     /// The size of the subquery values that the join repeats for each row.
-    beside: usize,
+    subquery_bytes: usize,
     /// The size of the largest row of the build side, which is read before the first lane.
     build: Arc<AtomicUsize>,
 }
 
-impl Probe {
+impl ProbePartition {
     /// Returns the next batch for a lane whose batch size is `rows`. Ends the lane with `None` if the batch needs a
     /// smaller batch size.
     fn poll_next(
@@ -273,7 +274,7 @@ impl Probe {
         is_last: bool,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<RecordBatch>>> {
-        let (batch, bytes) = match self.waiting.take() {
+        let (batch, bytes) = match self.pending.take() {
             Some(waiting) => waiting,
             None => {
                 let Some(input) = &mut self.input else {
@@ -288,24 +289,28 @@ impl Probe {
                 (batch, bytes)
             }
         };
-        let joined = bytes + self.beside + self.build.load(Ordering::Relaxed);
+        let joined = bytes + self.subquery_bytes + self.build.load(Ordering::Relaxed);
         if !is_last && joined.saturating_mul(rows) > VALUES_BYTES_MAX {
-            self.waiting = Some((batch, bytes));
+            self.pending = Some((batch, bytes));
             return Poll::Ready(None);
         }
         let count = batch.num_rows();
         if count <= rows {
             return Poll::Ready(Some(Ok(batch)));
         }
-        self.waiting = Some((batch.slice(rows, count - rows), bytes));
+        self.pending = Some((batch.slice(rows, count - rows), bytes));
         Poll::Ready(Some(Ok(batch.slice(0, rows))))
     }
 }
 
 /// Returns one partition of the build side, which records the size of its largest row in `largest`.
-fn build_side(input: &Arc<dyn ExecutionPlan>, partition: usize, largest: Arc<AtomicUsize>) -> Side {
+fn build_side(
+    input: &Arc<dyn ExecutionPlan>,
+    partition: usize,
+    largest: Arc<AtomicUsize>,
+) -> JoinInputExec {
     let source = Arc::clone(input);
-    Side::new(input, 1, move |_, context| {
+    JoinInputExec::new(input, 1, move |_, context| {
         let largest = Arc::clone(&largest);
         let measured = source
             .execute(partition, context)?
@@ -321,18 +326,18 @@ fn build_side(input: &Arc<dyn ExecutionPlan>, partition: usize, largest: Arc<Ato
 fn probe_side(
     input: &Arc<dyn ExecutionPlan>,
     first: usize,
-    probes: Vec<Arc<Mutex<Probe>>>,
-) -> Side {
+    probes: Vec<Arc<Mutex<ProbePartition>>>,
+) -> JoinInputExec {
     let source = Arc::clone(input);
-    let partitions = probes.len() * LANES.len();
-    Side::new(input, partitions, move |partition, context| {
-        let (number, lane) = (partition / LANES.len(), partition % LANES.len());
+    let partitions = probes.len() * LANE_SHIFTS.len();
+    JoinInputExec::new(input, partitions, move |partition, context| {
+        let (number, lane) = (partition / LANE_SHIFTS.len(), partition % LANE_SHIFTS.len());
         let probe = Arc::clone(&probes[number]);
         let rows = context.session_config().batch_size();
         if lane == 0 {
             probe.lock().input = Some(source.execute(first + number, context)?);
         }
-        let is_last = lane + 1 == LANES.len();
+        let is_last = lane + 1 == LANE_SHIFTS.len();
         let batches = stream::poll_fn(move |context| {
             let mut probe = probe.lock();
             probe.poll_next(rows, is_last, context)
@@ -343,15 +348,16 @@ fn probe_side(
 }
 
 /// A function that opens the stream of one partition.
-type Open = dyn Fn(usize, Arc<TaskContext>) -> Result<SendableRecordBatchStream> + Send + Sync;
+type OpenPartition =
+    dyn Fn(usize, Arc<TaskContext>) -> Result<SendableRecordBatchStream> + Send + Sync;
 
 /// A leaf operator that replaces one input of a [`RunningJoin`].
-struct Side {
+struct JoinInputExec {
     properties: Arc<PlanProperties>,
-    open: Box<Open>,
+    open: Box<OpenPartition>,
 }
 
-impl Side {
+impl JoinInputExec {
     /// Creates an operator that declares the same row order as `input`.
     fn new(
         input: &Arc<dyn ExecutionPlan>,
@@ -378,19 +384,19 @@ impl Side {
     }
 }
 
-impl fmt::Debug for Side {
+impl fmt::Debug for JoinInputExec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl DisplayAs for Side {
+impl DisplayAs for JoinInputExec {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl ExecutionPlan for Side {
+impl ExecutionPlan for JoinInputExec {
     fn name(&self) -> &str {
         "Side"
     }

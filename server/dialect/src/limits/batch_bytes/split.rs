@@ -14,7 +14,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::unnest::ListUnnest;
 use futures::{TryStreamExt as _, stream};
 
-use super::value_sizes::{largest, lists};
+use super::value_sizes::{largest_value_bytes, lists};
 use crate::limits::VALUES_BYTES_MAX;
 
 /// Returns the total size of the values of scalar subqueries. Expressions repeat such a value for every row.
@@ -28,13 +28,19 @@ pub(super) fn subquery_bytes(subqueries: &[Arc<dyn PhysicalExpr>]) -> usize {
 }
 
 /// Splits batches so that they stay within the limit when `bytes` are added to each row.
-pub(super) fn beside(bytes: usize, input: SendableRecordBatchStream) -> SendableRecordBatchStream {
-    in_rows((VALUES_BYTES_MAX / bytes.max(1)).max(1), input)
+pub(super) fn for_added_bytes(
+    bytes: usize,
+    input: SendableRecordBatchStream,
+) -> SendableRecordBatchStream {
+    by_row_count((VALUES_BYTES_MAX / bytes.max(1)).max(1), input)
 }
 
 /// Splits batches into batches of at most `rows` rows.
-pub(super) fn in_rows(rows: usize, input: SendableRecordBatchStream) -> SendableRecordBatchStream {
-    cut(input, move |batch| {
+pub(super) fn by_row_count(
+    rows: usize,
+    input: SendableRecordBatchStream,
+) -> SendableRecordBatchStream {
+    split_with(input, move |batch| {
         let all = batch.num_rows();
         let starts = (0..all).step_by(rows);
         Ok(starts
@@ -49,14 +55,14 @@ pub(super) fn for_unnesting(
     unnested: Vec<ListUnnest>,
     input: SendableRecordBatchStream,
 ) -> SendableRecordBatchStream {
-    cut(input, move |batch| {
+    split_with(input, move |batch| {
         let mut parts = Vec::new();
         halve(&unnested, batch, &mut parts)?;
         Ok(parts)
     })
 }
 
-fn cut(
+fn split_with(
     input: SendableRecordBatchStream,
     mut parts: impl FnMut(RecordBatch) -> Result<Vec<RecordBatch>> + Send + 'static,
 ) -> SendableRecordBatchStream {
@@ -113,7 +119,7 @@ fn repeated_bytes(unnested: &[ListUnnest], batch: &RecordBatch) -> usize {
     let columns = batch.columns().iter().enumerate();
     columns
         .filter(|(column, _)| is_repeated(*column))
-        .map(|(_, values)| largest(values.as_ref()))
+        .map(|(_, values)| largest_value_bytes(values.as_ref()))
         .sum()
 }
 

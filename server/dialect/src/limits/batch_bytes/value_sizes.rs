@@ -16,13 +16,13 @@ use datafusion::common::{Result, ScalarValue};
 const CELL_BYTES: usize = 16;
 
 /// Returns whether any column has a variable size, so that rows can be large.
-pub(super) fn varies(schema: &Schema) -> bool {
+pub(super) fn has_variable_size_rows(schema: &Schema) -> bool {
     let mut fields = schema.fields().iter();
-    fields.any(|field| has_any_size(field.data_type()))
+    fields.any(|field| is_variable_size(field.data_type()))
 }
 
 /// Returns whether values of this type have a variable size, and so can be large.
-pub(super) fn has_any_size(data_type: &DataType) -> bool {
+pub(super) fn is_variable_size(data_type: &DataType) -> bool {
     !data_type.is_primitive() && !matches!(data_type, DataType::Boolean | DataType::Null)
 }
 
@@ -33,7 +33,7 @@ pub(super) fn batch_bytes(batch: &RecordBatch) -> usize {
 
 pub(super) fn columns_bytes(columns: &[ArrayRef]) -> usize {
     let columns = columns.iter();
-    columns.map(|column| total(column.as_ref())).sum()
+    columns.map(|column| total_bytes(column.as_ref())).sum()
 }
 
 /// Returns the size of a variable-size value, and 0 for any other value.
@@ -45,7 +45,7 @@ pub(crate) fn value_bytes(value: &ScalarValue) -> Result<usize> {
         ScalarValue::Binary(bytes)
         | ScalarValue::LargeBinary(bytes)
         | ScalarValue::BinaryView(bytes) => bytes.as_ref().map_or(0, Vec::len),
-        other if other.data_type().is_nested() => total(other.to_array()?.as_ref()),
+        other if other.data_type().is_nested() => total_bytes(other.to_array()?.as_ref()),
         _ => 0,
     })
 }
@@ -53,11 +53,13 @@ pub(crate) fn value_bytes(value: &ScalarValue) -> Result<usize> {
 /// Returns an upper bound on the size of the largest row.
 pub(super) fn row_bytes(batch: &RecordBatch) -> usize {
     let columns = batch.columns().iter();
-    columns.map(|column| largest(column.as_ref())).sum()
+    columns
+        .map(|column| largest_value_bytes(column.as_ref()))
+        .sum()
 }
 
 /// Returns an upper bound on the size of the largest value.
-pub(super) fn largest(array: &dyn Array) -> usize {
+pub(super) fn largest_value_bytes(array: &dyn Array) -> usize {
     match array.data_type() {
         DataType::Utf8 => longest(array.as_string::<i32>().value_offsets()),
         DataType::LargeUtf8 => longest(array.as_string::<i64>().value_offsets()),
@@ -65,19 +67,21 @@ pub(super) fn largest(array: &dyn Array) -> usize {
         DataType::LargeBinary => longest(array.as_binary::<i64>().value_offsets()),
         DataType::Struct(_) => {
             let columns = array.as_struct().columns().iter();
-            columns.map(|column| largest(column.as_ref())).sum()
+            columns
+                .map(|column| largest_value_bytes(column.as_ref()))
+                .sum()
         }
         other => match lists(array) {
             Some((longest, items)) => longest
-                .saturating_mul(largest(items.as_ref()))
-                .min(total(items.as_ref())),
+                .saturating_mul(largest_value_bytes(items.as_ref()))
+                .min(total_bytes(items.as_ref())),
             None => cell_bytes(other),
         },
     }
 }
 
 /// Returns the total size of all values.
-pub(super) fn total(array: &dyn Array) -> usize {
+pub(super) fn total_bytes(array: &dyn Array) -> usize {
     match array.data_type() {
         DataType::Utf8 => span(array.as_string::<i32>().value_offsets()).1,
         DataType::LargeUtf8 => span(array.as_string::<i64>().value_offsets()).1,
@@ -85,10 +89,10 @@ pub(super) fn total(array: &dyn Array) -> usize {
         DataType::LargeBinary => span(array.as_binary::<i64>().value_offsets()).1,
         DataType::Struct(_) => {
             let columns = array.as_struct().columns().iter();
-            columns.map(|column| total(column.as_ref())).sum()
+            columns.map(|column| total_bytes(column.as_ref())).sum()
         }
         other => match lists(array) {
-            Some((_, items)) => total(items.as_ref()),
+            Some((_, items)) => total_bytes(items.as_ref()),
             None => array.len() * cell_bytes(other),
         },
     }
@@ -139,16 +143,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_of_arrays_take_what_is_theirs() {
+    fn a_slice_of_an_array_counts_only_its_own_values() {
         let texts = StringArray::from(vec![Some("four"), None, Some("seven77"), Some("x")]);
-        assert_eq!((largest(&texts), total(&texts)), (7, 12));
+        assert_eq!((largest_value_bytes(&texts), total_bytes(&texts)), (7, 12));
         let part = texts.slice(0, 2);
-        assert_eq!((largest(&part), total(&part)), (4, 4));
+        assert_eq!((largest_value_bytes(&part), total_bytes(&part)), (4, 4));
         let item = Arc::new(Field::new("item", DataType::Utf8, true));
         let offsets = OffsetBuffer::from_lengths([1, 0, 3]);
         let lists = ListArray::new(item, offsets, Arc::new(texts), None);
-        assert_eq!((largest(&lists), total(&lists)), (12, 12));
-        assert_eq!(total(&lists.slice(0, 1)), 4);
-        assert_eq!(largest(&Int64Array::from(vec![1, 2])), 8);
+        assert_eq!((largest_value_bytes(&lists), total_bytes(&lists)), (12, 12));
+        assert_eq!(total_bytes(&lists.slice(0, 1)), 4);
+        assert_eq!(largest_value_bytes(&Int64Array::from(vec![1, 2])), 8);
     }
 }

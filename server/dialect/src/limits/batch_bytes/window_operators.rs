@@ -33,8 +33,10 @@ use datafusion::physical_plan::{ExecutionPlan, InputOrderMode};
 use futures::{TryStreamExt as _, stream};
 use parking_lot::Mutex;
 
-use super::value_sizes::{columns_bytes, has_any_size, largest, total, value_bytes};
-use super::{Bound, split, subqueries, with_input};
+use super::value_sizes::{
+    columns_bytes, is_variable_size, largest_value_bytes, total_bytes, value_bytes,
+};
+use super::{BatchLimit, split, subqueries, with_limited_inputs};
 use crate::limits::{BATCH_ROWS, VALUES_BYTES_MAX, cancellation, memory};
 
 /// The approximate overhead of a row: the offsets of its values, and its results before they are collected into a
@@ -49,15 +51,15 @@ pub(super) fn execute(
     metrics: &Mutex<MetricsSet>,
 ) -> Result<SendableRecordBatchStream> {
     let batch_rows = context.session_config().batch_size();
-    let kept = Kept {
+    let buffered = BufferedRows {
         memory: Arc::new(memory::reservation(context.memory_pool())),
         row_bytes: ROW_BYTES.saturating_add(constant_bytes(operator)?),
     };
     let batches: SendableRecordBatchStream = match partition_keys(operator)? {
-        None => streamed(operator, kept, partition, context, metrics)?,
+        None => streamed(operator, buffered, partition, context, metrics)?,
         Some(keys) => {
             let own_metrics = ExecutionPlanMetricsSet::new();
-            let windows = Windows {
+            let windows = WindowEvaluator {
                 functions: functions(operator).to_vec(),
                 schema: operator.schema(),
                 rows: RecordBatch::new_empty(operator.children()[0].schema()),
@@ -65,16 +67,16 @@ pub(super) fn execute(
                 batch_rows,
                 results: memory::reservation(context.memory_pool()),
                 metrics: BaselineMetrics::new(&own_metrics, partition),
-                _kept: kept.clone(),
+                _buffered: buffered.clone(),
             };
             metrics.lock().extend(own_metrics.clone_inner());
             let input = operator.children()[0].execute(partition, context)?;
-            let results = windows.over(kept.read(input), keys);
+            let results = windows.buffer_input(buffered.track(input), keys);
             let results = stream::once(results).map_ok(stream::iter).try_flatten();
             Box::pin(RecordBatchStreamAdapter::new(operator.schema(), results))
         }
     };
-    Ok(split::in_rows(batch_rows, batches))
+    Ok(split::by_row_count(batch_rows, batches))
 }
 
 fn functions(operator: &Arc<dyn ExecutionPlan>) -> &[Arc<dyn WindowExpr>] {
@@ -97,7 +99,7 @@ fn partition_keys(operator: &Arc<dyn ExecutionPlan>) -> Result<Option<Vec<Physic
         return Ok(None);
     }
     for function in window.window_expr() {
-        if has_any_size(function.field()?.data_type()) {
+        if is_variable_size(function.field()?.data_type()) {
             return window.partition_by_sort_keys().map(Some);
         }
     }
@@ -135,14 +137,14 @@ fn constant_bytes(operator: &Arc<dyn ExecutionPlan>) -> Result<usize> {
 
 /// The memory reservation for the input rows that a window operator has read and may still need.
 #[derive(Clone)]
-pub(super) struct Kept {
+pub(super) struct BufferedRows {
     memory: Arc<MemoryReservation>,
     row_bytes: usize,
 }
 
-impl Kept {
+impl BufferedRows {
     /// Returns `input` unchanged, but reserves memory for each batch that is read from it.
-    pub fn read(self, input: SendableRecordBatchStream) -> SendableRecordBatchStream {
+    pub fn track(self, input: SendableRecordBatchStream) -> SendableRecordBatchStream {
         let schema = input.schema();
         let batches = input.and_then(move |batch| {
             let bytes = self.bytes(batch.columns(), batch.num_rows());
@@ -152,7 +154,7 @@ impl Kept {
     }
 
     /// Releases the memory that was reserved for these rows.
-    fn give(&self, columns: &[ArrayRef], rows: usize) {
+    fn release(&self, columns: &[ArrayRef], rows: usize) {
         let bytes = self.bytes(columns, rows);
         self.memory.shrink(bytes.min(self.memory.size()));
     }
@@ -165,16 +167,19 @@ impl Kept {
 /// Lets DataFusion run a partition of `operator`, whose results have a fixed size.
 fn streamed(
     operator: &Arc<dyn ExecutionPlan>,
-    kept: Kept,
+    buffered: BufferedRows,
     partition: usize,
     context: Arc<TaskContext>,
     metrics: &Mutex<MetricsSet>,
 ) -> Result<SendableRecordBatchStream> {
     let mut looks_far_back = false;
     for function in functions(operator) {
-        looks_far_back |= looks_back(function)? > BATCH_ROWS;
+        looks_far_back |= lookback_rows(function)? > BATCH_ROWS;
     }
-    let operator = with_input(Arc::clone(operator), &Bound::Kept(kept.clone()))?;
+    let operator = with_limited_inputs(
+        Arc::clone(operator),
+        &BatchLimit::Buffered(buffered.clone()),
+    )?;
     let columns_read = operator.children()[0].schema().fields().len();
     let batches = operator.execute(partition, context)?;
     if let Some(own_metrics) = operator.metrics() {
@@ -183,14 +188,14 @@ fn streamed(
     let schema = batches.schema();
     let batches = batches.inspect_ok(move |batch| {
         if !looks_far_back {
-            kept.give(&batch.columns()[..columns_read], batch.num_rows());
+            buffered.release(&batch.columns()[..columns_read], batch.num_rows());
         }
     });
     Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
 }
 
 /// Returns how many rows `function` still needs after they were emitted, or a very large number if that is unknown.
-fn looks_back(function: &Arc<dyn WindowExpr>) -> Result<usize> {
+fn lookback_rows(function: &Arc<dyn WindowExpr>) -> Result<usize> {
     const FAR: usize = usize::MAX / 2;
     if let Some(standard) = function.as_any().downcast_ref::<StandardWindowExpr>() {
         let evaluator = standard.get_standard_func_expr().create_evaluator()?;
@@ -213,7 +218,7 @@ fn looks_back(function: &Arc<dyn WindowExpr>) -> Result<usize> {
 }
 
 /// An iterator that evaluates window functions over fully buffered rows.
-struct Windows {
+struct WindowEvaluator {
     functions: Vec<Arc<dyn WindowExpr>>,
     schema: SchemaRef,
     rows: RecordBatch,
@@ -224,12 +229,12 @@ struct Windows {
     /// The memory reservation for the results of one batch.
     results: MemoryReservation,
     metrics: BaselineMetrics,
-    _kept: Kept,
+    _buffered: BufferedRows,
 }
 
-impl Windows {
+impl WindowEvaluator {
     /// Buffers all rows of `input` and finds the boundaries of the window partitions.
-    async fn over(
+    async fn buffer_input(
         mut self,
         input: SendableRecordBatchStream,
         keys: Vec<PhysicalSortExpr>,
@@ -280,27 +285,27 @@ impl Windows {
     /// Evaluates `function` over the rows of one window partition.
     fn results_of(&self, function: &Arc<dyn WindowExpr>, rows: &RecordBatch) -> Result<ArrayRef> {
         cancellation::check()?;
-        let results = match picking(function)? {
-            Some(evaluator) => self.picked_by(function, evaluator, rows)?,
+        let results = match selecting_evaluator(function)? {
+            Some(evaluator) => self.select_values(function, evaluator, rows)?,
             None => function.evaluate(rows)?,
         };
-        self.results.try_grow(total(results.as_ref()))?;
+        self.results.try_grow(total_bytes(results.as_ref()))?;
         Ok(results)
     }
 
     /// Evaluates a function that selects the value of some row, such as `first_value`.
-    fn picked_by(
+    fn select_values(
         &self,
         function: &Arc<dyn WindowExpr>,
         evaluator: Box<dyn PartitionEvaluator>,
         rows: &RecordBatch,
     ) -> Result<ArrayRef> {
         let values = function.evaluate_args(rows)?.swap_remove(0);
-        let picked = picked(function, evaluator, rows, &values)?;
-        if largest(values.as_ref()).saturating_mul(picked.len()) > VALUES_BYTES_MAX {
+        let picked = selected_rows(function, evaluator, rows, &values)?;
+        if largest_value_bytes(values.as_ref()).saturating_mul(picked.len()) > VALUES_BYTES_MAX {
             // Check that the result fits before any value is copied.
             let picked = picked.iter().flatten();
-            let bytes = picked.map(|row| total(values.slice(row.as_usize(), 1).as_ref()));
+            let bytes = picked.map(|row| total_bytes(values.slice(row.as_usize(), 1).as_ref()));
             let bytes = bytes.sum::<usize>();
             self.results.try_grow(bytes)?;
             self.results.shrink(bytes);
@@ -309,7 +314,7 @@ impl Windows {
     }
 }
 
-impl Iterator for Windows {
+impl Iterator for WindowEvaluator {
     type Item = Result<RecordBatch>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -321,11 +326,13 @@ impl Iterator for Windows {
 }
 
 /// Returns the evaluator of `function` if the function selects variable-size values from its frame.
-fn picking(function: &Arc<dyn WindowExpr>) -> Result<Option<Box<dyn PartitionEvaluator>>> {
+fn selecting_evaluator(
+    function: &Arc<dyn WindowExpr>,
+) -> Result<Option<Box<dyn PartitionEvaluator>>> {
     let Some(standard) = function.as_any().downcast_ref::<StandardWindowExpr>() else {
         return Ok(None);
     };
-    if !has_any_size(function.field()?.data_type()) {
+    if !is_variable_size(function.field()?.data_type()) {
         return Ok(None);
     }
     let evaluator = standard.get_standard_func_expr().create_evaluator()?;
@@ -334,7 +341,7 @@ fn picking(function: &Arc<dyn WindowExpr>) -> Result<Option<Box<dyn PartitionEva
 
 /// Returns, for each row, the index of the row whose value `function` selects. It evaluates the function over row
 /// numbers instead of `values`.
-fn picked(
+fn selected_rows(
     function: &Arc<dyn WindowExpr>,
     mut evaluator: Box<dyn PartitionEvaluator>,
     rows: &RecordBatch,

@@ -34,7 +34,7 @@ struct CheckedSum {
 
 /// Returns the wider type in which to accumulate a sum of type `result`, or `None` if DataFusion's own accumulator is
 /// sufficient.
-fn exact_type(result: &FieldRef) -> Option<ArrowType> {
+fn accumulation_type(result: &FieldRef) -> Option<ArrowType> {
     match result.data_type() {
         ArrowType::Int64 | ArrowType::UInt64 => {
             Some(ArrowType::Decimal128(DECIMAL128_MAX_PRECISION, 0))
@@ -91,12 +91,12 @@ impl AggregateUDFImpl for CheckedSum {
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        let Some(exact) = exact_type(&args.return_field) else {
+        let Some(exact) = accumulation_type(&args.return_field) else {
             return self.inner.accumulator(args);
         };
         let result = args.return_field.data_type().clone();
         let fields = with_types(args.expr_fields, &exact);
-        Ok(Box::new(Checked {
+        Ok(Box::new(CheckedAccumulator {
             inner: self.inner.accumulator(exact_args(args, &fields, &exact))?,
             exact,
             result,
@@ -108,14 +108,14 @@ impl AggregateUDFImpl for CheckedSum {
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn Accumulator>> {
         // A sliding sum of distinct values exists for 64-bit integers only.
-        let exact = match exact_type(&args.return_field) {
+        let exact = match accumulation_type(&args.return_field) {
             Some(exact) if !args.is_distinct => exact,
             _ => return self.inner.create_sliding_accumulator(args),
         };
         let result = args.return_field.data_type().clone();
         let fields = with_types(args.expr_fields, &exact);
         let args = exact_args(args, &fields, &exact);
-        Ok(Box::new(Checked {
+        Ok(Box::new(CheckedAccumulator {
             inner: self.inner.create_sliding_accumulator(args)?,
             exact,
             result,
@@ -123,7 +123,7 @@ impl AggregateUDFImpl for CheckedSum {
     }
 
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
-        let Some(exact) = exact_type(&args.return_field) else {
+        let Some(exact) = accumulation_type(&args.return_field) else {
             return self.inner.state_fields(args);
         };
         let fields = with_types(args.input_fields, &exact);
@@ -143,13 +143,13 @@ impl AggregateUDFImpl for CheckedSum {
         &self,
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn GroupsAccumulator>> {
-        let Some(exact) = exact_type(&args.return_field) else {
+        let Some(exact) = accumulation_type(&args.return_field) else {
             return self.inner.create_groups_accumulator(args);
         };
         let result = args.return_field.data_type().clone();
         let fields = with_types(args.expr_fields, &exact);
         let args = exact_args(args, &fields, &exact);
-        Ok(Box::new(CheckedGroups {
+        Ok(Box::new(CheckedGroupsAccumulator {
             inner: self.inner.create_groups_accumulator(args)?,
             exact,
             result,
@@ -188,13 +188,13 @@ fn narrowed(sums: &ArrayRef, result: &ArrowType) -> Result<ArrayRef> {
 
 /// An accumulator that sums in the type `exact` and casts the total to `result`.
 #[derive(Debug)]
-struct Checked {
+struct CheckedAccumulator {
     inner: Box<dyn Accumulator>,
     exact: ArrowType,
     result: ArrowType,
 }
 
-impl Accumulator for Checked {
+impl Accumulator for CheckedAccumulator {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.inner.update_batch(&cast_all(values, &self.exact)?)
     }
@@ -226,13 +226,13 @@ impl Accumulator for Checked {
 }
 
 /// The GROUP BY counterpart of [`CheckedAccumulator`].
-struct CheckedGroups {
+struct CheckedGroupsAccumulator {
     inner: Box<dyn GroupsAccumulator>,
     exact: ArrowType,
     result: ArrowType,
 }
 
-impl GroupsAccumulator for CheckedGroups {
+impl GroupsAccumulator for CheckedGroupsAccumulator {
     fn update_batch(
         &mut self,
         values: &[ArrayRef],

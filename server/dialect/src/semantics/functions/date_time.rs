@@ -15,7 +15,7 @@ use datafusion::common::{DataFusionError, Result, exec_err};
 use kalam_link_core::DataType;
 use kalam_store::arrow_types::arrow_type;
 
-use super::kernel::{Kernel, LastParsed, as_texts, converted, own_error};
+use super::kernel::{Kernel, LastParsed, as_strings, sql_error, strict_cast};
 
 pub(crate) const TIMESTAMP: ArrowType = ArrowType::Timestamp(TimeUnit::Microsecond, None);
 pub(crate) const INTERVAL: ArrowType = ArrowType::Interval(IntervalUnit::MonthDayNano);
@@ -31,17 +31,17 @@ pub(crate) fn time_type(data_type: &ArrowType) -> ArrowType {
     }
 }
 
-pub(super) fn as_times(column: &ArrayRef) -> Result<TimestampMicrosecondArray> {
-    Ok(converted(column, &TIMESTAMP)?.as_primitive().clone())
+pub(super) fn as_timestamps(column: &ArrayRef) -> Result<TimestampMicrosecondArray> {
+    Ok(strict_cast(column, &TIMESTAMP)?.as_primitive().clone())
 }
 
 /// Converts a column to intervals. The difference of two timestamps becomes whole days and a remainder, as in
 /// PostgreSQL.
 pub(super) fn as_intervals(column: &ArrayRef) -> Result<IntervalMonthDayNanoArray> {
     if !matches!(column.data_type(), ArrowType::Duration(_)) {
-        return Ok(converted(column, &INTERVAL)?.as_primitive().clone());
+        return Ok(strict_cast(column, &INTERVAL)?.as_primitive().clone());
     }
-    let micros = converted(column, &ArrowType::Duration(TimeUnit::Microsecond))?;
+    let micros = strict_cast(column, &ArrowType::Duration(TimeUnit::Microsecond))?;
     let split = |micros: i64| {
         IntervalMonthDayNano::new(0, (micros / DAY_MICROS) as i32, micros % DAY_MICROS * 1_000)
     };
@@ -51,7 +51,7 @@ pub(super) fn as_intervals(column: &ArrayRef) -> Result<IntervalMonthDayNanoArra
 }
 
 /// Builds a column of the timestamp type `result` from microseconds.
-pub(super) fn times_of(
+pub(super) fn collect_timestamps(
     rows: impl Iterator<Item = Option<Result<i64>>>,
     result: &ArrowType,
 ) -> Result<ArrayRef> {
@@ -60,21 +60,21 @@ pub(super) fn times_of(
 }
 
 /// Converts microseconds since the Unix epoch to a date and time in UTC.
-pub(super) fn calendar(micros: i64) -> Result<NaiveDateTime> {
+pub(super) fn to_date_time(micros: i64) -> Result<NaiveDateTime> {
     DateTime::from_timestamp_micros(micros)
         .map(|time| time.naive_utc())
         .ok_or_else(out_of_range)
 }
 
 pub(super) fn out_of_range() -> DataFusionError {
-    own_error(kalam_sql::Error::OutOfRange {
+    sql_error(kalam_sql::Error::OutOfRange {
         data_type: DataType::Timestamp,
     })
 }
 
 /// Adds months to a timestamp. A day that the target month does not have becomes its last day.
-pub(super) fn months_later(micros: i64, months: i32) -> Result<i64> {
-    let (start, by) = (calendar(micros)?, Months::new(months.unsigned_abs()));
+pub(super) fn add_months(micros: i64, months: i32) -> Result<i64> {
+    let (start, by) = (to_date_time(micros)?, Months::new(months.unsigned_abs()));
     let moved = if months < 0 {
         start.checked_sub_months(by)
     } else {
@@ -146,17 +146,17 @@ impl Kernel for DateTrunc {
     }
 
     fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
-        let (units, times) = (as_texts(&columns[0])?, as_times(&columns[1])?);
-        let mut known = LastParsed::new();
+        let (units, times) = (as_strings(&columns[0])?, as_timestamps(&columns[1])?);
+        let mut parsed = LastParsed::new();
         let rows = units.iter().zip(&times).map(|(unit, time)| {
             let time = time?;
             Some(
-                known
+                parsed
                     .get(unit?, Bins::of_unit)
                     .and_then(|bins| bins.start_of(time)),
             )
         });
-        times_of(rows, result)
+        collect_timestamps(rows, result)
     }
 }
 
@@ -174,9 +174,9 @@ impl Kernel for DateBin {
     }
 
     fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
-        let (strides, times) = (as_intervals(&columns[0])?, as_times(&columns[1])?);
+        let (strides, times) = (as_intervals(&columns[0])?, as_timestamps(&columns[1])?);
         let origins = match columns.get(2) {
-            Some(origins) => as_times(origins)?,
+            Some(origins) => as_timestamps(origins)?,
             None => TimestampMicrosecondArray::from_value(0, times.len()),
         };
         let rows = strides
@@ -187,7 +187,7 @@ impl Kernel for DateBin {
                 let time = time?;
                 Some(Bins::of_stride(stride?, origin?).and_then(|bins| bins.start_of(time)))
             });
-        times_of(rows, result)
+        collect_timestamps(rows, result)
     }
 }
 
@@ -249,12 +249,13 @@ impl Bins {
                     .ok_or_else(out_of_range)
             }
             Self::Calendar { months, origin } => {
-                let month =
-                    |micros| calendar(micros).map(|time| time.year() * 12 + time.month0() as i32);
+                let month = |micros| {
+                    to_date_time(micros).map(|time| time.year() * 12 + time.month0() as i32)
+                };
                 let since = month(time)? - month(origin)?;
                 let whole = since - since.rem_euclid(months);
-                match months_later(origin, whole)? {
-                    start if start > time => months_later(origin, whole - months),
+                match add_months(origin, whole)? {
+                    start if start > time => add_months(origin, whole - months),
                     start => Ok(start),
                 }
             }

@@ -15,18 +15,18 @@ use datafusion::logical_expr::ExprSchemable as _;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use kalam_link_core::Decimal;
-use kalam_sql::decimals::{self, Arithmetic, Digits};
+use kalam_sql::decimals::{self, Arithmetic, PrecisionScale};
 use kalam_store::arrow_types::arrow_type;
 
-use super::kernel::{Kernel, converted};
+use super::kernel::{Kernel, strict_cast};
 use crate::common::wire_types::wire_type_of;
 
 /// Returns the decimal type that can hold every value of an integer or decimal type.
-pub(crate) fn digits_of(data_type: &ArrowType) -> Option<Digits> {
-    Digits::of_type(wire_type_of(data_type))
+pub(crate) fn digits_of(data_type: &ArrowType) -> Option<PrecisionScale> {
+    PrecisionScale::of_type(wire_type_of(data_type))
 }
 
-pub(crate) fn decimal_type(digits: Digits) -> ArrowType {
+pub(crate) fn decimal_type(digits: PrecisionScale) -> ArrowType {
     arrow_type(digits.data_type())
 }
 
@@ -38,9 +38,9 @@ pub(crate) fn decimal_of(unscaled: i128, scale: i8) -> Result<Decimal, kalam_sql
     number.ok_or(kalam_sql::Error::Overflow)
 }
 
-fn exact_digits(data_type: &ArrowType) -> Result<Digits> {
+fn exact_digits(data_type: &ArrowType) -> Result<PrecisionScale> {
     // The optimizer probes predicates with all-NULL columns of type `Null`.
-    let of_null = data_type.is_null().then(|| Digits::of(0.into()));
+    let of_null = data_type.is_null().then(|| PrecisionScale::of(0.into()));
     digits_of(data_type)
         .or(of_null)
         .ok_or_else(|| plan_datafusion_err!("expected a DECIMAL, got {data_type}"))
@@ -49,7 +49,7 @@ fn exact_digits(data_type: &ArrowType) -> Result<Digits> {
 /// Converts an integer or decimal column to decimals.
 fn as_decimals(column: &ArrayRef) -> Result<Decimal128Array> {
     let own = decimal_type(exact_digits(column.data_type())?);
-    Ok(converted(column, &own)?
+    Ok(strict_cast(column, &own)?
         .as_primitive::<Decimal128Type>()
         .clone())
 }
@@ -110,9 +110,9 @@ impl Kernel for DecimalOperator {
 
 /// The planner for products and quotients of decimals whose scales are so large that DataFusion finds no result type.
 #[derive(Debug)]
-pub(crate) struct LongFractions;
+pub(crate) struct LargeScalePlanner;
 
-impl ExprPlanner for LongFractions {
+impl ExprPlanner for LargeScalePlanner {
     fn plan_binary_op(
         &self,
         expr: RawBinaryExpr,
@@ -139,12 +139,12 @@ impl ExprPlanner for LongFractions {
 
 /// `ceil` and `floor` of a decimal, with a result type that is wide enough for the rounded value.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) enum WholeNumber {
+pub(crate) enum DecimalRounding {
     Ceil,
     Floor,
 }
 
-impl Kernel for WholeNumber {
+impl Kernel for DecimalRounding {
     fn name(&self) -> &'static str {
         match self {
             Self::Ceil => "ceil",
@@ -155,7 +155,7 @@ impl Kernel for WholeNumber {
     fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
         let digits = exact_digits(&types[0])?;
         Ok(ArrowType::Decimal128(
-            digits.whole() + u8::from(digits.scale > 0),
+            digits.integer_digits() + u8::from(digits.scale > 0),
             0,
         ))
     }

@@ -6,7 +6,7 @@ use arrow::array::{ArrayRef, AsArray as _};
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Float64Type};
 use datafusion::common::{Result, plan_err};
 
-use super::kernel::{Kernel, converted};
+use super::kernel::{Kernel, strict_cast};
 
 /// `float8(x)`, which wraps a literal with an exponent. DataFusion would otherwise parse the literal as a decimal.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -18,11 +18,11 @@ impl Kernel for Float8 {
     }
 
     fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        only(types, self).map(|_| ArrowType::Float64)
+        single_argument(types, self).map(|_| ArrowType::Float64)
     }
 
     fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
-        converted(&columns[0], result)
+        strict_cast(&columns[0], result)
     }
 }
 
@@ -39,11 +39,11 @@ impl Kernel for ListArgument {
     }
 
     fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        only(types, self).map(without_decimals)
+        single_argument(types, self).map(without_decimals)
     }
 
     fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
-        converted(&columns[0], result)
+        strict_cast(&columns[0], result)
     }
 }
 
@@ -75,20 +75,20 @@ impl Kernel for RoundToEven {
     }
 
     fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        only(types, self).cloned()
+        single_argument(types, self).cloned()
     }
 
     fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
-        let doubles = converted(&columns[0], &ArrowType::Float64)?;
+        let doubles = strict_cast(&columns[0], &ArrowType::Float64)?;
         let whole = doubles
             .as_primitive::<Float64Type>()
             .unary::<_, Float64Type>(f64::round_ties_even);
-        converted(&(Arc::new(whole) as ArrayRef), result)
+        strict_cast(&(Arc::new(whole) as ArrayRef), result)
     }
 }
 
 /// Returns the type of the only argument, or fails if there is not exactly one.
-fn only<'a>(types: &'a [ArrowType], function: &impl Kernel) -> Result<&'a ArrowType> {
+fn single_argument<'a>(types: &'a [ArrowType], function: &impl Kernel) -> Result<&'a ArrowType> {
     match types {
         [only] => Ok(only),
         _ => plan_err!("{} takes one argument", function.name()),

@@ -8,8 +8,8 @@ use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType as ArrowType, Field};
 use datafusion::common::{Result, exec_err, plan_err};
 
-use super::date_time::{as_intervals, as_times, fixed_micros, months_later, time_type};
-use super::kernel::{Kernel, converted};
+use super::date_time::{add_months, as_intervals, as_timestamps, fixed_micros, time_type};
+use super::kernel::{Kernel, strict_cast};
 use crate::limits::VALUES_BYTES_MAX;
 
 const VALUES_MAX: usize = VALUES_BYTES_MAX / size_of::<i64>();
@@ -42,8 +42,8 @@ impl Kernel for SeriesValues {
         let item = item_type(&types)?;
         let numbers = |column| -> Result<Int64Array> {
             Ok(match item {
-                ArrowType::Int64 => converted(column, &item)?.as_primitive().clone(),
-                _ => as_times(column)?.reinterpret_cast(),
+                ArrowType::Int64 => strict_cast(column, &item)?.as_primitive().clone(),
+                _ => as_timestamps(column)?.reinterpret_cast(),
             })
         };
         let (starts, stops) = (numbers(&columns[0])?, numbers(&columns[1])?);
@@ -55,18 +55,18 @@ impl Kernel for SeriesValues {
             }
             (Some(steps), _) => time_steps(steps)?,
         };
-        let (mut values, mut lengths, mut known) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut values, mut lengths, mut validity) = (Vec::new(), Vec::new(), Vec::new());
         for ((start, stop), step) in starts.iter().zip(&stops).zip(steps) {
             let (before, series) = (values.len(), start.zip(stop).zip(step));
             if let Some(((start, stop), step)) = series {
                 append(&mut values, start, stop, step)?;
             }
             lengths.push(values.len() - before);
-            known.push(series.is_some());
+            validity.push(series.is_some());
         }
-        let values = converted(&(Arc::new(Int64Array::from(values)) as ArrayRef), &item)?;
+        let values = strict_cast(&(Arc::new(Int64Array::from(values)) as ArrayRef), &item)?;
         let field = Arc::new(Field::new_list_field(item, true));
-        let nulls = Some(NullBuffer::from(known));
+        let nulls = Some(NullBuffer::from(validity));
         Ok(Arc::new(ListArray::try_new(
             field,
             OffsetBuffer::from_lengths(lengths),
@@ -114,7 +114,7 @@ fn append(values: &mut Vec<i64>, start: i64, stop: i64, step: Step) -> Result<()
         let moved = if step.months == 0 {
             value
         } else {
-            months_later(value, step.months)?
+            add_months(value, step.months)?
         };
         next = moved.checked_add(step.units);
     }

@@ -17,7 +17,7 @@ use kalam_link_core::DataType;
 use kalam_sql::{JsonKey, json_text, json_value};
 use kalam_store::arrow_types::{data_type_of, typed_field};
 
-use super::kernel::own_error;
+use super::kernel::sql_error;
 use crate::limits::{VALUES_BYTES_MAX, memory};
 
 /// The expression planner for the two operators.
@@ -30,7 +30,7 @@ impl ExprPlanner for JsonOperators {
         expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
-        let gives = match expr.op {
+        let result_type = match expr.op {
             BinaryOperator::Arrow => DataType::Json,
             BinaryOperator::LongArrow => DataType::Text,
             _ => return Ok(PlannerResult::Original(expr)),
@@ -51,8 +51,8 @@ impl ExprPlanner for JsonOperators {
         if right.get_type(schema).is_ok_and(|own| !is_key(&own)) {
             return plan_err!("the right operand of {op} must be a key or an array index");
         }
-        let function = ScalarUDF::new_from_impl(Get {
-            gives,
+        let function = ScalarUDF::new_from_impl(JsonGet {
+            result_type,
             signature: Signature::any(2, Volatility::Immutable),
         });
         Ok(PlannerResult::Planned(function.call(vec![json, right])))
@@ -61,14 +61,14 @@ impl ExprPlanner for JsonOperators {
 
 /// The scalar function behind both operators.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Get {
-    gives: DataType,
+struct JsonGet {
+    result_type: DataType,
     signature: Signature,
 }
 
-impl ScalarUDFImpl for Get {
+impl ScalarUDFImpl for JsonGet {
     fn name(&self) -> &str {
-        match self.gives {
+        match self.result_type {
             DataType::Json => "json_get",
             _ => "json_get_text",
         }
@@ -83,7 +83,7 @@ impl ScalarUDFImpl for Get {
     }
 
     fn return_field_from_args(&self, _: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        Ok(typed_field(self.name(), self.gives, true).into())
+        Ok(typed_field(self.name(), self.result_type, true).into())
     }
 
     fn is_strict(&self) -> bool {
@@ -96,23 +96,23 @@ impl ScalarUDFImpl for Get {
             [ColumnarValue::Scalar(_), ColumnarValue::Scalar(_)]
         );
         let rows = if all_scalars { 1 } else { args.number_rows };
-        let found = self.found(&args.args[0].to_array(rows)?, &args.args[1].to_array(rows)?)?;
+        let found = self.extract(&args.args[0].to_array(rows)?, &args.args[1].to_array(rows)?)?;
         let found = if all_scalars {
             ColumnarValue::Scalar(ScalarValue::try_from_array(&found, 0)?)
         } else {
             ColumnarValue::Array(found)
         };
-        memory::counted(found, args.number_rows)
+        memory::track_result(found, args.number_rows)
     }
 }
 
-impl Get {
-    fn found(&self, documents: &ArrayRef, keys: &ArrayRef) -> Result<ArrayRef> {
+impl JsonGet {
+    fn extract(&self, documents: &ArrayRef, keys: &ArrayRef) -> Result<ArrayRef> {
         // The optimizer probes predicates with all-NULL columns of type `Null`, so the documents must be cast.
         let documents = cast(documents, &ArrowType::Utf8)?;
         let documents = documents.as_string::<i32>();
-        let are_places = keys.data_type().is_integer();
-        let own_type = if are_places {
+        let are_indexes = keys.data_type().is_integer();
+        let own_type = if are_indexes {
             ArrowType::Int64
         } else {
             ArrowType::Utf8
@@ -120,8 +120,8 @@ impl Get {
         let keys = cast(keys, &own_type)?;
         let key = |row| match keys.is_null(row) {
             true => None,
-            false if are_places => {
-                Some(JsonKey::Place(keys.as_primitive::<Int64Type>().value(row)))
+            false if are_indexes => {
+                Some(JsonKey::Index(keys.as_primitive::<Int64Type>().value(row)))
             }
             false => Some(JsonKey::Name(keys.as_string::<i32>().value(row))),
         };
@@ -140,9 +140,9 @@ impl Get {
     }
 
     fn value<'a>(&self, document: &'a str, key: JsonKey<'_>) -> Result<Option<Cow<'a, str>>> {
-        let json = json_value(document, key).map_err(own_error)?;
-        match (json, self.gives) {
-            (Some(json), DataType::Text) => json_text(json).map_err(own_error),
+        let json = json_value(document, key).map_err(sql_error)?;
+        match (json, self.result_type) {
+            (Some(json), DataType::Text) => json_text(json).map_err(sql_error),
             (json, _) => Ok(json.map(Cow::Borrowed)),
         }
     }

@@ -27,13 +27,13 @@ pub(crate) trait Kernel: Debug + Eq + Hash + Send + Sync + Sized + 'static {
     fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef>;
 
     /// Returns whether the result can be NULL even though no argument is NULL.
-    fn makes_nulls(&self) -> bool {
+    fn may_return_null(&self) -> bool {
         false
     }
 
     fn function(self) -> ScalarUDF {
         let signature = Signature::variadic_any(Volatility::Immutable);
-        ScalarUDF::new_from_impl(Function {
+        ScalarUDF::new_from_impl(KernelFunction {
             kernel: self,
             signature,
         })
@@ -47,13 +47,13 @@ pub(crate) trait Kernel: Debug + Eq + Hash + Send + Sync + Sized + 'static {
     fn of(function: &ScalarUDF) -> Option<&Self> {
         function
             .inner()
-            .downcast_ref::<Function<Self>>()
+            .downcast_ref::<KernelFunction<Self>>()
             .map(|function| &function.kernel)
     }
 }
 
 /// Casts a column. A value that does not fit is an error, whereas Arrow's `cast` would return NULL.
-pub(crate) fn converted(column: &ArrayRef, target: &ArrowType) -> Result<ArrayRef> {
+pub(crate) fn strict_cast(column: &ArrayRef, target: &ArrowType) -> Result<ArrayRef> {
     let options = CastOptions {
         safe: false,
         ..CastOptions::default()
@@ -61,23 +61,23 @@ pub(crate) fn converted(column: &ArrayRef, target: &ArrowType) -> Result<ArrayRe
     Ok(cast_with_options(column, target, &options)?)
 }
 
-pub(crate) fn as_texts(column: &ArrayRef) -> Result<StringArray> {
-    Ok(converted(column, &ArrowType::Utf8)?.as_string().clone())
+pub(crate) fn as_strings(column: &ArrayRef) -> Result<StringArray> {
+    Ok(strict_cast(column, &ArrowType::Utf8)?.as_string().clone())
 }
 
 /// Collects the results of `function` into a string column, and fails if they exceed the size limit.
-pub(crate) fn texts_of(
+pub(crate) fn collect_strings(
     rows: impl Iterator<Item = Option<Result<String>>>,
     function: &str,
 ) -> Result<ArrayRef> {
-    let mut texts = StringBuilder::new();
+    let mut strings = StringBuilder::new();
     for text in rows {
-        texts.append_option(text.transpose()?);
-        if texts.values_slice().len() > VALUES_BYTES_MAX {
+        strings.append_option(text.transpose()?);
+        if strings.values_slice().len() > VALUES_BYTES_MAX {
             return exec_err!("{function}() returns more than {VALUES_BYTES_MAX} bytes");
         }
     }
-    Ok(std::sync::Arc::new(texts.finish()))
+    Ok(std::sync::Arc::new(strings.finish()))
 }
 
 /// A one-entry cache for a parsed argument. Patterns, units and time zones are usually the same in every row.
@@ -98,18 +98,18 @@ impl<'a, T> LastParsed<'a, T> {
 }
 
 /// Wraps an error so that it passes through DataFusion and reaches the client exactly as it would without the planner.
-pub(crate) fn own_error(error: kalam_sql::Error) -> DataFusionError {
+pub(crate) fn sql_error(error: kalam_sql::Error) -> DataFusionError {
     DataFusionError::External(Box::new(Error::Sql(error)))
 }
 
 /// The adapter that makes a [`Kernel`] a DataFusion function, with cancellation and memory accounting.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Function<K> {
+struct KernelFunction<K> {
     kernel: K,
     signature: Signature,
 }
 
-impl<K: Kernel> ScalarUDFImpl for Function<K> {
+impl<K: Kernel> ScalarUDFImpl for KernelFunction<K> {
     fn name(&self) -> &str {
         self.kernel.name()
     }
@@ -128,7 +128,8 @@ impl<K: Kernel> ScalarUDFImpl for Function<K> {
             .iter()
             .map(|field| field.data_type().clone())
             .collect();
-        let nullable = self.kernel.makes_nulls() || fields.iter().any(|field| field.is_nullable());
+        let nullable =
+            self.kernel.may_return_null() || fields.iter().any(|field| field.is_nullable());
         Ok(Field::new(self.name(), self.return_type(&types)?, nullable).into())
     }
 
@@ -156,6 +157,6 @@ impl<K: Kernel> ScalarUDFImpl for Function<K> {
         if result_type.is_primitive() {
             return Ok(result);
         }
-        memory::counted(result, args.number_rows)
+        memory::track_result(result, args.number_rows)
     }
 }

@@ -6,8 +6,8 @@ use arrow::array::{ArrayRef, StringArray};
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::{Result, exec_err, plan_err};
 
-use super::date_time::as_times;
-use super::kernel::{Kernel, as_texts, own_error, texts_of};
+use super::date_time::as_timestamps;
+use super::kernel::{Kernel, as_strings, collect_strings, sql_error};
 
 /// `upper`, which maps one character at a time. DataFusion's version turns `ß` into `SS`.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -23,9 +23,9 @@ impl Kernel for Upper {
     }
 
     fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
-        let texts = as_texts(&columns[0])?;
+        let strings = as_strings(&columns[0])?;
         Ok(Arc::new(
-            texts
+            strings
                 .iter()
                 .map(|text| text.map(kalam_sql::upper))
                 .collect::<StringArray>(),
@@ -47,11 +47,11 @@ impl Kernel for TimestampInText {
     }
 
     fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
-        let times = as_times(&columns[0])?;
-        let texts = times
+        let times = as_timestamps(&columns[0])?;
+        let strings = times
             .iter()
-            .map(|time| Some(kalam_sql::timestamp_in_text(time?).map_err(own_error)));
-        texts_of(texts, self.name())
+            .map(|time| Some(kalam_sql::timestamp_in_text(time?).map_err(sql_error)));
+        collect_strings(strings, self.name())
     }
 }
 
@@ -73,9 +73,9 @@ impl Kernel for SimilarToEscape {
     }
 
     fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
-        let (patterns, escapes) = (as_texts(&columns[0])?, as_texts(&columns[1])?);
+        let (patterns, escapes) = (as_strings(&columns[0])?, as_strings(&columns[1])?);
         let rows = patterns.iter().zip(&escapes);
-        texts_of(
+        collect_strings(
             rows.map(|(pattern, escape)| Some(regular_expression(pattern?, escape?))),
             self.name(),
         )

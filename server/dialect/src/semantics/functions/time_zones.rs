@@ -11,8 +11,10 @@ use datafusion::common::{Result, exec_datafusion_err, plan_err};
 use kalam_link_core::DataType;
 use kalam_store::arrow_types::arrow_type;
 
-use super::date_time::{DAY_MICROS, SECOND_MICROS, TIMESTAMP, as_times, calendar, times_of};
-use super::kernel::{Kernel, LastParsed, as_texts};
+use super::date_time::{
+    DAY_MICROS, SECOND_MICROS, TIMESTAMP, as_timestamps, collect_timestamps, to_date_time,
+};
+use super::kernel::{Kernel, LastParsed, as_strings};
 
 /// The last year for which the time zone database lists daylight saving time transitions.
 const LISTED_YEAR_MAX: i32 = 2099;
@@ -38,18 +40,18 @@ impl Kernel for AtTimeZone {
     }
 
     fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
-        let (zones, times) = (as_texts(&columns[0])?, as_times(&columns[1])?);
+        let (zones, times) = (as_strings(&columns[0])?, as_timestamps(&columns[1])?);
         let convert = if *result == TIMESTAMP {
             to_local
         } else {
             from_local
         };
-        let mut known = LastParsed::new();
+        let mut parsed = LastParsed::new();
         let rows = zones.iter().zip(&times).map(|(name, time)| {
             let time = time?;
-            Some(known.get(name?, zone).and_then(|zone| convert(time, zone)))
+            Some(parsed.get(name?, zone).and_then(|zone| convert(time, zone)))
         });
-        times_of(rows, result)
+        collect_timestamps(rows, result)
     }
 }
 
@@ -74,7 +76,7 @@ fn from_local(local: i64, zone: &Tz) -> Result<i64> {
 }
 
 fn offset_micros(utc: i64, zone: &Tz) -> Result<i64> {
-    let offset = zone.offset_from_utc_datetime(&in_listed_year(calendar(utc)?));
+    let offset = zone.offset_from_utc_datetime(&in_listed_year(to_date_time(utc)?));
     Ok(i64::from(offset.fix().local_minus_utc()) * SECOND_MICROS)
 }
 

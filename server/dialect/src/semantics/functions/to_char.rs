@@ -10,10 +10,10 @@ use arrow::datatypes::{DataType as ArrowType, Time64NanosecondType, TimeUnit};
 use arrow::util::display::{ArrayFormatter, DurationFormat, FormatOptions};
 use datafusion::common::{Result, exec_err, plan_err};
 
-use super::date_time::{TIMESTAMP, as_intervals, as_times, calendar};
-use super::kernel::{Kernel, LastParsed, as_texts, converted, texts_of};
+use super::date_time::{TIMESTAMP, as_intervals, as_timestamps, to_date_time};
+use super::kernel::{Kernel, LastParsed, as_strings, collect_strings, strict_cast};
 use number_patterns::NumberPattern;
-use time_patterns::{Parts, TimePattern};
+use time_patterns::{TimeParts, TimePattern};
 
 /// The maximum length of a pattern. It also limits the output, which is at most a few times as long as the pattern.
 const PATTERN_BYTES_MAX: usize = 64 << 10;
@@ -28,10 +28,10 @@ impl Kernel for ToChar {
     }
 
     fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        let may_be_text = |own: &ArrowType| own.is_string() || own.is_null();
+        let may_be_string = |own: &ArrowType| own.is_string() || own.is_null();
         match types {
             [value, pattern]
-                if (value.is_primitive() || may_be_text(value)) && may_be_text(pattern) =>
+                if (value.is_primitive() || may_be_string(value)) && may_be_string(pattern) =>
             {
                 Ok(ArrowType::Utf8)
             }
@@ -40,7 +40,7 @@ impl Kernel for ToChar {
     }
 
     fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
-        let (values, patterns) = (&columns[0], as_texts(&columns[1])?);
+        let (values, patterns) = (&columns[0], as_strings(&columns[1])?);
         if patterns
             .iter()
             .flatten()
@@ -49,22 +49,24 @@ impl Kernel for ToChar {
             return exec_err!("the pattern of to_char is longer than {PATTERN_BYTES_MAX} bytes");
         }
         if values.data_type().is_numeric() {
-            let (numbers, mut known) = (as_texts(values)?, LastParsed::new());
+            let (numbers, mut parsed) = (as_strings(values)?, LastParsed::new());
             let rows = numbers.iter().zip(&patterns).map(|(number, pattern)| {
                 let number = number?;
                 Some(
-                    known
+                    parsed
                         .get(pattern?, NumberPattern::parse)
                         .map(|pattern| pattern.write(number)),
                 )
             });
-            return texts_of(rows, self.name());
+            return collect_strings(rows, self.name());
         }
         let values = match values.data_type() {
-            own if own.is_string() || *own == ArrowType::Date32 => &converted(values, &TIMESTAMP)?,
+            own if own.is_string() || *own == ArrowType::Date32 => {
+                &strict_cast(values, &TIMESTAMP)?
+            }
             _ => values,
         };
-        let mut known = LastParsed::new();
+        let mut parsed = LastParsed::new();
         let rows = parts_of(values)?
             .into_iter()
             .zip(&patterns)
@@ -72,32 +74,34 @@ impl Kernel for ToChar {
             .map(|(row, (parts, pattern))| {
                 let (parts, pattern) = (parts?, pattern?);
                 Some(if is_for_arrow(pattern) {
-                    written_by_arrow(values, row, pattern)
+                    format_with_arrow(values, row, pattern)
                 } else {
-                    known
+                    parsed
                         .get(pattern, |pattern| Ok(TimePattern::parse(pattern)))
                         .and_then(|pattern| pattern.write(&parts))
                 })
             });
-        texts_of(rows, self.name())
+        collect_strings(rows, self.name())
     }
 }
 
-fn parts_of(values: &ArrayRef) -> Result<Vec<Option<Parts>>> {
+fn parts_of(values: &ArrayRef) -> Result<Vec<Option<TimeParts>>> {
     match values.data_type() {
         ArrowType::Duration(_) | ArrowType::Interval(_) => {
             let intervals = as_intervals(values)?;
             Ok(intervals
                 .iter()
-                .map(|own| own.map(|own| Parts::of_interval(own.months, own.days, own.nanoseconds)))
+                .map(|own| {
+                    own.map(|own| TimeParts::of_interval(own.months, own.days, own.nanoseconds))
+                })
                 .collect())
         }
         ArrowType::Time32(_) | ArrowType::Time64(_) => {
-            let nanos = converted(values, &ArrowType::Time64(TimeUnit::Nanosecond))?;
+            let nanos = strict_cast(values, &ArrowType::Time64(TimeUnit::Nanosecond))?;
             let nanos = nanos.as_primitive::<Time64NanosecondType>();
             Ok(nanos
                 .iter()
-                .map(|nanos| Some(Parts::of_interval(0, 0, nanos?)))
+                .map(|nanos| Some(TimeParts::of_interval(0, 0, nanos?)))
                 .collect())
         }
         own => {
@@ -106,8 +110,8 @@ fn parts_of(values: &ArrayRef) -> Result<Vec<Option<Parts>>> {
             } else {
                 ""
             };
-            let parts = |micros| Ok(Parts::of_time(calendar(micros)?, zone));
-            as_times(values)?
+            let parts = |micros| Ok(TimeParts::of_time(to_date_time(micros)?, zone));
+            as_timestamps(values)?
                 .iter()
                 .map(|micros| micros.map(parts).transpose())
                 .collect()
@@ -123,7 +127,7 @@ fn is_for_arrow(pattern: &str) -> bool {
     matches!(pattern, "pretty" | "ISO8601") || pattern.split('%').skip(1).any(is_specifier)
 }
 
-fn written_by_arrow(values: &ArrayRef, row: usize, pattern: &str) -> Result<String> {
+fn format_with_arrow(values: &ArrayRef, row: usize, pattern: &str) -> Result<String> {
     let duration = if pattern == "ISO8601" {
         DurationFormat::ISO8601
     } else {
@@ -141,7 +145,7 @@ fn written_by_arrow(values: &ArrayRef, row: usize, pattern: &str) -> Result<Stri
 }
 
 /// Consumes `word` from the start of a pattern, if it appears there in upper or lower case.
-fn eat(rest: &mut &str, word: &str) -> bool {
+fn consume_keyword(rest: &mut &str, word: &str) -> bool {
     let after = rest
         .strip_prefix(word)
         .or_else(|| rest.strip_prefix(&word.to_ascii_lowercase()));
@@ -149,7 +153,7 @@ fn eat(rest: &mut &str, word: &str) -> bool {
 }
 
 /// Consumes literal text from the start of a pattern: a string in double quotes, or a single character.
-fn eat_text(rest: &mut &str) -> String {
+fn consume_literal(rest: &mut &str) -> String {
     let mut characters = rest.chars();
     let mut text = String::new();
     match characters.next() {

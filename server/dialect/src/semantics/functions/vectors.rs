@@ -10,7 +10,7 @@ use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExp
 use datafusion::logical_expr::{Expr, ExprSchemable as _};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
-use super::kernel::{Kernel, as_texts, own_error};
+use super::kernel::{Kernel, as_strings, sql_error};
 
 /// The expression planner for `<=>` when an operand is an EMBEDDING. For other operands, `<=>` remains DataFusion's
 /// null-safe equality.
@@ -64,9 +64,9 @@ impl Kernel for VectorArgument {
             return Ok(Arc::clone(&columns[0]));
         }
         let mut vectors = ListBuilder::new(Float32Builder::new());
-        for text in &as_texts(&columns[0])? {
+        for text in &as_strings(&columns[0])? {
             if let Some(text) = text {
-                let floats = kalam_sql::parse_vector(text).map_err(own_error)?;
+                let floats = kalam_sql::parse_vector(text).map_err(sql_error)?;
                 vectors.values().append_slice(&floats);
             }
             vectors.append(text.is_some());

@@ -3,7 +3,7 @@
 use datafusion::sql::sqlparser::ast::{ObjectName, Query};
 
 use super::from_sources::columns_of;
-use crate::common::identifiers::folded;
+use crate::common::identifiers::folded_name;
 
 /// A CTE, which is a query named by WITH.
 #[derive(Debug)]
@@ -16,27 +16,27 @@ pub(super) struct Cte {
 /// The stack of enclosing queries, outermost first. Queries are entered in source order, so the CTEs of a query are
 /// entered before its other subqueries.
 #[derive(Debug, Default)]
-pub(super) struct Scopes(Vec<Scope>);
+pub(super) struct CteScopes(Vec<CteScope>);
 
 /// The CTEs that one query defines.
 #[derive(Debug)]
-struct Scope {
+struct CteScope {
     ctes: Vec<Cte>,
     is_recursive: bool,
     /// The number of direct subqueries that have been entered so far.
     entered: usize,
 }
 
-impl Scopes {
+impl CteScopes {
     pub fn enter(&mut self, query: &Query) {
         if let Some(outer) = self.0.last_mut() {
             outer.entered += 1;
         }
         let ctes = query.with.iter().flat_map(|with| &with.cte_tables);
-        self.0.push(Scope {
+        self.0.push(CteScope {
             ctes: ctes
                 .map(|cte| Cte {
-                    name: folded(&cte.alias.name),
+                    name: folded_name(&cte.alias.name),
                     columns: columns_of(&cte.query, Some(&cte.alias)),
                 })
                 .collect(),
@@ -54,7 +54,7 @@ impl Scopes {
         let [part] = name.0.as_slice() else {
             return None;
         };
-        let name = folded(part.as_ident()?);
+        let name = folded_name(part.as_ident()?);
         let innermost = self.0.len().checked_sub(1)?;
         self.0.iter().enumerate().rev().find_map(|(depth, scope)| {
             let visible = if depth == innermost {
@@ -67,7 +67,7 @@ impl Scopes {
     }
 }
 
-impl Scope {
+impl CteScope {
     /// Returns how many CTEs the current subquery can see. A CTE sees the earlier ones, and itself if it is recursive.
     fn visible_inside(&self) -> usize {
         let before = self.entered - usize::from(!self.is_recursive);

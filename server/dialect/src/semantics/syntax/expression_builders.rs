@@ -4,14 +4,14 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Value,
 };
 
-use crate::common::identifiers::folded;
+use crate::common::identifiers::folded_name;
 
 /// Returns the name and the arguments of a function call.
 pub(super) fn call_parts(expr: &mut Expr) -> Option<(String, Vec<&mut Expr>)> {
     let Expr::Function(function) = expr else {
         return None;
     };
-    let name = folded(function.name.0.last()?.as_ident()?);
+    let name = folded_name(function.name.0.last()?.as_ident()?);
     let FunctionArguments::List(list) = &mut function.args else {
         return Some((name, Vec::new()));
     };

@@ -6,10 +6,10 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_store::arrow_types::SEQ_COLUMN;
 
-use super::cte_scopes::Scopes;
-use super::from_sources::{self, Joining, Part, Source, columns_of, quoted};
-use super::{Relations, using_columns};
-use crate::common::identifiers::folded;
+use super::cte_scopes::CteScopes;
+use super::from_sources::{self, FromPart, FromSource, JoinKind, columns_of, quoted};
+use super::{RelationLookup, using_columns};
+use crate::common::identifiers::folded_name;
 use crate::error::Error;
 
 /// Returns whether the clause contains a USING or NATURAL join.
@@ -40,17 +40,17 @@ pub fn has_join(from: &mut TableWithJoins, is_wanted: &impl Fn(&JoinConstraint) 
 /// The state for analyzing the comma-separated items of one FROM clause.
 pub(super) struct FromReader<'a, R> {
     pub relations: &'a R,
-    pub scopes: &'a Scopes,
+    pub scopes: &'a CteScopes,
     /// Whether tables expose `_seq`.
-    pub offers_seq: bool,
+    pub exposes_seq: bool,
     /// Whether the clause has a USING or NATURAL join, so that column names must be looked up.
     pub by_name: bool,
     /// Whether a USING or NATURAL outer join was found.
     pub has_outer: bool,
 }
 
-impl<R: Relations> FromReader<'_, R> {
-    pub fn read(&mut self, from: &mut TableWithJoins) -> Result<Vec<Part>, R::Error> {
+impl<R: RelationLookup> FromReader<'_, R> {
+    pub fn read(&mut self, from: &mut TableWithJoins) -> Result<Vec<FromPart>, R::Error> {
         let mut parts = self.factor(&mut from.relation)?;
         for join in &mut from.joins {
             let right = self.factor(&mut join.relation)?;
@@ -61,24 +61,24 @@ impl<R: Relations> FromReader<'_, R> {
 
     fn join(
         &mut self,
-        mut left: Vec<Part>,
-        mut right: Vec<Part>,
+        mut left: Vec<FromPart>,
+        mut right: Vec<FromPart>,
         operator: &mut JoinOperator,
-    ) -> Result<Vec<Part>, Error> {
-        let shown = Shown::of(operator);
+    ) -> Result<Vec<FromPart>, Error> {
+        let sides = OutputSides::of(operator);
         let mut constraint = constraint(operator);
         if let Some(constraint @ JoinConstraint::Natural) = constraint.as_deref_mut() {
             *constraint = natural(&left, &right)?;
         }
         if let Some(JoinConstraint::Using(columns)) = &constraint {
             let names = columns.iter().filter_map(|name| name.0.last()?.as_ident());
-            let names = names.map(folded).collect::<Vec<_>>();
-            return Ok(match shown {
-                Shown::Left => left,
-                Shown::Right => right,
-                Shown::Both(joining) => {
-                    self.has_outer |= joining != Joining::Inner;
-                    from_sources::merge(left, right, &names, joining)
+            let names = names.map(folded_name).collect::<Vec<_>>();
+            return Ok(match sides {
+                OutputSides::Left => left,
+                OutputSides::Right => right,
+                OutputSides::Both(join_kind) => {
+                    self.has_outer |= join_kind != JoinKind::Inner;
+                    from_sources::merge(left, right, &names, join_kind)
                 }
             });
         }
@@ -87,15 +87,15 @@ impl<R: Relations> FromReader<'_, R> {
         if let Some(JoinConstraint::On(condition)) = constraint {
             using_columns::resolve(condition, &left)?;
         }
-        match shown {
-            Shown::Left => left.truncate(at),
-            Shown::Right => drop(left.drain(..at)),
-            Shown::Both(_) => {}
+        match sides {
+            OutputSides::Left => left.truncate(at),
+            OutputSides::Right => drop(left.drain(..at)),
+            OutputSides::Both(_) => {}
         }
         Ok(left)
     }
 
-    fn factor(&mut self, factor: &mut TableFactor) -> Result<Vec<Part>, R::Error> {
+    fn factor(&mut self, factor: &mut TableFactor) -> Result<Vec<FromPart>, R::Error> {
         let named = |alias: &TableAlias| ObjectName::from(vec![alias.name.clone()]);
         let source = match factor {
             TableFactor::Table {
@@ -106,7 +106,7 @@ impl<R: Relations> FromReader<'_, R> {
             } => self.table(name, alias.as_mut())?,
             TableFactor::Derived {
                 subquery, alias, ..
-            } => Source {
+            } => FromSource {
                 qualifier: alias.as_ref().map(named),
                 columns: columns_of(subquery, alias.as_ref()),
                 has_seq: false,
@@ -117,7 +117,8 @@ impl<R: Relations> FromReader<'_, R> {
                 alias,
             } => {
                 let parts = self.read(table_with_joins)?;
-                let has_seq = |part: &Part| matches!(part, Part::Source(source) if source.has_seq);
+                let has_seq =
+                    |part: &FromPart| matches!(part, FromPart::Source(source) if source.has_seq);
                 match alias {
                     None => return Ok(parts),
                     Some(_) if parts.iter().any(has_seq) => {
@@ -134,12 +135,16 @@ impl<R: Relations> FromReader<'_, R> {
             | TableFactor::Table { alias, .. } => unknown(alias.as_ref().map(named)),
             _ => unknown(None),
         };
-        Ok(vec![Part::Source(source)])
+        Ok(vec![FromPart::Source(source)])
     }
 
-    fn table(&self, name: &ObjectName, alias: Option<&mut TableAlias>) -> Result<Source, R::Error> {
+    fn table(
+        &self,
+        name: &ObjectName,
+        alias: Option<&mut TableAlias>,
+    ) -> Result<FromSource, R::Error> {
         let cte = self.scopes.find(name);
-        let has_seq = self.offers_seq && cte.is_none() && self.relations.has_seq(name);
+        let has_seq = self.exposes_seq && cte.is_none() && self.relations.has_seq(name);
         let mut columns = match cte {
             Some(cte) => cte.columns.clone(),
             None if self.by_name => self.relations.columns(name)?,
@@ -149,7 +154,7 @@ impl<R: Relations> FromReader<'_, R> {
             None => name.clone(),
             Some(alias) => {
                 if !alias.columns.is_empty() {
-                    let names = alias.columns.iter().map(|column| folded(&column.name));
+                    let names = alias.columns.iter().map(|column| folded_name(&column.name));
                     columns = Some(names.collect());
                     if has_seq {
                         // DataFusion requires an alias for every column.
@@ -162,7 +167,7 @@ impl<R: Relations> FromReader<'_, R> {
                 ObjectName::from(vec![alias.name.clone()])
             }
         };
-        Ok(Source {
+        Ok(FromSource {
             qualifier: Some(qualifier),
             columns,
             has_seq,
@@ -172,8 +177,8 @@ impl<R: Relations> FromReader<'_, R> {
 }
 
 /// Returns a source whose columns are not known before planning.
-fn unknown(qualifier: Option<ObjectName>) -> Source {
-    Source {
+fn unknown(qualifier: Option<ObjectName>) -> FromSource {
+    FromSource {
         qualifier,
         columns: None,
         has_seq: false,
@@ -182,7 +187,7 @@ fn unknown(qualifier: Option<ObjectName>) -> Source {
 }
 
 /// Returns the USING constraint that is equivalent to a NATURAL join of the two sides.
-fn natural(left: &[Part], right: &[Part]) -> Result<JoinConstraint, Error> {
+fn natural(left: &[FromPart], right: &[FromPart]) -> Result<JoinConstraint, Error> {
     let Some(names) = from_sources::common(left, right) else {
         return Err(Error::Unsupported {
             what: "NATURAL JOIN of a subquery with `*`".to_owned(),
@@ -197,21 +202,21 @@ fn natural(left: &[Part], right: &[Part]) -> Result<JoinConstraint, Error> {
 }
 
 /// The sides of a join whose columns `*` includes.
-enum Shown {
+enum OutputSides {
     Left,
     Right,
-    Both(Joining),
+    Both(JoinKind),
 }
 
-impl Shown {
+impl OutputSides {
     fn of(operator: &JoinOperator) -> Self {
         match operator {
             JoinOperator::LeftSemi(_) | JoinOperator::LeftAnti(_) => Self::Left,
             JoinOperator::RightSemi(_) | JoinOperator::RightAnti(_) => Self::Right,
-            JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => Self::Both(Joining::Left),
-            JoinOperator::Right(_) | JoinOperator::RightOuter(_) => Self::Both(Joining::Right),
-            JoinOperator::FullOuter(_) => Self::Both(Joining::Full),
-            _ => Self::Both(Joining::Inner),
+            JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => Self::Both(JoinKind::Left),
+            JoinOperator::Right(_) | JoinOperator::RightOuter(_) => Self::Both(JoinKind::Right),
+            JoinOperator::FullOuter(_) => Self::Both(JoinKind::Full),
+            _ => Self::Both(JoinKind::Inner),
         }
     }
 }

@@ -4,28 +4,28 @@ use datafusion::sql::sqlparser::ast::{
     Expr, Ident, ObjectName, Query, SelectItem, SetExpr, TableAlias,
 };
 
-use crate::common::identifiers::folded;
+use crate::common::identifiers::folded_name;
 
 /// One element of the expansion of `*`.
 #[derive(Debug)]
-pub(super) enum Part {
-    Merged(Merged),
-    Source(Source),
+pub(super) enum FromPart {
+    Merged(MergedColumn),
+    Source(FromSource),
 }
 
 /// A USING column, which replaces the columns of that name on both sides of the join.
 #[derive(Debug)]
-pub(super) struct Merged {
+pub(super) struct MergedColumn {
     pub name: String,
     /// The expression for the column, or `None` if it may come from any of several subqueries.
     pub value: Option<Box<Expr>>,
     /// Whether the underlying column is known on both sides.
-    pub is_placed: bool,
+    pub is_resolved: bool,
 }
 
 /// A table, subquery or table function in a FROM clause.
 #[derive(Debug)]
-pub(super) struct Source {
+pub(super) struct FromSource {
     /// The table name or alias that qualifies its columns.
     pub qualifier: Option<ObjectName>,
     /// The columns that `*` includes, or `None` if they are not known before planning.
@@ -36,7 +36,7 @@ pub(super) struct Source {
     pub merged: Vec<String>,
 }
 
-impl Source {
+impl FromSource {
     /// Returns whether the source has an unmerged column `name`, or `None` if its columns are not known.
     fn has(&self, name: &str) -> Option<bool> {
         if self.merged.iter().any(|merged| merged == name) {
@@ -49,7 +49,7 @@ impl Source {
 
 /// The kind of a join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Joining {
+pub(super) enum JoinKind {
     Inner,
     Left,
     Right,
@@ -58,26 +58,26 @@ pub(super) enum Joining {
 
 /// Combines both sides of a join `USING (names)`. The merged columns come first, as the SQL standard requires.
 pub(super) fn merge(
-    mut left: Vec<Part>,
-    mut right: Vec<Part>,
+    mut left: Vec<FromPart>,
+    mut right: Vec<FromPart>,
     names: &[String],
-    joining: Joining,
-) -> Vec<Part> {
+    join_kind: JoinKind,
+) -> Vec<FromPart> {
     let merged = names.iter().map(|name| {
         let (left, right) = (take(&mut left, name), take(&mut right, name));
-        let is_placed = left.is_some() && right.is_some();
-        let value = match joining {
-            Joining::Inner => left.or(right),
-            Joining::Left => left,
-            Joining::Right => right,
-            Joining::Full => left
+        let is_resolved = left.is_some() && right.is_some();
+        let value = match join_kind {
+            JoinKind::Inner => left.or(right),
+            JoinKind::Left => left,
+            JoinKind::Right => right,
+            JoinKind::Full => left
                 .zip(right)
                 .map(|(left, right)| coalesce(vec![left, right])),
         };
-        Part::Merged(Merged {
+        FromPart::Merged(MergedColumn {
             name: name.clone(),
             value: value.map(Box::new),
-            is_placed,
+            is_resolved,
         })
     });
     let mut parts = merged.collect::<Vec<_>>();
@@ -88,13 +88,13 @@ pub(super) fn merge(
 
 /// Removes a column from the expansion of `parts` and returns its expression. Returns `None` if its source is not
 /// known.
-fn take(parts: &mut Vec<Part>, name: &str) -> Option<Expr> {
-    let merged = |part: &Part| matches!(part, Part::Merged(merged) if merged.name == name);
+fn take(parts: &mut Vec<FromPart>, name: &str) -> Option<Expr> {
+    let merged = |part: &FromPart| matches!(part, FromPart::Merged(merged) if merged.name == name);
     if let Some(at) = parts.iter().position(merged) {
-        let Part::Merged(merged) = parts.remove(at) else {
+        let FromPart::Merged(merged) = parts.remove(at) else {
             return None;
         };
-        let value = merged.value.filter(|_| merged.is_placed);
+        let value = merged.value.filter(|_| merged.is_resolved);
         return value.map(|value| *value);
     }
     let sources = || {
@@ -102,8 +102,8 @@ fn take(parts: &mut Vec<Part>, name: &str) -> Option<Expr> {
             .iter()
             .enumerate()
             .filter_map(|(at, part)| match part {
-                Part::Source(source) => Some((at, source.has(name))),
-                Part::Merged(_) => None,
+                FromPart::Source(source) => Some((at, source.has(name))),
+                FromPart::Merged(_) => None,
             })
     };
     let only = |wanted: Option<bool>| {
@@ -114,7 +114,7 @@ fn take(parts: &mut Vec<Part>, name: &str) -> Option<Expr> {
         true => only(Some(true))?,
         false => only(None)?,
     };
-    let Part::Source(source) = &mut parts[at] else {
+    let FromPart::Source(source) = &mut parts[at] else {
         return None;
     };
     let mut column = idents(source.qualifier.as_ref()?)?;
@@ -125,19 +125,19 @@ fn take(parts: &mut Vec<Part>, name: &str) -> Option<Expr> {
 
 /// Returns the columns that both sides have, in the order of the left side. Returns `None` if some columns are not
 /// known.
-pub(super) fn common(left: &[Part], right: &[Part]) -> Option<Vec<String>> {
+pub(super) fn common(left: &[FromPart], right: &[FromPart]) -> Option<Vec<String>> {
     let right = names(right)?;
     let mut common = names(left)?;
     common.retain(|name| right.contains(name));
     Some(common)
 }
 
-fn names(parts: &[Part]) -> Option<Vec<String>> {
+fn names(parts: &[FromPart]) -> Option<Vec<String>> {
     let mut names = Vec::new();
     for part in parts {
         match part {
-            Part::Merged(merged) => names.push(merged.name.clone()),
-            Part::Source(source) => {
+            FromPart::Merged(merged) => names.push(merged.name.clone()),
+            FromPart::Source(source) => {
                 let columns = source.columns.as_ref()?.iter();
                 names.extend(
                     columns
@@ -151,7 +151,7 @@ fn names(parts: &[Part]) -> Option<Vec<String>> {
 }
 
 /// The result of resolving an unqualified column name against the USING columns.
-pub(super) enum Meaning<'a> {
+pub(super) enum UsingResolution<'a> {
     /// The name is not a USING column, or DataFusion has to resolve it.
     Other,
     Merged(&'a Expr),
@@ -159,24 +159,24 @@ pub(super) enum Meaning<'a> {
     Ambiguous,
 }
 
-pub(super) fn meaning<'a>(parts: &'a [Part], name: &str) -> Meaning<'a> {
-    let mut meaning = Meaning::Other;
+pub(super) fn resolve_name<'a>(parts: &'a [FromPart], name: &str) -> UsingResolution<'a> {
+    let mut resolution = UsingResolution::Other;
     let mut columns = 0;
     for part in parts {
         match part {
-            Part::Merged(merged) if merged.name == name => {
+            FromPart::Merged(merged) if merged.name == name => {
                 columns += 1;
                 if let Some(value) = &merged.value {
-                    meaning = Meaning::Merged(value);
+                    resolution = UsingResolution::Merged(value);
                 }
             }
-            Part::Source(source) if source.has(name) == Some(true) => columns += 1,
+            FromPart::Source(source) if source.has(name) == Some(true) => columns += 1,
             _ => {}
         }
     }
-    match meaning {
-        Meaning::Merged(_) if columns > 1 => Meaning::Ambiguous,
-        meaning => meaning,
+    match resolution {
+        UsingResolution::Merged(_) if columns > 1 => UsingResolution::Ambiguous,
+        resolution => resolution,
     }
 }
 
@@ -184,7 +184,7 @@ pub(super) fn meaning<'a>(parts: &'a [Part], name: &str) -> Meaning<'a> {
 pub(super) fn columns_of(query: &Query, alias: Option<&TableAlias>) -> Option<Vec<String>> {
     match alias {
         Some(alias) if !alias.columns.is_empty() => {
-            let names = alias.columns.iter().map(|column| folded(&column.name));
+            let names = alias.columns.iter().map(|column| folded_name(&column.name));
             Some(names.collect())
         }
         _ => columns_of_body(&query.body),
@@ -203,9 +203,9 @@ fn columns_of_body(body: &SetExpr) -> Option<Vec<String>> {
 /// Returns the name of a result column, or `None` for a wildcard.
 pub(super) fn name_of(item: &SelectItem) -> Option<String> {
     match item {
-        SelectItem::ExprWithAlias { alias, .. } => Some(folded(alias)),
-        SelectItem::UnnamedExpr(Expr::Identifier(column)) => Some(folded(column)),
-        SelectItem::UnnamedExpr(Expr::CompoundIdentifier(parts)) => parts.last().map(folded),
+        SelectItem::ExprWithAlias { alias, .. } => Some(folded_name(alias)),
+        SelectItem::UnnamedExpr(Expr::Identifier(column)) => Some(folded_name(column)),
+        SelectItem::UnnamedExpr(Expr::CompoundIdentifier(parts)) => parts.last().map(folded_name),
         SelectItem::UnnamedExpr(expr) => Some(expr.to_string()),
         _ => None,
     }

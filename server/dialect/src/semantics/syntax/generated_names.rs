@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_sql::plain::NAME_CHARS_MAX;
 
-use crate::common::identifiers::folded;
+use crate::common::identifiers::folded_name;
 
 /// Gives an alias to every subquery in FROM that has none.
 ///
@@ -47,7 +47,7 @@ pub fn name_subqueries(query: &mut Query) {
 ///
 /// These are columns that repeat an earlier one, and columns that contain a subquery, because DataFusion leaves the
 /// text of a subquery out of the names that it generates.
-pub(super) fn tell_columns_apart(query: &mut Query) {
+pub(super) fn disambiguate_columns(query: &mut Query) {
     struct Numbers;
     impl VisitorMut for Numbers {
         type Break = ();
@@ -61,7 +61,7 @@ pub(super) fn tell_columns_apart(query: &mut Query) {
                 let uses = uses.entry(name.clone()).or_insert(0);
                 if *uses > 0 {
                     *item = named(expr.clone(), format!("{name}:{uses}"));
-                } else if asks_query(expr) {
+                } else if contains_subquery(expr) {
                     *item = named(expr.clone(), name);
                 }
                 *uses += 1;
@@ -102,14 +102,14 @@ fn unnamed(item: &SelectItem) -> Option<(&Expr, String)> {
     let SelectItem::UnnamedExpr(expr) = item else {
         return None;
     };
-    let mut name = Name::default();
+    let mut name = TruncatedName::default();
     let written = match expr {
-        Expr::Identifier(column) => name.write_str(&folded(column)),
+        Expr::Identifier(column) => name.write_str(&folded_name(column)),
         _ => write!(name, "{expr}"),
     };
     let is_name = match written {
         Ok(()) => !mentions_unnest(expr),
-        Err(_) => asks_query(expr),
+        Err(_) => contains_subquery(expr),
     };
     is_name.then_some((expr, name.0))
 }
@@ -117,9 +117,9 @@ fn unnamed(item: &SelectItem) -> Option<(&Expr, String)> {
 /// A buffer for the start of an expression's text. Writing fails once it is full, so nested subqueries are not
 /// formatted in full again at every level.
 #[derive(Default)]
-struct Name(String);
+struct TruncatedName(String);
 
-impl Write for Name {
+impl Write for TruncatedName {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         self.0.push_str(text);
         let Some((end, _)) = self.0.char_indices().nth(NAME_CHARS_MAX) else {
@@ -130,7 +130,7 @@ impl Write for Name {
     }
 }
 
-fn asks_query(expr: &Expr) -> bool {
+fn contains_subquery(expr: &Expr) -> bool {
     struct Queries;
     impl Visitor for Queries {
         type Break = ();

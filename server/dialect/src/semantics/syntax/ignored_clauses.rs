@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
     ValueWithSpan, VisitMut as _, VisitorMut,
 };
 
-use crate::common::identifiers::folded;
+use crate::common::identifiers::folded_name;
 use crate::error::Error;
 
 /// The default escape character of LIKE patterns.
@@ -28,17 +28,20 @@ pub enum FunctionKind {
 }
 
 /// Rejects the clauses that DataFusion would ignore, and rewrites ESCAPE.
-pub fn settle(query: &mut Query, kind_of: impl Fn(&str) -> FunctionKind) -> Result<(), Error> {
-    match query.visit(&mut Clauses(kind_of)) {
+pub fn check_clauses(
+    query: &mut Query,
+    kind_of: impl Fn(&str) -> FunctionKind,
+) -> Result<(), Error> {
+    match query.visit(&mut ClauseChecker(kind_of)) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(error),
     }
 }
 
 /// The visitor that checks each expression. It holds the function that classifies function names.
-struct Clauses<F>(F);
+struct ClauseChecker<F>(F);
 
-impl<F: Fn(&str) -> FunctionKind> VisitorMut for Clauses<F> {
+impl<F: Fn(&str) -> FunctionKind> VisitorMut for ClauseChecker<F> {
     type Break = Error;
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
@@ -63,12 +66,12 @@ impl<F: Fn(&str) -> FunctionKind> VisitorMut for Clauses<F> {
     }
 }
 
-impl<F: Fn(&str) -> FunctionKind> Clauses<F> {
+impl<F: Fn(&str) -> FunctionKind> ClauseChecker<F> {
     fn check(&self, function: &Function) -> Result<(), Error> {
         let Some(name) = function.name.0.last().and_then(|part| part.as_ident()) else {
             return Ok(());
         };
-        let kind = (self.0)(&folded(name));
+        let kind = (self.0)(&folded_name(name));
         let ignored = match kind {
             FunctionKind::Window if function.over.is_some() => ignored_by_windows(function),
             FunctionKind::Window | FunctionKind::Aggregate => None,

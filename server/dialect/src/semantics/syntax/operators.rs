@@ -19,24 +19,24 @@ use crate::error::Error;
 
 /// Rewrites the operators of `query`. It must run after the result columns were named, so that their names show the
 /// original SQL.
-pub fn spell_out(query: &mut Query) -> Result<(), Error> {
+pub fn rewrite_operators(query: &mut Query) -> Result<(), Error> {
     query
-        .visit(&mut Operators::default())
+        .visit(&mut OperatorRewriter::default())
         .break_value()
         .map_or(Ok(()), Err)
 }
 
 /// The visitor that performs the rewrites.
 #[derive(Default)]
-struct Operators {
+struct OperatorRewriter {
     rows: RowComparisons,
 }
 
-impl VisitorMut for Operators {
+impl VisitorMut for OperatorRewriter {
     type Break = Error;
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
-        series_in_select::as_rows(select);
+        series_in_select::expand_to_rows(select);
         ControlFlow::Continue(())
     }
 
@@ -52,7 +52,7 @@ impl VisitorMut for Operators {
         mark_vector_arguments(expr);
         mark_list_arguments(expr);
         self.rows
-            .spell_out(expr)
+            .expand(expr)
             .map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 }

@@ -22,7 +22,7 @@ pub(super) struct RowComparisons {
 
 impl RowComparisons {
     /// Expands `expr` if it is a row comparison, and leaves any other expression unchanged.
-    pub fn spell_out(&mut self, expr: &mut Expr) -> Result<(), Error> {
+    pub fn expand(&mut self, expr: &mut Expr) -> Result<(), Error> {
         let (plain, negated) = match expr {
             Expr::BinaryOp {
                 left,

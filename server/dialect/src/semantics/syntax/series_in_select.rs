@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::ast::{Expr, Select, SelectItem};
 use super::expression_builders::{call, call_parts, take};
 
 /// Substrings of the names of functions that take a list. A series that is passed to one of them remains a list.
-const TAKE_LISTS: [&str; 9] = [
+const LIST_FUNCTIONS: [&str; 9] = [
     "array",
     "list",
     "unnest",
@@ -18,7 +18,7 @@ const TAKE_LISTS: [&str; 9] = [
     "map",
 ];
 
-pub(super) fn as_rows(select: &mut Select) {
+pub(super) fn expand_to_rows(select: &mut Select) {
     for item in &mut select.projection {
         if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
             unnest_series(expr);
@@ -46,7 +46,7 @@ fn unnest_series(expr: &mut Expr) {
                 let values = call("series_values", args.into_iter().map(take).collect());
                 *expr = call("unnest", vec![values]);
             }
-            Some((name, args)) if !TAKE_LISTS.iter().any(|part| name.contains(part)) => {
+            Some((name, args)) if !LIST_FUNCTIONS.iter().any(|part| name.contains(part)) => {
                 args.into_iter().for_each(unnest_series)
             }
             _ => {}

@@ -9,45 +9,45 @@ use datafusion::sql::sqlparser::ast::{
     Expr, OrderBy, Query, Select, SelectItem, VisitMut, VisitorMut,
 };
 
-use super::from_sources::{Meaning, Part, meaning, name_of, quoted};
-use crate::common::identifiers::folded;
+use super::from_sources::{FromPart, UsingResolution, name_of, quoted, resolve_name};
+use crate::common::identifiers::folded_name;
 use crate::error::Error;
 
 /// Replaces the names in the clauses of a SELECT and in its ORDER BY.
 pub(super) fn resolve_select(
     select: &mut Select,
     order_by: Option<&mut OrderBy>,
-    parts: &[Part],
+    parts: &[FromPart],
 ) -> Result<(), Error> {
-    let shown = select.projection.iter().map(name_of).collect();
+    let result_names = select.projection.iter().map(name_of).collect();
     // Join conditions were already resolved, each against the tables that it joins.
     let from = std::mem::take(&mut select.from);
     for item in &mut select.projection {
-        name(item, parts)?;
+        resolve_result_column(item, parts)?;
     }
     resolve(select, parts)?;
     select.from = from;
-    match (order_by, shown) {
+    match (order_by, result_names) {
         // In ORDER BY, the names of result columns take precedence.
-        (Some(order_by), Some(shown)) => visit(order_by, parts, shown),
+        (Some(order_by), Some(result_names)) => visit(order_by, parts, result_names),
         _ => Ok(()),
     }
 }
 
 /// Resolves a result column that is a bare USING column, and keeps its name.
-fn name(item: &mut SelectItem, parts: &[Part]) -> Result<(), Error> {
+fn resolve_result_column(item: &mut SelectItem, parts: &[FromPart]) -> Result<(), Error> {
     let SelectItem::UnnamedExpr(Expr::Identifier(column)) = item else {
         return Ok(());
     };
-    let name = folded(column);
+    let name = folded_name(column);
     if let Some(value) = value(parts, &name)? {
-        *item = shown(value.clone(), &name);
+        *item = result_column(value.clone(), &name);
     }
     Ok(())
 }
 
 /// Returns `value` as a result column called `name`.
-pub(super) fn shown(value: Expr, name: &str) -> SelectItem {
+pub(super) fn result_column(value: Expr, name: &str) -> SelectItem {
     match value {
         Expr::CompoundIdentifier(_) => SelectItem::UnnamedExpr(value),
         expr => SelectItem::ExprWithAlias {
@@ -58,12 +58,12 @@ pub(super) fn shown(value: Expr, name: &str) -> SelectItem {
 }
 
 /// Replaces the names in `node`, except in its subqueries, where they may refer to something else.
-pub(super) fn resolve(node: &mut impl VisitMut, parts: &[Part]) -> Result<(), Error> {
+pub(super) fn resolve(node: &mut impl VisitMut, parts: &[FromPart]) -> Result<(), Error> {
     visit(node, parts, Vec::new())
 }
 
-fn visit(node: &mut impl VisitMut, parts: &[Part], kept: Vec<String>) -> Result<(), Error> {
-    let mut names = Names {
+fn visit(node: &mut impl VisitMut, parts: &[FromPart], kept: Vec<String>) -> Result<(), Error> {
+    let mut names = UsingColumnResolver {
         parts,
         kept,
         depth: 0,
@@ -74,11 +74,11 @@ fn visit(node: &mut impl VisitMut, parts: &[Part], kept: Vec<String>) -> Result<
     }
 }
 
-fn value<'a>(parts: &'a [Part], name: &str) -> Result<Option<&'a Expr>, Error> {
-    match meaning(parts, name) {
-        Meaning::Other => Ok(None),
-        Meaning::Merged(value) => Ok(Some(value)),
-        Meaning::Ambiguous => Err(Error::Plan {
+fn value<'a>(parts: &'a [FromPart], name: &str) -> Result<Option<&'a Expr>, Error> {
+    match resolve_name(parts, name) {
+        UsingResolution::Other => Ok(None),
+        UsingResolution::Merged(value) => Ok(Some(value)),
+        UsingResolution::Ambiguous => Err(Error::Plan {
             message: format!(
                 "column reference `{name}` is ambiguous: qualify it with a table name"
             ),
@@ -87,15 +87,15 @@ fn value<'a>(parts: &'a [Part], name: &str) -> Result<Option<&'a Expr>, Error> {
 }
 
 /// The visitor that replaces the names.
-struct Names<'a> {
-    parts: &'a [Part],
+struct UsingColumnResolver<'a> {
+    parts: &'a [FromPart],
     /// The names that must not be replaced.
     kept: Vec<String>,
     /// The number of subqueries around the current expression.
     depth: usize,
 }
 
-impl VisitorMut for Names<'_> {
+impl VisitorMut for UsingColumnResolver<'_> {
     type Break = Error;
 
     fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<Error> {
@@ -112,7 +112,7 @@ impl VisitorMut for Names<'_> {
         let Expr::Identifier(column) = expr else {
             return ControlFlow::Continue(());
         };
-        let name = folded(column);
+        let name = folded_name(column);
         if self.depth > 0 || self.kept.contains(&name) {
             return ControlFlow::Continue(());
         }

@@ -7,24 +7,28 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_store::arrow_types::SEQ_COLUMN;
 
-use super::from_sources::{Part, Source, quoted};
-use super::using_columns::shown;
-use crate::common::identifiers::folded;
+use super::from_sources::{FromPart, FromSource, quoted};
+use super::using_columns::result_column;
+use crate::common::identifiers::folded_name;
 use crate::error::Error;
 
 /// Expands the wildcards of `select`. `has_outer` says whether one of two joined columns may be NULL while the other is
 /// not.
-pub(super) fn write_out(select: &mut Select, parts: &[Part], has_outer: bool) -> Result<(), Error> {
+pub(super) fn expand_wildcards(
+    select: &mut Select,
+    parts: &[FromPart],
+    has_outer: bool,
+) -> Result<(), Error> {
     for item in std::mem::take(&mut select.projection) {
         match item {
             SelectItem::Wildcard(options) => match parts {
-                [Part::Source(source)] => {
+                [FromPart::Source(source)] => {
                     let options = excluding(options, &hidden(source));
                     select.projection.push(SelectItem::Wildcard(options));
                 }
-                _ => match spelled(&options, parts) {
+                _ => match items_per_part(&options, parts) {
                     Some(items) => select.projection.extend(items),
-                    None if has_outer || parts.iter().any(shows_seq) => {
+                    None if has_outer || parts.iter().any(exposes_seq) => {
                         return Err(Error::Unsupported {
                             what: "this wildcard over several tables".to_owned(),
                             hint: Some("list the columns explicitly".to_owned()),
@@ -49,7 +53,10 @@ pub(super) fn write_out(select: &mut Select, parts: &[Part], has_outer: bool) ->
 }
 
 /// Returns one SELECT item for each part, or `None` if a part cannot be named.
-fn spelled(options: &WildcardAdditionalOptions, parts: &[Part]) -> Option<Vec<SelectItem>> {
+fn items_per_part(
+    options: &WildcardAdditionalOptions,
+    parts: &[FromPart],
+) -> Option<Vec<SelectItem>> {
     let is_plain = options.opt_exclude.is_none()
         && options.opt_except.is_none()
         && options.opt_replace.is_none()
@@ -58,10 +65,10 @@ fn spelled(options: &WildcardAdditionalOptions, parts: &[Part]) -> Option<Vec<Se
     if !is_plain {
         return None;
     }
-    let item = |part: &Part| match part {
-        Part::Merged(merged) if !merged.is_placed => None,
-        Part::Merged(merged) => Some(shown(*merged.value.clone()?, &merged.name)),
-        Part::Source(source) => {
+    let item = |part: &FromPart| match part {
+        FromPart::Merged(merged) if !merged.is_resolved => None,
+        FromPart::Merged(merged) => Some(result_column(*merged.value.clone()?, &merged.name)),
+        FromPart::Source(source) => {
             let qualifier = source.qualifier.clone()?;
             let kind = SelectItemQualifiedWildcardKind::ObjectName(qualifier);
             let options = excluding(WildcardAdditionalOptions::default(), &hidden(source));
@@ -72,13 +79,13 @@ fn spelled(options: &WildcardAdditionalOptions, parts: &[Part]) -> Option<Vec<Se
 }
 
 /// Returns the columns of `source` that `*` omits.
-fn hidden(source: &Source) -> Vec<&str> {
+fn hidden(source: &FromSource) -> Vec<&str> {
     let merged = source.merged.iter().map(String::as_str);
     merged.chain(source.has_seq.then_some(SEQ_COLUMN)).collect()
 }
 
-fn shows_seq(part: &Part) -> bool {
-    matches!(part, Part::Source(source) if source.has_seq)
+fn exposes_seq(part: &FromPart) -> bool {
+    matches!(part, FromPart::Source(source) if source.has_seq)
 }
 
 fn excluding(
@@ -102,13 +109,13 @@ fn excluding(
     options
 }
 
-fn qualifies_seq(kind: &SelectItemQualifiedWildcardKind, parts: &[Part]) -> bool {
+fn qualifies_seq(kind: &SelectItemQualifiedWildcardKind, parts: &[FromPart]) -> bool {
     let SelectItemQualifiedWildcardKind::ObjectName(wanted) = kind else {
         return false;
     };
     let wanted = parts_of(wanted);
     parts.iter().any(|part| match part {
-        Part::Source(source) if source.has_seq => source
+        FromPart::Source(source) if source.has_seq => source
             .qualifier
             .as_ref()
             .is_some_and(|qualifier| parts_of(qualifier).ends_with(&wanted)),
@@ -119,6 +126,6 @@ fn qualifies_seq(kind: &SelectItemQualifiedWildcardKind, parts: &[Part]) -> bool
 fn parts_of(name: &ObjectName) -> Vec<String> {
     name.0
         .iter()
-        .filter_map(|part| part.as_ident().map(folded))
+        .filter_map(|part| part.as_ident().map(folded_name))
         .collect()
 }

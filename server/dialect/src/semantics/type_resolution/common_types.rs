@@ -4,19 +4,19 @@ use arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType as ArrowType, TimeUnit
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_sql::BesideDecimal;
-use kalam_sql::decimals::Digits;
+use kalam_sql::DecimalRecovery;
+use kalam_sql::decimals::PrecisionScale;
 
 use super::operand::Operand;
-use crate::common::scalar_values::{column, decimal_scalar};
+use crate::common::scalar_values::{decimal_scalar, unnamed_column};
 use crate::common::wire_types::wire_type_of;
 use crate::semantics::functions::date_time::{INTERVAL, TIMESTAMP, ToInterval, time_type};
 use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
-use crate::semantics::functions::kernel::{Kernel as _, own_error};
+use crate::semantics::functions::kernel::{Kernel as _, sql_error};
 
 /// The construct that combines the operands, which selects the coercion rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Meeting {
+pub(super) enum CoercionContext {
     Comparison,
     /// `+`, `-` and `*`.
     Arithmetic,
@@ -29,19 +29,19 @@ pub(super) enum Meeting {
 }
 
 /// Casts the operands to their common type.
-pub(super) fn meet(operands: &mut [Operand<'_>], meeting: Meeting) -> Result<()> {
+pub(super) fn unify(operands: &mut [Operand<'_>], context: CoercionContext) -> Result<()> {
     if operands.iter().any(Operand::is_decimal) {
-        constants_by_digits(operands, meeting)?;
-        meet_numbers(operands, meeting);
+        constants_to_decimals(operands, context)?;
+        unify_numbers(operands, context);
     }
     if any(operands, ArrowType::is_temporal) {
-        if meeting == Meeting::Comparison {
-            refuse_time_with_number(operands)?;
+        if context == CoercionContext::Comparison {
+            reject_time_with_number(operands)?;
         }
-        meet_times(operands, meeting);
+        unify_times(operands, context);
     }
     // Until its own coercion has run, DataFusion assumes that all branches have the type of the first.
-    if meeting == Meeting::Branches && !any(operands, ArrowType::is_nested) {
+    if context == CoercionContext::Branches && !any(operands, ArrowType::is_nested) {
         let mut types = operands.iter().map(Operand::data_type);
         if let Some(common) = types.try_fold(ArrowType::Null, |common, own| {
             type_union_coercion(&common, own)
@@ -52,45 +52,45 @@ pub(super) fn meet(operands: &mut [Operand<'_>], meeting: Meeting) -> Result<()>
     Ok(())
 }
 
-fn any(operands: &[Operand<'_>], is_such: impl Fn(&ArrowType) -> bool) -> bool {
-    operands.iter().map(Operand::data_type).any(is_such)
+fn any(operands: &[Operand<'_>], matches: impl Fn(&ArrowType) -> bool) -> bool {
+    operands.iter().map(Operand::data_type).any(matches)
 }
 
 pub(super) fn cast_each(
     operands: &mut [Operand<'_>],
-    is_such: impl Fn(&ArrowType) -> bool,
+    matches: impl Fn(&ArrowType) -> bool,
     target: &ArrowType,
 ) {
     for operand in operands
         .iter_mut()
-        .filter(|operand| is_such(operand.data_type()))
+        .filter(|operand| matches(operand.data_type()))
     {
         operand.cast(target);
     }
 }
 
 /// Converts strings, parameters and literals with an exponent to the decimal that their digits spell.
-fn constants_by_digits(operands: &mut [Operand<'_>], meeting: Meeting) -> Result<()> {
+fn constants_to_decimals(operands: &mut [Operand<'_>], context: CoercionContext) -> Result<()> {
     let is_declared = operands.iter().any(Operand::is_declared_decimal);
     for operand in operands {
         let number = match operand.expr.as_literal() {
             Some(ScalarValue::Float64(Some(float)))
-                if is_declared && meeting != Meeting::Division =>
+                if is_declared && context != CoercionContext::Division =>
             {
-                match kalam_sql::beside_decimal(*float) {
-                    BesideDecimal::Exact(number, _) => Some(number),
-                    BesideDecimal::Rounded if meeting == Meeting::Comparison => {
-                        return Err(own_error(kalam_sql::Error::Invalid {
+                match kalam_sql::recover_decimal(*float) {
+                    DecimalRecovery::Exact(number, _) => Some(number),
+                    DecimalRecovery::Rounded if context == CoercionContext::Comparison => {
+                        return Err(sql_error(kalam_sql::Error::Invalid {
                             message: format!(
                                 "the number {float} has more than 15 digits and cannot be compared exactly with a DECIMAL"
                             ),
                             hint: Some("pass it as a string: '12345678901234567.89'"),
                         }));
                     }
-                    BesideDecimal::Rounded | BesideDecimal::Float => None,
+                    DecimalRecovery::Rounded | DecimalRecovery::Float => None,
                 }
             }
-            _ if meeting == Meeting::Branches => None,
+            _ if context == CoercionContext::Branches => None,
             _ => operand.text().and_then(|text| text.trim().parse().ok()),
         };
         if let Some(number) = number {
@@ -101,9 +101,12 @@ fn constants_by_digits(operands: &mut [Operand<'_>], meeting: Meeting) -> Result
 }
 
 /// Unifies numeric operands, at least one of which is a decimal.
-fn meet_numbers(operands: &mut [Operand<'_>], meeting: Meeting) {
+fn unify_numbers(operands: &mut [Operand<'_>], context: CoercionContext) {
     // A string that is cast to the type of `0.5` would be rounded to one fractional digit.
-    let reads_text = matches!(meeting, Meeting::Comparison | Meeting::Choice);
+    let reads_text = matches!(
+        context,
+        CoercionContext::Comparison | CoercionContext::Choice
+    );
     let is_inexact = |own: &ArrowType| own.is_floating() || (reads_text && own.is_string());
     if any(operands, is_inexact) {
         return cast_each(
@@ -117,12 +120,14 @@ fn meet_numbers(operands: &mut [Operand<'_>], meeting: Meeting) {
             .iter()
             .filter_map(|operand| digits_of(operand.data_type()))
     };
-    let common = match meeting {
-        Meeting::Arithmetic | Meeting::Division => None,
-        Meeting::Choice | Meeting::Branches => digits().reduce(Digits::common).map(decimal_type),
-        Meeting::Comparison => {
+    let common = match context {
+        CoercionContext::Arithmetic | CoercionContext::Division => None,
+        CoercionContext::Choice | CoercionContext::Branches => {
+            digits().reduce(PrecisionScale::common).map(decimal_type)
+        }
+        CoercionContext::Comparison => {
             let (whole, scale) = digits().fold((0, 0), |(whole, scale), own| {
-                (own.whole().max(whole), own.scale.max(scale))
+                (own.integer_digits().max(whole), own.scale.max(scale))
             });
             (whole + scale > Decimal::PRECISION_MAX)
                 .then_some(ArrowType::Decimal256(DECIMAL256_MAX_PRECISION, scale as i8))
@@ -133,11 +138,11 @@ fn meet_numbers(operands: &mut [Operand<'_>], meeting: Meeting) {
     }
 }
 
-fn refuse_time_with_number(operands: &[Operand<'_>]) -> Result<()> {
-    let is_time = |own: &&ArrowType| own.is_temporal() && !is_length(own);
+fn reject_time_with_number(operands: &[Operand<'_>]) -> Result<()> {
+    let is_time = |own: &&ArrowType| own.is_temporal() && !is_time_span(own);
     match operands.iter().map(Operand::data_type).find(is_time) {
         Some(time) if any(operands, ArrowType::is_numeric) => {
-            Err(own_error(kalam_sql::Error::Invalid {
+            Err(sql_error(kalam_sql::Error::Invalid {
                 message: format!("a {} cannot be compared with a number", wire_type_of(time)),
                 hint: Some("write dates and times in quotes: '2026-01-31'"),
             }))
@@ -147,14 +152,14 @@ fn refuse_time_with_number(operands: &[Operand<'_>]) -> Result<()> {
 }
 
 /// Returns whether the type is an interval or the difference of two timestamps.
-const fn is_length(data_type: &ArrowType) -> bool {
+const fn is_time_span(data_type: &ArrowType) -> bool {
     matches!(data_type, ArrowType::Interval(_) | ArrowType::Duration(_))
 }
 
-fn meet_times(operands: &mut [Operand<'_>], meeting: Meeting) {
+fn unify_times(operands: &mut [Operand<'_>], context: CoercionContext) {
     let is_date = |own: &ArrowType| *own == ArrowType::Date32;
-    if any(operands, is_length) {
-        if meeting == Meeting::Arithmetic {
+    if any(operands, is_time_span) {
+        if context == CoercionContext::Arithmetic {
             cast_each(operands, is_date, &TIMESTAMP);
         }
         if any(operands, |own| matches!(own, ArrowType::Interval(_))) {
@@ -174,9 +179,10 @@ fn meet_times(operands: &mut [Operand<'_>], meeting: Meeting) {
             (_, ArrowType::Timestamp(TimeUnit::Microsecond, _)) => {}
             // Formats that KalamDB does not parse, such as those with nanoseconds, are left to DataFusion.
             (Some(text), _) => {
-                if let Ok(Value::DateTime(micros)) =
-                    kalam_sql::coerce(Value::Text(text.to_owned()), &column(DataType::DateTime))
-                {
+                if let Ok(Value::DateTime(micros)) = kalam_sql::coerce(
+                    Value::Text(text.to_owned()),
+                    &unnamed_column(DataType::DateTime),
+                ) {
                     operand.replace(ScalarValue::TimestampMicrosecond(Some(micros), None));
                     operand.cast(&target);
                 }

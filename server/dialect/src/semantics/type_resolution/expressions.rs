@@ -13,11 +13,11 @@ use datafusion::logical_expr::{
 };
 use kalam_sql::decimals::{Arithmetic, fits_double};
 
-use super::common_types::{Meeting, meet};
-use super::operand::{Operand, Origin, Typed, decimal_literal};
-use super::union_and_values::Columns;
-use super::{Input, Settled, function_calls};
-use crate::common::plan_inspection::compares;
+use super::common_types::{CoercionContext, unify};
+use super::operand::{Operand, Origin, TypeInfo, decimal_literal};
+use super::union_and_values::OutputColumns;
+use super::{Input, ResolvedPlan, function_calls};
+use crate::common::plan_inspection::is_comparison;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
 use crate::semantics::functions::kernel::Kernel as _;
 use crate::semantics::json_concat::json_concat;
@@ -31,7 +31,7 @@ const ARITHMETIC: [(Operator, Arithmetic); 5] = [
 ];
 
 /// The columns and subqueries that the expressions of one plan node can refer to.
-pub(super) struct Scope<'a> {
+pub(super) struct ExprScope<'a> {
     /// The columns of the node's own inputs.
     pub schema: DFSchema,
     /// The inputs of the enclosing queries, followed by those of the node.
@@ -40,7 +40,7 @@ pub(super) struct Scope<'a> {
     pub subqueries: Vec<(Arc<LogicalPlan>, Origin)>,
 }
 
-impl<'a> Scope<'a> {
+impl<'a> ExprScope<'a> {
     pub const fn new(schema: DFSchema, inputs: &'a [Input]) -> Self {
         Self {
             schema,
@@ -49,15 +49,15 @@ impl<'a> Scope<'a> {
         }
     }
 
-    pub fn settle(&self, expr: Expr) -> Result<(Expr, Typed)> {
+    pub fn resolve(&self, expr: Expr) -> Result<(Expr, TypeInfo)> {
         let mut parts = Vec::new();
-        let settled = as_operator(expr).map_children(|part| {
-            let (part, typed) = self.settle(part)?;
+        let resolved = as_operator(expr).map_children(|part| {
+            let (part, typed) = self.resolve(part)?;
             parts.push(typed);
             Ok(Transformed::yes(part))
         })?;
-        let mut expr = settled.data;
-        if let Some(other) = self.settle_root(&mut expr, &mut parts)? {
+        let mut expr = resolved.data;
+        if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
             expr = other;
         }
         let typed = self.describe(&expr, &parts);
@@ -66,7 +66,7 @@ impl<'a> Scope<'a> {
 
     /// Resolves the top node of `expr`, and returns its replacement if it needs one. Reduces `parts` to the operands
     /// that contribute to its value.
-    fn settle_root(&self, expr: &mut Expr, parts: &mut Vec<Typed>) -> Result<Option<Expr>> {
+    fn resolve_root(&self, expr: &mut Expr, parts: &mut Vec<TypeInfo>) -> Result<Option<Expr>> {
         match expr {
             Expr::BinaryExpr(binary) => {
                 if let Some(call) = json_concat(binary, &self.schema) {
@@ -79,11 +79,17 @@ impl<'a> Scope<'a> {
             }
             Expr::InList(test) => {
                 let operands = once(&mut *test.expr).chain(&mut test.list);
-                meet(&mut Operand::all(operands, parts), Meeting::Comparison)?;
+                unify(
+                    &mut Operand::all(operands, parts),
+                    CoercionContext::Comparison,
+                )?;
             }
             Expr::Between(test) => {
                 let operands = [&mut *test.expr, &mut *test.low, &mut *test.high];
-                meet(&mut Operand::all(operands, parts), Meeting::Comparison)?;
+                unify(
+                    &mut Operand::all(operands, parts),
+                    CoercionContext::Comparison,
+                )?;
             }
             Expr::InSubquery(InSubquery { expr, subquery, .. })
             | Expr::SetComparison(SetComparison { expr, subquery, .. }) => {
@@ -129,9 +135,9 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the type and origin of a resolved expression whose value is computed from `parts`.
-    pub fn describe(&self, expr: &Expr, parts: &[Typed]) -> Typed {
+    pub fn describe(&self, expr: &Expr, parts: &[TypeInfo]) -> TypeInfo {
         if is_condition(expr) {
-            return Typed::new(ArrowType::Boolean, Origin::Plain);
+            return TypeInfo::new(ArrowType::Boolean, Origin::Plain);
         }
         // `None` means that the type is declared.
         let made_of = match expr {
@@ -149,7 +155,7 @@ impl<'a> Scope<'a> {
             Expr::WindowFunction(call) if call.fun.name() == "count" => None,
             _ => parts.iter().map(|part| part.origin).max(),
         };
-        Typed::new(
+        TypeInfo::new(
             expr.get_type(&self.schema).unwrap_or(ArrowType::Null),
             made_of.unwrap_or_default(),
         )
@@ -182,8 +188,8 @@ impl<'a> Scope<'a> {
     fn compare_with_rows(&self, value: Operand<'_>, subquery: &mut Subquery) -> Result<()> {
         let plan = LogicalPlan::clone(&subquery.subquery);
         let origins = vec![self.origin_of(subquery); plan.schema().fields().len()];
-        let mut rows = Columns::of(Settled { plan, origins });
-        meet(&mut [value, rows.operand(0)], Meeting::Comparison)?;
+        let mut rows = OutputColumns::of(ResolvedPlan { plan, origins });
+        unify(&mut [value, rows.operand(0)], CoercionContext::Comparison)?;
         subquery.subquery = Arc::new(rows.finish()?.plan);
         Ok(())
     }
@@ -193,7 +199,7 @@ impl<'a> Scope<'a> {
 /// again.
 pub(super) fn is_condition(expr: &Expr) -> bool {
     match expr {
-        Expr::BinaryExpr(binary) => binary.op.is_logic_operator() || compares(binary.op),
+        Expr::BinaryExpr(binary) => binary.op.is_logic_operator() || is_comparison(binary.op),
         other => matches!(other, Expr::InList(_)),
     }
 }
@@ -220,14 +226,14 @@ fn operator(operator: Operator, sides: &mut [Operand<'_>]) -> Result<Option<Expr
         return arithmetic(*own, sides);
     }
     match operator {
-        Operator::StringConcat => function_calls::join_as_text(sides),
+        Operator::StringConcat => function_calls::format_timestamps_for_concat(sides),
         Operator::RegexMatch
         | Operator::RegexIMatch
         | Operator::RegexNotMatch
         | Operator::RegexNotIMatch => {
-            function_calls::match_line_ends(&mut sides[1]);
+            function_calls::dot_matches_newline(&mut sides[1]);
         }
-        _ if compares(operator) => meet(sides, Meeting::Comparison)?,
+        _ if is_comparison(operator) => unify(sides, CoercionContext::Comparison)?,
         _ => {}
     }
     Ok(None)
@@ -243,12 +249,12 @@ fn arithmetic(operator: Arithmetic, sides: &mut [Operand<'_>]) -> Result<Option<
         }
     }
     let divides = matches!(operator, Arithmetic::Divide | Arithmetic::Remainder);
-    meet(
+    unify(
         sides,
         if divides {
-            Meeting::Division
+            CoercionContext::Division
         } else {
-            Meeting::Arithmetic
+            CoercionContext::Arithmetic
         },
     )?;
     let is_exact =
@@ -258,7 +264,7 @@ fn arithmetic(operator: Arithmetic, sides: &mut [Operand<'_>]) -> Result<Option<
 }
 
 /// Resolves a CASE expression and returns the types of its results.
-fn branches(case: &mut Case, parts: &mut [Typed]) -> Result<Vec<Typed>> {
+fn branches(case: &mut Case, parts: &mut [TypeInfo]) -> Result<Vec<TypeInfo>> {
     let mut parts = parts.iter_mut();
     let mut compared = Operand::all(case.expr.as_deref_mut(), &mut parts);
     let mut results = Vec::new();
@@ -267,7 +273,7 @@ fn branches(case: &mut Case, parts: &mut [Typed]) -> Result<Vec<Typed>> {
         results.extend(Operand::all([&mut **then], &mut parts));
     }
     results.extend(Operand::all(case.else_expr.as_deref_mut(), parts));
-    meet(&mut compared, Meeting::Comparison)?;
-    meet(&mut results, Meeting::Branches)?;
+    unify(&mut compared, CoercionContext::Comparison)?;
+    unify(&mut results, CoercionContext::Branches)?;
     Ok(results.iter().map(|result| result.typed.clone()).collect())
 }

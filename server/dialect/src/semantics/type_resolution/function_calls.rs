@@ -12,20 +12,20 @@ use datafusion::logical_expr::{
     Expr, Operator, ScalarUDF, WindowFunctionDefinition, binary_expr, cast, lit,
 };
 use kalam_link_core::Decimal;
-use kalam_sql::decimals::{Arithmetic, Digits};
+use kalam_sql::decimals::{Arithmetic, PrecisionScale};
 
-use super::common_types::{Meeting, as_interval, cast_each, meet};
-use super::operand::{Operand, Origin, Typed};
+use super::common_types::{CoercionContext, as_interval, cast_each, unify};
+use super::operand::{Operand, Origin, TypeInfo};
 use crate::common::scalar_values::decimal_scalar;
 use crate::semantics::functions::date_time::{DateBin, DateTrunc, MicrosOfMinute, TIMESTAMP};
 use crate::semantics::functions::decimal_arithmetic::{
-    DecimalOperator, WholeNumber, decimal_type, digits_of,
+    DecimalOperator, DecimalRounding, decimal_type, digits_of,
 };
 use crate::semantics::functions::floats::RoundToEven;
 use crate::semantics::functions::generate_series::SeriesValues;
 use crate::semantics::functions::kernel::Kernel;
 use crate::semantics::functions::strings::{TimestampInText, Upper};
-use crate::semantics::uuid_embedding_literals::CHOOSE;
+use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
 use crate::workarounds::lead_lag_ignore_nulls::over_whole_partitions;
 
 /// Resolves a scalar function call, and returns its replacement if it needs one.
@@ -56,10 +56,10 @@ pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<O
             Some(call(RoundToEven, args))
         }
         ("to_timestamp", [seconds]) if seconds.data_type().is_numeric() => {
-            Some(since_1970(seconds))
+            Some(from_epoch_seconds(seconds))
         }
-        ("ceil", [number]) if number.is_decimal() => Some(call(WholeNumber::Ceil, args)),
-        ("floor", [number]) if number.is_decimal() => Some(call(WholeNumber::Floor, args)),
+        ("ceil", [number]) if number.is_decimal() => Some(call(DecimalRounding::Ceil, args)),
+        ("floor", [number]) if number.is_decimal() => Some(call(DecimalRounding::Floor, args)),
         ("trunc", [number, ..]) if number.is_decimal() => truncated(function, args),
         ("upper", [text]) if text.data_type().is_string() => Some(call(Upper, args)),
         ("date_trunc", [_, time]) if has_date(time) => Some(call(DateTrunc, args)),
@@ -81,11 +81,11 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
     let is_declared = args.iter().any(Operand::is_declared_decimal);
     match (name, &mut *args) {
         ("abs" | "round" | "to_char" | "arrow_cast" | "arrow_typeof", _) => {}
-        ("concat" | "concat_ws", _) => join_as_text(args),
-        ("nvl2", [_, results @ ..]) => meet(results, Meeting::Choice)?,
+        ("concat" | "concat_ws", _) => format_timestamps_for_concat(args),
+        ("nvl2", [_, results @ ..]) => unify(results, CoercionContext::Choice)?,
         ("nvl", both) if both.iter().any(|arg| arg.data_type().is_string()) => {}
-        ("make_array", _) if is_declared => meet(args, Meeting::Choice)?,
-        _ if CHOOSE.contains(&name) => meet(args, Meeting::Choice)?,
+        ("make_array", _) if is_declared => unify(args, CoercionContext::Choice)?,
+        _ if CHOICE_FUNCTIONS.contains(&name) => unify(args, CoercionContext::Choice)?,
         ("regexp_replace", [_, pattern, _, options @ ..])
         | (
             "regexp_like" | "regexp_match" | "regexp_count" | "regexp_instr",
@@ -95,7 +95,7 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
                 .iter()
                 .any(|flags| flags.text().is_some_and(|flags| flags.contains('m')))
             {
-                match_line_ends(pattern);
+                dot_matches_newline(pattern);
             }
         }
         _ => inexact_arguments(args),
@@ -109,10 +109,10 @@ pub(super) fn aggregate(name: &str, args: &mut [Operand<'_>]) {
     match (name, &mut *args) {
         ("avg", [number]) => {
             if let Some(own) = digits_of(number.data_type()).filter(|_| number.is_decimal()) {
-                let quotient = own.result(Arithmetic::Divide, Digits::of(1.into()));
+                let quotient = own.result(Arithmetic::Divide, PrecisionScale::of(1.into()));
                 let scale = own.scale.max(quotient.scale - ADDED_DIGITS);
-                let precision = (own.whole() + scale).min(Decimal::PRECISION_MAX);
-                number.cast(&decimal_type(Digits { precision, scale }));
+                let precision = (own.integer_digits() + scale).min(Decimal::PRECISION_MAX);
+                number.cast(&decimal_type(PrecisionScale { precision, scale }));
             }
         }
         (
@@ -124,7 +124,7 @@ pub(super) fn aggregate(name: &str, args: &mut [Operand<'_>]) {
     }
 }
 
-pub(super) fn window(call: &mut WindowFunction, types: &mut [Typed]) -> Result<()> {
+pub(super) fn window(call: &mut WindowFunction, types: &mut [TypeInfo]) -> Result<()> {
     let mut args = Operand::all(&mut call.params.args, types);
     match &mut call.fun {
         WindowFunctionDefinition::WindowUDF(function)
@@ -135,7 +135,7 @@ pub(super) fn window(call: &mut WindowFunction, types: &mut [Typed]) -> Result<(
             }
             // The first and third arguments are the value and its default. The offset between them is skipped.
             let mut results: Vec<_> = args.into_iter().step_by(2).collect();
-            meet(&mut results, Meeting::Choice)?;
+            unify(&mut results, CoercionContext::Choice)?;
         }
         other => aggregate(other.name(), &mut args),
     }
@@ -154,7 +154,7 @@ pub(super) fn cast_input(mut input: Operand<'_>, target: &ArrowType) {
 }
 
 /// Computes `to_timestamp(seconds)` with microsecond precision.
-fn since_1970(seconds: &mut Operand<'_>) -> Expr {
+fn from_epoch_seconds(seconds: &mut Operand<'_>) -> Expr {
     let micros = if seconds.data_type().is_floating() {
         cast(take(seconds.expr), ArrowType::Float64) * lit(1e6)
     } else {
@@ -186,7 +186,7 @@ fn inexact_arguments(args: &mut [Operand<'_>]) {
                 .filter(|arg| arg.is_decimal())
                 .map(Operand::data_type)
                 .chain([items]);
-            if let Some(common) = digits.filter_map(digits_of).reduce(Digits::common) {
+            if let Some(common) = digits.filter_map(digits_of).reduce(PrecisionScale::common) {
                 cast_each(args, ArrowType::is_decimal, &decimal_type(common));
             }
         }
@@ -212,10 +212,10 @@ fn truncated(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Option<Expr> {
         Some(Some(ScalarValue::Int64(Some(places)))) => (*places).clamp(0, own.scale.into()) as u8,
         Some(_) => return None,
     };
-    let precision = (own.whole() + scale).max(1);
+    let precision = (own.integer_digits() + scale).max(1);
     Some(cast(
         function.call(taken(args)),
-        decimal_type(Digits { precision, scale }),
+        decimal_type(PrecisionScale { precision, scale }),
     ))
 }
 
@@ -240,7 +240,7 @@ fn extracted(function: &ScalarUDF, part: &mut Operand<'_>, time: &mut Operand<'_
     Some(DecimalOperator(Arithmetic::Multiply).call(vec![micros, take(part.expr)]))
 }
 
-pub(super) fn join_as_text(parts: &mut [Operand<'_>]) {
+pub(super) fn format_timestamps_for_concat(parts: &mut [Operand<'_>]) {
     for part in parts
         .iter_mut()
         .filter(|part| matches!(part.data_type(), ArrowType::Timestamp(_, None)))
@@ -250,7 +250,7 @@ pub(super) fn join_as_text(parts: &mut [Operand<'_>]) {
 }
 
 /// Makes `.` in a regular expression also match a newline, as in PostgreSQL.
-pub(super) fn match_line_ends(pattern: &mut Operand<'_>) {
+pub(super) fn dot_matches_newline(pattern: &mut Operand<'_>) {
     if *pattern.data_type() == ArrowType::Utf8
         && pattern.text().is_none_or(|text| text.contains('.'))
     {

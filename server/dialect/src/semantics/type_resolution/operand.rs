@@ -27,14 +27,14 @@ pub(super) enum Origin {
 
 /// The type and origin of an expression.
 #[derive(Clone, Debug)]
-pub(super) struct Typed {
+pub(super) struct TypeInfo {
     /// The Arrow type. It is also `Null` if DataFusion cannot determine a type, in which case DataFusion reports the
     /// error later.
     pub data_type: ArrowType,
     pub origin: Origin,
 }
 
-impl Typed {
+impl TypeInfo {
     /// Creates the type information of an expression whose operands have the origin `made_of`.
     pub fn new(data_type: ArrowType, made_of: Origin) -> Self {
         let origin = match (&data_type, made_of) {
@@ -51,13 +51,13 @@ impl Typed {
 /// A subexpression together with its type, which can be cast in place.
 pub(super) struct Operand<'a> {
     pub expr: &'a mut Expr,
-    pub typed: &'a mut Typed,
+    pub typed: &'a mut TypeInfo,
 }
 
 impl<'a> Operand<'a> {
     pub fn all(
         exprs: impl IntoIterator<Item = &'a mut Expr>,
-        types: impl IntoIterator<Item = &'a mut Typed>,
+        types: impl IntoIterator<Item = &'a mut TypeInfo>,
     ) -> Vec<Self> {
         exprs
             .into_iter()
@@ -90,7 +90,7 @@ impl<'a> Operand<'a> {
             ArrowType::Decimal128(..) if !self.is_decimal() => Origin::Literal,
             _ => self.typed.origin,
         };
-        *self.typed = Typed::new(data_type, origin);
+        *self.typed = TypeInfo::new(data_type, origin);
     }
 
     pub fn replace(&mut self, value: ScalarValue) {

@@ -12,24 +12,24 @@ use datafusion::logical_expr::logical_plan::RecursiveQuery;
 use datafusion::logical_expr::type_coercion::binary::type_union_resolution;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Projection, Union, Values};
 
-use super::common_types::{Meeting, cast_each, meet};
+use super::common_types::{CoercionContext, cast_each, unify};
 use super::expressions::is_implicit_cast;
-use super::operand::{Operand, Origin, Typed};
-use super::{Settled, Walk};
+use super::operand::{Operand, Origin, TypeInfo};
+use super::{ResolvedPlan, TypeResolver};
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::semantics::functions::floats::without_decimals;
 
 /// The output columns of a plan, in a form in which their types can be changed.
-pub(super) struct Columns {
+pub(super) struct OutputColumns {
     plan: LogicalPlan,
     /// The column expressions. They refer to the plan's input if the plan is a projection, and otherwise to the plan
     /// itself.
     exprs: Vec<Expr>,
-    types: Vec<Typed>,
+    types: Vec<TypeInfo>,
 }
 
-impl Columns {
-    pub fn of(Settled { plan, origins }: Settled) -> Self {
+impl OutputColumns {
+    pub fn of(ResolvedPlan { plan, origins }: ResolvedPlan) -> Self {
         let exprs = match &plan {
             LogicalPlan::Projection(projection) => {
                 projection.expr.iter().cloned().map(Expr::unalias).collect()
@@ -43,7 +43,7 @@ impl Columns {
         };
         let fields = plan.schema().fields().iter().zip(origins);
         let types = fields
-            .map(|(field, origin)| Typed::new(field.data_type().clone(), origin))
+            .map(|(field, origin)| TypeInfo::new(field.data_type().clone(), origin))
             .collect();
         Self { plan, exprs, types }
     }
@@ -55,7 +55,7 @@ impl Columns {
         }
     }
 
-    pub fn finish(self) -> Result<Settled> {
+    pub fn finish(self) -> Result<ResolvedPlan> {
         let Self { plan, exprs, types } = self;
         let origins = origins(&types);
         let schema = Arc::clone(plan.schema());
@@ -65,7 +65,7 @@ impl Columns {
             .zip(&types)
             .all(|(field, typed)| *field.data_type() == typed.data_type)
         {
-            return Ok(Settled { plan, origins });
+            return Ok(ResolvedPlan { plan, origins });
         }
         let input = match plan {
             LogicalPlan::Projection(projection) => projection.input,
@@ -79,15 +79,15 @@ impl Columns {
                 other => other.alias_qualified(name.relation, name.name),
             });
         let plan = LogicalPlan::Projection(Projection::try_new(named.collect(), input)?);
-        Ok(Settled { plan, origins })
+        Ok(ResolvedPlan { plan, origins })
     }
 }
 
-pub(super) fn literals_as_doubles(settled: Settled) -> Result<Settled> {
-    if !settled.origins.contains(&Origin::Literal) {
-        return Ok(settled);
+pub(super) fn literals_as_doubles(resolved: ResolvedPlan) -> Result<ResolvedPlan> {
+    if !resolved.origins.contains(&Origin::Literal) {
+        return Ok(resolved);
     }
-    let mut columns = Columns::of(settled);
+    let mut columns = OutputColumns::of(resolved);
     for mut column in Operand::all(&mut columns.exprs, &mut columns.types) {
         if column.typed.origin == Origin::Literal {
             column.cast(&ArrowType::Float64);
@@ -96,16 +96,16 @@ pub(super) fn literals_as_doubles(settled: Settled) -> Result<Settled> {
     columns.finish()
 }
 
-impl Walk {
-    pub(super) fn union(&mut self, Union { inputs, schema }: Union) -> Result<Settled> {
+impl TypeResolver {
+    pub(super) fn union(&mut self, Union { inputs, schema }: Union) -> Result<ResolvedPlan> {
         let parts = inputs
             .into_iter()
-            .map(|part| self.node(Arc::unwrap_or_clone(part)).map(Columns::of));
+            .map(|part| self.node(Arc::unwrap_or_clone(part)).map(OutputColumns::of));
         let mut parts = parts.collect::<Result<Vec<_>>>()?;
         let mut types = Vec::new();
         for at in 0..schema.fields().len() {
             let mut column: Vec<_> = parts.iter_mut().map(|part| part.operand(at)).collect();
-            meet(&mut column, Meeting::Branches)?;
+            unify(&mut column, CoercionContext::Branches)?;
             let own = column
                 .iter()
                 .map(Operand::data_type)
@@ -120,13 +120,13 @@ impl Walk {
             .map(|part| Ok(Arc::new(part.finish()?.plan)))
             .collect::<Result<_>>()?;
         let schema = with_types(&schema, types.iter().map(|typed| &typed.data_type))?;
-        Ok(Settled {
+        Ok(ResolvedPlan {
             plan: LogicalPlan::Union(Union { inputs, schema }),
             origins: origins(&types),
         })
     }
 
-    pub(super) fn values(&mut self, values: Values) -> Result<Settled> {
+    pub(super) fn values(&mut self, values: Values) -> Result<ResolvedPlan> {
         let (LogicalPlan::Values(Values { schema, mut values }), scope) =
             self.scope_of(LogicalPlan::Values(values))?
         else {
@@ -136,12 +136,12 @@ impl Walk {
         for (at, field) in schema.fields().iter().enumerate() {
             let mut cells = Vec::with_capacity(values.len());
             for row in &mut values {
-                let (cell, typed) = scope.settle(as_written(take(&mut row[at])))?;
+                let (cell, typed) = scope.resolve(as_written(take(&mut row[at])))?;
                 row[at] = cell;
                 cells.push(typed);
             }
             let mut column = Operand::all(values.iter_mut().map(|row| &mut row[at]), &mut cells);
-            meet(&mut column, Meeting::Choice)?;
+            unify(&mut column, CoercionContext::Choice)?;
             let own: Vec<_> = column
                 .iter()
                 .map(Operand::data_type)
@@ -153,7 +153,7 @@ impl Walk {
             types.push(column_type(&column, common));
         }
         let schema = with_types(&schema, types.iter().map(|typed| &typed.data_type))?;
-        Ok(Settled {
+        Ok(ResolvedPlan {
             plan: LogicalPlan::Values(Values { schema, values }),
             origins: origins(&types),
         })
@@ -161,7 +161,7 @@ impl Walk {
 
     /// Resolves a recursive CTE. The non-recursive term fixes the column types for all iterations. A literal such as
     /// `1.0` becomes a DOUBLE there, because its decimal type would be too narrow for later values.
-    pub(super) fn recursion(&mut self, query: RecursiveQuery) -> Result<Settled> {
+    pub(super) fn recursion(&mut self, query: RecursiveQuery) -> Result<ResolvedPlan> {
         let first = literals_as_doubles(self.node(Arc::unwrap_or_clone(query.static_term))?)?;
         let types = || {
             first
@@ -197,7 +197,7 @@ impl Walk {
             }
             other => other,
         };
-        let mut next = Columns::of(self.node(next)?);
+        let mut next = OutputColumns::of(self.node(next)?);
         for (at, data_type) in types().enumerate() {
             next.operand(at).cast(data_type);
         }
@@ -207,7 +207,7 @@ impl Walk {
             Arc::new(next.finish()?.plan),
             query.is_distinct,
         )?;
-        Ok(Settled {
+        Ok(ResolvedPlan {
             plan: LogicalPlan::RecursiveQuery(query),
             origins: first.origins,
         })
@@ -226,8 +226,8 @@ fn as_written(value: Expr) -> Expr {
     }
 }
 
-fn column_type(values: &[Operand<'_>], data_type: ArrowType) -> Typed {
-    Typed::new(
+fn column_type(values: &[Operand<'_>], data_type: ArrowType) -> TypeInfo {
+    TypeInfo::new(
         data_type,
         values
             .iter()
@@ -237,7 +237,7 @@ fn column_type(values: &[Operand<'_>], data_type: ArrowType) -> Typed {
     )
 }
 
-fn origins(types: &[Typed]) -> Vec<Origin> {
+fn origins(types: &[TypeInfo]) -> Vec<Origin> {
     types.iter().map(|typed| typed.origin).collect()
 }
 

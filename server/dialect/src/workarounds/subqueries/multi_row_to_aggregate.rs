@@ -26,7 +26,7 @@ use super::null_aware_predicates::keeps_one;
 use super::pull_up_correlated_filters::scalar;
 
 /// Returns an expression for the value of the subquery's only row, or of its first row if it has `LIMIT 1`.
-pub(super) fn single(subquery: &Arc<LogicalPlan>) -> Result<Expr> {
+pub(super) fn aggregate_to_one_row(subquery: &Arc<LogicalPlan>) -> Result<Expr> {
     let (rows, takes_first) = match &**subquery {
         LogicalPlan::Limit(limit) if keeps_one(limit) => {
             let fetch = limit.get_fetch_type();
@@ -37,7 +37,7 @@ pub(super) fn single(subquery: &Arc<LogicalPlan>) -> Result<Expr> {
     };
     let field = Arc::clone(rows.schema().field(0));
     let (rows, order) = ordered(rows, takes_first)?;
-    let mut calls = vec![kept(field.data_type(), order)];
+    let mut calls = vec![first_row_aggregate(field.data_type(), order)];
     if !takes_first {
         calls.push(count(lit(1_i64)));
     }
@@ -47,7 +47,7 @@ pub(super) fn single(subquery: &Arc<LogicalPlan>) -> Result<Expr> {
     let value = if takes_first {
         given.swap_remove(0)
     } else {
-        COUNTED.call(given)
+        WITH_ROW_COUNT.call(given)
     };
     let group = Arc::new(LogicalPlan::Aggregate(group));
     let row = Projection::try_new(vec![value.alias("_value")], group)?;
@@ -73,7 +73,7 @@ fn ordered(mut plan: &Arc<LogicalPlan>, is_asked: bool) -> Result<(LogicalPlan, 
             LogicalPlan::Projection(projection) => {
                 let columns_beneath = columns
                     .into_iter()
-                    .map(|column| beneath(column, projection));
+                    .map(|column| through_projection(column, projection));
                 columns = columns_beneath.collect::<Result<_>>()?;
                 &projection.input
             }
@@ -109,7 +109,7 @@ fn name(at: usize) -> String {
 }
 
 /// Rewrites an expression over the output of a projection into one over its input.
-pub(super) fn beneath(expr: Expr, projection: &Projection) -> Result<Expr> {
+pub(super) fn through_projection(expr: Expr, projection: &Projection) -> Result<Expr> {
     let seen = expr.transform(|part| match part {
         Expr::Column(column) => {
             let at = projection.schema.index_of_column(&column)?;
@@ -121,7 +121,7 @@ pub(super) fn beneath(expr: Expr, projection: &Projection) -> Result<Expr> {
 }
 
 /// Returns the aggregate that keeps the value of the first row in `order`.
-fn kept(data_type: &ArrowType, mut order: Vec<SortExpr>) -> Expr {
+fn first_row_aggregate(data_type: &ArrowType, mut order: Vec<SortExpr>) -> Expr {
     let value = Expr::Column(Column::new_unqualified(name(0)));
     if order.is_empty() {
         // The `max` of a single value is that value, and DataFusion computes `max` for many groups at once.
@@ -141,19 +141,19 @@ fn kept(data_type: &ArrowType, mut order: Vec<SortExpr>) -> Expr {
     first_value(value, order)
 }
 
-static COUNTED: LazyLock<ScalarUDF> = LazyLock::new(|| {
-    ScalarUDF::new_from_impl(Counted {
+static WITH_ROW_COUNT: LazyLock<ScalarUDF> = LazyLock::new(|| {
+    ScalarUDF::new_from_impl(WithRowCount {
         signature: Signature::any(2, Volatility::Immutable),
     })
 });
 
 /// The function that packs a value and its row count into a struct, which is NULL if there are no rows.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Counted {
+struct WithRowCount {
     signature: Signature,
 }
 
-impl Counted {
+impl WithRowCount {
     fn fields(value: &ArrowType) -> Fields {
         Fields::from(vec![
             Field::new("value", value.clone(), true),
@@ -162,7 +162,7 @@ impl Counted {
     }
 }
 
-impl ScalarUDFImpl for Counted {
+impl ScalarUDFImpl for WithRowCount {
     fn name(&self) -> &str {
         "counted"
     }

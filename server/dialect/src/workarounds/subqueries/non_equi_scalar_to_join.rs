@@ -19,25 +19,25 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::scalar_subquery_to_join::ScalarSubqueryToJoin;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
-use super::multi_row_to_aggregate::beneath;
-use super::predicate_value_to_join::{has, is_subquery, with_joins};
-use super::pull_up_correlated_filters::reads_outer;
-use crate::workarounds::except_intersect_all::with_number;
+use super::multi_row_to_aggregate::through_projection;
+use super::predicate_value_to_join::{any_expr, is_subquery, with_joins};
+use super::pull_up_correlated_filters::is_correlated;
+use crate::workarounds::except_intersect_all::with_row_number;
 
 /// Runs DataFusion's rule that turns scalar subqueries into joins, extended to any correlation condition.
-pub(crate) fn join_values(
+pub(crate) fn join_scalar_subqueries(
     rule: &ScalarSubqueryToJoin,
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<LogicalPlan>> {
     let is_filter = matches!(plan, LogicalPlan::Filter(_));
     let has_values = is_filter || matches!(plan, LogicalPlan::Projection(_));
-    if !has_values || !has(&plan, |part| Matched::of(part).is_some())? {
+    if !has_values || !any_expr(&plan, |part| NonEquiAggregate::of(part).is_some())? {
         return rule.rewrite(plan, config);
     }
     let columns = plan.inputs()[0].schema().columns();
     let plan = with_joins(plan, |part, input| {
-        let value = Matched::of(&part).map(|value| {
+        let value = NonEquiAggregate::of(&part).map(|value| {
             let name = config.alias_generator().next("_matched");
             value.joined(input, &name)
         });
@@ -57,7 +57,7 @@ pub(crate) fn join_values(
 }
 
 /// A scalar subquery that aggregates the rows that satisfy a non-equality correlation.
-struct Matched<'a> {
+struct NonEquiAggregate<'a> {
     /// An expression over the columns of the aggregate.
     value: Expr,
     aggregate: &'a Aggregate,
@@ -67,7 +67,7 @@ struct Matched<'a> {
     rows: &'a LogicalPlan,
 }
 
-impl<'a> Matched<'a> {
+impl<'a> NonEquiAggregate<'a> {
     /// Analyzes `expr`, and returns `None` if it is not such a subquery.
     fn of(expr: &'a Expr) -> Option<Self> {
         let Expr::ScalarSubquery(subquery) = expr else {
@@ -76,7 +76,7 @@ impl<'a> Matched<'a> {
         let mut plan = &*subquery.subquery;
         let mut value = Expr::Column(Column::from(plan.schema().qualified_field(0)));
         while let LogicalPlan::Projection(projection) = plan {
-            value = beneath(value, projection).ok()?;
+            value = through_projection(value, projection).ok()?;
             plan = &projection.input;
         }
         let LogicalPlan::Aggregate(aggregate) = plan else {
@@ -91,22 +91,22 @@ impl<'a> Matched<'a> {
                     conditions.extend(split_conjunction_owned(filter.predicate.clone()));
                     &filter.input
                 }
-                LogicalPlan::Projection(projection) if reads_outer(rows) => {
+                LogicalPlan::Projection(projection) if is_correlated(rows) => {
                     for expr in calls.iter_mut().chain(&mut conditions) {
-                        *expr = beneath(std::mem::take(expr), projection).ok()?;
+                        *expr = through_projection(std::mem::take(expr), projection).ok()?;
                     }
                     &projection.input
                 }
                 _ => break,
             };
         }
-        let is_such = aggregate.group_expr.is_empty()
+        let is_supported = aggregate.group_expr.is_empty()
             && conditions
                 .iter()
                 .any(|condition| condition.contains_outer() && !is_equality(condition))
             && !conditions.iter().any(has_subquery)
-            && !reads_outer(rows);
-        is_such.then_some(Self {
+            && !is_correlated(rows);
+        is_supported.then_some(Self {
             value,
             aggregate,
             calls,
@@ -119,25 +119,25 @@ impl<'a> Matched<'a> {
     /// column names.
     fn joined(self, input: &mut LogicalPlan, name: &str) -> Result<Expr> {
         let own_columns = input.schema().columns();
-        let (outside, _) = with_number(std::mem::take(input).into(), Vec::new(), name)?;
-        let groups = outside.schema().columns().into_iter().map(Expr::Column);
+        let (outer_rows, _) = with_row_number(std::mem::take(input).into(), Vec::new(), name)?;
+        let groups = outer_rows.schema().columns().into_iter().map(Expr::Column);
         let groups = groups.collect::<Vec<_>>();
-        let beside = Beside {
+        let joined_columns = JoinedColumns {
             name,
             schema: self.rows.schema(),
         };
-        let seen = |exprs: &[Expr]| {
+        let rewritten = |exprs: &[Expr]| {
             let exprs = exprs.iter().cloned();
             exprs
-                .map(|expr| beside.seen(expr))
+                .map(|expr| joined_columns.after_join(expr))
                 .collect::<Result<Vec<_>>>()
         };
-        let rows = LogicalPlanBuilder::from(self.rows.clone()).project(beside.columns())?;
-        let joined = LogicalPlanBuilder::from(outside)
-            .join_on(rows.build()?, JoinType::Left, seen(&self.conditions)?)?
+        let rows = LogicalPlanBuilder::from(self.rows.clone()).project(joined_columns.columns())?;
+        let joined = LogicalPlanBuilder::from(outer_rows)
+            .join_on(rows.build()?, JoinType::Left, rewritten(&self.conditions)?)?
             .build()?;
         let first_call = groups.len();
-        let calls = seen(&self.calls)?;
+        let calls = rewritten(&self.calls)?;
         let group = Aggregate::try_new(Arc::new(joined), groups, calls)?;
 
         let value = self.value.transform_up(|part| match part {
@@ -159,12 +159,12 @@ impl<'a> Matched<'a> {
 }
 
 /// The columns of the subquery's rows after the join with the outer rows, under unique names.
-struct Beside<'a> {
+struct JoinedColumns<'a> {
     name: &'a str,
     schema: &'a DFSchema,
 }
 
-impl Beside<'_> {
+impl JoinedColumns<'_> {
     fn column(&self, at: usize) -> String {
         format!("{}.{at}", self.name)
     }
@@ -182,8 +182,8 @@ impl Beside<'_> {
     }
 
     /// Rewrites an expression of the subquery for use after the join, where outer columns are ordinary columns.
-    fn seen(&self, expr: Expr) -> Result<Expr> {
-        let seen = expr.transform_up(|part| match part {
+    fn after_join(&self, expr: Expr) -> Result<Expr> {
+        let rewritten = expr.transform_up(|part| match part {
             Expr::Column(column) => {
                 let name = self.column(self.schema.index_of_column(&column)?);
                 Ok(Transformed::yes(Expr::Column(Column::new_unqualified(
@@ -201,7 +201,7 @@ impl Beside<'_> {
             }
             part => Ok(Transformed::no(part)),
         })?;
-        Ok(seen.data)
+        Ok(rewritten.data)
     }
 }
 

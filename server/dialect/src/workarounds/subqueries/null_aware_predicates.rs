@@ -31,16 +31,16 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 use kalam_sql::RELATIONS_MAX;
 
-use super::predicate_value_to_join::{has, is_subquery, needs_join};
-use super::pull_up_correlated_filters::{exists, joinable, reads_outer, refused, scalar};
-use super::single_row_to_scalar::{OneRow, value};
+use super::predicate_value_to_join::{any_expr, is_subquery, needs_join};
+use super::pull_up_correlated_filters::{exists, is_correlated, joinable, rejected, scalar};
+use super::single_row_to_scalar::{OneRow, rewrite_scalar_subquery};
 use crate::error::Error;
 
 /// The analyzer rule that rewrites every subquery expression of a plan.
 #[derive(Debug)]
-pub struct Membership;
+pub struct NullAwareSubqueries;
 
-impl AnalyzerRule for Membership {
+impl AnalyzerRule for NullAwareSubqueries {
     fn name(&self) -> &'static str {
         "membership"
     }
@@ -49,7 +49,7 @@ impl AnalyzerRule for Membership {
         let mut copied = 0;
         let mut is_changed = false;
         let plan = plan.transform_up_with_subqueries(|node| {
-            let node = exact_node(node, &mut copied)?;
+            let node = rewrite_node(node, &mut copied)?;
             // A rewrite can make columns nullable, so the schemas of the nodes above it must be recomputed.
             let is_above = is_changed && !node.transformed;
             is_changed |= node.transformed;
@@ -83,28 +83,28 @@ fn recomputed(plan: LogicalPlan) -> Result<LogicalPlan> {
 
 /// The position of a predicate, which determines whether UNKNOWN must be distinguished from FALSE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum PredicatePosition {
     /// A conjunct of a filter or join condition.
     Filter,
     /// An operand of OR in such a condition. UNKNOWN is still equivalent to FALSE.
-    Choice,
+    Disjunct,
     /// Any other position, where UNKNOWN differs from FALSE.
     Value,
 }
 
-fn exact_node(plan: LogicalPlan, copied: &mut usize) -> Result<Transformed<LogicalPlan>> {
-    if !has(&plan, is_subquery)? {
+fn rewrite_node(plan: LogicalPlan, copied: &mut usize) -> Result<Transformed<LogicalPlan>> {
+    if !any_expr(&plan, is_subquery)? {
         return Ok(Transformed::no(plan));
     }
-    let place = match &plan {
-        LogicalPlan::Filter(_) | LogicalPlan::Join(_) => Place::Filter,
-        _ => Place::Value,
+    let position = match &plan {
+        LogicalPlan::Filter(_) | LogicalPlan::Join(_) => PredicatePosition::Filter,
+        _ => PredicatePosition::Value,
     };
     let schema = merge_schema(&plan.inputs());
     let names = NamePreserver::new(&plan);
     let rewritten = plan.map_expressions(|expr| {
         let name = names.save(&expr);
-        let expr = exact(expr, place, &schema, copied)?;
+        let expr = rewrite_expr(expr, position, &schema, copied)?;
         Ok(Transformed::yes(name.restore(expr)))
     })?;
     let is_ordering = matches!(
@@ -113,7 +113,7 @@ fn exact_node(plan: LogicalPlan, copied: &mut usize) -> Result<Transformed<Logic
     );
     if is_ordering && needs_join(&rewritten.data)? {
         let what = "an EXISTS, IN, ANY, ALL or correlated subquery in ORDER BY or OVER";
-        return Err(refused(Error::Unsupported {
+        return Err(rejected(Error::Unsupported {
             what: what.to_owned(),
             hint: Some("select it with an alias, and order by the alias".to_owned()),
         }));
@@ -121,30 +121,35 @@ fn exact_node(plan: LogicalPlan, copied: &mut usize) -> Result<Transformed<Logic
     rewritten.map_data(LogicalPlan::recompute_schema)
 }
 
-fn exact(expr: Expr, place: Place, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
-    let expr = plain(expr);
+fn rewrite_expr(
+    expr: Expr,
+    position: PredicatePosition,
+    schema: &DFSchema,
+    copied: &mut usize,
+) -> Result<Expr> {
+    let expr = normalize_to_in(expr);
     let inner = match &expr {
         Expr::BinaryExpr(BinaryExpr {
             op: Operator::And, ..
-        }) => place,
+        }) => position,
         Expr::BinaryExpr(BinaryExpr {
             op: Operator::Or, ..
-        }) if place != Place::Value => Place::Choice,
-        _ => Place::Value,
+        }) if position != PredicatePosition::Value => PredicatePosition::Disjunct,
+        _ => PredicatePosition::Value,
     };
     let expr =
-        expr.map_children(|part| exact(part, inner, schema, copied).map(Transformed::yes))?;
+        expr.map_children(|part| rewrite_expr(part, inner, schema, copied).map(Transformed::yes))?;
     match expr.data {
-        Expr::InSubquery(test) => member(test, place, schema, copied),
-        Expr::SetComparison(test) => compared(test, place, schema, copied),
-        Expr::Exists(test) => existing(test, place, schema, copied),
-        Expr::ScalarSubquery(subquery) => value(subquery, schema, copied),
+        Expr::InSubquery(test) => rewrite_in(test, position, schema, copied),
+        Expr::SetComparison(test) => rewrite_quantified(test, position, schema, copied),
+        Expr::Exists(test) => rewrite_exists(test, position, schema, copied),
+        Expr::ScalarSubquery(subquery) => rewrite_scalar_subquery(subquery, schema, copied),
         other => Ok(other),
     }
 }
 
 /// Normalizes `= ANY`, `<> ALL` and `NOT (… IN …)` to `IN` and `NOT IN`.
-fn plain(expr: Expr) -> Expr {
+fn normalize_to_in(expr: Expr) -> Expr {
     match expr {
         Expr::Not(inner) => !*inner,
         Expr::SetComparison(SetComparison {
@@ -163,7 +168,12 @@ fn plain(expr: Expr) -> Expr {
     }
 }
 
-fn member(test: InSubquery, place: Place, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
+fn rewrite_in(
+    test: InSubquery,
+    position: PredicatePosition,
+    schema: &DFSchema,
+    copied: &mut usize,
+) -> Result<Expr> {
     let InSubquery {
         expr,
         subquery,
@@ -173,39 +183,39 @@ fn member(test: InSubquery, place: Place, schema: &DFSchema, copied: &mut usize)
         let member = row.compared(*expr, Operator::Eq, SetQuantifier::Any, schema, copied)?;
         return Ok(if negated { !member } else { member });
     }
-    let reads_outer = reads_outer(&subquery.subquery);
+    let reads_outer = is_correlated(&subquery.subquery);
     let may_be_null = expr.nullable(schema).unwrap_or(true);
     let has_nulls = subquery.subquery.schema().field(0).is_nullable();
     let is_known = !may_be_null && !has_nulls;
     // The join needs a column on each side, and derives the nullability of a side from its columns alone.
     let suits_join = matches!(*expr, Expr::Column(_)) || (!may_be_null && expr.any_column_refs());
-    let is_right = match place {
-        Place::Filter => !negated || (!reads_outer && (is_known || suits_join)),
-        Place::Choice => !negated || is_known,
-        Place::Value => is_known && !reads_outer,
+    let is_join_correct = match position {
+        PredicatePosition::Filter => !negated || (!reads_outer && (is_known || suits_join)),
+        PredicatePosition::Disjunct => !negated || is_known,
+        PredicatePosition::Value => is_known && !reads_outer,
     };
-    if is_right && place == Place::Filter && !reads_outer {
+    if is_join_correct && position == PredicatePosition::Filter && !reads_outer {
         return Ok(Expr::InSubquery(InSubquery::new(expr, subquery, negated)));
     }
     let subquery = named(&subquery)?;
     let is_constant = !reads_outer && !expr.any_column_refs() && !expr.contains_outer();
-    if is_right && !is_constant {
+    if is_join_correct && !is_constant {
         return Ok(Expr::InSubquery(InSubquery::new(expr, subquery, negated)));
     }
     let mut unknown = lit(false);
     if has_nulls {
         count_copy(&subquery.subquery, copied)?;
-        let nulls = with(&subquery, value_of(&subquery).is_null())?;
-        unknown = unknown.or(gives_row(nulls)?);
+        let nulls = filtered(&subquery, value_of(&subquery).is_null())?;
+        unknown = unknown.or(has_rows(nulls)?);
     }
     if may_be_null {
         count_copy(&subquery.subquery, copied)?;
         let is_null = Expr::clone(&expr).is_null();
-        let any = gives_row(LogicalPlan::clone(&subquery.subquery))?;
+        let any = has_rows(LogicalPlan::clone(&subquery.subquery))?;
         unknown = unknown.or(is_null.and(any));
     }
     let found = if is_constant {
-        gives_row(with(&subquery, value_of(&subquery).eq(*expr))?)?
+        has_rows(filtered(&subquery, value_of(&subquery).eq(*expr))?)?
     } else {
         Expr::InSubquery(InSubquery::new(expr, subquery, false))
     };
@@ -214,9 +224,9 @@ fn member(test: InSubquery, place: Place, schema: &DFSchema, copied: &mut usize)
 }
 
 /// Rewrites a comparison with ANY or ALL.
-fn compared(
+fn rewrite_quantified(
     test: SetComparison,
-    place: Place,
+    position: PredicatePosition,
     schema: &DFSchema,
     copied: &mut usize,
 ) -> Result<Expr> {
@@ -232,17 +242,17 @@ fn compared(
     let may_be_null = expr.nullable(schema).unwrap_or(true);
     let is_known = !may_be_null && !subquery.subquery.schema().field(0).is_nullable();
     let subquery = named(&subquery)?;
-    let comparison = binary_expr(seen_inside(*expr, schema)?, op, value_of(&subquery));
+    let comparison = binary_expr(as_outer_references(*expr, schema)?, op, value_of(&subquery));
     // ALL holds if there is no counterexample.
     let decisive = match quantifier {
         SetQuantifier::Any => comparison.clone().is_true(),
-        SetQuantifier::All if place == Place::Value => comparison.clone().is_false(),
+        SetQuantifier::All if position == PredicatePosition::Value => comparison.clone().is_false(),
         SetQuantifier::All => comparison.clone().is_not_true(),
     };
-    let mut found = gives_row(with(&subquery, decisive)?)?;
-    if place == Place::Value && !is_known {
+    let mut found = has_rows(filtered(&subquery, decisive)?)?;
+    if position == PredicatePosition::Value && !is_known {
         count_copy(&subquery.subquery, copied)?;
-        let unknown = gives_row(with(&subquery, comparison.is_null())?)?;
+        let unknown = has_rows(filtered(&subquery, comparison.is_null())?)?;
         found = IS_MEMBER.call(vec![found, unknown]);
     }
     Ok(match quantifier {
@@ -252,7 +262,7 @@ fn compared(
 }
 
 /// Rewrites an expression of the outer query for use inside the subquery.
-fn seen_inside(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+fn as_outer_references(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let seen = expr.transform(|part| match part {
         Expr::Column(column) => {
             let field = Arc::clone(schema.field(schema.index_of_column(&column)?));
@@ -263,27 +273,34 @@ fn seen_inside(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     Ok(seen.data)
 }
 
-fn existing(test: Exists, place: Place, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
+fn rewrite_exists(
+    test: Exists,
+    position: PredicatePosition,
+    schema: &DFSchema,
+    copied: &mut usize,
+) -> Result<Expr> {
     let Exists { subquery, negated } = test;
-    if place != Place::Value && !reads_outer(&subquery.subquery) {
+    if position != PredicatePosition::Value && !is_correlated(&subquery.subquery) {
         return Ok(Expr::Exists(Exists::new(subquery, negated)));
     }
-    let rows = deciding(&subquery.subquery);
+    let rows = existence_input(&subquery.subquery);
     let exists = match OneRow::of(rows) {
-        Some(row) => row.is_there(schema, copied)?.unwrap_or_else(|| lit(true)),
-        None => gives_row(LogicalPlan::clone(rows))?,
+        Some(row) => row
+            .satisfies_having(schema, copied)?
+            .unwrap_or_else(|| lit(true)),
+        None => has_rows(LogicalPlan::clone(rows))?,
     };
     Ok(if negated { !exists } else { exists })
 }
 
 /// Strips the nodes that cannot affect whether a subquery returns any row.
-fn deciding(plan: &Arc<LogicalPlan>) -> &Arc<LogicalPlan> {
+fn existence_input(plan: &Arc<LogicalPlan>) -> &Arc<LogicalPlan> {
     match &**plan {
-        LogicalPlan::Projection(projection) => deciding(&projection.input),
-        LogicalPlan::Distinct(Distinct::All(input)) => deciding(input),
-        LogicalPlan::Sort(sort) if sort.fetch.is_none() => deciding(&sort.input),
-        LogicalPlan::Window(window) => deciding(&window.input),
-        LogicalPlan::Limit(limit) if keeps_one(limit) => deciding(&limit.input),
+        LogicalPlan::Projection(projection) => existence_input(&projection.input),
+        LogicalPlan::Distinct(Distinct::All(input)) => existence_input(input),
+        LogicalPlan::Sort(sort) if sort.fetch.is_none() => existence_input(&sort.input),
+        LogicalPlan::Window(window) => existence_input(&window.input),
+        LogicalPlan::Limit(limit) if keeps_one(limit) => existence_input(&limit.input),
         _ => plan,
     }
 }
@@ -323,14 +340,14 @@ fn value_of(subquery: &Subquery) -> Expr {
 }
 
 /// Returns the rows of the subquery that satisfy `condition`.
-fn with(subquery: &Subquery, condition: Expr) -> Result<LogicalPlan> {
+fn filtered(subquery: &Subquery, condition: Expr) -> Result<LogicalPlan> {
     let rows = LogicalPlanBuilder::from(Arc::clone(&subquery.subquery));
     rows.filter(condition)?.build()
 }
 
 /// Returns an expression that is true if the plan returns any row.
-fn gives_row(rows: LogicalPlan) -> Result<Expr> {
-    if reads_outer(&rows) {
+fn has_rows(rows: LogicalPlan) -> Result<Expr> {
+    if is_correlated(&rows) {
         return exists(rows);
     }
     // Unlike EXISTS, this is evaluated once and needs no join.
@@ -353,7 +370,7 @@ pub(super) fn count_copy(plan: &LogicalPlan, copied: &mut usize) -> Result<()> {
             what: "tables in IN subqueries, counting repeated reads",
             max: RELATIONS_MAX,
         };
-        return Err(refused(error.into()));
+        return Err(rejected(error.into()));
     }
     Ok(())
 }

@@ -20,17 +20,17 @@ use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 use super::null_aware_predicates::IS_MEMBER;
 
 /// Runs DataFusion's rule that turns predicate subqueries into joins, extended to predicates that are used as values.
-pub(crate) fn join_questions(
+pub(crate) fn join_predicate_subqueries(
     rule: &DecorrelatePredicateSubquery,
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<LogicalPlan>> {
     let has_values = matches!(plan, LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_));
-    if !has_values || !has(&plan, is_question)? {
+    if !has_values || !any_expr(&plan, is_predicate_subquery)? {
         return rule.rewrite(plan, config);
     }
     let plan = with_joins(plan, |part, input| {
-        if is_question(&part) {
+        if is_predicate_subquery(&part) {
             joined(rule, part, input, config)
         } else {
             Ok(Transformed::no(part))
@@ -61,12 +61,12 @@ pub(super) fn with_joins(
 /// predicate unchanged if DataFusion finds no join.
 fn joined(
     rule: &DecorrelatePredicateSubquery,
-    question: Expr,
+    predicate: Expr,
     input: &mut LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<Expr>> {
     // Inside a function call, the predicate cannot become a join that removes rows.
-    let call = IS_MEMBER.call(vec![question.clone(), lit(false)]);
+    let call = IS_MEMBER.call(vec![predicate.clone(), lit(false)]);
     let filter = Filter::try_new(call, Arc::new(input.clone()))?;
     let plan = rule.rewrite(LogicalPlan::Filter(filter), config)?;
     if let LogicalPlan::Projection(columns) = plan.data
@@ -76,22 +76,22 @@ fn joined(
         *input = Arc::unwrap_or_clone(filter.input);
         return Ok(Transformed::yes(call.args.swap_remove(0)));
     }
-    Ok(Transformed::no(question))
+    Ok(Transformed::no(predicate))
 }
 
 /// Returns whether an expression of the node has a subquery that needs a join.
 pub(super) fn needs_join(plan: &LogicalPlan) -> Result<bool> {
-    has(plan, |part| match part {
+    any_expr(plan, |part| match part {
         Expr::ScalarSubquery(value) => !value.outer_ref_columns.is_empty(),
-        part => is_question(part),
+        part => is_predicate_subquery(part),
     })
 }
 
 /// Returns whether any subexpression of the node satisfies the given test.
-pub(super) fn has(plan: &LogicalPlan, is_such: impl Fn(&Expr) -> bool) -> Result<bool> {
+pub(super) fn any_expr(plan: &LogicalPlan, matches: impl Fn(&Expr) -> bool) -> Result<bool> {
     let mut found = false;
     plan.apply_expressions(|expr| {
-        found |= expr.exists(|part| Ok(is_such(part)))?;
+        found |= expr.exists(|part| Ok(matches(part)))?;
         Ok(TreeNodeRecursion::Continue)
     })?;
     Ok(found)
@@ -99,10 +99,10 @@ pub(super) fn has(plan: &LogicalPlan, is_such: impl Fn(&Expr) -> bool) -> Result
 
 /// Returns whether the expression is a subquery or a comparison with one.
 pub(super) fn is_subquery(expr: &Expr) -> bool {
-    is_question(expr) || matches!(expr, Expr::ScalarSubquery(_) | Expr::SetComparison(_))
+    is_predicate_subquery(expr) || matches!(expr, Expr::ScalarSubquery(_) | Expr::SetComparison(_))
 }
 
 /// Returns whether the expression is an EXISTS or IN subquery.
-fn is_question(expr: &Expr) -> bool {
+fn is_predicate_subquery(expr: &Expr) -> bool {
     matches!(expr, Expr::Exists(_) | Expr::InSubquery(_))
 }

@@ -34,10 +34,10 @@ const AFTER_FROM: &str = "WITH or a subquery in FROM";
 
 /// Returns whether the plan refers to columns of an outer query. A LATERAL subquery does not count, because it refers
 /// to its own FROM clause.
-pub(super) fn reads_outer(plan: &LogicalPlan) -> bool {
+pub(super) fn is_correlated(plan: &LogicalPlan) -> bool {
     match plan {
         LogicalPlan::Subquery(_) => false,
-        _ => plan.contains_outer_reference() || plan.inputs().into_iter().any(reads_outer),
+        _ => plan.contains_outer_reference() || plan.inputs().into_iter().any(is_correlated),
     }
 }
 
@@ -51,8 +51,8 @@ pub(super) fn exists(rows: LogicalPlan) -> Result<Expr> {
 
 /// Builds a scalar subquery expression over `plan`.
 pub(super) fn scalar(mut plan: LogicalPlan) -> Result<Expr> {
-    if reads_outer(&plan) {
-        plan = plan.transform_up(raised)?.data;
+    if is_correlated(&plan) {
+        plan = plan.transform_up(pull_up)?.data;
         check(aggregated(&plan))?;
         plan = with_keys(plan)?;
     }
@@ -61,20 +61,20 @@ pub(super) fn scalar(mut plan: LogicalPlan) -> Result<Expr> {
 
 /// Returns an equivalent plan that DataFusion can decorrelate correctly.
 pub(super) fn joinable(plan: LogicalPlan) -> Result<LogicalPlan> {
-    if !reads_outer(&plan) {
+    if !is_correlated(&plan) {
         return Ok(plan);
     }
-    let plan = plan.transform_up(raised)?.data;
+    let plan = plan.transform_up(pull_up)?.data;
     check(&plan)?;
     with_keys(plan)
 }
 
-pub(super) fn refused(error: Error) -> DataFusionError {
+pub(super) fn rejected(error: Error) -> DataFusionError {
     DataFusionError::External(Box::new(error))
 }
 
 fn subquery(plan: LogicalPlan) -> Subquery {
-    let outer_ref_columns = if reads_outer(&plan) {
+    let outer_ref_columns = if is_correlated(&plan) {
         plan.all_out_ref_exprs()
     } else {
         Vec::new()
@@ -101,7 +101,7 @@ fn aggregated(plan: &LogicalPlan) -> &LogicalPlan {
 }
 
 /// Pulls correlated conditions above a join where that keeps their meaning, and merges them into one filter.
-fn raised(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+fn pull_up(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let mut conditions = Vec::new();
     let plan = match plan {
         LogicalPlan::Filter(filter) => {
@@ -158,12 +158,12 @@ fn filtered(plan: Arc<LogicalPlan>, conditions: Vec<Expr>) -> Result<Arc<Logical
 /// Rejects a plan whose result would change if its correlated conditions were applied after it.
 fn check(plan: &LogicalPlan) -> Result<()> {
     plan.apply(|node| {
-        if !reads_outer(node) {
+        if !is_correlated(node) {
             return Ok(TreeNodeRecursion::Jump);
         }
         if !matches!(node, LogicalPlan::Filter(_)) && node.contains_outer_reference() {
             let what = "a reference to an outer column outside the WHERE clause of a subquery";
-            return Err(refused(Error::unsupported(what)));
+            return Err(rejected(Error::unsupported(what)));
         }
         match obstacle(node) {
             None => Ok(TreeNodeRecursion::Continue),
@@ -175,7 +175,7 @@ fn check(plan: &LogicalPlan) -> Result<()> {
 
 fn unsupported_step(step: &str) -> DataFusionError {
     let what = format!("{step} in a correlated subquery");
-    refused(Error::unsupported(what))
+    rejected(Error::unsupported(what))
 }
 
 /// Returns the SQL name of the node's operation if conditions cannot be pulled up through it.
@@ -193,8 +193,8 @@ fn obstacle(node: &LogicalPlan) -> Option<&'static str> {
         LogicalPlan::Join(join) => {
             let passes = match join.join_type {
                 JoinType::Inner => true,
-                JoinType::Left => !reads_outer(&join.right),
-                JoinType::Right => !reads_outer(&join.left),
+                JoinType::Left => !is_correlated(&join.right),
+                JoinType::Right => !is_correlated(&join.left),
                 _ => false,
             };
             (passes, "an outer join, INTERSECT or EXCEPT")
@@ -240,13 +240,13 @@ fn with_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
     let columns = conditions.iter().flat_map(Expr::column_refs);
     let columns = columns.collect::<BTreeSet<_>>();
     let names = columns.iter().map(|column| column.name.as_str());
-    let are_told_apart = names.collect::<BTreeSet<_>>().len() == columns.len();
-    if are_told_apart && !splits_groups(&plan)? {
+    let are_names_unique = names.collect::<BTreeSet<_>>().len() == columns.len();
+    if are_names_unique && !splits_groups(&plan)? {
         return Ok(plan);
     }
     let is_behind_alias = plan.exists(|node| {
         Ok(match node {
-            LogicalPlan::SubqueryAlias(alias) => reads_outer(&alias.input),
+            LogicalPlan::SubqueryAlias(alias) => is_correlated(&alias.input),
             _ => false,
         })
     })?;

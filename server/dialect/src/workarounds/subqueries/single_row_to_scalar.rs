@@ -22,9 +22,9 @@ use datafusion::logical_expr::{
     ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Subquery, Volatility, binary_expr,
 };
 
-use super::multi_row_to_aggregate::single;
+use super::multi_row_to_aggregate::aggregate_to_one_row;
 use super::null_aware_predicates::{count_copy, keeps_one, unsorted};
-use super::pull_up_correlated_filters::{reads_outer, scalar};
+use super::pull_up_correlated_filters::{is_correlated, scalar};
 
 /// A correlated subquery that consists of an aggregate without GROUP BY.
 pub(super) struct OneRow<'a> {
@@ -50,7 +50,7 @@ impl<'a> OneRow<'a> {
         let LogicalPlan::Aggregate(aggregate) = &**plan else {
             return None;
         };
-        if !aggregate.group_expr.is_empty() || !reads_outer(subquery) {
+        if !aggregate.group_expr.is_empty() || !is_correlated(subquery) {
             return None;
         }
         let value = match projection {
@@ -66,11 +66,11 @@ impl<'a> OneRow<'a> {
     }
 
     /// Returns an expression that is true if the row satisfies HAVING, or `None` if there is no HAVING.
-    pub fn is_there(&self, schema: &DFSchema, copied: &mut usize) -> Result<Option<Expr>> {
+    pub fn satisfies_having(&self, schema: &DFSchema, copied: &mut usize) -> Result<Option<Expr>> {
         let Some(having) = &self.having else {
             return Ok(None);
         };
-        let passes = self.seen_outside(having, schema, copied)?;
+        let passes = self.in_outer_query(having, schema, copied)?;
         Ok(Some(passes.is_true()))
     }
 
@@ -84,16 +84,16 @@ impl<'a> OneRow<'a> {
         copied: &mut usize,
     ) -> Result<Expr> {
         let holds = binary_expr(expr, operator, self.value(schema, copied)?);
-        Ok(match (self.is_there(schema, copied)?, quantifier) {
+        Ok(match (self.satisfies_having(schema, copied)?, quantifier) {
             (None, _) => holds,
-            (Some(is_there), SetQuantifier::Any) => is_there.and(holds),
-            (Some(is_there), SetQuantifier::All) => (!is_there).or(holds),
+            (Some(has_row), SetQuantifier::Any) => has_row.and(holds),
+            (Some(has_row), SetQuantifier::All) => (!has_row).or(holds),
         })
     }
 
     fn value(&self, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
         if self.having.is_some() || self.value.contains_outer() {
-            return self.seen_outside(&self.value, schema, copied);
+            return self.in_outer_query(&self.value, schema, copied);
         }
         let value = self.value.clone().alias("_value");
         let row = Projection::try_new(vec![value], Arc::clone(self.plan))?;
@@ -102,8 +102,8 @@ impl<'a> OneRow<'a> {
 
     /// Rewrites an expression over the aggregate for use in the outer query. Each aggregate column becomes a scalar
     /// subquery.
-    fn seen_outside(&self, expr: &Expr, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
-        let seen = expr.clone().transform(|part| match part {
+    fn in_outer_query(&self, expr: &Expr, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
+        let rewritten = expr.clone().transform(|part| match part {
             Expr::Column(column) => {
                 count_copy(&self.aggregate.input, copied)?;
                 let at = self.aggregate.schema.index_of_column(&column)?;
@@ -117,12 +117,16 @@ impl<'a> OneRow<'a> {
             }
             part => Ok(Transformed::no(part)),
         })?;
-        Ok(seen.data)
+        Ok(rewritten.data)
     }
 }
 
 /// Rewrites a scalar subquery so that it is NULL when it returns no row.
-pub(super) fn value(subquery: Subquery, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
+pub(super) fn rewrite_scalar_subquery(
+    subquery: Subquery,
+    schema: &DFSchema,
+    copied: &mut usize,
+) -> Result<Expr> {
     let plan = &subquery.subquery;
     let unlimited = match &**plan {
         LogicalPlan::Limit(limit) if keeps_one(limit) => &limit.input,
@@ -130,19 +134,19 @@ pub(super) fn value(subquery: Subquery, schema: &DFSchema, copied: &mut usize) -
     };
     if let Some(row) = OneRow::of(unsorted(unlimited)) {
         let value = row.value(schema, copied)?;
-        return Ok(match row.is_there(schema, copied)? {
+        return Ok(match row.satisfies_having(schema, copied)? {
             None => value,
-            Some(is_there) => {
-                let value = vec![(Box::new(is_there), Box::new(value))];
+            Some(has_row) => {
+                let value = vec![(Box::new(has_row), Box::new(value))];
                 Expr::Case(Case::new(None, value, None))
             }
         });
     }
-    if reads_outer(plan) {
-        return single(plan);
+    if is_correlated(plan) {
+        return aggregate_to_one_row(plan);
     }
     let looks_nullable = plan.schema().field(0).is_nullable() && !has_outer_join(plan)?;
-    let may_be_missing = !looks_nullable && !always_gives_row(plan);
+    let may_be_missing = !looks_nullable && !always_returns_row(plan);
     let value = Expr::ScalarSubquery(subquery);
     Ok(if may_be_missing {
         OR_NULL.call(vec![value])
@@ -159,9 +163,9 @@ fn has_outer_join(plan: &LogicalPlan) -> Result<bool> {
     })
 }
 
-fn always_gives_row(plan: &LogicalPlan) -> bool {
+fn always_returns_row(plan: &LogicalPlan) -> bool {
     match plan {
-        LogicalPlan::Projection(projection) => always_gives_row(&projection.input),
+        LogicalPlan::Projection(projection) => always_returns_row(&projection.input),
         LogicalPlan::Aggregate(aggregate) => aggregate.group_expr.is_empty(),
         LogicalPlan::EmptyRelation(relation) => relation.produce_one_row,
         _ => false,

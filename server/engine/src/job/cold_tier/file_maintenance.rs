@@ -7,20 +7,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use kalam_model::{Command, FileWork, Place, SeqId, SliceFolder, TableNumber, Timestamp, UserId};
-use kalam_segment::wait_all;
+use kalam_model::{
+    Command, FileTask, SeqId, SliceDirectory, StorageLocation, TableNumber, Timestamp, UserId,
+};
+use kalam_segment::block_on_all;
 use kalam_store::cold::{self, directories};
-use kalam_store::list_slices::{Census, Having};
-use kalam_store::meta::{FILE_WORK, FOLDERS, REPLACED, Replaced, Whole, WorkOf};
+use kalam_store::list_slices::{SliceLister, SlicesWith};
+use kalam_store::meta::{DIRECTORIES, EmptyKey, FILE_TASKS, FileTasksOf, REPLACED, ReplacedFile};
 use kalam_store::{Slice, Sync};
 
-use super::handles::Tools;
+use super::handles::ColdTierHandles;
 use super::purged_user_files;
 use crate::apply::SliceName;
 use crate::error::Error;
 
 /// The number of directories or files that are processed concurrently.
-const AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 
 /// The time that one step may spend clearing the slices of a dropped table.
 const CLEARING_TIME: Duration = Duration::from_secs(1);
@@ -29,11 +31,11 @@ const CLEARING_TIME: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Buckets {
     Included,
-    LeftOut,
+    Skipped,
 }
 
 /// One incremental pass over all pending file work.
-pub(super) struct Pass {
+pub(super) struct MaintenancePass {
     buckets: Buckets,
     /// The cutoff time. Files that were replaced at or before it are deleted.
     kept_after: Timestamp,
@@ -42,26 +44,26 @@ pub(super) struct Pass {
     /// The first storage error.
     failure: Option<Error>,
     /// Whether a file that was due for deletion was kept because a snapshot may still read it.
-    pub has_met_readers: bool,
+    pub has_files_in_use: bool,
 }
 
 /// The phase of a pass: first the recorded work, then the deletion of replaced files.
 #[derive(PartialEq, Eq)]
 enum Stage {
-    Asked,
-    Replaced,
+    RecordedWork,
+    ReplacedFiles,
     Done,
 }
 
-impl Pass {
+impl MaintenancePass {
     pub fn new(buckets: Buckets) -> Self {
         Self {
             buckets,
             kept_after: Timestamp::default(),
-            stage: Stage::Asked,
+            stage: Stage::RecordedWork,
             cursor: Vec::new(),
             failure: None,
-            has_met_readers: false,
+            has_files_in_use: false,
         }
     }
 
@@ -70,50 +72,57 @@ impl Pass {
     }
 
     /// Runs one step of the pass. Returns the slices whose directories it has reconciled.
-    pub fn step(&mut self, tools: &mut Tools, keep_ms: u64) -> Result<Vec<SliceName>, Error> {
-        if self.stage == Stage::Replaced {
-            self.remove_replaced(tools)?;
+    pub fn step(
+        &mut self,
+        handles: &mut ColdTierHandles,
+        keep_ms: u64,
+    ) -> Result<Vec<SliceName>, Error> {
+        if self.stage == Stage::ReplacedFiles {
+            self.remove_replaced(handles)?;
             return Ok(Vec::new());
         }
-        let page = FILE_WORK.next_page(&tools.store.snapshot(), &mut self.cursor, AT_ONCE)?;
+        let page =
+            FILE_TASKS.next_page(&handles.store.snapshot(), &mut self.cursor, CONCURRENCY)?;
         if page.is_empty() {
             (self.stage, self.cursor, self.kept_after) = (
-                Stage::Replaced,
+                Stage::ReplacedFiles,
                 Vec::new(),
                 Timestamp::now().minus_ms(keep_ms),
             );
         }
         let (mut slices, mut purged, mut done) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
-        for asked in page {
-            match &asked.0 {
-                FileWork::Folder(folder) => {
+        for requested in page {
+            match &requested.0 {
+                FileTask::Folder(directory) => {
                     slices.extend(
-                        self.takes(tools, &folder.place.storage)
-                            .then(|| (folder.table, folder.scope.clone())),
+                        self.includes_storage(handles, &directory.place.storage)
+                            .then(|| (directory.table, directory.scope.clone())),
                     );
                     continue;
                 }
                 // Each page records more directory work, which triggers the next pass.
-                FileWork::DroppedTable(table) if !clear_some(tools, *table)? => continue,
-                FileWork::DroppedTable(_) => {}
-                FileWork::AlteredTable(table) => ask_for_one_manifest(tools, *table, asked.1)?,
-                FileWork::PurgedUser(user) => {
-                    purged.insert(user.clone(), asked.clone());
+                FileTask::DroppedTable(table) if !clear_some(handles, *table)? => continue,
+                FileTask::DroppedTable(_) => {}
+                FileTask::AlteredTable(table) => {
+                    request_one_manifest(handles, *table, requested.1)?
+                }
+                FileTask::PurgedUser(user) => {
+                    purged.insert(user.clone(), requested.clone());
                     continue;
                 }
             }
-            done.push(asked);
+            done.push(requested);
         }
         let recorded =
-            purged_user_files::expire_recorded(tools, &purged.keys().cloned().collect())?;
-        for (user, asked) in purged {
+            purged_user_files::expire_recorded(handles, &purged.keys().cloned().collect())?;
+        for (user, requested) in purged {
             let places = recorded.iter().filter(|(owner, _)| *owner == user);
-            if self.expire_listed(tools, &user, places.map(|(_, place)| place.clone()))? {
-                done.push(asked);
+            if self.expire_listed(handles, &user, places.map(|(_, place)| place.clone()))? {
+                done.push(requested);
             }
         }
-        forget_work(tools, &done)?;
-        let failures = of_slices(tools, &slices)?;
+        delete_work_records(handles, &done)?;
+        let failures = reconcile_slices(handles, &slices)?;
         self.failure = self.failure.take().or(failures.into_values().next());
         Ok(slices.into_iter().collect())
     }
@@ -122,17 +131,17 @@ impl Pass {
     /// pass.
     fn expire_listed(
         &mut self,
-        tools: &Tools,
+        handles: &ColdTierHandles,
         user: &UserId,
-        recorded: impl Iterator<Item = Place>,
+        recorded: impl Iterator<Item = StorageLocation>,
     ) -> Result<bool, Error> {
-        let mut places = purged_user_files::current_places(tools, user)?;
+        let mut places = purged_user_files::current_places(handles, user)?;
         places.extend(recorded);
         let mut is_complete = true;
         for place in places {
-            if !self.takes(tools, &place.storage) {
+            if !self.includes_storage(handles, &place.storage) {
                 is_complete = false;
-            } else if let Err(error) = purged_user_files::expire_listed(tools, user, &place) {
+            } else if let Err(error) = purged_user_files::expire_listed(handles, user, &place) {
                 self.failure.get_or_insert(error);
                 is_complete = false;
             }
@@ -140,26 +149,27 @@ impl Pass {
         Ok(is_complete)
     }
 
-    fn takes(&self, tools: &Tools, storage: &str) -> bool {
+    fn includes_storage(&self, handles: &ColdTierHandles, storage: &str) -> bool {
         self.buckets == Buckets::Included
-            || tools
+            || handles
                 .storage(storage)
                 .is_ok_and(|storage| !storage.is_bucket())
     }
 
-    fn remove_replaced(&mut self, tools: &mut Tools) -> Result<(), Error> {
-        let mut page = REPLACED.next_page(&tools.store.snapshot(), &mut self.cursor, AT_ONCE)?;
+    fn remove_replaced(&mut self, handles: &mut ColdTierHandles) -> Result<(), Error> {
+        let mut page =
+            REPLACED.next_page(&handles.store.snapshot(), &mut self.cursor, CONCURRENCY)?;
         page.retain(|file| file.at <= self.kept_after);
-        let is_last = page.len() < AT_ONCE;
+        let is_last = page.len() < CONCURRENCY;
         let mut unread = Vec::new();
         for file in page {
-            if file.is_in_use(&tools.store)? {
-                self.has_met_readers = true;
-            } else if self.takes(tools, &file.place.storage) {
+            if file.is_in_use(&handles.store)? {
+                self.has_files_in_use = true;
+            } else if self.includes_storage(handles, &file.place.storage) {
                 unread.push(file);
             }
         }
-        self.failure = self.failure.take().or(remove_files(tools, &unread)?);
+        self.failure = self.failure.take().or(remove_files(handles, &unread)?);
         if is_last {
             self.stage = Stage::Done;
             if let Some(error) = &self.failure {
@@ -175,79 +185,83 @@ impl Pass {
 
 /// Reconciles all directories of these slices, including those without recorded work: after a backup is restored, no
 /// record says what has changed in them. Returns the failures by slice.
-pub(super) fn of_slices(
-    tools: &mut Tools,
+pub(super) fn reconcile_slices(
+    handles: &mut ColdTierHandles,
     slices: &BTreeSet<SliceName>,
 ) -> Result<BTreeMap<Slice, Error>, Error> {
-    let (mut asked, mut folders) = (Vec::new(), BTreeSet::new());
+    let (mut requested, mut folders) = (Vec::new(), BTreeSet::new());
     for (table, scope) in slices {
-        let snapshot = tools.store.snapshot();
-        asked.extend(FILE_WORK.under(&snapshot, &WorkOf(&Slice::new(*table, scope)))?);
-        folders.extend(cold::folders_of(&snapshot, *table, scope)?);
+        let snapshot = handles.store.snapshot();
+        requested.extend(FILE_TASKS.under(&snapshot, &FileTasksOf(&Slice::new(*table, scope)))?);
+        folders.extend(cold::directories_of(&snapshot, *table, scope)?);
     }
-    folders.extend(asked.iter().filter_map(folder_of).cloned());
+    folders.extend(requested.iter().filter_map(directory_of).cloned());
     let folders = Vec::from_iter(folders);
-    let failures = put_in_order(tools, &folders)?;
-    asked.retain(|asked| {
+    let failures = reconcile_directories(handles, &folders)?;
+    requested.retain(|requested| {
         failures
             .iter()
-            .all(|(failed, _)| folder_of(asked) != Some(failed))
+            .all(|(failed, _)| directory_of(requested) != Some(failed))
     });
-    forget_work(tools, &asked)?;
+    delete_work_records(handles, &requested)?;
     Ok(failures
         .into_iter()
-        .map(|(folder, error)| (Slice::of(folder), error))
+        .map(|(directory, error)| (Slice::of(directory), error))
         .collect())
 }
 
-fn folder_of((work, _): &(FileWork, SeqId)) -> Option<&SliceFolder> {
+fn directory_of((work, _): &(FileTask, SeqId)) -> Option<&SliceDirectory> {
     match work {
-        FileWork::Folder(folder) => Some(folder),
+        FileTask::Folder(directory) => Some(directory),
         _ => None,
     }
 }
 
 /// Reconciles each directory with the database, and returns the failures. A directory that its slice no longer owns is
 /// skipped, because it may belong to another slice by now.
-pub(super) fn put_in_order<'a>(
-    tools: &mut Tools,
-    all: &'a [SliceFolder],
-) -> Result<Vec<(&'a SliceFolder, Error)>, Error> {
+pub(super) fn reconcile_directories<'a>(
+    handles: &mut ColdTierHandles,
+    all: &'a [SliceDirectory],
+) -> Result<Vec<(&'a SliceDirectory, Error)>, Error> {
     let mut failures = Vec::new();
-    for some in all.chunks(AT_ONCE) {
-        let (store, snapshot) = (&tools.store.clone(), &tools.durable_snapshot()?);
+    for some in all.chunks(CONCURRENCY) {
+        let (store, snapshot) = (&handles.store.clone(), &handles.durable_snapshot()?);
         let mut working = Vec::new();
-        for folder in some {
-            if FOLDERS.get(snapshot, &folder.place)?.as_ref() == Some(folder) {
-                let storage = tools.writable(&folder.place.storage);
+        for directory in some {
+            if DIRECTORIES.get(snapshot, &directory.place)?.as_ref() == Some(directory) {
+                let storage = handles.writable(&directory.place.storage);
                 let work = async move {
-                    Ok(directories::put_in_order(
+                    Ok(directories::reconcile(
                         store,
                         snapshot,
                         &*storage?,
-                        folder,
+                        directory,
                         Timestamp::now(),
                     )
                     .await?)
                 };
-                working.push(async move { work.await.err().map(|error: Error| (folder, error)) });
+                working
+                    .push(async move { work.await.err().map(|error: Error| (directory, error)) });
             }
         }
-        failures.extend(wait_all(working).into_iter().flatten());
+        failures.extend(block_on_all(working).into_iter().flatten());
     }
     Ok(failures)
 }
 
 /// Deletes replaced files and their records. Returns the first storage error.
-pub(super) fn remove_files(tools: &mut Tools, files: &[Replaced]) -> Result<Option<Error>, Error> {
+pub(super) fn remove_files(
+    handles: &mut ColdTierHandles,
+    files: &[ReplacedFile],
+) -> Result<Option<Error>, Error> {
     let mut failure = None;
-    for some in files.chunks(AT_ONCE) {
+    for some in files.chunks(CONCURRENCY) {
         let removing = some.iter().map(|file| {
-            let storage = tools.writable(&file.place.storage);
+            let storage = handles.writable(&file.place.storage);
             async move { Ok::<_, Error>(file.remove(&*storage?).await?) }
         });
-        let removed = wait_all(removing);
-        let mut batch = tools.store.batch();
+        let removed = block_on_all(removing);
+        let mut batch = handles.store.batch();
         for (file, removed) in some.iter().zip(removed) {
             match removed {
                 Ok(()) => REPLACED.delete(&mut batch, &(file.at, file.name)),
@@ -260,12 +274,12 @@ pub(super) fn remove_files(tools: &mut Tools, files: &[Replaced]) -> Result<Opti
 }
 
 pub(super) fn replaced_files(
-    tools: &Tools,
-    is_meant: impl Fn(&Replaced) -> bool,
-) -> Result<Vec<Replaced>, Error> {
+    handles: &ColdTierHandles,
+    is_selected: impl Fn(&ReplacedFile) -> bool,
+) -> Result<Vec<ReplacedFile>, Error> {
     let mut found = Vec::new();
-    REPLACED.visit(&tools.store.snapshot(), &Whole, |file| {
-        found.extend(is_meant(&file).then_some(file));
+    REPLACED.visit(&handles.store.snapshot(), &EmptyKey, |file| {
+        found.extend(is_selected(&file).then_some(file));
         ControlFlow::Continue(())
     })?;
     Ok(found)
@@ -273,62 +287,69 @@ pub(super) fn replaced_files(
 
 /// Clears some directories of dropped tables. Returns true if there were none. Jobs wait for this, so that an export
 /// contains no dropped table and a new table with the same name gets the same directories.
-pub(super) fn clear_dropped_tables(tools: &mut Tools) -> Result<bool, Error> {
+pub(super) fn clear_dropped_tables(handles: &mut ColdTierHandles) -> Result<bool, Error> {
     // Dropped tables sort before all other work.
-    let first = FILE_WORK.page(&tools.store.snapshot(), None, 1)?;
-    let [(FileWork::DroppedTable(table), _)] = first[..] else {
+    let first = FILE_TASKS.page(&handles.store.snapshot(), None, 1)?;
+    let [(FileTask::DroppedTable(table), _)] = first[..] else {
         return Ok(true);
     };
-    if clear_some(tools, table)? {
-        forget_work(tools, &first)?;
+    if clear_some(handles, table)? {
+        delete_work_records(handles, &first)?;
     }
     Ok(false)
 }
 
 /// Removes the segments of some slices of a dropped table, and empties their directories. Returns true if none were
 /// left. A directory whose storage fails keeps its record for a later pass.
-fn clear_some(tools: &mut Tools, table: TableNumber) -> Result<bool, Error> {
-    let (mut census, began) = (Census::new(table, Having::Segments), Instant::now());
+fn clear_some(handles: &mut ColdTierHandles, table: TableNumber) -> Result<bool, Error> {
+    let (mut census, began) = (
+        SliceLister::new(table, SlicesWith::Segments),
+        Instant::now(),
+    );
     loop {
-        let page = census.next_page(&tools.store.snapshot())?;
+        let page = census.next_page(&handles.store.snapshot())?;
         if page.is_empty() {
             return Ok(true);
         }
         let scopes: Vec<_> = page.into_iter().map(|found| found.scope).collect();
         let slices = scopes.iter().map(|scope| (table, scope.clone())).collect();
-        tools
+        handles
             .proposer
             .propose_blocking(Command::ForgetSegments { table, scopes })?;
-        of_slices(tools, &slices)?;
+        reconcile_slices(handles, &slices)?;
         if began.elapsed() > CLEARING_TIME {
-            return tools.check_open().map(|()| false);
+            return handles.check_open().map(|()| false);
         }
     }
 }
 
 /// Requests a manifest rewrite for one slice of an altered table. Recovery uses the newest definition in any manifest,
 /// so one is enough even with a million users.
-fn ask_for_one_manifest(tools: &Tools, table: TableNumber, position: SeqId) -> Result<(), Error> {
-    let snapshot = tools.store.snapshot();
-    let Some(found) = Census::new(table, Having::Segments)
+fn request_one_manifest(
+    handles: &ColdTierHandles,
+    table: TableNumber,
+    position: SeqId,
+) -> Result<(), Error> {
+    let snapshot = handles.store.snapshot();
+    let Some(found) = SliceLister::new(table, SlicesWith::Segments)
         .next_page(&snapshot)?
         .pop()
     else {
         return Ok(());
     };
-    let mut batch = tools.store.batch();
-    for folder in cold::folders_of(&snapshot, table, &found.scope)? {
-        let asked = (FileWork::Folder(folder), position);
-        FILE_WORK.put(&mut batch, &asked, &asked);
+    let mut batch = handles.store.batch();
+    for directory in cold::directories_of(&snapshot, table, &found.scope)? {
+        let requested = (FileTask::Folder(directory), position);
+        FILE_TASKS.put(&mut batch, &requested, &requested);
     }
     batch.commit(Sync::Yes)?;
-    tools.published.cold.tell(Vec::new(), true);
+    handles.state.cold_tier_inbox.notify(Vec::new(), true);
     Ok(())
 }
 
-fn forget_work(tools: &Tools, done: &[(FileWork, SeqId)]) -> Result<(), Error> {
-    let mut batch = tools.store.batch();
+fn delete_work_records(handles: &ColdTierHandles, done: &[(FileTask, SeqId)]) -> Result<(), Error> {
+    let mut batch = handles.store.batch();
     done.iter()
-        .for_each(|asked| FILE_WORK.delete(&mut batch, asked));
+        .for_each(|requested| FILE_TASKS.delete(&mut batch, requested));
     Ok(batch.commit(Sync::Yes)?)
 }

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use kalam_model::{FlushPolicy, Scope, SeqId, SeqRange, TableNumber, Timestamp};
-use kalam_store::cold::{self, HotRows};
-use kalam_store::list_slices::{Census, Having};
+use kalam_store::cold::{self, HotRun};
+use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Error, Slice, Snapshot};
 
 use super::segment_plan::SEGMENT_ROWS_MAX;
@@ -45,26 +45,26 @@ fn rows_that_matter(policy: FlushPolicy) -> u64 {
 
 /// Bounds on a slice's hot rows: there are at most `rows`, and none is older than `oldest`.
 #[derive(Clone, Copy)]
-struct Known {
+struct HotRowEstimate {
     rows: u64,
     oldest: SeqId,
 }
 
 /// The schedule of automatic flushes.
 #[derive(Default)]
-pub(super) struct Due {
+pub(super) struct FlushScheduler {
     policies: BTreeMap<TableNumber, FlushPolicy>,
-    known: HashMap<SliceName, Known>,
+    estimates: HashMap<SliceName, HotRowEstimate>,
     /// The time at which to check each slice again, in Unix milliseconds. It is never later than the slice is due.
     timers: BTreeSet<(u64, SliceName)>,
     /// The time at which to sweep each table that has slices which are or will be due but have no timer.
     later_sweeps: BTreeMap<TableNumber, u64>,
-    sweeps: VecDeque<Census>,
+    sweeps: VecDeque<SliceLister>,
 }
 
-impl Due {
+impl FlushScheduler {
     /// Loads the flush policies from the catalog, and sweeps each table whose policy changed.
-    pub fn follow(&mut self, catalog: &Catalog) {
+    pub fn update_policies(&mut self, catalog: &Catalog) {
         let policies = catalog
             .tables()
             .filter_map(|table| Some((table.def.number, table.def.options.flush_policy?)));
@@ -79,14 +79,15 @@ impl Due {
     /// Queues a sweep of the table. A sweep in progress does not count, because it may have passed the slices of
     /// interest.
     pub fn sweep(&mut self, table: TableNumber) {
-        self.known.retain(|slice, _| slice.0 != table);
+        self.estimates.retain(|slice, _| slice.0 != table);
         let is_waiting = self
             .sweeps
             .iter()
             .skip(1)
             .any(|sweep| sweep.table() == table);
         if !is_waiting {
-            self.sweeps.push_back(Census::new(table, Having::HotRows));
+            self.sweeps
+                .push_back(SliceLister::new(table, SlicesWith::HotRows));
         }
     }
 
@@ -100,7 +101,7 @@ impl Due {
     }
 
     /// Sets the timers for the next page of slices in the current sweep.
-    pub fn sweep_on(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
+    pub fn continue_sweep(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
         let Some(sweep) = self.sweeps.front_mut() else {
             return Ok(());
         };
@@ -119,7 +120,7 @@ impl Due {
         for found in page {
             self.set_timer(
                 (table, found.scope),
-                Known {
+                HotRowEstimate {
                     rows: found.count,
                     oldest: found.first,
                 },
@@ -128,20 +129,20 @@ impl Due {
         Ok(())
     }
 
-    pub fn grew(&mut self, slice: SliceName, rows: u64) {
-        match self.known.get_mut(&slice) {
+    pub fn record_growth(&mut self, slice: SliceName, rows: u64) {
+        match self.estimates.get_mut(&slice) {
             Some(known) => {
                 known.rows += rows;
                 let known = *known;
                 self.set_timer(slice, known);
             }
-            None => self.look_at(0, slice),
+            None => self.check_at(0, slice),
         }
     }
 
     /// Clears the cached row counts, to free the memory of slices that have become idle.
-    pub fn forget_counts(&mut self) {
-        self.known = HashMap::new();
+    pub fn clear_estimates(&mut self) {
+        self.estimates = HashMap::new();
     }
 
     pub fn next_ms(&self) -> Option<u64> {
@@ -169,13 +170,13 @@ impl Due {
 
     /// Returns the seq up to which a slice must be flushed, if it is due. The newest tenth of its rows stays, so that
     /// the most recent page is still in the hot tier.
-    pub fn judge(
+    pub fn flush_limit(
         &mut self,
         snapshot: &Snapshot,
         name: &SliceName,
         now: Timestamp,
     ) -> Result<Option<SeqId>, Error> {
-        self.known.remove(name);
+        self.estimates.remove(name);
         let Some(&policy) = self.policies.get(&name.0) else {
             return Ok(None);
         };
@@ -184,11 +185,11 @@ impl Due {
             SeqRange::ALL,
             &cold::segments(snapshot, &slice, SeqRange::ALL)?,
         );
-        let first = |rows| cold::hot_rows(snapshot, &slice, seqs, |hot: &HotRows| hot.rows >= rows);
+        let first = |rows| cold::hot_rows(snapshot, &slice, seqs, |hot: &HotRun| hot.rows >= rows);
         let Some(hot) = first(rows_that_matter(policy).max(SEGMENT_ROWS_MAX))? else {
             return Ok(None);
         };
-        let known = Known {
+        let known = HotRowEstimate {
             rows: hot.rows,
             oldest: hot.seqs.first,
         };
@@ -208,28 +209,28 @@ impl Due {
             .max(aged))
     }
 
-    fn remember(&mut self, slice: &SliceName, known: Known) {
-        if self.known.len() >= SLICES_MAX {
-            self.forget_counts();
+    fn remember(&mut self, slice: &SliceName, known: HotRowEstimate) {
+        if self.estimates.len() >= SLICES_MAX {
+            self.clear_estimates();
         }
         if known.rows >= REMEMBERED_ROWS_MIN {
-            self.known.insert(slice.clone(), known);
+            self.estimates.insert(slice.clone(), known);
         }
         self.set_timer(slice.clone(), known);
     }
 
-    fn set_timer(&mut self, slice: SliceName, known: Known) {
+    fn set_timer(&mut self, slice: SliceName, known: HotRowEstimate) {
         if let Some(at_ms) = self
             .policies
             .get(&slice.0)
             .and_then(|policy| due_ms(*policy, &slice.1, known.rows, known.oldest))
         {
-            self.look_at(at_ms, slice);
+            self.check_at(at_ms, slice);
         }
     }
 
     /// Sets a timer. If there are too many timers, the latest one is replaced by a sweep of its table.
-    fn look_at(&mut self, at_ms: u64, slice: SliceName) {
+    fn check_at(&mut self, at_ms: u64, slice: SliceName) {
         self.timers.insert((at_ms, slice));
         if self.timers.len() > SLICES_MAX
             && let Some((latest_ms, (table, _))) = self.timers.pop_last()
@@ -246,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn age_alone_moves_no_small_slice_of_a_user() {
+    fn age_alone_does_not_flush_a_small_user_slice() {
         const WRITTEN_MS: u64 = 1_800_000_000_000;
         let user = Scope::User(UserId::new("ann").unwrap());
         let due = |policy: &str, scope, rows| {

@@ -6,54 +6,54 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use kalam_model::{TableOptions, Timestamp};
 use kalam_segment::lease::{self, Claim, Renewal};
-use kalam_segment::{Storage, wait};
+use kalam_segment::{Storage, block_on};
 use kalam_store::cold::{self, owner};
 use kalam_store::{Snapshot, Store, Sync, meta};
 
 use crate::error::Error;
-use crate::node_state::Published;
+use crate::node_state::NodeState;
 use crate::propose::LocalProposer;
 
 /// How long a failure to get a lease is cached. Otherwise every slice of a job would query the storage again.
-const REFUSAL_MS: u64 = 1_000;
+const LEASE_FAILURE_CACHE_MS: u64 = 1_000;
 
 /// The cold tier thread's access to the database, the proposer and the storages.
-pub(super) struct Tools {
+pub(super) struct ColdTierHandles {
     pub store: Store,
     pub proposer: Arc<LocalProposer>,
-    pub published: Arc<Published>,
+    pub state: Arc<NodeState>,
     closing: Arc<AtomicBool>,
     /// The random id that identifies this server process in lease files.
     holder: u64,
     /// The last known lease state of each storage. It is timed by the wall clock, which keeps running while the machine
     /// sleeps.
-    leases: BTreeMap<String, (Timestamp, Lease)>,
+    leases: BTreeMap<String, (Timestamp, LeaseState)>,
 }
 
 /// The result of the last attempt to take or renew a lease.
 #[derive(Clone)]
-enum Lease {
+enum LeaseState {
     Held,
-    Refused(&'static str),
+    Denied(&'static str),
     /// The storage failed, with this cause. It is cached here because an error such as a 403 does not pause requests to
     /// a bucket.
     Unavailable(String),
 }
 
-impl Tools {
+impl ColdTierHandles {
     pub fn new(
         store: Store,
         proposer: Arc<LocalProposer>,
-        published: Arc<Published>,
+        state: Arc<NodeState>,
         closing: Arc<AtomicBool>,
     ) -> Result<Self, Error> {
         owner::take_unowned(&store)?;
         Ok(Self {
             store,
             proposer,
-            published,
+            state,
             closing,
-            holder: lease::draw()?,
+            holder: lease::random_token()?,
             leases: BTreeMap::new(),
         })
     }
@@ -85,18 +85,23 @@ impl Tools {
         let is_within = |since: Timestamp, ms| (since..since.plus_ms(ms)).contains(&now);
         // The disk may have been unmounted since, and files would then be written to the mount point.
         let is_mounted =
-            || storage.is_bucket() || matches!(wait(storage.get(lease::FILE)), Ok(Some(_)));
+            || storage.is_bucket() || matches!(block_on(storage.get(lease::FILE)), Ok(Some(_)));
         match self.leases.get(id).cloned() {
             _ if id == TableOptions::LOCAL_STORAGE => {}
-            Some((since, Lease::Held)) if is_within(since, lease::RENEWAL_MS) && is_mounted() => {}
-            Some((since, Lease::Refused(reason))) if is_within(since, REFUSAL_MS) => {
+            Some((since, LeaseState::Held))
+                if is_within(since, lease::RENEWAL_MS) && is_mounted() => {}
+            Some((since, LeaseState::Denied(reason)))
+                if is_within(since, LEASE_FAILURE_CACHE_MS) =>
+            {
                 return Err(kalam_segment::Error::NoLease {
                     storage: id.to_owned(),
                     reason,
                 }
                 .into());
             }
-            Some((since, Lease::Unavailable(cause))) if is_within(since, REFUSAL_MS) => {
+            Some((since, LeaseState::Unavailable(cause)))
+                if is_within(since, LEASE_FAILURE_CACHE_MS) =>
+            {
                 return Err(kalam_segment::Error::Unavailable {
                     storage: id.to_owned(),
                     path: lease::FILE.to_owned(),
@@ -104,14 +109,14 @@ impl Tools {
                 }
                 .into());
             }
-            _ => self.renew(id, self.claim(id)?, lease::LIFE_MS)?,
+            _ => self.renew(id, self.claim(id)?, lease::DURATION_MS)?,
         }
         Ok(storage)
     }
 
     pub fn take_lease(&mut self, id: &str) -> Result<(), Error> {
-        self.storage(id)?.forget_failures();
-        self.renew(id, Claim::Ordered, lease::LIFE_MS)?;
+        self.storage(id)?.reset_circuit_breakers();
+        self.renew(id, Claim::Forced, lease::DURATION_MS)?;
         Ok(owner::take(&self.store, id)?)
     }
 
@@ -121,7 +126,7 @@ impl Tools {
     }
 
     /// Renews the lease of each storage that this database has written to, so that no copy of the database can take it.
-    pub fn keep_leases(&mut self) -> Result<(), Error> {
+    pub fn renew_leases(&mut self) -> Result<(), Error> {
         for def in meta::STORAGES.all(&self.store.snapshot())? {
             if let Claim::Known(Some(_)) = self.claim(&def.id)?
                 && let Err(error) = self.writable(&def.id)
@@ -136,9 +141,9 @@ impl Tools {
     }
 
     /// Releases all leases, so that the next start does not have to wait for them to expire.
-    pub fn give_leases_back(&mut self) {
+    pub fn release_leases(&mut self) {
         for (id, (_, lease)) in std::mem::take(&mut self.leases) {
-            if matches!(lease, Lease::Held | Lease::Unavailable(_))
+            if matches!(lease, LeaseState::Held | LeaseState::Unavailable(_))
                 && let Err(error) = self.claim(&id).and_then(|claim| self.renew(&id, claim, 0))
             {
                 tracing::warn!(
@@ -158,33 +163,35 @@ impl Tools {
 
     fn renew(&mut self, id: &str, claim: Claim, life_ms: u64) -> Result<(), Error> {
         let (storage, now) = (self.storage(id)?, Timestamp::now());
-        let renewal = wait(Renewal::ask(&storage, self.holder, claim, now))
-            .inspect_err(|error| self.note_failure(id, now, error))?;
+        let renewal = block_on(Renewal::prepare(&storage, self.holder, claim, now))
+            .inspect_err(|error| self.record_failure(id, now, error))?;
         let numbers = renewal.numbers;
-        self.keep_numbers(id, numbers)?;
-        wait(renewal.write(&storage, now.plus_ms(life_ms)))
-            .inspect_err(|error| self.note_failure(id, now, error))?;
-        self.keep_numbers(
+        self.store_lease_numbers(id, numbers)?;
+        block_on(renewal.write(&storage, now.plus_ms(life_ms)))
+            .inspect_err(|error| self.record_failure(id, now, error))?;
+        self.store_lease_numbers(
             id,
-            lease::Numbers {
+            lease::LeaseTokens {
                 seen: Some(numbers.next),
                 ..numbers
             },
         )?;
-        self.leases.insert(id.to_owned(), (now, Lease::Held));
+        self.leases.insert(id.to_owned(), (now, LeaseState::Held));
         Ok(())
     }
 
-    fn note_failure(&mut self, id: &str, now: Timestamp, error: &kalam_segment::Error) {
+    fn record_failure(&mut self, id: &str, now: Timestamp, error: &kalam_segment::Error) {
         let lease = match error {
-            kalam_segment::Error::NoLease { reason, .. } => Lease::Refused(reason),
-            kalam_segment::Error::Unavailable { cause, .. } => Lease::Unavailable(cause.clone()),
+            kalam_segment::Error::NoLease { reason, .. } => LeaseState::Denied(reason),
+            kalam_segment::Error::Unavailable { cause, .. } => {
+                LeaseState::Unavailable(cause.clone())
+            }
             _ => return,
         };
         self.leases.insert(id.to_owned(), (now, lease));
     }
 
-    fn keep_numbers(&self, id: &str, numbers: lease::Numbers) -> Result<(), Error> {
+    fn store_lease_numbers(&self, id: &str, numbers: lease::LeaseTokens) -> Result<(), Error> {
         let mut batch = self.store.batch();
         meta::LEASES.put(&mut batch, id, &numbers);
         Ok(batch.commit(Sync::Yes)?)

@@ -2,31 +2,32 @@
 
 use std::collections::BTreeSet;
 
-use kalam_model::{Place, Scope, TableKind, Timestamp, UserId};
-use kalam_segment::{names, wait};
+use kalam_model::{Scope, StorageLocation, TableKind, Timestamp, UserId};
+use kalam_segment::{block_on, names};
 use kalam_store::Sync;
 use kalam_store::cold::directories;
-use kalam_store::meta::{REPLACED, Replaced};
+use kalam_store::meta::{REPLACED, ReplacedFile};
 
 use super::file_maintenance::replaced_files;
-use super::handles::Tools;
+use super::handles::ColdTierHandles;
 use crate::error::Error;
 
 /// Expires the replaced files that have a record. Returns their directories, by user.
 pub(super) fn expire_recorded(
-    tools: &Tools,
+    handles: &ColdTierHandles,
     users: &BTreeSet<UserId>,
-) -> Result<BTreeSet<(UserId, Place)>, Error> {
+) -> Result<BTreeSet<(UserId, StorageLocation)>, Error> {
     let mut places = BTreeSet::new();
     if users.is_empty() {
         return Ok(places);
     }
-    let is_purged = |file: &Replaced| file.user.as_ref().is_some_and(|user| users.contains(user));
-    let mut batch = tools.store.batch();
-    for file in replaced_files(tools, is_purged)? {
+    let is_purged =
+        |file: &ReplacedFile| file.user.as_ref().is_some_and(|user| users.contains(user));
+    let mut batch = handles.store.batch();
+    for file in replaced_files(handles, is_purged)? {
         places.extend(file.user.clone().map(|user| (user, file.place.clone())));
         REPLACED.delete(&mut batch, &(file.at, file.name));
-        let file = Replaced {
+        let file = ReplacedFile {
             at: Timestamp::default(),
             ..file
         };
@@ -37,9 +38,12 @@ pub(super) fn expire_recorded(
 }
 
 /// Returns the directories that the user's segments would be written to.
-pub(super) fn current_places(tools: &Tools, user: &UserId) -> Result<BTreeSet<Place>, Error> {
-    let (snapshot, scope) = (tools.store.snapshot(), Scope::User(user.clone()));
-    let catalog = tools.published.catalog();
+pub(super) fn current_places(
+    handles: &ColdTierHandles,
+    user: &UserId,
+) -> Result<BTreeSet<StorageLocation>, Error> {
+    let (snapshot, scope) = (handles.store.snapshot(), Scope::User(user.clone()));
+    let catalog = handles.state.catalog();
     let tables = catalog
         .tables()
         .filter(|table| table.def.kind == TableKind::User);
@@ -50,17 +54,21 @@ pub(super) fn current_places(tools: &Tools, user: &UserId) -> Result<BTreeSet<Pl
 
 /// Expires every replaced file of a directory. A database that was restored from a backup has no record of the files
 /// that were replaced after the backup, so the directory is listed.
-pub(super) fn expire_listed(tools: &Tools, user: &UserId, place: &Place) -> Result<(), Error> {
-    let storage = tools.storage(&place.storage)?;
-    let files = wait(storage.list(&names::replaced(&place.folder)))?;
-    let mut batch = tools.store.batch();
+pub(super) fn expire_listed(
+    handles: &ColdTierHandles,
+    user: &UserId,
+    place: &StorageLocation,
+) -> Result<(), Error> {
+    let storage = handles.storage(&place.storage)?;
+    let files = block_on(storage.list(&names::replaced(&place.folder)))?;
+    let mut batch = handles.store.batch();
     for name in files.iter().filter_map(|file| names::segment_of(file)) {
-        let file = Replaced {
+        let file = ReplacedFile {
             name,
             place: place.clone(),
             user: Some(user.clone()),
             at: Timestamp::default(),
-            sequence: tools.store.sequence(),
+            sequence: handles.store.sequence(),
         };
         REPLACED.put(&mut batch, &(file.at, name), &file);
     }

@@ -7,22 +7,22 @@ use std::time::{Duration, Instant};
 use kalam_model::{ErrorCode, Scope, SeqId, TableNumber, Timestamp};
 use kalam_segment::names;
 use kalam_store::Snapshot;
-use kalam_store::list_slices::{Census, Having};
+use kalam_store::list_slices::{SliceLister, SlicesWith};
 
-use super::segment_plan::Goal;
+use super::segment_plan::SliceGoal;
 use crate::error::Error;
 use crate::job::registry::{Job, JobKind, JobStatus};
 
 /// The first retry delay. It doubles with each retry, up to `RETRY_DELAY_MAX`.
-const PAUSE_FIRST: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const RETRY_DELAY_FIRST: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The number of damaged files above which a job fails.
 const DAMAGED_MAX: usize = 10_000;
 
 /// A cold tier job that a statement requests.
 #[derive(Clone, Debug)]
-pub enum Order {
+pub enum JobRequest {
     Flush,
     Compact,
     /// Reads every file of the storage.
@@ -31,7 +31,7 @@ pub enum Order {
     },
 }
 
-impl Order {
+impl JobRequest {
     pub(super) fn kind(&self) -> JobKind {
         match self {
             Self::Flush => JobKind::Flush,
@@ -43,8 +43,8 @@ impl Order {
 
 /// The work that a job does on one slice.
 #[derive(Clone)]
-pub(super) enum Aim {
-    Reach(Goal),
+pub(super) enum TaskKind {
+    WriteSegments(SliceGoal),
     /// Verifies the segments after a seq.
     Verify {
         storage: String,
@@ -56,7 +56,7 @@ pub(super) enum Aim {
 pub(super) struct Task {
     pub table: TableNumber,
     pub scope: Scope,
-    pub aim: Aim,
+    pub aim: TaskKind,
     /// The number of rows moved out of RocksDB.
     pub flushed_rows: u64,
     /// The number of rejected commands.
@@ -64,7 +64,7 @@ pub(super) struct Task {
 }
 
 impl Task {
-    pub fn new(table: TableNumber, scope: Scope, aim: Aim) -> Self {
+    pub fn new(table: TableNumber, scope: Scope, aim: TaskKind) -> Self {
         Self {
             table,
             scope,
@@ -76,11 +76,11 @@ impl Task {
 }
 
 /// The origin of a job's slices.
-enum Source {
+enum TaskSource {
     /// All slices of the tables that a statement named.
-    Ordered {
-        aim: Aim,
-        walks: VecDeque<Census>,
+    Requested {
+        aim: TaskKind,
+        walks: VecDeque<SliceLister>,
         walks_at_first: usize,
     },
     /// The slices of one table that became due automatically. `scopes` holds the unfinished ones.
@@ -92,38 +92,45 @@ enum Source {
 }
 
 /// A job with its queue of tasks.
-pub(super) struct Run {
+pub(super) struct RunningJob {
     pub job: Job,
     pub queue: VecDeque<Task>,
-    source: Source,
+    source: TaskSource,
     postponed: Vec<Task>,
     retry_at: Instant,
-    pause: Duration,
+    retry_delay: Duration,
 }
 
-impl Run {
-    pub fn ordered(job: Job, order: Order, tables: &[TableNumber], until: SeqId) -> Self {
-        let (aim, having): (_, &[Having]) = match order {
-            Order::Flush => (
-                Aim::Reach(Goal::Export { until }),
-                &[Having::HotRows, Having::Segments],
+impl RunningJob {
+    pub fn requested(job: Job, order: JobRequest, tables: &[TableNumber], until: SeqId) -> Self {
+        let (aim, having): (_, &[SlicesWith]) = match order {
+            JobRequest::Flush => (
+                TaskKind::WriteSegments(SliceGoal::Export { until }),
+                &[SlicesWith::HotRows, SlicesWith::Segments],
             ),
-            Order::Compact => (Aim::Reach(Goal::Compact { until }), &[Having::Segments]),
-            Order::Check { storage } => (
-                Aim::Verify {
+            JobRequest::Compact => (
+                TaskKind::WriteSegments(SliceGoal::Compact { until }),
+                &[SlicesWith::Segments],
+            ),
+            JobRequest::Check { storage } => (
+                TaskKind::Verify {
                     storage,
                     after: SeqId::ZERO,
                 },
-                &[Having::Segments],
+                &[SlicesWith::Segments],
             ),
         };
         let walks: VecDeque<_> = tables
             .iter()
-            .flat_map(|table| having.iter().map(|having| Census::new(*table, *having)))
+            .flat_map(|table| {
+                having
+                    .iter()
+                    .map(|having| SliceLister::new(*table, *having))
+            })
             .collect();
         Self::new(
             job,
-            Source::Ordered {
+            TaskSource::Requested {
                 aim,
                 walks_at_first: walks.len(),
                 walks,
@@ -131,10 +138,10 @@ impl Run {
         )
     }
 
-    pub fn of_due(job: Job, table: TableNumber) -> Self {
+    pub fn automatic(job: Job, table: TableNumber) -> Self {
         Self::new(
             job,
-            Source::Due {
+            TaskSource::Due {
                 table,
                 scopes: HashSet::new(),
                 added: 0,
@@ -142,42 +149,42 @@ impl Run {
         )
     }
 
-    fn new(job: Job, source: Source) -> Self {
+    fn new(job: Job, source: TaskSource) -> Self {
         Self {
             job,
             queue: VecDeque::new(),
             source,
             postponed: Vec::new(),
             retry_at: Instant::now(),
-            pause: PAUSE_FIRST,
+            retry_delay: RETRY_DELAY_FIRST,
         }
     }
 
-    pub fn is_ordered(&self) -> bool {
-        matches!(self.source, Source::Ordered { .. })
+    pub fn is_requested(&self) -> bool {
+        matches!(self.source, TaskSource::Requested { .. })
     }
 
-    pub fn takes_due(&self, kind: JobKind, of: TableNumber) -> bool {
-        matches!(self.source, Source::Due { table, .. } if table == of)
+    pub fn accepts_due_slices(&self, kind: JobKind, of: TableNumber) -> bool {
+        matches!(self.source, TaskSource::Due { table, .. } if table == of)
             && self
                 .job
                 .read(|info| info.kind == kind && info.finished_at.is_none())
     }
 
     pub fn has_due(&self, scope: &Scope) -> bool {
-        matches!(&self.source, Source::Due { scopes, .. } if scopes.contains(scope))
+        matches!(&self.source, TaskSource::Due { scopes, .. } if scopes.contains(scope))
     }
 
     /// Returns the job's table if some of its due slices are unfinished.
     pub fn table_left_due(&self) -> Option<TableNumber> {
         match &self.source {
-            Source::Due { table, scopes, .. } if !scopes.is_empty() => Some(*table),
+            TaskSource::Due { table, scopes, .. } if !scopes.is_empty() => Some(*table),
             _ => None,
         }
     }
 
-    pub fn add_due(&mut self, scope: Scope, goal: Goal) {
-        if let Source::Due {
+    pub fn add_due(&mut self, scope: Scope, goal: SliceGoal) {
+        if let TaskSource::Due {
             table,
             scopes,
             added,
@@ -186,7 +193,7 @@ impl Run {
         {
             *added += 1;
             self.queue
-                .push_back(Task::new(*table, scope, Aim::Reach(goal)));
+                .push_back(Task::new(*table, scope, TaskKind::WriteSegments(goal)));
         }
     }
 
@@ -205,10 +212,10 @@ impl Run {
 
     /// Fills the queue before a round, with the next slices or with postponed slices whose retry delay has elapsed.
     pub fn fill_queue(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
-        if self.has_only_postponed() || !self.is_ordered() {
+        if self.has_only_postponed() || !self.is_requested() {
             self.take_postponed();
         }
-        if let Source::Ordered { aim, walks, .. } = &mut self.source {
+        if let TaskSource::Requested { aim, walks, .. } = &mut self.source {
             while self.queue.is_empty()
                 && let Some(walk) = walks.front_mut()
             {
@@ -232,20 +239,20 @@ impl Run {
     fn take_postponed(&mut self) {
         if !self.postponed.is_empty() && self.retry_at <= Instant::now() {
             self.queue.extend(self.postponed.drain(..));
-            self.pause = (self.pause * 2).min(PAUSE_MAX);
+            self.retry_delay = (self.retry_delay * 2).min(RETRY_DELAY_MAX);
         }
     }
 
     pub fn finish(&mut self, task: &Task) {
-        if let Source::Due { scopes, .. } = &mut self.source {
+        if let TaskSource::Due { scopes, .. } = &mut self.source {
             scopes.remove(&task.scope);
         }
     }
 
     /// Handles a task's error. The task continues without a damaged file, and is postponed if its storage is
     /// unavailable. Any other error is returned and fails the job.
-    pub fn set_back(&mut self, task: Task, error: Error) -> Result<(), Error> {
-        let lost = error.of_files().and_then(kalam_segment::Error::lost_file);
+    pub fn handle_task_error(&mut self, task: Task, error: Error) -> Result<(), Error> {
+        let lost = error.file_error().and_then(kalam_segment::Error::lost_file);
         if let Some((path, name)) = lost.zip(lost.and_then(names::segment_of)) {
             if self.job.read(|info| info.damaged.len()) == DAMAGED_MAX {
                 return Err(error);
@@ -260,7 +267,7 @@ impl Run {
             self.queue.push_back(task);
             return Ok(());
         }
-        if error.of_files().is_none()
+        if error.file_error().is_none()
             || !matches!(
                 error.code(),
                 ErrorCode::StorageUnavailable | ErrorCode::DiskFull
@@ -273,7 +280,7 @@ impl Run {
                 error = error.for_administrators(),
                 "a job is waiting for an unavailable storage"
             );
-            self.retry_at = Instant::now() + self.pause;
+            self.retry_at = Instant::now() + self.retry_delay;
             self.job
                 .update(|info| info.error = Some((error.code(), error.for_administrators())));
         }
@@ -282,7 +289,7 @@ impl Run {
     }
 
     /// Updates the job's status and progress after a round.
-    pub fn report(&self) {
+    pub fn update_status(&self) {
         if !self.has_only_postponed() {
             self.job.update(|info| info.progress = self.progress());
         } else if !self.postponed.is_empty() {
@@ -299,28 +306,28 @@ impl Run {
             match damage {
                 Some((_, finding)) => self
                     .job
-                    .end(JobStatus::Failed, Some((ErrorCode::DataCorrupt, finding))),
-                None => self.job.end(JobStatus::Completed, None),
+                    .finish(JobStatus::Failed, Some((ErrorCode::DataCorrupt, finding))),
+                None => self.job.finish(JobStatus::Completed, None),
             };
         }
     }
 
     fn has_only_postponed(&self) -> bool {
         self.queue.is_empty()
-            && !matches!(&self.source, Source::Ordered { walks, .. } if !walks.is_empty())
+            && !matches!(&self.source, TaskSource::Requested { walks, .. } if !walks.is_empty())
     }
 
     fn progress(&self) -> f64 {
         let (left, all) = match &self.source {
-            Source::Ordered {
+            TaskSource::Requested {
                 walks,
                 walks_at_first,
                 ..
             } => (
-                walks.len() as f64 - walks.front().map_or(0.0, Census::progress),
+                walks.len() as f64 - walks.front().map_or(0.0, SliceLister::progress),
                 *walks_at_first,
             ),
-            Source::Due { scopes, added, .. } => (scopes.len() as f64, *added),
+            TaskSource::Due { scopes, added, .. } => (scopes.len() as f64, *added),
         };
         1.0 - left / all.max(1) as f64
     }

@@ -1,7 +1,7 @@
 //! Chooses the seq range of a slice's next segment. A job plans again after each segment, until its goal is reached.
 
-use kalam_model::{Segment, SeqId, SeqRange, SliceFolder, Timestamp};
-use kalam_store::cold::{self, HotRows, directories};
+use kalam_model::{Segment, SeqId, SeqRange, SliceDirectory, Timestamp};
+use kalam_store::cold::{self, HotRun, directories};
 use kalam_store::{Error, Layouts, Slice, Snapshot};
 
 /// The size limits of one segment. Its file is built in memory and uploaded with a single request.
@@ -14,9 +14,9 @@ const HOUR_MS: u64 = 3_600_000;
 /// The state that a job brings a slice into. Only data up to the seq `until` counts, so the job finishes even while
 /// writes continue.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Goal {
+pub(super) enum SliceGoal {
     /// No row is in the hot tier.
-    Move { until: SeqId },
+    Flush { until: SeqId },
     /// No row is in the hot tier, and the directory contains exactly the live rows, with the current columns.
     Export { until: SeqId },
     /// There are as few segments as possible, and no dead rows.
@@ -27,7 +27,7 @@ pub(super) enum Goal {
 
 /// The inputs of one segment to be written.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Plan {
+pub(super) struct SegmentPlan {
     pub seqs: SeqRange,
     pub hot_rows: u64,
     hot_bytes: u64,
@@ -35,8 +35,8 @@ pub(super) struct Plan {
     merged_bytes: u64,
 }
 
-impl Plan {
-    fn of_hot(hot: HotRows) -> Self {
+impl SegmentPlan {
+    fn of_hot(hot: HotRun) -> Self {
         Self {
             seqs: hot.seqs,
             hot_rows: hot.rows,
@@ -82,23 +82,25 @@ impl Plan {
 }
 
 /// The planner of one slice's segments.
-pub(super) struct Subject<'a> {
+pub(super) struct SegmentPlanner<'a> {
     pub snapshot: &'a Snapshot,
     pub layouts: &'a Layouts,
     /// The directory for new files.
-    pub folder: &'a SliceFolder,
+    pub directory: &'a SliceDirectory,
     /// A test for damaged segments. They are skipped, so that they do not block other work.
     pub is_damaged: &'a dyn Fn(&Segment) -> bool,
 }
 
-impl Subject<'_> {
+impl SegmentPlanner<'_> {
     /// Returns the next segment to write, or `None` if the goal is reached.
-    pub fn plan(&self, goal: Goal) -> Result<Option<Plan>, Error> {
-        let segments = cold::segments(self.snapshot, &Slice::of(self.folder), SeqRange::ALL)?;
+    pub fn plan(&self, goal: SliceGoal) -> Result<Option<SegmentPlan>, Error> {
+        let segments = cold::segments(self.snapshot, &Slice::of(self.directory), SeqRange::ALL)?;
         let first = match goal {
-            Goal::Move { until } | Goal::Export { until } => self.flush(&segments, until)?,
-            Goal::Compact { until } => self.merge(&segments, until),
-            Goal::Clean { .. } => None,
+            SliceGoal::Flush { until } | SliceGoal::Export { until } => {
+                self.flush(&segments, until)?
+            }
+            SliceGoal::Compact { until } => self.merge(&segments, until),
+            SliceGoal::Clean { .. } => None,
         };
         if first.is_some() {
             return Ok(first);
@@ -108,7 +110,7 @@ impl Subject<'_> {
             .filter(|segment| !(self.is_damaged)(segment))
         {
             if self.needs_rewriting(segment, goal)? {
-                return Ok(Some(Plan::of_segment(segment)));
+                return Ok(Some(SegmentPlan::of_segment(segment)));
             }
         }
         Ok(None)
@@ -117,18 +119,19 @@ impl Subject<'_> {
     /// Plans a flush of the oldest hot rows. Each preceding segment is merged in if it has less than twice the rows
     /// gathered so far. A slice therefore has few segments even if its flushes get smaller, and a row is rewritten
     /// about once each time its segment doubles.
-    fn flush(&self, segments: &[Segment], until: SeqId) -> Result<Option<Plan>, Error> {
+    fn flush(&self, segments: &[Segment], until: SeqId) -> Result<Option<SegmentPlan>, Error> {
         let seqs = cold::hot_part(SeqRange::new(SeqId::ZERO, until), segments);
-        let is_full = |hot: &HotRows| hot.rows >= SEGMENT_ROWS_MAX || hot.bytes >= HOT_BYTES_MAX;
-        let Some(mut plan) = cold::hot_rows(self.snapshot, &Slice::of(self.folder), seqs, is_full)?
-            .map(Plan::of_hot)
+        let is_full = |hot: &HotRun| hot.rows >= SEGMENT_ROWS_MAX || hot.bytes >= HOT_BYTES_MAX;
+        let Some(mut plan) =
+            cold::hot_rows(self.snapshot, &Slice::of(self.directory), seqs, is_full)?
+                .map(SegmentPlan::of_hot)
         else {
             return Ok(None);
         };
         for segment in segments.iter().rev() {
             // Another storage may be unavailable, and must not block a flush to this one.
-            let is_near =
-                segment.place.storage == self.folder.place.storage && !(self.is_damaged)(segment);
+            let is_near = segment.place.storage == self.directory.place.storage
+                && !(self.is_damaged)(segment);
             if !is_near || segment.rows >= 2 * plan.rows() || !plan.merge(segment) {
                 break;
             }
@@ -137,27 +140,27 @@ impl Subject<'_> {
     }
 
     /// Plans a merge of the first adjacent segments that fit into one.
-    fn merge(&self, segments: &[Segment], until: SeqId) -> Option<Plan> {
+    fn merge(&self, segments: &[Segment], until: SeqId) -> Option<SegmentPlan> {
         let runs =
             segments.split(|segment| (self.is_damaged)(segment) || segment.seqs.first > until);
         runs.flat_map(|run| (0..run.len()).map(|start| &run[start..]))
             .find_map(|run| {
-                let mut plan = Plan::of_segment(&run[0]);
+                let mut plan = SegmentPlan::of_segment(&run[0]);
                 let merged = run[1..].iter().take_while(|next| plan.merge(next)).count();
                 (merged > 0).then_some(plan)
             })
     }
 
-    fn needs_rewriting(&self, segment: &Segment, goal: Goal) -> Result<bool, Error> {
-        let dead = || cold::dead_rows(self.snapshot, &Slice::of(self.folder), segment);
+    fn needs_rewriting(&self, segment: &Segment, goal: SliceGoal) -> Result<bool, Error> {
+        let dead = || cold::dead_rows(self.snapshot, &Slice::of(self.directory), segment);
         Ok(match goal {
-            Goal::Move { .. } => false,
-            Goal::Export { until } | Goal::Compact { until } => {
+            SliceGoal::Flush { .. } => false,
+            SliceGoal::Export { until } | SliceGoal::Compact { until } => {
                 segment.name <= until
                     && (dead()? > 0
-                        || !directories::is_current(self.layouts, self.folder, segment)?)
+                        || !directories::is_current(self.layouts, self.directory, segment)?)
             }
-            Goal::Clean { until, now } => {
+            SliceGoal::Clean { until, now } => {
                 let kept_ms =
                     u64::from(self.layouts.current().options.deleted_retention_hours) * HOUR_MS;
                 let too_many = if segment.written_at.plus_ms(kept_ms) < now {

@@ -5,23 +5,23 @@ use std::ops::ControlFlow;
 
 use kalam_model::topic::Author;
 use kalam_model::{
-    Applied, Command, MetaCommand, Mutation, Place, Rejection, SeqRange, SliceFolder, TableWrite,
-    Timestamp, WriteCommand,
+    ApplyResult, Command, MetaCommand, Mutation, Rejection, SeqRange, SliceDirectory,
+    StorageLocation, TableWrite, Timestamp, WriteCommand,
 };
-use kalam_segment::{Probe, lease, names, wait};
-use kalam_store::meta::{self, FOLDERS, Whole};
+use kalam_segment::{Probe, block_on, lease, names};
+use kalam_store::meta::{self, DIRECTORIES, EmptyKey};
 use kalam_store::{KeyRange, Slice, Sync, cold, hot};
 
 use super::file_maintenance;
-use super::handles::Tools;
+use super::handles::ColdTierHandles;
 use crate::error::Error;
-use crate::propose::{done, unexpected};
+use crate::propose::{expect_done, unexpected};
 
 /// The number of deletes per command. A key can be up to 4 KB long.
-const DISCARDED_AT_ONCE: usize = 2_048;
+const DELETES_PER_COMMAND: usize = 2_048;
 
-pub(super) fn probe(tools: &mut Tools, id: &str) -> Result<Probe, Error> {
-    let storage = match tools.storage(id) {
+pub(super) fn probe(handles: &mut ColdTierHandles, id: &str) -> Result<Probe, Error> {
+    let storage = match handles.storage(id) {
         Ok(storage) => storage,
         Err(error) => {
             return Ok(Probe {
@@ -30,11 +30,11 @@ pub(super) fn probe(tools: &mut Tools, id: &str) -> Result<Probe, Error> {
             });
         }
     };
-    storage.forget_failures();
-    tools.forget_lease(id);
-    Ok(match tools.writable(id) {
-        Ok(_) => wait(storage.probe()),
-        Err(error) => wait(storage.probe_reads(storage_error(error)?)),
+    storage.reset_circuit_breakers();
+    handles.forget_lease(id);
+    Ok(match handles.writable(id) {
+        Ok(_) => block_on(storage.probe()),
+        Err(error) => block_on(storage.probe_reads(storage_error(error)?)),
     })
 }
 
@@ -48,43 +48,47 @@ fn storage_error(error: Error) -> Result<kalam_segment::Error, Error> {
 
 /// Drops a storage. This also works if the storage is permanently unreachable, in which case the result says why its
 /// files were left behind.
-pub(super) fn remove(tools: &mut Tools, id: &str) -> Result<Option<Error>, Error> {
-    let folders = FOLDERS.under(&tools.store.snapshot(), &id)?;
-    if let Some(by) = user_of(tools, id, &folders)? {
+pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<Error>, Error> {
+    let folders = DIRECTORIES.under(&handles.store.snapshot(), &id)?;
+    if let Some(by) = find_reference(handles, id, &folders)? {
         return Err(Error::StorageInUse {
             id: id.to_owned(),
             by,
         });
     }
-    let was_written = meta::LEASES.get(&tools.store.snapshot(), id)?.is_some();
+    let was_written = meta::LEASES.get(&handles.store.snapshot(), id)?.is_some();
     let failure = was_written
-        .then(|| clear(tools, id, &folders).err())
+        .then(|| clear(handles, id, &folders).err())
         .flatten();
 
-    let mut batch = tools.store.batch();
+    let mut batch = handles.store.batch();
     folders
         .iter()
-        .for_each(|folder| FOLDERS.delete(&mut batch, &folder.place));
-    for file in file_maintenance::replaced_files(tools, |file| file.place.storage == id)? {
+        .for_each(|folder| DIRECTORIES.delete(&mut batch, &folder.place));
+    for file in file_maintenance::replaced_files(handles, |file| file.place.storage == id)? {
         meta::REPLACED.delete(&mut batch, &(file.at, file.name));
     }
     meta::LEASES.delete(&mut batch, id);
     cold::owner::forget(&mut batch, id);
     batch.commit(Sync::Yes)?;
-    tools.forget_lease(id);
-    match tools
+    handles.forget_lease(id);
+    match handles
         .proposer
         .propose_blocking(Command::Meta(MetaCommand::DropStorage {
             id: id.to_owned(),
         }))? {
-        Applied::Rejected(_) => Err(Error::Conflict),
-        other => done(other).map(|()| failure),
+        ApplyResult::Rejected(_) => Err(Error::Conflict),
+        other => expect_done(other).map(|()| failure),
     }
 }
 
 /// Describes a table, user or file that still refers to the storage, if there is one.
-fn user_of(tools: &Tools, id: &str, folders: &[SliceFolder]) -> Result<Option<String>, Error> {
-    let (snapshot, catalog) = (tools.store.snapshot(), tools.published.catalog());
+fn find_reference(
+    handles: &ColdTierHandles,
+    id: &str,
+    folders: &[SliceDirectory],
+) -> Result<Option<String>, Error> {
+    let (snapshot, catalog) = (handles.store.snapshot(), handles.state.catalog());
     if let Some(table) = catalog
         .tables()
         .find(|table| table.def.options.storage_id == id)
@@ -92,7 +96,7 @@ fn user_of(tools: &Tools, id: &str, folders: &[SliceFolder]) -> Result<Option<St
         return Ok(Some(format!("it is assigned to table `{}`", table.def.id)));
     }
     let mut found = None;
-    meta::USERS.visit(&snapshot, &Whole, |user| {
+    meta::USERS.visit(&snapshot, &EmptyKey, |user| {
         if user.storage_id.as_deref() != Some(id) || user.purged_at.is_some() {
             return ControlFlow::Continue(());
         }
@@ -114,67 +118,81 @@ fn user_of(tools: &Tools, id: &str, folders: &[SliceFolder]) -> Result<Option<St
     Ok(found)
 }
 
-fn clear(tools: &mut Tools, id: &str, folders: &[SliceFolder]) -> Result<(), Error> {
-    tools.forget_lease(id);
-    let storage = tools.writable(id)?;
-    if let Some((_, error)) = file_maintenance::put_in_order(tools, folders)?.pop() {
+fn clear(handles: &mut ColdTierHandles, id: &str, folders: &[SliceDirectory]) -> Result<(), Error> {
+    handles.forget_lease(id);
+    let storage = handles.writable(id)?;
+    if let Some((_, error)) = file_maintenance::reconcile_directories(handles, folders)?.pop() {
         return Err(error);
     }
-    let replaced = file_maintenance::replaced_files(tools, |file| file.place.storage == id)?;
-    file_maintenance::remove_files(tools, &replaced)?.map_or(Ok(()), Err)?;
-    Ok(wait(storage.remove(lease::FILE))?)
+    let replaced = file_maintenance::replaced_files(handles, |file| file.place.storage == id)?;
+    file_maintenance::remove_files(handles, &replaced)?.map_or(Ok(()), Err)?;
+    Ok(block_on(storage.remove(lease::FILE))?)
 }
 
 /// Discards a damaged segment. Its rows are removed with ordinary deletes, so that subscribers are notified, and then
 /// the empty segment is removed.
-pub(super) fn discard(tools: &mut Tools, storage: String, path: &str) -> Result<u64, Error> {
+pub(super) fn discard(
+    handles: &mut ColdTierHandles,
+    storage: String,
+    path: &str,
+) -> Result<u64, Error> {
     let not_found = || Error::SegmentNotFound(path.to_owned());
-    let place = Place {
+    let place = StorageLocation {
         storage,
         folder: path.rsplit_once('/').ok_or_else(not_found)?.0.to_owned(),
     };
-    let folder = FOLDERS
-        .get(&tools.store.snapshot(), &place)?
+    let folder = DIRECTORIES
+        .get(&handles.store.snapshot(), &place)?
         .ok_or_else(not_found)?;
-    let segments = cold::segments(&tools.store.snapshot(), &Slice::of(&folder), SeqRange::ALL)?;
+    let segments = cold::segments(
+        &handles.store.snapshot(),
+        &Slice::of(&folder),
+        SeqRange::ALL,
+    )?;
     let segment = segments
         .iter()
         .find(|segment| segment.place == place && names::path(&place, segment.name) == path)
         .ok_or_else(not_found)?;
     // On an unmounted disk, every file is missing, including the lease. Checking the lease again detects that case.
-    tools.forget_lease(&place.storage);
-    match wait(kalam_segment::verify(
-        &*tools.writable(&place.storage)?,
+    handles.forget_lease(&place.storage);
+    match block_on(kalam_segment::verify(
+        &*handles.writable(&place.storage)?,
         segment,
     )) {
         Ok(()) => return Err(Error::NotDamaged(path.to_owned())),
         Err(error) if error.lost_file().is_none() => return Err(error.into()),
         Err(_) => {}
     }
-    let deleted = delete_rows(tools, &folder, segment.seqs)?;
-    match tools.proposer.propose_blocking(Command::BeginSegment {
+    let deleted = delete_rows(handles, &folder, segment.seqs)?;
+    match handles.proposer.propose_blocking(Command::BeginSegment {
         folder,
         seqs: segment.seqs,
     })? {
-        Applied::Begun(begun) => done(tools.proposer.propose_blocking(Command::AddSegment {
-            begun,
-            segment: None,
-        })?)?,
+        ApplyResult::Begun(begun) => {
+            expect_done(handles.proposer.propose_blocking(Command::AddSegment {
+                begun,
+                segment: None,
+            })?)?
+        }
         _ => return Err(Error::Conflict),
     }
     Ok(deleted)
 }
 
-fn delete_rows(tools: &Tools, folder: &SliceFolder, seqs: SeqRange) -> Result<u64, Error> {
+fn delete_rows(
+    handles: &ColdTierHandles,
+    folder: &SliceDirectory,
+    seqs: SeqRange,
+) -> Result<u64, Error> {
     let (mut left, mut deleted) = (KeyRange::default(), 0);
     loop {
-        tools.check_open()?;
+        handles.check_open()?;
         let keys = hot::keys_of_seqs(
-            &tools.store.snapshot(),
+            &handles.store.snapshot(),
             &Slice::of(folder),
             &left,
             seqs,
-            DISCARDED_AT_ONCE,
+            DELETES_PER_COMMAND,
         )?;
         let Some((last, _)) = keys.last() else {
             return Ok(deleted);
@@ -182,8 +200,8 @@ fn delete_rows(tools: &Tools, folder: &SliceFolder, seqs: SeqRange) -> Result<u6
         left.at_least(last);
         let write = TableWrite {
             table: folder.table,
-            schema_version: tools
-                .published
+            schema_version: handles
+                .state
                 .catalog()
                 .table_by_number(folder.table)
                 .ok_or(Error::Conflict)?
@@ -206,9 +224,9 @@ fn delete_rows(tools: &Tools, folder: &SliceFolder, seqs: SeqRange) -> Result<u6
             writes: vec![write],
             request: None,
         };
-        match tools.proposer.propose_blocking(Command::Write(command))? {
-            Applied::Written(outcome) => deleted += outcome.rows,
-            Applied::Rejected(
+        match handles.proposer.propose_blocking(Command::Write(command))? {
+            ApplyResult::Written(outcome) => deleted += outcome.rows,
+            ApplyResult::Rejected(
                 Rejection::Stale | Rejection::SchemaChanged { .. } | Rejection::NoSuchTable { .. },
             ) => return Err(Error::Conflict),
             other => return Err(unexpected(other)),

@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 
 use kalam_model::{GroupId, Segment, SeqId, TableNumber, Timestamp};
 use kalam_store::cold::directories;
-use kalam_store::list_slices::{Census, Having};
+use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Reader as _, meta};
 use serde_json::json;
 
-use super::file_maintenance::{self, Buckets, Pass};
-use super::flush_policy::Due;
-use super::handles::Tools;
-use super::running_job::{Aim, Order, Run};
-use super::segment_plan::{Goal, Subject};
+use super::file_maintenance::{self, Buckets, MaintenancePass};
+use super::flush_policy::FlushScheduler;
+use super::handles::ColdTierHandles;
+use super::running_job::{JobRequest, RunningJob, TaskKind};
+use super::segment_plan::{SegmentPlanner, SliceGoal};
 use super::write_segments;
 use crate::apply::SliceName;
 use crate::error::Error;
@@ -30,14 +30,14 @@ const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The delay after a failure of the database itself, which is unlikely to clear soon.
-const REST_AFTER_FAILURE: Duration = Duration::from_secs(10);
+const DELAY_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
 /// The pause after a maintenance pass, as a multiple of its duration. It keeps a manifest with many dead rows from
 /// being rewritten continuously.
 const PAUSE_PER_PASS: u32 = 4;
 
 /// The number of flush candidates that are checked in one iteration.
-const CANDIDATES_AT_ONCE: usize = 256;
+const CANDIDATES_PER_STEP: usize = 256;
 
 /// The number of queued slices at which the search for more is paused.
 const QUEUED_MAX: usize = 4_096;
@@ -46,28 +46,28 @@ const QUEUED_MAX: usize = 4_096;
 const CLOSING_TIME: Duration = Duration::from_secs(1);
 
 /// A closure that runs on the cold tier thread.
-pub(super) type Request = Box<dyn FnOnce(&mut Worker) + Send>;
+pub(super) type Request = Box<dyn FnOnce(&mut ColdTierWorker) + Send>;
 
 /// Converts a panic into an error, so that a bug fails one job instead of the thread.
-pub(super) fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+pub(super) fn catch_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(Error::JobPanicked))
 }
 
 /// The state of the cold tier thread.
-pub(super) struct Worker {
-    pub tools: Tools,
+pub(super) struct ColdTierWorker {
+    pub handles: ColdTierHandles,
     jobs: Arc<Jobs>,
     keep_replaced_ms: u64,
-    runs: VecDeque<Run>,
-    due: Due,
+    runs: VecDeque<RunningJob>,
+    flush_scheduler: FlushScheduler,
     /// The version of the catalog from which the flush policies were loaded.
     catalog_version: u64,
     /// The tables that are being searched for segments that keep dead rows too long.
-    cleaning: Vec<Census>,
+    cleaning: Vec<SliceLister>,
     /// The segments that jobs failed to read during the current hour.
     damaged: BTreeSet<SeqId>,
     /// The maintenance pass in progress, with the time spent on it. `next_pass` is the pass requested after it.
-    pass: Option<(Pass, Duration)>,
+    pass: Option<(MaintenancePass, Duration)>,
     next_pass: Option<Buckets>,
     not_before: Schedule,
 }
@@ -75,24 +75,24 @@ pub(super) struct Worker {
 /// The earliest time for each kind of periodic work.
 struct Schedule {
     upkeep: Instant,
-    news: Instant,
+    inbox: Instant,
     sweep: Instant,
     pass: Instant,
     minute: Instant,
     hour: Instant,
 }
 
-impl Worker {
-    pub fn new(tools: Tools, jobs: Arc<Jobs>, options: &EngineOptions) -> Self {
+impl ColdTierWorker {
+    pub fn new(handles: ColdTierHandles, jobs: Arc<Jobs>, options: &EngineOptions) -> Self {
         let now = Instant::now();
         // An initial notification makes the loop load the flush policies from the catalog.
-        tools.published.cold.tell(Vec::new(), false);
+        handles.state.cold_tier_inbox.notify(Vec::new(), false);
         Self {
-            tools,
+            handles,
             jobs,
             keep_replaced_ms: u64::from(options.keep_replaced_hours) * 1_000 * HOUR.as_secs(),
             runs: VecDeque::new(),
-            due: Due::default(),
+            flush_scheduler: FlushScheduler::default(),
             catalog_version: 0,
             cleaning: Vec::new(),
             damaged: BTreeSet::new(),
@@ -100,7 +100,7 @@ impl Worker {
             next_pass: None,
             not_before: Schedule {
                 upkeep: now,
-                news: now + TICK,
+                inbox: now + TICK,
                 sweep: now,
                 pass: now,
                 minute: now,
@@ -110,35 +110,37 @@ impl Worker {
     }
 
     pub fn run(mut self, requests: &Receiver<Request>) {
-        while self.tools.check_open().is_ok() {
+        while self.handles.check_open().is_ok() {
             if self.not_before.upkeep <= Instant::now()
-                && let Err(error) = guarded(|| self.keep_up())
+                && let Err(error) = catch_panic(|| self.run_upkeep())
             {
                 tracing::warn!(%error, "cold tier maintenance failed and will be retried");
-                self.not_before.upkeep = Instant::now() + REST_AFTER_FAILURE;
+                self.not_before.upkeep = Instant::now() + DELAY_AFTER_FAILURE;
             }
             self.run_one_round();
             let pause = self.next_step().saturating_duration_since(Instant::now());
-            if self.tools.check_open().is_ok()
+            if self.handles.check_open().is_ok()
                 && let Ok(request) = requests.recv_timeout(pause)
             {
                 request(&mut self);
             }
         }
         self.write_last_manifests();
-        self.tools.give_leases_back();
+        self.handles.release_leases();
     }
 
-    pub fn begin(&mut self, job: Job, order: Order, tables: &[TableNumber]) {
+    pub fn begin(&mut self, job: Job, order: JobRequest, tables: &[TableNumber]) {
         match self.last_seq() {
-            Ok(until) => self.runs.push_back(Run::ordered(job, order, tables, until)),
+            Ok(until) => self
+                .runs
+                .push_back(RunningJob::requested(job, order, tables, until)),
             Err(error) => job.fail(&error),
         }
     }
 
     /// Retries postponed work immediately, because a storage is available again.
     pub fn retry_now(&mut self) {
-        self.runs.iter_mut().for_each(Run::retry_now);
+        self.runs.iter_mut().for_each(RunningJob::retry_now);
         self.next_pass = Some(Buckets::Included);
     }
 
@@ -149,13 +151,14 @@ impl Worker {
                 .min(MINUTE)
         };
         let upkeep = [
-            self.tools
-                .published
-                .cold
-                .is_unread()
-                .then_some(not_before.news),
-            self.due.next_ms().map(timer),
-            (self.due.is_sweeping() || !self.cleaning.is_empty()).then_some(not_before.sweep),
+            self.handles
+                .state
+                .cold_tier_inbox
+                .has_updates()
+                .then_some(not_before.inbox),
+            self.flush_scheduler.next_ms().map(timer),
+            (self.flush_scheduler.is_sweeping() || !self.cleaning.is_empty())
+                .then_some(not_before.sweep),
             self.pass.as_ref().map(|_| now),
             self.next_pass.map(|_| not_before.pass),
         ];
@@ -172,7 +175,7 @@ impl Worker {
 
     /// Runs one round of the next job. Jobs are scheduled round-robin.
     fn run_one_round(&mut self) {
-        self.forget_ended_runs();
+        self.remove_finished_jobs();
         let now = Instant::now();
         let Some(mut run) = self
             .runs
@@ -183,43 +186,43 @@ impl Worker {
             return;
         };
         let round = || {
-            let may_run = file_maintenance::clear_dropped_tables(&mut self.tools)?;
+            let may_run = file_maintenance::clear_dropped_tables(&mut self.handles)?;
             may_run
-                .then(|| write_segments::run(&mut self.tools, &mut run))
+                .then(|| write_segments::run(&mut self.handles, &mut run))
                 .transpose()
         };
-        match guarded(round) {
+        match catch_panic(round) {
             Ok(None) => {}
             Ok(Some(finished)) => {
                 // A flushed slice may have become due again meanwhile, and needs a new timer.
-                let moved = finished
-                    .into_iter()
-                    .filter(|task| matches!(task.aim, Aim::Reach(Goal::Move { .. })));
+                let moved = finished.into_iter().filter(|task| {
+                    matches!(task.aim, TaskKind::WriteSegments(SliceGoal::Flush { .. }))
+                });
                 let moved: Vec<_> = moved.map(|task| ((task.table, task.scope), 0)).collect();
                 if !moved.is_empty() {
-                    self.tools.published.cold.tell(moved, false);
+                    self.handles.state.cold_tier_inbox.notify(moved, false);
                 }
-                run.report();
+                run.update_status();
             }
-            Err(error @ (Error::JobEnded(_) | Error::ShuttingDown)) => run.job.fail(&error),
+            Err(error @ (Error::JobFinished(_) | Error::ShuttingDown)) => run.job.fail(&error),
             Err(error) => {
                 tracing::error!(error = error.for_administrators(), "a job failed");
                 run.job.fail(&error);
             }
         }
         self.runs.push_back(run);
-        self.forget_ended_runs();
+        self.remove_finished_jobs();
     }
 
-    fn forget_ended_runs(&mut self) {
+    fn remove_finished_jobs(&mut self) {
         self.runs.retain(|run| {
-            if !run.job.has_ended() {
+            if !run.job.is_finished() {
                 return true;
             }
             run.job
                 .read(|info| self.damaged.extend(info.damaged.keys()));
             if let Some(table) = run.table_left_due() {
-                self.due
+                self.flush_scheduler
                     .sweep_at(table, Timestamp::now().unix_ms() + 1_000 * MINUTE.as_secs());
             }
             false
@@ -227,13 +230,13 @@ impl Worker {
     }
 
     /// Does the automatic work, which no statement has requested.
-    fn keep_up(&mut self) -> Result<(), Error> {
+    fn run_upkeep(&mut self) -> Result<(), Error> {
         let now = Instant::now();
         if self.not_before.minute <= now {
             self.each_minute()?;
         }
-        if self.not_before.news <= now && self.tools.published.cold.is_unread() {
-            self.read_news();
+        if self.not_before.inbox <= now && self.handles.state.cold_tier_inbox.has_updates() {
+            self.read_inbox();
         }
         if self.runs.iter().map(|run| run.queue.len()).sum::<usize>() < QUEUED_MAX {
             self.sweep()?;
@@ -243,47 +246,49 @@ impl Worker {
     }
 
     fn each_minute(&mut self) -> Result<(), Error> {
-        let has_files = self.tools.store.snapshot().may_have_segments();
+        let has_files = self.handles.store.snapshot().may_have_segments();
         if has_files {
-            write_segments::abandon_all(&self.tools)?;
-            self.tools.keep_leases()?;
+            write_segments::abandon_all(&self.handles)?;
+            self.handles.renew_leases()?;
             self.next_pass = Some(Buckets::Included);
         }
         let now = Instant::now();
         self.not_before.minute = now + MINUTE;
         if self.not_before.hour <= now {
             self.not_before.hour = now + HOUR;
-            self.due.forget_counts();
+            self.flush_scheduler.clear_estimates();
             self.damaged.clear();
             if has_files && self.cleaning.is_empty() {
-                let catalog = self.tools.published.catalog();
+                let catalog = self.handles.state.catalog();
                 self.cleaning.extend(
                     catalog
                         .tables()
-                        .map(|table| Census::new(table.def.number, Having::DeadRows)),
+                        .map(|table| SliceLister::new(table.def.number, SlicesWith::DeadRows)),
                 );
             }
         }
         Ok(())
     }
 
-    fn read_news(&mut self) {
-        self.not_before.news = Instant::now() + TICK;
-        let (news, catalog) = (
-            self.tools.published.cold.take(),
-            self.tools.published.catalog(),
+    fn read_inbox(&mut self) {
+        self.not_before.inbox = Instant::now() + TICK;
+        let (updates, catalog) = (
+            self.handles.state.cold_tier_inbox.take(),
+            self.handles.state.catalog(),
         );
         if std::mem::replace(&mut self.catalog_version, catalog.version()) != catalog.version() {
-            self.due.follow(&catalog);
+            self.flush_scheduler.update_policies(&catalog);
         }
-        news.uncounted
+        updates
+            .uncounted
             .into_iter()
-            .for_each(|table| self.due.sweep(table));
-        news.grown
+            .for_each(|table| self.flush_scheduler.sweep(table));
+        updates
+            .added_hot_rows
             .into_iter()
-            .for_each(|(slice, rows)| self.due.grew(slice, rows));
-        if news.has_file_work {
-            self.next_pass.get_or_insert(Buckets::LeftOut);
+            .for_each(|(slice, rows)| self.flush_scheduler.record_growth(slice, rows));
+        if updates.has_file_work {
+            self.next_pass.get_or_insert(Buckets::Skipped);
         }
     }
 
@@ -293,11 +298,12 @@ impl Worker {
         if began < self.not_before.sweep {
             return Ok(());
         }
-        if self.due.is_sweeping() {
-            self.due.sweep_on(&self.tools.store.snapshot())?;
+        if self.flush_scheduler.is_sweeping() {
+            self.flush_scheduler
+                .continue_sweep(&self.handles.store.snapshot())?;
         } else if let Some(mut census) = self.cleaning.pop() {
             let (page, table) = (
-                census.next_page(&self.tools.store.snapshot())?,
+                census.next_page(&self.handles.store.snapshot())?,
                 census.table(),
             );
             self.cleaning.extend((!page.is_empty()).then_some(census));
@@ -310,22 +316,23 @@ impl Worker {
 
     fn start_due(&mut self) -> Result<(), Error> {
         let now = Timestamp::now();
-        for _ in 0..CANDIDATES_AT_ONCE {
+        for _ in 0..CANDIDATES_PER_STEP {
             let Some(slice) = self
-                .due
+                .flush_scheduler
                 .take_candidate(now)
-                .filter(|_| self.tools.check_open().is_ok())
+                .filter(|_| self.handles.check_open().is_ok())
             else {
                 break;
             };
-            let is_under_way = self
-                .runs
-                .iter()
-                .any(|run| run.takes_due(JobKind::Flush, slice.0) && run.has_due(&slice.1));
+            let is_under_way = self.runs.iter().any(|run| {
+                run.accepts_due_slices(JobKind::Flush, slice.0) && run.has_due(&slice.1)
+            });
             if !is_under_way
-                && let Some(until) = self.due.judge(&self.tools.store.snapshot(), &slice, now)?
+                && let Some(until) =
+                    self.flush_scheduler
+                        .flush_limit(&self.handles.store.snapshot(), &slice, now)?
             {
-                self.add_due(JobKind::Flush, slice, Goal::Move { until })?;
+                self.add_due(JobKind::Flush, slice, SliceGoal::Flush { until })?;
             }
         }
         Ok(())
@@ -333,21 +340,21 @@ impl Worker {
 
     /// Schedules a rewrite of the slice's segments that have too many dead rows, or have kept them too long.
     fn clean(&mut self, slice: SliceName) -> Result<(), Error> {
-        let goal = Goal::Clean {
+        let goal = SliceGoal::Clean {
             until: self.last_seq()?,
             now: Timestamp::now(),
         };
-        let (snapshot, catalog) = (self.tools.store.snapshot(), self.tools.published.catalog());
+        let (snapshot, catalog) = (self.handles.store.snapshot(), self.handles.state.catalog());
         let Some(table) = catalog.table_by_number(slice.0) else {
             return Ok(());
         };
         let folder = directories::choose(&snapshot, &table.def, &slice.1)?;
         // Damaged segments are skipped. Each failed attempt records directory work, which would lead back here.
         let is_damaged = |segment: &Segment| self.damaged.contains(&segment.name);
-        if (Subject {
+        if (SegmentPlanner {
             snapshot: &snapshot,
             layouts: &table.layouts,
-            folder: &folder,
+            directory: &folder,
             is_damaged: &is_damaged,
         })
         .plan(goal)?
@@ -363,16 +370,20 @@ impl Worker {
         &mut self,
         kind: JobKind,
         (table, scope): SliceName,
-        goal: Goal,
+        goal: SliceGoal,
     ) -> Result<(), Error> {
-        if let Some(run) = self.runs.iter_mut().find(|run| run.takes_due(kind, table)) {
+        if let Some(run) = self
+            .runs
+            .iter_mut()
+            .find(|run| run.accepts_due_slices(kind, table))
+        {
             run.add_due(scope, goal);
-        } else if let Some(named) = self.tools.published.catalog().table_by_number(table) {
+        } else if let Some(named) = self.handles.state.catalog().table_by_number(table) {
             let job = self.jobs.add(
                 kind,
                 table_job_parameters(&named.def.id, json!({"automatic": true})),
             )?;
-            let mut run = Run::of_due(job, table);
+            let mut run = RunningJob::automatic(job, table);
             run.add_due(scope, goal);
             self.runs.push_back(run);
         }
@@ -385,12 +396,12 @@ impl Worker {
         let begin = || {
             wanted
                 .take_if(|_| self.not_before.pass <= began)
-                .map(|buckets| (Pass::new(buckets), Duration::ZERO))
+                .map(|buckets| (MaintenancePass::new(buckets), Duration::ZERO))
         };
         let Some((mut pass, taken)) = self.pass.take().or_else(begin) else {
             return Ok(());
         };
-        pass.step(&mut self.tools, self.keep_replaced_ms)?
+        pass.step(&mut self.handles, self.keep_replaced_ms)?
             .into_iter()
             .try_for_each(|slice| self.clean(slice))?;
         let taken = taken + began.elapsed();
@@ -399,20 +410,23 @@ impl Worker {
             return Ok(());
         }
         self.not_before.pass = Instant::now() + (taken * PAUSE_PER_PASS).clamp(TICK, MINUTE);
-        if pass.has_met_readers {
-            self.next_pass.get_or_insert(Buckets::LeftOut);
+        if pass.has_files_in_use {
+            self.next_pass.get_or_insert(Buckets::Skipped);
         }
         Ok(())
     }
 
     /// Writes pending manifests at shutdown. Unfinished work stays recorded in the database for the next start.
     fn write_last_manifests(&mut self) {
-        let (mut pass, deadline) = (Pass::new(Buckets::Included), Instant::now() + CLOSING_TIME);
+        let (mut pass, deadline) = (
+            MaintenancePass::new(Buckets::Included),
+            Instant::now() + CLOSING_TIME,
+        );
         while !pass.is_done()
             && Instant::now() < deadline
-            && pass.step(&mut self.tools, self.keep_replaced_ms).is_ok()
+            && pass.step(&mut self.handles, self.keep_replaced_ms).is_ok()
         {}
-        let left = meta::FILE_WORK.page(&self.tools.store.snapshot(), None, 1);
+        let left = meta::FILE_TASKS.page(&self.handles.store.snapshot(), None, 1);
         if left.is_ok_and(|left| !left.is_empty()) {
             tracing::warn!(
                 "some manifests are out of date and will be rewritten at the next start"
@@ -422,7 +436,7 @@ impl Worker {
 
     fn last_seq(&self) -> Result<SeqId, Error> {
         Ok(meta::LAST_SEQ
-            .get(&self.tools.store.snapshot(), &GroupId::LOCAL)?
+            .get(&self.handles.store.snapshot(), &GroupId::LOCAL)?
             .unwrap_or_default())
     }
 }

@@ -9,15 +9,17 @@
 
 use std::sync::Arc;
 
-use kalam_model::{Applied, Begun, Command, Segment, SeqId, SeqRange, SliceFolder, Timestamp};
-use kalam_segment::{Storage, wait, wait_all};
-use kalam_store::cold::{self, Made, Maker, directories};
+use kalam_model::{
+    ApplyResult, Command, PendingSegment, Segment, SeqId, SeqRange, SliceDirectory, Timestamp,
+};
+use kalam_segment::{Storage, block_on, block_on_all};
+use kalam_store::cold::{self, BuiltSegment, SegmentBuilder, directories};
 use kalam_store::{Slice, Snapshot, meta};
 
 use super::file_maintenance;
-use super::handles::Tools;
-use super::running_job::{Aim, Run, Task};
-use super::segment_plan::{Goal, Plan, Subject};
+use super::handles::ColdTierHandles;
+use super::running_job::{RunningJob, Task, TaskKind};
+use super::segment_plan::{SegmentPlan, SegmentPlanner, SliceGoal};
 use crate::error::Error;
 use crate::job::registry::Job;
 use crate::propose::unexpected;
@@ -35,25 +37,26 @@ const REJECTIONS_MAX: u32 = 8;
 const COMPACTED_ROWS_MIN: u64 = 65_536;
 
 /// A segment that is about to be written, with its destination.
-struct Planned {
-    plan: Plan,
-    folder: SliceFolder,
+struct PlannedSegment {
+    plan: SegmentPlan,
+    directory: SliceDirectory,
     storage: Arc<Storage>,
 }
 
 /// The next step of a task.
-enum Next {
-    Make(Planned),
-    Again,
-    Nothing,
+enum NextStep {
+    Write(PlannedSegment),
+    Continue,
+    Done,
 }
 
 /// Runs one round of a job. Returns the tasks that have reached their goal.
-pub(super) fn run(tools: &mut Tools, run: &mut Run) -> Result<Vec<Task>, Error> {
-    run.fill_queue(&tools.store.snapshot())?;
-    let (mut planned, mut reached, mut bytes) = (Vec::<(Task, Planned)>::new(), Vec::new(), 0);
+pub(super) fn run(handles: &mut ColdTierHandles, run: &mut RunningJob) -> Result<Vec<Task>, Error> {
+    run.fill_queue(&handles.store.snapshot())?;
+    let (mut planned, mut reached, mut bytes) =
+        (Vec::<(Task, PlannedSegment)>::new(), Vec::new(), 0);
     for _ in 0..ROUND_SLICES {
-        tools.check_open()?;
+        handles.check_open()?;
         let is_planned = |task: &Task| {
             planned
                 .iter()
@@ -65,65 +68,65 @@ pub(super) fn run(tools: &mut Tools, run: &mut Run) -> Result<Vec<Task>, Error> 
         else {
             break;
         };
-        match next(tools, &run.job, &mut task) {
-            Ok(Next::Make(one)) => {
+        match next(handles, &run.job, &mut task) {
+            Ok(NextStep::Write(one)) => {
                 bytes += one.plan.bytes();
                 planned.push((task, one));
             }
-            Ok(Next::Again) => run.queue.push_back(task),
-            Ok(Next::Nothing) => reached.push(task),
-            Err(error) => run.set_back(task, error)?,
+            Ok(NextStep::Continue) => run.queue.push_back(task),
+            Ok(NextStep::Done) => reached.push(task),
+            Err(error) => run.handle_task_error(task, error)?,
         }
     }
     if !planned.is_empty() {
-        let made = make_segments(tools, run, planned);
-        abandon_all(tools)?;
+        let made = write_planned(handles, run, planned);
+        abandon_all(handles)?;
         made?;
     }
-    finish(tools, run, reached)
+    finish(handles, run, reached)
 }
 
 /// Abandons every segment that was started but not added.
-pub(super) fn abandon_all(tools: &Tools) -> Result<(), Error> {
-    let abandon = |Begun { folder, .. }| Command::AbandonSegment {
+pub(super) fn abandon_all(handles: &ColdTierHandles) -> Result<(), Error> {
+    let abandon = |PendingSegment { folder, .. }| Command::AbandonSegment {
         table: folder.table,
         scope: folder.scope,
     };
-    let begun = meta::BEGUN.all(&tools.store.snapshot())?;
-    tools
+    let begun = meta::PENDING_SEGMENTS.all(&handles.store.snapshot())?;
+    handles
         .proposer
         .propose_all(begun.into_iter().map(abandon).collect())
         .map(drop)
 }
 
-fn next(tools: &mut Tools, job: &Job, task: &mut Task) -> Result<Next, Error> {
-    let snapshot = tools.store.snapshot();
-    let catalog = tools.published.catalog();
+fn next(handles: &mut ColdTierHandles, job: &Job, task: &mut Task) -> Result<NextStep, Error> {
+    let snapshot = handles.store.snapshot();
+    let catalog = handles.state.catalog();
     let Some(table) = catalog.table_by_number(task.table) else {
-        return Ok(Next::Nothing);
+        return Ok(NextStep::Done);
     };
     let is_damaged = |segment: &Segment| job.read(|info| info.damaged.contains_key(&segment.name));
     match &mut task.aim {
-        Aim::Reach(goal) => {
-            let folder = directories::choose(&snapshot, &table.def, &task.scope)?;
-            let subject = Subject {
+        TaskKind::WriteSegments(goal) => {
+            let directory = directories::choose(&snapshot, &table.def, &task.scope)?;
+            let subject = SegmentPlanner {
                 snapshot: &snapshot,
                 layouts: &table.layouts,
-                folder: &folder,
+                directory: &directory,
                 is_damaged: &is_damaged,
             };
             let Some(plan) = subject.plan(*goal)? else {
-                return Ok(Next::Nothing);
+                return Ok(NextStep::Done);
             };
-            let storage = tools.writable(&folder.place.storage)?;
-            let folder = wait(directories::avoid_others(&snapshot, &storage, folder))?;
-            Ok(Next::Make(Planned {
+            let storage = handles.writable(&directory.place.storage)?;
+            let directory = block_on(directories::avoid_collision(&snapshot, &storage, directory))?;
+            Ok(NextStep::Write(PlannedSegment {
                 plan,
-                folder,
+                directory,
                 storage,
             }))
         }
-        Aim::Verify { storage, after } => {
+        TaskKind::Verify { storage, after } => {
             let segments = cold::segments(
                 &snapshot,
                 &Slice::new(task.table, &task.scope),
@@ -133,34 +136,38 @@ fn next(tools: &mut Tools, job: &Job, task: &mut Task) -> Result<Next, Error> {
                 .iter()
                 .find(|segment| segment.place.storage == *storage && !is_damaged(segment))
             else {
-                return Ok(Next::Nothing);
+                return Ok(NextStep::Done);
             };
-            wait(kalam_segment::verify(&*tools.storage(storage)?, segment))?;
+            block_on(kalam_segment::verify(&*handles.storage(storage)?, segment))?;
             *after = segment.seqs.last;
-            count(job, Some(segment.bytes), 0);
-            Ok(Next::Again)
+            record_progress(job, Some(segment.bytes), 0);
+            Ok(NextStep::Continue)
         }
     }
 }
 
-fn make_segments(tools: &Tools, run: &mut Run, planned: Vec<(Task, Planned)>) -> Result<(), Error> {
-    let begin = |(_, one): &(Task, Planned)| Command::BeginSegment {
-        folder: one.folder.clone(),
+fn write_planned(
+    handles: &ColdTierHandles,
+    run: &mut RunningJob,
+    planned: Vec<(Task, PlannedSegment)>,
+) -> Result<(), Error> {
+    let begin = |(_, one): &(Task, PlannedSegment)| Command::BeginSegment {
+        folder: one.directory.clone(),
         seqs: one.plan.seqs,
     };
-    let answers = tools
+    let results = handles
         .proposer
         .propose_pinned(planned.iter().map(begin).collect())?;
     // Sync first, so that a crash cannot leave a file that the database has no record of.
-    tools.proposer.sync(&tools.store)?;
+    handles.proposer.sync(&handles.store)?;
 
     let mut storing = Vec::new();
-    for ((task, one), (answer, snapshot)) in planned.into_iter().zip(answers) {
-        let Applied::Begun(begun) = answer else {
-            try_again(run, task, answer)?;
+    for ((task, one), (result, snapshot)) in planned.into_iter().zip(results) {
+        let ApplyResult::Begun(begun) = result else {
+            try_again(run, task, result)?;
             continue;
         };
-        match make_file(tools, &run.job, &snapshot, &begun) {
+        match encode_segment(handles, &run.job, &snapshot, &begun) {
             Ok(made) => storing.push(async move {
                 let stored = match made {
                     Some(made) => made.store(&one.storage).await.map(Some),
@@ -168,12 +175,12 @@ fn make_segments(tools: &Tools, run: &mut Run, planned: Vec<(Task, Planned)>) ->
                 };
                 (task, one.plan, begun, stored)
             }),
-            Err(error) => run.set_back(task, error)?,
+            Err(error) => run.handle_task_error(task, error)?,
         }
     }
 
     let (mut adding, mut commands) = (Vec::new(), Vec::new());
-    for (task, plan, begun, stored) in wait_all(storing) {
+    for (task, plan, begun, stored) in block_on_all(storing) {
         match stored {
             Ok(segment) => {
                 adding.push((task, plan, segment.as_ref().map(|segment| segment.bytes)));
@@ -182,52 +189,52 @@ fn make_segments(tools: &Tools, run: &mut Run, planned: Vec<(Task, Planned)>) ->
                     segment: segment.map(Box::new),
                 });
             }
-            Err(error) => run.set_back(task, error.into())?,
+            Err(error) => run.handle_task_error(task, error.into())?,
         }
     }
-    for ((mut task, plan, bytes), answer) in adding
+    for ((mut task, plan, bytes), result) in adding
         .into_iter()
-        .zip(tools.proposer.propose_all(commands)?)
+        .zip(handles.proposer.propose_all(commands)?)
     {
-        if answer != Applied::Done {
-            try_again(run, task, answer)?;
+        if result != ApplyResult::Done {
+            try_again(run, task, result)?;
             continue;
         }
-        count(&run.job, bytes, plan.hot_rows);
+        record_progress(&run.job, bytes, plan.hot_rows);
         task.flushed_rows += plan.hot_rows;
         run.queue.push_back(task);
     }
     Ok(())
 }
 
-fn make_file(
-    tools: &Tools,
+fn encode_segment(
+    handles: &ColdTierHandles,
     job: &Job,
     snapshot: &Snapshot,
-    begun: &Begun,
-) -> Result<Option<Made>, Error> {
+    begun: &PendingSegment,
+) -> Result<Option<BuiltSegment>, Error> {
     let layouts = cold::layouts(snapshot, begun.folder.table)?
         .expect("a pending segment belongs to an existing table");
-    let mut maker = Maker::new(snapshot, &layouts, begun.clone())?;
-    while wait(maker.step())? {
-        tools.check_open()?;
-        if job.has_ended() {
-            return Err(Error::JobEnded(job.info().id));
+    let mut maker = SegmentBuilder::new(snapshot, &layouts, begun.clone())?;
+    while block_on(maker.step())? {
+        handles.check_open()?;
+        if job.is_finished() {
+            return Err(Error::JobFinished(job.info().id));
         }
     }
     Ok(maker.finish(Timestamp::now())?)
 }
 
-fn try_again(run: &mut Run, mut task: Task, answer: Applied) -> Result<(), Error> {
+fn try_again(run: &mut RunningJob, mut task: Task, result: ApplyResult) -> Result<(), Error> {
     task.rejections += 1;
     if task.rejections > REJECTIONS_MAX {
-        return Err(unexpected(answer));
+        return Err(unexpected(result));
     }
     run.queue.push_back(task);
     Ok(())
 }
 
-fn count(job: &Job, file_bytes: Option<u64>, flushed_rows: u64) {
+fn record_progress(job: &Job, file_bytes: Option<u64>, flushed_rows: u64) {
     job.update(|info| {
         info.files += u64::from(file_bytes.is_some());
         info.bytes += file_bytes.unwrap_or(0);
@@ -237,11 +244,17 @@ fn count(job: &Job, file_bytes: Option<u64>, flushed_rows: u64) {
 
 /// Finishes the tasks that have reached their goal. For a requested flush or compaction, the directories are reconciled
 /// first, because the caller may read them as soon as the job completes.
-fn finish(tools: &mut Tools, run: &mut Run, reached: Vec<Task>) -> Result<Vec<Task>, Error> {
+fn finish(
+    handles: &mut ColdTierHandles,
+    run: &mut RunningJob,
+    reached: Vec<Task>,
+) -> Result<Vec<Task>, Error> {
     let slice_of = |task: &Task| Slice::new(task.table, &task.scope);
-    let ordered = reached.iter().filter(|task| ordered_until(task).is_some());
-    let mut failures = file_maintenance::of_slices(
-        tools,
+    let ordered = reached
+        .iter()
+        .filter(|task| requested_until(task).is_some());
+    let mut failures = file_maintenance::reconcile_slices(
+        handles,
         &ordered
             .map(|task| (task.table, task.scope.clone()))
             .collect(),
@@ -249,13 +262,13 @@ fn finish(tools: &mut Tools, run: &mut Run, reached: Vec<Task>) -> Result<Vec<Ta
     let mut finished = Vec::new();
     for task in reached {
         if let Some(error) = failures.remove(&slice_of(&task)) {
-            run.set_back(task, error)?;
+            run.handle_task_error(task, error)?;
             continue;
         }
         if let Some(until) =
-            ordered_until(&task).filter(|_| task.flushed_rows >= COMPACTED_ROWS_MIN)
+            requested_until(&task).filter(|_| task.flushed_rows >= COMPACTED_ROWS_MIN)
         {
-            tools.store.compact_rows(&slice_of(&task), until);
+            handles.store.compact_rows(&slice_of(&task), until);
         }
         run.finish(&task);
         finished.push(task);
@@ -263,9 +276,11 @@ fn finish(tools: &mut Tools, run: &mut Run, reached: Vec<Task>) -> Result<Vec<Ta
     Ok(finished)
 }
 
-fn ordered_until(task: &Task) -> Option<SeqId> {
+fn requested_until(task: &Task) -> Option<SeqId> {
     match task.aim {
-        Aim::Reach(Goal::Export { until } | Goal::Compact { until }) => Some(until),
+        TaskKind::WriteSegments(SliceGoal::Export { until } | SliceGoal::Compact { until }) => {
+            Some(until)
+        }
         _ => None,
     }
 }

@@ -7,12 +7,12 @@ use kalam_model::{
     Command, ErrorCode, IndexDef, IndexEntry, MetaCommand, Scope, SeqId, SeqRange, TableOptions,
     Timestamp,
 };
-use kalam_segment::{lease, wait};
+use kalam_segment::{block_on, lease};
 use kalam_store::index::{VALUES_BYTES_MAX, values_of};
-use kalam_store::list_slices::{Census, Having};
+use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold};
 
-use super::{COMMAND_ENTRIES, Worker, begin, end};
+use super::{COMMAND_ENTRIES, Worker, mark_running, record_outcome};
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::job::{Job, JobStatus};
@@ -20,7 +20,7 @@ use crate::job::{Job, JobStatus};
 /// The position of an index build, from which it resumes after a storage was unavailable.
 pub(super) struct Build {
     pub job: Job,
-    census: Census,
+    census: SliceLister,
     /// The remaining slices of the current page.
     scopes: VecDeque<Scope>,
     /// The last row that was read from the first of those slices.
@@ -33,10 +33,10 @@ pub(super) struct Build {
 impl Worker {
     pub(super) fn start_build(&self, table: &Table, def: &IndexDef) -> Result<Build, Error> {
         let job = self.job_of(table, def)?;
-        begin(&job);
+        mark_running(&job);
         Ok(Build {
             job,
-            census: Census::new(def.table, Having::Keys),
+            census: SliceLister::new(def.table, SlicesWith::Keys),
             scopes: VecDeque::new(),
             last_read: SeqId::ZERO,
             pending: Vec::new(),
@@ -63,9 +63,9 @@ impl Worker {
         });
         // A job that was killed at the last moment also counts as failed, so its index is dropped.
         let built = built.and_then(|()| {
-            job.end(JobStatus::Completed, None)
+            job.finish(JobStatus::Completed, None)
                 .then_some(())
-                .ok_or_else(|| Error::JobEnded(job.info().id))
+                .ok_or_else(|| Error::JobFinished(job.info().id))
         });
         let mut dropped = Ok(());
         if let Err(error) = &built {
@@ -80,7 +80,7 @@ impl Worker {
                 .propose_blocking(Command::Meta(MetaCommand::DropIndex { table, index }))
                 .map(drop);
         }
-        end(&job, &built);
+        record_outcome(&job, &built);
         dropped.map(|()| None)
     }
 
@@ -88,11 +88,11 @@ impl Worker {
     /// together with a missing lease file.
     fn is_storage_unavailable(&self, error: &Error) -> bool {
         use kalam_segment::Error::{Missing, Unavailable};
-        match error.of_files() {
+        match error.file_error() {
             Some(Unavailable { .. }) => true,
             Some(Missing { storage, .. }) if storage != TableOptions::LOCAL_STORAGE => {
                 cold::storage(&self.store.snapshot(), storage)
-                    .is_ok_and(|storage| !matches!(wait(storage.get(lease::FILE)), Ok(Some(_))))
+                    .is_ok_and(|storage| !matches!(block_on(storage.get(lease::FILE)), Ok(Some(_))))
             }
             _ => false,
         }
@@ -137,7 +137,7 @@ impl Worker {
             let mut rows = reader
                 .of_columns(Arc::clone(&columns))
                 .rows(SeqRange::ALL.after(build.last_read), Direction::Forward)?;
-            while let Some((seq, row)) = wait(rows.next())? {
+            while let Some((seq, row)) = block_on(rows.next())? {
                 let mut values = values_of(index, table, &row);
                 // One byte over the limit is enough for `apply` to reject the entry, if the row is still live by then.
                 values.bytes.truncate(VALUES_BYTES_MAX + 1);
@@ -166,7 +166,7 @@ impl Worker {
     fn store_pending(&self, build: &mut Build, index: &IndexDef) -> Result<(), Error> {
         let job = &build.job;
         job.update(|info| (info.status, info.error) = (JobStatus::Running, None));
-        self.settle(job, index, std::mem::take(&mut build.pending))
+        self.propose_entries(job, index, std::mem::take(&mut build.pending))
     }
 }
 

@@ -3,21 +3,21 @@
 
 use kalam_model::{Command, IndexDef, Scope};
 use kalam_store::Slice;
-use kalam_store::index::Entries;
+use kalam_store::index::IndexEntries;
 use kalam_store::meta::{SWEEPS, Sweep};
 use serde_json::json;
 
-use super::{COMMAND_ENTRIES, Worker, begin, end};
+use super::{COMMAND_ENTRIES, Worker, mark_running, record_outcome};
 use crate::error::Error;
 use crate::job::{Job, JobKind, table_job_parameters};
 
 /// The number of slices that are swept before the thread checks for an index to build.
-const SLICES_AT_ONCE: usize = 16;
+const SLICES_PER_SWEEP: usize = 16;
 
 impl Worker {
     /// Sweeps the next few slices. Returns false if there were none.
     pub(super) fn sweep_some(&self) -> Result<bool, Error> {
-        let sweeps = SWEEPS.page(&self.store.snapshot(), None, SLICES_AT_ONCE)?;
+        let sweeps = SWEEPS.page(&self.store.snapshot(), None, SLICES_PER_SWEEP)?;
         let has_work = !sweeps.is_empty();
         for Sweep {
             table,
@@ -25,17 +25,17 @@ impl Worker {
             until,
         } in sweeps
         {
-            if let Some(table) = self.published.catalog().table_by_number(table) {
+            if let Some(table) = self.state.catalog().table_by_number(table) {
                 let job = self.jobs.add(
                     JobKind::Index,
                     table_job_parameters(&table.def.id, json!({"work": "sweep"})),
                 )?;
-                begin(&job);
+                mark_running(&job);
                 let swept = table
                     .indexes
                     .iter()
                     .try_for_each(|index| self.sweep(&job, index, &scope));
-                end(&job, &swept);
+                record_outcome(&job, &swept);
                 swept?;
             }
             self.proposer.propose_blocking(Command::EndSweep {
@@ -49,7 +49,7 @@ impl Worker {
 
     fn sweep(&self, job: &Job, index: &IndexDef, scope: &Scope) -> Result<(), Error> {
         let slice = Slice::new(index.table, scope);
-        let (entries, mut last) = (Entries::new(&slice, index.number), None);
+        let (entries, mut last) = (IndexEntries::new(&slice, index.number), None);
         loop {
             let snapshot = self.store.snapshot();
             let page = entries.page(&snapshot, last.as_ref(), COMMAND_ENTRIES)?;
@@ -59,11 +59,11 @@ impl Worker {
             last = page.last().cloned();
             let mut stale = Vec::new();
             for entry in page {
-                if !entries.counts(&snapshot, &entry)? {
+                if !entries.is_live(&snapshot, &entry)? {
                     stale.push(entry);
                 }
             }
-            self.settle(job, index, vec![(scope.clone(), stale)])?;
+            self.propose_entries(job, index, vec![(scope.clone(), stale)])?;
         }
     }
 }

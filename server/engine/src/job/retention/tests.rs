@@ -11,8 +11,8 @@ use kalam_store::{Slice, Sync};
 
 const NOW_MS: u64 = 1_767_225_600_000;
 
-fn plan() -> Plan {
-    Plan::new(
+fn plan() -> RetentionSchedule {
+    RetentionSchedule::new(
         &EngineOptions::default(),
         NOW_MS,
         before(NOW_MS, 7 * DAY_MS),
@@ -57,7 +57,7 @@ fn removals(ttls: &[u32], newest: u64, seconds: u64) -> Vec<u64> {
 }
 
 #[test]
-fn a_stream_is_emptied_until_its_last_bucket_has_gone_and_left_alone_then() {
+fn a_stream_is_expired_until_its_last_bucket_is_removed() {
     let times = removals(&[30], 10, 200);
     assert_eq!(times.first(), Some(&0));
     let last = *times.last().unwrap();
@@ -68,7 +68,7 @@ fn a_stream_is_emptied_until_its_last_bucket_has_gone_and_left_alone_then() {
 }
 
 #[test]
-fn a_stream_whose_rows_live_shorter_now_is_emptied_of_its_long_buckets() {
+fn long_buckets_are_removed_after_the_ttl_is_shortened() {
     let hour = 60 * 60;
     let last = |ttls: &[u32]| removals(ttls, 10, 300).last().copied();
     let (short, shortened) = (last(&[30]).unwrap(), last(&[hour, 30]).unwrap());
@@ -77,7 +77,7 @@ fn a_stream_whose_rows_live_shorter_now_is_emptied_of_its_long_buckets() {
 }
 
 #[test]
-fn long_lives_are_looked_at_rarely() {
+fn a_long_ttl_causes_few_removals() {
     let day = 24 * 60 * 60;
     let times = removals(&[day], u64::from(day), u64::from(day) / 10);
     assert!(
@@ -87,13 +87,13 @@ fn long_lives_are_looked_at_rarely() {
     );
 }
 
-fn published() -> Published {
-    Published::new(Arc::default(), SeqId::ZERO)
+fn node_state() -> NodeState {
+    NodeState::new(Arc::default(), SeqId::ZERO)
 }
 
 #[test]
-fn tombstones_and_answers_are_removed_soon_and_then_once_an_hour() {
-    let (published, store) = (published(), Store::open_in_memory().unwrap());
+fn tombstones_and_responses_are_removed_soon_after_startup_and_then_hourly() {
+    let (published, store) = (node_state(), Store::open_in_memory().unwrap());
     let mut plan = plan();
     let mut due = |now_ms| plan.due(&published, &store, now_ms).unwrap();
     assert_eq!(due(NOW_MS), []);
@@ -153,7 +153,7 @@ fn users_are_purged_when_they_were_dropped_thirty_days_ago() {
         purged("purged long ago", 8 * DAY_MS),
     ]);
     let mut plan = plan();
-    let due = plan.due(&published(), &store, now_ms).unwrap();
+    let due = plan.due(&node_state(), &store, now_ms).unwrap();
     let named = due.iter().filter_map(|command| match command {
         Command::Meta(MetaCommand::PurgeUser { id, revision, .. }) => {
             Some((id.as_str(), *revision))
@@ -166,7 +166,7 @@ fn users_are_purged_when_they_were_dropped_thirty_days_ago() {
 }
 
 #[test]
-fn what_is_due_waits_for_the_next_start_if_the_engine_closes() {
+fn due_work_is_left_for_the_next_start_when_the_engine_closes() {
     let old = account("old", Some(Timestamp(0)));
     let store = store_with(std::slice::from_ref(&old));
     let applier = Applier::load(&store).unwrap();
@@ -175,10 +175,10 @@ fn what_is_due_waits_for_the_next_start_if_the_engine_closes() {
         durability: Durability::Sync,
     };
     let proposer = LocalProposer::start(store.clone(), applier, live, options).unwrap();
-    let mut job = Job {
+    let mut job = RetentionWorker {
         store: store.clone(),
         proposer: Arc::new(proposer),
-        published: Arc::new(published()),
+        state: Arc::new(node_state()),
         stop: Arc::default(),
         plan: plan(),
     };
@@ -200,7 +200,7 @@ fn scopes_with_old_tombstones_are_named_in_commands_of_bounded_size() {
         let scope = Scope::User(UserId::new(number.to_string()).unwrap());
         let seq = SeqId(if number == 0 { 10 } else { 9 });
         let slice = Slice::new(TableNumber(1), &scope);
-        hot::bury(&mut batch, &slice, SeqId(1), seq, &RowKey::default());
+        hot::put_tombstone(&mut batch, &slice, SeqId(1), seq, &RowKey::default());
     }
     batch.commit(Sync::No).unwrap();
     let sizes = |below| {
@@ -217,7 +217,7 @@ fn scopes_with_old_tombstones_are_named_in_commands_of_bounded_size() {
 }
 
 #[test]
-fn ended_refresh_families_are_named_in_commands_of_bounded_size() {
+fn expired_refresh_families_are_named_in_commands_of_bounded_size() {
     let store = Store::open_in_memory().unwrap();
     let mut batch = store.batch();
     for number in 0..=hot::PURGE_KEYS_MAX {

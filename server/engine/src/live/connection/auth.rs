@@ -22,8 +22,8 @@ pub struct Identity {
 }
 
 /// The authentication state of a connection.
-pub(super) enum Access {
-    Awaited {
+pub(super) enum AuthState {
+    AwaitingCredentials {
         until: Timestamp,
     },
     /// The credentials arrived in time and are being verified. There is no deadline, because the client is not
@@ -33,12 +33,12 @@ pub(super) enum Access {
         identity: Box<Identity>,
         /// How long before the expiry the client is warned.
         expiring_ms: u64,
-        told_of_end: bool,
+        was_warned: bool,
     },
     Closed,
 }
 
-impl Access {
+impl AuthState {
     pub(super) fn caller(&self) -> Option<&Caller> {
         match self {
             Self::Granted { identity, .. } => Some(&identity.caller),
@@ -52,14 +52,14 @@ impl Access {
 
     pub(super) fn deadline(&self, protocol: &Protocol) -> Option<Timestamp> {
         match self {
-            Self::Awaited { until } => Some(*until),
+            Self::AwaitingCredentials { until } => Some(*until),
             Self::Granted {
                 identity,
                 expiring_ms,
-                told_of_end,
+                was_warned,
             } if protocol.has(Feature::AuthExpiring) => {
                 let end = identity.expires_at?;
-                Some(if *told_of_end {
+                Some(if *was_warned {
                     end
                 } else {
                     end.minus_ms(*expiring_ms)
@@ -75,23 +75,25 @@ impl Conn {
     /// requesting it.
     pub fn upgraded(&mut self, identity: Identity, protocol: Option<Protocol>) {
         self.negotiated = protocol.is_some();
-        self.protocol = known(protocol.unwrap_or_default());
+        self.protocol = without_unknown_features(protocol.unwrap_or_default());
         self.grant(identity);
     }
 
     pub(super) fn authenticate(&mut self, authenticate: Authenticate) {
         match &self.access {
-            Access::Awaited { .. } => {
+            AuthState::AwaitingCredentials { .. } => {
                 if let Some(protocol) = authenticate.protocol {
                     self.negotiated = true;
-                    self.protocol = known(protocol);
+                    self.protocol = without_unknown_features(protocol);
                 }
-                self.access = Access::Checking;
+                self.access = AuthState::Checking;
             }
             // A token renewal, which keeps the protocol.
-            Access::Granted { .. } => {}
-            Access::Checking => return self.refuse("authentication is already in progress"),
-            Access::Closed => return,
+            AuthState::Granted { .. } => {}
+            AuthState::Checking => {
+                return self.reject_auth("authentication is already in progress");
+            }
+            AuthState::Closed => return,
         }
         self.output
             .push_back(Output::Authenticate(authenticate.credentials));
@@ -100,19 +102,23 @@ impl Conn {
     /// Reports that the credentials were verified as `identity`.
     pub fn authenticated(&mut self, identity: Identity) {
         match &self.access {
-            Access::Checking => self.grant(identity),
-            Access::Granted {
+            AuthState::Checking => self.grant(identity),
+            AuthState::Granted {
                 identity: known, ..
             } if known.caller.user == identity.caller.user => self.grant(identity),
-            Access::Granted { .. } => self.refuse("the token belongs to another account"),
-            Access::Awaited { .. } | Access::Closed => {}
+            AuthState::Granted { .. } => self.reject_auth("the token belongs to another account"),
+            AuthState::AwaitingCredentials { .. } | AuthState::Closed => {}
         }
     }
 
     /// Sets the dependencies of the next credentials. `sponsor` is another account whose changes also trigger a
     /// [`Recheck`](Output::Recheck). At `cut_off_at`, the connection is closed regardless of the client's features.
-    pub fn rest_on(&mut self, sponsor: Option<UserId>, cut_off_at: Option<Timestamp>) {
-        self.live.hub.set_sponsor(self.number, sponsor);
+    pub fn set_credential_dependencies(
+        &mut self,
+        sponsor: Option<UserId>,
+        cut_off_at: Option<Timestamp>,
+    ) {
+        self.live.registry.set_sponsor(self.number, sponsor);
         self.cut_off_at = cut_off_at;
     }
 
@@ -124,9 +130,9 @@ impl Conn {
     }
 
     /// Reports that the credentials are invalid, or that the attempt is not allowed.
-    pub fn auth_refused(&mut self, message: &str) {
+    pub fn auth_failed(&mut self, message: &str) {
         if !self.access.is_closed() {
-            self.refuse(message);
+            self.reject_auth(message);
         }
     }
 
@@ -138,7 +144,7 @@ impl Conn {
             role: identity.caller.role,
             protocol: self.protocol.clone(),
         };
-        self.live.hub.identify(self.number, &user);
+        self.live.registry.identify(self.number, &user);
         // An account change between verification and now did not notify this connection.
         self.output.push_back(Output::Recheck(user));
         self.output
@@ -146,32 +152,32 @@ impl Conn {
         let expiring_ms = match (&self.access, identity.expires_at) {
             // After a renewal, warn no earlier than halfway to the expiry. With short-lived tokens, the client would
             // otherwise renew in an endless loop.
-            (Access::Granted { .. }, Some(end)) => {
-                let left_ms = end.unix_ms().saturating_sub(self.heard_at.unix_ms());
+            (AuthState::Granted { .. }, Some(end)) => {
+                let left_ms = end.unix_ms().saturating_sub(self.received_at.unix_ms());
                 EXPIRING_MS.min(left_ms / 2)
             }
             _ => EXPIRING_MS,
         };
-        self.access = Access::Granted {
+        self.access = AuthState::Granted {
             expiring_ms,
             identity: Box::new(identity),
-            told_of_end: false,
+            was_warned: false,
         };
     }
 
-    fn refuse(&mut self, message: &str) {
-        let refused = ServerMessage::AuthError {
+    fn reject_auth(&mut self, message: &str) {
+        let error = ServerMessage::AuthError {
             message: message.to_owned(),
         };
         self.output
-            .push_back(Output::SendPlain(Frame::json(&refused)));
+            .push_back(Output::SendPlain(Frame::json(&error)));
         self.close(close::POLICY, "authentication failed");
     }
 
     /// Reports the current state of the account. `None` means that it no longer exists or that its credentials have
     /// changed.
     pub fn rechecked(&mut self, account: Option<Identity>) {
-        let Access::Granted { identity, .. } = &mut self.access else {
+        let AuthState::Granted { identity, .. } = &mut self.access else {
             return;
         };
         match account {
@@ -194,21 +200,21 @@ impl Conn {
         }
         let expires = self.protocol.has(Feature::AuthExpiring);
         match &mut self.access {
-            Access::Awaited { until } if now >= *until => {
-                self.refuse("Authentication timeout");
+            AuthState::AwaitingCredentials { until } if now >= *until => {
+                self.reject_auth("Authentication timeout");
             }
-            Access::Granted {
+            AuthState::Granted {
                 identity,
                 expiring_ms,
-                told_of_end,
+                was_warned,
             } if expires => {
                 let Some(end) = identity.expires_at else {
                     return;
                 };
                 if now >= end {
                     self.close(close::UNAUTHENTICATED, "the token has expired");
-                } else if !*told_of_end && now >= end.minus_ms(*expiring_ms) {
-                    *told_of_end = true;
+                } else if !*was_warned && now >= end.minus_ms(*expiring_ms) {
+                    *was_warned = true;
                     self.message(&ServerMessage::AuthExpiring {
                         expires_at: rfc3339(end),
                     });
@@ -220,7 +226,7 @@ impl Conn {
 }
 
 /// Removes the features that this server does not know.
-fn known(mut protocol: Protocol) -> Protocol {
+fn without_unknown_features(mut protocol: Protocol) -> Protocol {
     protocol
         .features
         .retain(|feature| *feature != Feature::Unknown);

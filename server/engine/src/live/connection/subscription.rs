@@ -18,23 +18,25 @@ use kalam_link_core::message::{
 use kalam_model::{SeqId, Timestamp};
 
 use super::{ABOUT_SUBSCRIBE, Conn, Output};
-use crate::live::encode::{ShiftEncoder, change_frame};
-use crate::live::feed::{Feed, Routed, Status};
-use crate::live::limit_window::{Shift, Window};
-use crate::live::load_job::{Loaded, Next, Outcome, Request, Resync, Work};
-use crate::live::outbound_queue::{Bounds, Slot};
+use crate::live::encode::{WindowChangeEncoder, change_frame};
+use crate::live::feed::{Feed, RoutedChange, Status};
+use crate::live::limit_window::{Window, WindowChange};
+use crate::live::load_job::{
+    LoadOutcome, LoadResult, LoadTask, NextAction, Resync, SubscribeRequest,
+};
+use crate::live::outbound_queue::{QueueLimits, Slot};
 use crate::live::resume::resync_message;
-use crate::live::routing::Membership;
-use crate::live::row_loader::{Load, Rest};
+use crate::live::routing::FeedRegistration;
+use crate::live::row_loader::{LoadProgress, RowLoader};
 
 /// One subscription of a connection.
-struct Sub {
+struct ActiveSubscription {
     slot: Slot,
     id: SubscriptionId,
     /// A cancellation token that exists while a job reads rows for the subscription. The job stops when it is dropped.
     wanted: Option<Arc<()>>,
     /// The registration with the feed, or `None` until the first rows have been read.
-    membership: Option<Membership>,
+    registration: Option<FeedRegistration>,
     /// Whether the client may be buffering changes, and must be told when its rows are a consistent snapshot again.
     owes_commit: bool,
     state: State,
@@ -43,22 +45,25 @@ struct Sub {
 /// The state of a subscription.
 enum State {
     /// A job is reading the first rows.
-    Beginning {
-        kept: Kept,
+    Starting {
+        kept: ChangeBuffer,
         /// The reason for telling the client to discard its rows, if it had any.
         resync: Option<Resync>,
     },
     /// The server is waiting for the client to request the next batch.
     Waiting {
-        load: Box<Load>,
+        load: Box<RowLoader>,
         batch_num: u32,
         until: Timestamp,
-        kept: Kept,
+        kept: ChangeBuffer,
     },
     /// The client took too long, so the database snapshot was released. The remaining rows are read from a newer one.
-    Stalled { rest: Box<Rest>, batch_num: u32 },
+    Stalled {
+        rest: Box<LoadProgress>,
+        batch_num: u32,
+    },
     /// A job is reading the next batch, or missed changes.
-    Reading(Kept),
+    Reading(ChangeBuffer),
     Live {
         /// The seq up to which changes have been sent.
         after: SeqId,
@@ -71,38 +76,38 @@ enum State {
     },
 }
 
-impl Sub {
+impl ActiveSubscription {
     /// Records that everything up to `seq` is queued for sending, ahead of any later output.
     fn sent(&self, seq: SeqId) {
-        if let Some(membership) = &self.membership {
-            membership.subscriber.sent(seq);
+        if let Some(registration) = &self.registration {
+            registration.subscriber.sent(seq);
         }
     }
 }
 
 /// The changes that are buffered until a subscription is live. It allocates only when used.
 #[derive(Default)]
-struct Kept(Option<Box<KeptChanges>>);
+struct ChangeBuffer(Option<Box<BufferedChanges>>);
 
 #[derive(Default)]
-struct KeptChanges {
-    changes: VecDeque<Arc<Routed>>,
+struct BufferedChanges {
+    changes: VecDeque<Arc<RoutedChange>>,
     bytes: usize,
     /// Whether changes were dropped, and must be read from storage instead.
     overflowed: bool,
 }
 
-impl Kept {
-    fn push(&mut self, change: Arc<Routed>, bounds: Bounds) {
-        let kept = self.0.get_or_insert_default();
-        if kept.overflowed {
+impl ChangeBuffer {
+    fn push(&mut self, change: Arc<RoutedChange>, bounds: QueueLimits) {
+        let buffered = self.0.get_or_insert_default();
+        if buffered.overflowed {
             return;
         }
-        kept.bytes += change.bytes();
-        if kept.changes.len() >= bounds.changes || kept.bytes > bounds.bytes {
-            kept.overflow();
+        buffered.bytes += change.bytes();
+        if buffered.changes.len() >= bounds.changes || buffered.bytes > bounds.bytes {
+            buffered.overflow();
         } else {
-            kept.changes.push_back(change);
+            buffered.changes.push_back(change);
         }
     }
 
@@ -111,7 +116,7 @@ impl Kept {
     }
 }
 
-impl KeptChanges {
+impl BufferedChanges {
     fn overflow(&mut self) {
         self.overflowed = true;
         self.changes = VecDeque::new();
@@ -122,7 +127,7 @@ impl KeptChanges {
 /// The subscriptions of a connection, ordered by slot.
 #[derive(Default)]
 pub(super) struct Subscriptions {
-    subs: Vec<Sub>,
+    subs: Vec<ActiveSubscription>,
     next_slot: Slot,
 }
 
@@ -131,7 +136,7 @@ impl Subscriptions {
         self.subs.binary_search_by_key(&slot, |sub| sub.slot).ok()
     }
 
-    fn get(&mut self, slot: Slot) -> Option<&mut Sub> {
+    fn get(&mut self, slot: Slot) -> Option<&mut ActiveSubscription> {
         let index = self.index_of(slot)?;
         Some(&mut self.subs[index])
     }
@@ -142,21 +147,21 @@ impl Subscriptions {
         Some(Arc::downgrade(wanted))
     }
 
-    fn by_id(&mut self, id: &SubscriptionId) -> Option<&mut Sub> {
+    fn by_id(&mut self, id: &SubscriptionId) -> Option<&mut ActiveSubscription> {
         self.subs.iter_mut().find(|sub| sub.id == *id)
     }
 
     fn begin(&mut self, id: SubscriptionId, resync: Option<Resync>) -> Slot {
         let slot = self.next_slot;
         self.next_slot += 1;
-        self.subs.push(Sub {
+        self.subs.push(ActiveSubscription {
             slot,
             id,
             wanted: None,
-            membership: None,
+            registration: None,
             owes_commit: false,
-            state: State::Beginning {
-                kept: Kept::default(),
+            state: State::Starting {
+                kept: ChangeBuffer::default(),
                 resync,
             },
         });
@@ -167,7 +172,7 @@ impl Subscriptions {
         self.subs.retain(|sub| sub.id != *id);
     }
 
-    fn remove(&mut self, slot: Slot) -> Option<Sub> {
+    fn remove(&mut self, slot: Slot) -> Option<ActiveSubscription> {
         let index = self.index_of(slot)?;
         Some(self.subs.remove(index))
     }
@@ -218,7 +223,7 @@ impl Conn {
                 &message,
             );
         }
-        let request = Request {
+        let request = SubscribeRequest {
             id,
             sql: sql.into(),
             params: params.unwrap_or_default(),
@@ -227,9 +232,9 @@ impl Conn {
         self.begin(request, None, now);
     }
 
-    fn begin(&mut self, request: Request, resync: Option<Resync>, now: Timestamp) {
+    fn begin(&mut self, request: SubscribeRequest, resync: Option<Resync>, now: Timestamp) {
         let slot = self.subscriptions.begin(request.id.clone(), resync);
-        let work = Work::Begin {
+        let work = LoadTask::Subscribe {
             request: Box::new(request),
             resync,
         };
@@ -243,23 +248,23 @@ impl Conn {
             return;
         };
         let slot = sub.slot;
-        let Some(membership) = &sub.membership else {
+        let Some(registration) = &sub.registration else {
             return;
         };
         let (feed, subscriber) = (
-            Arc::clone(&membership.feed),
-            Arc::clone(&membership.subscriber),
+            Arc::clone(&registration.feed),
+            Arc::clone(&registration.subscriber),
         );
-        let state = std::mem::replace(&mut sub.state, State::Reading(Kept::default()));
+        let state = std::mem::replace(&mut sub.state, State::Reading(ChangeBuffer::default()));
         let work = match state {
             State::Waiting {
                 load,
                 batch_num,
-                kept,
+                kept: buffered,
                 ..
             } => {
-                sub.state = State::Reading(kept);
-                Work::Batch {
+                sub.state = State::Reading(buffered);
+                LoadTask::Batch {
                     subscriber,
                     feed,
                     load,
@@ -267,13 +272,13 @@ impl Conn {
                 }
             }
             State::Stalled { rest, batch_num } => {
-                let mut kept = Kept::default();
+                let mut buffered = ChangeBuffer::default();
                 if rest.ordered.is_some() {
                     // An ordered load keeps its original snapshot seq, and the changes since then were dropped.
-                    kept.overflow();
+                    buffered.overflow();
                 }
-                sub.state = State::Reading(kept);
-                Work::Resume {
+                sub.state = State::Reading(buffered);
+                LoadTask::Resume {
                     subscriber,
                     feed,
                     rest,
@@ -290,58 +295,61 @@ impl Conn {
 
     /// Restarts a subscription with a resync, which invalidates all rows sent so far. A client without the `resync`
     /// feature gets an error and must subscribe again.
-    fn anew(&mut self, slot: Slot, reason: ResyncReason, now: Timestamp) {
+    fn resync(&mut self, slot: Slot, reason: ResyncReason, now: Timestamp) {
         if !self.protocol.has(Feature::Resync) {
-            return self.end(
+            return self.fail_subscription(
                 slot,
                 LiveErrorCode::SubscriptionFailed,
                 resync_message(reason),
             );
         }
-        let Some((request, membership)) = self.taken(slot) else {
+        let Some((request, registration)) = self.take_request(slot) else {
             return;
         };
-        let sent = membership.subscriber.last_seq();
+        let sent = registration.subscriber.last_seq();
         let options = request.options.map(|options| SubscribeOptions {
             from: None,
             ..options
         });
         let resync = Resync { reason, sent };
-        self.begin(Request { options, ..request }, Some(resync), now);
+        self.begin(SubscribeRequest { options, ..request }, Some(resync), now);
     }
 
     /// Restarts a subscription whose table or permissions changed before anything was sent.
-    fn begin_again(&mut self, slot: Slot, resync: Option<Resync>, now: Timestamp) {
-        let Some((request, membership)) = self.taken(slot) else {
+    fn restart(&mut self, slot: Slot, resync: Option<Resync>, now: Timestamp) {
+        let Some((request, registration)) = self.take_request(slot) else {
             return;
         };
-        match self.live.lost_right(&membership.feed, self.access.caller()) {
+        match self
+            .live
+            .access_error(&registration.feed, self.access.caller())
+        {
             Some((code, message)) => self.error(request.id.as_str(), code, &message),
             None => self.begin(request, resync, now),
         }
     }
 
     /// Removes a subscription and returns the request that would re-create it.
-    fn taken(&mut self, slot: Slot) -> Option<(Request, Membership)> {
+    fn take_request(&mut self, slot: Slot) -> Option<(SubscribeRequest, FeedRegistration)> {
         let sub = self.subscriptions.remove(slot)?;
-        let membership = sub.membership?;
-        let request = Request {
+        let registration = sub.registration?;
+        let request = SubscribeRequest {
             id: sub.id,
-            sql: membership.feed.sql().into(),
-            params: membership.feed.params.to_vec(),
-            options: Some(membership.subscriber.options),
+            sql: registration.feed.sql().into(),
+            params: registration.feed.params.to_vec(),
+            options: Some(registration.subscriber.options),
         };
-        Some((request, membership))
+        Some((request, registration))
     }
 
     /// Removes a subscription and sends the client the reason.
-    pub(super) fn end(&mut self, slot: Slot, code: LiveErrorCode, message: &str) {
+    pub(super) fn fail_subscription(&mut self, slot: Slot, code: LiveErrorCode, message: &str) {
         if let Some(sub) = self.subscriptions.remove(slot) {
             self.error(sub.id.as_str(), code, message);
         }
     }
 
-    pub(super) fn went(&mut self, loaded: Loaded, now: Timestamp) {
+    pub(super) fn handle_load_result(&mut self, loaded: LoadResult, now: Timestamp) {
         let slot = loaded.slot;
         // If the client has unsubscribed meanwhile, dropping the result leaves the feed.
         let Some(sub) = self.subscriptions.get(slot) else {
@@ -349,52 +357,65 @@ impl Conn {
         };
         sub.wanted = None;
         let (frames, next) = match loaded.outcome {
-            Outcome::Refused { code, message } => return self.end(slot, code, &message),
-            Outcome::Begun {
-                membership,
+            LoadOutcome::Failed { code, message } => {
+                return self.fail_subscription(slot, code, &message);
+            }
+            LoadOutcome::Subscribed {
+                registration,
                 frames,
                 next,
             } => {
-                sub.membership = Some(membership);
+                sub.registration = Some(registration);
                 (frames, next)
             }
-            Outcome::Went { frames, next } => (frames, next),
+            LoadOutcome::Continued { frames, next } => (frames, next),
         };
         // Nothing has been sent yet, and a feed with an outdated schema or policy filter receives no further changes.
-        if let (State::Beginning { resync, .. }, Some(membership)) = (&sub.state, &sub.membership)
-            && (!membership.feed.is_current(&self.live.catalog()) || membership.feed.is_outdated())
+        if let (State::Starting { resync, .. }, Some(registration)) =
+            (&sub.state, &sub.registration)
+            && (!registration.feed.is_current(&self.live.catalog())
+                || registration.feed.is_outdated())
         {
             let resync = *resync;
-            return self.begin_again(slot, resync, now);
+            return self.restart(slot, resync, now);
         }
-        let state = std::mem::replace(&mut sub.state, State::Reading(Kept::default()));
-        let (State::Beginning { kept, .. } | State::Reading(kept)) = state else {
+        let state = std::mem::replace(&mut sub.state, State::Reading(ChangeBuffer::default()));
+        let (State::Starting { kept: buffered, .. } | State::Reading(buffered)) = state else {
             sub.state = state;
             return;
         };
         self.output.extend(frames.into_iter().map(Output::Send));
         match next {
-            Next::Wait { load, batch_num } => self.wait(slot, load, batch_num, kept, now),
-            Next::Anew(ResyncReason::SchemaChanged) => self.schema_changed(slot, now),
-            Next::Anew(reason) => self.anew(slot, reason, now),
-            Next::Again(after) => {
+            NextAction::Wait { load, batch_num } => self.wait(slot, load, batch_num, buffered, now),
+            NextAction::Resync(ResyncReason::SchemaChanged) => self.schema_changed(slot, now),
+            NextAction::Resync(reason) => self.resync(slot, reason, now),
+            NextAction::CatchUp(after) => {
                 sub.sent(after);
-                self.read_on(slot, kept, after, now);
+                self.catch_up(slot, buffered, after, now);
             }
-            Next::Live(after) => self.go_live(slot, after, None, kept, now),
-            Next::Window(window, after) => self.go_live(slot, after, Some(window), kept, now),
+            NextAction::Live(after) => self.go_live(slot, after, None, buffered, now),
+            NextAction::Window(window, after) => {
+                self.go_live(slot, after, Some(window), buffered, now)
+            }
         }
     }
 
-    fn wait(&mut self, slot: Slot, load: Box<Load>, batch_num: u32, kept: Kept, now: Timestamp) {
+    fn wait(
+        &mut self,
+        slot: Slot,
+        load: Box<RowLoader>,
+        batch_num: u32,
+        buffered: ChangeBuffer,
+        now: Timestamp,
+    ) {
         let until = now.plus_ms(self.options.load_timeout_ms);
         if let Some(sub) = self.subscriptions.get(slot) {
-            sub.sent(load.rest.rows_after);
+            sub.sent(load.progress.rows_after);
             sub.state = State::Waiting {
                 load,
                 batch_num,
                 until,
-                kept,
+                kept: buffered,
             };
         }
     }
@@ -404,39 +425,39 @@ impl Conn {
         slot: Slot,
         after: SeqId,
         window: Option<Box<Window>>,
-        kept: Kept,
+        buffered: ChangeBuffer,
         now: Timestamp,
     ) {
         let Some(sub) = self.subscriptions.get(slot) else {
             return;
         };
-        let Some(membership) = &sub.membership else {
+        let Some(registration) = &sub.registration else {
             return;
         };
-        membership.subscriber.set_status(Status::Live);
-        membership.subscriber.sent(after);
+        registration.subscriber.set_status(Status::Live);
+        registration.subscriber.sent(after);
         sub.state = match window {
             None => State::Live { after },
             Some(window) => State::Window {
                 until: window
-                    .expires_ms(&membership.feed)
+                    .expires_ms(&registration.feed)
                     .map(Timestamp::from_unix_ms),
                 window,
                 after,
             },
         };
-        self.end_commit(slot);
-        let Some(kept) = kept.0 else { return };
-        if kept.overflowed {
+        self.send_commit_marker(slot);
+        let Some(buffered) = buffered.0 else { return };
+        if buffered.overflowed {
             return self.overflowed(slot, now);
         }
-        for change in kept.changes {
+        for change in buffered.changes {
             self.changed(slot, change, now);
         }
     }
 
     /// Sends a `commit` message if no change could be marked as the last of its commit.
-    fn end_commit(&mut self, slot: Slot) {
+    fn send_commit_marker(&mut self, slot: Slot) {
         if let Some(sub) = self.subscriptions.get(slot)
             && std::mem::take(&mut sub.owes_commit)
             && self.protocol.has(Feature::Commits)
@@ -447,13 +468,15 @@ impl Conn {
     }
 
     /// Handles a change from the subscription's feed.
-    pub(super) fn changed(&mut self, slot: Slot, change: Arc<Routed>, now: Timestamp) {
+    pub(super) fn changed(&mut self, slot: Slot, change: Arc<RoutedChange>, now: Timestamp) {
         let Some(sub) = self.subscriptions.get(slot) else {
             return;
         };
         match &mut sub.state {
-            State::Beginning { kept, .. } | State::Reading(kept) | State::Waiting { kept, .. } => {
-                kept.push(change, self.options.waiting);
+            State::Starting { kept: buffered, .. }
+            | State::Reading(buffered)
+            | State::Waiting { kept: buffered, .. } => {
+                buffered.push(change, self.options.waiting);
             }
             // The change is read from storage when the client continues.
             State::Stalled { .. } => {}
@@ -468,9 +491,9 @@ impl Conn {
                     change.body(self.protocol.serialization, self.bytes),
                     change.more,
                 );
-                if let Some(membership) = &sub.membership {
-                    membership.subscriber.sent(change.seq());
-                    membership.subscriber.changed(now);
+                if let Some(registration) = &sub.registration {
+                    registration.subscriber.sent(change.seq());
+                    registration.subscriber.changed(now);
                 }
                 self.output.push_back(Output::Send(frame));
             }
@@ -479,27 +502,29 @@ impl Conn {
         }
     }
 
-    fn window_changed(&mut self, slot: Slot, change: &Routed, now: Timestamp) {
+    fn window_changed(&mut self, slot: Slot, change: &RoutedChange, now: Timestamp) {
         let Some(sub) = self.subscriptions.get(slot) else {
             return;
         };
-        if let (State::Window { after, .. }, Some(membership)) = (&mut sub.state, &sub.membership) {
+        if let (State::Window { after, .. }, Some(registration)) =
+            (&mut sub.state, &sub.registration)
+        {
             *after = change.seq();
-            membership.subscriber.sent(change.seq());
-            membership.subscriber.changed(now);
+            registration.subscriber.sent(change.seq());
+            registration.subscriber.changed(now);
         }
-        self.shift_window(slot, now, change.more, |window, feed| {
+        self.update_window(slot, now, change.more, |window, feed| {
             window.apply(feed, change)
         });
     }
 
     /// Updates a window and sends its changes to the client. `more` is true if changes of the same commit follow.
-    fn shift_window(
+    fn update_window(
         &mut self,
         slot: Slot,
         now: Timestamp,
         more: bool,
-        shifts: impl FnOnce(&mut Window, &Feed) -> Vec<Shift>,
+        shifts: impl FnOnce(&mut Window, &Feed) -> Vec<WindowChange>,
     ) {
         let Some(sub) = self.subscriptions.get(slot) else {
             return;
@@ -510,13 +535,13 @@ impl Conn {
                 after,
                 until,
             },
-            Some(membership),
-        ) = (&mut sub.state, &sub.membership)
+            Some(registration),
+        ) = (&mut sub.state, &sub.registration)
         else {
             return;
         };
-        let feed = &membership.feed;
-        let encoder = ShiftEncoder {
+        let feed = &registration.feed;
+        let encoder = WindowChangeEncoder {
             feed,
             id: &sub.id,
             protocol: &self.protocol,
@@ -532,7 +557,7 @@ impl Conn {
         if window.needs_refill() {
             self.refresh(slot, now);
         } else if !more {
-            self.end_commit(slot);
+            self.send_commit_marker(slot);
         }
     }
 
@@ -541,16 +566,17 @@ impl Conn {
         let Some(sub) = self.subscriptions.get(slot) else {
             return;
         };
-        let (State::Window { window, .. }, Some(membership)) = (&sub.state, &sub.membership) else {
+        let (State::Window { window, .. }, Some(registration)) = (&sub.state, &sub.registration)
+        else {
             return;
         };
-        let work = Work::Refresh {
-            subscriber: Arc::clone(&membership.subscriber),
-            feed: Arc::clone(&membership.feed),
+        let work = LoadTask::Refresh {
+            subscriber: Arc::clone(&registration.subscriber),
+            feed: Arc::clone(&registration.feed),
             shown: window.visible().to_vec(),
         };
         sub.owes_commit = true;
-        sub.state = State::Reading(Kept::default());
+        sub.state = State::Reading(ChangeBuffer::default());
         self.load(slot, work, now);
     }
 
@@ -560,33 +586,35 @@ impl Conn {
             return;
         };
         match &mut sub.state {
-            State::Beginning { kept, .. } | State::Reading(kept) | State::Waiting { kept, .. } => {
-                kept.overflow();
+            State::Starting { kept: buffered, .. }
+            | State::Reading(buffered)
+            | State::Waiting { kept: buffered, .. } => {
+                buffered.overflow();
             }
             State::Stalled { .. } => {}
             State::Window { .. } => self.refresh(slot, now),
             State::Live { after } => {
                 let after = *after;
-                if let Some(membership) = &sub.membership {
-                    membership.subscriber.set_status(Status::CatchingUp);
+                if let Some(registration) = &sub.registration {
+                    registration.subscriber.set_status(Status::CatchingUp);
                 }
-                self.read_on(slot, Kept::default(), after, now);
+                self.catch_up(slot, ChangeBuffer::default(), after, now);
             }
         }
     }
 
-    fn read_on(&mut self, slot: Slot, kept: Kept, after: SeqId, now: Timestamp) {
+    fn catch_up(&mut self, slot: Slot, buffered: ChangeBuffer, after: SeqId, now: Timestamp) {
         let Some(sub) = self.subscriptions.get(slot) else {
             return;
         };
-        sub.state = State::Reading(kept);
-        let Some(membership) = &sub.membership else {
+        sub.state = State::Reading(buffered);
+        let Some(registration) = &sub.registration else {
             return;
         };
         sub.owes_commit = true;
-        let work = Work::CatchUp {
-            subscriber: Arc::clone(&membership.subscriber),
-            feed: Arc::clone(&membership.feed),
+        let work = LoadTask::CatchUp {
+            subscriber: Arc::clone(&registration.subscriber),
+            feed: Arc::clone(&registration.feed),
             after,
         };
         self.load(slot, work, now);
@@ -596,32 +624,37 @@ impl Conn {
     /// new table version.
     pub(super) fn table_changed(&mut self, slot: Slot, now: Timestamp) {
         let sub = self.subscriptions.get(slot);
-        let membership = sub.and_then(|sub| sub.membership.as_ref());
+        let registration = sub.and_then(|sub| sub.registration.as_ref());
         // The new catalog was published before the feed was closed.
-        if membership.is_some_and(|membership| !membership.feed.is_current(&self.live.catalog())) {
+        if registration
+            .is_some_and(|registration| !registration.feed.is_current(&self.live.catalog()))
+        {
             self.schema_changed(slot, now);
         }
     }
 
     /// Handles a feed that was closed because its user's memberships changed. A load in progress is abandoned too,
     /// because its snapshot has the rows that were visible before.
-    pub(super) fn rights_changed(&mut self, slot: Slot, now: Timestamp) {
+    pub(super) fn permissions_changed(&mut self, slot: Slot, now: Timestamp) {
         let sub = self.subscriptions.get(slot);
-        let membership = sub.and_then(|sub| sub.membership.as_ref());
-        if membership.is_some_and(|membership| membership.feed.is_outdated()) {
-            self.anew(slot, ResyncReason::RightsChanged, now);
+        let registration = sub.and_then(|sub| sub.registration.as_ref());
+        if registration.is_some_and(|registration| registration.feed.is_outdated()) {
+            self.resync(slot, ResyncReason::RightsChanged, now);
         }
     }
 
     /// Resyncs the subscription after an ALTER, or fails it if the table was dropped or is no longer readable.
     fn schema_changed(&mut self, slot: Slot, now: Timestamp) {
         let sub = self.subscriptions.get(slot);
-        let lost = sub
-            .and_then(|sub| sub.membership.as_ref())
-            .and_then(|membership| self.live.lost_right(&membership.feed, self.access.caller()));
-        match lost {
-            Some((code, message)) => self.end(slot, code, &message),
-            None => self.anew(slot, ResyncReason::SchemaChanged, now),
+        let denied = sub
+            .and_then(|sub| sub.registration.as_ref())
+            .and_then(|registration| {
+                self.live
+                    .access_error(&registration.feed, self.access.caller())
+            });
+        match denied {
+            Some((code, message)) => self.fail_subscription(slot, code, &message),
+            None => self.resync(slot, ResyncReason::SchemaChanged, now),
         }
     }
 
@@ -637,17 +670,17 @@ impl Conn {
             let Some(sub) = self.subscriptions.get(slot) else {
                 continue;
             };
-            match std::mem::replace(&mut sub.state, State::Reading(Kept::default())) {
+            match std::mem::replace(&mut sub.state, State::Reading(ChangeBuffer::default())) {
                 State::Waiting {
                     load, batch_num, ..
                 } => {
-                    let rest = Box::new(load.rest);
+                    let rest = Box::new(load.progress);
                     sub.state = State::Stalled { rest, batch_num };
                 }
                 other => {
                     sub.state = other;
                     let more = sub.owes_commit;
-                    self.shift_window(slot, now, more, |window, feed| window.expire(feed, now));
+                    self.update_window(slot, now, more, |window, feed| window.expire(feed, now));
                 }
             }
         }

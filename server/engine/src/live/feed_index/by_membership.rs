@@ -5,43 +5,43 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use kalam_model::Permit;
+use kalam_model::PolicyFilter;
 
 use super::{EqualColumn, ValueHash};
 use crate::live::feed::Feed;
 
 /// A column and one of its values, such as the id of a chat room.
-pub(super) type Room = (EqualColumn, ValueHash);
+pub(super) type ColumnValue = (EqualColumn, ValueHash);
 
 /// The address of a policy filter, which its feeds keep alive.
-type PermitId = usize;
+type FilterId = usize;
 
 /// The feeds of one slice that are indexed by their policy filters.
 #[derive(Default)]
-pub(super) struct Audiences {
-    feeds: HashMap<PermitId, Vec<Arc<Feed>>>,
-    members: HashMap<Room, Vec<PermitId>>,
+pub(super) struct MembershipIndex {
+    feeds: HashMap<FilterId, Vec<Arc<Feed>>>,
+    members: HashMap<ColumnValue, Vec<FilterId>>,
     /// The indexed columns, each with its number of indexed values.
     columns: BTreeMap<EqualColumn, usize>,
 }
 
-impl Audiences {
+impl MembershipIndex {
     /// Adds a feed. `allowed` returns the distinct values that its policy filter lists.
     pub(super) fn insert(
         &mut self,
         feed: &Arc<Feed>,
-        permit: &Arc<Permit>,
-        rooms: impl FnOnce() -> Vec<Room>,
+        policy_filter: &Arc<PolicyFilter>,
+        allowed: impl FnOnce() -> Vec<ColumnValue>,
     ) {
-        let id = Arc::as_ptr(permit).addr();
+        let id = Arc::as_ptr(policy_filter).addr();
         let feeds = self.feeds.entry(id).or_default();
         feeds.push(Arc::clone(feed));
         if feeds.len() > 1 {
             return;
         }
-        for room in rooms() {
-            let members = self.members.entry(room).or_insert_with(|| {
-                *self.columns.entry(room.0).or_default() += 1;
+        for value in allowed() {
+            let members = self.members.entry(value).or_insert_with(|| {
+                *self.columns.entry(value.0).or_default() += 1;
                 Vec::with_capacity(1)
             });
             members.push(id);
@@ -51,19 +51,21 @@ impl Audiences {
     pub(super) fn remove(
         &mut self,
         feed: &Arc<Feed>,
-        permit: &Arc<Permit>,
-        rooms: impl FnOnce() -> Vec<Room>,
+        policy_filter: &Arc<PolicyFilter>,
+        allowed: impl FnOnce() -> Vec<ColumnValue>,
     ) {
-        let id = Arc::as_ptr(permit).addr();
-        if !take_from(&mut self.feeds, id, |other| Arc::ptr_eq(other, feed)) {
+        let id = Arc::as_ptr(policy_filter).addr();
+        if !remove_from_list(&mut self.feeds, id, |other| Arc::ptr_eq(other, feed)) {
             return;
         }
-        for room in rooms() {
-            if take_from(&mut self.members, room, |other| *other == id) {
-                self.columns.entry(room.0).and_modify(|rooms| *rooms -= 1);
+        for value in allowed() {
+            if remove_from_list(&mut self.members, value, |other| *other == id) {
+                self.columns
+                    .entry(value.0)
+                    .and_modify(|allowed| *allowed -= 1);
             }
         }
-        self.columns.retain(|_, rooms| *rooms > 0);
+        self.columns.retain(|_, allowed| *allowed > 0);
     }
 
     /// Calls `visit` once for each feed whose policy filter lists one of a row's values. `value_in` returns the row's
@@ -87,7 +89,7 @@ impl Audiences {
 }
 
 /// Removes an item from its list, and removes the list from the map if it is then empty. Returns true in that case.
-pub(super) fn take_from<K: Eq + std::hash::Hash, T>(
+pub(super) fn remove_from_list<K: Eq + std::hash::Hash, T>(
     lists: &mut HashMap<K, Vec<T>>,
     key: K,
     is_it: impl Fn(&T) -> bool,

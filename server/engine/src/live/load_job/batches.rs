@@ -4,29 +4,29 @@ use kalam_link_core::codec::ChangeParts;
 use kalam_link_core::message::{BatchControl, ChangeType, Feature, ResyncReason};
 use kalam_model::SeqId;
 
-use super::{Context, Next, Progress, Refusal};
-use crate::live::encode::ShiftEncoder;
+use super::{JobContext, NextAction, Progress, SubscriptionFailure};
+use crate::live::encode::WindowChangeEncoder;
 use crate::live::feed::{Feed, Subscriber};
-use crate::live::limit_window::{Placed, Window};
+use crate::live::limit_window::{SeqRow, Window};
 use crate::live::resume::cannot_resume;
-use crate::live::row_loader::{Interleaving, Load, Rest};
+use crate::live::row_loader::{Interleaving, LoadProgress, RowLoader};
 
 /// The largest batch size that a client may request.
 const BATCH_ROWS_MAX: u32 = 10_000;
 
-const RIGHTS_CHANGED: Progress = (Vec::new(), Next::Anew(ResyncReason::RightsChanged));
+const PERMISSIONS_CHANGED: Progress = (Vec::new(), NextAction::Resync(ResyncReason::RightsChanged));
 
-impl Context<'_> {
+impl JobContext<'_> {
     /// Reads the next batch, unless the user's permissions have changed since the load started.
     pub(super) fn next_batch(
         &self,
         subscriber: &Subscriber,
         feed: &Feed,
-        load: Box<Load>,
+        load: Box<RowLoader>,
         batch_num: u32,
-    ) -> Result<Progress, Refusal> {
-        if feed.viewer.is_some() && !self.has_rights(feed, &self.view(feed)?)? {
-            return Ok(RIGHTS_CHANGED);
+    ) -> Result<Progress, SubscriptionFailure> {
+        if feed.policy.is_some() && !self.is_policy_current(feed, &self.table_snapshot(feed)?)? {
+            return Ok(PERMISSIONS_CHANGED);
         }
         self.batch(subscriber, feed, load, batch_num)
     }
@@ -35,23 +35,23 @@ impl Context<'_> {
         &self,
         subscriber: &Subscriber,
         feed: &Feed,
-        mut load: Box<Load>,
+        mut load: Box<RowLoader>,
         batch_num: u32,
-    ) -> Result<Progress, Refusal> {
+    ) -> Result<Progress, SubscriptionFailure> {
         let rows_max = subscriber
             .options
             .batch_size
             .unwrap_or(self.client.batch_rows)
             .clamp(1, BATCH_ROWS_MAX);
-        let step = load.step(feed, rows_max as usize, self.interleaving(), &self.pace)?;
-        let mut frames = Vec::with_capacity(step.gone.len() + 1);
-        for gone in &step.gone {
-            frames.push(self.gone(feed, subscriber, gone));
+        let step = load.next_batch(feed, rows_max as usize, self.interleaving(), &self.pace)?;
+        let mut frames = Vec::with_capacity(step.removed.len() + 1);
+        for removed in &step.removed {
+            frames.push(self.delete_frame(feed, subscriber, removed));
         }
         let control = BatchControl::new(batch_num, step.more, step.last);
         frames.push(self.rows(feed, subscriber, &step, &control));
         let next = if step.more {
-            Next::Wait {
+            NextAction::Wait {
                 load,
                 batch_num: batch_num + 1,
             }
@@ -65,21 +65,21 @@ impl Context<'_> {
         &self,
         subscriber: &Subscriber,
         feed: &Feed,
-        rest: Rest,
+        rest: LoadProgress,
         batch_num: u32,
-    ) -> Result<Progress, Refusal> {
-        let view = self.view(feed)?;
+    ) -> Result<Progress, SubscriptionFailure> {
+        let view = self.table_snapshot(feed)?;
         // An ordered load keeps its original snapshot seq. The subscription resumes from that seq once the load is
         // complete.
         if rest.ordered.is_none()
             && let Some(reason) = cannot_resume(feed, &view, rest.deletes_after)?
         {
-            return Ok((Vec::new(), Next::Anew(reason)));
+            return Ok((Vec::new(), NextAction::Resync(reason)));
         }
-        if !self.has_rights(feed, &view)? {
-            return Ok(RIGHTS_CHANGED);
+        if !self.is_policy_current(feed, &view)? {
+            return Ok(PERMISSIONS_CHANGED);
         }
-        let load = Load::again(view, rest)?;
+        let load = RowLoader::resume(view, rest)?;
         self.batch(subscriber, feed, Box::new(load), batch_num)
     }
 
@@ -90,20 +90,20 @@ impl Context<'_> {
         subscriber: &Subscriber,
         feed: &Feed,
         after: SeqId,
-    ) -> Result<Progress, Refusal> {
-        let view = self.view(feed)?;
+    ) -> Result<Progress, SubscriptionFailure> {
+        let view = self.table_snapshot(feed)?;
         if let Some(reason) = cannot_resume(feed, &view, after)? {
-            return Ok((Vec::new(), Next::Anew(reason)));
+            return Ok((Vec::new(), NextAction::Resync(reason)));
         }
-        if !self.has_rights(feed, &view)? {
-            return Ok(RIGHTS_CHANGED);
+        if !self.is_policy_current(feed, &view)? {
+            return Ok(PERMISSIONS_CHANGED);
         }
-        let mut load = Load::since(view, after)?;
+        let mut load = RowLoader::since(view, after)?;
         let rows_max = self.client.batch_rows as usize;
-        let step = load.step(feed, rows_max, Interleaving::Strict, &self.pace)?;
-        let mut frames = Vec::with_capacity(step.gone.len() + step.rows.len());
-        for gone in &step.gone {
-            frames.push(self.gone(feed, subscriber, gone));
+        let step = load.next_batch(feed, rows_max, Interleaving::Strict, &self.pace)?;
+        let mut frames = Vec::with_capacity(step.removed.len() + step.rows.len());
+        for removed in &step.removed {
+            frames.push(self.delete_frame(feed, subscriber, removed));
         }
         for (seq, row) in &step.rows {
             let mut new = Vec::new();
@@ -125,9 +125,9 @@ impl Context<'_> {
             frames.push(self.change(subscriber, &parts));
         }
         let next = if step.more {
-            Next::Again(load.rest.rows_after)
+            NextAction::CatchUp(load.progress.rows_after)
         } else {
-            Next::Live(load.rest.snapshot_seq)
+            NextAction::Live(load.progress.snapshot_seq)
         };
         Ok((frames, next))
     }
@@ -136,31 +136,31 @@ impl Context<'_> {
         &self,
         subscriber: &Subscriber,
         feed: &Feed,
-        shown: &[Placed],
-    ) -> Result<Progress, Refusal> {
-        let view = self.view(feed)?;
+        shown: &[SeqRow],
+    ) -> Result<Progress, SubscriptionFailure> {
+        let view = self.table_snapshot(feed)?;
         // Rows with a schema that the feed does not know would be reported as corrupt.
         if !feed.is_current(&self.live.catalog()) {
-            return Ok((Vec::new(), Next::Anew(ResyncReason::SchemaChanged)));
+            return Ok((Vec::new(), NextAction::Resync(ResyncReason::SchemaChanged)));
         }
-        if !self.has_rights(feed, &view)? {
-            return Ok(RIGHTS_CHANGED);
+        if !self.is_policy_current(feed, &view)? {
+            return Ok(PERMISSIONS_CHANGED);
         }
-        let load = Load::all(view)?;
-        let seq = load.rest.snapshot_seq;
+        let load = RowLoader::all(view)?;
+        let seq = load.progress.snapshot_seq;
         let window = Window::load(&load, feed, &self.pace)?;
-        let shifts = Window::difference(feed, shown, window.visible());
-        let encoder = ShiftEncoder {
+        let changes = Window::difference(feed, shown, window.visible());
+        let encoder = WindowChangeEncoder {
             feed,
             id: &subscriber.id,
             protocol: &self.client.protocol,
             bytes: self.client.bytes,
         };
-        let frames = shifts
+        let frames = changes
             .iter()
-            .map(|shift| encoder.frame(shift, seq, true))
+            .map(|change| encoder.frame(change, seq, true))
             .collect();
-        Ok((frames, Next::Window(Box::new(window), seq)))
+        Ok((frames, NextAction::Window(Box::new(window), seq)))
     }
 
     fn interleaving(&self) -> Interleaving {
@@ -172,10 +172,10 @@ impl Context<'_> {
     }
 }
 
-pub(super) fn live_after(load: Load) -> Next {
-    let seq = load.rest.snapshot_seq;
-    match load.rest.window {
-        Some(window) => Next::Window(Box::new(window), seq),
-        None => Next::Live(seq),
+pub(super) fn live_after(load: RowLoader) -> NextAction {
+    let seq = load.progress.snapshot_seq;
+    match load.progress.window {
+        Some(window) => NextAction::Window(Box::new(window), seq),
+        None => NextAction::Live(seq),
     }
 }

@@ -3,12 +3,12 @@
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame};
 use kalam_link_core::message::{BatchControl, ChangeType, Feature, ServerMessage};
 
-use super::Context;
-use crate::live::encode::{acknowledgement, change_frame, without_key};
+use super::JobContext;
+use crate::live::encode::{acknowledgement, change_frame, remove_key};
 use crate::live::feed::{Feed, Subscriber};
-use crate::live::row_loader::{Gone, Step};
+use crate::live::row_loader::{LoadBatch, RemovedRow};
 
-impl Context<'_> {
+impl JobContext<'_> {
     pub(super) fn encode(&self, message: &ServerMessage) -> Frame {
         Frame::encode(message, self.client.protocol.serialization)
     }
@@ -19,7 +19,7 @@ impl Context<'_> {
             && feed.ttl_seconds().is_some()
             && self.client.protocol.has(Feature::Seq)
         {
-            without_key(&mut ack);
+            remove_key(&mut ack);
         }
         self.encode(&ServerMessage::SubscriptionAck(ack))
     }
@@ -28,7 +28,7 @@ impl Context<'_> {
         &self,
         feed: &Feed,
         subscriber: &Subscriber,
-        step: &Step,
+        step: &LoadBatch,
         control: &BatchControl,
     ) -> Frame {
         let serialization = self.client.protocol.serialization;
@@ -50,22 +50,27 @@ impl Context<'_> {
         Frame::from_bytes(bytes, serialization)
     }
 
-    pub(super) fn gone(&self, feed: &Feed, subscriber: &Subscriber, gone: &Gone) -> Frame {
+    pub(super) fn delete_frame(
+        &self,
+        feed: &Feed,
+        subscriber: &Subscriber,
+        removed: &RemovedRow,
+    ) -> Frame {
         let mut old = Vec::new();
         let serialization = self.client.protocol.serialization;
         feed.shape.append_key(
             serialization,
             self.client.bytes,
-            &gone.key,
-            gone.seq,
+            &removed.key,
+            removed.seq,
             &mut old,
         );
         let parts = ChangeParts {
             change_type: ChangeType::Delete,
             new: None,
             old: Some(&old),
-            seq: gone.seq,
-            old_seq: gone.old_seq,
+            seq: removed.seq,
+            old_seq: removed.old_seq,
             reason: None,
         };
         self.change(subscriber, &parts)

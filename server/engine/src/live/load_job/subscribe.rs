@@ -10,25 +10,27 @@ use kalam_sql::Subscription;
 use kalam_store::Slice;
 
 use super::batches::live_after;
-use super::{Context, Next, Outcome, Progress, Refusal, Request, Resync};
+use super::{
+    JobContext, LoadOutcome, NextAction, Progress, Resync, SubscribeRequest, SubscriptionFailure,
+};
 use crate::catalog::Table;
 use crate::live::feed::{Feed, FeedKey, Subscriber};
-use crate::live::feed_index::Index;
+use crate::live::feed_index::FeedIndex;
 use crate::live::limit_window::check_limit;
 use crate::live::outbound_queue::Slot;
-use crate::live::resume::{cannot_resume, had_other_rights, resync_message};
-use crate::live::routing::Membership;
-use crate::live::row_loader::{Load, View};
-use crate::live::row_security::Viewer;
+use crate::live::resume::{cannot_resume, permissions_changed_since, resync_message};
+use crate::live::routing::FeedRegistration;
+use crate::live::row_loader::{RowLoader, TableSnapshot};
+use crate::live::row_security::FeedPolicy;
 
-impl Context<'_> {
-    pub(super) fn begin(
+impl JobContext<'_> {
+    pub(super) fn subscribe(
         &self,
         slot: Slot,
-        request: Request,
+        request: SubscribeRequest,
         resync: Option<Resync>,
-    ) -> Result<Outcome, Refusal> {
-        let spread = kalam_sql::spread_arrays(&request.sql, &request.params)?;
+    ) -> Result<LoadOutcome, SubscriptionFailure> {
+        let spread = kalam_sql::expand_array_params(&request.sql, &request.params)?;
         let (sql, params) = spread
             .as_ref()
             .map_or((&*request.sql, &request.params), |spread| {
@@ -44,17 +46,17 @@ impl Context<'_> {
             self.pace.now,
         ));
         loop {
-            let membership = self.join(&request, &parsed, params, &subscriber)?;
-            let view = self.view(&membership.feed)?;
+            let registration = self.join(&request, &parsed, params, &subscriber)?;
+            let view = self.table_snapshot(&registration.feed)?;
             // A feed that is created after the outdated feeds of an altered table were closed gets no notification. The
             // catalog reveals that case: it is published before they are closed, and before any row of the new schema
             // is written.
-            if membership.feed.is_current(&self.live.catalog())
-                && self.has_rights(&membership.feed, &view)?
+            if registration.feed.is_current(&self.live.catalog())
+                && self.is_policy_current(&registration.feed, &view)?
             {
-                let (frames, next) = self.first(&membership, view, options, resync)?;
-                return Ok(Outcome::Begun {
-                    membership,
+                let (frames, next) = self.first_batch(&registration, view, options, resync)?;
+                return Ok(LoadOutcome::Subscribed {
+                    registration,
                     frames,
                     next,
                 });
@@ -65,11 +67,11 @@ impl Context<'_> {
 
     fn join(
         &self,
-        request: &Request,
+        request: &SubscribeRequest,
         parsed: &Subscription,
         params: &[serde_json::Value],
         subscriber: &Arc<Subscriber>,
-    ) -> Result<Membership, Refusal> {
+    ) -> Result<FeedRegistration, SubscriptionFailure> {
         let table = self.table(parsed)?;
         let scope = self
             .client
@@ -80,14 +82,14 @@ impl Context<'_> {
         let limit = check_limit(&query)?;
         let caller = &self.client.caller;
         let snapshot = caller
-            .needs_permit(&table.def)
+            .is_subject_to_policies(&table.def)
             .then(|| self.live.store.snapshot());
-        let permit = snapshot.map(|snapshot| self.permit(&table.def, &snapshot));
-        let viewer = permit.transpose()?.flatten().map(|permit| {
+        let policy_filter = snapshot.map(|snapshot| self.policy_filter(&table.def, &snapshot));
+        let policy = policy_filter.transpose()?.flatten().map(|policy_filter| {
             let predicate = query.predicate.as_ref();
-            Box::new(Viewer::new(
+            Box::new(FeedPolicy::new(
                 caller.user.clone(),
-                permit,
+                policy_filter,
                 predicate,
                 &table.def,
             ))
@@ -95,31 +97,36 @@ impl Context<'_> {
         let key = FeedKey {
             slice: Arc::new(Slice::new(table.def.number, &scope)),
             schema_version: table.def.schema_version,
-            has_viewer: viewer.is_some(),
-            text: self.feed_text(request, viewer.as_deref()),
+            has_policy: policy.is_some(),
+            text: self.feed_text(request, policy.as_deref()),
         };
-        let make = |index: &mut Index| Feed {
+        let create_feed = |index: &mut FeedIndex| Feed {
             shape: index.shape(&table, &query),
             key: FeedKey {
                 slice: index.slice(&key.slice),
                 ..key.clone()
             },
             predicate: query.predicate,
-            viewer,
+            policy,
             limit,
             sql_bytes: u32::try_from(request.sql.len()).expect("a message is smaller than 4 GiB"),
             params: request.params.clone().into(),
             subscribers: Default::default(),
         };
         let subscriber = Arc::clone(subscriber);
-        Ok(Membership::join(&self.live.hub, &key, subscriber, make))
+        Ok(FeedRegistration::join(
+            &self.live.registry,
+            &key,
+            subscriber,
+            create_feed,
+        ))
     }
 
-    fn table(&self, parsed: &Subscription) -> Result<Arc<Table>, Refusal> {
+    fn table(&self, parsed: &Subscription) -> Result<Arc<Table>, SubscriptionFailure> {
         if parsed.table.namespace.as_deref() == Some("system") {
             return Some(&parsed.table.name)
                 .filter(|_| self.client.caller.role.is_admin())
-                .and_then(|name| self.live.served_table(name))
+                .and_then(|name| self.live.system_table(name))
                 .ok_or_else(|| not_found(parsed));
         }
         let id = table_id(parsed).ok_or_else(|| not_found(parsed))?;
@@ -131,7 +138,7 @@ impl Context<'_> {
     }
 
     /// Merges the subscription options. Those in the message take precedence over those in the SQL, field by field.
-    fn options(&self, request: &Request, parsed: &Subscription) -> SubscribeOptions {
+    fn options(&self, request: &SubscribeRequest, parsed: &Subscription) -> SubscribeOptions {
         let written = parsed.options;
         let mut options = match request.options {
             Some(sent) => SubscribeOptions {
@@ -151,7 +158,7 @@ impl Context<'_> {
 
     /// Returns the text that decides whether two subscriptions share a feed. A query that may use `CURRENT_USER` is not
     /// shared between users, and a feed is not shared between different policy filters.
-    fn feed_text(&self, request: &Request, viewer: Option<&Viewer>) -> Arc<str> {
+    fn feed_text(&self, request: &SubscribeRequest, policy: Option<&FeedPolicy>) -> Arc<str> {
         let mut text = String::from(&*request.sql);
         for param in &request.params {
             text.push('\0');
@@ -161,21 +168,21 @@ impl Context<'_> {
             text.push('\0');
             text.push_str(self.client.caller.user.as_str());
         }
-        match viewer {
-            Some(viewer) => format!("{text}\0{}\0{}", viewer.user, viewer.as_of).into(),
+        match policy {
+            Some(policy) => format!("{text}\0{}\0{}", policy.user, policy.as_of).into(),
             None => text.into(),
         }
     }
 
     /// Builds the acknowledgement and the first batch of rows.
-    fn first(
+    fn first_batch(
         &self,
-        membership: &Membership,
-        view: View,
+        registration: &FeedRegistration,
+        view: TableSnapshot,
         options: SubscribeOptions,
         resync: Option<Resync>,
-    ) -> Result<Progress, Refusal> {
-        let (feed, subscriber) = (&membership.feed, &membership.subscriber);
+    ) -> Result<Progress, SubscriptionFailure> {
+        let (feed, subscriber) = (&registration.feed, &registration.subscriber);
         let mut frames = Vec::new();
         let mut from = options.from;
         let sent = resync.map(|resync| resync.sent).or(from);
@@ -184,9 +191,9 @@ impl Context<'_> {
             && reason.is_none()
         {
             reason = cannot_resume(feed, &view, seq)?;
-            if let (None, View::Stored(snapshot)) = (reason, &view)
-                && self.with_rights(snapshot, |rights| {
-                    had_other_rights(rights, &feed.table().def, seq)
+            if let (None, TableSnapshot::Stored(snapshot)) = (reason, &view)
+                && self.with_permissions(snapshot, |permissions| {
+                    permissions_changed_since(permissions, &feed.table().def, seq)
                 })?
             {
                 reason = Some(ResyncReason::RightsChanged);
@@ -195,7 +202,7 @@ impl Context<'_> {
         if let Some(reason) = reason {
             from = None;
             if !self.client.protocol.has(Feature::Resync) {
-                return Err(Refusal::new(
+                return Err(SubscriptionFailure::new(
                     LiveErrorCode::SubscriptionFailed,
                     resync_message(reason),
                 ));
@@ -207,18 +214,18 @@ impl Context<'_> {
             frames.push(self.encode(&resync));
         }
         if sent.is_none() && options.last_rows == Some(0) {
-            let mut load = Load::all(view)?;
-            let seq = load.rest.snapshot_seq;
+            let mut load = RowLoader::all(view)?;
+            let seq = load.progress.snapshot_seq;
             frames.push(self.ack(feed, subscriber, BatchControl::new(0, false, Some(seq))));
             if !feed.is_window() {
-                return Ok((frames, Next::Live(seq)));
+                return Ok((frames, NextAction::Live(seq)));
             }
             load.window(feed, &self.pace)?;
             return Ok((frames, live_after(load)));
         }
         let mut load = match from {
-            Some(seq) => Load::since(view, seq)?,
-            None => Load::all(view)?,
+            Some(seq) => RowLoader::since(view, seq)?,
+            None => RowLoader::all(view)?,
         };
         if from.is_none() {
             // A window always has as many rows as its LIMIT, regardless of `last_rows`.
@@ -227,7 +234,7 @@ impl Context<'_> {
             {
                 load.keep_last(feed, count, &self.pace)?;
                 // Rows that the client has not received yet are always included (I6).
-                let rows_after = &mut load.rest.rows_after;
+                let rows_after = &mut load.progress.rows_after;
                 *rows_after = sent.map_or(*rows_after, |sent| sent.min(*rows_after));
             }
             if feed.is_window() {
@@ -253,11 +260,11 @@ fn table_id(parsed: &Subscription) -> Option<TableId> {
 }
 
 /// Returns the same error for a missing table and for a table that the caller may not read.
-fn not_found(parsed: &Subscription) -> Refusal {
+fn not_found(parsed: &Subscription) -> SubscriptionFailure {
     let namespace = parsed.table.namespace.as_deref();
     let namespace =
         namespace.map_or_else(|| Namespace::default_namespace().to_string(), str::to_owned);
-    Refusal::new(
+    SubscriptionFailure::new(
         LiveErrorCode::NotFound,
         format!("table not found: `{namespace}.{}`", parsed.table.name),
     )

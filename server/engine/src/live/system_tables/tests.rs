@@ -1,6 +1,6 @@
 use super::*;
 
-const TABLE: ServedTable = ServedTable {
+const TABLE: LiveSystemTable = LiveSystemTable {
     name: "things",
     columns: &[("id", DataType::BigInt), ("n", DataType::BigInt)],
     key: &["id"],
@@ -12,7 +12,7 @@ fn rows<const N: usize>(rows: [(i64, i64); N]) -> Vec<Row> {
 }
 
 /// Formats the changes as `kind id`, and asserts that their seqs increase from `after`.
-fn told(changes: &[Change], mut after: SeqId) -> Vec<String> {
+fn describe(changes: &[Change], mut after: SeqId) -> Vec<String> {
     let id = |row: &Row| format!("{:?}", row.0[0]);
     changes
         .iter()
@@ -32,28 +32,28 @@ fn told(changes: &[Change], mut after: SeqId) -> Vec<String> {
 }
 
 #[test]
-fn what_differs_between_two_readings_becomes_changes() {
+fn differences_between_two_polls_become_changes() {
     let table = Table::of(definition(TableNumber(FIRST_NUMBER), &TABLE).unwrap());
-    let mut known = Known::default();
+    let mut known = PolledTable::default();
     let now = Timestamp::from_unix_ms(1_800_000_000_000);
-    let first = known.read(&table, rows([(1, 10), (2, 20), (3, 30)]), now);
+    let first = known.update(&table, rows([(1, 10), (2, 20), (3, 30)]), now);
     assert_eq!(first.len(), 3);
-    let before = known.reading.clone();
+    let before = known.current.clone();
 
     assert_eq!(
         known
-            .read(&table, rows([(3, 30), (2, 20), (1, 10)]), now)
+            .update(&table, rows([(3, 30), (2, 20), (1, 10)]), now)
             .len(),
         0
     );
     // Seqs increase even though the clock has not advanced.
-    let changes = known.read(&table, rows([(4, 40), (2, 21), (3, 30)]), now);
+    let changes = known.update(&table, rows([(4, 40), (2, 21), (3, 30)]), now);
     assert_eq!(
-        told(&changes, before.seq),
+        describe(&changes, before.seq),
         ["insert BigInt(4)", "update BigInt(2)", "delete BigInt(1)"]
     );
-    assert_eq!(known.reading.seq, changes[2].seq);
-    let now_there: Vec<&Row> = known.reading.rows.values().collect();
+    assert_eq!(known.current.seq, changes[2].seq);
+    let now_there: Vec<&Row> = known.current.rows.values().collect();
     assert_eq!(
         now_there,
         rows([(3, 30), (4, 40), (2, 21)]).iter().collect::<Vec<_>>()

@@ -6,8 +6,8 @@ fn at(seconds: i64) -> Timestamp {
     Timestamp(seconds * SECOND_US)
 }
 
-fn address(number: u8) -> Network {
-    Network::from(IpAddr::from([203, 0, 113, number]))
+fn address(number: u8) -> ClientNetwork {
+    ClientNetwork::from(IpAddr::from([203, 0, 113, number]))
 }
 
 fn user(name: &str) -> UserId {
@@ -15,7 +15,7 @@ fn user(name: &str) -> UserId {
 }
 
 /// Returns the number of seconds for which the address is locked out of the name.
-fn locked_s(lockout: &Lockout, id: &UserId, from: Network, now: Timestamp) -> Option<u64> {
+fn locked_s(lockout: &Lockout, id: &UserId, from: ClientNetwork, now: Timestamp) -> Option<u64> {
     match lockout.check(id, from, now) {
         Ok(()) => None,
         Err(Error::AccountLocked { retry_after_s }) => Some(retry_after_s),
@@ -37,12 +37,12 @@ fn five_failures_lock_an_address_and_further_ones_double_the_time() {
     assert_eq!(locked_s(&lockout, &user("bob"), home, at(1)), None);
     lockout.fail(&alice, home, at(900));
     assert_eq!(locked_s(&lockout, &alice, home, at(900)), Some(1_800));
-    lockout.forget(&alice);
+    lockout.reset(&alice);
     assert_eq!(lockout.state(&alice, at(900)), LoginState::default());
 }
 
 #[test]
-fn who_fails_locks_nobody_else_out() {
+fn failures_of_one_address_do_not_lock_out_others() {
     let lockout = Lockout::new();
     let (alice, home, stranger) = (user("alice"), address(1), address(2));
     for _ in 0..5 {
@@ -79,7 +79,7 @@ fn many_addresses_together_lock_out_those_that_never_signed_in() {
     lockout.fail(&alice, address(3), at(900));
     assert_eq!(locked_s(&lockout, &alice, cafe, at(900)), Some(900));
 
-    lockout.forget(&alice);
+    lockout.reset(&alice);
     for number in 0..100 {
         lockout.fail(&alice, address(100 + number), at(900));
     }
@@ -117,7 +117,7 @@ fn memory_is_bounded() {
         lockout.fail(&user(&format!("user{n}")), address(1), now);
     }
     {
-        let known = lockout.known.lock();
+        let known = lockout.records.lock();
         assert!(known.addresses.len() <= FAILURES_KNOWN_MAX);
         assert!(known.names.len() <= FAILURES_KNOWN_MAX);
     }
@@ -126,7 +126,7 @@ fn memory_is_bounded() {
 }
 
 #[test]
-fn a_lock_is_not_forgotten_for_other_names() {
+fn a_lockout_is_not_evicted_by_failures_for_other_names() {
     let lockout = Lockout::new();
     let (root, home) = (user("root"), address(1));
     for _ in 0..FAILURES_MAX {

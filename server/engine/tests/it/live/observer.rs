@@ -36,7 +36,7 @@ impl Observer {
     }
 
     /// Applies an event, and checks that each change arrives once and in order (I6).
-    pub fn see(
+    pub fn observe(
         &mut self,
         event: SubscriptionEvent,
         query: &Query,

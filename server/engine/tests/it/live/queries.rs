@@ -14,7 +14,7 @@ pub struct Item {
 
 /// The tables of the simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Name {
+pub enum SimulatedTable {
     /// USER
     Notes,
     /// SHARED
@@ -23,7 +23,7 @@ pub enum Name {
     Events,
 }
 
-impl Name {
+impl SimulatedTable {
     pub const ALL: [Self; 3] = [Self::Notes, Self::Board, Self::Events];
 }
 
@@ -34,7 +34,7 @@ type Order = fn(&Item, &Item) -> Ordering;
 #[derive(Debug)]
 pub struct Query {
     pub sql: &'static str,
-    pub table: Name,
+    pub table: SimulatedTable,
     filter: Filter,
     order: Option<Order>,
     limit: Option<usize>,
@@ -49,7 +49,7 @@ impl Query {
     pub fn result(&self, rows: &[(SeqId, Item)]) -> Vec<Item> {
         // A key can occur in several rows of a STREAM table. A window counts all of them, and other queries show the
         // newest.
-        let counts_rows = self.table == Name::Events && self.is_window();
+        let counts_rows = self.table == SimulatedTable::Events && self.is_window();
         let mut found: Vec<(SeqId, Item)> = Vec::new();
         for (seq, item) in rows.iter().filter(|(_, item)| (self.filter)(item)) {
             if !counts_rows {
@@ -88,7 +88,7 @@ fn room_is_a(item: &Item) -> bool {
     item.room.as_deref() == Some("a")
 }
 
-fn query(sql: &'static str, table: Name, filter: Filter) -> Query {
+fn query(sql: &'static str, table: SimulatedTable, filter: Filter) -> Query {
     Query {
         sql,
         table,
@@ -98,14 +98,19 @@ fn query(sql: &'static str, table: Name, filter: Filter) -> Query {
     }
 }
 
-fn ordered(sql: &'static str, table: Name, filter: Filter, order: Order) -> Query {
+fn ordered(sql: &'static str, table: SimulatedTable, filter: Filter, order: Order) -> Query {
     Query {
         order: Some(order),
         ..query(sql, table, filter)
     }
 }
 
-fn window(sql: &'static str, table: Name, filter: Filter, (order, limit): (Order, usize)) -> Query {
+fn window(
+    sql: &'static str,
+    table: SimulatedTable,
+    filter: Filter,
+    (order, limit): (Order, usize),
+) -> Query {
     Query {
         limit: Some(limit),
         ..ordered(sql, table, filter, order)
@@ -113,7 +118,7 @@ fn window(sql: &'static str, table: Name, filter: Filter, (order, limit): (Order
 }
 
 pub fn queries() -> Vec<Query> {
-    use Name::{Board, Events, Notes};
+    use SimulatedTable::{Board, Events, Notes};
     vec![
         query("SELECT * FROM notes", Notes, all),
         query("SELECT * FROM notes WHERE n > 5", Notes, |item| {

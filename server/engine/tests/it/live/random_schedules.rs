@@ -12,12 +12,12 @@ use kalam_link_core::testing::{Faults, Wire};
 use kalam_link_core::time::Millis;
 
 use super::observer::Observer;
-use super::queries::{Item, Name, Query, queries};
-use super::simulated_server::{Bug, Tiers, World};
+use super::queries::{Item, Query, SimulatedTable, queries};
+use super::simulated_server::{Bug, SimulatedServer, Tiers};
 use crate::support::Random;
 
 /// The number of consecutive schedules that run against one simulated server.
-pub const PER_WORLD: u64 = 50;
+pub const PER_SERVER: u64 = 50;
 
 /// The number of quiescent points in a schedule.
 const ROUNDS: u64 = 3;
@@ -38,7 +38,7 @@ pub struct Statistics {
     pub quiet_points: u64,
     pub writes: u64,
     pub segments: u64,
-    pub cuts: u64,
+    pub disconnects: u64,
     pub restarts: u64,
     pub overflows: u64,
     pub resyncs: BTreeMap<String, u64>,
@@ -50,7 +50,7 @@ impl Statistics {
     pub fn check_everything_happened(&self) {
         for count in [
             self.writes,
-            self.cuts,
+            self.disconnects,
             self.restarts,
             self.overflows,
             self.rows_compared,
@@ -67,14 +67,14 @@ impl Statistics {
 }
 
 /// A series of simulated servers, each of which runs its schedules.
-pub struct Worlds {
+pub struct Simulation {
     first_seed: u64,
     bug: Option<Bug>,
     tiers: Tiers,
     pub statistics: Statistics,
 }
 
-impl Worlds {
+impl Simulation {
     pub fn new(first_seed: u64, bug: Option<Bug>, tiers: Tiers) -> Self {
         Self {
             first_seed,
@@ -86,15 +86,15 @@ impl Worlds {
 
     /// Runs the schedules. Returns the first failure, with the seed of its server.
     pub fn run(&mut self, schedules: u64) -> Result<(), String> {
-        for number in 0..schedules.div_ceil(PER_WORLD) {
+        for number in 0..schedules.div_ceil(PER_SERVER) {
             let seed = self.first_seed + number;
-            let mut world = World::new(seed, self.bug, self.tiers);
-            for schedule in 0..PER_WORLD {
+            let mut server = SimulatedServer::new(seed, self.bug, self.tiers);
+            for schedule in 0..PER_SERVER {
                 let at = format!("world {seed}, schedule {schedule}");
                 let seed = (seed << 8) + schedule;
-                let mut run = Run::new(world, seed, &mut self.statistics);
+                let mut run = ScheduleRun::new(server, seed, &mut self.statistics);
                 run.all().map_err(|failure| format!("{at}: {failure}"))?;
-                world = run.end();
+                server = run.finish();
             }
         }
         Ok(())
@@ -102,24 +102,24 @@ impl Worlds {
 }
 
 /// A subscription whose rows are maintained by either the session or the test.
-enum Shown {
+enum TrackedSubscription {
     BySession { id: SubscriptionId, query: usize },
     ByTest(Box<Observer>),
 }
 
 /// One running schedule.
-struct Run<'a> {
-    wire: Wire<World>,
+struct ScheduleRun<'a> {
+    wire: Wire<SimulatedServer>,
     random: Random,
     queries: Vec<Query>,
-    shown: Vec<Shown>,
+    shown: Vec<TrackedSubscription>,
     paused: Vec<SubscriptionId>,
     subscribed: u64,
     statistics: &'a mut Statistics,
 }
 
-impl<'a> Run<'a> {
-    fn new(world: World, seed: u64, statistics: &'a mut Statistics) -> Self {
+impl<'a> ScheduleRun<'a> {
+    fn new(server: SimulatedServer, seed: u64, statistics: &'a mut Statistics) -> Self {
         let mut random = Random(seed);
         let options = SessionOptions {
             backoff: BackoffOptions {
@@ -130,7 +130,7 @@ impl<'a> Run<'a> {
             ..SessionOptions::new("ws://server/v1/ws")
         };
         let session = Session::new(options, random.next());
-        let mut wire = Wire::new(session, world, random.next());
+        let mut wire = Wire::new(session, server, random.next());
         wire.faults = Self::faults(&mut random);
         let mut run = Self {
             wire,
@@ -161,12 +161,12 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn end(self) -> World {
+    fn finish(self) -> SimulatedServer {
         let now = self.wire.now();
-        let mut world = self.wire.peer;
-        self.statistics.overflows += std::mem::take(&mut world.overflows);
-        world.begin(now);
-        world
+        let mut server = self.wire.peer;
+        self.statistics.overflows += std::mem::take(&mut server.overflows);
+        server.begin(now);
+        server
     }
 
     fn all(&mut self) -> Result<(), String> {
@@ -175,7 +175,7 @@ impl<'a> Run<'a> {
                 self.act();
                 let now = self.wire.now();
                 self.statistics.segments += self.wire.peer.work_on_segments(now);
-                self.see()?;
+                self.process_events()?;
             }
             self.settle()?;
             self.compare()?;
@@ -199,9 +199,9 @@ impl<'a> Run<'a> {
         let id = subscribe.id.clone();
         self.shown.push(if self.random.below(2) == 0 {
             subscribe.delivery = Delivery::Rows;
-            Shown::BySession { id, query }
+            TrackedSubscription::BySession { id, query }
         } else {
-            Shown::ByTest(Box::new(Observer::new(id, query)))
+            TrackedSubscription::ByTest(Box::new(Observer::new(id, query)))
         });
         self.wire.input(Input::Subscribe(subscribe));
     }
@@ -210,8 +210,8 @@ impl<'a> Run<'a> {
         if self.shown.len() > 1 {
             let at = usize::try_from(self.random.below(self.shown.len() as u64)).unwrap();
             let id = match self.shown.remove(at) {
-                Shown::BySession { id, .. } => id,
-                Shown::ByTest(observer) => observer.id,
+                TrackedSubscription::BySession { id, .. } => id,
+                TrackedSubscription::ByTest(observer) => observer.id,
             };
             self.paused.retain(|paused| *paused != id);
             self.wire.input(Input::Unsubscribe { id });
@@ -221,8 +221,8 @@ impl<'a> Run<'a> {
     fn pause(&mut self) {
         let at = usize::try_from(self.random.below(self.shown.len() as u64)).unwrap();
         let id = match &self.shown[at] {
-            Shown::BySession { id, .. } => id.clone(),
-            Shown::ByTest(observer) => observer.id.clone(),
+            TrackedSubscription::BySession { id, .. } => id.clone(),
+            TrackedSubscription::ByTest(observer) => observer.id.clone(),
         };
         self.paused.push(id.clone());
         self.wire.input(Input::Pause { id });
@@ -230,7 +230,7 @@ impl<'a> Run<'a> {
 
     fn act(&mut self) {
         let now = self.wire.now();
-        let name = Name::ALL[usize::try_from(self.random.below(3)).unwrap()];
+        let name = SimulatedTable::ALL[usize::try_from(self.random.below(3)).unwrap()];
         match self.random.below(100) {
             0..60 => {
                 // Occasionally writes more than a queue holds.
@@ -251,7 +251,7 @@ impl<'a> Run<'a> {
             }
             79..85 => {
                 self.wire.cut();
-                self.statistics.cuts += 1;
+                self.statistics.disconnects += 1;
             }
             85..90 => {
                 let until = now.plus_ms(self.random.below(3_000));
@@ -274,7 +274,7 @@ impl<'a> Run<'a> {
     }
 
     /// Processes the events that the application has received.
-    fn see(&mut self) -> Result<(), String> {
+    fn process_events(&mut self) -> Result<(), String> {
         let now = self.wire.now();
         for event in self.wire.take_events() {
             let SessionEvent::Subscription { id, event } = event else {
@@ -284,11 +284,11 @@ impl<'a> Run<'a> {
                 continue;
             };
             for shown in &mut self.shown {
-                if let Shown::ByTest(observer) = shown
+                if let TrackedSubscription::ByTest(observer) = shown
                     && observer.id == id
                 {
                     let query = &self.queries[observer.query];
-                    observer.see(event, query, now)?;
+                    observer.observe(event, query, now)?;
                     break;
                 }
             }
@@ -309,14 +309,14 @@ impl<'a> Run<'a> {
             if !self.wire.settle(SETTLE_MS) {
                 return Err("does not connect".to_owned());
             }
-            self.see()?;
+            self.process_events()?;
             let loaded = self.shown.iter().all(|shown| {
                 self.rows(shown)
                     .is_some_and(|rows| rows.status() == LiveStatus::Live)
             });
             // In a row's last millisecond, it has expired on the client but not yet on the server.
             let now = self.wire.now();
-            let visible = |at| self.wire.peer.rows(Name::Events, at, 0).len();
+            let visible = |at| self.wire.peer.rows(SimulatedTable::Events, at, 0).len();
             let steady = visible(now) == visible(now.plus_ms(1));
             if loaded && steady && !self.wire.peer.is_busy() {
                 return Ok(());
@@ -324,25 +324,25 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn rows<'s>(&'s self, shown: &'s Shown) -> Option<&'s LiveRows> {
+    fn rows<'s>(&'s self, shown: &'s TrackedSubscription) -> Option<&'s LiveRows> {
         match shown {
-            Shown::BySession { id, .. } => self.wire.session.rows(id),
-            Shown::ByTest(observer) => Some(&observer.rows),
+            TrackedSubscription::BySession { id, .. } => self.wire.session.rows(id),
+            TrackedSubscription::ByTest(observer) => Some(&observer.rows),
         }
     }
 
     fn compare(&mut self) -> Result<(), String> {
         let now = self.wire.now();
         for shown in &mut self.shown {
-            if let Shown::ByTest(observer) = shown {
+            if let TrackedSubscription::ByTest(observer) = shown {
                 observer.rows.expire(now);
             }
         }
         let mut rows_compared = 0;
         for shown in &self.shown {
             let (id, query) = match shown {
-                Shown::BySession { id, query } => (id, *query),
-                Shown::ByTest(observer) => (&observer.id, observer.query),
+                TrackedSubscription::BySession { id, query } => (id, *query),
+                TrackedSubscription::ByTest(observer) => (&observer.id, observer.query),
             };
             let query = &self.queries[query];
             let rows = self.rows(shown).ok_or("not subscribed")?;
@@ -365,7 +365,7 @@ impl<'a> Run<'a> {
     /// Checks that the reason for each resync actually occurred.
     fn check_resyncs(&mut self) -> Result<(), String> {
         for shown in &mut self.shown {
-            let Shown::ByTest(observer) = shown else {
+            let TrackedSubscription::ByTest(observer) = shown else {
                 continue;
             };
             let query = &self.queries[observer.query];
@@ -397,7 +397,7 @@ impl<'a> Run<'a> {
 
     fn count_resyncs(&mut self) {
         for shown in &self.shown {
-            if let Shown::ByTest(observer) = shown {
+            if let TrackedSubscription::ByTest(observer) = shown {
                 for reason in &observer.resyncs {
                     let counted = self.statistics.resyncs.entry(format!("{reason:?}"));
                     *counted.or_default() += 1;
@@ -410,14 +410,14 @@ impl<'a> Run<'a> {
 /// Removes the rows that are visible only because the client's clock lags: expired events whose key has no newer event.
 /// Deleted rows must already be gone.
 fn without_expired(
-    world: &World,
+    server: &SimulatedServer,
     query: &Query,
     now: Millis,
     expected: &[Item],
     mut shown: Vec<Item>,
 ) -> Vec<Item> {
-    if query.table == Name::Events {
-        let stored = world.rows(query.table, now, CLOCK_LATE_MS_MAX);
+    if query.table == SimulatedTable::Events {
+        let stored = server.rows(query.table, now, CLOCK_LATE_MS_MAX);
         shown.retain(|item| {
             expected.iter().any(|expected| expected.id == item.id)
                 || !stored.iter().any(|(_, stored)| stored == item)

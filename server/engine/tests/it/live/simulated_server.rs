@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use kalam_engine::Applier;
 use kalam_engine::live::{
-    Bounds, Conn, ConnOptions, Identity, Live, LoadJob, Loaded, Output, Peer,
+    Conn, ConnOptions, Identity, Live, LoadJob, LoadResult, Output, Peer, QueueLimits,
 };
 use kalam_link_core::Role;
 use kalam_link_core::codec::{Frame, decode_client, decode_server};
@@ -18,12 +18,13 @@ use kalam_link_core::session::ConnectionId;
 use kalam_link_core::testing::{self, PeerOutput};
 use kalam_link_core::time::Millis;
 use kalam_model::{
-    AccessLevel, Applied, Begun, Caller, ColumnDef, ColumnId, Command, DataType, MetaCommand,
-    Mutation, Namespace, Row, Scope, SeqId, TableDef, TableKind, TableNumber, Timestamp, Value,
+    AccessLevel, ApplyResult, Caller, ColumnDef, ColumnId, Command, DataType, MetaCommand,
+    Mutation, Namespace, PendingSegment, Row, Scope, SeqId, TableDef, TableKind, TableNumber,
+    Timestamp, Value,
 };
 use kalam_store::{Snapshot, Store, Sync, stream};
 
-use super::queries::{Item, Name};
+use super::queries::{Item, SimulatedTable};
 use crate::support::{
     Random, START_MS, alice, altered, ready_indexes, rows_at, table_def, table_write, user, write,
 };
@@ -40,7 +41,7 @@ const OPTIONS: ConnOptions = ConnOptions {
     ping_timeout_ms: 10_000,
     load_timeout_ms: 2_000,
     batch_rows: 3,
-    waiting: Bounds {
+    waiting: QueueLimits {
         changes: 8,
         bytes: 1 << 20,
     },
@@ -68,20 +69,20 @@ pub enum Tiers {
 }
 
 /// A server that runs on the simulation's virtual clock.
-pub struct World {
+pub struct SimulatedServer {
     tiers: Tiers,
     /// The expected contents of the USER table and the SHARED table.
-    model: BTreeMap<Name, BTreeMap<SeqId, Row>>,
+    model: BTreeMap<SimulatedTable, BTreeMap<SeqId, Row>>,
     /// The segments that are being written, each with the snapshot from its start.
-    begun: BTreeMap<Name, (Begun, Snapshot)>,
+    begun: BTreeMap<SimulatedTable, (PendingSegment, Snapshot)>,
     pub store: Store,
     applier: Applier,
     live: Arc<Live>,
     options: Arc<ConnOptions>,
     connections: BTreeMap<ConnectionId, Connection>,
-    tables: BTreeMap<Name, TableNumber>,
+    tables: BTreeMap<SimulatedTable, TableNumber>,
     /// The number of ALTERs and of tombstone purges per table.
-    history: BTreeMap<Name, (u64, u64)>,
+    history: BTreeMap<SimulatedTable, (u64, u64)>,
     /// The server time at which the session's clock started.
     base: Timestamp,
     random: Random,
@@ -108,7 +109,7 @@ struct Job {
 
 enum Step {
     Run { job: LoadJob, took_ms: u64 },
-    Give(Loaded),
+    Deliver(LoadResult),
 }
 
 /// The input that caused an output.
@@ -138,16 +139,16 @@ fn definition(name: &str, kind: TableKind) -> TableDef {
     def
 }
 
-impl World {
+impl SimulatedServer {
     pub fn new(seed: u64, bug: Option<Bug>, tiers: Tiers) -> Self {
         let store = Store::open_in_memory().unwrap();
         let applier = Applier::load(&store).unwrap();
         let live = Live::detached(store.clone(), &applier);
-        let mut world = Self {
+        let mut server = Self {
             store,
             applier,
             tiers,
-            model: [Name::Notes, Name::Board]
+            model: [SimulatedTable::Notes, SimulatedTable::Board]
                 .map(|name| (name, BTreeMap::new()))
                 .into(),
             begun: BTreeMap::new(),
@@ -163,25 +164,25 @@ impl World {
             overflows: 0,
         };
         let name = Namespace::default_namespace();
-        let at = world.base;
-        world.commit(
+        let at = server.base;
+        server.commit(
             vec![Command::Meta(MetaCommand::CreateNamespace { name, at })],
             Millis(0),
         );
         for (name, text, kind) in [
-            (Name::Notes, "notes", TableKind::User),
-            (Name::Board, "board", TableKind::Shared),
-            (Name::Events, "events", TableKind::Stream),
+            (SimulatedTable::Notes, "notes", TableKind::User),
+            (SimulatedTable::Board, "board", TableKind::Shared),
+            (SimulatedTable::Events, "events", TableKind::Stream),
         ] {
             let table = definition(text, kind);
             let created = Command::Meta(MetaCommand::CreateTable { table });
-            let number = world.define(created);
-            world.tables.insert(name, number);
+            let number = server.define(created);
+            server.tables.insert(name, number);
             if seed % 2 == 1 && kind != TableKind::Stream {
-                world.commit(vec![ready_indexes(number, &[&[2, 3], &[3]])], Millis(0));
+                server.commit(vec![ready_indexes(number, &[&[2, 3], &[3]])], Millis(0));
             }
         }
-        world
+        server
     }
 
     /// Starts a new session. Its clock starts at 0, while the server's clock continues.
@@ -201,7 +202,7 @@ impl World {
         let guard = live.begin_commit(&mut self.applier);
         let mut batch = self.store.batch();
         let applied = self.applier.apply(&mut batch, command).unwrap();
-        let Applied::Table(table) = applied else {
+        let ApplyResult::Table(table) = applied else {
             panic!("not defined: {applied:?}")
         };
         let number = table.number;
@@ -221,7 +222,7 @@ impl World {
         let mut batch = self.store.batch();
         for command in commands {
             let applied = self.applier.apply(&mut batch, command).unwrap();
-            assert!(!matches!(applied, Applied::Rejected(_)), "{applied:?}");
+            assert!(!matches!(applied, ApplyResult::Rejected(_)), "{applied:?}");
         }
         let effects = self.applier.finish(&mut batch);
         if self.bug == Some(Bug::PublishBeforeCommit) {
@@ -248,20 +249,20 @@ impl World {
         }
     }
 
-    fn table(&self, name: Name) -> Arc<kalam_engine::Table> {
+    fn table(&self, name: SimulatedTable) -> Arc<kalam_engine::Table> {
         let catalog = self.applier.catalog();
         Arc::clone(catalog.table_by_number(self.tables[&name]).unwrap())
     }
 
-    fn scope(name: Name) -> Scope {
+    fn scope(name: SimulatedTable) -> Scope {
         match name {
-            Name::Board => Scope::Shared,
-            Name::Notes | Name::Events => alice(),
+            SimulatedTable::Board => Scope::Shared,
+            SimulatedTable::Notes | SimulatedTable::Events => alice(),
         }
     }
 
     /// Returns the rows in commit order that are visible to a clock that lags by `late_ms`.
-    pub fn rows(&self, name: Name, now: Millis, late_ms: u64) -> Vec<(SeqId, Item)> {
+    pub fn rows(&self, name: SimulatedTable, now: Millis, late_ms: u64) -> Vec<(SeqId, Item)> {
         if let Some(rows) = self.model.get(&name) {
             return rows.iter().map(|(seq, row)| (*seq, item(row))).collect();
         }
@@ -275,7 +276,7 @@ impl World {
     }
 
     /// Commits one command with a few changes to one table.
-    pub fn write(&mut self, name: Name, changes: u64, now: Millis) {
+    pub fn write(&mut self, name: SimulatedTable, changes: u64, now: Millis) {
         let table = self.table(name);
         let present = self.rows(name, now, 0);
         let ids: BTreeSet<i64> = (0..changes)
@@ -294,7 +295,7 @@ impl World {
                         key: None,
                     }
                 }
-                Some((old_seq, _)) if name != Name::Events => {
+                Some((old_seq, _)) if name != SimulatedTable::Events => {
                     let (old_seq, old) = (*old_seq, None);
                     Mutation::Update { old_seq, old, row }
                 }
@@ -303,7 +304,7 @@ impl World {
         }
         let mut part = table_write(table.def.number, &Self::scope(name), mutations);
         part.schema_version = table.def.schema_version;
-        self.foresee(name, &mut part, self.time(now));
+        self.prepare_write(name, &mut part, self.time(now));
         let command = write(self.time(now), vec![part]);
         self.commit(vec![Command::Write(command)], now);
     }
@@ -324,12 +325,12 @@ impl World {
     }
 
     /// Returns the number of ALTERs and of tombstone purges of a table.
-    pub fn history(&self, name: Name) -> (u64, u64) {
+    pub fn history(&self, name: SimulatedTable) -> (u64, u64) {
         self.history.get(&name).copied().unwrap_or_default()
     }
 
     /// Adds a column.
-    pub fn alter(&mut self, name: Name) {
+    pub fn alter(&mut self, name: SimulatedTable) {
         self.history.entry(name).or_default().0 += 1;
         let def = &self.table(name).def;
         let table = altered(def, &format!("extra{}", def.schema_version));
@@ -346,11 +347,13 @@ impl World {
 
     /// Purges all tombstones of a table. For the STREAM table, it purges only those that have expired even for a
     /// lagging clock.
-    pub fn purge(&mut self, name: Name, now: Millis, late_ms: u64) {
+    pub fn purge(&mut self, name: SimulatedTable, now: Millis, late_ms: u64) {
         self.history.entry(name).or_default().1 += 1;
         let below = match name {
-            Name::Events => stream::visible_floor(TTL_SECONDS, self.time(now).minus_ms(late_ms)),
-            Name::Notes | Name::Board => SeqId(self.applier.last_seq().0 + 1),
+            SimulatedTable::Events => {
+                stream::visible_floor(TTL_SECONDS, self.time(now).minus_ms(late_ms))
+            }
+            SimulatedTable::Notes | SimulatedTable::Board => SeqId(self.applier.last_seq().0 + 1),
         };
         let purge = Command::PurgeTombstones {
             table: self.tables[&name],
@@ -409,10 +412,10 @@ impl World {
         match job.step {
             Step::Run { job, took_ms } => link.jobs.push(Job {
                 due: now.plus_ms(took_ms),
-                step: Step::Give(job.run()),
+                step: Step::Deliver(job.run()),
                 by_overflow,
             }),
-            Step::Give(loaded) => {
+            Step::Deliver(loaded) => {
                 link.conn.loaded(loaded, time);
                 self.drain(connection, Cause::Loaded { by_overflow }, now);
             }
@@ -457,11 +460,11 @@ impl World {
                         by_overflow,
                     });
                 }
-                Output::Query(Query { id, .. }) | Output::RefuseQuery { id, .. } => {
+                Output::Query(Query { id, .. }) | Output::RejectQuery { id, .. } => {
                     panic!("nobody asked: {id}")
                 }
                 // The client's socket responds to a ping without involving the client.
-                Output::Ping => link.conn.heard(time),
+                Output::Ping => link.conn.frame_received(time),
                 Output::Close { code, reason } => link.close(code, &reason),
             }
         }
@@ -528,7 +531,7 @@ fn distorted(frame: Frame, cause: Cause, bug: Option<Bug>) -> Option<Frame> {
     }
 }
 
-impl testing::Peer for World {
+impl testing::Peer for SimulatedServer {
     fn opened(&mut self, connection: ConnectionId, now: Millis) {
         let peer = Peer {
             client_addr: None,
@@ -550,7 +553,7 @@ impl testing::Peer for World {
         if let Some(link) = self.connections.get_mut(&connection)
             && !link.closed
         {
-            link.conn.heard(time);
+            link.conn.frame_received(time);
             let message = decode_client(&frame, link.conn.serialization()).unwrap();
             link.conn.handle_message(message, time);
             self.drain(connection, Cause::Message, now);

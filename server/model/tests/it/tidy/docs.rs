@@ -35,7 +35,7 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn links_of_documents_resolve() {
+fn documentation_links_resolve() {
     let mut violations = Vec::new();
     for file in files(&["md"]) {
         for (number, target) in links(&file.text) {

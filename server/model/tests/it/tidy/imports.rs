@@ -5,46 +5,46 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 use super::{check, files, root};
 
 /// The workspace crates and the heavy dependencies that one crate may depend on.
-struct Allowed {
+struct AllowedImports {
     package: &'static str,
-    ours: &'static [&'static str],
+    workspace: &'static [&'static str],
     heavy: &'static [&'static str],
 }
 
-const TABLE: [Allowed; 15] = [
-    Allowed {
+const TABLE: [AllowedImports; 15] = [
+    AllowedImports {
         package: "kalam-link-core",
-        ours: &[],
+        workspace: &[],
         heavy: &[],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-link",
-        ours: &["kalam-link-core"],
+        workspace: &["kalam-link-core"],
         heavy: &["tokio", "tokio-tungstenite", "futures", "reqwest"],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-link-wasm",
-        ours: &["kalam-link-core"],
+        workspace: &["kalam-link-core"],
         heavy: &["wasm-bindgen", "web-sys", "js-sys", "gloo", "futures"],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-rust-browser",
-        ours: &["kalam-link-wasm"],
+        workspace: &["kalam-link-wasm"],
         heavy: &["wasm-bindgen", "web-sys"],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-model",
-        ours: &["kalam-link-core"],
+        workspace: &["kalam-link-core"],
         heavy: &[],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-sql",
-        ours: &["kalam-link-core", "kalam-model"],
+        workspace: &["kalam-link-core", "kalam-model"],
         heavy: &["sqlparser"],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-segment",
-        ours: &["kalam-model"],
+        workspace: &["kalam-model"],
         heavy: &[
             "arrow",
             "parquet",
@@ -54,14 +54,14 @@ const TABLE: [Allowed; 15] = [
             "futures",
         ],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-store",
-        ours: &["kalam-link-core", "kalam-model", "kalam-segment"],
+        workspace: &["kalam-link-core", "kalam-model", "kalam-segment"],
         heavy: &["rocksdb", "arrow"],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-engine",
-        ours: &[
+        workspace: &[
             "kalam-link-core",
             "kalam-model",
             "kalam-sql",
@@ -70,14 +70,14 @@ const TABLE: [Allowed; 15] = [
         ],
         heavy: &["tokio"],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-dialect",
-        ours: &["kalam-link-core", "kalam-model", "kalam-sql", "kalam-store"],
+        workspace: &["kalam-link-core", "kalam-model", "kalam-sql", "kalam-store"],
         heavy: &["datafusion", "arrow", "futures"],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-query",
-        ours: &[
+        workspace: &[
             "kalam-link-core",
             "kalam-model",
             "kalam-sql",
@@ -88,9 +88,9 @@ const TABLE: [Allowed; 15] = [
         ],
         heavy: &["datafusion", "arrow", "tokio", "futures"],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-server",
-        ours: &[
+        workspace: &[
             "kalam-link-core",
             "kalam-model",
             "kalam-sql",
@@ -112,19 +112,19 @@ const TABLE: [Allowed; 15] = [
             "futures",
         ],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-cli-common",
-        ours: &[],
+        workspace: &[],
         heavy: &["clap"],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-cli",
-        ours: &["kalam-cli-common", "kalam-link"],
+        workspace: &["kalam-cli-common", "kalam-link"],
         heavy: &["clap", "tokio", "futures", "arrow", "parquet"],
     },
-    Allowed {
+    AllowedImports {
         package: "kalam-bench",
-        ours: &["kalam-cli-common", "kalam-link-core"],
+        workspace: &["kalam-cli-common", "kalam-link-core"],
         heavy: &["clap", "tokio", "futures", "axum", "hyper"],
     },
 ];
@@ -192,7 +192,7 @@ fn imports_point_downwards_only() {
             continue;
         };
         for import in imports(&package) {
-            if import.starts_with("kalam-") && !allowed.ours.contains(&import) {
+            if import.starts_with("kalam-") && !allowed.workspace.contains(&import) {
                 violations.push(format!("{name} must not import {import}"));
             }
             if HEAVY.contains(&import) && !allowed.heavy.contains(&import) {
@@ -204,12 +204,13 @@ fn imports_point_downwards_only() {
 }
 
 /// Returns a violation for each use of one of `words` in a file under `directories`.
-fn uses(folders: &[&str], words: &[&str]) -> Vec<String> {
+fn uses(directories: &[&str], words: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
-    for file in files(&["rs"])
-        .iter()
-        .filter(|file| folders.iter().any(|folder| file.path.starts_with(folder)))
-    {
+    for file in files(&["rs"]).iter().filter(|file| {
+        directories
+            .iter()
+            .any(|directory| file.path.starts_with(directory))
+    }) {
         let is_used = |word: &&&str| {
             file.text
                 .match_indices(**word)
@@ -226,7 +227,7 @@ fn uses(folders: &[&str], words: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn i14_queries_and_live_loads_do_not_know_where_a_row_lies() {
+fn i14_queries_and_live_loads_do_not_depend_on_the_tier_of_a_row() {
     check(&uses(
         &[
             "server/query/src",
@@ -249,20 +250,20 @@ fn no_statement_imports_the_executor() {
 }
 
 #[test]
-fn every_crate_is_named_after_its_folder_and_shares_the_lints() {
+fn every_crate_is_named_after_its_directory_and_inherits_the_lints() {
     let mut violations = Vec::new();
     for package in packages() {
-        let folder = package
+        let directory = package
             .manifest_path
             .parent()
             .and_then(|path| path.file_name())
             .unwrap_or_default();
-        let expected = match folder {
+        let expected = match directory {
             "native" => "kalam-link".to_owned(),
-            folder => format!("kalam-{folder}"),
+            directory => format!("kalam-{directory}"),
         };
         if package.name.as_str() != expected {
-            violations.push(format!("{} is in the directory {folder}", package.name));
+            violations.push(format!("{} is in the directory {directory}", package.name));
         }
         let manifest =
             std::fs::read_to_string(&package.manifest_path).expect("a manifest is readable");

@@ -11,7 +11,7 @@ fn setting(path: &str, key: &str) -> String {
 }
 
 #[test]
-fn every_address_of_the_project_follows_cargo_toml() {
+fn every_project_url_matches_cargo_toml() {
     let repository = setting("Cargo.toml", "repository").replace("https://github.com/", "");
     let places = [
         ("github.com/", repository.clone()),

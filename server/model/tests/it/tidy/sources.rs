@@ -31,7 +31,7 @@ fn no_source_file_is_longer_than_800_lines() {
 }
 
 #[test]
-fn every_source_file_says_what_it_does() {
+fn every_source_file_has_a_module_comment() {
     let mut violations = Vec::new();
     for file in files(&["rs"])
         .iter()
@@ -45,7 +45,7 @@ fn every_source_file_says_what_it_does() {
 }
 
 #[test]
-fn modules_with_children_are_files_beside_a_folder() {
+fn no_module_is_a_mod_rs_file() {
     let stray = files(&["mod.rs"]);
     check(
         &stray
@@ -68,7 +68,7 @@ fn comment(line: &str) -> Option<&str> {
 
 /// Returns the first word that will be outdated in a year: a reference to a numbered task, phase, milestone or ticket,
 /// or a marker for unfinished work.
-fn plan_code(comment: &str) -> Option<String> {
+fn planning_reference(comment: &str) -> Option<String> {
     let words: Vec<&str> = comment
         .split(|c: char| !(c.is_alphanumeric() || c == '-' || c == '#'))
         .collect();
@@ -93,16 +93,16 @@ fn plan_code(comment: &str) -> Option<String> {
 }
 
 #[test]
-fn comments_hold_no_plan_codes() {
-    assert!(plan_code(" Phase 5 (T119): makes the hub").is_some());
-    assert!(plan_code(" the T1 of I3, step by step").is_none());
+fn comments_have_no_planning_references() {
+    assert!(planning_reference(" Phase 5 (T119): makes the hub").is_some());
+    assert!(planning_reference(" the T1 of I3, step by step").is_none());
     let mut violations = Vec::new();
     for file in files(&["rs", "ts", "tsx"]) {
         for (number, line) in file.text.lines().enumerate() {
             if file.path.ends_with("tidy/sources.rs") {
                 continue;
             }
-            if let Some(code) = comment(line).and_then(plan_code) {
+            if let Some(code) = comment(line).and_then(planning_reference) {
                 violations.push(format!(
                     "{}:{} has `{code}` in a comment",
                     file.path,
@@ -127,7 +127,7 @@ fn no_test_is_ignored() {
 }
 
 #[test]
-fn no_file_names_a_place_outside_the_repository() {
+fn no_file_names_a_path_outside_the_repository() {
     let extensions = [
         "rs", "md", "toml", "sh", "yml", "json", "ts", "tsx", "slt", "sql", "Makefile", "run",
         "lock", ".npmrc",

@@ -10,8 +10,8 @@ use kalam_link_core::DataType;
 
 use super::*;
 
-fn room(result_bytes_max: u64) -> Room {
-    Room::new(&crate::Limits {
+fn budget(result_bytes_max: u64) -> ResultBudget {
+    ResultBudget::new(&crate::Limits {
         result_bytes_max,
         ..crate::Limits::default()
     })
@@ -29,7 +29,7 @@ fn check(array: impl Array + 'static, cells: &str, data_type: DataType) {
     );
     let batch = RecordBatch::try_new(Arc::new(Schema::new(vec![field])), vec![array]).unwrap();
     let mut out = Vec::new();
-    json_rows(&batch, BytesEncoding::Array, &room(u64::MAX), &mut out).unwrap();
+    json_rows(&batch, BytesEncoding::Array, &budget(u64::MAX), &mut out).unwrap();
     let rows: Vec<Vec<serde_json::Value>> =
         serde_json::from_slice(&[b"[", out.as_slice(), b"]"].concat()).unwrap();
     let column = rows
@@ -84,7 +84,7 @@ fn numbers_keep_every_digit() {
 }
 
 #[test]
-fn floats_that_json_lacks_are_text() {
+fn non_finite_floats_are_strings() {
     let doubles = Float64Array::from(vec![0.1, f64::NAN, f64::INFINITY, f64::NEG_INFINITY, -0.0]);
     check(
         doubles,
@@ -263,7 +263,7 @@ fn each_ndjson_row_is_a_line() {
     ndjson_rows(&batch, BytesEncoding::Array, &mut out).unwrap();
     assert_eq!(out, b"[1,\"x\"]\n[2,\"y\"]\n");
     let mut rows = Vec::new();
-    json_rows(&batch, BytesEncoding::Array, &room(u64::MAX), &mut rows).unwrap();
+    json_rows(&batch, BytesEncoding::Array, &budget(u64::MAX), &mut rows).unwrap();
     assert_eq!(raw_rows(rows).get(), "[[1,\"x\"],[2,\"y\"]]");
 }
 
@@ -275,21 +275,21 @@ fn shared(text: &str, rows: usize, columns: usize) -> RecordBatch {
 }
 
 #[test]
-fn i13_rows_are_measured_cell_by_cell() {
+fn i13_the_budget_is_checked_after_each_value() {
     let batch = shared(&"x".repeat(1_000), 1, 1_000);
     let mut out = Vec::new();
-    let written = json_rows(&batch, BytesEncoding::Array, &room(5_000), &mut out);
+    let written = json_rows(&batch, BytesEncoding::Array, &budget(5_000), &mut out);
     assert!(matches!(written, Err(Error::ResultTooLarge { .. })));
     assert!(out.len() < 7_000, "{} bytes were written", out.len());
 }
 
 #[test]
-fn i13_large_batches_are_passed_on_in_parts() {
+fn i13_large_batches_are_split() {
     let text = "x".repeat(1 << 20);
-    let whole = parts(shared(&text, 4, 40)).unwrap();
+    let whole = split_batch(shared(&text, 4, 40)).unwrap();
     let rows: Vec<_> = whole.iter().map(RecordBatch::num_rows).collect();
     assert_eq!(rows, [1, 1, 1, 1]);
-    let too_wide = parts(shared(&text, 4, 70));
+    let too_wide = split_batch(shared(&text, 4, 70));
     assert!(matches!(too_wide, Err(Error::RowTooLarge { .. })));
     let lists = ListArray::from_iter_primitive::<Int32Type, _, _>(vec![Some(vec![Some(1); 9]); 64]);
     assert_eq!(

@@ -84,11 +84,11 @@ fn comparisons_with_literals_restrict_their_columns() {
         col("n").eq(lit(1)).or(col("n").is_null()),
     ];
     let wanted = [
-        (0, Allowed::AtLeast(Value::BigInt(5))),
-        (0, Allowed::Below(Value::BigInt(9))),
-        (1, Allowed::AtLeast(Value::Int(-3))),
-        (1, Allowed::AtMost(Value::Int(3))),
-        (1, Allowed::OneOf(vec![Value::Int(1), Value::Null])),
+        (0, AllowedValues::AtLeast(Value::BigInt(5))),
+        (0, AllowedValues::Below(Value::BigInt(9))),
+        (1, AllowedValues::AtLeast(Value::Int(-3))),
+        (1, AllowedValues::AtMost(Value::Int(3))),
+        (1, AllowedValues::OneOf(vec![Value::Int(1), Value::Null])),
     ];
     assert_eq!(
         all_of(&filters),
@@ -97,7 +97,7 @@ fn comparisons_with_literals_restrict_their_columns() {
 }
 
 #[test]
-fn what_leaves_out_no_range_restricts_nothing() {
+fn filters_that_exclude_no_range_yield_no_restrictions() {
     for filter in [
         col("n").eq(lit(5)).or(col("k").eq(lit(5_i64))),
         col("k").not_eq(lit(5_i64)),
@@ -113,7 +113,7 @@ fn what_leaves_out_no_range_restricts_nothing() {
 }
 
 #[test]
-fn what_must_run_elsewhere_is_not_taken() {
+fn volatile_filters_are_not_pushed_down() {
     assert_eq!(
         placement(&col("a").eq(lit(1))),
         TableProviderFilterPushDown::Exact

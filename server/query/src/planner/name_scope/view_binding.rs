@@ -11,7 +11,7 @@ use datafusion::common::{Result, TableReference};
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, ident};
 use datafusion::sql::sqlparser::ast::{self, Visit as _, Visitor};
-use kalam_dialect::{SeqColumn, folded, has_join};
+use kalam_dialect::{SeqColumn, folded_name, has_join};
 use kalam_engine::{Catalog, Table};
 use kalam_model::{ColumnDef, TableBinding, TableId, ViewDef};
 
@@ -63,7 +63,7 @@ pub(super) fn provider(
     let projection = columns
         .iter()
         .map(|(name, column)| ident(&column.name).alias(*name))
-        .chain((seq == SeqColumn::Offered).then(|| ident(SEQ_COLUMN)));
+        .chain((seq == SeqColumn::Exposed).then(|| ident(SEQ_COLUMN)));
     let plan = LogicalPlanBuilder::scan(reference.clone(), provider_as_source(source), None)?
         .project(projection.collect::<Vec<_>>())?
         .build()?;
@@ -129,7 +129,7 @@ fn dropped_columns<'a>(
 
 fn is_unqualified(query: &ast::Query, column: &str) -> bool {
     let found = ast::visit_expressions(query, |expr| match expr {
-        ast::Expr::Identifier(name) if folded(name) == column => ControlFlow::Break(()),
+        ast::Expr::Identifier(name) if folded_name(name) == column => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     });
     found.is_break()

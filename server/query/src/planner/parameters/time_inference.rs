@@ -9,7 +9,7 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable as _, LogicalPlan, TryCast};
-use kalam_dialect::{CHOOSE, compares, wire_type_of};
+use kalam_dialect::{CHOICE_FUNCTIONS, is_comparison, wire_type_of};
 use kalam_link_core::DataType;
 
 /// Returns the inferred date or time type of each such parameter, by parameter name.
@@ -27,7 +27,7 @@ pub(super) fn find(plan: &LogicalPlan) -> Result<HashMap<String, DataType>> {
         };
         node.apply_expressions(|expr| {
             expr.apply(|part| {
-                let alike = of_one_type(part);
+                let alike = same_type_operands(part);
                 let names: Vec<_> = alike.iter().filter_map(|expr| name(expr)).collect();
                 if !names.is_empty()
                     && let Some(time) = alike.iter().find_map(time_of)
@@ -49,13 +49,15 @@ fn name(expr: &Expr) -> Option<&str> {
 }
 
 /// Returns the expressions in `whole` that must have the same type.
-fn of_one_type(whole: &Expr) -> Vec<&Expr> {
+fn same_type_operands(whole: &Expr) -> Vec<&Expr> {
     match whole {
         Expr::Cast(Cast { expr, .. }) | Expr::TryCast(TryCast { expr, .. }) => vec![whole, expr],
-        Expr::BinaryExpr(binary) if compares(binary.op) => vec![&binary.left, &binary.right],
+        Expr::BinaryExpr(binary) if is_comparison(binary.op) => vec![&binary.left, &binary.right],
         Expr::Between(test) => vec![&test.expr, &test.low, &test.high],
         Expr::InList(test) => once(&*test.expr).chain(&test.list).collect(),
-        Expr::ScalarFunction(call) if CHOOSE.contains(&call.name()) => call.args.iter().collect(),
+        Expr::ScalarFunction(call) if CHOICE_FUNCTIONS.contains(&call.name()) => {
+            call.args.iter().collect()
+        }
         Expr::Case(case) => {
             let results = case.when_then_expr.iter().map(|(_, then)| &**then);
             results.chain(case.else_expr.as_deref()).collect()

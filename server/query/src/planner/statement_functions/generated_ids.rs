@@ -17,11 +17,11 @@ use kalam_model::Timestamp;
 use kalam_sql::IdSource as _;
 use kalam_store::arrow_types::{arrow_type, typed_field};
 
-use crate::context::id_generator::Ids;
+use crate::context::id_generator::IdGenerator;
 
 pub(super) fn all(engine: &Arc<Engine>, now: Timestamp) -> [ScalarUDF; 3] {
-    let source = Arc::new(Ids::new(Arc::clone(engine)));
-    [Kind::Snowflake, Kind::UuidV7, Kind::Ulid].map(|kind| {
+    let source = Arc::new(IdGenerator::new(Arc::clone(engine)));
+    [IdKind::Snowflake, IdKind::UuidV7, IdKind::Ulid].map(|kind| {
         let signature = Signature::exact(Vec::new(), Volatility::Volatile);
         ScalarUDF::new_from_impl(NewId {
             kind,
@@ -33,13 +33,13 @@ pub(super) fn all(engine: &Arc<Engine>, now: Timestamp) -> [ScalarUDF; 3] {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum IdKind {
     Snowflake,
     UuidV7,
     Ulid,
 }
 
-impl Kind {
+impl IdKind {
     const fn data_type(self) -> DataType {
         match self {
             Self::Snowflake => DataType::BigInt,
@@ -51,8 +51,8 @@ impl Kind {
 
 /// A volatile function that generates one id per row.
 struct NewId {
-    kind: Kind,
-    source: Arc<Ids>,
+    kind: IdKind,
+    source: Arc<IdGenerator>,
     now: Timestamp,
     signature: Signature,
 }
@@ -82,9 +82,9 @@ impl Hash for NewId {
 impl ScalarUDFImpl for NewId {
     fn name(&self) -> &str {
         match self.kind {
-            Kind::Snowflake => "snowflake_id",
-            Kind::UuidV7 => "uuid_v7",
-            Kind::Ulid => "ulid",
+            IdKind::Snowflake => "snowflake_id",
+            IdKind::UuidV7 => "uuid_v7",
+            IdKind::Ulid => "ulid",
         }
     }
 
@@ -103,15 +103,15 @@ impl ScalarUDFImpl for NewId {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let rows = 0..args.number_rows;
         let ids: ArrayRef = match self.kind {
-            Kind::Snowflake => Arc::new(
+            IdKind::Snowflake => Arc::new(
                 rows.map(|_| Some(self.source.snowflake(self.now)))
                     .collect::<Int64Array>(),
             ),
-            Kind::UuidV7 => Arc::new(
+            IdKind::UuidV7 => Arc::new(
                 rows.map(|_| Some(UuidText(&self.source.uuid_v7(self.now)).to_string()))
                     .collect::<StringArray>(),
             ),
-            Kind::Ulid => Arc::new(
+            IdKind::Ulid => Arc::new(
                 rows.map(|_| Some(self.source.ulid(self.now)))
                     .collect::<StringArray>(),
             ),

@@ -9,7 +9,7 @@ use kalam_model::{Timestamp, UserId};
 
 pub(super) fn all(user: &UserId, now: Timestamp) -> [ScalarUDF; 2] {
     let fixed = |name, aliases: &[&str], value| {
-        ScalarUDF::new_from_impl(Fixed {
+        ScalarUDF::new_from_impl(ConstantFunction {
             name,
             aliases: aliases.iter().map(ToString::to_string).collect(),
             value,
@@ -32,14 +32,14 @@ pub(super) fn all(user: &UserId, now: Timestamp) -> [ScalarUDF; 2] {
 
 /// A function without arguments that returns a constant.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Fixed {
+struct ConstantFunction {
     name: &'static str,
     aliases: Vec<String>,
     value: ScalarValue,
     signature: Signature,
 }
 
-impl ScalarUDFImpl for Fixed {
+impl ScalarUDFImpl for ConstantFunction {
     fn name(&self) -> &str {
         self.name
     }

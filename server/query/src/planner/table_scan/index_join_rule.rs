@@ -29,7 +29,7 @@ struct Origin<'a> {
     scan: &'a TableScan,
     column: usize,
     /// The child index at each level, from the scan upwards.
-    way: Vec<usize>,
+    path: Vec<usize>,
     /// Whether skipping a row in the scan only removes the output rows that have that row's value.
     may_skip_rows: bool,
 }
@@ -77,11 +77,11 @@ fn narrowed(node: &Plan) -> Result<Option<Plan>> {
                 && let Some(scan) =
                     own.scan
                         .scan
-                        .joined(own.column, &other.scan.scan, other.column)?
+                        .with_join_lookup(own.column, &other.scan.scan, other.column)?
             {
                 return replaced(
                     node,
-                    &[&own.way[..], &[side]].concat(),
+                    &[&own.path[..], &[side]].concat(),
                     Arc::new(TableScan::new(scan, None)?),
                 )
                 .map(Some);
@@ -108,7 +108,7 @@ fn origin(plan: &Plan, column: usize) -> Option<Origin<'_>> {
         return Some(Origin {
             scan,
             column,
-            way: Vec::new(),
+            path: Vec::new(),
             may_skip_rows: scan.limit.is_none(),
         });
     }
@@ -141,7 +141,7 @@ fn origin(plan: &Plan, column: usize) -> Option<Origin<'_>> {
     } else {
         return None;
     };
-    found.way.push(child);
+    found.path.push(child);
     found.may_skip_rows &= plan.fetch().is_none();
     Some(found)
 }
@@ -170,8 +170,8 @@ fn origin_in_join(join: &HashJoinExec, column: usize) -> Option<(usize, Origin<'
     }
 }
 
-fn replaced(plan: &Plan, way: &[usize], scan: Plan) -> Result<Plan> {
-    let Some((&child, rest)) = way.split_last() else {
+fn replaced(plan: &Plan, path: &[usize], scan: Plan) -> Result<Plan> {
+    let Some((&child, rest)) = path.split_last() else {
         return Ok(scan);
     };
     let mut children: Vec<_> = plan.children().into_iter().cloned().collect();

@@ -12,10 +12,10 @@ use datafusion::common::Result;
 use futures::future::BoxFuture;
 use kalam_dialect::BATCH_ROWS;
 use kalam_link_core::Value;
-use kalam_model::{Allowed, Restriction};
+use kalam_model::{AllowedValues, Restriction};
 use kalam_store::arrow_types::arrow_type;
-use kalam_store::arrow_values::cell_reader;
-use kalam_store::{Direction, Finder, LISTED_ROWS_MAX, Listed, Via};
+use kalam_store::arrow_values::value_reader;
+use kalam_store::{AccessMethod, CandidateRows, Direction, IndexSelector, LISTED_ROWS_MAX};
 use tokio::sync::OnceCell;
 
 use super::{Scan, external};
@@ -30,7 +30,7 @@ const BYTES_MAX: usize = 1 << 20;
 const ROWS_PER_LOOKUP: usize = 8;
 
 /// The small side of a join, attached to the scan of the large side.
-pub(super) struct Partner {
+pub(super) struct JoinKeyLookup {
     source: Arc<Scan>,
     /// The position of the join column in the output of `source`.
     source_column: usize,
@@ -38,26 +38,26 @@ pub(super) struct Partner {
     rows: usize,
     /// The position of the join column in the large side's table.
     column: usize,
-    via: Via,
-    listed: OnceCell<Option<Listed>>,
+    via: AccessMethod,
+    candidates: OnceCell<Option<CandidateRows>>,
 }
 
 impl Scan {
     /// Returns this scan with a key lookup from `source`, or `None` if that would save no work. Both columns are
     /// positions in the output of their scan.
-    pub(super) fn joined(
+    pub(super) fn with_join_lookup(
         &self,
         column: usize,
         source: &Arc<Self>,
         source_column: usize,
     ) -> Result<Option<Self>> {
-        let column = self.wanted.columns[column];
+        let column = self.request.columns[column];
         let restrictions = self.restricted(column, vec![Value::Null]);
         let via = self
             .finder(&restrictions)
             .serving(column)
             .map_err(external)?;
-        let Some(via) = via.filter(|_| self.partner.is_none()) else {
+        let Some(via) = via.filter(|_| self.join_lookup.is_none()) else {
             return Ok(None);
         };
         let Some(rows) = source.few_rows(ROWS_MAX)? else {
@@ -66,25 +66,25 @@ impl Scan {
         if self.few_rows(rows * ROWS_PER_LOOKUP)?.is_some() {
             return Ok(None);
         }
-        let partner = Partner {
+        let lookup = JoinKeyLookup {
             source: Arc::clone(source),
             source_column,
             rows,
             column,
             via,
-            listed: OnceCell::new(),
+            candidates: OnceCell::new(),
         };
         Ok(Some(Self {
-            partner: Some(Arc::new(partner)),
+            join_lookup: Some(Arc::new(lookup)),
             ..self.clone()
         }))
     }
 
     fn few_rows(&self, rows_max: usize) -> Result<Option<usize>> {
-        let rows = match (&self.partner, &self.listed) {
-            (Some(partner), _) => Some(partner.rows),
+        let rows = match (&self.join_lookup, &self.candidates) {
+            (Some(lookup), _) => Some(lookup.rows),
             (None, Some(listed)) => Some(listed.seqs.len()),
-            (None, None) => self.reader.few_rows(rows_max).map_err(external)?,
+            (None, None) => self.reader.count_rows_up_to(rows_max).map_err(external)?,
         };
         Ok(rows.filter(|rows| *rows <= rows_max))
     }
@@ -95,13 +95,13 @@ impl Scan {
             .cloned()
             .chain([Restriction {
                 column,
-                allowed: Allowed::OneOf(values),
+                allowed: AllowedValues::OneOf(values),
             }])
             .collect()
     }
 
-    fn finder<'a>(&'a self, restrictions: &'a [Restriction]) -> Finder<'a> {
-        Finder {
+    fn finder<'a>(&'a self, restrictions: &'a [Restriction]) -> IndexSelector<'a> {
+        IndexSelector {
             reader: &self.reader,
             indexes: &self.table.indexes,
             restrictions,
@@ -109,9 +109,12 @@ impl Scan {
     }
 }
 
-impl Partner {
+impl JoinKeyLookup {
     /// Returns the rows of `scan` that may have a match, or `None` if there turn out to be too many.
-    pub fn listed<'a>(&'a self, scan: &'a Scan) -> BoxFuture<'a, Result<Option<&'a Listed>>> {
+    pub fn candidates<'a>(
+        &'a self,
+        scan: &'a Scan,
+    ) -> BoxFuture<'a, Result<Option<&'a CandidateRows>>> {
         let list = move || async move {
             let Some(values) = self.values(scan).await? else {
                 return Ok(None);
@@ -120,7 +123,7 @@ impl Partner {
                 .list(LISTED_ROWS_MAX)
                 .map_err(external)
         };
-        Box::pin(async move { Ok(self.listed.get_or_try_init(list).await?.as_ref()) })
+        Box::pin(async move { Ok(self.candidates.get_or_try_init(list).await?.as_ref()) })
     }
 
     async fn values(&self, scan: &Scan) -> Result<Option<Vec<Value>>> {
@@ -138,7 +141,7 @@ impl Partner {
             if let Some(array) = columns.arrays.get(self.source_column) {
                 // A value that the column cannot hold, such as an out-of-range number, cannot match and is skipped.
                 let array = cast(array, &arrow_type(data_type))?;
-                let read = cell_reader(data_type, &array);
+                let read = value_reader(data_type, &array);
                 let found = (0..array.len())
                     .filter(|row| array.is_valid(*row))
                     .filter_map(|row| read(row).ok());
@@ -147,17 +150,17 @@ impl Partner {
             if values.len() > ROWS_MAX || bytes > BYTES_MAX {
                 return Ok(None);
             }
-            kalam_segment::give_way().await;
+            kalam_segment::yield_now().await;
         }
         Ok(Some(values))
     }
 }
 
-impl fmt::Display for Partner {
+impl fmt::Display for JoinKeyLookup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.via {
-            Via::Index(_) => write!(f, "{}", self.via)?,
-            Via::Keys(_) | Via::KeyRange => f.write_str("keys")?,
+            AccessMethod::Index(_) => write!(f, "{}", self.via)?,
+            AccessMethod::Keys(_) | AccessMethod::KeyRange => f.write_str("keys")?,
         }
         write!(
             f,

@@ -15,8 +15,8 @@ use datafusion::logical_expr::Expr;
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_optimizer::pruning::{PruningPredicate, PruningPredicateBuilder};
-use kalam_segment::{ColumnBounds, Nulls};
-use kalam_store::{Bounds, Columns, Filter};
+use kalam_segment::{ColumnBounds, NullPresence};
+use kalam_store::{ColumnBatch, PruningBounds, ScanFilter};
 
 use crate::planner::filter_pushdown;
 
@@ -25,7 +25,7 @@ pub(super) fn compile(
     whole: &SchemaRef,
     state: &dyn Session,
     filters: &[Expr],
-) -> Result<Option<(Filter, Arc<dyn PhysicalExpr>)>> {
+) -> Result<Option<(ScanFilter, Arc<dyn PhysicalExpr>)>> {
     let Some(condition) = conjunction(filters.iter().cloned()) else {
         return Ok(None);
     };
@@ -41,7 +41,7 @@ pub(super) fn compile(
 
     let for_bounds: Vec<_> = filters
         .iter()
-        .filter(|filter| filter_pushdown::is_for_bounds(filter))
+        .filter(|filter| filter_pushdown::is_prunable(filter))
         .collect();
     let for_bounds = if for_bounds.len() == filters.len() {
         Some(Arc::clone(&condition))
@@ -56,16 +56,17 @@ pub(super) fn compile(
         predicate: OnceLock::new(),
     });
     let shown = Arc::clone(&condition);
-    let filter = Filter {
+    let filter = ScanFilter {
         columns,
         passes: Box::new(move |columns| Ok(passes(&*condition, &batch(&schema, columns)?)?)),
-        may_pass: pruning
-            .map(|pruning| Box::new(move |bounds: &Bounds| Ok(pruning.may_pass(bounds)?)) as _),
+        may_pass: pruning.map(|pruning| {
+            Box::new(move |bounds: &PruningBounds| Ok(pruning.may_pass(bounds)?)) as _
+        }),
     };
     Ok(Some((filter, shown)))
 }
 
-pub(super) fn batch(schema: &SchemaRef, columns: Columns) -> Result<RecordBatch> {
+pub(super) fn batch(schema: &SchemaRef, columns: ColumnBatch) -> Result<RecordBatch> {
     let options = RecordBatchOptions::new().with_row_count(Some(columns.rows));
     Ok(RecordBatch::try_new_with_options(
         Arc::clone(schema),
@@ -92,7 +93,7 @@ struct Pruning {
 }
 
 impl Pruning {
-    fn may_pass(&self, bounds: &Bounds) -> Result<Vec<bool>> {
+    fn may_pass(&self, bounds: &PruningBounds) -> Result<Vec<bool>> {
         let make = || {
             PruningPredicateBuilder::new()
                 .with_file_schema(Arc::clone(&self.schema))
@@ -111,7 +112,7 @@ impl Pruning {
 /// An adapter from the store's statistics to DataFusion's. DataFusion only checks whether none or all of the values are
 /// NULL, so every container is reported as having two rows.
 struct Statistics<'a> {
-    bounds: &'a Bounds,
+    bounds: &'a PruningBounds,
     schema: &'a SchemaRef,
 }
 
@@ -136,9 +137,9 @@ impl PruningStatistics for Statistics<'_> {
 
     fn null_counts(&self, column: &Column) -> Option<ArrayRef> {
         let counts = self.of(column)?.nulls.iter().map(|nulls| match nulls {
-            Nulls::None => 0,
-            Nulls::Unknown => 1,
-            Nulls::All => 2,
+            NullPresence::None => 0,
+            NullPresence::Unknown => 1,
+            NullPresence::All => 2,
         });
         Some(Arc::new(UInt64Array::from_iter_values(counts)))
     }

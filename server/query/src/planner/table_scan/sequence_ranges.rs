@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kalam_model::SeqRange;
-use kalam_store::{Direction, Error, SliceReader, Wanted};
+use kalam_store::{Direction, Error, ScanRequest, SliceReader};
 
 /// The number of hot tier ranges per partition, if all ranges hold the same number of rows.
 const RANGES: u64 = 8;
 
 /// The queue of ranges that the partitions of one execution still have to read. Clones share the queue.
 #[derive(Clone)]
-pub(super) struct Ranges {
+pub(super) struct RangeQueue {
     all: Arc<[SeqRange]>,
     taken: Arc<AtomicUsize>,
 }
 
-impl Ranges {
+impl RangeQueue {
     pub fn one(range: SeqRange) -> Self {
         Self::new(Arc::new([range]))
     }
@@ -33,9 +33,9 @@ impl Ranges {
 
     /// Splits `range` for `count` partitions, so that the parts together cover all of the slice's rows in it. Returns
     /// `None` if there are too few rows to split.
-    pub fn parted(
+    pub fn split(
         reader: &SliceReader,
-        wanted: &Wanted,
+        wanted: &ScanRequest,
         range: SeqRange,
         count: usize,
     ) -> Result<Option<Self>, Error> {
@@ -44,7 +44,7 @@ impl Ranges {
     }
 
     /// Returns a new queue with all ranges, for another execution.
-    pub fn anew(&self) -> Self {
+    pub fn restarted(&self) -> Self {
         Self::new(Arc::clone(&self.all))
     }
 
@@ -74,15 +74,15 @@ mod tests {
     }
 
     #[test]
-    fn partitions_share_and_executions_do_not() {
+    fn partitions_share_a_queue_and_executions_do_not() {
         let parts = [range(1, 2), range(3, 4), range(5, 6)];
         for direction in [Direction::Forward, Direction::Reverse] {
             let mut wanted = parts.map(Some);
             if direction == Direction::Reverse {
                 wanted.reverse();
             }
-            let ranges = Ranges::new(Arc::new(parts));
-            for execution in [ranges.clone(), ranges.anew()] {
+            let ranges = RangeQueue::new(Arc::new(parts));
+            for execution in [ranges.clone(), ranges.restarted()] {
                 let other = execution.clone();
                 assert_eq!(execution.take(direction), wanted[0]);
                 assert_eq!(other.take(direction), wanted[1]);

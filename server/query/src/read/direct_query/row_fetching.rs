@@ -9,8 +9,10 @@ use std::collections::hash_map::Entry;
 use kalam_engine::Table;
 use kalam_link_core::{ErrorCode, SeqId};
 use kalam_model::{Restriction, Row, RowKey, SeqRange};
-use kalam_sql::plain::{BoundQuery, Needed, RowOrder};
-use kalam_store::{Direction, Finder, FirstRows, Route, SliceReader, Via, key};
+use kalam_sql::plain::{BoundQuery, RequiredRows, RowOrder};
+use kalam_store::{
+    AccessMethod, Direction, IndexSelector, SliceReader, TopNScan, TopNStrategy, key,
+};
 
 use crate::error::Error;
 
@@ -21,18 +23,18 @@ const BYTES_MAX: usize = 16 << 20;
 const SCANNED_AT_ONCE: usize = 256;
 
 /// The reason why a direct read stopped without a result.
-pub(super) enum Stop {
-    ForPlanner,
+pub(super) enum FetchError {
+    NeedsPlanner,
     Failed(Error),
 }
 
-impl From<kalam_sql::Error> for Stop {
+impl From<kalam_sql::Error> for FetchError {
     fn from(_: kalam_sql::Error) -> Self {
-        Self::ForPlanner
+        Self::NeedsPlanner
     }
 }
 
-impl From<kalam_store::Error> for Stop {
+impl From<kalam_store::Error> for FetchError {
     fn from(error: kalam_store::Error) -> Self {
         Self::Failed(error.into())
     }
@@ -42,7 +44,7 @@ impl From<kalam_store::Error> for Stop {
 #[derive(Default)]
 pub(super) struct Trace {
     /// The key or index that was used, or `None` for a scan.
-    pub via: Option<Via>,
+    pub via: Option<AccessMethod>,
     pub is_sorted: bool,
     /// The number of rows read from all tables.
     pub rows_read: usize,
@@ -50,7 +52,7 @@ pub(super) struct Trace {
 
 /// The range of sequence numbers that a scan may cover.
 #[derive(Clone, Copy)]
-enum Scannable {
+enum ScanRange {
     All(SeqRange),
     /// Only the hot tier. If it has too few matching rows, the query falls back to the planner.
     Newest(SeqRange),
@@ -59,46 +61,50 @@ enum Scannable {
 type Rows = Vec<(SeqId, Row)>;
 
 /// The state of one direct read: its readers, its remaining budget and the matching rows so far.
-pub(super) struct Gatherer<'a, 'q> {
+pub(super) struct RowFetcher<'a, 'q> {
     /// The query. The reference is exclusive so that the future is `Send`.
     query: &'a mut BoundQuery<'q>,
     /// One reader per table.
     readers: &'a [SliceReader],
     rows_max: usize,
     bytes_left: usize,
-    passed: Rows,
+    matching: Rows,
     trace: Trace,
 }
 
-impl<'a, 'q> Gatherer<'a, 'q> {
+impl<'a, 'q> RowFetcher<'a, 'q> {
     pub fn new(query: &'a mut BoundQuery<'q>, readers: &'a [SliceReader], rows_max: usize) -> Self {
         Self {
             query,
             readers,
             rows_max,
             bytes_left: BYTES_MAX,
-            passed: Vec::new(),
+            matching: Vec::new(),
             trace: Trace::default(),
         }
     }
 
     /// Fetches as many matching rows as the result needs. `table` is the query's first table, and `columns` are the
     /// columns to read from it.
-    pub async fn gather(mut self, table: &Table, columns: &[usize]) -> Result<(Rows, Trace), Stop> {
-        let Needed {
+    pub async fn fetch(
+        mut self,
+        table: &Table,
+        columns: &[usize],
+    ) -> Result<(Rows, Trace), FetchError> {
+        let RequiredRows {
             restrictions,
             order,
             rows,
-        } = self.query.needed(&table.def);
-        let finder = Finder {
+        } = self.query.required_rows(&table.def);
+        let finder = IndexSelector {
             reader: &self.readers[0],
             indexes: &table.indexes,
             restrictions: &restrictions,
         };
         // Other access paths may visit any number of hidden rows, and falling back after a limit would reveal how many
         // there are (I16).
-        if !finder.keeps_to_permit()? {
-            return Err(Stop::ForPlanner);
+        if !finder.is_confined_by_policies()? {
+            return Err(FetchError::NeedsPlanner);
         }
         let seqs = Restriction::seqs(&restrictions, &table.def);
         let route = match &order {
@@ -107,7 +113,7 @@ impl<'a, 'q> Gatherer<'a, 'q> {
             }
             _ => finder
                 .list(self.rows_max)?
-                .map_or(Route::Scan, Route::Listed),
+                .map_or(TopNStrategy::Scan, TopNStrategy::Listed),
         };
         let (direction, enough) = match order {
             RowOrder::OldestFirst => (Direction::Forward, rows),
@@ -115,8 +121,8 @@ impl<'a, 'q> Gatherer<'a, 'q> {
             RowOrder::Columns(_) => (Direction::Forward, usize::MAX),
         };
         match route {
-            Route::Sorted(first) => self.walk(*first).await?,
-            Route::Listed(listed) => {
+            TopNStrategy::Sorted(first) => self.walk(*first).await?,
+            TopNStrategy::Listed(listed) => {
                 let mut listed_seqs: Vec<_> = listed
                     .seqs
                     .iter()
@@ -129,20 +135,22 @@ impl<'a, 'q> Gatherer<'a, 'q> {
                 self.trace.via = Some(listed.via);
                 self.read_listed(&listed_seqs, enough).await?;
             }
-            Route::Scan if self.readers[0].permit().is_some() => return Err(Stop::ForPlanner),
-            Route::Scan => {
+            TopNStrategy::Scan if self.readers[0].policy_filter().is_some() => {
+                return Err(FetchError::NeedsPlanner);
+            }
+            TopNStrategy::Scan => {
                 self.scan(
-                    self.scannable(seqs, columns, direction, enough)?,
+                    self.scan_range(seqs, columns, direction, enough)?,
                     direction,
                     enough,
                 )
                 .await?
             }
         }
-        Ok((self.passed, self.trace))
+        Ok((self.matching, self.trace))
     }
 
-    async fn walk(&mut self, mut first: FirstRows) -> Result<(), Stop> {
+    async fn walk(&mut self, mut first: TopNScan) -> Result<(), FetchError> {
         loop {
             let seqs = first.next_seqs()?;
             if seqs.is_empty() {
@@ -151,19 +159,19 @@ impl<'a, 'q> Gatherer<'a, 'q> {
             }
             let rows = self.live_rows(&seqs).await?;
             for (seq, row) in self.joined(rows).await? {
-                if first.reaches(&row) && self.query.passes(seq, &row)? {
+                if first.reaches(&row) && self.query.matches(seq, &row)? {
                     first.count(&row);
-                    self.passed.push((seq, row));
+                    self.matching.push((seq, row));
                 }
             }
         }
     }
 
-    async fn read_listed(&mut self, mut seqs: &[SeqId], enough: usize) -> Result<(), Stop> {
-        while !seqs.is_empty() && self.passed.len() < enough {
+    async fn read_listed(&mut self, mut seqs: &[SeqId], enough: usize) -> Result<(), FetchError> {
+        while !seqs.is_empty() && self.matching.len() < enough {
             let (next, rest) = seqs.split_at(self.next_count(enough).min(seqs.len()));
             let rows = self.live_rows(next).await?;
-            self.keep_passing(rows).await?;
+            self.keep_matching(rows).await?;
             seqs = rest;
         }
         Ok(())
@@ -172,37 +180,37 @@ impl<'a, 'q> Gatherer<'a, 'q> {
     /// Decides which range a scan of `seqs` may cover. The planner can prune segments by their statistics and count
     /// rows without reading them. A direct scan therefore only reads segments if it needs them anyway, or if they are
     /// small and local.
-    fn scannable(
+    fn scan_range(
         &self,
         seqs: SeqRange,
         columns: &[usize],
         direction: Direction,
         enough: usize,
-    ) -> Result<Scannable, Stop> {
+    ) -> Result<ScanRange, FetchError> {
         let Some(cold) = self.readers[0].cold_part(seqs)? else {
-            return Ok(Scannable::All(seqs));
+            return Ok(ScanRange::All(seqs));
         };
         let may_end_early = enough <= self.rows_max;
         let is_cheap = cold.is_local && cold.rows <= self.rows_max as u64;
         if !columns.is_empty() && (is_cheap || (may_end_early && !self.query.has_conditions())) {
-            Ok(Scannable::All(seqs))
+            Ok(ScanRange::All(seqs))
         } else if may_end_early && direction == Direction::Reverse {
-            Ok(Scannable::Newest(cold.hot))
+            Ok(ScanRange::Newest(cold.hot))
         } else {
-            Err(Stop::ForPlanner)
+            Err(FetchError::NeedsPlanner)
         }
     }
 
     async fn scan(
         &mut self,
-        scannable: Scannable,
+        range: ScanRange,
         direction: Direction,
         enough: usize,
-    ) -> Result<(), Stop> {
-        let (Scannable::All(seqs) | Scannable::Newest(seqs)) = scannable;
+    ) -> Result<(), FetchError> {
+        let (ScanRange::All(seqs) | ScanRange::Newest(seqs)) = range;
         let mut scan = self.readers[0].rows(seqs, direction)?;
         let mut may_be_too_large = enough > self.rows_max;
-        while self.passed.len() < enough {
+        while self.matching.len() < enough {
             let count = self.next_count(enough).min(SCANNED_AT_ONCE);
             let mut rows = Vec::with_capacity(count);
             while rows.len() < count
@@ -216,39 +224,39 @@ impl<'a, 'q> Gatherer<'a, 'q> {
                 && std::mem::take(&mut may_be_too_large)
                 && self.readers[0].has_more_hot_rows(seqs, self.rows_max)?
             {
-                return Err(Stop::ForPlanner);
+                return Err(FetchError::NeedsPlanner);
             }
             if rows.is_empty() {
-                return if matches!(scannable, Scannable::All(_)) {
+                return if matches!(range, ScanRange::All(_)) {
                     Ok(())
                 } else {
-                    Err(Stop::ForPlanner)
+                    Err(FetchError::NeedsPlanner)
                 };
             }
-            self.keep_passing(rows).await?;
+            self.keep_matching(rows).await?;
         }
         Ok(())
     }
 
     /// Returns how many rows to read next: the number still missing, plus the number discarded so far.
     const fn next_count(&self, enough: usize) -> usize {
-        (enough - self.passed.len()).saturating_add(self.trace.rows_read - self.passed.len())
+        (enough - self.matching.len()).saturating_add(self.trace.rows_read - self.matching.len())
     }
 
-    async fn keep_passing(&mut self, rows: Rows) -> Result<(), Stop> {
-        self.passed.reserve(rows.len());
+    async fn keep_matching(&mut self, rows: Rows) -> Result<(), FetchError> {
+        self.matching.reserve(rows.len());
         for (seq, row) in self.joined(rows).await? {
-            if self.query.passes(seq, &row)? {
-                self.passed.push((seq, row));
+            if self.query.matches(seq, &row)? {
+                self.matching.push((seq, row));
             }
         }
         Ok(())
     }
 
     /// Extends the rows with the columns of the joined tables, and drops the rows that a join eliminates.
-    async fn joined(&mut self, mut rows: Rows) -> Result<Rows, Stop> {
+    async fn joined(&mut self, mut rows: Rows) -> Result<Rows, FetchError> {
         for join in 0..self.readers.len() - 1 {
-            let (places, seqs) = self.find_partners(join, &rows)?;
+            let (places, seqs) = self.find_matches(join, &rows)?;
             let partners = self.read(join + 1, &seqs).await?;
             for ((seq, mut row), place) in std::mem::take(&mut rows).into_iter().zip(places) {
                 let partner = place.and_then(|place| partners[place].as_ref());
@@ -263,11 +271,11 @@ impl<'a, 'q> Gatherer<'a, 'q> {
 
     /// Looks up the join match of each row. Returns the distinct sequence numbers of the matches as the second list,
     /// and each row's index into that list as the first.
-    fn find_partners(
+    fn find_matches(
         &self,
         join: usize,
         rows: &Rows,
-    ) -> Result<(Vec<Option<usize>>, Vec<SeqId>), Stop> {
+    ) -> Result<(Vec<Option<usize>>, Vec<SeqId>), FetchError> {
         let (mut places, mut seqs, mut known) = (
             Vec::with_capacity(rows.len()),
             Vec::new(),
@@ -276,7 +284,7 @@ impl<'a, 'q> Gatherer<'a, 'q> {
         for (seq, row) in rows {
             let key = self
                 .query
-                .partner_key(join, *seq, row)?
+                .join_key(join, *seq, row)?
                 .and_then(|values| key::encode_key(&Vec::from_iter(&values)));
             places.push(match key.map(|key| known.entry(key)) {
                 None => None,
@@ -292,7 +300,7 @@ impl<'a, 'q> Gatherer<'a, 'q> {
     }
 
     /// Reads the live rows among `seqs` from the first table.
-    async fn live_rows(&mut self, seqs: &[SeqId]) -> Result<Rows, Stop> {
+    async fn live_rows(&mut self, seqs: &[SeqId]) -> Result<Rows, FetchError> {
         let mut rows = Vec::with_capacity(seqs.len());
         rows.extend(
             seqs.iter()
@@ -302,21 +310,21 @@ impl<'a, 'q> Gatherer<'a, 'q> {
         Ok(rows)
     }
 
-    async fn read(&mut self, table: usize, seqs: &[SeqId]) -> Result<Vec<Option<Row>>, Stop> {
+    async fn read(&mut self, table: usize, seqs: &[SeqId]) -> Result<Vec<Option<Row>>, FetchError> {
         self.spend(seqs.len(), 0)?;
         let rows = self.readers[table]
             .rows_at(seqs, self.bytes_left)
             .await
             .map_err(unreadable)?
-            .ok_or(Stop::ForPlanner)?;
+            .ok_or(FetchError::NeedsPlanner)?;
         self.spend(0, rows.iter().flatten().map(Row::memory_bytes).sum())?;
         Ok(rows)
     }
 
-    fn spend(&mut self, rows: usize, bytes: usize) -> Result<(), Stop> {
+    fn spend(&mut self, rows: usize, bytes: usize) -> Result<(), FetchError> {
         self.trace.rows_read += rows;
         if self.trace.rows_read > self.rows_max || bytes > self.bytes_left {
-            return Err(Stop::ForPlanner);
+            return Err(FetchError::NeedsPlanner);
         }
         self.bytes_left -= bytes;
         Ok(())
@@ -324,9 +332,9 @@ impl<'a, 'q> Gatherer<'a, 'q> {
 }
 
 /// Falls back to the planner if a file is corrupt or missing, because the planner may not need that file.
-fn unreadable(error: kalam_store::Error) -> Stop {
+fn unreadable(error: kalam_store::Error) -> FetchError {
     if error.code() == ErrorCode::DataCorrupt {
-        Stop::ForPlanner
+        FetchError::NeedsPlanner
     } else {
         error.into()
     }

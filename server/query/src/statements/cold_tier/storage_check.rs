@@ -2,16 +2,16 @@
 
 use std::time::Instant;
 
-use kalam_engine::Order;
+use kalam_engine::JobRequest;
 use kalam_link_core::{DataType, Value};
 use kalam_sql::storage::Tables;
 
 use super::run_job;
 use crate::error::Error;
-use crate::output::result::{self, Answer};
-use crate::request::statement_env::Call;
+use crate::output::result::{self, StatementResult};
+use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::storages;
-use crate::system::{natural, optional_text};
+use crate::system::{optional_text, unsigned};
 
 const COLUMNS: &[(&str, DataType)] = &[
     ("storage_id", DataType::Text),
@@ -26,17 +26,23 @@ const COLUMNS: &[(&str, DataType)] = &[
     ("error", DataType::Text),
 ];
 
-pub(super) async fn storage(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
-    Ok(answer(call, probe(call, id).await?))
+pub(super) async fn check_storage(
+    env: &StatementEnv<'_>,
+    id: &str,
+) -> Result<StatementResult, Error> {
+    Ok(to_result(env, probe(env, id).await?))
 }
 
 /// Runs STORAGE CHECK … EXTENDED, which also verifies the checksum of each file.
-pub(super) async fn files(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
-    let mut rows = probe(call, id).await?;
-    let order = Order::Check {
+pub(super) async fn check_files(
+    env: &StatementEnv<'_>,
+    id: &str,
+) -> Result<StatementResult, Error> {
+    let mut rows = probe(env, id).await?;
+    let request = JobRequest::Check {
         storage: id.to_owned(),
     };
-    let job = run_job(call, order, &Tables::All).await?;
+    let job = run_job(env, request, &Tables::All).await?;
     let verified = format!(
         "{} file(s) with {} bytes match their checksums",
         job.files, job.bytes
@@ -45,17 +51,17 @@ pub(super) async fn files(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
     rows.insert(1, finding(id, "verified", None, verified));
     let damaged = job.damaged.into_values();
     rows.extend(damaged.map(|(file, message)| finding(id, "damaged", Some(file), message)));
-    Ok(Answer {
+    Ok(StatementResult {
         message: Some(format!("Storage '{id}' checked. Job ID: {}", job.id)),
-        ..answer(call, rows)
+        ..to_result(env, rows)
     })
 }
 
-async fn probe(call: &Call<'_>, id: &str) -> Result<Vec<Vec<Value>>, Error> {
-    storages::require(call, id)?;
+async fn probe(env: &StatementEnv<'_>, id: &str) -> Result<Vec<Vec<Value>>, Error> {
+    storages::require(env, id)?;
     let began = Instant::now();
-    let probing = call.inner.engine.cold().probe(id.to_owned());
-    let probe = call.within(probing).await??;
+    let probing = env.state.engine.cold().probe(id.to_owned());
+    let probe = env.with_deadline(probing).await??;
     let status = match probe.error {
         None => "healthy",
         Some(kalam_segment::Error::NoLease { .. }) => "read_only",
@@ -71,7 +77,7 @@ async fn probe(call: &Call<'_>, id: &str) -> Result<Vec<Vec<Value>>, Error> {
         Value::Boolean(probe.writable),
         Value::Boolean(probe.listable),
         Value::Boolean(probe.deletable),
-        natural(began.elapsed().as_millis() as u64),
+        unsigned(began.elapsed().as_millis() as u64),
         optional_text(error),
     ]);
     let mut rows = vec![first];
@@ -93,9 +99,9 @@ fn finding(id: &str, status: &str, file: Option<String>, message: String) -> Vec
     .into()
 }
 
-fn answer(call: &Call<'_>, mut rows: Vec<Vec<Value>>) -> Answer {
+fn to_result(env: &StatementEnv<'_>, mut rows: Vec<Vec<Value>>) -> StatementResult {
     for row in &mut rows {
         row.resize(COLUMNS.len(), Value::Null);
     }
-    result::rows(&call.caller.user, result::fields(COLUMNS), &rows)
+    result::rows(&env.caller.user, result::fields(COLUMNS), &rows)
 }

@@ -13,49 +13,48 @@ use kalam_sql::{COLUMNS_MAX, coerce};
 use kalam_store::{RowSearch, stream};
 
 use super::views::dependents;
-use super::{column_definition, require, show_tables, tables};
+use super::{column_definition, require_permission, show_tables, tables};
 use crate::error::Error;
-use crate::output::result::Answer;
+use crate::output::result::StatementResult;
 use crate::prepared::single_table_plan;
-use crate::request::statement_env::Call;
+use crate::request::statement_env::StatementEnv;
 
 /// The maximum number of attempts when the table is altered concurrently.
-pub(super) const TRIES_MAX: u32 = 8;
+pub(super) const ATTEMPTS_MAX: u32 = 8;
 
 pub(crate) async fn run(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     reference: &TableRef,
     change: &AlterTable,
-) -> Result<Answer, Error> {
-    require(call, Action::ChangeTable)?;
-    let table = tables::changeable(call, reference)?;
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
+    let table = tables::target_table(env, reference)?;
     let outcome = match change {
         AlterTable::AddColumn {
             column: new,
             if_exists,
         } if table.def.column_index(&new.name).is_none() => {
             check_new_identifier(&new.name)?;
-            let column = column_definition::define(call, table.def.next_column, new)?;
+            let column = column_definition::define(env, table.def.next_column, new)?;
             if backfill::is_needed(&column)? {
-                backfill::add_column(call, reference, new, &column, *if_exists).await?
+                backfill::add_column(env, reference, new, &column, *if_exists).await?
             } else {
-                apply(call, reference, change).await?
+                apply(env, reference, change).await?
             }
         }
         AlterTable::RenameColumn { .. } => {
-            dependents::bind_to(call, &table.def).await?;
-            apply(call, reference, change).await?
+            dependents::bind_to(env, &table.def).await?;
+            apply(env, reference, change).await?
         }
-        _ => apply(call, reference, change).await?,
+        _ => apply(env, reference, change).await?,
     };
     match outcome {
-        Outcome::Unchanged(message) => Ok(call.message(message)),
+        Outcome::Unchanged(message) => Ok(env.message(message)),
         Outcome::Altered(table) => {
             let id = &table.def.id;
-            call.audit("ALTER_TABLE", &id.to_string(), "success")
-                .await?;
+            env.audit("ALTER_TABLE", &id.to_string(), "success").await?;
             let message = format!("Table '{id}' altered successfully");
-            Ok(dependents::report(call, message, |changed| changed == id).await)
+            Ok(dependents::report(env, message, |changed| changed == id).await)
         }
     }
 }
@@ -69,29 +68,29 @@ enum Outcome {
 
 /// Commits one change as a new version of the table.
 async fn apply(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     reference: &TableRef,
     change: &AlterTable,
 ) -> Result<Outcome, Error> {
-    for _ in 0..TRIES_MAX {
-        let mut table = tables::changeable(call, reference)?;
+    for _ in 0..ATTEMPTS_MAX {
+        let mut table = tables::target_table(env, reference)?;
         let mut early = None;
         // Block writes from the check of the existing rows until the new version is committed.
-        let gate = if may_judge_rows(change) {
-            early = check_segments(call, &table, change).await?;
-            let gate = call
-                .within(call.inner.engine.table_gate_write(&table))
+        let gate = if may_check_rows(change) {
+            early = check_segments(env, &table, change).await?;
+            let gate = env
+                .with_deadline(env.state.engine.table_gate_write(&table))
                 .await?;
-            table = tables::changeable(call, reference)?;
+            table = tables::target_table(env, reference)?;
             Some(gate)
         } else {
             None
         };
-        let altered = match altered(call, &table, change)? {
-            Altered::Nothing(message) => return Ok(Outcome::Unchanged(message)),
-            Altered::Changed { def, check } => {
-                check_rows(call, &table, check, early).await?;
-                call.inner.engine.alter_table(*def).await
+        let altered = match plan_change(env, &table, change)? {
+            PlannedChange::Nothing(message) => return Ok(Outcome::Unchanged(message)),
+            PlannedChange::Changed { def, check } => {
+                check_rows(env, &table, check, early).await?;
+                env.state.engine.alter_table(*def).await
             }
         };
         drop(gate);
@@ -105,7 +104,7 @@ async fn apply(
 }
 
 /// A change that is validated but not yet committed.
-enum Altered {
+enum PlannedChange {
     /// IF [NOT] EXISTS made the change a no-op.
     Nothing(String),
     Changed {
@@ -127,7 +126,7 @@ enum RowCheck {
     },
 }
 
-fn may_judge_rows(change: &AlterTable) -> bool {
+fn may_check_rows(change: &AlterTable) -> bool {
     match change {
         AlterTable::AddColumn { column, .. } => !column.nullable,
         AlterTable::ModifyColumn { nullable, .. } => *nullable == Some(false),
@@ -140,20 +139,24 @@ fn may_judge_rows(change: &AlterTable) -> bool {
 }
 
 /// Returns a copy of the table's definition with the next schema version, ready to be modified.
-pub(super) fn next_version(call: &Call<'_>, table: &Table) -> TableDef {
+pub(super) fn next_version(env: &StatementEnv<'_>, table: &Table) -> TableDef {
     let mut def = TableDef::clone(&table.def);
     def.schema_version += 1;
-    def.updated_at = call.now;
+    def.updated_at = env.now;
     def
 }
 
-fn altered(call: &Call<'_>, table: &Table, change: &AlterTable) -> Result<Altered, Error> {
-    let mut def = next_version(call, table);
+fn plan_change(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    change: &AlterTable,
+) -> Result<PlannedChange, Error> {
+    let mut def = next_version(env, table);
     let check = match change {
         AlterTable::AddColumn { column, if_exists } => {
             if def.column_index(&column.name).is_some() {
                 return match if_exists {
-                    IfExists::Ignore => Ok(Altered::Nothing(format!(
+                    IfExists::Ignore => Ok(PlannedChange::Nothing(format!(
                         "Column '{}' already exists",
                         column.name
                     ))),
@@ -163,11 +166,11 @@ fn altered(call: &Call<'_>, table: &Table, change: &AlterTable) -> Result<Altere
                     }),
                 };
             }
-            add_column(call, &mut def, column)?
+            add_column(env, &mut def, column)?
         }
         AlterTable::DropColumn { name, if_exists } => {
             if def.column_index(name).is_none() && *if_exists == IfExists::Ignore {
-                return Ok(Altered::Nothing(format!("Column '{name}' not found")));
+                return Ok(PlannedChange::Nothing(format!("Column '{name}' not found")));
             }
             drop_column(table, &mut def, name)?;
             RowCheck::None
@@ -178,7 +181,7 @@ fn altered(call: &Call<'_>, table: &Table, change: &AlterTable) -> Result<Altere
             max_chars,
             nullable,
         } => {
-            modify_column(call, table, &mut def, name, *data_type, *max_chars)?;
+            modify_column(env, table, &mut def, name, *data_type, *max_chars)?;
             match nullable {
                 Some(nullable) => set_nullable(table, &mut def, name, *nullable)?,
                 None => RowCheck::None,
@@ -203,25 +206,29 @@ fn altered(call: &Call<'_>, table: &Table, change: &AlterTable) -> Result<Altere
             let index = single_table_plan::column(name, table)?;
             match default {
                 Some(default) => {
-                    column_definition::set_default(call, &mut def.columns[index], default)?
+                    column_definition::set_default(env, &mut def.columns[index], default)?
                 }
                 None => def.columns[index].default = None,
             }
             RowCheck::None
         }
         AlterTable::SetOptions(options) => {
-            set_options(call, &mut def, options)?;
+            set_options(env, &mut def, options)?;
             RowCheck::None
         }
     };
-    Ok(Altered::Changed {
+    Ok(PlannedChange::Changed {
         def: Box::new(def),
         check,
     })
 }
 
 /// Adds a column to `def`. Existing rows get the default as evaluated now, unless the default needs a backfill.
-fn add_column(call: &Call<'_>, def: &mut TableDef, new: &NewColumn) -> Result<RowCheck, Error> {
+fn add_column(
+    env: &StatementEnv<'_>,
+    def: &mut TableDef,
+    new: &NewColumn,
+) -> Result<RowCheck, Error> {
     check_new_identifier(&new.name)?;
     if def.columns.len() >= COLUMNS_MAX {
         return Err(Error::definition(
@@ -229,9 +236,9 @@ fn add_column(call: &Call<'_>, def: &mut TableDef, new: &NewColumn) -> Result<Ro
             format!("a table has at most {COLUMNS_MAX} columns"),
         ));
     }
-    let mut column = column_definition::define(call, def.next_column, new)?;
+    let mut column = column_definition::define(env, def.next_column, new)?;
     if !backfill::is_needed(&column)? {
-        column.initial = column_definition::default_value(call, &column)?;
+        column.initial = column_definition::default_value(env, &column)?;
     }
     let check = if !column.nullable && column.initial.is_null() {
         RowCheck::NoRows {
@@ -273,7 +280,7 @@ fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Erro
 }
 
 fn modify_column(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     table: &Table,
     def: &mut TableDef,
     name: &str,
@@ -308,7 +315,7 @@ fn modify_column(
     column.data_type = data_type;
     column.max_chars = max_chars;
     column.initial = coerce(std::mem::replace(&mut column.initial, Value::Null), column)?;
-    column_definition::default_value(call, column).map(drop)
+    column_definition::default_value(env, column).map(drop)
 }
 
 fn set_nullable(
@@ -334,8 +341,8 @@ fn set_nullable(
     Ok(RowCheck::None)
 }
 
-fn set_options(call: &Call<'_>, def: &mut TableDef, new: &NewOptions) -> Result<(), Error> {
-    let mut options = tables::options(call, &def.id, def.kind, &def.options, new)?;
+fn set_options(env: &StatementEnv<'_>, def: &mut TableDef, new: &NewOptions) -> Result<(), Error> {
+    let mut options = tables::options(env, &def.id, def.kind, &def.options, new)?;
     if def.kind == TableKind::Stream && options.access_level != def.options.access_level {
         let reason = "the access level of a STREAM table determines where its rows are stored, and cannot be changed";
         return Err(Error::definition(&def.id, reason));
@@ -351,8 +358,8 @@ fn set_options(call: &Call<'_>, def: &mut TableDef, new: &NewOptions) -> Result<
     if options.ttl_seconds > def.options.ttl_seconds {
         // Keep expired rows hidden. Cap the floor at the next sequence number, so that future rows stay visible even if
         // the clock is ahead now.
-        let next = call.inner.engine.last_seq()?.next(0);
-        options.expired_below = Some(stream::floor_of(&def.options, call.now).min(next));
+        let next = env.state.engine.last_seq()?.next(0);
+        options.expired_below = Some(stream::floor_of(&def.options, env.now).min(next));
     }
     def.options = options;
     Ok(())
@@ -360,7 +367,7 @@ fn set_options(call: &Call<'_>, def: &mut TableDef, new: &NewOptions) -> Result<
 
 impl RowCheck {
     /// Returns a search for rows that violate the check in the current table, and the error to report if it finds one.
-    fn search(self, call: &Call<'_>, table: &Table) -> Option<(RowSearch, Error)> {
+    fn search(self, env: &StatementEnv<'_>, table: &Table) -> Option<(RowSearch, Error)> {
         let (null_column, error) = match self {
             Self::None => return None,
             Self::NoRows { column } => (None, Error::NoValueForRows { column }),
@@ -374,10 +381,10 @@ impl RowCheck {
             ),
         };
         let search = RowSearch {
-            snapshot: call.inner.engine.snapshot(),
+            snapshot: env.state.engine.snapshot(),
             layouts: Arc::clone(&table.layouts),
             null_column,
-            now: call.now,
+            now: env.now,
         };
         Some((search, error))
     }
@@ -385,18 +392,18 @@ impl RowCheck {
 
 /// Checks the cold tier before writes are blocked, because reading from a bucket can be slow.
 async fn check_segments(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     table: &Table,
     change: &AlterTable,
 ) -> Result<Option<RowSearch>, Error> {
-    let Altered::Changed { check, .. } = altered(call, table, change)? else {
+    let PlannedChange::Changed { check, .. } = plan_change(env, table, change)? else {
         return Ok(None);
     };
-    let Some((search, error)) = check.search(call, table) else {
+    let Some((search, error)) = check.search(env, table) else {
         return Ok(None);
     };
     let early = search.clone();
-    if call.blocking(move || search.finds_early()).await? {
+    if env.blocking(move || search.finds_early()).await? {
         Err(error)
     } else {
         Ok(Some(early))
@@ -405,7 +412,7 @@ async fn check_segments(
 
 /// Checks the unexpired rows of every scope, except for those that `early` has already checked.
 async fn check_rows(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     table: &Table,
     check: RowCheck,
     early: Option<RowSearch>,
@@ -414,15 +421,15 @@ async fn check_rows(
         // A write whose client disconnected has released the gate, but may still be queued. An empty write waits until
         // it is applied.
         let last = WriteCommand {
-            time: call.now,
+            time: env.now,
             ..WriteCommand::default()
         };
-        call.inner.engine.write(last).await?;
+        env.state.engine.write(last).await?;
     }
-    let Some((search, error)) = check.search(call, table) else {
+    let Some((search, error)) = check.search(env, table) else {
         return Ok(());
     };
-    if call.blocking(move || search.finds(early.as_ref())).await? {
+    if env.blocking(move || search.finds(early.as_ref())).await? {
         Err(error)
     } else {
         Ok(())

@@ -7,10 +7,14 @@ use kalam_sql::ast;
 use kalam_sql::statement::NewColumn;
 
 use crate::error::Error;
-use crate::request::statement_env::Call;
+use crate::request::statement_env::StatementEnv;
 
 /// Returns the definition of a new column, after validating its default.
-pub(crate) fn define(call: &Call<'_>, id: ColumnId, new: &NewColumn) -> Result<ColumnDef, Error> {
+pub(crate) fn define(
+    env: &StatementEnv<'_>,
+    id: ColumnId,
+    new: &NewColumn,
+) -> Result<ColumnDef, Error> {
     let mut column = ColumnDef {
         id,
         name: new.name.clone(),
@@ -22,31 +26,33 @@ pub(crate) fn define(call: &Call<'_>, id: ColumnId, new: &NewColumn) -> Result<C
         comment: None,
     };
     if let Some(default) = &new.default {
-        set_default(call, &mut column, default)?;
+        set_default(env, &mut column, default)?;
     }
     Ok(column)
 }
 
 /// Sets a column's default, and validates it by evaluating it once.
 pub(crate) fn set_default(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     column: &mut ColumnDef,
     default: &ast::Expr,
 ) -> Result<(), Error> {
     column.default = Some(kalam_sql::canonical(default));
-    default_value(call, column).map(drop)
+    default_value(env, column).map(drop)
 }
 
 /// Evaluates the column's default now. Returns NULL if the column has none.
-pub(crate) fn default_value(call: &Call<'_>, column: &ColumnDef) -> Result<Value, Error> {
-    let refused = |error: kalam_sql::Error| match error {
-        kalam_sql::Error::NotSimple(what) => Error::unsupported(format!("`{what}` in a default")),
+pub(crate) fn default_value(env: &StatementEnv<'_>, column: &ColumnDef) -> Result<Value, Error> {
+    let invalid = |error: kalam_sql::Error| match error {
+        kalam_sql::Error::NeedsPlanner(what) => {
+            Error::unsupported(format!("`{what}` in a default"))
+        }
         other => Error::definition(&column.name, format!("invalid default: {other}")),
     };
-    match kalam_sql::compile_default(column).map_err(refused)? {
+    match kalam_sql::compile_default(column).map_err(invalid)? {
         Some(default) => default
-            .assign(&RowValues::NONE, &call.eval(), column)
-            .map_err(refused),
+            .assign(&RowValues::NONE, &env.eval(), column)
+            .map_err(invalid),
         None => Ok(Value::Null),
     }
 }

@@ -10,13 +10,13 @@ use kalam_model::{
 use kalam_sql::index::{CreateIndex, IndexStatement};
 use kalam_sql::statement::{IfExists, TableRef};
 
-use super::alter_table::TRIES_MAX;
-use super::{require, tables};
+use super::alter_table::ATTEMPTS_MAX;
+use super::{require_permission, tables};
 use crate::error::Error;
 use crate::names::table_lookup;
-use crate::output::result::{self, Answer};
+use crate::output::result::{self, StatementResult};
 use crate::prepared::single_table_plan;
-use crate::request::statement_env::Call;
+use crate::request::statement_env::StatementEnv;
 use crate::system::indexes;
 
 const COLUMNS_MAX: usize = 16;
@@ -24,21 +24,24 @@ const COLUMNS_MAX: usize = 16;
 /// The maximum number of indexes per table. Each index adds to the cost of every write.
 const INDEXES_MAX: usize = 32;
 
-pub(crate) async fn run(call: &Call<'_>, statement: &IndexStatement) -> Result<Answer, Error> {
+pub(crate) async fn run(
+    env: &StatementEnv<'_>,
+    statement: &IndexStatement,
+) -> Result<StatementResult, Error> {
     match statement {
-        IndexStatement::Create(statement) => create(call, statement).await,
-        IndexStatement::Drop { index, if_exists } => remove(call, index, *if_exists).await,
-        IndexStatement::Show { table } => show(call, table.as_ref()),
+        IndexStatement::Create(statement) => create(env, statement).await,
+        IndexStatement::Drop { index, if_exists } => remove(env, index, *if_exists).await,
+        IndexStatement::Show { table } => show(env, table.as_ref()),
     }
 }
 
 /// Creates an index and waits until it is ready, even if another statement started the build.
-async fn create(call: &Call<'_>, statement: &CreateIndex) -> Result<Answer, Error> {
-    require(call, Action::ChangeTable)?;
-    for _ in 0..TRIES_MAX {
-        let table = tables::changeable(call, &statement.table)?;
-        let mut index = definition(&table, statement, call.now)?;
-        let catalog = call.inner.engine.catalog();
+async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
+    for _ in 0..ATTEMPTS_MAX {
+        let table = tables::target_table(env, &statement.table)?;
+        let mut index = definition(&table, statement, env.now)?;
+        let catalog = env.state.engine.catalog();
         let namespace = &table.def.id.namespace;
         let existing = match &statement.name {
             Some(name) => catalog.index(namespace, name),
@@ -55,7 +58,7 @@ async fn create(call: &Call<'_>, statement: &CreateIndex) -> Result<Answer, Erro
             }
         };
         if let Some((table, existing)) = existing {
-            return exists(call, table, existing, &index, statement.if_exists).await;
+            return exists(env, table, existing, &index, statement.if_exists).await;
         }
         if statement.name.is_none() {
             index.name = unused_name(&catalog, &table, &index.name)?;
@@ -65,11 +68,11 @@ async fn create(call: &Call<'_>, statement: &CreateIndex) -> Result<Answer, Erro
             return Err(Error::definition(index.name, reason));
         }
         let full_name = format!("{namespace}.{}", index.name);
-        match call.inner.engine.create_index(&table, index).await {
+        match env.state.engine.create_index(&table, index).await {
             Ok(job) => {
-                call.audit("CREATE_INDEX", &full_name, "begun").await?;
-                call.completion(&job).await?;
-                return Ok(call.message(format!("Index '{full_name}' created successfully")));
+                env.audit("CREATE_INDEX", &full_name, "begun").await?;
+                env.wait_for_job(&job).await?;
+                return Ok(env.message(format!("Index '{full_name}' created successfully")));
             }
             // A concurrent statement took the name.
             Err(kalam_engine::Error::Exists { .. }) => {}
@@ -80,12 +83,12 @@ async fn create(call: &Call<'_>, statement: &CreateIndex) -> Result<Answer, Erro
 }
 
 async fn exists(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     table: &Table,
     existing: &IndexDef,
     wanted: &IndexDef,
     if_exists: IfExists,
-) -> Result<Answer, Error> {
+) -> Result<StatementResult, Error> {
     if if_exists == IfExists::Fail {
         let name = existing.name.clone();
         return Err(Error::AlreadyExists {
@@ -94,7 +97,7 @@ async fn exists(
         });
     }
     if existing.state == IndexState::Building {
-        call.completion(&call.inner.engine.index_job(table, existing)?)
+        env.wait_for_job(&env.state.engine.index_job(table, existing)?)
             .await?;
     }
     let mut message = format!(
@@ -105,13 +108,13 @@ async fn exists(
         message +=
             ". Warning: it has a different definition, and the requested index was not created";
     }
-    Ok(call.message(message))
+    Ok(env.message(message))
 }
 
 fn definition(table: &Table, statement: &CreateIndex, now: Timestamp) -> Result<IndexDef, Error> {
     let def = &table.def;
     if def.kind == TableKind::Stream {
-        return Err(Error::WrongKind {
+        return Err(Error::WrongTableType {
             name: def.id.to_string(),
             actual: def.kind.as_str(),
             expected: "USER or SHARED",
@@ -148,7 +151,7 @@ fn definition(table: &Table, statement: &CreateIndex, now: Timestamp) -> Result<
             ));
         }
         if index.has_column(column.id) {
-            return Err(Error::ColumnTwice {
+            return Err(Error::DuplicateColumn {
                 column: column.name.clone(),
             });
         }
@@ -186,23 +189,23 @@ fn unused_name(catalog: &Catalog, table: &Table, default: &str) -> Result<String
 }
 
 async fn remove(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     reference: &TableRef,
     if_exists: IfExists,
-) -> Result<Answer, Error> {
-    require(call, Action::ChangeTable)?;
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
     let (catalog, namespace) = (
-        call.catalog(),
+        env.catalog(),
         reference
             .namespace
             .as_deref()
-            .unwrap_or(call.namespace.as_str()),
+            .unwrap_or(env.namespace.as_str()),
     );
     let name = format!("{namespace}.{}", reference.name);
     let mut suggestion = None;
     for table in catalog
         .tables()
-        .filter(|table| call.caller.sees(&table.def))
+        .filter(|table| env.caller.can_see(&table.def))
     {
         let Some(index) = table
             .indexes
@@ -215,33 +218,33 @@ async fn remove(
             suggestion = Some(format!("{}.{}", table.def.id.namespace, index.name));
             continue;
         }
-        match call.inner.engine.drop_index(index).await {
+        match env.state.engine.drop_index(index).await {
             Err(kalam_engine::Error::IndexNotFound(_)) => break,
             dropped => dropped?,
         }
-        call.audit("DROP_INDEX", &name, "success").await?;
-        return Ok(call.message(format!("Index '{name}' dropped successfully")));
+        env.audit("DROP_INDEX", &name, "success").await?;
+        return Ok(env.message(format!("Index '{name}' dropped successfully")));
     }
     match if_exists {
-        IfExists::Ignore => Ok(call.message(format!("Index '{name}' not found"))),
+        IfExists::Ignore => Ok(env.message(format!("Index '{name}' not found"))),
         IfExists::Fail => Err(Error::IndexNotFound { name, suggestion }),
     }
 }
 
 /// Lists the indexes of one table, or of all tables that the caller may see.
-fn show(call: &Call<'_>, reference: Option<&TableRef>) -> Result<Answer, Error> {
-    let catalog = call.catalog();
+fn show(env: &StatementEnv<'_>, reference: Option<&TableRef>) -> Result<StatementResult, Error> {
+    let catalog = env.catalog();
     let rows = match reference {
         Some(reference) => indexes::rows_of(&*table_lookup::visible_table(
             &catalog,
-            call.caller,
-            &call.namespace,
+            env.caller,
+            &env.namespace,
             reference,
         )?),
-        None => indexes::visible_rows(&catalog, call.caller),
+        None => indexes::visible_rows(&catalog, env.caller),
     };
     Ok(result::rows(
-        &call.caller.user,
+        &env.caller.user,
         result::fields(indexes::COLUMNS),
         &rows,
     ))

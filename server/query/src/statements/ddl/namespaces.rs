@@ -7,64 +7,59 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::{Action, Caller, Namespace};
 use kalam_sql::statement::IfExists;
 
-use super::require;
+use super::require_permission;
 use super::views::dependents;
 use crate::error::Error;
 use crate::names::visibility;
-use crate::output::result::{self, Answer};
-use crate::request::statement_env::Call;
+use crate::output::result::{self, StatementResult};
+use crate::request::statement_env::StatementEnv;
 
 pub(crate) async fn create(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     name: &str,
     if_exists: IfExists,
-) -> Result<Answer, Error> {
-    require(call, Action::Administer)?;
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::Administer)?;
     let namespace = Namespace::new_for_user(name)?;
-    match call
-        .inner
-        .engine
-        .create_namespace(&namespace, call.now)
-        .await
-    {
-        Ok(()) => Ok(call.message(format!("Namespace '{namespace}' created successfully"))),
+    match env.state.engine.create_namespace(&namespace, env.now).await {
+        Ok(()) => Ok(env.message(format!("Namespace '{namespace}' created successfully"))),
         Err(kalam_engine::Error::Exists { .. }) if if_exists == IfExists::Ignore => {
-            Ok(call.message(format!("Namespace '{namespace}' already exists")))
+            Ok(env.message(format!("Namespace '{namespace}' already exists")))
         }
         Err(error) => Err(error.into()),
     }
 }
 
 pub(crate) async fn alter(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     name: &str,
     description: Option<&str>,
-) -> Result<Answer, Error> {
-    require(call, Action::Administer)?;
-    let namespace = existing(&call.inner.engine.catalog(), name)?;
-    call.inner
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::Administer)?;
+    let namespace = existing(&env.state.engine.catalog(), name)?;
+    env.state
         .engine
         .describe_namespace(&namespace, description.map(str::to_owned))
         .await?;
-    call.audit("ALTER_NAMESPACE", namespace.as_str(), "success")
+    env.audit("ALTER_NAMESPACE", namespace.as_str(), "success")
         .await?;
-    Ok(call.message(format!("Namespace '{namespace}' updated successfully")))
+    Ok(env.message(format!("Namespace '{namespace}' updated successfully")))
 }
 
 /// Drops a namespace. CASCADE first drops its topics, views and tables one at a time, so a crash can leave the
 /// namespace partly emptied.
 pub(crate) async fn remove(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     name: &str,
     if_exists: IfExists,
     cascade: bool,
-) -> Result<Answer, Error> {
-    require(call, Action::Administer)?;
-    let engine = &call.inner.engine;
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::Administer)?;
+    let engine = &env.state.engine;
     let catalog = engine.catalog();
     let namespace = match existing(&catalog, name) {
         Err(Error::NamespaceNotFound { name }) if if_exists == IfExists::Ignore => {
-            return Ok(call.message(format!("Namespace '{name}' not found")));
+            return Ok(env.message(format!("Namespace '{name}' not found")));
         }
         other => other?,
     };
@@ -72,31 +67,30 @@ pub(crate) async fn remove(
         return Err(kalam_engine::Error::NamespaceRequired(namespace).into());
     }
     if cascade {
-        super::policies::remove_all(call, &catalog, |table| table.id.namespace == namespace)
-            .await?;
+        super::policies::remove_all(env, &catalog, |table| table.id.namespace == namespace).await?;
         for topic in catalog.topics().of_namespace(&namespace) {
-            gone_is_fine(engine.drop_topic(topic).await)?;
+            ignore_not_found(engine.drop_topic(topic).await)?;
         }
         let views: Vec<_> = catalog
             .views_in(&namespace)
             .map(|view| view.id.clone())
             .collect();
         for view in views {
-            gone_is_fine(engine.drop_view(&view).await)?;
+            ignore_not_found(engine.drop_view(&view).await)?;
         }
         let tables: Vec<_> = catalog.tables_in(&namespace).map(Arc::clone).collect();
         for table in tables {
-            gone_is_fine(engine.drop_table(&table).await)?;
+            ignore_not_found(engine.drop_table(&table).await)?;
         }
     }
     engine.drop_namespace(&namespace).await?;
-    call.audit("DROP_NAMESPACE", namespace.as_str(), "success")
+    env.audit("DROP_NAMESPACE", namespace.as_str(), "success")
         .await?;
     let message = format!("Namespace '{namespace}' dropped successfully");
-    Ok(dependents::report(call, message, |changed| changed.namespace == namespace).await)
+    Ok(dependents::report(env, message, |changed| changed.namespace == namespace).await)
 }
 
-fn gone_is_fine(dropped: Result<(), kalam_engine::Error>) -> Result<(), Error> {
+fn ignore_not_found(dropped: Result<(), kalam_engine::Error>) -> Result<(), Error> {
     match dropped {
         Ok(())
         | Err(
@@ -109,15 +103,15 @@ fn gone_is_fine(dropped: Result<(), kalam_engine::Error>) -> Result<(), Error> {
 }
 
 /// Lists the namespaces that are visible to the caller, with the number of visible tables in each.
-pub(crate) fn show(call: &Call<'_>) -> Answer {
-    let catalog = call.inner.engine.catalog();
+pub(crate) fn show(env: &StatementEnv<'_>) -> StatementResult {
+    let catalog = env.state.engine.catalog();
     let rows: Vec<Vec<Value>> = catalog
         .namespaces()
-        .filter(|namespace| is_visible(&catalog, call.caller, &namespace.name))
+        .filter(|namespace| is_visible(&catalog, env.caller, &namespace.name))
         .map(|namespace| {
             let tables = catalog
                 .tables_in(&namespace.name)
-                .filter(|table| call.caller.sees(&table.def))
+                .filter(|table| env.caller.can_see(&table.def))
                 .count();
             vec![
                 Value::Text(namespace.name.to_string()),
@@ -136,15 +130,18 @@ pub(crate) fn show(call: &Call<'_>) -> Answer {
         ("table_count", DataType::BigInt),
         ("created_at", DataType::Timestamp),
     ]);
-    result::rows(&call.caller.user, fields, &rows)
+    result::rows(&env.caller.user, fields, &rows)
 }
 
 /// Runs USE. Returns the namespace for the rest of the request, and the statement's result.
-pub(crate) fn switch(call: &Call<'_>, name: &str) -> Result<(Namespace, Answer), Error> {
-    let catalog = call.inner.engine.catalog();
-    let namespace = visible(&catalog, call.caller, name)?;
-    let answer = call.message(format!("Namespace switched to '{namespace}'"));
-    Ok((namespace, answer))
+pub(crate) fn switch(
+    env: &StatementEnv<'_>,
+    name: &str,
+) -> Result<(Namespace, StatementResult), Error> {
+    let catalog = env.state.engine.catalog();
+    let namespace = visible(&catalog, env.caller, name)?;
+    let result = env.message(format!("Namespace switched to '{namespace}'"));
+    Ok((namespace, result))
 }
 
 /// Returns the namespace if it is visible to the caller. Reserved namespaces are visible to everyone, but only list the
@@ -166,7 +163,7 @@ fn is_visible(catalog: &Catalog, caller: &Caller, namespace: &Namespace) -> bool
             || *namespace == Namespace::default_namespace()
             || catalog
                 .tables_in(namespace)
-                .any(|table| caller.sees(&table.def))
+                .any(|table| caller.can_see(&table.def))
             || catalog
                 .views_in(namespace)
                 .any(|view| visibility::sees_view(catalog, caller, view)))

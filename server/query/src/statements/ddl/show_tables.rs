@@ -5,32 +5,35 @@ use kalam_link_core::{DataType, Field, Value};
 use kalam_model::{ColumnDef, TableDef, TableId, Timestamp};
 use kalam_sql::statement::TableRef;
 use kalam_store::Slice;
-use kalam_store::cold::Summary;
+use kalam_store::cold::ColdSummary;
 
 use super::namespaces;
 use super::views::dependents;
 use crate::error::Error;
 use crate::names::{table_lookup, visibility};
-use crate::output::result::{self, Answer};
-use crate::request::statement_env::Call;
+use crate::output::result::{self, StatementResult};
+use crate::request::statement_env::StatementEnv;
 use crate::system;
 
 /// Lists the tables, views and system tables of one namespace that the caller may see.
-pub(crate) fn tables(call: &Call<'_>, namespace: Option<&str>) -> Result<Answer, Error> {
-    let catalog = call.inner.engine.catalog();
+pub(crate) fn tables(
+    env: &StatementEnv<'_>,
+    namespace: Option<&str>,
+) -> Result<StatementResult, Error> {
+    let catalog = env.state.engine.catalog();
     let namespace = namespaces::visible(
         &catalog,
-        call.caller,
-        namespace.unwrap_or(call.namespace.as_str()),
+        env.caller,
+        namespace.unwrap_or(env.namespace.as_str()),
     )?;
     let mut rows: Vec<Vec<Value>> = catalog
         .tables_in(&namespace)
-        .filter(|table| call.caller.sees(&table.def))
+        .filter(|table| env.caller.can_see(&table.def))
         .map(|table| table_row(&table.def))
         .collect();
     let views = catalog
         .views_in(&namespace)
-        .filter(|view| visibility::sees_view(&catalog, call.caller, view));
+        .filter(|view| visibility::sees_view(&catalog, env.caller, view));
     rows.extend(views.map(|view| {
         vec![
             text(&view.id.namespace),
@@ -41,9 +44,9 @@ pub(crate) fn tables(call: &Call<'_>, namespace: Option<&str>) -> Result<Answer,
             time(view.created_at),
         ]
     }));
-    let servers =
-        system::visible_names(call.caller).filter(|(owner, _)| *owner == namespace.as_str());
-    rows.extend(servers.map(|(owner, name)| {
+    let system_tables =
+        system::visible_names(env.caller).filter(|(owner, _)| *owner == namespace.as_str());
+    rows.extend(system_tables.map(|(owner, name)| {
         vec![
             text(owner),
             text(name),
@@ -61,7 +64,7 @@ pub(crate) fn tables(call: &Call<'_>, namespace: Option<&str>) -> Result<Answer,
         ("schema_version", DataType::Int),
         ("created_at", DataType::Timestamp),
     ]);
-    Ok(result::rows(&call.caller.user, fields, &rows))
+    Ok(result::rows(&env.caller.user, fields, &rows))
 }
 
 fn table_row(def: &TableDef) -> Vec<Value> {
@@ -77,41 +80,41 @@ fn table_row(def: &TableDef) -> Vec<Value> {
 
 /// Describes the columns of a table or view. With `history`, lists the schema versions of a table instead.
 pub(crate) async fn describe(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     reference: &TableRef,
     history: bool,
-) -> Result<Answer, Error> {
-    let catalog = call.inner.engine.catalog();
-    let id = table_lookup::table_id(&call.namespace, reference);
+) -> Result<StatementResult, Error> {
+    let catalog = env.state.engine.catalog();
+    let id = table_lookup::table_id(&env.namespace, reference);
     let view = id.as_ref().and_then(|id| catalog.view(id).cloned());
-    if let Some(view) = view.filter(|view| visibility::sees_view(&catalog, call.caller, view)) {
+    if let Some(view) = view.filter(|view| visibility::sees_view(&catalog, env.caller, view)) {
         if history {
             return Err(is_view(&view.id));
         }
-        let fields = dependents::fields(call, &view.id).await?;
-        return Ok(answer_columns(
-            call,
+        let fields = dependents::fields(env, &view.id).await?;
+        return Ok(columns_result(
+            env,
             &fields.iter().map(view_column_row).collect::<Vec<_>>(),
         ));
     }
     if let Some(id) = &id
-        && let Some(fields) = system::fields_of(call.caller, id.namespace.as_str(), &id.name)
+        && let Some(fields) = system::fields_of(env.caller, id.namespace.as_str(), &id.name)
     {
         if history {
             return Err(is_view(id));
         }
         let rows: Vec<_> = fields.iter().map(view_column_row).collect();
-        return Ok(answer_columns(call, &rows));
+        return Ok(columns_result(env, &rows));
     }
-    let table = table_lookup::visible_table(&catalog, call.caller, &call.namespace, reference)?;
+    let table = table_lookup::visible_table(&catalog, env.caller, &env.namespace, reference)?;
     if history {
-        return Ok(versions(call, &table));
+        return Ok(versions(env, &table));
     }
     let rows: Vec<_> = (1..)
         .zip(&table.def.columns)
         .map(|(place, column)| column_row(&table.def, place, column))
         .collect();
-    Ok(answer_columns(call, &rows))
+    Ok(columns_result(env, &rows))
 }
 
 /// Returns the error for a statement that needs a table but names a view.
@@ -121,7 +124,7 @@ fn is_view(id: &TableId) -> Error {
     }
 }
 
-fn answer_columns(call: &Call<'_>, rows: &[Vec<Value>]) -> Answer {
+fn columns_result(env: &StatementEnv<'_>, rows: &[Vec<Value>]) -> StatementResult {
     let fields = result::fields(&[
         ("column_name", DataType::Text),
         ("data_type", DataType::Text),
@@ -130,7 +133,7 @@ fn answer_columns(call: &Call<'_>, rows: &[Vec<Value>]) -> Answer {
         ("default_value", DataType::Text),
         ("ordinal", DataType::Int),
     ]);
-    result::rows(&call.caller.user, fields, rows)
+    result::rows(&env.caller.user, fields, rows)
 }
 
 fn column_row(def: &TableDef, place: i32, column: &ColumnDef) -> Vec<Value> {
@@ -163,7 +166,7 @@ pub(crate) fn shown_type(column: &ColumnDef) -> String {
     }
 }
 
-fn versions(call: &Call<'_>, table: &Table) -> Answer {
+fn versions(env: &StatementEnv<'_>, table: &Table) -> StatementResult {
     let rows: Vec<Vec<Value>> = table
         .history
         .iter()
@@ -190,34 +193,37 @@ fn versions(call: &Call<'_>, table: &Table) -> Answer {
         ("columns", DataType::Text),
         ("is_latest", DataType::Boolean),
     ]);
-    result::rows(&call.caller.user, fields, &rows)
+    result::rows(&env.caller.user, fields, &rows)
 }
 
 /// Returns statistics for the slice of the table that the caller reads.
-pub(crate) async fn stats(call: &Call<'_>, reference: &TableRef) -> Result<Answer, Error> {
-    let moment = call.moment();
-    let call = &Call {
-        moment: Some(moment.clone()),
-        ..call.clone()
+pub(crate) async fn stats(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+) -> Result<StatementResult, Error> {
+    let read_view = env.read_view();
+    let env = &StatementEnv {
+        read_view: Some(read_view.clone()),
+        ..env.clone()
     };
-    let catalog = moment.catalog;
-    let id = table_lookup::table_id(&call.namespace, reference);
+    let catalog = read_view.catalog;
+    let id = table_lookup::table_id(&env.namespace, reference);
     if let Some(view) = id.as_ref().and_then(|id| catalog.view(id))
-        && visibility::sees_view(&catalog, call.caller, view)
+        && visibility::sees_view(&catalog, env.caller, view)
     {
         return Err(is_view(&view.id));
     }
-    let table = table_lookup::visible_table(&catalog, call.caller, &call.namespace, reference)?;
+    let table = table_lookup::visible_table(&catalog, env.caller, &env.namespace, reference)?;
     let id = &table.def.id;
     let query = format!(
         "SELECT count(*), min(_seq), max(_seq) FROM \"{}\".\"{}\"",
         id.namespace, id.name
     );
     let query = kalam_sql::parse_query(&query)?;
-    let mut counted = call
-        .inner
+    let mut counted = env
+        .state
         .planner
-        .rows(call.caller, &query, &call.context())
+        .rows(env.caller, &query, &env.context())
         .await?;
     let counted = counted
         .rows
@@ -230,29 +236,29 @@ pub(crate) async fn stats(call: &Call<'_>, reference: &TableRef) -> Result<Answe
         int(table.def.schema_version),
     ];
     let (Some(&Value::BigInt(rows)), Ok(scope)) =
-        (counted.first(), call.caller.may_read(&table.def))
+        (counted.first(), env.caller.may_read(&table.def))
     else {
         return Err(Error::internal("a count returned no number"));
     };
     let slice = Slice::new(table.def.number, &scope);
-    let cold = call
-        .blocking(move || Summary::of(&moment.snapshot, &slice))
+    let cold = env
+        .blocking(move || ColdSummary::of(&read_view.snapshot, &slice))
         .await?;
     let hot_rows = rows.cast_unsigned().saturating_sub(cold.live_rows);
     row.extend(counted);
-    let places = [
+    let tier_counts = [
         hot_rows,
         cold.live_rows,
         cold.segments.len() as u64,
         cold.bytes,
     ];
     // These numbers would include rows that policies hide (I16).
-    let are_hidden = call.caller.needs_permit(&table.def);
-    row.extend(places.map(|number| {
+    let are_hidden = env.caller.is_subject_to_policies(&table.def);
+    row.extend(tier_counts.map(|number| {
         if are_hidden {
             Value::Null
         } else {
-            system::natural(number)
+            system::unsigned(number)
         }
     }));
     let fields = result::fields(&[
@@ -268,7 +274,7 @@ pub(crate) async fn stats(call: &Call<'_>, reference: &TableRef) -> Result<Answe
         ("segments", DataType::BigInt),
         ("cold_bytes", DataType::BigInt),
     ]);
-    Ok(result::rows(&call.caller.user, fields, &[row]))
+    Ok(result::rows(&env.caller.user, fields, &[row]))
 }
 
 fn text(shown: impl ToString) -> Value {

@@ -1,22 +1,22 @@
 //! CREATE, ALTER and DROP STORAGE. This module builds a definition from the clauses, and `kalam_segment` validates it.
 
-use kalam_model::{BucketConfig, StorageDef, StorageKind, TableOptions, Templates};
+use kalam_model::{BucketConfig, PathTemplates, StorageDef, StorageKind, TableOptions};
 use kalam_sql::statement::IfExists;
 use kalam_sql::storage::{Clause, Clauses};
 use kalam_store::meta::STORAGES;
 use serde_json::{Map, Value as Json};
 
 use crate::error::Error;
-use crate::output::result::Answer;
-use crate::request::statement_env::Call;
+use crate::output::result::StatementResult;
+use crate::request::statement_env::StatementEnv;
 
-pub(crate) fn exists(call: &Call<'_>, id: &str) -> Result<bool, Error> {
+pub(crate) fn exists(env: &StatementEnv<'_>, id: &str) -> Result<bool, Error> {
     Ok(id == TableOptions::LOCAL_STORAGE
-        || STORAGES.get(&call.inner.engine.snapshot(), id)?.is_some())
+        || STORAGES.get(&env.state.engine.snapshot(), id)?.is_some())
 }
 
-pub(crate) fn require(call: &Call<'_>, id: &str) -> Result<(), Error> {
-    if exists(call, id)? {
+pub(crate) fn require(env: &StatementEnv<'_>, id: &str) -> Result<(), Error> {
+    if exists(env, id)? {
         Ok(())
     } else {
         Err(not_found(id))
@@ -30,7 +30,7 @@ fn not_found(id: &str) -> Error {
     .into()
 }
 
-fn changeable(call: &Call<'_>, id: &str) -> Result<StorageDef, Error> {
+fn modifiable_storage(env: &StatementEnv<'_>, id: &str) -> Result<StorageDef, Error> {
     if id == TableOptions::LOCAL_STORAGE {
         return Err(Error::definition(
             id,
@@ -38,31 +38,31 @@ fn changeable(call: &Call<'_>, id: &str) -> Result<StorageDef, Error> {
         ));
     }
     STORAGES
-        .get(&call.inner.engine.snapshot(), id)?
+        .get(&env.state.engine.snapshot(), id)?
         .ok_or_else(|| not_found(id))
 }
 
 pub(crate) async fn create(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     id: &str,
     if_exists: IfExists,
     clauses: &Clauses,
-) -> Result<Answer, Error> {
-    if !exists(call, id)? {
-        let def = definition(call, id, clauses).map_err(|reason| Error::definition(id, reason))?;
-        match call
-            .inner
+) -> Result<StatementResult, Error> {
+    if !exists(env, id)? {
+        let def = definition(env, id, clauses).map_err(|reason| Error::definition(id, reason))?;
+        match env
+            .state
             .engine
             .put_storage(def, clauses.get(Clause::Credentials))
             .await
         {
-            Ok(()) => return audited(call, "CREATE_STORAGE", id, "created").await,
+            Ok(()) => return audited(env, "CREATE_STORAGE", id, "created").await,
             Err(kalam_engine::Error::Exists { .. }) => {}
             Err(error) => return Err(error.into()),
         }
     }
     match if_exists {
-        IfExists::Ignore => Ok(call.message(format!("Storage '{id}' already exists"))),
+        IfExists::Ignore => Ok(env.message(format!("Storage '{id}' already exists"))),
         IfExists::Fail => Err(Error::AlreadyExists {
             kind: "storage",
             name: id.to_owned(),
@@ -70,11 +70,15 @@ pub(crate) async fn create(
     }
 }
 
-pub(crate) async fn alter(call: &Call<'_>, id: &str, clauses: &Clauses) -> Result<Answer, Error> {
-    let old = changeable(call, id)?;
+pub(crate) async fn alter(
+    env: &StatementEnv<'_>,
+    id: &str,
+    clauses: &Clauses,
+) -> Result<StatementResult, Error> {
+    let old = modifiable_storage(env, id)?;
     let mut def = StorageDef {
         revision: old.revision + 1,
-        updated_at: call.now,
+        updated_at: env.now,
         ..old.clone()
     };
     change(&mut def, clauses).map_err(|reason| Error::definition(id, reason))?;
@@ -91,32 +95,32 @@ pub(crate) async fn alter(call: &Call<'_>, id: &str, clauses: &Clauses) -> Resul
             "changing the endpoint requires new credentials: use SET CONFIG '…' SET CREDENTIALS '…'",
         ));
     }
-    call.inner.engine.put_storage(def, credentials).await?;
-    audited(call, "ALTER_STORAGE", id, "altered").await
+    env.state.engine.put_storage(def, credentials).await?;
+    audited(env, "ALTER_STORAGE", id, "altered").await
 }
 
-pub(crate) async fn take_lease(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
-    changeable(call, id)?;
-    call.inner
+pub(crate) async fn take_lease(env: &StatementEnv<'_>, id: &str) -> Result<StatementResult, Error> {
+    modifiable_storage(env, id)?;
+    env.state
         .engine
         .cold()
         .take_lease(id.to_owned())
         .await
         .map_err(Error::Storage)?;
-    audited(call, "TAKE_LEASE", id, "is now leased to this server").await
+    audited(env, "TAKE_LEASE", id, "is now leased to this server").await
 }
 
 pub(crate) async fn remove(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     id: &str,
     if_exists: IfExists,
-) -> Result<Answer, Error> {
-    if if_exists == IfExists::Ignore && !exists(call, id)? {
-        return Ok(call.message(format!("Storage '{id}' not found")));
+) -> Result<StatementResult, Error> {
+    if if_exists == IfExists::Ignore && !exists(env, id)? {
+        return Ok(env.message(format!("Storage '{id}' not found")));
     }
-    changeable(call, id)?;
-    let outcome = match call
-        .inner
+    modifiable_storage(env, id)?;
+    let outcome = match env
+        .state
         .engine
         .cold()
         .drop_storage(id.to_owned())
@@ -129,16 +133,25 @@ pub(crate) async fn remove(
         ),
         None => "dropped".to_owned(),
     };
-    audited(call, "DROP_STORAGE", id, &outcome).await
+    audited(env, "DROP_STORAGE", id, &outcome).await
 }
 
-async fn audited(call: &Call<'_>, action: &str, id: &str, outcome: &str) -> Result<Answer, Error> {
-    call.audit(action, id, "success").await?;
-    Ok(call.message(format!("Storage '{id}' {outcome}")))
+async fn audited(
+    env: &StatementEnv<'_>,
+    action: &str,
+    id: &str,
+    outcome: &str,
+) -> Result<StatementResult, Error> {
+    env.audit(action, id, "success").await?;
+    Ok(env.message(format!("Storage '{id}' {outcome}")))
 }
 
 /// Builds a storage definition. Error messages never quote the statement, because it contains secrets.
-fn definition(call: &Call<'_>, id: &str, clauses: &Clauses) -> Result<StorageDef, &'static str> {
+fn definition(
+    env: &StatementEnv<'_>,
+    id: &str,
+    clauses: &Clauses,
+) -> Result<StorageDef, &'static str> {
     let kind = clauses
         .get(Clause::Type)
         .and_then(|kind| kind.parse().ok())
@@ -161,11 +174,11 @@ fn definition(call: &Call<'_>, id: &str, clauses: &Clauses) -> Result<StorageDef
         description: None,
         base: base.to_owned(),
         config: written.clone(),
-        templates: Templates::default(),
+        templates: PathTemplates::default(),
         sealed_credentials: None,
         revision: 1,
-        created_at: call.now,
-        updated_at: call.now,
+        created_at: env.now,
+        updated_at: env.now,
     };
     change(&mut def, clauses)?;
     let differs = |written: &Option<String>, configured| written.is_some() && written != configured;

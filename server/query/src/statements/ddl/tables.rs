@@ -11,34 +11,41 @@ use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{CreateTable, IfExists, NewOptions, TableRef};
 
 use super::views::dependents;
-use super::{column_definition, require, storages};
+use super::{column_definition, require_permission, storages};
 use crate::error::Error;
 use crate::names::table_lookup;
-use crate::output::result::Answer;
-use crate::request::statement_env::Call;
+use crate::output::result::StatementResult;
+use crate::request::statement_env::StatementEnv;
 
 /// The maximum number of columns in a primary key.
 const KEY_COLUMNS_MAX: usize = 16;
 
-pub(crate) async fn create(call: &Call<'_>, statement: &CreateTable) -> Result<Answer, Error> {
-    require(call, Action::CreateTable(statement.kind))?;
-    let engine = &call.inner.engine;
+pub(crate) async fn create(
+    env: &StatementEnv<'_>,
+    statement: &CreateTable,
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::CreateTable(statement.kind))?;
+    let engine = &env.state.engine;
     let catalog = engine.catalog();
-    let id = table_lookup::new_table_id(&catalog, &call.namespace, &statement.table)?;
+    let id = table_lookup::new_table_id(&catalog, &env.namespace, &statement.table)?;
     if catalog.is_taken(&id) {
-        return exists(call, &id, statement.if_exists);
+        return exists(env, &id, statement.if_exists);
     }
-    let def = definition(call, id.clone(), statement)?;
+    let def = definition(env, id.clone(), statement)?;
     match engine.create_table(def).await {
-        Ok(_) => Ok(call.message(format!("Table '{id}' created successfully"))),
-        Err(kalam_engine::Error::Exists { .. }) => exists(call, &id, statement.if_exists),
+        Ok(_) => Ok(env.message(format!("Table '{id}' created successfully"))),
+        Err(kalam_engine::Error::Exists { .. }) => exists(env, &id, statement.if_exists),
         Err(error) => Err(error.into()),
     }
 }
 
-fn exists(call: &Call<'_>, id: &TableId, if_exists: IfExists) -> Result<Answer, Error> {
+fn exists(
+    env: &StatementEnv<'_>,
+    id: &TableId,
+    if_exists: IfExists,
+) -> Result<StatementResult, Error> {
     match if_exists {
-        IfExists::Ignore => Ok(call.message(format!("Table '{id}' already exists"))),
+        IfExists::Ignore => Ok(env.message(format!("Table '{id}' already exists"))),
         IfExists::Fail => Err(Error::AlreadyExists {
             kind: "table",
             name: id.to_string(),
@@ -46,7 +53,11 @@ fn exists(call: &Call<'_>, id: &TableId, if_exists: IfExists) -> Result<Answer, 
     }
 }
 
-fn definition(call: &Call<'_>, id: TableId, statement: &CreateTable) -> Result<TableDef, Error> {
+fn definition(
+    env: &StatementEnv<'_>,
+    id: TableId,
+    statement: &CreateTable,
+) -> Result<TableDef, Error> {
     if statement.columns.is_empty() {
         return Err(Error::definition(&id, "a table needs at least one column"));
     }
@@ -61,11 +72,11 @@ fn definition(call: &Call<'_>, id: TableId, statement: &CreateTable) -> Result<T
     for (number, new) in (1..).zip(&statement.columns) {
         check_new_identifier(&new.name)?;
         if !names.insert(new.name.as_str()) {
-            return Err(Error::ColumnTwice {
+            return Err(Error::DuplicateColumn {
                 column: new.name.clone(),
             });
         }
-        columns.push(column_definition::define(call, ColumnId(number), new)?);
+        columns.push(column_definition::define(env, ColumnId(number), new)?);
     }
     let primary_key = primary_key(&id, &statement.primary_key, &mut columns)?;
     if primary_key.is_empty() && statement.kind != TableKind::Stream {
@@ -75,7 +86,7 @@ fn definition(call: &Call<'_>, id: TableId, statement: &CreateTable) -> Result<T
         ));
     }
     let options = options(
-        call,
+        env,
         &id,
         statement.kind,
         &TableOptions::default(),
@@ -92,8 +103,8 @@ fn definition(call: &Call<'_>, id: TableId, statement: &CreateTable) -> Result<T
         policies: None,
         schema_version: 1,
         comment: None,
-        created_at: call.now,
-        updated_at: call.now,
+        created_at: env.now,
+        updated_at: env.now,
     })
 }
 
@@ -128,7 +139,7 @@ fn primary_key(
             return Err(Error::definition(id, reason));
         }
         if key.contains(&column.id) {
-            return Err(Error::ColumnTwice {
+            return Err(Error::DuplicateColumn {
                 column: name.clone(),
             });
         }
@@ -140,7 +151,7 @@ fn primary_key(
 
 /// Returns `current` with the statement's options applied, validated for the table type.
 pub(crate) fn options(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     id: &TableId,
     kind: TableKind,
     current: &TableOptions,
@@ -150,7 +161,7 @@ pub(crate) fn options(
     let mut options = current.clone();
     if let Some(storage) = &new.storage_id {
         options.storage_id = storage.to_ascii_lowercase();
-        if !storages::exists(call, &options.storage_id)? {
+        if !storages::exists(env, &options.storage_id)? {
             return Err(Error::definition(
                 id,
                 format!("storage not found: `{storage}`"),
@@ -177,24 +188,24 @@ pub(crate) fn options(
 }
 
 pub(crate) async fn remove(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     reference: &TableRef,
     kind: Option<TableKind>,
     if_exists: IfExists,
-) -> Result<Answer, Error> {
-    require(call, Action::ChangeTable)?;
-    let engine = &call.inner.engine;
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
+    let engine = &env.state.engine;
     let catalog = engine.catalog();
-    let table = match changeable(call, reference) {
+    let table = match target_table(env, reference) {
         Err(Error::TableNotFound { name, .. }) if if_exists == IfExists::Ignore => {
-            return Ok(call.message(format!("Table '{name}' not found")));
+            return Ok(env.message(format!("Table '{name}' not found")));
         }
         other => other?,
     };
     let id = &table.def.id;
     if let Some(expected) = kind.filter(|kind| *kind != table.def.kind) {
         let (actual, expected) = (table.def.kind.as_str(), expected.as_str());
-        return Err(Error::WrongKind {
+        return Err(Error::WrongTableType {
             name: id.to_string(),
             actual,
             expected,
@@ -202,15 +213,14 @@ pub(crate) async fn remove(
     }
     match engine.drop_table(&table).await {
         Ok(()) => {
-            call.audit("DROP_TABLE", &id.to_string(), "success").await?;
+            env.audit("DROP_TABLE", &id.to_string(), "success").await?;
             let message = format!("Table '{id}' dropped successfully");
-            Ok(dependents::report(call, message, |changed| changed == id).await)
+            Ok(dependents::report(env, message, |changed| changed == id).await)
         }
         Err(kalam_engine::Error::TableNotFound(_)) => {
-            let missing =
-                table_lookup::not_found(&catalog, call.caller, &call.namespace, reference);
+            let missing = table_lookup::not_found(&catalog, env.caller, &env.namespace, reference);
             if if_exists == IfExists::Ignore {
-                return Ok(call.message(format!("Table '{id}' not found")));
+                return Ok(env.message(format!("Table '{id}' not found")));
             }
             Err(missing)
         }
@@ -219,17 +229,17 @@ pub(crate) async fn remove(
 }
 
 /// Returns the table that an ALTER or DROP statement names. Fails if the name refers to a view.
-pub(crate) fn changeable(
-    call: &Call<'_>,
+pub(crate) fn target_table(
+    env: &StatementEnv<'_>,
     reference: &TableRef,
 ) -> Result<std::sync::Arc<Table>, Error> {
-    let catalog = call.inner.engine.catalog();
+    let catalog = env.state.engine.catalog();
     if let Some(view) =
-        table_lookup::table_id(&call.namespace, reference).and_then(|id| catalog.view(&id).cloned())
+        table_lookup::table_id(&env.namespace, reference).and_then(|id| catalog.view(&id).cloned())
     {
         return Err(Error::IsView {
             name: view.id.to_string(),
         });
     }
-    table_lookup::visible_table(&catalog, call.caller, &call.namespace, reference)
+    table_lookup::visible_table(&catalog, env.caller, &env.namespace, reference)
 }

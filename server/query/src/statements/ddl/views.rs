@@ -9,19 +9,22 @@ use kalam_model::name::check_new_identifier;
 use kalam_model::{Action, TableId, ViewDef};
 use kalam_sql::statement::{CreateView, IfExists, TableRef};
 
-use super::require;
+use super::require_permission;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
 use crate::names::{table_lookup, visibility};
-use crate::output::result::Answer;
-use crate::request::statement_env::Call;
+use crate::output::result::StatementResult;
+use crate::request::statement_env::StatementEnv;
 
 /// Creates a view, after validating it by planning its query with the caller's permissions.
-pub(crate) async fn create(call: &Call<'_>, statement: &CreateView) -> Result<Answer, Error> {
-    require(call, Action::ChangeTable)?;
-    let engine = &call.inner.engine;
+pub(crate) async fn create(
+    env: &StatementEnv<'_>,
+    statement: &CreateView,
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
+    let engine = &env.state.engine;
     let catalog = engine.catalog();
-    let id = table_lookup::new_table_id(&catalog, &call.namespace, &statement.view)?;
+    let id = table_lookup::new_table_id(&catalog, &env.namespace, &statement.view)?;
     if catalog.table(&id).is_some() {
         return Err(Error::AlreadyExists {
             kind: "table",
@@ -48,22 +51,22 @@ pub(crate) async fn create(call: &Call<'_>, statement: &CreateView) -> Result<An
     // When the view is read, unqualified names resolve in the view's namespace, so they must do the same here.
     let context = StatementContext {
         namespace: id.namespace.clone(),
-        ..call.context()
+        ..env.context()
     };
-    if !call.params.is_empty() {
+    if !env.params.is_empty() {
         return Err(Error::definition(&id, "a view cannot have parameters"));
     }
     let mut query = statement.query.clone();
     if !statement.columns.is_empty() {
-        wildcard_expansion::write_out(call, &context, &mut query).await?;
+        wildcard_expansion::expand_wildcards(env, &context, &mut query).await?;
     }
     // Validate the stored text, which is what later queries will parse.
     let text = kalam_sql::canonical_query(&query);
     let query = kalam_sql::parse_query(&text)?;
-    let fields = call
-        .inner
+    let fields = env
+        .state
         .planner
-        .fields(call.caller, &query, &context)
+        .fields(env.caller, &query, &context)
         .await?;
     let names: Vec<&str> = if statement.columns.is_empty() {
         fields.iter().map(|field| field.name.as_str()).collect()
@@ -72,19 +75,23 @@ pub(crate) async fn create(call: &Call<'_>, statement: &CreateView) -> Result<An
     };
     check_columns(&id, &names, fields.len(), !statement.columns.is_empty())?;
     let view = ViewDef {
-        bindings: dependents::bindings(&context.moment.catalog, &query, &id.namespace),
+        bindings: dependents::bindings(&context.read_view.catalog, &query, &id.namespace),
         id,
         columns: statement.columns.clone(),
         query: text,
-        owner: call.caller.user.clone(),
-        created_at: call.now,
+        owner: env.caller.user.clone(),
+        created_at: env.now,
     };
-    put(call, view, statement).await
+    put(env, view, statement).await
 }
 
 /// Stores the view. Replacing an existing view is recorded in the audit log.
-async fn put(call: &Call<'_>, view: ViewDef, statement: &CreateView) -> Result<Answer, Error> {
-    let engine = &call.inner.engine;
+async fn put(
+    env: &StatementEnv<'_>,
+    view: ViewDef,
+    statement: &CreateView,
+) -> Result<StatementResult, Error> {
+    let engine = &env.state.engine;
     let id = view.id.clone();
     let changes = engine.catalog().view(&id).is_some();
     match engine.put_view(view, statement.replace).await {
@@ -98,10 +105,10 @@ async fn put(call: &Call<'_>, view: ViewDef, statement: &CreateView) -> Result<A
         Err(error) => return Err(error.into()),
     }
     if changes {
-        call.audit("ALTER_VIEW", &id.to_string(), "success").await?;
+        env.audit("ALTER_VIEW", &id.to_string(), "success").await?;
     }
     let message = format!("View '{id}' created successfully");
-    Ok(dependents::report(call, message, |changed| *changed == id).await)
+    Ok(dependents::report(env, message, |changed| *changed == id).await)
 }
 
 fn check_columns(id: &TableId, names: &[&str], found: usize, given: bool) -> Result<(), Error> {
@@ -115,7 +122,7 @@ fn check_columns(id: &TableId, names: &[&str], found: usize, given: bool) -> Res
             check_new_identifier(name)?;
         }
         if !seen.insert(*name) {
-            return Err(Error::ColumnTwice {
+            return Err(Error::DuplicateColumn {
                 column: (*name).to_owned(),
             });
         }
@@ -124,21 +131,21 @@ fn check_columns(id: &TableId, names: &[&str], found: usize, given: bool) -> Res
 }
 
 pub(crate) async fn remove(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     reference: &TableRef,
     if_exists: IfExists,
-) -> Result<Answer, Error> {
-    require(call, Action::ChangeTable)?;
-    let engine = &call.inner.engine;
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
+    let engine = &env.state.engine;
     let catalog = engine.catalog();
     let shown = match &reference.namespace {
         Some(namespace) => format!("{namespace}.{}", reference.name),
-        None => format!("{}.{}", call.namespace, reference.name),
+        None => format!("{}.{}", env.namespace, reference.name),
     };
-    let id = table_lookup::table_id(&call.namespace, reference);
+    let id = table_lookup::table_id(&env.namespace, reference);
     if let Some(table) = id.as_ref().and_then(|id| catalog.table(id)) {
         let actual = table.def.kind.as_str();
-        return Err(Error::WrongKind {
+        return Err(Error::WrongTableType {
             name: shown,
             actual,
             expected: "VIEW",
@@ -147,7 +154,7 @@ pub(crate) async fn remove(
     let dropped = match &id {
         Some(id) if catalog.view(id).is_some() => engine.drop_view(id).await,
         _ if if_exists == IfExists::Ignore => {
-            return Ok(call.message(format!("View '{shown}' not found")));
+            return Ok(env.message(format!("View '{shown}' not found")));
         }
         _ => return Err(Error::ViewNotFound { name: shown }),
     };
@@ -155,9 +162,9 @@ pub(crate) async fn remove(
         Err(kalam_engine::Error::ViewNotFound(_)) if if_exists == IfExists::Ignore => {}
         other => {
             other?;
-            call.audit("DROP_VIEW", &shown, "success").await?;
+            env.audit("DROP_VIEW", &shown, "success").await?;
         }
     }
     let message = format!("View '{shown}' dropped successfully");
-    Ok(dependents::report(call, message, |changed| Some(changed) == id.as_ref()).await)
+    Ok(dependents::report(env, message, |changed| Some(changed) == id.as_ref()).await)
 }

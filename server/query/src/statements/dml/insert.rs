@@ -5,33 +5,33 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::{DataType, DecimalError, Value};
-use kalam_model::{ColumnDef, Purpose, Row};
+use kalam_model::{ColumnDef, PolicyPurpose, Row};
 use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
 
-use super::{Draft, Planned, assigned};
+use super::{ComputedValues, PendingResult, apply_assignments};
 use crate::error::Error;
 use crate::output::arrow_conversion::coerce_computed;
-use crate::planner::Gathered;
-use crate::prepared::conflict_arbiters::Obstacles;
-use crate::prepared::single_table_plan::{Conflict, Insert, Source};
-use crate::request::statement_env::Call;
-use crate::write_set::policy_checks::{Required, UpdateRights};
-use crate::write_set::{Budget, Found, SliceId, Work, key_of};
+use crate::planner::CollectedRows;
+use crate::prepared::conflict_arbiters::ConflictDetector;
+use crate::prepared::single_table_plan::{Conflict, Insert, ValueSource};
+use crate::request::statement_env::StatementEnv;
+use crate::write_set::policy_checks::{RequiredPolicies, UpdatePolicies};
+use crate::write_set::{FoundRow, SliceId, WriteBudget, WriteSet, key_of};
 
 /// The maximum number of VALUES expressions that one planner query evaluates.
-const PLANNED_CELLS_MAX: usize = 256;
+const PLANNED_VALUES_MAX: usize = 256;
 
 pub(crate) async fn evaluate(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     statement: &statement::Insert,
     table: &Arc<Table>,
     plan: &Insert,
-    work: &mut Work,
+    write_set: &mut WriteSet,
     id: SliceId,
-) -> Result<Draft, Error> {
-    if table.def.options.deletes_on_disconnect && call.meta.presence.is_none() {
+) -> Result<PendingResult, Error> {
+    if table.def.options.deletes_on_disconnect && env.meta.presence.is_none() {
         return Err(Error::Unsupported {
             what: format!(
                 "INSERT over HTTP into `{}`, whose rows are deleted when their socket closes,",
@@ -41,36 +41,47 @@ pub(crate) async fn evaluate(
         });
     }
     let rows = match &statement.source {
-        InsertSource::Values(cells) => from_values(call, table, plan, cells, work.budget()).await?,
-        InsertSource::Query(query) => from_query(call, table, plan, query, work.budget()).await?,
+        InsertSource::Values(cells) => {
+            from_values(env, table, plan, cells, write_set.budget()).await?
+        }
+        InsertSource::Query(query) => {
+            from_query(env, table, plan, query, write_set.budget()).await?
+        }
     };
     // Check policies before any key lookup, so that a constraint error cannot reveal a row that the caller may not
     // write (I16).
     let purposes: &[_] = match plan.conflict {
-        None if plan.returning.is_empty() => &[Purpose::Insert],
-        _ => &[Purpose::Insert, Purpose::Read],
+        None if plan.returning.is_empty() => &[PolicyPurpose::Insert],
+        _ => &[PolicyPurpose::Insert, PolicyPurpose::Read],
     };
-    let required = Required::of(call, work, &table.def, purposes).await?;
+    let required = RequiredPolicies::of(env, write_set, &table.def, purposes).await?;
     rows.iter().try_for_each(|row| required.check(table, row))?;
-    let mut draft = Draft::new("Inserted", &plan.returning);
+    let mut pending = PendingResult::new("Inserted", &plan.returning);
     match &plan.conflict {
         None => {
             for (index, row) in rows.into_iter().enumerate() {
-                insert(call, plan, work, id, &mut draft, row)
-                    .map_err(|error| of_row(error, index))?;
+                insert(env, plan, write_set, id, &mut pending, row)
+                    .map_err(|error| with_row_number(error, index))?;
             }
         }
         Some(conflict) => {
             Box::pin(upsert(
-                call, table, plan, conflict, work, id, rows, &mut draft,
+                env,
+                table,
+                plan,
+                conflict,
+                write_set,
+                id,
+                rows,
+                &mut pending,
             ))
             .await?
         }
     }
-    Ok(draft)
+    Ok(pending)
 }
 
-fn of_row(error: Error, index: usize) -> Error {
+fn with_row_number(error: Error, index: usize) -> Error {
     match error {
         Error::PrimaryKey { table, row: None } => Error::PrimaryKey {
             table,
@@ -81,21 +92,21 @@ fn of_row(error: Error, index: usize) -> Error {
 }
 
 fn insert(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     plan: &Insert,
-    work: &mut Work,
+    write_set: &mut WriteSet,
     id: SliceId,
-    draft: &mut Draft,
+    pending: &mut PendingResult,
     row: Row,
 ) -> Result<(), Error> {
     if plan.returning.is_empty() {
-        work.insert(id, row)?;
-        draft.row_count += 1;
+        write_set.insert(id, row)?;
+        pending.row_count += 1;
         return Ok(());
     }
-    let mark = draft.append(&plan.returning, call, &row, None)?;
-    let ticket = work.insert(id, row)?;
-    draft.count(mark, ticket);
+    let count = pending.append(&plan.returning, env, &row, None)?;
+    let row_id = write_set.insert(id, row)?;
+    pending.count(count, row_id);
     Ok(())
 }
 
@@ -105,30 +116,30 @@ fn insert(
     reason = "these are the parts of one statement, and there is only one caller"
 )]
 async fn upsert(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     table: &Table,
     plan: &Insert,
     conflict: &Conflict,
-    work: &mut Work,
+    write_set: &mut WriteSet,
     id: SliceId,
     rows: Vec<Row>,
-    draft: &mut Draft,
+    pending: &mut PendingResult,
 ) -> Result<(), Error> {
-    let rights = match conflict {
-        Conflict::Nothing => UpdateRights::default(),
-        Conflict::Update { .. } => UpdateRights::of(call, work, &table.def).await?,
+    let policies = match conflict {
+        Conflict::Nothing => UpdatePolicies::default(),
+        Conflict::Update { .. } => UpdatePolicies::of(env, write_set, &table.def).await?,
     };
     let mut touched = BTreeSet::new();
     let keys = rows
         .iter()
         .map(|row| key_of(table, row))
         .collect::<Result<Vec<_>, _>>()?;
-    let mut obstacles = Obstacles::new(&plan.arbiters, table, work, id);
+    let mut detector = ConflictDetector::new(&plan.arbiters, table, write_set, id);
     for (index, (row, key)) in rows.into_iter().zip(&keys).enumerate() {
-        let obstacle = obstacles
-            .find(work, key, &row)
-            .map_err(|error| of_row(error, index))?;
-        let (key, found) = match (&obstacle, conflict) {
+        let conflicting = detector
+            .find(write_set, key, &row)
+            .map_err(|error| with_row_number(error, index))?;
+        let (key, found) = match (&conflicting, conflict) {
             (None, _) => (key, None),
             (Some(_), Conflict::Nothing) => continue,
             (Some(other), Conflict::Update { .. }) => {
@@ -137,7 +148,11 @@ async fn upsert(
                 } else {
                     &[]
                 };
-                (other, call.reading(work.find(id, other, upcoming)).await?)
+                (
+                    other,
+                    env.read_with_deadline(write_set.find(id, other, upcoming))
+                        .await?,
+                )
             }
         };
         let (base, new) = match found {
@@ -146,20 +161,20 @@ async fn upsert(
                 return Err(Error::ConflictTwice { row: index + 1 });
             }
             Some(found) => {
-                rights.before.check(table, &found.row)?;
+                policies.before.check(table, &found.row)?;
                 let base = found.seq;
-                let new = merged(call, table, plan, conflict, found, &row, work.budget())?;
+                let new = merged(env, table, plan, conflict, found, &row, write_set.budget())?;
                 new.iter()
-                    .try_for_each(|new| rights.after.check(table, new))?;
+                    .try_for_each(|new| policies.after.check(table, new))?;
                 (base, new)
             }
         };
         if let Some(new) = new {
             touched.insert(key.clone());
-            obstacles.note(key, &new);
-            let mark = draft.append(&plan.returning, call, &new, None)?;
-            let ticket = work.put(id, key.clone(), base, Some(new))?;
-            draft.count(mark, ticket);
+            detector.record(key, &new);
+            let count = pending.append(&plan.returning, env, &new, None)?;
+            let row_id = write_set.put(id, key.clone(), base, Some(new))?;
+            pending.count(count, row_id);
         }
     }
     Ok(())
@@ -167,13 +182,13 @@ async fn upsert(
 
 /// Returns the row that DO UPDATE produces, or `None` if its WHERE clause is not satisfied.
 fn merged(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     table: &Table,
     plan: &Insert,
     conflict: &Conflict,
-    found: Found,
+    found: FoundRow,
     excluded: &Row,
-    mut budget: Budget,
+    mut budget: WriteBudget,
 ) -> Result<Option<Row>, Error> {
     let Conflict::Update {
         assignments,
@@ -183,7 +198,7 @@ fn merged(
     else {
         return Ok(None);
     };
-    let context = call.eval();
+    let context = env.eval();
     let seq = found.seq_for(*uses_seq)?;
     let values = RowValues::new(&found.row.0, seq).with_excluded(&excluded.0);
     if let Some(filter) = filter
@@ -191,35 +206,35 @@ fn merged(
     {
         return Ok(None);
     }
-    assigned(
-        call,
+    apply_assignments(
+        env,
         table,
         assignments,
         &plan.defaults,
         &values,
-        Planned::None,
+        ComputedValues::None,
         &mut budget,
     )
     .map(Some)
 }
 
 async fn from_values(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     table: &Arc<Table>,
     plan: &Insert,
     cells: &[Vec<Cell>],
-    mut budget: Budget,
+    mut budget: WriteBudget,
 ) -> Result<Vec<Row>, Error> {
     let mut rows = Vec::with_capacity(plan.rows.len());
-    let mut left = Vec::new();
+    let mut deferred = Vec::new();
     for (index, sources) in plan.rows.iter().enumerate() {
-        let row = row_of_values(call, table, plan, sources, index, &mut left, &budget)?;
+        let row = row_of_values(env, table, plan, sources, index, &mut deferred, &budget)?;
         budget.add(row.encoded_bytes())?;
         rows.push(row);
     }
-    if !left.is_empty() {
-        Box::pin(plan_cells(
-            call, table, plan, cells, &left, &mut rows, budget,
+    if !deferred.is_empty() {
+        Box::pin(evaluate_deferred(
+            env, table, plan, cells, &deferred, &mut rows, budget,
         ))
         .await?;
     }
@@ -228,43 +243,43 @@ async fn from_values(
 }
 
 /// The position of a VALUES expression that only the planner can evaluate.
-struct Left {
+struct DeferredValue {
     row: usize,
     position: usize,
 }
 
 fn row_of_values(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     table: &Table,
     plan: &Insert,
-    sources: &[Source],
+    sources: &[ValueSource],
     index: usize,
-    left: &mut Vec<Left>,
-    budget: &Budget,
+    deferred: &mut Vec<DeferredValue>,
+    budget: &WriteBudget,
 ) -> Result<Row, Error> {
-    let context = call.eval();
-    let named = |source: kalam_sql::Error| cell_error(source, index);
+    let context = env.eval();
+    let named = |source: kalam_sql::Error| value_error(source, index);
     let mut values = Vec::with_capacity(plan.positions.len());
     let mut bytes = 0;
     for (place, column) in table.def.columns.iter().enumerate() {
         let position = plan.positions[place].filter(|position| *position < sources.len());
         let expr = match position.map(|position| &sources[position]) {
-            Some(Source::Expr(expr)) => Some(expr),
-            Some(Source::Planned) => {
-                left.extend(position.map(|position| Left {
+            Some(ValueSource::Expr(expr)) => Some(expr),
+            Some(ValueSource::Planned) => {
+                deferred.extend(position.map(|position| DeferredValue {
                     row: index,
                     position,
                 }));
                 values.push(Value::Null);
                 continue;
             }
-            Some(Source::Default) | None => plan.defaults[place].as_ref(),
+            Some(ValueSource::Default) | None => plan.defaults[place].as_ref(),
         };
         let value = match expr {
             None => Value::Null,
             Some(expr) => match expr.assign(&RowValues::NONE, &context, column) {
-                Err(kalam_sql::Error::NotSimple(_)) => {
-                    left.extend(position.map(|position| Left {
+                Err(kalam_sql::Error::NeedsPlanner(_)) => {
+                    deferred.extend(position.map(|position| DeferredValue {
                         row: index,
                         position,
                     }));
@@ -281,16 +296,16 @@ fn row_of_values(
 }
 
 /// Evaluates the deferred expressions with the planner, in chunks.
-async fn plan_cells(
-    call: &Call<'_>,
+async fn evaluate_deferred(
+    env: &StatementEnv<'_>,
     table: &Table,
     plan: &Insert,
     cells: &[Vec<Cell>],
-    left: &[Left],
+    deferred: &[DeferredValue],
     rows: &mut [Row],
-    mut budget: Budget,
+    mut budget: WriteBudget,
 ) -> Result<(), Error> {
-    for chunk in left.chunks(PLANNED_CELLS_MAX) {
+    for chunk in deferred.chunks(PLANNED_VALUES_MAX) {
         let mut query = *kalam_sql::parse_query("SELECT 1")?;
         let exprs = chunk
             .iter()
@@ -299,10 +314,10 @@ async fn plan_cells(
                 Cell::Default => None,
             });
         set_projection(&mut query, exprs)?;
-        let mut planned = call
-            .inner
+        let mut planned = env
+            .state
             .planner
-            .rows(call.caller, &query, &call.context())
+            .rows(env.caller, &query, &env.context())
             .await?;
         let values = planned
             .rows
@@ -311,7 +326,7 @@ async fn plan_cells(
         for (cell, value) in chunk.iter().zip(values) {
             let place = plan.targets[cell.position];
             let value = coerce_computed(value, &table.def.columns[place])
-                .map_err(|source| cell_error(source, cell.row))?;
+                .map_err(|source| value_error(source, cell.row))?;
             budget.add(value.heap_bytes())?;
             rows[cell.row].0[place] = value;
         }
@@ -338,17 +353,17 @@ fn set_projection(
 }
 
 async fn from_query(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     table: &Arc<Table>,
     plan: &Insert,
     query: &ast::Query,
-    mut budget: Budget,
+    mut budget: WriteBudget,
 ) -> Result<Vec<Row>, Error> {
-    let Gathered {
+    let CollectedRows {
         fields,
         rows: found,
         memory: _memory,
-    } = Box::pin(call.inner.planner.rows(call.caller, query, &call.context())).await?;
+    } = Box::pin(env.state.planner.rows(env.caller, query, &env.context())).await?;
     if fields.len() != plan.targets.len() {
         return Err(Error::ColumnCount {
             row: 1,
@@ -356,8 +371,8 @@ async fn from_query(
             expected: plan.targets.len(),
         });
     }
-    let rounded = rounded_numbers(call);
-    let context = call.eval();
+    let rounded = rounded_numbers(env);
+    let context = env.eval();
     let mut rows = Vec::with_capacity(found.len());
     for (index, mut source) in found.into_iter().enumerate() {
         let mut values = Vec::with_capacity(plan.positions.len());
@@ -371,7 +386,7 @@ async fn from_query(
                 (None, Some(default)) => default.assign(&RowValues::NONE, &context, column),
                 (None, None) => Ok(Value::Null),
             };
-            values.push(value.map_err(|source| cell_error(source, index))?);
+            values.push(value.map_err(|source| value_error(source, index))?);
         }
         let row = Row(values);
         budget.add(row.encoded_bytes())?;
@@ -382,8 +397,8 @@ async fn from_query(
 }
 
 /// Returns the sorted absolute values of the parameters that lost precision during parsing but look exact.
-fn rounded_numbers(call: &Call<'_>) -> Vec<f64> {
-    let mut numbers: Vec<f64> = call
+fn rounded_numbers(env: &StatementEnv<'_>) -> Vec<f64> {
+    let mut numbers: Vec<f64> = env
         .meta
         .rounded
         .iter()
@@ -413,11 +428,11 @@ fn check_rounded(
     Ok(())
 }
 
-fn cell_error(source: kalam_sql::Error, index: usize) -> Error {
+fn value_error(source: kalam_sql::Error, index: usize) -> Error {
     match source {
         parameter @ (kalam_sql::Error::Parameter { .. }
         | kalam_sql::Error::MissingParameter { .. }) => parameter.into(),
-        source => Error::Cell {
+        source => Error::InvalidValue {
             row: index + 1,
             source: Box::new(source),
         },

@@ -6,55 +6,57 @@ use std::sync::Arc;
 use datafusion::execution::memory_pool::MemoryReservation;
 use kalam_engine::Table;
 use kalam_link_core::{SeqId, Value};
-use kalam_model::{Purpose, Row, RowKey, TableKind};
+use kalam_model::{PolicyPurpose, Row, RowKey, TableKind};
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell};
-use kalam_sql::{Effort, RowValues};
+use kalam_sql::{RowValues, ScanBudget};
 
-use super::{Draft, Planned, assigned};
+use super::{ComputedValues, PendingResult, apply_assignments};
 use crate::error::Error;
 use crate::prepared::primary_key_filter::KeyFilter;
 use crate::prepared::row_projection::SEQ;
-use crate::prepared::single_table_plan::{Delete, Source, Update};
+use crate::prepared::single_table_plan::{Delete, Update, ValueSource};
 use crate::read;
-use crate::request::statement_env::Call;
-use crate::write_set::policy_checks::{Required, UpdateRights};
-use crate::write_set::{Found, SliceId, Work, key_of};
+use crate::request::statement_env::StatementEnv;
+use crate::write_set::policy_checks::{RequiredPolicies, UpdatePolicies};
+use crate::write_set::{FoundRow, SliceId, WriteSet, key_of};
 
 pub(crate) async fn update(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     statement: &statement::Update,
     table: &Arc<Table>,
     plan: &Update,
-    work: &mut Work,
+    write_set: &mut WriteSet,
     id: SliceId,
-) -> Result<Draft, Error> {
-    let UpdateRights { before, after } = UpdateRights::of(call, work, &table.def).await?;
-    let changes = match changes_by_key(call, table, plan, &before, work, id).await {
+) -> Result<PendingResult, Error> {
+    let UpdatePolicies { before, after } = UpdatePolicies::of(env, write_set, &table.def).await?;
+    let changes = match changes_by_key(env, table, plan, &before, write_set, id).await {
         Ok(Some(changes)) => changes,
         // A parameter turned out to have a type that only the planner handles.
-        Ok(None) | Err(Error::Sql(kalam_sql::Error::NotSimple(_))) => {
-            let work = &*work;
+        Ok(None) | Err(Error::Sql(kalam_sql::Error::NeedsPlanner(_))) => {
+            let write_set = &*write_set;
             let scan = |extra| {
                 Box::pin(changes_by_scan(
-                    call, statement, table, plan, &before, work, extra,
+                    env, statement, table, plan, &before, write_set, extra,
                 ))
             };
-            match scan(Extra::Marked).await {
-                Err(Error::Sql(kalam_sql::Error::NotSimple(_))) => scan(Extra::All).await?,
+            match scan(ScanComputes::PlannedOnly).await {
+                Err(Error::Sql(kalam_sql::Error::NeedsPlanner(_))) => {
+                    scan(ScanComputes::All).await?
+                }
                 other => other?,
             }
         }
         Err(error) => return Err(error),
     };
-    let mut draft = Draft::new("Updated", &plan.returning);
+    let mut pending = PendingResult::new("Updated", &plan.returning);
     for Change { key, base, new } in changes {
         after.check(table, &new)?;
-        let mark = draft.append(&plan.returning, call, &new, None)?;
-        let ticket = work.put(id, key, base, Some(new))?;
-        draft.count(mark, ticket);
+        let count = pending.append(&plan.returning, env, &new, None)?;
+        let row_id = write_set.put(id, key, base, Some(new))?;
+        pending.count(count, row_id);
     }
-    Ok(draft)
+    Ok(pending)
 }
 
 /// The new version of an updated row, with the version that it replaces.
@@ -66,50 +68,57 @@ struct Change {
 
 /// The SET values that the scan computes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Extra {
+enum ScanComputes {
     /// Only the expressions that need the planner.
-    Marked,
+    PlannedOnly,
     /// Every expression.
     All,
 }
 
 async fn changes_by_key(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     table: &Table,
     plan: &Update,
-    required: &Required,
-    work: &mut Work,
+    required: &RequiredPolicies,
+    write_set: &mut WriteSet,
     id: SliceId,
 ) -> Result<Option<Vec<Change>>, Error> {
-    let mut budget = work.budget();
-    by_key(call, plan.key.as_ref(), required, work, id, |key, found| {
-        let values = RowValues::new(&found.row.0, found.seq_for(plan.uses_seq)?);
-        let new = assigned(
-            call,
-            table,
-            &plan.assignments,
-            &plan.defaults,
-            &values,
-            Planned::None,
-            &mut budget,
-        )?;
-        Ok(Change {
-            key,
-            base: found.seq,
-            new,
-        })
-    })
+    let mut budget = write_set.budget();
+    by_key(
+        env,
+        plan.key.as_ref(),
+        required,
+        write_set,
+        id,
+        |key, found| {
+            let values = RowValues::new(&found.row.0, found.seq_for(plan.uses_seq)?);
+            let new = apply_assignments(
+                env,
+                table,
+                &plan.assignments,
+                &plan.defaults,
+                &values,
+                ComputedValues::None,
+                &mut budget,
+            )?;
+            Ok(Change {
+                key,
+                base: found.seq,
+                new,
+            })
+        },
+    )
     .await
 }
 
 async fn changes_by_scan(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     statement: &statement::Update,
     table: &Arc<Table>,
     plan: &Update,
-    required: &Required,
-    work: &Work,
-    extra: Extra,
+    required: &RequiredPolicies,
+    write_set: &WriteSet,
+    extra: ScanComputes,
 ) -> Result<Vec<Change>, Error> {
     let planned = plan
         .assignments
@@ -117,29 +126,31 @@ async fn changes_by_scan(
         .zip(&statement.assignments)
         .filter_map(
             |((_, source), assignment)| match (source, &assignment.value) {
-                (Source::Planned, Cell::Expr(expr)) => Some(expr.clone()),
-                (Source::Expr(_), Cell::Expr(expr)) if extra == Extra::All => Some(expr.clone()),
+                (ValueSource::Planned, Cell::Expr(expr)) => Some(expr.clone()),
+                (ValueSource::Expr(_), Cell::Expr(expr)) if extra == ScanComputes::All => {
+                    Some(expr.clone())
+                }
                 _ => None,
             },
         );
-    let scan = Scan {
+    let scan = TargetQuery {
         table,
         alias: statement.alias.as_deref(),
         filter: statement.filter.as_ref(),
         required,
-        needed: Needed::Rows,
+        needed: NeededColumns::Rows,
         extra: planned.collect(),
     };
-    let (rows, _memory) = scan.rows(call, work).await?;
-    let mut budget = work.budget();
-    let change = |scanned: Scanned| {
+    let (rows, _memory) = scan.rows(env, write_set).await?;
+    let mut budget = write_set.budget();
+    let change = |scanned: ScannedRow| {
         let values = RowValues::new(&scanned.row.0, scanned.seq);
         let planned = match extra {
-            Extra::Marked => Planned::Marked(&scanned.extra),
-            Extra::All => Planned::All(&scanned.extra),
+            ScanComputes::PlannedOnly => ComputedValues::PlannedOnly(&scanned.extra),
+            ScanComputes::All => ComputedValues::All(&scanned.extra),
         };
-        let new = assigned(
-            call,
+        let new = apply_assignments(
+            env,
             table,
             &plan.assignments,
             &plan.defaults,
@@ -157,28 +168,34 @@ async fn changes_by_scan(
 }
 
 pub(crate) async fn delete(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     statement: &statement::Delete,
     table: &Arc<Table>,
     plan: &Delete,
-    work: &mut Work,
+    write_set: &mut WriteSet,
     id: SliceId,
-) -> Result<Draft, Error> {
-    let mut draft = Draft::new("Deleted", &plan.returning);
-    let required = &Required::of(call, work, &table.def, &[Purpose::Read, Purpose::Delete]).await?;
+) -> Result<PendingResult, Error> {
+    let mut pending = PendingResult::new("Deleted", &plan.returning);
+    let required = &RequiredPolicies::of(
+        env,
+        write_set,
+        &table.def,
+        &[PolicyPurpose::Read, PolicyPurpose::Delete],
+    )
+    .await?;
     let mut bytes = 0;
     let deleted = by_key(
-        call,
+        env,
         plan.key.as_ref(),
         required,
-        work,
+        write_set,
         id,
         |key, mut found| {
             if plan.returning.is_empty() {
                 found.row = Row::default();
             }
             bytes += found.row.encoded_bytes() as u64;
-            let bytes_max = call.inner.limits.query_memory_bytes;
+            let bytes_max = env.state.limits.query_memory_bytes;
             if bytes > bytes_max {
                 return Err(Error::QueryMemory { bytes_max });
             }
@@ -188,67 +205,69 @@ pub(crate) async fn delete(
     .await?;
     if let Some(deleted) = deleted {
         for (key, found) in deleted {
-            let mark = draft.append(&plan.returning, call, &found.row, found.seq)?;
-            let ticket = work.put(id, key, found.seq, None)?;
-            draft.count(mark, ticket);
+            let count = pending.append(&plan.returning, env, &found.row, found.seq)?;
+            let row_id = write_set.put(id, key, found.seq, None)?;
+            pending.count(count, row_id);
         }
-        return Ok(draft);
+        return Ok(pending);
     }
     let alias = statement.alias.as_deref();
-    let scan = Scan {
+    let scan = TargetQuery {
         table,
         alias,
         filter: statement.filter.as_ref(),
         required,
         needed: if plan.returning.is_empty() {
-            Needed::Keys
+            NeededColumns::Keys
         } else {
-            Needed::Rows
+            NeededColumns::Rows
         },
         extra: Vec::new(),
     };
-    let (rows, _memory) = Box::pin(scan.rows(call, work)).await?;
+    let (rows, _memory) = Box::pin(scan.rows(env, write_set)).await?;
     for row in rows {
-        let mark = draft.append(&plan.returning, call, &row.row, Some(row.seq))?;
-        let ticket = if table.def.kind == TableKind::Stream {
-            work.remove_seq(id, row.seq)?
+        let count = pending.append(&plan.returning, env, &row.row, Some(row.seq))?;
+        let row_id = if table.def.kind == TableKind::Stream {
+            write_set.remove_seq(id, row.seq)?
         } else {
-            work.put(id, key_of(table, &row.row)?, Some(row.seq), None)?
+            write_set.put(id, key_of(table, &row.row)?, Some(row.seq), None)?
         };
-        draft.count(mark, ticket);
+        pending.count(count, row_id);
     }
-    Ok(draft)
+    Ok(pending)
 }
 
 /// Looks up the rows that a filter selects by primary key, and maps them with `each`. Returns `None` if a scan is
 /// required.
 async fn by_key<T>(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     filter: Option<&KeyFilter>,
-    required: &Required,
-    work: &mut Work,
+    required: &RequiredPolicies,
+    write_set: &mut WriteSet,
     id: SliceId,
-    mut each: impl FnMut(RowKey, Found) -> Result<T, Error>,
+    mut each: impl FnMut(RowKey, FoundRow) -> Result<T, Error>,
 ) -> Result<Option<Vec<T>>, Error> {
     let Some(filter) = filter else {
         return Ok(None);
     };
-    let Some(keys) = filter.keys(call)? else {
+    let Some(keys) = filter.keys(env)? else {
         return Ok(None);
     };
-    let context = call.eval_within(Effort::SMALL);
+    let context = env.eval_within(ScanBudget::SMALL);
     let mut rows = Vec::with_capacity(keys.len());
     let mut keys = keys.into_iter();
     while let Some(key) = keys.next() {
-        call.check_time()?;
-        let found = call.reading(work.find(id, &key, keys.as_slice())).await?;
-        let Some(found) = found.filter(|found| required.admit(&found.row)) else {
+        env.check_time()?;
+        let found = env
+            .read_with_deadline(write_set.find(id, &key, keys.as_slice()))
+            .await?;
+        let Some(found) = found.filter(|found| required.allows(&found.row)) else {
             continue;
         };
         match filter.accepts(&found, &context) {
             Ok(true) => rows.push(each(key, found)?),
             Ok(false) => {}
-            Err(Error::Sql(error)) if error.is_for_planner() => return Ok(None),
+            Err(Error::Sql(error)) if error.needs_planner() => return Ok(None),
             Err(error) => return Err(error),
         }
     }
@@ -256,41 +275,41 @@ async fn by_key<T>(
 }
 
 /// A generated query that finds the rows to update or delete.
-struct Scan<'a> {
+struct TargetQuery<'a> {
     table: &'a Arc<Table>,
     alias: Option<&'a str>,
     filter: Option<&'a ast::Expr>,
     /// The policies that a row must satisfy. Other rows are skipped.
-    required: &'a Required,
-    needed: Needed,
+    required: &'a RequiredPolicies,
+    needed: NeededColumns,
     /// Extra expressions to compute for each row.
     extra: Vec<ast::Expr>,
 }
 
 /// The columns to read. A DELETE of many large rows would exceed its memory limit if it read whole rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Needed {
+enum NeededColumns {
     Rows,
     /// Only the primary key and the columns that policies read. The other columns are NULL.
     Keys,
 }
 
 /// A row that the query found, with the values of the extra expressions.
-struct Scanned {
+struct ScannedRow {
     seq: SeqId,
     row: Row,
     extra: Vec<Value>,
 }
 
-impl Scan<'_> {
+impl TargetQuery<'_> {
     /// Runs `SELECT _seq, columns, extra FROM table WHERE filter`. Keep the returned reservation for as long as the
     /// rows.
     async fn rows(
         &self,
-        call: &Call<'_>,
-        work: &Work,
-    ) -> Result<(Vec<Scanned>, Option<MemoryReservation>), Error> {
-        if work.has_changed(call.caller, self.table) {
+        env: &StatementEnv<'_>,
+        write_set: &WriteSet,
+    ) -> Result<(Vec<ScannedRow>, Option<MemoryReservation>), Error> {
+        if write_set.has_changed(env.caller, self.table) {
             let id = &self.table.def.id;
             return Err(Error::unsupported(format!(
                 "searching `{id}` other than by primary key after writing to it in the same transaction"
@@ -298,7 +317,7 @@ impl Scan<'_> {
         }
         let columns = self.columns();
         let query = self.query(&columns)?;
-        let (found, memory) = read::values(call, &query).await?;
+        let (found, memory) = read::values(env, &query).await?;
         let mut seen = BTreeSet::new();
         let mut rows = Vec::with_capacity(found.len());
         for mut values in found {
@@ -318,8 +337,8 @@ impl Scan<'_> {
                 row[*index] = value;
             }
             let row = Row(row);
-            if self.required.admit(&row) {
-                rows.push(Scanned { seq, row, extra });
+            if self.required.allows(&row) {
+                rows.push(ScannedRow { seq, row, extra });
             }
         }
         Ok((rows, memory))
@@ -330,9 +349,11 @@ impl Scan<'_> {
         let def = &self.table.def;
         // Rows of a STREAM table are deleted by sequence number, so their key is not needed.
         let is_needed = |index: &usize| match self.needed {
-            Needed::Rows => true,
-            Needed::Keys if self.required.looks_at(*index) => true,
-            Needed::Keys => def.kind != TableKind::Stream && def.is_key(def.columns[*index].id),
+            NeededColumns::Rows => true,
+            NeededColumns::Keys if self.required.reads_column(*index) => true,
+            NeededColumns::Keys => {
+                def.kind != TableKind::Stream && def.is_key(def.columns[*index].id)
+            }
         };
         (0..def.columns.len()).filter(is_needed).collect()
     }

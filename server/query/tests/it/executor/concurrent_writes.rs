@@ -31,7 +31,7 @@ async fn race(
     for sql in statements {
         let db = Arc::clone(db);
         tasks.spawn(async move {
-            let reply = db.ask(&root(), &sql, &[]).await;
+            let reply = db.try_run(&root(), &sql, &[]).await;
             reply.map(|reply| reply.row_count)
         });
     }
@@ -39,13 +39,13 @@ async fn race(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn i10_updates_of_one_row_all_count() {
+async fn i10_concurrent_updates_of_one_row_are_not_lost() {
     for filter in ["id = 1", "name = 'one'", "name LIKE 'o%' AND n >= 0"] {
         let db = counter().await;
         let sql = format!("UPDATE t SET n = n + 1 WHERE {filter}");
-        let answers = race(&db, std::iter::repeat_n(sql, 50)).await;
-        for answer in answers {
-            assert_eq!(answer.unwrap(), 1, "{filter}");
+        let results = race(&db, std::iter::repeat_n(sql, 50)).await;
+        for result in results {
+            assert_eq!(result.unwrap(), 1, "{filter}");
         }
         let n = db.rows(&root(), "SELECT n FROM t ORDER BY id").await;
         assert_eq!(n, r#"[["50"],["0"]]"#, "{filter}");
@@ -66,15 +66,15 @@ async fn i10_updates_of_two_rows_in_any_order_do_not_block_each_other() {
         }
         .to_owned()
     });
-    for answer in race(&db, statements).await {
-        answer.unwrap();
+    for result in race(&db, statements).await {
+        result.unwrap();
     }
     let n = db.rows(&root(), "SELECT n FROM t ORDER BY id").await;
     assert_eq!(n, r#"[["40"],["40"]]"#);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn i10_transactions_move_amounts_without_loss() {
+async fn i10_concurrent_transfers_preserve_the_total() {
     let db = counter().await;
     let statements = (0..50).map(|index| {
         let (from, to) = if index % 2 == 0 { (1, 2) } else { (2, 1) };
@@ -82,15 +82,15 @@ async fn i10_transactions_move_amounts_without_loss() {
             "BEGIN; UPDATE t SET n = n - {index} WHERE id = {from}; UPDATE t SET n = n + {index} WHERE id = {to}; COMMIT"
         )
     });
-    for answer in race(&db, statements).await {
-        answer.unwrap();
+    for result in race(&db, statements).await {
+        result.unwrap();
     }
     let n = db.rows(&root(), "SELECT sum(n), max(n) FROM t").await;
     assert_eq!(n, r#"[["0","25"]]"#);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_of_many_inserts_of_a_key_wins() {
+async fn only_one_concurrent_insert_of_a_key_succeeds() {
     let db = counter().await;
     let inserts = (0..50).map(|n| format!("INSERT INTO t VALUES (7, 'seven', {n})"));
     let (won, lost): (Vec<_>, Vec<_>) = race(&db, inserts)
@@ -98,8 +98,8 @@ async fn one_of_many_inserts_of_a_key_wins() {
         .into_iter()
         .partition(Result::is_ok);
     assert_eq!((won.len(), lost.len()), (1, 49));
-    for answer in lost {
-        let error = answer.unwrap_err();
+    for result in lost {
+        let error = result.unwrap_err();
         assert_eq!(error.code, ErrorCode::ConstraintViolation);
         assert!(error.message.contains("Primary key violation"), "{error:?}");
     }
@@ -111,12 +111,12 @@ async fn one_of_many_inserts_of_a_key_wins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn i10_upserts_of_one_key_all_count() {
+async fn i10_concurrent_upserts_of_one_key_are_not_lost() {
     let db = counter().await;
     let upsert =
         "INSERT INTO t VALUES (9, 'nine', 1) ON CONFLICT (id) DO UPDATE SET n = t.n + excluded.n";
-    for answer in race(&db, std::iter::repeat_n(upsert.to_owned(), 50)).await {
-        assert_eq!(answer.unwrap(), 1);
+    for result in race(&db, std::iter::repeat_n(upsert.to_owned(), 50)).await {
+        assert_eq!(result.unwrap(), 1);
     }
     assert_eq!(
         db.rows(&root(), "SELECT n FROM t WHERE id = 9").await,
@@ -139,8 +139,8 @@ async fn i10_upserts_deletes_and_inserts_of_one_key_never_conflict() {
         }
         .to_owned()
     });
-    for answer in race(&db, statements).await {
-        if let Err(error) = answer {
+    for result in race(&db, statements).await {
+        if let Err(error) = result {
             assert_eq!(error.code, ErrorCode::ConstraintViolation, "{error:?}");
         }
     }
@@ -166,8 +166,8 @@ async fn i10_alter_while_writing_loses_nothing() {
     for (index, alter) in alters.enumerate() {
         statements.insert(index * 10, alter);
     }
-    for answer in race(&db, statements.into_iter()).await {
-        answer.unwrap();
+    for result in race(&db, statements.into_iter()).await {
+        result.unwrap();
     }
     let root = root();
     assert_eq!(
@@ -187,8 +187,8 @@ async fn set_not_null_and_writes_of_null_exclude_each_other() {
         let db = counter().await;
         let mut statements = vec!["UPDATE t SET name = NULL WHERE id = 1".to_owned(); 4];
         statements.insert(2, "ALTER TABLE t ALTER COLUMN name SET NOT NULL".to_owned());
-        for answer in race(&db, statements.into_iter()).await {
-            if let Err(error) = answer {
+        for result in race(&db, statements.into_iter()).await {
+            if let Err(error) = result {
                 assert_eq!(error.code, ErrorCode::ConstraintViolation, "{error:?}");
             }
         }
@@ -211,8 +211,8 @@ async fn dropping_a_table_while_writing_leaves_no_rows_behind() {
         .map(|id| format!("INSERT INTO t VALUES ({id}, 'x', 1)"))
         .collect();
     statements.insert(20, "DROP TABLE t".to_owned());
-    for answer in race(&db, statements.into_iter()).await {
-        if let Err(error) = answer {
+    for result in race(&db, statements.into_iter()).await {
+        if let Err(error) = result {
             assert_eq!(error.code, ErrorCode::TableNotFound, "{error:?}");
         }
     }
@@ -226,15 +226,15 @@ async fn dropping_a_table_while_writing_leaves_no_rows_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn set_not_null_sees_writes_whose_client_went_away() {
+async fn set_not_null_sees_writes_whose_client_disconnected() {
     for id in 100..130 {
         let db = counter().await;
         let root = root();
         let insert = format!("INSERT INTO t VALUES ({id}, NULL, 0)");
         // Poll the future once, which submits the write, and then drop it.
-        let _ = db.ask(&root, &insert, &[]).now_or_never();
+        let _ = db.try_run(&root, &insert, &[]).now_or_never();
         let altered = db
-            .ask(&root, "ALTER TABLE t ALTER COLUMN name SET NOT NULL", &[])
+            .try_run(&root, "ALTER TABLE t ALTER COLUMN name SET NOT NULL", &[])
             .await;
         let nulls = db
             .rows(&root, "SELECT count(*) FROM t WHERE name IS NULL")
@@ -248,7 +248,7 @@ async fn set_not_null_sees_writes_whose_client_went_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_by_key_know_the_schema_of_each_row() {
+async fn key_lookups_decode_rows_during_schema_changes() {
     let db = counter().await;
     let writer = Arc::clone(&db);
     let altering = tokio::spawn(async move {

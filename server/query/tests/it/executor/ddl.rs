@@ -22,7 +22,7 @@ async fn table() -> Db {
 }
 
 /// Reads `columns` through the planner and by primary key, checks that the results are equal, and returns them.
-async fn both(db: &Db, columns: &str) -> String {
+async fn read_both_ways(db: &Db, columns: &str) -> String {
     let root = root();
     let planned = db
         .with_direct_rows(0)
@@ -39,7 +39,7 @@ async fn both(db: &Db, columns: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_new_column_has_its_default_of_that_moment_in_old_rows() {
+async fn existing_rows_get_the_default_at_the_time_of_add_column() {
     let db = table().await;
     let root = root();
     db.run(&root, "ALTER TABLE t ADD COLUMN a INT DEFAULT 7")
@@ -50,16 +50,16 @@ async fn a_new_column_has_its_default_of_that_moment_in_old_rows() {
     )
     .await;
     db.run(&root, "ALTER TABLE t ADD COLUMN b TEXT").await;
-    let first = both(&db, "a, at, b").await;
+    let first = read_both_ways(&db, "a, at, b").await;
     db.run(&root, "ALTER TABLE t ALTER COLUMN a SET DEFAULT 8")
         .await;
     tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    assert_eq!(both(&db, "a, at, b").await, first);
+    assert_eq!(read_both_ways(&db, "a, at, b").await, first);
     db.run(&root, "INSERT INTO t (id) VALUES (3)").await;
     db.run(&root, "ALTER TABLE t ALTER COLUMN a DROP DEFAULT")
         .await;
     db.run(&root, "INSERT INTO t (id) VALUES (4)").await;
-    assert_eq!(both(&db, "a").await, "[[7],[7],[8],[null]]");
+    assert_eq!(read_both_ways(&db, "a").await, "[[7],[7],[8],[null]]");
     let later = db
         .rows(
             &root,
@@ -69,7 +69,7 @@ async fn a_new_column_has_its_default_of_that_moment_in_old_rows() {
     assert_eq!(later, r#"[["2"]]"#);
     // An existing row keeps the value when it is updated.
     db.run(&root, "UPDATE t SET x = 'new' WHERE id = 1").await;
-    assert_eq!(both(&db, "a").await, "[[7],[7],[8],[null]]");
+    assert_eq!(read_both_ways(&db, "a").await, "[[7],[7],[8],[null]]");
     let unchanged = db
         .rows(&root, "SELECT count(DISTINCT at) FROM t WHERE id < 3")
         .await;
@@ -82,7 +82,10 @@ async fn a_renamed_column_keeps_its_values() {
     let root = root();
     db.run(&root, "ALTER TABLE t RENAME COLUMN x TO y").await;
     db.run(&root, "ALTER TABLE t RENAME COLUMN v TO x").await;
-    assert_eq!(both(&db, "x, y").await, r#"[["abc","old"],[null,null]]"#);
+    assert_eq!(
+        read_both_ways(&db, "x, y").await,
+        r#"[["abc","old"],[null,null]]"#
+    );
     assert_eq!(
         code(&db, &root, "SELECT v FROM t").await,
         ErrorCode::InvalidSql
@@ -101,7 +104,7 @@ async fn a_renamed_column_keeps_its_values() {
 }
 
 #[tokio::test]
-async fn a_dropped_column_does_not_come_back() {
+async fn re_adding_a_dropped_column_does_not_restore_its_values() {
     let db = table().await;
     let root = root();
     db.run(&root, "ALTER TABLE t DROP COLUMN x").await;
@@ -110,12 +113,12 @@ async fn a_dropped_column_does_not_come_back() {
         ErrorCode::InvalidSql
     );
     db.run(&root, "ALTER TABLE t ADD COLUMN x INT").await;
-    assert_eq!(both(&db, "id, x").await, "[[1,null],[2,null]]");
+    assert_eq!(read_both_ways(&db, "id, x").await, "[[1,null],[2,null]]");
     db.run(&root, "UPDATE t SET x = 5 WHERE id = 1").await;
     db.run(&root, "ALTER TABLE t DROP COLUMN x").await;
     db.run(&root, "ALTER TABLE t ADD COLUMN x INT DEFAULT 6")
         .await;
-    assert_eq!(both(&db, "id, x").await, "[[1,6],[2,6]]");
+    assert_eq!(read_both_ways(&db, "id, x").await, "[[1,6],[2,6]]");
     assert_eq!(
         code(&db, &root, "ALTER TABLE t DROP COLUMN id").await,
         ErrorCode::InvalidSql
@@ -131,7 +134,7 @@ async fn a_dropped_column_does_not_come_back() {
 }
 
 #[tokio::test]
-async fn a_column_gets_wider() {
+async fn modify_column_widens_a_type() {
     let db = table().await;
     let root = root();
     for (change, expected) in [
@@ -144,7 +147,7 @@ async fn a_column_gets_wider() {
         db.run(&root, &format!("ALTER TABLE t MODIFY COLUMN {change}"))
             .await;
         let column = change.split(' ').next().unwrap();
-        assert_eq!(both(&db, column).await, expected, "{change}");
+        assert_eq!(read_both_ways(&db, column).await, expected, "{change}");
     }
     db.run(
         &root,
@@ -196,7 +199,7 @@ async fn a_column_gets_wider() {
 }
 
 #[tokio::test]
-async fn not_null_looks_at_the_rows() {
+async fn not_null_is_checked_against_existing_rows() {
     let db = table().await;
     let root = root();
     for sql in [
@@ -236,7 +239,7 @@ async fn not_null_looks_at_the_rows() {
 }
 
 #[tokio::test]
-async fn statements_compiled_before_a_change_are_compiled_again() {
+async fn cached_statements_are_recompiled_after_a_schema_change() {
     let db = table().await;
     let root = root();
     let reads = [
@@ -278,7 +281,7 @@ async fn statements_compiled_before_a_change_are_compiled_again() {
 }
 
 #[tokio::test]
-async fn a_namespace_goes_with_all_that_it_holds() {
+async fn dropping_a_namespace_drops_its_contents() {
     let db = Db::open();
     let root = root();
     for sql in [

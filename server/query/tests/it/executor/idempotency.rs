@@ -7,7 +7,7 @@ use kalam_link_core::http::SqlRequest;
 use serde_json::json;
 
 use crate::support::database::Db;
-use crate::support::requests::{alice, root, send, send_once};
+use crate::support::requests::{alice, root, send, send_with_id};
 
 async fn table() -> Db {
     let db = Db::open();
@@ -25,7 +25,7 @@ async fn table() -> Db {
 }
 
 #[tokio::test]
-async fn a_repeated_write_gives_the_same_bytes() {
+async fn a_retried_write_returns_the_same_bytes() {
     let db = table().await;
     let root = root();
     for (id, sql) in [
@@ -43,11 +43,11 @@ async fn a_repeated_write_gives_the_same_bytes() {
             "INSERT INTO t (id, n) VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1 RETURNING n",
         ),
     ] {
-        let first = send_once(&db, &root, id, sql).await.unwrap();
+        let first = send_with_id(&db, &root, id, sql).await.unwrap();
         let rows = db.rows(&root, "SELECT * FROM t ORDER BY id").await;
         for _ in 0..2 {
             assert_eq!(
-                send_once(&db, &root, id, sql).await.unwrap(),
+                send_with_id(&db, &root, id, sql).await.unwrap(),
                 first,
                 "{sql}"
             );
@@ -58,13 +58,13 @@ async fn a_repeated_write_gives_the_same_bytes() {
 }
 
 #[tokio::test]
-async fn a_write_of_no_rows_stays_one_of_no_rows() {
+async fn a_retried_write_that_matched_no_rows_still_writes_nothing() {
     let db = table().await;
     let root = root();
     let sql = "UPDATE notes SET n = 1 WHERE id = 1";
-    let first = send_once(&db, &root, "zero", sql).await.unwrap();
+    let first = send_with_id(&db, &root, "zero", sql).await.unwrap();
     db.run(&root, "INSERT INTO notes VALUES (1, 0)").await;
-    assert_eq!(send_once(&db, &root, "zero", sql).await.unwrap(), first);
+    assert_eq!(send_with_id(&db, &root, "zero", sql).await.unwrap(), first);
     let n = db.rows(&root, "SELECT n FROM notes WHERE id = 1").await;
     assert_eq!(n, "[[0]]");
 }
@@ -106,18 +106,18 @@ async fn another_statement_under_the_same_id_is_a_conflict() {
 async fn a_request_id_does_not_change_which_statement_is_reported() {
     let db = table().await;
     let sql = "BEGIN; SELECT 1; INSERT INTO missing VALUES (1); COMMIT";
-    let error = send_once(&db, &root(), "id", sql).await.unwrap_err();
+    let error = send_with_id(&db, &root(), "id", sql).await.unwrap_err();
     assert!(error.message.starts_with("Statement 3 failed"), "{error:?}");
 }
 
 #[tokio::test]
-async fn each_statement_of_a_batch_is_repeatable_by_itself() {
+async fn each_statement_of_a_batch_is_idempotent() {
     let db = table().await;
     let root = root();
     db.run(&root, "INSERT INTO notes VALUES (2, 0)").await;
     let batch = "INSERT INTO notes VALUES (1, 0); UPDATE notes SET n = n + 1 WHERE id = 1; INSERT INTO notes VALUES (2, 0)";
     for _ in 0..3 {
-        let error = send_once(&db, &root, "batch", batch).await.unwrap_err();
+        let error = send_with_id(&db, &root, "batch", batch).await.unwrap_err();
         assert_eq!(error.code, ErrorCode::ConstraintViolation);
         assert!(error.message.starts_with("Statement 3 failed"), "{error:?}");
         assert_eq!(
@@ -127,8 +127,11 @@ async fn each_statement_of_a_batch_is_repeatable_by_itself() {
     }
     // A failure is not recorded, so a retry can succeed.
     db.run(&root, "DELETE FROM notes WHERE id = 2").await;
-    let first = send_once(&db, &root, "batch", batch).await.unwrap();
-    assert_eq!(send_once(&db, &root, "batch", batch).await.unwrap(), first);
+    let first = send_with_id(&db, &root, "batch", batch).await.unwrap();
+    assert_eq!(
+        send_with_id(&db, &root, "batch", batch).await.unwrap(),
+        first
+    );
     assert_eq!(
         db.rows(&root, "SELECT * FROM notes ORDER BY id").await,
         "[[1,1],[2,0]]"
@@ -136,21 +139,21 @@ async fn each_statement_of_a_batch_is_repeatable_by_itself() {
 }
 
 #[tokio::test]
-async fn the_place_in_a_batch_is_no_part_of_an_id() {
+async fn statement_positions_do_not_collide_with_other_request_ids() {
     let db = table().await;
     let root = root();
     let insert = "INSERT INTO t (n) VALUES (1)";
     for (id, sql) in [("x", format!("{insert};{insert}")), ("x#1", insert.into())] {
-        send_once(&db, &root, id, &sql).await.unwrap();
+        send_with_id(&db, &root, id, &sql).await.unwrap();
     }
     assert_eq!(db.rows(&root, "SELECT count(*) FROM t").await, r#"[["3"]]"#);
     let other = "DELETE FROM t; DELETE FROM t";
-    let error = send_once(&db, &root, "x", other).await.unwrap_err();
+    let error = send_with_id(&db, &root, "x", other).await.unwrap_err();
     assert!(error.message.contains("request id `x` "), "{error:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn i10_tries_at_the_same_time_write_once() {
+async fn i10_concurrent_retries_write_once() {
     let db = Arc::new(table().await);
     db.run(&root(), "INSERT INTO notes VALUES (0, 0)").await;
     for (id, sql) in [
@@ -165,7 +168,7 @@ async fn i10_tries_at_the_same_time_write_once() {
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..20 {
             let db = Arc::clone(&db);
-            tasks.spawn(async move { send_once(&db, &root(), id, sql).await });
+            tasks.spawn(async move { send_with_id(&db, &root(), id, sql).await });
         }
         let mut answers: Vec<String> = tasks
             .join_all()
@@ -185,10 +188,10 @@ async fn i10_tries_at_the_same_time_write_once() {
 }
 
 #[tokio::test]
-async fn malformed_ids_are_refused() {
+async fn malformed_ids_are_rejected() {
     let db = table().await;
     for id in ["", &"x".repeat(129)] {
-        let error = send_once(&db, &root(), id, "INSERT INTO notes VALUES (1, 1)")
+        let error = send_with_id(&db, &root(), id, "INSERT INTO notes VALUES (1, 1)")
             .await
             .unwrap_err();
         assert_eq!(error.code, ErrorCode::InvalidInput);

@@ -8,7 +8,7 @@ use kalam_model::{Command, GroupId};
 use kalam_store::{Family, Reader as _, meta};
 
 use crate::support::database::Db;
-use crate::support::requests::{alice, root, verdict};
+use crate::support::requests::{alice, outcome_of, root};
 
 /// Creates 100 rooms with more messages in total than a direct read accepts.
 async fn chat() -> Db {
@@ -108,7 +108,7 @@ async fn explain_names_the_index_and_the_rows_that_are_read() {
 }
 
 #[tokio::test]
-async fn i15_entries_of_cold_rows_count_no_more_and_are_swept() {
+async fn i15_stale_entries_of_cold_rows_are_ignored_and_removed() {
     let db = chat().await;
     let (root, before) = (root(), stored_keys(&db));
     // The old rows are too large in total to be included in a command.
@@ -143,7 +143,7 @@ async fn i15_entries_of_cold_rows_count_no_more_and_are_swept() {
 }
 
 #[tokio::test]
-async fn entries_go_with_their_row_user_index_and_table() {
+async fn entries_are_removed_with_their_row_user_index_or_table() {
     let db = chat().await;
     db.run(&alice(), "INSERT INTO m (id) VALUES (1)").await;
     db.engine
@@ -162,7 +162,7 @@ async fn entries_go_with_their_row_user_index_and_table() {
 }
 
 #[tokio::test]
-async fn of_writers_of_one_value_one_inserts_it() {
+async fn only_one_concurrent_insert_of_a_unique_value_succeeds() {
     let db = Db::open();
     let root = root();
     db.run(&root, "CREATE TABLE t (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), name TEXT, hits INT DEFAULT 1); CREATE UNIQUE INDEX ON t (name)").await;
@@ -173,8 +173,8 @@ async fn of_writers_of_one_value_one_inserts_it() {
             50,
         ),
     ] {
-        let verdicts = join_all((0..50).map(|_| verdict(&db, &root, sql))).await;
-        assert_eq!(verdicts.iter().flatten().count(), successes, "{verdicts:?}");
+        let outcomes = join_all((0..50).map(|_| outcome_of(&db, &root, sql))).await;
+        assert_eq!(outcomes.iter().flatten().count(), successes, "{outcomes:?}");
     }
     assert_eq!(
         db.rows(&root, "SELECT name, hits FROM t").await,

@@ -9,9 +9,9 @@ use kalam_model::{AuditRecord, Timestamp};
 use kalam_query::{Limits, RequestMeta, RowStream};
 use serde_json::Value as Json;
 
-use crate::executor::live_queries::Viewer;
+use crate::executor::live_queries::TestConnection;
 use crate::support::database::Db;
-use crate::support::requests::{code, root, verdict};
+use crate::support::requests::{code, outcome_of, root};
 
 async fn limited(limits: Limits) -> Db {
     let db = Db::with_limits(limits);
@@ -24,7 +24,7 @@ async fn limited(limits: Limits) -> Db {
 }
 
 #[tokio::test]
-async fn i13_results_end_with_an_error_at_their_limit() {
+async fn i13_a_result_over_the_limit_is_an_error() {
     let db = limited(Limits {
         result_rows_max: 10,
         result_bytes_max: 2_000,
@@ -37,7 +37,7 @@ async fn i13_results_end_with_an_error_at_their_limit() {
         "INSERT INTO t SELECT value, 'x' FROM generate_series(1, 10)",
     )
     .await;
-    assert_eq!(verdict(&db, &root, "SELECT * FROM t").await, Ok(()));
+    assert_eq!(outcome_of(&db, &root, "SELECT * FROM t").await, Ok(()));
     db.run(&root, "INSERT INTO t VALUES (11, 'x')").await;
     for sql in ["SELECT * FROM t", "SELECT id FROM t WHERE x = 'x'"] {
         assert_eq!(
@@ -47,7 +47,7 @@ async fn i13_results_end_with_an_error_at_their_limit() {
         );
     }
     assert_eq!(
-        verdict(&db, &root, "SELECT * FROM t LIMIT 10").await,
+        outcome_of(&db, &root, "SELECT * FROM t LIMIT 10").await,
         Ok(())
     );
     // Rows that INSERT … SELECT copies do not count as a result.
@@ -68,7 +68,7 @@ async fn i13_results_end_with_an_error_at_their_limit() {
 }
 
 #[tokio::test]
-async fn i13_answers_of_writes_have_the_same_limit() {
+async fn i13_returning_has_the_same_limit() {
     let db = limited(Limits {
         result_bytes_max: 2_000,
         ..Limits::default()
@@ -117,7 +117,7 @@ async fn i13_a_command_has_a_limit() {
 }
 
 #[tokio::test]
-async fn i13_a_text_has_a_limit() {
+async fn i13_sql_text_has_a_limit() {
     let db = limited(Limits {
         sql_bytes_max: 1_000,
         ..Limits::default()
@@ -129,7 +129,7 @@ async fn i13_a_text_has_a_limit() {
 
 /// A key lookup evaluates its filter on the server's threads. An expensive filter moves to the query threads.
 #[tokio::test]
-async fn conditions_on_a_long_text_are_the_same_by_key() {
+async fn expensive_filters_return_the_same_rows_in_a_key_lookup() {
     let db = limited(Limits::default()).await;
     let root = root();
     db.run(
@@ -199,10 +199,14 @@ async fn i13_the_results_of_a_request_share_one_limit() {
     for one in ["SELECT repeat('x', 3000)", "SELECT x FROM t WHERE id = 1"] {
         for (count, expected) in [(3, Ok(())), (4, Err(ErrorCode::ResultTooLarge))] {
             let several = vec![one; count].join("; ");
-            assert_eq!(verdict(&db, &root, &several).await, expected, "{several}");
+            assert_eq!(
+                outcome_of(&db, &root, &several).await,
+                expected,
+                "{several}"
+            );
             let transaction = format!("BEGIN; {several}; COMMIT");
             assert_eq!(
-                verdict(&db, &root, &transaction).await,
+                outcome_of(&db, &root, &transaction).await,
                 expected,
                 "{transaction}"
             );
@@ -211,7 +215,7 @@ async fn i13_the_results_of_a_request_share_one_limit() {
 }
 
 #[tokio::test]
-async fn i13_a_write_ends_with_the_row_that_is_too_much() {
+async fn i13_a_write_stops_at_the_first_row_over_the_limit() {
     let db = limited(Limits::default()).await;
     let root = root();
     db.run(
@@ -234,13 +238,13 @@ async fn i13_a_write_ends_with_the_row_that_is_too_much() {
         "INSERT INTO t SELECT CASE value WHEN 140 THEN 5000000000 ELSE value END, $1 FROM generate_series(101, 140)"
             .to_owned(),
     ] {
-        let error = db.ask(&root, &sql, &text).await.unwrap_err();
+        let error = db.try_run(&root, &sql, &text).await.unwrap_err();
         assert_eq!(error.code, ErrorCode::StatementTooLarge, "{sql:.80}: {error:?}");
     }
 }
 
 #[tokio::test]
-async fn i13_what_functions_give_counts_as_memory() {
+async fn i13_function_results_count_towards_the_memory_limit() {
     let db = limited(Limits {
         query_memory_bytes: 32 << 20,
         ..Limits::default()
@@ -278,19 +282,19 @@ async fn i13_what_functions_give_counts_as_memory() {
     // The memory is released.
     for _ in 0..10 {
         let sql = format!("SELECT {}", columns(10, "1000000"));
-        assert_eq!(verdict(&db, &root, &sql).await, Ok(()));
+        assert_eq!(outcome_of(&db, &root, &sql).await, Ok(()));
     }
     let param = [serde_json::Value::from("x".repeat(1_000_000))];
     let uses = vec!["length($1)"; 50].join(" + ");
     let error = db
-        .ask(&root, &format!("SELECT {uses}"), &param)
+        .try_run(&root, &format!("SELECT {uses}"), &param)
         .await
         .unwrap_err();
     assert_eq!(error.code, ErrorCode::ResultTooLarge);
 }
 
 #[tokio::test]
-async fn i13_answers_count_until_they_have_left() {
+async fn i13_responses_count_as_memory_until_they_are_sent() {
     let db = limited(Limits {
         query_memory_bytes: 4 << 20,
         unsent_answers_bytes: 5 << 20,
@@ -365,10 +369,10 @@ async fn i13_the_audit_log_may_be_larger_than_memory() {
             request_id: None,
         };
         db.engine.audit(record).await.unwrap();
-        assert_eq!(verdict(&db, &root, count).await, Ok(()));
+        assert_eq!(outcome_of(&db, &root, count).await, Ok(()));
         // A live query holds all of its rows in memory.
-        let mut viewer = Viewer::connect(&db, &root);
-        viewer.see("log", "SELECT * FROM system.audit_log");
+        let mut viewer = TestConnection::connect(&db, &root);
+        viewer.subscribe_to("log", "SELECT * FROM system.audit_log");
         let live = db.rows(&root, "SELECT count(*) FROM system.live").await;
         assert_eq!(live == r#"[["1"]]"#, fits, "{live}");
     }
@@ -384,7 +388,7 @@ async fn stream(db: &Db, sql: &str) -> RowStream {
 }
 
 #[tokio::test]
-async fn constants_of_a_row_make_batches_smaller_together() {
+async fn large_constants_reduce_the_batch_size() {
     let db = limited(Limits::default()).await;
     let texts = vec![format!("'{}'", "x".repeat(1_000)); 20];
     let sql = format!(
@@ -407,7 +411,7 @@ async fn constants_of_a_row_make_batches_smaller_together() {
 }
 
 #[tokio::test]
-async fn i13_a_stream_that_nobody_reads_ends_with_an_error() {
+async fn i13_an_unread_stream_ends_with_an_error() {
     let db = limited(Limits {
         statement_timeout_ms: 2_000,
         ..Limits::default()
@@ -426,7 +430,7 @@ async fn i13_a_stream_that_nobody_reads_ends_with_an_error() {
 }
 
 #[tokio::test]
-async fn views_that_others_name_often_are_looked_at_once() {
+async fn repeatedly_referenced_views_are_resolved_once() {
     let db = Db::open();
     let root = root();
     for n in 0..=10 {
@@ -451,7 +455,7 @@ async fn views_that_others_name_often_are_looked_at_once() {
 }
 
 #[tokio::test]
-async fn tables_behind_views_and_with_are_counted() {
+async fn tables_in_views_and_ctes_count_towards_the_table_limit() {
     let db = limited(Limits::default()).await;
     let root = root();
     db.run(&root, "CREATE VIEW v0 AS SELECT id FROM t").await;
@@ -465,7 +469,7 @@ async fn tables_behind_views_and_with_are_counted() {
         db.run(&root, &doubled(n)).await;
     }
     assert_eq!(code(&db, &root, &doubled(7)).await, ErrorCode::InvalidSql);
-    assert_eq!(verdict(&db, &root, "SELECT id FROM v3").await, Ok(()));
+    assert_eq!(outcome_of(&db, &root, "SELECT id FROM v3").await, Ok(()));
     for sql in [
         "SELECT 1 FROM v6 a, v6 b",
         "WITH c AS (SELECT id FROM v6) SELECT 1 FROM c a, c b, c d, c e, c f",

@@ -122,7 +122,7 @@ async fn send_text(db: &Db, sql: &str, param: &str) -> Result<String, ServerErro
 }
 
 #[tokio::test]
-async fn a_decimal_takes_the_number_that_was_written_or_none() {
+async fn a_decimal_parameter_is_stored_exactly_or_rejected() {
     let db = Db::planning();
     for sql in [
         "CREATE SHARED TABLE sums (id BIGINT PRIMARY KEY, total DECIMAL(38,3), d DOUBLE)",
@@ -306,7 +306,7 @@ async fn results_out_of_range_are_errors() {
 }
 
 #[tokio::test]
-async fn parameters_are_read_as_their_column() {
+async fn parameters_are_converted_to_the_column_type() {
     let db = table().await;
     for (filter, param) in [
         ("id = $1", json!("123")),
@@ -371,7 +371,7 @@ async fn uuids_are_keys_in_any_form() {
         db.run(&root, &format!("UPDATE k SET n = 1 WHERE u = '{text}'"))
             .await;
         let deleted = db
-            .ask(
+            .try_run(
                 &root,
                 &format!("BEGIN; DELETE FROM k WHERE u = '{text}'; ROLLBACK"),
                 &[],
@@ -387,7 +387,7 @@ async fn uuids_are_keys_in_any_form() {
 }
 
 #[tokio::test]
-async fn writes_take_parameters_in_any_form_of_a_cell() {
+async fn writes_accept_parameters_in_every_json_format() {
     let db = Db::planning();
     let root = root();
     db.run(
@@ -408,7 +408,7 @@ async fn writes_take_parameters_in_any_form_of_a_cell() {
             json!({"a": 1}),
             json!([0.5, -1]),
         ];
-        let inserted = db.ask(&root, insert, &params).await;
+        let inserted = db.try_run(&root, insert, &params).await;
         assert!(inserted.is_ok(), "{inserted:?}");
     }
     let rows = db
@@ -417,7 +417,7 @@ async fn writes_take_parameters_in_any_form_of_a_cell() {
     let row = format!(r#"["123456.78",1735787045000000,"{UUID}",[0.5,-1.0]]"#);
     assert_eq!(rows, format!("[{row},{row}]"));
     let updated = db
-        .ask(
+        .try_run(
             &root,
             "UPDATE w SET p = $2 WHERE id = $1",
             &[json!("2"), json!("0.5")],
@@ -446,7 +446,7 @@ async fn writes_take_parameters_in_any_form_of_a_cell() {
             json!([1, 2]),
         ];
         params[index] = bad;
-        let error = db.ask(&root, insert, &params).await.unwrap_err();
+        let error = db.try_run(&root, insert, &params).await.unwrap_err();
         assert_eq!(
             error.code,
             ErrorCode::InvalidParameter,
@@ -456,7 +456,7 @@ async fn writes_take_parameters_in_any_form_of_a_cell() {
 }
 
 #[tokio::test]
-async fn a_column_may_come_twice() {
+async fn a_column_can_be_selected_twice() {
     let db = table().await;
     let root = root();
     for sql in [
@@ -468,7 +468,7 @@ async fn a_column_may_come_twice() {
         assert_eq!(db.rows(&root, sql).await, r#"[["123","123"]]"#, "{sql}");
     }
     let reply = db
-        .ask(&root, "SELECT 1, 1, count(*), count(*)", &[])
+        .try_run(&root, "SELECT 1, 1, count(*), count(*)", &[])
         .await
         .unwrap();
     assert_eq!(reply.names, ["1", "1:1", "count(*)", "count(*):1"]);
@@ -480,7 +480,7 @@ async fn a_column_may_come_twice() {
 }
 
 #[tokio::test]
-async fn text_beyond_the_type_of_a_column_is_an_error_for_keys_too() {
+async fn an_out_of_range_string_is_an_error_for_keys_too() {
     let db = Db::planning();
     let root = root();
     db.run(

@@ -11,14 +11,14 @@ use kalam_query::{RequestMeta, WsOrigin};
 use serde_json::{Value as Json, json};
 
 use crate::support::database::{Db, caller};
-use crate::support::requests::{alice, code, root, verdict};
+use crate::support::requests::{alice, code, outcome_of, root};
 
 /// An open connection without a socket. Outgoing messages are discarded.
-pub struct Viewer {
+pub struct TestConnection {
     conn: Conn,
 }
 
-impl Viewer {
+impl TestConnection {
     pub fn connect(db: &Db, caller: &Caller) -> Self {
         let now = Timestamp::now();
         let peer = Peer {
@@ -34,7 +34,7 @@ impl Viewer {
         };
         conn.upgraded(identity, None);
         let mut viewer = Self { conn };
-        viewer.settle();
+        viewer.run_pending_loads();
         viewer
     }
 
@@ -43,16 +43,16 @@ impl Viewer {
             subscription: request,
         };
         self.conn.handle_message(message, Timestamp::now());
-        self.settle();
+        self.run_pending_loads();
     }
 
-    pub fn see(&mut self, id: &str, sql: &str) {
+    pub fn subscribe_to(&mut self, id: &str, sql: &str) {
         let request = json!({"id": id, "sql": sql, "options": {"last_rows": 5}});
         self.subscribe(serde_json::from_value(request).unwrap());
     }
 
     /// Runs the snapshot loads that the connection is waiting for.
-    fn settle(&mut self) {
+    fn run_pending_loads(&mut self) {
         self.conn.take_events(Timestamp::now());
         while let Some(output) = self.conn.poll_output() {
             if let Output::Load(job) = output {
@@ -78,19 +78,24 @@ async fn chat() -> Db {
 }
 
 /// Runs a SUBSCRIBE TO statement and returns its only row.
-async fn offered(db: &Db, caller: &Caller, request: &SqlRequest, meta: RequestMeta<'_>) -> Json {
+async fn subscribe_row(
+    db: &Db,
+    caller: &Caller,
+    request: &SqlRequest,
+    meta: RequestMeta<'_>,
+) -> Json {
     let mut outcome = db.executor.execute(caller, request, meta).await;
     assert_eq!(outcome.error, None, "{}", request.sql);
-    let answer = outcome.results.pop().unwrap();
-    let names: Vec<_> = answer.schema.iter().map(|field| &field.name).collect();
+    let result = outcome.results.pop().unwrap();
+    let names: Vec<_> = result.schema.iter().map(|field| &field.name).collect();
     assert_eq!(names, ["status", "ws_url", "subscription", "message"]);
-    let rows: Json = serde_json::from_str(answer.rows.unwrap().get()).unwrap();
-    assert_eq!((answer.row_count, rows.as_array().unwrap().len()), (1, 1));
+    let rows: Json = serde_json::from_str(result.rows.unwrap().get()).unwrap();
+    assert_eq!((result.row_count, rows.as_array().unwrap().len()), (1, 1));
     rows[0].clone()
 }
 
 #[tokio::test]
-async fn subscribe_answers_what_the_socket_takes() {
+async fn subscribe_returns_the_websocket_message() {
     let db = chat().await;
     let request = SqlRequest {
         sql: "SUBSCRIBE TO notes WHERE body = $1 OPTIONS (last_rows=10, from_seq_id=7)".to_owned(),
@@ -105,7 +110,7 @@ async fn subscribe_answers_what_the_socket_takes() {
         }),
         ..RequestMeta::default()
     };
-    let cells = offered(&db, &alice(), &request, meta).await;
+    let cells = subscribe_row(&db, &alice(), &request, meta).await;
     assert_eq!(cells[0], "ready");
     assert_eq!(cells[1], "wss://example.com/v1/ws");
     let mut subscription: Json = serde_json::from_str(cells[2].as_str().unwrap()).unwrap();
@@ -120,11 +125,11 @@ async fn subscribe_answers_what_the_socket_takes() {
             "options": {"last_rows": 10, "from": 7},
         })
     );
-    let again = offered(&db, &alice(), &request, RequestMeta::default()).await;
+    let again = subscribe_row(&db, &alice(), &request, RequestMeta::default()).await;
     assert_eq!(again[1], "/v1/ws");
     let offer: SubscriptionRequest = serde_json::from_str(again[2].as_str().unwrap()).unwrap();
     assert_ne!(offer.id.as_str(), id.as_str().unwrap());
-    let mut viewer = Viewer::connect(&db, &alice());
+    let mut viewer = TestConnection::connect(&db, &alice());
     viewer.subscribe(SubscriptionRequest {
         options: None,
         ..offer
@@ -137,7 +142,7 @@ async fn subscribe_answers_what_the_socket_takes() {
 }
 
 #[tokio::test]
-async fn every_kind_of_table_can_be_subscribed_to() {
+async fn every_table_type_can_be_subscribed_to() {
     let db = chat().await;
     for (caller, sql) in [
         (alice(), "SUBSCRIBE TO chat.notes"),
@@ -149,12 +154,12 @@ async fn every_kind_of_table_can_be_subscribed_to() {
         (root(), "SUBSCRIBE TO chat.hidden OPTIONS (batch_size=1)"),
         (alice(), "USE chat; SUBSCRIBE TO notes"),
     ] {
-        assert_eq!(verdict(&db, &caller, sql).await, Ok(()), "{sql}");
+        assert_eq!(outcome_of(&db, &caller, sql).await, Ok(()), "{sql}");
     }
 }
 
 #[tokio::test]
-async fn what_cannot_be_kept_live_is_refused_when_it_is_asked_for() {
+async fn subscribe_rejects_unsupported_live_queries() {
     use ErrorCode as E;
     let db = chat().await;
     for (sql, expected) in [
@@ -194,7 +199,7 @@ async fn what_cannot_be_kept_live_is_refused_when_it_is_asked_for() {
     );
     assert_eq!(hidden.hint, None);
     let error = db
-        .ask(&alice(), "SUBSCRIBE TO chat.notes", &[json!(1)])
+        .try_run(&alice(), "SUBSCRIBE TO chat.notes", &[json!(1)])
         .await;
     assert_eq!(error.unwrap_err().code, E::InvalidParameter);
 }
@@ -203,11 +208,11 @@ async fn what_cannot_be_kept_live_is_refused_when_it_is_asked_for() {
 async fn i8_live_and_sessions_show_users_their_own_rows() {
     let db = chat().await;
     let bob = caller("bob", Role::User);
-    let mut of_alice = Viewer::connect(&db, &alice());
-    of_alice.see("one", "SELECT * FROM chat.notes");
-    of_alice.see("two", "SELECT * FROM chat.notes WHERE id > 1");
-    let mut of_bob = Viewer::connect(&db, &bob);
-    of_bob.see("three", "SELECT * FROM chat.typing");
+    let mut of_alice = TestConnection::connect(&db, &alice());
+    of_alice.subscribe_to("one", "SELECT * FROM chat.notes");
+    of_alice.subscribe_to("two", "SELECT * FROM chat.notes WHERE id > 1");
+    let mut of_bob = TestConnection::connect(&db, &bob);
+    of_bob.subscribe_to("three", "SELECT * FROM chat.typing");
     let all = r#"[["one"],["three"],["two"]]"#;
     for (caller, live, sessions) in [
         (alice(), r#"[["one"],["two"]]"#, r#"[["alice"]]"#),
@@ -259,9 +264,9 @@ async fn live_id(db: &Db, id: &str) -> String {
 #[tokio::test]
 async fn i8_a_live_query_is_killed_by_its_owner_and_by_administrators() {
     let db = chat().await;
-    let mut viewer = Viewer::connect(&db, &alice());
+    let mut viewer = TestConnection::connect(&db, &alice());
     let bob = caller("bob", Role::User);
-    viewer.see("s", "SELECT * FROM chat.notes");
+    viewer.subscribe_to("s", "SELECT * FROM chat.notes");
     let id = live_id(&db, "s").await;
     let kill = format!("KILL LIVE QUERY '{id}'");
     let hidden = db.error(&bob, &kill).await;
@@ -274,12 +279,12 @@ async fn i8_a_live_query_is_killed_by_its_owner_and_by_administrators() {
         code(&db, &service, &kill).await,
         ErrorCode::PermissionDenied
     );
-    viewer.settle();
+    viewer.run_pending_loads();
     let count = "SELECT count(*) FROM system.live";
     assert_eq!(db.rows(&root(), count).await, r#"[["1"]]"#);
 
     for by in [alice(), caller("dora", Role::Dba), root()] {
-        viewer.see("s", "SELECT * FROM chat.notes");
+        viewer.subscribe_to("s", "SELECT * FROM chat.notes");
         let id = live_id(&db, "s").await;
         let request = SqlRequest {
             sql: format!("KILL LIVE QUERY '{id}'"),
@@ -294,7 +299,7 @@ async fn i8_a_live_query_is_killed_by_its_owner_and_by_administrators() {
             outcome.results[0].message.as_deref(),
             Some(format!("Live query killed: {id}").as_str())
         );
-        viewer.settle();
+        viewer.run_pending_loads();
         assert_eq!(db.rows(&root(), count).await, r#"[["0"]]"#);
         assert_eq!(code(&db, &by, &request.sql).await, ErrorCode::NotFound);
     }
@@ -307,7 +312,7 @@ async fn i8_a_live_query_is_killed_by_its_owner_and_by_administrators() {
         r#"[["dora","alice"],["root","alice"]]"#
     );
     assert_eq!(
-        verdict(&db, &alice(), "BEGIN; KILL LIVE QUERY 'x'; COMMIT").await,
+        outcome_of(&db, &alice(), "BEGIN; KILL LIVE QUERY 'x'; COMMIT").await,
         Err(ErrorCode::Unsupported)
     );
 }

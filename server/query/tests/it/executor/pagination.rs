@@ -42,7 +42,7 @@ async fn chat() -> Db {
 }
 
 /// Runs the query on the table and on a subquery, which forces the planner. Checks that both return the same rows.
-async fn agree(db: &Db, projection: &str, rest: &str, params: &[Json]) -> String {
+async fn read_both_ways(db: &Db, projection: &str, rest: &str, params: &[Json]) -> String {
     let page = format!("SELECT {projection} FROM chat {rest}");
     let planned = format!("SELECT {projection} FROM (SELECT * FROM chat) AS chat {rest}");
     let rows = db.rows_with(&alice(), &page, params).await;
@@ -58,10 +58,10 @@ async fn agree(db: &Db, projection: &str, rest: &str, params: &[Json]) -> String
 async fn i8_a_page_has_the_last_messages_of_the_caller() {
     let db = chat().await;
     let rest = "WHERE conversation = $1 AND room = 'room1' ORDER BY id DESC LIMIT $2";
-    let rows = agree(&db, "id, body", rest, &[json!("1"), json!(2)]).await;
+    let rows = read_both_ways(&db, "id, body", rest, &[json!("1"), json!(2)]).await;
     assert_eq!(rows, r#"[["28","text 561"],["25","text 501"]]"#);
     let rest = "WHERE conversation = 1 AND room = 'room1' AND id < 25 ORDER BY id DESC LIMIT 2";
-    let rows = agree(&db, "id, body", rest, &[]).await;
+    let rows = read_both_ways(&db, "id, body", rest, &[]).await;
     assert_eq!(rows, r#"[["22","text 441"],["19","edited"]]"#);
     for rest in [
         "WHERE conversation = 99 AND room = 'room1' ORDER BY id LIMIT 5",
@@ -69,7 +69,7 @@ async fn i8_a_page_has_the_last_messages_of_the_caller() {
         "WHERE conversation = 1 AND room > 'x' ORDER BY room, id LIMIT 5",
         "WHERE conversation = 1 AND room > 'room1' AND room < 'room1' ORDER BY room, id LIMIT 5",
     ] {
-        assert_eq!(agree(&db, "*", rest, &[]).await, "[]", "{rest}");
+        assert_eq!(read_both_ways(&db, "*", rest, &[]).await, "[]", "{rest}");
     }
 }
 
@@ -77,14 +77,14 @@ async fn i8_a_page_has_the_last_messages_of_the_caller() {
 async fn rare_rows_are_found_behind_many_others() {
     let db = chat().await;
     let rest = "WHERE body = 'text 18' ORDER BY conversation DESC, room DESC, id DESC LIMIT 2";
-    assert_ne!(agree(&db, "*", rest, &[]).await, "[]");
+    assert_ne!(read_both_ways(&db, "*", rest, &[]).await, "[]");
     let rest = "WHERE body = 'text 0' ORDER BY conversation DESC, room DESC, id DESC LIMIT 2";
-    assert_ne!(agree(&db, "*", rest, &[]).await, "[]");
+    assert_ne!(read_both_ways(&db, "*", rest, &[]).await, "[]");
 }
 
 /// A randomly generated query for one page.
 #[derive(Debug)]
-struct Question {
+struct PageQuery {
     fixed: usize,
     bounds: Vec<(&'static str, i64)>,
     rest: &'static str,
@@ -93,7 +93,7 @@ struct Question {
     projection: &'static str,
 }
 
-fn question() -> impl Strategy<Value = Question> {
+fn page_query() -> impl Strategy<Value = PageQuery> {
     let bound = (
         prop::sample::select(vec!["<", "<=", ">", ">=", "="]),
         -2..32_i64,
@@ -118,7 +118,7 @@ fn question() -> impl Strategy<Value = Question> {
         ]),
     )
         .prop_map(
-            |(fixed, bounds, rest, is_descending, limit, projection)| Question {
+            |(fixed, bounds, rest, is_descending, limit, projection)| PageQuery {
                 fixed,
                 bounds,
                 rest,
@@ -129,7 +129,7 @@ fn question() -> impl Strategy<Value = Question> {
         )
 }
 
-impl Question {
+impl PageQuery {
     fn rest(&self) -> String {
         let key = ["conversation", "room", "id"];
         let mut conditions: Vec<String> = ["conversation = 3", "room = 'room2'"][..self.fixed]
@@ -156,10 +156,10 @@ impl Question {
 }
 
 #[test]
-fn pages_are_those_of_the_planner() {
+fn pages_match_the_planner() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let db = runtime.block_on(chat());
-    proptest!(ProptestConfig::with_cases(300), |(question in question())| {
-        runtime.block_on(agree(&db, question.projection, &question.rest(), &[]));
+    proptest!(ProptestConfig::with_cases(300), |(question in page_query())| {
+        runtime.block_on(read_both_ways(&db, question.projection, &question.rest(), &[]));
     });
 }

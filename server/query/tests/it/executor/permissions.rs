@@ -4,11 +4,11 @@ use kalam_link_core::{ErrorCode, Role};
 use kalam_model::Caller;
 
 use crate::support::database::{Db, caller};
-use crate::support::requests::{alice, code, root, verdict};
+use crate::support::requests::{alice, code, outcome_of, root};
 
 const ROLES: [Role; 4] = [Role::User, Role::Service, Role::Dba, Role::System];
 
-const KINDS: [(&str, &str); 7] = [
+const TABLES: [(&str, &str); 7] = [
     (
         "of_user",
         "CREATE USER TABLE of_user (id INT PRIMARY KEY, n INT)",
@@ -39,10 +39,10 @@ const KINDS: [(&str, &str); 7] = [
     ),
 ];
 
-async fn world() -> Db {
+async fn setup() -> Db {
     let db = Db::open();
     let root = root();
-    for (_, create) in KINDS {
+    for (_, create) in TABLES {
         db.run(&root, create).await;
     }
     for (name, role) in [
@@ -60,7 +60,7 @@ async fn world() -> Db {
     db
 }
 
-fn of_role(role: Role) -> Caller {
+fn caller_with_role(role: Role) -> Caller {
     let name = match role {
         Role::User => "alice",
         Role::Service => "svc",
@@ -71,11 +71,11 @@ fn of_role(role: Role) -> Caller {
 }
 
 #[tokio::test]
-async fn rows_by_role_and_kind() {
-    let db = world().await;
-    for (table, _) in KINDS {
+async fn row_access_by_role_and_table_type() {
+    let db = setup().await;
+    for (table, _) in TABLES {
         for role in ROLES {
-            let me = of_role(role);
+            let me = caller_with_role(role);
             let is_user = role == Role::User;
             let hidden = is_user && matches!(table, "private" | "restricted");
             let read = if hidden {
@@ -113,7 +113,11 @@ async fn rows_by_role_and_kind() {
                     write,
                 ),
             ] {
-                assert_eq!(verdict(&db, &me, &sql).await, expected, "{role:?}: {sql}");
+                assert_eq!(
+                    outcome_of(&db, &me, &sql).await,
+                    expected,
+                    "{role:?}: {sql}"
+                );
             }
         }
     }
@@ -121,7 +125,7 @@ async fn rows_by_role_and_kind() {
 
 #[tokio::test]
 async fn statements_by_role() {
-    let db = world().await;
+    let db = setup().await;
     let root = root();
     db.run(&root, "CREATE NAMESPACE n").await;
     // Each statement with the lowest role that may run it, and a statement that undoes it for the next role.
@@ -166,7 +170,7 @@ async fn statements_by_role() {
         (Role::User, "SHOW NAMESPACES", ""),
     ] {
         for role in ROLES {
-            let me = of_role(role);
+            let me = caller_with_role(role);
             let unique = sql.replace("'new'", &format!("'new_{role:?}'"));
             let expected = if role >= least {
                 Ok(())
@@ -174,7 +178,7 @@ async fn statements_by_role() {
                 Err(ErrorCode::PermissionDenied)
             };
             assert_eq!(
-                verdict(&db, &me, &unique).await,
+                outcome_of(&db, &me, &unique).await,
                 expected,
                 "{role:?}: {unique}"
             );
@@ -187,8 +191,8 @@ async fn statements_by_role() {
 
 #[tokio::test]
 async fn nobody_manages_accounts_above_their_role() {
-    let db = world().await;
-    let dora = of_role(Role::Dba);
+    let db = setup().await;
+    let dora = caller_with_role(Role::Dba);
     for sql in [
         "CREATE USER 'evil' INTERNAL ROLE system",
         "ALTER USER 'bob' SET ROLE system",
@@ -210,7 +214,7 @@ async fn nobody_manages_accounts_above_their_role() {
 /// Every statement that names a table fails with the same error for a hidden table and for a missing table.
 #[tokio::test]
 async fn hidden_and_missing_are_the_same() {
-    let db = world().await;
+    let db = setup().await;
     let root = root();
     db.run(&root, "CREATE NAMESPACE secret").await;
     db.run(
@@ -314,8 +318,8 @@ async fn hidden_and_missing_are_the_same() {
 }
 
 #[tokio::test]
-async fn a_view_has_the_rights_of_its_reader() {
-    let db = world().await;
+async fn a_view_runs_with_the_callers_permissions() {
+    let db = setup().await;
     let root = root();
     db.run(&root, "CREATE VIEW mine AS SELECT id, n FROM of_user")
         .await;
@@ -350,8 +354,8 @@ async fn a_view_has_the_rights_of_its_reader() {
 }
 
 #[tokio::test]
-async fn execute_as_by_role_of_both() {
-    let db = world().await;
+async fn execute_as_depends_on_the_roles_of_caller_and_target() {
+    let db = setup().await;
     for (me, target, allowed) in [
         (Role::User, "alice", false),
         (Role::User, "bob", false),
@@ -374,7 +378,7 @@ async fn execute_as_by_role_of_both() {
                 .await;
         }
         let sql = format!("EXECUTE AS USER '{target}' (SELECT CURRENT_USER())");
-        let answer = db.ask(&of_role(me), &sql, &[]).await;
+        let answer = db.try_run(&caller_with_role(me), &sql, &[]).await;
         match answer {
             Ok(reply) if allowed => assert_eq!(reply.rows, format!(r#"[["{target}"]]"#)),
             Err(error) if !allowed => assert_eq!(error.code, ErrorCode::PermissionDenied),
@@ -384,23 +388,23 @@ async fn execute_as_by_role_of_both() {
 }
 
 #[tokio::test]
-async fn execute_as_tells_nothing_about_accounts_out_of_reach() {
-    let db = world().await;
+async fn execute_as_reveals_nothing_about_forbidden_accounts() {
+    let db = setup().await;
     db.run(&root(), "DROP USER 'bob'").await;
     for (me, names) in [
         (alice(), ["svc", "bob", "nobody"]),
-        (of_role(Role::Service), ["dora", "bob", "nobody"]),
-        (of_role(Role::Service), ["svc2", "bob", "nobody"]),
+        (caller_with_role(Role::Service), ["dora", "bob", "nobody"]),
+        (caller_with_role(Role::Service), ["svc2", "bob", "nobody"]),
     ] {
-        let mut answers = Vec::new();
+        let mut errors = Vec::new();
         for name in names {
             let error = db
                 .error(&me, &format!("EXECUTE AS USER '{name}' (SELECT 1)"))
                 .await;
-            answers.push(format!("{error:?}").replace(name, "NAME"));
+            errors.push(format!("{error:?}").replace(name, "NAME"));
         }
-        answers.dedup();
-        assert_eq!(answers.len(), 1, "{answers:?}");
+        errors.dedup();
+        assert_eq!(errors.len(), 1, "{errors:?}");
     }
     // Callers who manage accounts may learn whether an account exists.
     let error = db
@@ -410,9 +414,9 @@ async fn execute_as_tells_nothing_about_accounts_out_of_reach() {
 }
 
 #[tokio::test]
-async fn execute_as_has_the_rows_and_rights_of_the_other() {
-    let db = world().await;
-    let svc = of_role(Role::Service);
+async fn execute_as_uses_the_targets_rows_and_permissions() {
+    let db = setup().await;
+    let svc = caller_with_role(Role::Service);
     db.run(
         &svc,
         "EXECUTE AS USER 'alice' (INSERT INTO of_user VALUES (1, 1))",
@@ -441,11 +445,11 @@ async fn execute_as_has_the_rows_and_rights_of_the_other() {
 
 #[tokio::test]
 async fn execute_as_is_audited_with_both_names() {
-    let db = world().await;
-    let svc = of_role(Role::Service);
+    let db = setup().await;
+    let svc = caller_with_role(Role::Service);
     db.run(&svc, "EXECUTE AS USER 'alice' (SELECT 1)").await;
     assert!(
-        verdict(&db, &svc, "EXECUTE AS USER 'dora' (SELECT 1)")
+        outcome_of(&db, &svc, "EXECUTE AS USER 'dora' (SELECT 1)")
             .await
             .is_err()
     );
@@ -467,8 +471,8 @@ async fn execute_as_is_audited_with_both_names() {
 }
 
 #[tokio::test]
-async fn each_write_as_a_user_is_audited_once_whatever_comes_of_it() {
-    let db = world().await;
+async fn each_impersonated_write_is_audited_once_even_if_it_fails() {
+    let db = setup().await;
     db.run(&root(), "CREATE TABLE drafts (id INT PRIMARY KEY)")
         .await;
     let writes = [
@@ -479,15 +483,19 @@ async fn each_write_as_a_user_is_audited_once_whatever_comes_of_it() {
     ];
     for (before, (write, succeeds)) in writes.into_iter().enumerate() {
         let sql = format!("EXECUTE AS USER 'alice' ({write})");
-        assert_eq!(verdict(&db, &root(), &sql).await.is_ok(), succeeds, "{sql}");
+        assert_eq!(
+            outcome_of(&db, &root(), &sql).await.is_ok(),
+            succeeds,
+            "{sql}"
+        );
         let count = "SELECT count(*)::INT FROM system.audit_log WHERE as_user = 'alice'";
         assert_eq!(db.rows(&root(), count).await, format!("[[{}]]", before + 1));
     }
 }
 
 #[tokio::test]
-async fn the_audit_log_has_the_address_of_the_client() {
-    let db = world().await;
+async fn the_audit_log_records_the_client_ip() {
+    let db = setup().await;
     let request = kalam_link_core::http::SqlRequest {
         sql: "EXECUTE AS USER 'alice' (SELECT 1)".to_owned(),
         ..Default::default()

@@ -5,7 +5,7 @@ use kalam_link_core::ErrorCode;
 use crate::support::database::Db;
 use crate::support::requests::{alice, code, root};
 
-async fn world() -> Db {
+async fn setup() -> Db {
     let db = Db::open();
     db.run(&root(), "CREATE USER 'alice' INTERNAL ROLE user")
         .await;
@@ -14,7 +14,7 @@ async fn world() -> Db {
 
 #[tokio::test]
 async fn not_even_root_sees_or_drops_the_queries_of_others() {
-    let db = world().await;
+    let db = setup().await;
     db.run(
         &alice(),
         "SAVE QUERY 'mine' AS 'SELECT 1'; SAVE QUERY TO HISTORY AS 'SELECT 1'",
@@ -33,16 +33,16 @@ async fn not_even_root_sees_or_drops_the_queries_of_others() {
 }
 
 #[tokio::test]
-async fn a_full_list_refuses_new_names_and_loses_nothing() {
-    let db = world().await;
+async fn a_full_list_rejects_new_names_and_loses_nothing() {
+    let db = setup().await;
     for number in 0..200 {
         db.run(&alice(), &format!("SAVE QUERY 'q{number}' AS 'old'"))
             .await;
     }
-    let refused = db.error(&alice(), "SAVE QUERY 'more' AS 'new'").await;
+    let rejected = db.error(&alice(), "SAVE QUERY 'more' AS 'new'").await;
     assert!(
-        refused.message.contains("at most 200 queries"),
-        "{refused:?}"
+        rejected.message.contains("at most 200 queries"),
+        "{rejected:?}"
     );
     db.run(&alice(), "SAVE QUERY 'q7' AS 'new'").await;
     let counts =
@@ -54,8 +54,8 @@ async fn a_full_list_refuses_new_names_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_full_history_forgets_its_oldest_entries() {
-    let db = world().await;
+async fn a_full_history_evicts_its_oldest_entries() {
+    let db = setup().await;
     for letter in ["a", "b", "c", "a", "d"] {
         let text = letter.repeat(300_000);
         db.run(&alice(), &format!("SAVE QUERY TO HISTORY AS '{text}'"))

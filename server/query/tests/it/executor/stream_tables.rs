@@ -48,7 +48,7 @@ async fn rows_are_the_users_own_unless_public() {
 }
 
 #[tokio::test]
-async fn what_a_stream_cannot_do_says_so() {
+async fn unsupported_statements_on_a_stream_table_are_rejected() {
     let db = streams().await;
     let root = root();
     for (sql, expected) in [
@@ -93,14 +93,14 @@ async fn what_a_stream_cannot_do_says_so() {
         r#"[["4"]]"#
     );
     let deleted = db
-        .ask(&root, "DELETE FROM own WHERE id = 2 RETURNING n", &[])
+        .try_run(&root, "DELETE FROM own WHERE id = 2 RETURNING n", &[])
         .await
         .unwrap();
     assert_eq!(deleted.rows, "[[1],[2]]");
 }
 
 #[tokio::test]
-async fn expired_rows_are_gone_at_once() {
+async fn expired_rows_are_hidden_immediately() {
     let db = streams().await;
     let root = root();
     db.run(&root, "INSERT INTO short VALUES (1, 1)").await;
@@ -108,7 +108,7 @@ async fn expired_rows_are_gone_at_once() {
     tokio::time::sleep(std::time::Duration::from_millis(1_300)).await;
     assert_eq!(db.rows(&root, "SELECT * FROM short").await, "[]");
     let deleted = db
-        .ask(&root, "DELETE FROM short WHERE n = 1", &[])
+        .try_run(&root, "DELETE FROM short WHERE n = 1", &[])
         .await
         .unwrap();
     assert_eq!(deleted.row_count, 0);
@@ -125,7 +125,7 @@ async fn expired_rows_are_gone_at_once() {
 
 /// The INSERT waits for an ALTER here. It could equally wait for a long query earlier in its request.
 #[tokio::test]
-async fn a_row_lives_from_its_write_on_and_not_from_the_start_of_its_statement() {
+async fn the_ttl_starts_at_the_write_and_not_at_the_start_of_the_statement() {
     let db = streams().await;
     let root = root();
     let id = TableId::new(Namespace::default_namespace(), "own").unwrap();
@@ -146,7 +146,7 @@ async fn a_row_lives_from_its_write_on_and_not_from_the_start_of_its_statement()
 
 /// Raising the TTL only keeps rows hidden that were written before the change, regardless of the clock.
 #[tokio::test]
-async fn a_longer_life_hides_no_rows_to_come() {
+async fn raising_the_ttl_hides_no_future_rows() {
     let db = streams().await;
     let id = TableId::new(Namespace::default_namespace(), "short").unwrap();
     db.run(
@@ -160,7 +160,7 @@ async fn a_longer_life_hides_no_rows_to_come() {
 }
 
 #[tokio::test]
-async fn columns_of_a_stream_change_like_others() {
+async fn columns_of_a_stream_table_can_be_altered() {
     let db = streams().await;
     let root = root();
     db.run(&root, "INSERT INTO own VALUES (1, 1)").await;

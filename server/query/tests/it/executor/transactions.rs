@@ -28,7 +28,7 @@ async fn content(db: &Db) -> String {
 }
 
 #[tokio::test]
-async fn i3_all_statements_happen_or_none() {
+async fn i3_a_transaction_is_atomic() {
     let db = two_tables().await;
     let root = root();
     db.run(
@@ -175,7 +175,7 @@ async fn inserting_an_existing_key_is_a_violation_whatever_comes_later() {
 }
 
 #[tokio::test]
-async fn reads_see_own_writes_or_are_refused() {
+async fn reads_see_own_writes_or_are_rejected() {
     let db = two_tables().await;
     let root = root();
     let request = SqlRequest {
@@ -183,9 +183,9 @@ async fn reads_see_own_writes_or_are_refused() {
             .to_owned(),
         ..Default::default()
     };
-    let answer = send(&db, &root, &request).await.unwrap();
-    assert!(answer.contains(r#""rows":[[99]]"#), "{answer}");
-    assert!(answer.contains(r#""rows":[["0"]]"#), "{answer}");
+    let response = send(&db, &root, &request).await.unwrap();
+    assert!(response.contains(r#""rows":[[99]]"#), "{response}");
+    assert!(response.contains(r#""rows":[["0"]]"#), "{response}");
     db.run(&root, "CREATE VIEW v AS SELECT * FROM t").await;
     for read in [
         "SELECT count(*) FROM t",
@@ -200,7 +200,7 @@ async fn reads_see_own_writes_or_are_refused() {
         "WITH w AS (SELECT * FROM t) SELECT * FROM w",
     ] {
         let sql = format!("BEGIN; UPDATE t SET n = 98 WHERE id = 1; {read}; COMMIT");
-        match db.ask(&root, &sql, &[]).await {
+        match db.try_run(&root, &sql, &[]).await {
             Err(error) => assert_eq!(error.code, ErrorCode::Unsupported, "{read}: {error:?}"),
             Ok(_) => panic!("{read} read past the transaction"),
         }
@@ -210,7 +210,7 @@ async fn reads_see_own_writes_or_are_refused() {
 
 /// A row gets its sequence number at commit, so a condition on an earlier value would have an arbitrary result.
 #[tokio::test]
-async fn the_number_of_a_row_that_the_transaction_wrote_is_refused() {
+async fn reading_the_seq_of_an_uncommitted_row_is_rejected() {
     let db = two_tables().await;
     let root = root();
     for inside in [
@@ -256,10 +256,10 @@ async fn i4_all_statements_read_the_same_state() {
     };
     loop {
         let is_last = writer.is_finished();
-        let answer = send(&db, &root(), &request).await.unwrap();
-        let results: Json = serde_json::from_str(&answer).unwrap();
+        let response = send(&db, &root(), &request).await.unwrap();
+        let results: Json = serde_json::from_str(&response).unwrap();
         for other in 2..=4 {
-            assert_eq!(results[1]["rows"], results[other]["rows"], "{answer}");
+            assert_eq!(results[1]["rows"], results[other]["rows"], "{response}");
         }
         if is_last {
             break;
@@ -285,7 +285,7 @@ async fn a_table_may_change_between_two_statements() {
         "BEGIN; UPDATE t SET n = 1 WHERE id = 1; {search}; UPDATE t SET c = 1 WHERE id = 1; COMMIT"
     );
     for _ in 0..100 {
-        if let Err(error) = db.ask(&root(), &sql, &[]).await {
+        if let Err(error) = db.try_run(&root(), &sql, &[]).await {
             let is_expected = matches!(error.code, ErrorCode::InvalidSql | ErrorCode::Conflict);
             assert!(is_expected, "{error:?}");
         }
@@ -315,7 +315,7 @@ async fn one_transaction_spans_tables_and_users_of_a_node() {
 }
 
 #[tokio::test]
-async fn results_of_a_failed_transaction_are_not_answered() {
+async fn results_of_a_failed_transaction_are_not_returned() {
     let db = two_tables().await;
     let request = SqlRequest {
         sql: "INSERT INTO u VALUES (1, 1); BEGIN; INSERT INTO u VALUES (2, 2) RETURNING id; INSERT INTO u VALUES (1, 1); COMMIT; INSERT INTO u VALUES (3, 3)"
@@ -332,15 +332,15 @@ async fn results_of_a_failed_transaction_are_not_answered() {
 }
 
 #[tokio::test]
-async fn returning_gives_the_numbers_that_the_rows_get() {
+async fn returning_reports_the_committed_sequence_numbers() {
     let db = two_tables().await;
     let request = SqlRequest {
         sql: "BEGIN; INSERT INTO u VALUES (1, 1), (2, 2) RETURNING id, _seq; UPDATE t SET n = 1 WHERE id = 1 RETURNING _seq; COMMIT"
             .to_owned(),
         ..Default::default()
     };
-    let answer = send(&db, &root(), &request).await.unwrap();
-    let results: Json = serde_json::from_str(&answer).unwrap();
+    let response = send(&db, &root(), &request).await.unwrap();
+    let results: Json = serde_json::from_str(&response).unwrap();
     let stored = db.rows(&root(), "SELECT id, _seq FROM u ORDER BY id").await;
     assert_eq!(results[1]["rows"].to_string(), stored);
     let stored = db.rows(&root(), "SELECT _seq FROM t WHERE id = 1").await;

@@ -86,14 +86,14 @@ fn open(statement_timeout_ms: u64) -> Db {
     })
 }
 
-fn patient() -> Db {
+fn open_with_long_timeout() -> Db {
     open(3_600_000)
 }
 
 /// Returns the ids of the queries that `viewer` can see, excluding the query that lists them.
 async fn listed(db: &Db, viewer: &Caller) -> Option<Vec<String>> {
     let sql = "SELECT query_id FROM system.queries WHERE query NOT LIKE '%system.queries%'";
-    let reply = db.ask(viewer, sql, &[]).await.ok()?;
+    let reply = db.try_run(viewer, sql, &[]).await.ok()?;
     let rows: Vec<[String; 1]> = serde_json::from_str(&reply.rows).unwrap();
     Some(rows.concat())
 }
@@ -117,7 +117,7 @@ async fn running(db: &Db) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kill_query_stops_every_operator() {
-    let (db, alice) = (patient(), alice());
+    let (db, alice) = (open_with_long_timeout(), alice());
     for (operator, sql) in QUERIES {
         let sql = format!("WITH endless AS (SELECT * FROM range(1000000000000000)) {sql}");
         let plan = db.rows(&alice, &format!("EXPLAIN {sql}")).await;
@@ -144,7 +144,7 @@ async fn a_timeout_stops_a_join_without_output() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disconnect_stops_a_join_without_output() {
-    let (db, alice) = (patient(), alice());
+    let (db, alice) = (open_with_long_timeout(), alice());
     tokio::select! {
         error = db.error(&alice, JOIN) => panic!("{error:?}"),
         _ = running(&db) => {}
@@ -154,7 +154,7 @@ async fn a_disconnect_stops_a_join_without_output() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_owner_and_administrators_see_and_kill_a_query() {
-    let (db, alice, root) = (patient(), alice(), root());
+    let (db, alice, root) = (open_with_long_timeout(), alice(), root());
     db.run(&root, "CREATE USER TABLE t (id BIGINT PRIMARY KEY)")
         .await;
     let insert = format!("INSERT INTO t {JOIN}");

@@ -7,7 +7,7 @@ use crate::support::database::{Db, caller};
 
 const UUID: &str = "0190163d-8694-739b-aea5-966c26f8ad90";
 
-async fn everything() -> Db {
+async fn table_with_every_type() -> Db {
     let db = Db::planning();
     let root = caller("root", Role::System);
     db.run(&root, "CREATE NAMESPACE t").await;
@@ -32,11 +32,11 @@ async fn everything() -> Db {
 }
 
 #[tokio::test]
-async fn every_type_keeps_its_name_and_form() {
-    let db = everything().await;
+async fn every_type_keeps_its_name_and_format() {
+    let db = table_with_every_type().await;
     let root = caller("root", Role::System);
     let reply = db
-        .ask(&root, "SELECT * FROM t.all ORDER BY id", &[])
+        .try_run(&root, "SELECT * FROM t.all ORDER BY id", &[])
         .await
         .unwrap();
     let types = serde_json::to_string(&reply.types).unwrap();
@@ -54,7 +54,7 @@ async fn every_type_keeps_its_name_and_form() {
 
 #[tokio::test]
 async fn literals_of_every_type_compare() {
-    let db = everything().await;
+    let db = table_with_every_type().await;
     let root = caller("root", Role::System);
     let upper = UUID.to_uppercase();
     let plain = UUID.replace('-', "");
@@ -105,7 +105,7 @@ async fn literals_of_every_type_compare() {
 
 #[tokio::test]
 async fn parameters_of_every_type_compare() {
-    let db = everything().await;
+    let db = table_with_every_type().await;
     let root = caller("root", Role::System);
     for (column, param) in [
         ("b", json!(true)),
@@ -136,12 +136,12 @@ async fn parameters_of_every_type_compare() {
 
 #[tokio::test]
 async fn expressions_have_wire_types() {
-    let db = everything().await;
+    let db = table_with_every_type().await;
     let root = caller("root", Role::System);
     let sql = "SELECT NULL, 1, 1.5, 'a' || 'b', INTERVAL '1 day', make_array(1, 2), named_struct('k', 1), \
                arrow_cast(1, 'UInt32'), 'NaN'::DOUBLE, count(*), SNOWFLAKE_ID() > 0, length(UUID_V7()), length(ULID()), \
                CURRENT_USER() FROM t.all";
-    let reply = db.ask(&root, sql, &[]).await.unwrap();
+    let reply = db.try_run(&root, sql, &[]).await.unwrap();
     assert_eq!(
         reply.rows,
         r#"[[null,"1",1.5,"ab","P1D",["1","2"],{"k":"1"},"1","NaN","2",true,36,26,"root"]]"#
@@ -183,19 +183,19 @@ async fn times_are_compared_beyond_the_year_2262() {
 }
 
 #[tokio::test]
-async fn subqueries_give_values_of_every_type() {
-    let db = everything().await;
+async fn scalar_subqueries_return_every_type() {
+    let db = table_with_every_type().await;
     let root = caller("root", Role::System);
     for column in [
         "b", "s", "l", "f", "d", "n", "x", "ts", "dt", "da", "ti", "j", "by", "u", "e",
     ] {
         let plain = format!("SELECT {column} FROM t.all ORDER BY id");
-        let plain = db.ask(&root, &plain, &[]).await.unwrap();
+        let plain = db.try_run(&root, &plain, &[]).await.unwrap();
         for end in ["", "LIMIT 1", "ORDER BY i.id LIMIT 1"] {
             let sql = format!(
                 "SELECT (SELECT {column} FROM t.all i WHERE i.id = o.id {end}) FROM t.all o ORDER BY id"
             );
-            let value = db.ask(&root, &sql, &[]).await;
+            let value = db.try_run(&root, &sql, &[]).await;
             let value = value.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
             assert_eq!(
                 (value.rows, value.types),
@@ -214,8 +214,8 @@ async fn subqueries_give_values_of_every_type() {
 }
 
 #[tokio::test]
-async fn casts_to_json_and_uuid_check_what_they_are_given() {
-    let db = everything().await;
+async fn casts_to_json_and_uuid_validate_their_input() {
+    let db = table_with_every_type().await;
     let root = caller("root", Role::System);
     for data_type in ["JSON", "UUID"] {
         let sql = format!("SELECT max(CAST(x AS {data_type})) FROM t.all");
@@ -235,8 +235,8 @@ async fn casts_to_json_and_uuid_check_what_they_are_given() {
 }
 
 #[tokio::test]
-async fn json_columns_take_no_other_text_from_queries() {
-    let db = everything().await;
+async fn queries_cannot_write_invalid_json() {
+    let db = table_with_every_type().await;
     let root = caller("root", Role::System);
     for sql in [
         "INSERT INTO t.all (id, j) SELECT 3, CAST(x AS JSON) FROM t.all WHERE id = 1",

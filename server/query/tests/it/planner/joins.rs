@@ -32,7 +32,7 @@ async fn check(cases: &[(&str, &str)]) {
 }
 
 #[tokio::test]
-async fn a_column_of_using_is_that_of_the_side_that_has_the_row() {
+async fn a_using_column_comes_from_the_side_that_has_the_row() {
     check(&[
         (
             "SELECT * FROM n.staff LEFT JOIN n.banned USING (id) ORDER BY id",
@@ -67,7 +67,7 @@ async fn a_column_of_using_is_that_of_the_side_that_has_the_row() {
 }
 
 #[tokio::test]
-async fn a_column_of_using_can_be_named_wherever_columns_can() {
+async fn a_using_column_can_be_referenced_wherever_columns_can() {
     check(&[
         (
             "SELECT name, why FROM n.staff JOIN n.banned USING (id) WHERE id = 7",
@@ -123,7 +123,7 @@ async fn a_column_of_using_can_be_named_wherever_columns_can() {
 
 /// Every table has `_seq`, and an UPDATE or DELETE with a condition reads it.
 #[tokio::test]
-async fn natural_joins_leave_seq_out() {
+async fn natural_joins_ignore_seq() {
     let db = staff().await;
     let root = caller("root", Role::System);
     for (sql, rows) in [
@@ -159,7 +159,7 @@ async fn natural_joins_leave_seq_out() {
 
 /// Inside a CTE, the CTE's own name refers to the table with that name.
 #[tokio::test]
-async fn with_may_take_the_name_of_a_table() {
+async fn a_cte_can_have_the_name_of_a_table() {
     let db = staff().await;
     let root = caller("root", Role::System);
     db.run(
@@ -194,7 +194,7 @@ async fn views_can_be_joined_by_the_names_of_their_columns() {
 
 /// The column is constant in matched rows, but NULL in unmatched rows.
 #[tokio::test]
-async fn rows_are_in_order_of_a_column_that_is_constant_before_an_outer_join() {
+async fn order_by_sorts_a_column_that_is_constant_before_an_outer_join() {
     let top = "(SELECT max(id) AS id, 'top' AS top FROM n.staff) q";
     let first = "ORDER BY q.top, s.id LIMIT 1";
     check(&[
@@ -226,7 +226,7 @@ async fn rows_are_in_order_of_a_column_that_is_constant_before_an_outer_join() {
 
 /// An aggregate without GROUP BY returns a row even for empty input.
 #[tokio::test]
-async fn conditions_that_name_no_column_hold_for_the_row_of_an_aggregate() {
+async fn conditions_without_columns_filter_the_row_of_an_aggregate() {
     check(&[
         (
             "SELECT count(*) AS c FROM n.staff HAVING (SELECT max(id) FROM n.staff) > 100",

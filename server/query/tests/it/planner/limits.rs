@@ -6,7 +6,7 @@ use kalam_query::Limits;
 
 use crate::support::database::{Db, caller};
 
-fn tight() -> Db {
+fn open_with_low_limits() -> Db {
     Db::with_limits(Limits {
         statement_timeout_ms: 1_500,
         result_rows_max: 10_000,
@@ -17,7 +17,7 @@ fn tight() -> Db {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn i13_runaway_queries_end_with_a_typed_error() {
-    let db = tight();
+    let db = open_with_low_limits();
     let alice = caller("alice", Role::User);
     let doubling = (0..40).fold("SELECT repeat('x', 1000) AS a".to_owned(), |inner, _| {
         format!("SELECT a || a AS a FROM ({inner})")
@@ -48,13 +48,13 @@ async fn i13_runaway_queries_end_with_a_typed_error() {
             ErrorCode::StatementTimeout | ErrorCode::ResultTooLarge | ErrorCode::SqlExecutionError
         );
         assert!(typed, "{sql:.80}: {error:?}");
-        let after = db.ask(&alice, "SELECT 1 + 1", &[]).await;
+        let after = db.try_run(&alice, "SELECT 1 + 1", &[]).await;
         assert!(after.is_ok(), "after {sql:.80}: {after:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn i13_large_statements_are_planned_or_refused() {
+async fn i13_large_statements_are_planned_or_rejected() {
     let db = Db::open();
     let root = caller("root", Role::System);
     db.run(&root, "CREATE NAMESPACE n").await;
@@ -97,14 +97,14 @@ async fn i13_large_statements_are_planned_or_refused() {
         format!("SELECT count(*) FROM n.t t0 {joins}"),
         nested,
     ] {
-        if let Err(error) = db.ask(&root, &sql, &[]).await {
+        if let Err(error) = db.try_run(&root, &sql, &[]).await {
             assert!(error.code.http_status() < 500, "{sql:.60}: {error:?}");
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dropping_a_stream_ends_its_query() {
+async fn dropping_a_stream_cancels_its_query() {
     use futures::StreamExt as _;
     use kalam_link_core::http::SqlRequest;
     let db = Db::open();
@@ -155,7 +155,7 @@ async fn large() -> Db {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn i13_a_row_that_is_repeated_makes_no_batch_too_large() {
+async fn i13_repeating_a_large_row_does_not_create_oversized_batches() {
     use futures::StreamExt as _;
     use kalam_link_core::http::SqlRequest;
     let db = large().await;
@@ -193,7 +193,7 @@ async fn i13_a_row_that_is_repeated_makes_no_batch_too_large() {
 
 /// Rows that do not fit into one batch move to later batches, and none is lost or duplicated.
 #[tokio::test(flavor = "multi_thread")]
-async fn joins_of_large_rows_give_what_those_of_small_ones_give() {
+async fn joins_return_the_same_results_for_large_and_small_rows() {
     let db = large().await;
     let root = caller("root", Role::System);
     db.run(&root, "CREATE SHARED TABLE n.few (id INT PRIMARY KEY)")
@@ -308,7 +308,7 @@ async fn i13_window_functions_count_as_memory() {
 
 /// Strings use a different code path from numbers, and must produce the same rows.
 #[tokio::test(flavor = "multi_thread")]
-async fn window_functions_give_texts_as_they_give_numbers() {
+async fn window_functions_treat_strings_like_numbers() {
     let db = Db::open();
     let root = caller("root", Role::System);
     for sql in [

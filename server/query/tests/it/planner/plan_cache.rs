@@ -20,7 +20,7 @@ async fn metric(db: &Db, name: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn i8_a_kept_plan_holds_no_rows_user_time_or_parameter() {
+async fn i8_a_cached_plan_holds_no_rows_user_time_or_parameter() {
     let db = Db::planning();
     db.run(
         &root(),
@@ -55,7 +55,7 @@ async fn i8_a_kept_plan_holds_no_rows_user_time_or_parameter() {
 }
 
 #[tokio::test]
-async fn i8_rights_and_definitions_are_those_of_each_execution() {
+async fn i8_each_execution_uses_current_permissions_and_definitions() {
     for db in [Db::planning(), Db::open()] {
         let root = root();
         db.run(&root, "CREATE SHARED TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1); CREATE VIEW v AS SELECT id FROM t").await;

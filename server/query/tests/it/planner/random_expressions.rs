@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kalam_link_core::{Role, UserId, Value, append_cell};
 use kalam_model::{Caller, Namespace, SeqId, TableDef, TableId, Timestamp};
-use kalam_sql::{ColumnScope, Effort, EvalContext, IdSource, LiveQuery, RowValues};
+use kalam_sql::{ColumnScope, EvalContext, IdSource, LiveQuery, RowValues, ScanBudget};
 use serde_json::{Value as Json, json};
 
 use crate::support::database::{Db, caller};
@@ -363,7 +363,7 @@ fn evaluated(
     let ast = kalam_sql::parse_expr(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
     let expr = match kalam_sql::compile(&ast, &ColumnScope::Table { table, alias: None }) {
         Ok(expr) => expr,
-        Err(kalam_sql::Error::NotSimple(_)) => return None,
+        Err(kalam_sql::Error::NeedsPlanner(_)) => return None,
         Err(error) => return Some(Err(error.to_string())),
     };
     let user = UserId::new("root").unwrap();
@@ -373,10 +373,10 @@ fn evaluated(
         params: &[],
         rounded: None,
         ids: &NoIds,
-        effort: Effort::new(Effort::LARGE),
+        budget: ScanBudget::new(ScanBudget::LARGE),
     };
     let values = rows.iter().map(|row| {
-        expr.eval_shown(&RowValues::new(row, SeqId(1)), &context)
+        expr.eval_output(&RowValues::new(row, SeqId(1)), &context)
             .map(|value| cell(&value))
     });
     Some(
@@ -387,14 +387,14 @@ fn evaluated(
 }
 
 /// A populated table for DataFusion to read, and the same rows as values for the evaluator.
-struct Filled {
+struct Fixture {
     db: Db,
     root: Caller,
     table: Arc<TableDef>,
     rows: Vec<Vec<Value>>,
 }
 
-async fn filled() -> Filled {
+async fn fixture() -> Fixture {
     let db = Db::planning();
     let root = caller("root", Role::System);
     db.run(
@@ -418,7 +418,7 @@ async fn filled() -> Filled {
     }
     let id = TableId::new(Namespace::new("p").unwrap(), "t").unwrap();
     let table = db.engine.catalog().table(&id).unwrap().def.clone();
-    Filled {
+    Fixture {
         db,
         root,
         table,
@@ -426,14 +426,14 @@ async fn filled() -> Filled {
     }
 }
 
-fn cases(usually: u64) -> u64 {
+fn cases(default: u64) -> u64 {
     std::env::var("KALAM_PROPERTY_CASES")
         .ok()
         .and_then(|n| n.parse().ok())
-        .unwrap_or(usually)
+        .unwrap_or(default)
 }
 
-fn check_none(mismatches: &[String]) {
+fn assert_no_mismatches(mismatches: &[String]) {
     assert!(
         mismatches.is_empty(),
         "{} mismatches:\n{}",
@@ -443,13 +443,13 @@ fn check_none(mismatches: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expressions_equal_those_of_datafusion_or_are_not_simple() {
-    let Filled {
+async fn expressions_match_datafusion_or_are_not_simple() {
+    let Fixture {
         db,
         root,
         table,
         rows,
-    } = filled().await;
+    } = fixture().await;
     let cases = cases(CASES);
     let (mut simple, mut mismatches) = (0, Vec::new());
     for seed in 1..=cases {
@@ -461,7 +461,7 @@ async fn expressions_equal_those_of_datafusion_or_are_not_simple() {
         };
         simple += 1;
         let planned = db
-            .ask(
+            .try_run(
                 &root,
                 &format!("SELECT id, {sql} AS v FROM p.t WHERE _seq > 0 ORDER BY id"),
                 &[],
@@ -497,7 +497,7 @@ async fn expressions_equal_those_of_datafusion_or_are_not_simple() {
         simple * 3 > cases,
         "only {simple} of {cases} expressions were simple"
     );
-    check_none(&mismatches);
+    assert_no_mismatches(&mismatches);
 }
 
 /// Returns the ids of the rows that match a live query, in the query's order.
@@ -530,15 +530,15 @@ fn order(dice: &mut Dice) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn live_queries_have_the_rows_that_datafusion_gives_or_are_refused() {
-    let Filled {
+async fn live_queries_match_datafusion_or_are_rejected() {
+    let Fixture {
         db,
         root,
         table,
         rows,
-    } = filled().await;
+    } = fixture().await;
     let cases = cases(FILTERS);
-    let (mut taken, mut mismatches) = (0, Vec::new());
+    let (mut accepted, mut mismatches) = (0, Vec::new());
     for seed in 1..=cases {
         let mut dice = Dice(seed.wrapping_mul(0xD1B5_4A32_D192_ED03) | 1);
         let filter = expression(&mut dice, Kind::Bool, 3);
@@ -547,9 +547,12 @@ async fn live_queries_have_the_rows_that_datafusion_gives_or_are_refused() {
         let bound = kalam_sql::parse_subscription(&live)
             .and_then(|parsed| parsed.bind(&table, &[], &root.user));
         let Ok(query) = bound else { continue };
-        taken += 1;
+        accepted += 1;
         let select = format!("SELECT id FROM p.t WHERE ({filter}) AND _seq > 0 ORDER BY {order}");
-        match (subscribed(&query, &rows), db.ask(&root, &select, &[]).await) {
+        match (
+            subscribed(&query, &rows),
+            db.try_run(&root, &select, &[]).await,
+        ) {
             (Ok(own), Ok(reply)) => {
                 let planned: Vec<(Json,)> = serde_json::from_str(&reply.rows).unwrap();
                 let planned: Vec<Json> = planned.into_iter().map(|(id,)| id).collect();
@@ -574,22 +577,22 @@ async fn live_queries_have_the_rows_that_datafusion_gives_or_are_refused() {
             }
         }
     }
-    println!("{taken} of {cases} filters were taken");
+    println!("{accepted} of {cases} filters were taken");
     assert!(
-        taken * 3 > cases,
-        "only {taken} of {cases} filters were taken"
+        accepted * 3 > cases,
+        "only {accepted} of {cases} filters were taken"
     );
-    check_none(&mismatches);
+    assert_no_mismatches(&mismatches);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_parameter_means_the_same_to_a_live_query_and_to_datafusion() {
-    let Filled {
+    let Fixture {
         db,
         root,
         table,
         rows,
-    } = filled().await;
+    } = fixture().await;
     for (filter, params) in [
         ("CAST(d AS FLOAT) = $1", vec![json!(0.1)]),
         ("f IN ($1, $2)", vec![json!(1.5), json!("NaN")]),

@@ -62,7 +62,7 @@ async fn i8_the_same_text_gives_each_user_their_own_rows() {
 }
 
 #[tokio::test]
-async fn i8_missing_and_hidden_tables_give_equal_answers() {
+async fn i8_missing_and_hidden_tables_return_the_same_error() {
     let db = chat().await;
     let alice = caller("alice", Role::User);
     for (hidden, missing) in [
@@ -90,7 +90,7 @@ async fn i8_missing_and_hidden_tables_give_equal_answers() {
 }
 
 #[tokio::test]
-async fn views_show_what_their_tables_show() {
+async fn views_have_the_visibility_of_their_tables() {
     let db = chat().await;
     let (root, alice) = (caller("root", Role::System), caller("alice", Role::User));
     db.run(
@@ -133,7 +133,7 @@ async fn seq_is_hidden_from_wildcards_and_can_be_selected() {
     let db = chat().await;
     let alice = caller("alice", Role::User);
     let names = async |sql: &str| {
-        db.ask(&alice, sql, &[])
+        db.try_run(&alice, sql, &[])
             .await
             .unwrap_or_else(|e| panic!("{sql}: {e:?}"))
             .names
@@ -199,7 +199,7 @@ async fn seq_is_hidden_from_wildcards_and_can_be_selected() {
 }
 
 #[tokio::test]
-async fn filters_limits_and_keys_go_down_to_the_scan() {
+async fn filters_limits_and_keys_are_pushed_down_to_the_scan() {
     let db = chat().await;
     let alice = caller("alice", Role::User);
     let plan = async |sql: &str| db.rows(&alice, &format!("EXPLAIN {sql}")).await;
@@ -255,7 +255,7 @@ async fn filters_limits_and_keys_go_down_to_the_scan() {
 
 /// The partitions of a scan return every row exactly once, whichever part of the table is scanned.
 #[tokio::test]
-async fn groups_are_made_of_rows_that_are_read_in_partitions() {
+async fn group_by_is_correct_over_a_partitioned_scan() {
     let db = chat().await;
     let alice = caller("alice", Role::User);
     // Use several statements, so that the sequence numbers are spread out.
@@ -354,7 +354,7 @@ async fn parameters_take_the_type_of_what_they_are_compared_with() {
         (vec![json!("x"), json!(1)], "malformed"),
         (vec![json!(1), json!(1), json!(1)], "superfluous"),
     ] {
-        let error = db.ask(&alice, sql, &params).await.unwrap_err();
+        let error = db.try_run(&alice, sql, &params).await.unwrap_err();
         assert_eq!(error.code, ErrorCode::InvalidParameter, "{why}: {error:?}");
     }
 }
@@ -390,7 +390,7 @@ async fn a_number_that_a_column_cannot_hold_is_compared_like_a_literal() {
 }
 
 #[tokio::test]
-async fn numbers_do_not_wrap_round() {
+async fn overflow_is_an_error() {
     let db = chat().await;
     let alice = caller("alice", Role::User);
     for sql in [
@@ -411,7 +411,7 @@ async fn numbers_do_not_wrap_round() {
     let sum = "SELECT sum(CAST(price AS DECIMAL(38,2))), sum(DISTINCT CAST(stars AS DECIMAL(38,0))) FROM chat.notes";
     assert_eq!(db.rows(&alice, sum).await, r#"[["6.75","1"]]"#);
     let reply = db
-        .ask(
+        .try_run(
             &alice,
             "SELECT max(id + 1), -id FROM chat.notes WHERE id = 1 GROUP BY id",
             &[],
@@ -428,7 +428,7 @@ async fn numbers_do_not_wrap_round() {
 }
 
 #[tokio::test]
-async fn mistakes_are_told_plainly() {
+async fn errors_are_reported_in_plain_words() {
     let db = chat().await;
     let alice = caller("alice", Role::User);
     for (sql, code) in [
@@ -464,7 +464,7 @@ async fn mistakes_are_told_plainly() {
 }
 
 #[tokio::test]
-async fn explain_analyze_verbose_has_the_figures_of_each_partition() {
+async fn explain_analyze_verbose_shows_metrics_per_partition() {
     let db = chat().await;
     let alice = caller("alice", Role::User);
     for (form, is_full) in [("ANALYZE", false), ("ANALYZE VERBOSE", true)] {
@@ -493,7 +493,7 @@ async fn with_nulls() -> Db {
 }
 
 #[tokio::test]
-async fn in_of_a_subquery_is_unknown_where_a_null_may_be_the_value() {
+async fn in_subquery_is_unknown_if_a_null_could_match() {
     let db = with_nulls().await;
     let root = caller("root", Role::System);
     for (filter, ids) in [
@@ -537,7 +537,7 @@ async fn in_of_a_subquery_is_unknown_where_a_null_may_be_the_value() {
 }
 
 #[tokio::test]
-async fn in_of_a_subquery_may_read_columns_from_outside_of_it() {
+async fn in_subquery_can_be_correlated() {
     let db = with_nulls().await;
     let root = caller("root", Role::System);
     for (filter, ids) in [
@@ -574,7 +574,7 @@ async fn in_of_a_subquery_may_read_columns_from_outside_of_it() {
 }
 
 #[tokio::test]
-async fn in_of_a_subquery_is_one_join_where_that_is_right() {
+async fn in_subquery_becomes_a_single_join_where_possible() {
     let db = with_nulls().await;
     let root = caller("root", Role::System);
     for (filter, join) in [

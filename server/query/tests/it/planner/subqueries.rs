@@ -62,7 +62,7 @@ async fn any_and_all_compare_with_other_rows_of_the_same_table() {
 }
 
 #[tokio::test]
-async fn an_aggregate_gives_a_row_where_nothing_matches() {
+async fn an_aggregate_returns_a_row_when_nothing_matches() {
     check_conditions(&[
         ("0 IN (SELECT count(*) FROM u WHERE u.k = t.k)", "[[4]]"),
         (
@@ -92,7 +92,7 @@ async fn an_aggregate_gives_a_row_where_nothing_matches() {
 }
 
 #[tokio::test]
-async fn having_takes_the_row_of_an_aggregate_away() {
+async fn having_can_remove_the_row_of_an_aggregate() {
     check_conditions(&[
         (
             "EXISTS (SELECT count(*) FROM u WHERE u.k = t.k HAVING count(*) < 2)",
@@ -123,7 +123,7 @@ async fn having_takes_the_row_of_an_aggregate_away() {
 }
 
 #[tokio::test]
-async fn what_subqueries_say_of_rows_can_be_selected() {
+async fn subquery_predicates_work_in_the_select_list() {
     check_queries(&[
         (
             "SELECT id, EXISTS (SELECT 1 FROM u WHERE u.k = t.k AND u.v > t.n) FROM t ORDER BY id",
@@ -155,7 +155,7 @@ async fn what_subqueries_say_of_rows_can_be_selected() {
 }
 
 #[tokio::test]
-async fn conditions_on_columns_from_outside_keep_to_their_tables() {
+async fn correlated_conditions_apply_to_the_right_tables() {
     check_conditions(&[
         (
             "EXISTS (SELECT * FROM u AS x JOIN u AS y ON x.k = y.k WHERE x.v = t.n AND y.v = t.n + 20)",
@@ -195,7 +195,7 @@ async fn conditions_on_columns_from_outside_keep_to_their_tables() {
 
 /// Several timestamps on the same day match the same outer row.
 #[tokio::test]
-async fn an_aggregate_goes_through_all_rows_that_its_condition_picks() {
+async fn a_correlated_aggregate_covers_all_matching_rows() {
     let db = tables().await;
     let root = caller("root", Role::System);
     for sql in [
@@ -211,7 +211,7 @@ async fn an_aggregate_goes_through_all_rows_that_its_condition_picks() {
 }
 
 #[tokio::test]
-async fn a_value_is_null_where_its_subquery_gives_no_row() {
+async fn a_scalar_subquery_without_rows_is_null() {
     check_queries(&[
         (
             "SELECT (SELECT id FROM t WHERE id = 99), (SELECT id FROM t WHERE id = 99) IS NULL",
@@ -243,7 +243,7 @@ async fn a_value_is_null_where_its_subquery_gives_no_row() {
 
 /// `u` has two rows where `k` is 1, which is an error only if a row of `t` matches them.
 #[tokio::test]
-async fn a_subquery_gives_the_value_of_its_only_row() {
+async fn a_scalar_subquery_returns_the_value_of_its_only_row() {
     check_queries(&[
         (
             "SELECT id, (SELECT v FROM u WHERE u.id = t.id) FROM t ORDER BY id",
@@ -286,7 +286,7 @@ async fn a_subquery_gives_the_value_of_its_only_row() {
 }
 
 #[tokio::test]
-async fn a_value_of_several_rows_is_an_error() {
+async fn a_scalar_subquery_with_several_rows_is_an_error() {
     let db = tables().await;
     let root = caller("root", Role::System);
     for sql in [
@@ -345,7 +345,7 @@ async fn limit_1_takes_the_first_row_of_a_subquery() {
 
 /// A typical use is counting the messages that are newer than the last one read.
 #[tokio::test]
-async fn values_may_be_of_rows_that_are_not_equal_in_a_column() {
+async fn scalar_subqueries_can_be_correlated_by_inequality() {
     check_queries(&[
         (
             "SELECT id, (SELECT count(*) FROM u WHERE u.k = t.k AND u.v > t.n) FROM t ORDER BY id",
@@ -385,7 +385,7 @@ async fn values_may_be_of_rows_that_are_not_equal_in_a_column() {
 }
 
 #[tokio::test]
-async fn a_column_may_come_twice_in_subqueries_too() {
+async fn a_subquery_can_select_a_column_twice() {
     check_queries(&[
         ("SELECT * FROM (SELECT 1, 1) AS s", r#"[["1","1"]]"#),
         ("SELECT y FROM (SELECT 1, 1) AS s (x, y)", r#"[["1"]]"#),
@@ -410,7 +410,7 @@ async fn a_column_may_come_twice_in_subqueries_too() {
 }
 
 #[tokio::test]
-async fn subqueries_that_joins_would_get_wrong_are_refused() {
+async fn subqueries_that_cannot_be_decorrelated_are_rejected() {
     let db = tables().await;
     let root = caller("root", Role::System);
     for condition in [

@@ -58,7 +58,7 @@ async fn i8_only_administrators_see_system_tables() {
 }
 
 #[tokio::test]
-async fn system_tables_tell_what_exists() {
+async fn system_tables_describe_the_catalog() {
     let db = shop().await;
     let root = caller("root", Role::System);
     for (sql, expected) in [
@@ -137,7 +137,7 @@ async fn i8_information_schema_lists_what_the_caller_sees() {
 }
 
 #[tokio::test]
-async fn tables_of_the_server_are_shown_to_whoever_may_read_them() {
+async fn system_tables_are_listed_for_callers_who_may_read_them() {
     let db = shop().await;
     let (root, eve) = (caller("root", Role::System), caller("eve", Role::User));
     let all = db.rows(&root, "SHOW TABLES IN system").await;

@@ -271,7 +271,7 @@ impl Generator {
                 0 => Json::Null,
                 _ => own.one_of(column.2),
             };
-            own.written(value)
+            own.literal_or_param(value)
         };
         match self.below(8) {
             0 => format!("({name} = {})", value(self)),
@@ -381,7 +381,7 @@ impl Generator {
         let rows = self.pick(&[0, 1, 2, 3, 5, 10, 30, 500]);
         format!(
             " LIMIT {}{}",
-            self.written(rows.into()),
+            self.literal_or_param(rows.into()),
             self.pick(&["", "", "", " OFFSET 1", " OFFSET 7"])
         )
     }
@@ -423,7 +423,10 @@ impl Generator {
             4 => self.pick(&CONDITIONS).replace('#', table),
             5 => {
                 let pattern = self.pick(&["a%", "a_", "%b", "a\\%", "é%", "ab"]);
-                format!("{table}.body {not}LIKE {}", self.written(pattern.into()))
+                format!(
+                    "{table}.body {not}LIKE {}",
+                    self.literal_or_param(pattern.into())
+                )
             }
             6 => format!("{} {operator} {name}", self.constant(column)),
             7..10 => format!("{name} {operator} {}", self.constant(column)),
@@ -438,7 +441,7 @@ impl Generator {
             1..6 => self.one_of(further),
             _ => self.one_of(stored),
         };
-        self.written(value)
+        self.literal_or_param(value)
     }
 
     fn stored(&mut self, (_, data_type, stored, _): Column) -> String {
@@ -451,7 +454,7 @@ impl Generator {
     }
 
     /// Renders `value` as a literal or as a parameter. [`finish`](Self::finish) numbers the parameters.
-    fn written(&mut self, value: Json) -> String {
+    fn literal_or_param(&mut self, value: Json) -> String {
         if self.below(2) == 0 {
             return literal(&value);
         }

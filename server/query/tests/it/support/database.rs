@@ -16,7 +16,7 @@ use tempfile::TempDir;
 pub struct Db {
     pub executor: Executor,
     pub engine: Arc<Engine>,
-    folder: Option<TempDir>,
+    directory: Option<TempDir>,
 }
 
 pub fn caller(name: &str, role: Role) -> Caller {
@@ -36,15 +36,15 @@ impl Db {
 
     /// Opens a database in a temporary directory. Flushing requires a write-ahead log on disk.
     pub fn on_disk() -> Self {
-        let folder = TempDir::new().unwrap();
-        let store = Store::open(folder.path(), &StoreOptions::default())
+        let directory = TempDir::new().unwrap();
+        let store = Store::open(directory.path(), &StoreOptions::default())
             .unwrap()
             .with_files(FileOptions::default());
         let mut db = Self::on(
             Engine::open(store, EngineOptions::default()).unwrap(),
             Limits::default(),
         );
-        db.folder = Some(folder);
+        db.directory = Some(directory);
         db
     }
 
@@ -81,12 +81,12 @@ impl Db {
         Self {
             executor,
             engine,
-            folder: None,
+            directory: None,
         }
     }
 
     /// Executes a request and returns its last result or its error.
-    pub async fn ask(
+    pub async fn try_run(
         &self,
         caller: &Caller,
         sql: &str,
@@ -125,7 +125,7 @@ impl Db {
 
     /// Runs statements that must succeed.
     pub async fn run(&self, caller: &Caller, sql: &str) {
-        if let Err(error) = self.ask(caller, sql, &[]).await {
+        if let Err(error) = self.try_run(caller, sql, &[]).await {
             panic!("{sql}: {error:?}");
         }
     }
@@ -136,7 +136,7 @@ impl Db {
     }
 
     pub async fn rows_with(&self, caller: &Caller, sql: &str, params: &[Json]) -> String {
-        match self.ask(caller, sql, params).await {
+        match self.try_run(caller, sql, params).await {
             Ok(reply) => reply.rows,
             Err(error) => panic!("{sql}: {error:?}"),
         }
@@ -144,7 +144,7 @@ impl Db {
 
     /// Returns the error of a query that must fail.
     pub async fn error(&self, caller: &Caller, sql: &str) -> ServerError {
-        match self.ask(caller, sql, &[]).await {
+        match self.try_run(caller, sql, &[]).await {
             Ok(reply) => panic!("{sql} returned {}", reply.rows),
             Err(error) => error,
         }

@@ -28,7 +28,7 @@ pub async fn send(db: &Db, caller: &Caller, request: &SqlRequest) -> Result<Stri
 }
 
 /// Executes `sql` with the request id `id`.
-pub async fn send_once(
+pub async fn send_with_id(
     db: &Db,
     caller: &Caller,
     id: &str,
@@ -43,8 +43,8 @@ pub async fn send_once(
 }
 
 /// Executes `sql` and returns `Ok` or the error code.
-pub async fn verdict(db: &Db, caller: &Caller, sql: &str) -> Result<(), ErrorCode> {
-    match db.ask(caller, sql, &[]).await {
+pub async fn outcome_of(db: &Db, caller: &Caller, sql: &str) -> Result<(), ErrorCode> {
+    match db.try_run(caller, sql, &[]).await {
         Ok(_) => Ok(()),
         Err(error) => Err(error.code),
     }

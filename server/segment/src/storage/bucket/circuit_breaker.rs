@@ -51,16 +51,16 @@ fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'st
 
 /// A circuit breaker. It holds the last outage until a request succeeds.
 #[derive(Default)]
-pub(super) struct Pause(Mutex<Option<Failed>>);
+pub(super) struct CircuitBreaker(Mutex<Option<OutageState>>);
 
 /// The state of a circuit breaker after an outage.
-struct Failed {
+struct OutageState {
     until: Instant,
     doublings: u32,
     cause: String,
 }
 
-impl Pause {
+impl CircuitBreaker {
     pub fn check(&self) -> io::Result<()> {
         match &*self.0.lock() {
             Some(failed) if Instant::now() < failed.until => {
@@ -71,7 +71,7 @@ impl Pause {
     }
 
     /// Opens the breaker. Failures while it is already open are ignored, so concurrent failures count once.
-    pub fn begin(&self, first: Duration, cause: &str) {
+    pub fn trip(&self, first: Duration, cause: &str) {
         let (mut state, now) = (self.0.lock(), Instant::now());
         let doublings = match &*state {
             Some(failed) if now < failed.until => return,
@@ -79,14 +79,14 @@ impl Pause {
             None => 0,
         };
         tracing::warn!(cause, "a request to a bucket failed");
-        *state = Some(Failed {
+        *state = Some(OutageState {
             until: now + first * (1 << doublings),
             doublings,
             cause: cause.to_owned(),
         });
     }
 
-    pub fn end(&self) {
+    pub fn reset(&self) {
         *self.0.lock() = None;
     }
 }

@@ -11,7 +11,7 @@ use object_store::{Error as StoreError, GetOptions, PutMode, UpdateVersion};
 
 use super::{Bucket, unless_missing};
 use crate::lease;
-use crate::storage::{Versioned, Warning};
+use crate::storage::{VersionedFile, Warning};
 
 /// The form in which an ETag is sent in `If-Match`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,9 +25,9 @@ impl Bucket {
         &self,
         path: &str,
         bytes: &Bytes,
-        seen: Option<&Versioned>,
+        seen: Option<&VersionedFile>,
     ) -> io::Result<bool> {
-        let Some(Versioned { version, .. }) = seen else {
+        let Some(VersionedFile { version, .. }) = seen else {
             return self.put_with(path, bytes, PutMode::Create).await;
         };
         let tried = *self.etag_form.lock();
@@ -43,7 +43,7 @@ impl Bucket {
     /// Sends a matching and a stale conditional PUT to a scratch file, and remembers the form of the ETag that works.
     pub async fn probe(&self) -> io::Result<Vec<Warning>> {
         // Two servers may probe at the same time.
-        let unique = lease::draw().map_err(io::Error::other)?;
+        let unique = lease::random_token().map_err(io::Error::other)?;
         let path = format!("kalamdb.{unique:016x}.check");
         let warnings = self.probe_with(&path).await;
         let removed = self.remove(&path).await;
@@ -54,7 +54,7 @@ impl Bucket {
     async fn probe_with(&self, path: &str) -> io::Result<Vec<Warning>> {
         let [first, second, third] = ["first", "second", "third"].map(Bytes::from);
         self.put(path, &first).await?;
-        let Some(Versioned { version, .. }) = self.get_versioned(path).await? else {
+        let Some(VersionedFile { version, .. }) = self.get_versioned(path).await? else {
             return Err(io::Error::other("a file that was just written is missing"));
         };
         for form in [EtagForm::AsReturned, EtagForm::Unquoted] {
@@ -66,7 +66,7 @@ impl Bucket {
             if self.put_with(path, &third, update(&version, form)).await? {
                 warnings.push(Warning::IgnoresConditions);
             }
-            if self.keeps(path, version).await? {
+            if self.keeps_old_versions(path, version).await? {
                 warnings.push(Warning::KeepsVersions);
             }
             return Ok(warnings);
@@ -93,7 +93,7 @@ impl Bucket {
     /// Returns whether the bucket keeps overwritten versions. S3 and Azure return a version id only if versioning is
     /// on, and S3 returns `null` while it is suspended. GCS always returns a generation, so the old generation is
     /// requested to find out.
-    async fn keeps(&self, path: &str, overwritten: UpdateVersion) -> io::Result<bool> {
+    async fn keeps_old_versions(&self, path: &str, overwritten: UpdateVersion) -> io::Result<bool> {
         let id = overwritten.version.filter(|id| id != "null");
         if id.is_none() || self.kind != StorageKind::Gcs {
             return Ok(id.is_some());

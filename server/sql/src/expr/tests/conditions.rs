@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn comparisons_bring_both_sides_to_one_type() {
+fn comparisons_coerce_both_operands_to_one_type() {
     truths(&[
         ("1 = 1", Some(true)),
         ("1 <> 1", Some(false)),
@@ -55,11 +55,14 @@ fn comparisons_bring_both_sides_to_one_type() {
     for expression in ["small = 'x'", "day = 'x' OR FALSE", "double = ''"] {
         let error = eval(expression);
         assert!(
-            matches!(error, Err(Error::InvalidValue { .. } | Error::NotSimple(_))),
+            matches!(
+                error,
+                Err(Error::InvalidValue { .. } | Error::NeedsPlanner(_))
+            ),
             "{expression}: {error:?}"
         );
     }
-    check_not_simple(&[
+    check_needs_planner(&[
         "flag = 1",
         "flag = 'true'",
         "vector = vector",
@@ -119,17 +122,17 @@ fn logic_has_three_values() {
         ("FALSE AND 1 / 0 = 1", Some(false)),
         ("TRUE OR 1 / 0 = 1", Some(true)),
     ]);
-    check_not_simple(&["1 AND TRUE", "NOT 1", "name OR TRUE", "1 IS TRUE"]);
+    check_needs_planner(&["1 AND TRUE", "NOT 1", "name OR TRUE", "1 IS TRUE"]);
 }
 
 #[test]
-fn long_chains_need_no_stack() {
+fn long_chains_do_not_overflow_the_stack() {
     let chain = vec!["big = 1"; 300].join(" OR ");
     check(&format!("{chain} OR big = 1000"), V::Boolean(true));
 }
 
 #[test]
-fn in_lists_know_null() {
+fn in_lists_handle_null() {
     truths(&[
         ("small IN (1, 7)", Some(true)),
         ("small IN (1, 2)", Some(false)),
@@ -145,7 +148,7 @@ fn in_lists_know_null() {
         ("at IN ('2024-02-29T12:00:00')", Some(true)),
         ("price IN (12.5)", Some(true)),
     ]);
-    check_not_simple(&["small IN (TRUE)", "small IN (SELECT 1)", "flag IN (1)"]);
+    check_needs_planner(&["small IN (TRUE)", "small IN (SELECT 1)", "flag IN (1)"]);
 }
 
 #[test]
@@ -198,7 +201,7 @@ fn like_matches_patterns() {
             )
         }),
     );
-    check_not_simple(&[
+    check_needs_planner(&[
         "1 LIKE '1'",
         "name LIKE 1",
         "data LIKE 'a'",
@@ -211,7 +214,7 @@ fn like_matches_patterns() {
 }
 
 #[test]
-fn case_takes_the_first_branch_that_holds() {
+fn case_takes_the_first_matching_branch() {
     check_all(&[
         (
             "CASE WHEN small > 5 THEN 'many' ELSE 'few' END",
@@ -236,7 +239,7 @@ fn case_takes_the_first_branch_that_holds() {
         type_of("CASE WHEN flag THEN NULL ELSE int END"),
         Some(D::Int)
     );
-    check_not_simple(&[
+    check_needs_planner(&[
         "CASE WHEN 1 THEN 2 END",
         "CASE WHEN TRUE THEN flag ELSE 1 END",
     ]);

@@ -15,7 +15,7 @@ fn bound(sql: &str) -> LiveQuery {
 }
 
 #[track_caller]
-fn check_refused(sql: &str, params: &[Json], code: ErrorCode, named: &str) {
+fn check_rejected(sql: &str, params: &[Json], code: ErrorCode, named: &str) {
     let error = match bind_on(&table(), sql, params) {
         Ok(query) => panic!("{sql}\nwas read as {query:?}"),
         Err(error) => error,
@@ -48,7 +48,7 @@ fn a_star_is_every_column() {
 }
 
 #[test]
-fn what_the_receiver_needs_is_carried_once() {
+fn each_required_column_is_carried_once() {
     let query = bound("SELECT name, _seq, things.int FROM test.things ORDER BY day, name DESC");
     assert_eq!(
         query.selected,
@@ -85,7 +85,7 @@ fn rows_are_ordered_as_by_a_query() {
 }
 
 #[test]
-fn nulls_stand_where_the_query_says() {
+fn nulls_first_and_nulls_last_are_respected() {
     let null = with(&[]);
     let one = with(&[("absent", Value::Int(1))]);
     for (order, null_is) in [
@@ -104,7 +104,7 @@ fn nulls_stand_where_the_query_says() {
 }
 
 #[test]
-fn rows_that_are_equal_by_order_stand_by_key_and_then_by_seq() {
+fn ties_are_broken_by_key_and_then_by_seq() {
     let query = bound("SELECT * FROM test.things ORDER BY name");
     let first = with(&[("big", Value::BigInt(1))]);
     let second = with(&[("big", Value::BigInt(2))]);
@@ -122,13 +122,13 @@ fn a_limit_may_be_a_parameter() {
     assert_eq!(limit(json!("10")), Some(10));
     assert_eq!(limit(Json::Null), None);
     for wrong in [json!(-1), json!(1.5), json!("ten"), json!(true)] {
-        check_refused(sql, &[wrong], ErrorCode::InvalidParameter, "LIMIT");
+        check_rejected(sql, &[wrong], ErrorCode::InvalidParameter, "LIMIT");
     }
-    check_refused(sql, &[], ErrorCode::InvalidParameter, "$1");
+    check_rejected(sql, &[], ErrorCode::InvalidParameter, "$1");
 }
 
 #[test]
-fn a_name_that_is_not_there_is_refused() {
+fn an_unknown_name_is_rejected() {
     for (sql, named) in [
         ("SELECT missing FROM test.things", "missing"),
         ("SELECT other.* FROM test.things", "other"),
@@ -136,12 +136,12 @@ fn a_name_that_is_not_there_is_refused() {
         ("SELECT * FROM test.things WHERE missing = 1", "missing"),
         ("SELECT * FROM test.things ORDER BY missing", "missing"),
     ] {
-        check_refused(sql, &[], ErrorCode::InvalidSql, named);
+        check_rejected(sql, &[], ErrorCode::InvalidSql, named);
     }
 }
 
 #[test]
-fn what_cannot_be_kept_up_is_refused() {
+fn a_query_that_cannot_be_kept_live_is_rejected() {
     for (sql, named) in [
         ("SELECT int, int FROM test.things", "int"),
         (
@@ -150,9 +150,9 @@ fn what_cannot_be_kept_up_is_refused() {
         ),
         ("SELECT * FROM test.things ORDER BY vector", "vector"),
     ] {
-        check_refused(sql, &[], ErrorCode::InvalidSql, named);
+        check_rejected(sql, &[], ErrorCode::InvalidSql, named);
     }
-    check_refused(
+    check_rejected(
         "SELECT * FROM test.things WHERE int = $1",
         &[json!(1), json!(2)],
         ErrorCode::InvalidParameter,

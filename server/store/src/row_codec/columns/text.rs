@@ -16,7 +16,7 @@ const GROWTH_MAX: usize = 16;
 
 /// A builder for string and binary arrays. Unlike Arrow's builder, it reserves space for the expected remaining values,
 /// based on the average length so far. Doubling the buffer would copy a batch several times.
-pub(super) struct Texts {
+pub(super) struct VarLenBuilder {
     bytes: Vec<u8>,
     /// The end offset of each value, after an initial zero.
     ends: Vec<i32>,
@@ -25,7 +25,7 @@ pub(super) struct Texts {
     rows: usize,
 }
 
-impl Texts {
+impl VarLenBuilder {
     pub fn new(rows: usize) -> Self {
         Self {
             bytes: Vec::new(),
@@ -42,7 +42,7 @@ impl Texts {
     /// If the values total 2 GiB or more.
     pub fn append(&mut self, value: &[u8]) {
         if self.bytes.capacity() - self.bytes.len() < value.len() {
-            self.make_room(value.len());
+            self.reserve(value.len());
         }
         self.bytes.extend_from_slice(value);
         self.nulls.append_non_null();
@@ -59,7 +59,7 @@ impl Texts {
         self.ends.push(end);
     }
 
-    fn make_room(&mut self, value_bytes: usize) {
+    fn reserve(&mut self, value_bytes: usize) {
         let (rows, bytes) = (self.ends.len(), self.bytes.len() + value_bytes);
         let rest = (bytes / rows).saturating_mul(self.rows.saturating_sub(rows));
         let rest = rest.saturating_add(rest / 8).min(GROWTH_MAX * bytes);
@@ -95,12 +95,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_of_any_length_stay_apart() {
+    fn values_of_any_length_round_trip() {
         let values = (0..3_000).map(|n| (n % 5 != 0).then(|| "äx".repeat(n * 7_919 % 97)));
         let values = values.collect::<Vec<_>>();
         // Test with more values than expected, with fewer, and with none expected.
         for rows in [10, 8_192, 0] {
-            let mut texts = Texts::new(rows);
+            let mut texts = VarLenBuilder::new(rows);
             for _ in 0..2 {
                 for value in &values {
                     match value {
@@ -117,8 +117,8 @@ mod tests {
     }
 
     #[test]
-    fn room_is_made_for_what_is_still_to_come() {
-        let mut texts = Texts::new(8_192);
+    fn space_is_reserved_for_the_expected_values() {
+        let mut texts = VarLenBuilder::new(8_192);
         let mut moves = 0;
         for _ in 0..8_192 {
             let before = texts.bytes.capacity();
@@ -130,8 +130,8 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_refused() {
-        let mut texts = Texts::new(1);
+    fn invalid_utf8_is_rejected() {
+        let mut texts = VarLenBuilder::new(1);
         texts.append(b"\xff");
         assert!(texts.finish_text().is_err());
     }

@@ -5,45 +5,46 @@ use kalam_link::{Auth, Client as Link};
 use serde_json::json;
 
 use super::with;
-use crate::auth::mock_oidc_provider::{Issuer, Key, trusting};
+use crate::auth::mock_oidc_provider::{Issuer, Key, start_with_providers};
 use crate::auth::{
-    ENDED, INVALID, api_key, assert_void, claims, field, log_out, refresh, socket, tokens, who,
+    ENDED, INVALID, api_key, assert_revoked, claims, field, log_out, refresh, socket, tokens,
+    user_or_error_code,
 };
-use crate::harness::{Answer, TestNode};
+use crate::harness::{TestNode, TestResponse};
 
 const PATH: &str = "/v1/api/auth/exchange";
 
-async fn exchanging(issuer: &Issuer) -> TestNode {
+async fn start_with_exchange(issuer: &Issuer) -> TestNode {
     let fields = json!({"allow_exchange": true, "sign_up_prefix": "id:"});
-    trusting(&json!([with(issuer.setting(), &fields)]), &[]).await
+    start_with_providers(&json!([with(issuer.setting(), &fields)]), &[]).await
 }
 
-async fn exchange(node: &TestNode, token: &str) -> Answer {
-    Answer::of(node.post(PATH).bearer_auth(token)).await
+async fn exchange(node: &TestNode, token: &str) -> TestResponse {
+    TestResponse::of(node.post(PATH).bearer_auth(token)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_outlives_the_token_and_a_restart_until_logout() {
     let issuer = Issuer::start().await;
-    let node = exchanging(&issuer).await;
+    let node = start_with_exchange(&issuer).await;
     let token = issuer.token("42");
     let (access, renewal) = tokens(&exchange(&node, &token).await);
-    assert_eq!(who(&node, &access).await, "id:42");
+    assert_eq!(user_or_error_code(&node, &access).await, "id:42");
     assert!(claims(&renewal)["exp"].as_u64() > claims(&token)["exp"].as_u64());
 
     issuer.publish(&[]);
     let node = node.restart().await;
     let (access, renewal) = tokens(&refresh(&node, &renewal).await);
-    assert_eq!(who(&node, &access).await, "id:42");
+    assert_eq!(user_or_error_code(&node, &access).await, "id:42");
     assert_eq!(log_out(&node, &access).await.status, 200);
-    assert_void(&node, &renewal).await;
+    assert_revoked(&node, &renewal).await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_the_account_revokes_the_session() {
     let issuer = Issuer::start().await;
-    let node = exchanging(&issuer).await;
+    let node = start_with_exchange(&issuer).await;
     let relink = format!("ALTER USER 'id:1' SET OAUTH '{}'", issuer.identity("1"));
     for (subject, change) in [("1", relink.as_str()), ("2", "DROP USER 'id:2'")] {
         let earlier = json!({"iat": get_current_timestamp() - 1});
@@ -51,8 +52,12 @@ async fn a_change_of_the_account_revokes_the_session() {
         let (access, renewal) = tokens(&exchange(&node, &token).await);
         let mut client = socket(&node, &access).await;
         node.sql_ok("root", change).await;
-        assert_eq!(client.end().await.1, ENDED, "{change}");
-        assert_eq!(who(&node, &access).await, INVALID, "{change}");
+        assert_eq!(client.read_until_closed().await.1, ENDED, "{change}");
+        assert_eq!(
+            user_or_error_code(&node, &access).await,
+            INVALID,
+            "{change}"
+        );
         assert_eq!(refresh(&node, &renewal).await.status, 401, "{change}");
         assert_eq!(exchange(&node, &token).await.status, 401, "{change}");
     }
@@ -62,7 +67,7 @@ async fn a_change_of_the_account_revokes_the_session() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_valid_provider_token_is_exchanged() {
     let issuer = Issuer::start().await;
-    let node = exchanging(&issuer).await;
+    let node = start_with_exchange(&issuer).await;
     node.create_user("worker", "service").await;
     let changed = |fields| Key::numbered(0).sign(&with(issuer.claims("42"), &fields));
     for token in [
@@ -74,12 +79,12 @@ async fn only_a_valid_provider_token_is_exchanged() {
     ] {
         assert_eq!(exchange(&node, &token).await.status, 401, "{token}");
     }
-    assert_eq!(Answer::of(node.post(PATH)).await.status, 401);
+    assert_eq!(TestResponse::of(node.post(PATH)).await.status, 401);
     let foreign = node
         .post(PATH)
         .header("origin", "https://other.example")
         .header("sec-fetch-site", "cross-site");
-    let answer = Answer::of(foreign.bearer_auth(issuer.token("42"))).await;
+    let answer = TestResponse::of(foreign.bearer_auth(issuer.token("42"))).await;
     assert_eq!(answer.status, 403);
     node.stop().await;
 }
@@ -97,7 +102,7 @@ async fn the_exchange_is_off_by_default() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_rust_client_exchanges_a_token() {
     let issuer = Issuer::start().await;
-    let node = exchanging(&issuer).await;
+    let node = start_with_exchange(&issuer).await;
     let auth = Auth::exchange(issuer.token("42"));
     let link = Link::connect(node.url(), auth).await.unwrap();
     let access = link.sign_in().await.unwrap().unwrap();

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::with;
-use crate::auth::mock_oidc_provider::{AUDIENCE, Issuer, KEYS, Key, trusting};
-use crate::auth::{INVALID, rows, until, who};
-use crate::harness::{Answer, ServerProcess};
+use crate::auth::mock_oidc_provider::{AUDIENCE, Issuer, KEYS, Key, start_with_providers};
+use crate::auth::{INVALID, rows, until, user_or_error_code};
+use crate::harness::{ServerProcess, TestResponse};
 
 const GUIDE: &str = include_str!("../../../../../docs/guides/oidc-providers.md");
 
@@ -29,12 +29,15 @@ async fn each_documented_configuration_accepts_its_documented_token() {
     let local = json!({"jwks_url": issuer.at(KEYS)});
     let localize = |list: &Value| with(list[0].clone(), &local);
     let providers: Value = settings.iter().map(localize).collect();
-    let node = trusting(&providers, &[]).await;
+    let node = start_with_providers(&providers, &[]).await;
     for (setting, example) in settings.iter().zip(&examples) {
         let claims = with(json!({"exp": issuer.claims("")["exp"]}), example);
         let prefix = setting[0]["sign_up_prefix"].as_str().unwrap();
         let user = format!("{prefix}{}", example["sub"].as_str().unwrap());
-        assert_eq!(who(&node, &Key::numbered(0).sign(&claims)).await, user);
+        assert_eq!(
+            user_or_error_code(&node, &Key::numbered(0).sign(&claims)).await,
+            user
+        );
     }
     node.stop().await;
 }
@@ -45,7 +48,7 @@ async fn only_the_configured_claim_names_the_application() {
     let issuer = Issuer::start().await;
     for configured in CLAIMS {
         let fields = json!({"audience_claim": configured, "sign_up_prefix": "id:"});
-        let node = trusting(&json!([with(issuer.setting(), &fields)]), &[]).await;
+        let node = start_with_providers(&json!([with(issuer.setting(), &fields)]), &[]).await;
         for claim in CLAIMS {
             let wanted = if claim == configured {
                 "id:42"
@@ -55,7 +58,7 @@ async fn only_the_configured_claim_names_the_application() {
             for other in [Value::Null, json!("account"), json!(7)] {
                 let mut fields = json!({"aud": other, "azp": other, "client_id": other});
                 fields[claim] = json!(AUDIENCE);
-                let found = who(&node, &token(&issuer, "42", &fields)).await;
+                let found = user_or_error_code(&node, &token(&issuer, "42", &fields)).await;
                 assert_eq!(found, wanted, "{configured}: {fields}");
             }
         }
@@ -68,13 +71,19 @@ async fn all_spellings_of_an_issuer_share_their_accounts() {
     let issuer = Issuer::start().await;
     issuer.describe("alias", &issuer.at(KEYS));
     let fields = json!({"issuer_aliases": ["alias"], "sign_up_prefix": "id:"});
-    let node = trusting(&json!([with(issuer.setting(), &fields)]), &[]).await;
+    let node = start_with_providers(&json!([with(issuer.setting(), &fields)]), &[]).await;
     let create = r#"CREATE USER 'ben' WITH OAUTH '{"issuer": "alias", "subject": "7"}'"#;
     node.sql_ok("root", create).await;
     for spelling in ["alias", issuer.url.as_str()] {
         let fields = json!({"iss": spelling});
-        assert_eq!(who(&node, &token(&issuer, "42", &fields)).await, "id:42");
-        assert_eq!(who(&node, &token(&issuer, "7", &fields)).await, "ben");
+        assert_eq!(
+            user_or_error_code(&node, &token(&issuer, "42", &fields)).await,
+            "id:42"
+        );
+        assert_eq!(
+            user_or_error_code(&node, &token(&issuer, "7", &fields)).await,
+            "ben"
+        );
     }
     let stored = "SELECT oauth_issuer FROM system.users WHERE user_id = 'id:42'";
     assert_eq!(rows(&node, stored).await, json!([[issuer.url]]));
@@ -86,8 +95,11 @@ async fn allow_http_accepts_keys_from_another_origin() {
     let (issuer, keys) = (Issuer::start().await, Issuer::start().await);
     issuer.describe(&issuer.url, &keys.at(KEYS));
     let fields = json!({"allow_http": true, "sign_up_prefix": "id:"});
-    let node = trusting(&json!([with(issuer.setting(), &fields)]), &[]).await;
-    assert_eq!(who(&node, &issuer.token("42")).await, "id:42");
+    let node = start_with_providers(&json!([with(issuer.setting(), &fields)]), &[]).await;
+    assert_eq!(
+        user_or_error_code(&node, &issuer.token("42")).await,
+        "id:42"
+    );
     node.stop().await;
 }
 
@@ -96,9 +108,15 @@ async fn logout_tokens_are_rejected() {
     let issuer = Issuer::start().await;
     let node = issuer.node(&[]).await;
     let logout = json!({"events": {"http://schemas.openid.net/event/backchannel-logout": {}}});
-    assert_eq!(who(&node, &token(&issuer, "42", &logout)).await, INVALID);
+    assert_eq!(
+        user_or_error_code(&node, &token(&issuer, "42", &logout)).await,
+        INVALID
+    );
     let custom = json!({"events": ["concert"]});
-    assert_eq!(who(&node, &token(&issuer, "42", &custom)).await, "ann");
+    assert_eq!(
+        user_or_error_code(&node, &token(&issuer, "42", &custom)).await,
+        "ann"
+    );
     for (typ, wanted) in [
         ("logout+jwt", INVALID),
         ("application/Logout+JWT", INVALID),
@@ -108,7 +126,7 @@ async fn logout_tokens_are_rejected() {
         let mut key = Key::numbered(0);
         key.header.typ = Some(typ.to_owned());
         let token = key.sign(&issuer.claims("42"));
-        assert_eq!(who(&node, &token).await, wanted, "{typ}");
+        assert_eq!(user_or_error_code(&node, &token).await, wanted, "{typ}");
     }
     node.stop().await;
 }
@@ -121,9 +139,9 @@ async fn an_unknown_issuer_is_logged_on_one_line_even_without_providers() {
     let me = server
         .client()
         .get(format!("{}/v1/api/auth/me", server.url()));
-    let answer = Answer::of(me.bearer_auth(token)).await;
-    assert_eq!(answer.status, 401);
-    assert!(answer.text().contains("https://id.example/"));
+    let response = TestResponse::of(me.bearer_auth(token)).await;
+    assert_eq!(response.status, 401);
+    assert!(response.text().contains("https://id.example/"));
     until(async || server.log().contains("https://id.example/")).await;
     assert!(!server.log().contains("\nnext"));
 }

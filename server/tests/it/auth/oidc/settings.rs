@@ -17,7 +17,7 @@ fn of_environment(providers: &Value) -> Result<Config, String> {
 }
 
 #[test]
-fn file_environment_and_printed_form_say_the_same() {
+fn file_environment_and_printed_form_are_equivalent() {
     let file = of_file(
         "[[oidc.providers]]\nissuer = 'https://id.example'\naudience = ['a', 'b']\nsign_up_prefix = 'id:'\n",
     );
@@ -46,7 +46,7 @@ fn the_compose_file_passes_the_providers_through() {
 }
 
 #[test]
-fn what_is_wrong_with_a_provider_is_named() {
+fn errors_name_the_invalid_provider_field() {
     let first = json!({"issuer": "https://one.example", "audience": "a", "sign_up_prefix": "id:"});
     let second = json!({"issuer": "https://two.example", "audience": "a"});
     let keys = "https://two.example/keys";

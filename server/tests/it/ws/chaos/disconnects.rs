@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use kalam_link::Live;
 use serde_json::{Value, json};
 
-use super::{client, ends_as, until};
+use super::{client, converges_to, until};
 use crate::harness::TestNode;
-use crate::text_generator::Numbers;
+use crate::text_generator::SeededRng;
 use crate::ws::prepared;
 use crate::ws::proxy::Proxy;
 
 const CUTS: u64 = 200;
 const USERS: u64 = 4;
-const WRITERS_OF_A_USER: u64 = 5;
+const WRITERS_PER_USER: u64 = 5;
 
 /// The acknowledged writes between two cuts. There are enough for a client to sometimes reconnect before the next cut.
 const WRITES_BETWEEN: u64 = 40;
@@ -77,7 +77,7 @@ struct Progress {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i6_subscribers_end_equal_to_select_after_200_cuts() {
+async fn i6_subscribers_converge_to_select_after_200_disconnects() {
     let node = Arc::new(prepared(TABLES).await);
     for user in 0..USERS {
         node.create_user(&name(user), "user").await;
@@ -85,7 +85,7 @@ async fn i6_subscribers_end_equal_to_select_after_200_cuts() {
     let proxy = Proxy::start(&node.url()).await;
     let mut subscribers = subscribe(&node, &proxy).await;
     let progress = Arc::new(Progress::default());
-    let writers: Vec<_> = (0..USERS * WRITERS_OF_A_USER)
+    let writers: Vec<_> = (0..USERS * WRITERS_PER_USER)
         .map(|writer| tokio::spawn(write(Arc::clone(&node), writer, Arc::clone(&progress))))
         .collect();
     cut(&proxy, &progress).await;
@@ -94,8 +94,8 @@ async fn i6_subscribers_end_equal_to_select_after_200_cuts() {
         writer.await.unwrap();
     }
     for (subscriber, (live, filter)) in subscribers.iter_mut().zip(FILTERS).enumerate() {
-        let answer = node.sql_ok(&user_of(subscriber), &select(filter)).await;
-        ends_as(live, COLUMNS, &answer["results"][0]["rows"], filter).await;
+        let response = node.sql_ok(&user_of(subscriber), &select(filter)).await;
+        converges_to(live, COLUMNS, &response["results"][0]["rows"], filter).await;
     }
     drop(subscribers);
     Arc::into_inner(node).unwrap().stop().await;
@@ -111,56 +111,56 @@ async fn subscribe(node: &TestNode, proxy: &Proxy) -> Vec<Live> {
 }
 
 async fn cut(proxy: &Proxy, progress: &Progress) {
-    let mut numbers = Numbers::seeded(200);
+    let mut rng = SeededRng::seeded(200);
     for cuts in 0..CUTS {
         let enough = cuts * WRITES_BETWEEN;
         until(|| progress.written.load(Ordering::Relaxed) >= enough).await;
-        let choice = numbers.next();
+        let choice = rng.next();
         until(|| proxy.cut(choice)).await;
     }
 }
 
 async fn write(node: Arc<TestNode>, writer: u64, progress: Arc<Progress>) {
     let user = name(writer % USERS);
-    let mut numbers = Numbers::seeded(writer + 1);
+    let mut rng = SeededRng::seeded(writer + 1);
     let mut fresh = writer << 32;
     while !progress.over.load(Ordering::Relaxed) {
-        let (sql, params) = statement(&mut numbers, &mut fresh);
-        let answer = node.sql_params(&user, sql, params).await;
-        assert_eq!(answer["status"], "success", "{sql}: {answer}");
+        let (sql, params) = statement(&mut rng, &mut fresh);
+        let response = node.sql_params(&user, sql, params).await;
+        assert_eq!(response["status"], "success", "{sql}: {response}");
         progress.written.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// Generates a random write. `fresh` is the next key of the STREAM table, whose keys are never reused.
-fn statement(numbers: &mut Numbers, fresh: &mut u64) -> (&'static str, Value) {
-    let id = numbers.below(KEYS).to_string();
-    match numbers.below(9) {
+fn statement(rng: &mut SeededRng, fresh: &mut u64) -> (&'static str, Value) {
+    let id = rng.below(KEYS).to_string();
+    match rng.below(9) {
         0..=1 => (
             "INSERT INTO app.own (id, grp, body, score) VALUES ($1, $2, $3, $4)
              ON CONFLICT (id) DO UPDATE SET grp = $2, body = $3, score = $4",
-            values(&id, numbers),
+            values(&id, rng),
         ),
         2..=3 => (
             "INSERT INTO app.common (id, grp, body, score) VALUES ($1, $2, $3, $4)
              ON CONFLICT (id) DO UPDATE SET grp = $2, body = $3, score = $4",
-            values(&id, numbers),
+            values(&id, rng),
         ),
         4 => ("DELETE FROM app.own WHERE id = $1", json!([id])),
         5 => ("DELETE FROM app.common WHERE id = $1", json!([id])),
         6 => (
             "UPDATE app.common SET grp = $1 WHERE grp = $2",
-            json!([numbers.below(5), numbers.below(5)]),
+            json!([rng.below(5), rng.below(5)]),
         ),
         7 if *fresh & 0xFFFF_FFFF > 0 => {
-            let written = (*fresh & !0xFFFF_FFFF) + numbers.below(*fresh & 0xFFFF_FFFF);
+            let written = (*fresh & !0xFFFF_FFFF) + rng.below(*fresh & 0xFFFF_FFFF);
             (
                 "DELETE FROM app.signs WHERE id = $1",
                 json!([written.to_string()]),
             )
         }
         _ => {
-            let row = values(&fresh.to_string(), numbers);
+            let row = values(&fresh.to_string(), rng);
             *fresh += 1;
             (
                 "INSERT INTO app.signs (id, grp, body, score) VALUES ($1, $2, $3, $4)",
@@ -170,12 +170,12 @@ fn statement(numbers: &mut Numbers, fresh: &mut u64) -> (&'static str, Value) {
     }
 }
 
-fn values(id: &str, numbers: &mut Numbers) -> Value {
+fn values(id: &str, rng: &mut SeededRng) -> Value {
     const BODIES: &[&str] = &["one", "Orange", "naïve", "🙂 smile", "", "zebra", "a"];
-    let body = BODIES.get(usize::try_from(numbers.below(8)).unwrap());
-    let score = match numbers.below(6) {
+    let body = BODIES.get(usize::try_from(rng.below(8)).unwrap());
+    let score = match rng.below(6) {
         0 => Value::Null,
-        _ => json!(f64::from(u32::try_from(numbers.below(100)).unwrap()) / 100.0),
+        _ => json!(f64::from(u32::try_from(rng.below(100)).unwrap()) / 100.0),
     };
-    json!([id, numbers.below(5), body, score])
+    json!([id, rng.below(5), body, score])
 }

@@ -7,10 +7,10 @@ use futures::{FutureExt as _, StreamExt as _};
 use kalam_link::{Live, LiveStatus, Row};
 use serde_json::json;
 
-use super::{client, ends_as, until};
+use super::{client, converges_to, until};
 use crate::harness::{ServerProcess, Session};
-use crate::text_generator::Numbers;
-use crate::ws::proxy::{Proxy, Valve};
+use crate::text_generator::SeededRng;
+use crate::ws::proxy::{Proxy, Throttle};
 
 const WRITERS: u64 = 16;
 const KEYS: u64 = 500;
@@ -31,7 +31,7 @@ const COLUMNS: &[&str] = &["id", "version", "body", "_seq"];
 const SELECT: &str = "SELECT id, version, body, _seq FROM app.board WHERE version >= 0 ORDER BY id";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i7_a_reader_a_hundred_times_slower_is_right_and_costs_little() {
+async fn i7_a_slow_subscriber_gets_correct_rows_and_uses_little_memory() {
     let server = ServerProcess::start(&[("KALAMDB_DURABILITY", "relaxed")]).await;
     server.sql_ok("CREATE NAMESPACE app").await;
     server
@@ -49,40 +49,40 @@ async fn i7_a_reader_a_hundred_times_slower_is_right_and_costs_little() {
     })
     .await;
     let before = server.memory_kib();
-    let mut shown = Shown::default();
+    let mut shown = SeenVersions::default();
     let mut most = before;
     for part in 0..10 {
         let begin = WARM_UP + part * (WRITES / 10);
         write(&server, begin, WRITES / 10, Some(&valve)).await;
         most = most.max(server.memory_kib());
-        shown.look(&mut live);
+        shown.check_pending(&mut live);
     }
     let grown = most.saturating_sub(before);
     println!("memory grew by {grown} KiB");
     assert!(grown <= GROWTH_KIB_MAX, "memory grew by {grown} KiB");
     valve.open();
-    let answer = server.sql_ok(SELECT).await;
-    ends_as(&mut live, COLUMNS, &answer["results"][0]["rows"], SELECT).await;
-    shown.look(&mut live);
+    let response = server.sql_ok(SELECT).await;
+    converges_to(&mut live, COLUMNS, &response["results"][0]["rows"], SELECT).await;
+    shown.check_pending(&mut live);
     drop((live, client, proxy));
     server.stop().await;
 }
 
 /// The newest version of each row that the subscriber has seen.
 #[derive(Default)]
-struct Shown(HashMap<String, i64>);
+struct SeenVersions(HashMap<String, i64>);
 
-impl Shown {
+impl SeenVersions {
     /// Reads the pending snapshots, and asserts that no row goes back to an older version.
-    fn look(&mut self, live: &mut Live) {
+    fn check_pending(&mut self, live: &mut Live) {
         while let Some(Some(snapshot)) = live.next().now_or_never() {
             for row in snapshot.unwrap().rows {
-                self.see(&row);
+                self.check_row(&row);
             }
         }
     }
 
-    fn see(&mut self, row: &Arc<Row>) {
+    fn check_row(&mut self, row: &Arc<Row>) {
         let row = row.cells();
         let number = |name: &str| -> i64 { row[name].as_str().unwrap().parse().unwrap() };
         let version = number("version");
@@ -93,7 +93,7 @@ impl Shown {
 }
 
 /// Writes versions starting at `begin`. Each row has a single writer, so its versions only increase.
-async fn write(server: &ServerProcess, begin: u64, count: u64, valve: Option<&Valve>) {
+async fn write(server: &ServerProcess, begin: u64, count: u64, valve: Option<&Throttle>) {
     let writers = (0..WRITERS).map(|writer| {
         let valve = valve.cloned();
         tokio::spawn(write_share(
@@ -110,17 +110,23 @@ async fn write(server: &ServerProcess, begin: u64, count: u64, valve: Option<&Va
     }
 }
 
-async fn write_share(session: Session, writer: u64, begin: u64, count: u64, valve: Option<Valve>) {
+async fn write_share(
+    session: Session,
+    writer: u64,
+    begin: u64,
+    count: u64,
+    valve: Option<Throttle>,
+) {
     let sql = "INSERT INTO app.board (id, version, body) VALUES ($1, $2, $3)
                ON CONFLICT (id) DO UPDATE SET version = $2, body = $3";
-    let mut numbers = Numbers::seeded(begin + writer + 1);
+    let mut rng = SeededRng::seeded(begin + writer + 1);
     for n in 0..count {
-        let id = numbers.below(KEYS) / WRITERS * WRITERS + writer;
+        let id = rng.below(KEYS) / WRITERS * WRITERS + writer;
         let version = begin + n * WRITERS;
         let body = format!("{version:0>BODY_BYTES$}");
         let params = json!([id.to_string(), version.to_string(), body]);
-        let answer = session.try_sql(sql, params).await.unwrap();
-        assert_eq!(answer["status"], "success", "{answer}");
+        let response = session.try_sql(sql, params).await.unwrap();
+        assert_eq!(response["status"], "success", "{response}");
         if let Some(valve) = &valve
             && n % WRITES_PER_CHUNK == 0
         {

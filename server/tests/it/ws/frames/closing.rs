@@ -1,6 +1,6 @@
 //! Autobahn section 7: the close handshake.
 
-use super::{Case, End, Form, PING_JSON, PROTOCOL_ERROR, hex, run};
+use super::{Case, ExpectedClose, MessageFormat, PING_JSON, PROTOCOL_ERROR, hex, run};
 use crate::ws::raw_client::{CLOSE, CONTINUATION, Frame, PING, TEXT};
 
 const ECHOED: [u16; 13] = [
@@ -8,11 +8,11 @@ const ECHOED: [u16; 13] = [
 ];
 
 /// Close codes that must not appear on the wire, are reserved or are out of range.
-const REFUSED: [u16; 13] = [
+const INVALID_CODES: [u16; 13] = [
     0, 999, 1004, 1005, 1006, 1015, 1016, 1100, 2000, 2999, 5000, 65_534, 65_535,
 ];
 
-const NORMAL: End = End::Closed(Some(1000));
+const NORMAL: ExpectedClose = ExpectedClose::Closed(Some(1000));
 
 fn close() -> Frame {
     Frame::close(1000, "")
@@ -29,19 +29,19 @@ async fn autobahn_7_closing() {
         Case::json("7.1.1").ping(100).frame(&close()).ends(NORMAL),
         Case::json("7.1.2")
             .frames([&close(), &close()])
-            .at_once()
+            .in_one_write()
             .ends(NORMAL),
         Case::json("7.1.3")
             .frames([&close(), &Frame::new(PING, "")])
-            .at_once()
+            .in_one_write()
             .ends(NORMAL),
         Case::json("7.1.4")
             .frames([&close(), &ping])
-            .at_once()
+            .in_one_write()
             .ends(NORMAL),
         Case::json("7.1.5")
             .frames([&begun, &close(), &ended])
-            .at_once()
+            .in_one_write()
             .ends(NORMAL),
         Case::json("7.1.6")
             .ping(262_144)
@@ -51,7 +51,7 @@ async fn autobahn_7_closing() {
             .ends(NORMAL),
         Case::json("7.3.1")
             .frame(&Frame::new(CLOSE, ""))
-            .ends(End::Closed(None)),
+            .ends(ExpectedClose::Closed(None)),
         Case::json("7.3.2")
             .frame(&Frame::new(CLOSE, "a"))
             .ends(PROTOCOL_ERROR),
@@ -69,10 +69,13 @@ async fn autobahn_7_closing() {
             .frame(&Frame::close(1000, "Hello World!"))
             .in_chops(1)
             .ends(NORMAL),
-        Case::new("a close of a socket that speaks MessagePack", Form::Msgpack)
-            .ping(100)
-            .frame(&close())
-            .ends(NORMAL),
+        Case::new(
+            "a close of a socket that speaks MessagePack",
+            MessageFormat::Msgpack,
+        )
+        .ping(100)
+        .frame(&close())
+        .ends(NORMAL),
     ];
     println!("{} cases", run(cases).await);
 }
@@ -87,10 +90,10 @@ async fn autobahn_7_close_codes() {
                 case("alone").frame(&Frame::close(code, "")),
                 case("with a reason").frame(&Frame::close(code, "a reason")),
             ]
-            .map(|case| case.ends(End::Closed(Some(code)))),
+            .map(|case| case.ends(ExpectedClose::Closed(Some(code)))),
         );
     }
-    for code in REFUSED {
+    for code in INVALID_CODES {
         let case = |how: &str| Case::json(format!("7.9 and 7.13 code {code} {how}"));
         cases.extend(
             [
@@ -109,7 +112,7 @@ async fn autobahn_7_close_codes() {
         // Either code is correct: the reason is not UTF-8, and the frame is malformed.
         cases.push(
             case.frame(&Frame::close(1000, reason))
-                .ends(End::Failed(&[1007, 1002])),
+                .ends(ExpectedClose::Failed(&[1007, 1002])),
         );
     }
     println!("{} cases", run(cases).await);

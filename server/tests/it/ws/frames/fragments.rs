@@ -1,7 +1,7 @@
 //! Autobahn section 5 (fragmented messages, with other frames in between) and section 10 (automatic fragmentation by a
 //! client library).
 
-use super::{Case, Form, PING_JSON, PROTOCOL_ERROR, run};
+use super::{Case, MessageFormat, PING_JSON, PROTOCOL_ERROR, run};
 use crate::ws::raw_client::{CONTINUATION, Frame, PING, PONG, TEXT, fragments};
 
 /// Returns a `ping` message in two frames.
@@ -117,7 +117,7 @@ fn more_fragmentation() -> Vec<Case> {
     let pongs = PING_JSON.len() - 1;
     let last = cases.last_mut().unwrap();
     last.pongs = vec![b"control".to_vec(); pongs];
-    for form in Form::BOTH {
+    for form in MessageFormat::BOTH {
         let payload = form.ping(200);
         for size in [1, 2, 3, 199] {
             let case = Case::new(format!("{form:?} in frames of {size}"), form);
@@ -143,7 +143,7 @@ fn interleaved(frames: &[Frame]) -> Vec<Frame> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autobahn_10_automatic_fragmentation() {
     let mut cases = Vec::new();
-    for form in Form::BOTH {
+    for form in MessageFormat::BOTH {
         for size in [1_300, 4_096, 65_535] {
             let frames = fragments(form.opcode(), &form.ping(65_536), size);
             let case = Case::new(format!("10.1.1 {form:?} in frames of {size}"), form);

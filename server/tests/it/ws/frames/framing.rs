@@ -3,14 +3,17 @@
 
 use serde_json::json;
 
-use super::{Case, End, Form, PING_JSON, PROTOCOL_ERROR, run};
+use super::{Case, ExpectedClose, MessageFormat, PING_JSON, PROTOCOL_ERROR, run};
 use crate::harness::TestNode;
 use crate::ws::raw_client::{BINARY, CLOSE, Frame, PING, PONG, RawSocket, Received, TEXT};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autobahn_1_framing() {
     let mut cases = Vec::new();
-    for (section, form) in [("1.1", Form::Json), ("1.2", Form::Msgpack)] {
+    for (section, form) in [
+        ("1.1", MessageFormat::Json),
+        ("1.2", MessageFormat::Msgpack),
+    ] {
         let empty = Frame::new(form.opcode(), "");
         // An empty frame is valid, but it is not a protocol message.
         cases.push(
@@ -81,7 +84,7 @@ async fn autobahn_3_reserved_bits() {
             |number: &str| Case::json(format!("{number} bits {bits}")).ends(PROTOCOL_ERROR);
         cases.extend([
             failing("3.1").frame(&wrong(TEXT, bits)),
-            then_ping(failing("3.2"), bits).at_once(),
+            then_ping(failing("3.2"), bits).in_one_write(),
             then_ping(failing("3.3"), bits),
             then_ping(failing("3.4"), bits).in_chops(1),
             failing("3.5").frame(&wrong(BINARY, bits)),
@@ -114,7 +117,7 @@ async fn autobahn_4_reserved_opcodes() {
                 case(1, &empty),
                 case(2, &full),
                 after_a_ping(3, &empty),
-                after_a_ping(4, &full).at_once(),
+                after_a_ping(4, &full).in_one_write(),
                 after_a_ping(5, &full).in_chops(1),
             ]);
         }
@@ -123,7 +126,7 @@ async fn autobahn_4_reserved_opcodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_without_a_mask_are_refused() {
+async fn unmasked_frames_are_rejected() {
     let cases = [TEXT, BINARY, PING, PONG, CLOSE].map(|opcode| {
         Case::json(format!("opcode {opcode} without a mask"))
             .frame(&Frame::new(opcode, "").unmasked())
@@ -138,11 +141,11 @@ async fn frames_without_a_mask_are_refused() {
 
 /// A payload length has at most 63 bits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_of_an_impossible_length_are_refused() {
+async fn frames_of_an_impossible_length_are_rejected() {
     let cases = [1 << 63, u64::MAX, i64::MAX.unsigned_abs()].map(|bytes| {
         Case::json(format!("a frame of {bytes} bytes"))
             .frame(&Frame::new(TEXT, "{").declared(bytes))
-            .ends(End::Failed(&[1002, 1009]))
+            .ends(ExpectedClose::Failed(&[1002, 1009]))
     });
     run(cases.into()).await;
 }
@@ -180,8 +183,8 @@ async fn autobahn_12_extensions_are_declined() {
 async fn binary_frames_need_messagepack() {
     let node = TestNode::start().await;
     for payload in [
-        Form::Msgpack.ping(14),
-        Form::Json.ping(15),
+        MessageFormat::Msgpack.ping(14),
+        MessageFormat::Json.ping(15),
         vec![0xc1],
         Vec::new(),
     ] {
@@ -191,10 +194,10 @@ async fn binary_frames_need_messagepack() {
             .authenticate(&node.token("root").await, &protocol)
             .await;
         socket.send_frame(&Frame::new(BINARY, payload)).await;
-        let answer = socket.next().await.message().unwrap();
-        assert_eq!(answer["type"], "error", "{answer}");
-        assert_eq!(answer["code"], "UNSUPPORTED_DATA", "{answer}");
-        assert_eq!(answer["subscription_id"], "protocol", "{answer}");
+        let response = socket.next().await.message().unwrap();
+        assert_eq!(response["type"], "error", "{response}");
+        assert_eq!(response["code"], "UNSUPPORTED_DATA", "{response}");
+        assert_eq!(response["subscription_id"], "protocol", "{response}");
     }
     node.stop().await;
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{Case, End, Form, PING_JSON, run};
+use super::{Case, ExpectedClose, MessageFormat, PING_JSON, run};
 use crate::harness::TestNode;
 use crate::ws::raw_client::{CONTINUATION, Frame, PING, RawSocket, Received, TEXT, fragments};
 
@@ -11,7 +11,7 @@ const MESSAGE_BYTES_MAX: usize = 1_048_576;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autobahn_9_large_messages() {
     let mut cases = Vec::new();
-    for (number, form) in [1, 2].into_iter().zip(Form::BOTH) {
+    for (number, form) in [1, 2].into_iter().zip(MessageFormat::BOTH) {
         for size in [65_536, 262_144, MESSAGE_BYTES_MAX] {
             cases.push(Case::new(format!("9.{number} {size} bytes"), form).ping(size));
         }
@@ -19,7 +19,7 @@ async fn autobahn_9_large_messages() {
         for size in [64, 256, 1_024, 4_096, 16_384, 65_536, 262_144] {
             let frames = fragments(form.opcode(), &whole, size);
             let case = Case::new(format!("9.{} in frames of {size}", number + 2), form);
-            cases.push(case.frames(&frames).at_once().answers(1));
+            cases.push(case.frames(&frames).in_one_write().answers(1));
         }
         for size in [64, 128, 256, 512, 1_024, 2_048] {
             let case = Case::new(format!("9.{} in chops of {size}", number + 4), form);
@@ -41,7 +41,7 @@ async fn autobahn_9_messages_one_after_another() {
     for n in 0..1_000 {
         let size = PING_JSON.len() + n * 7 % 5_000;
         socket
-            .send_frame(&Frame::new(TEXT, Form::Json.ping(size)))
+            .send_frame(&Frame::new(TEXT, MessageFormat::Json.ping(size)))
             .await;
         assert_eq!(socket.next().await, pong(), "{n}");
     }
@@ -53,7 +53,7 @@ async fn autobahn_9_messages_one_after_another() {
 async fn autobahn_9_messages_over_many_round_trips() {
     let node = TestNode::start().await;
     let mut socket = authenticated(&node).await;
-    let frames = fragments(TEXT, &Form::Json.ping(20_000), 97);
+    let frames = fragments(TEXT, &MessageFormat::Json.ping(20_000), 97);
     let (last, before) = frames.split_last().unwrap();
     for (n, frame) in before.iter().enumerate() {
         socket.send_frame(frame).await;
@@ -84,10 +84,10 @@ fn pong() -> Received {
 /// The data that would exceed the limit is not sent, because unread data could reset the connection and lose the
 /// response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn autobahn_9_messages_over_the_limit_are_refused() {
-    const TOO_LARGE: End = End::Failed(&[1009]);
+async fn autobahn_9_messages_over_the_limit_are_rejected() {
+    const TOO_LARGE: ExpectedClose = ExpectedClose::Failed(&[1009]);
     let mut cases = Vec::new();
-    for form in Form::BOTH {
+    for form in MessageFormat::BOTH {
         for bytes in [MESSAGE_BYTES_MAX + 1, 4 << 20, 8 << 20, 16 << 20, 1 << 40] {
             let frame = Frame::new(form.opcode(), "").declared(bytes as u64);
             let case = Case::new(format!("9 {form:?} {bytes} bytes"), form);
@@ -101,7 +101,7 @@ async fn autobahn_9_messages_over_the_limit_are_refused() {
             cases.push(
                 case.frames(&frames)
                     .frames([&last, &one_more])
-                    .at_once()
+                    .in_one_write()
                     .ends(TOO_LARGE),
             );
         }
@@ -111,11 +111,11 @@ async fn autobahn_9_messages_over_the_limit_are_refused() {
 
 /// An `error` message gives the details that the close frame cannot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_over_the_limit_is_named() {
+async fn a_message_over_the_limit_gets_an_error_message() {
     let node = TestNode::start_with(&[("KALAMDB_WEBSOCKET_MESSAGE_BYTES_MAX", "100000")]).await;
     let mut socket = authenticated(&node).await;
     socket
-        .send_frame(&Frame::new(TEXT, Form::Json.ping(100_000)))
+        .send_frame(&Frame::new(TEXT, MessageFormat::Json.ping(100_000)))
         .await;
     assert_eq!(socket.next().await, pong(), "as large as allowed");
     let frame = Frame::new(TEXT, "").declared(100_001);

@@ -149,7 +149,7 @@ fn listed(table: &[(&str, &[u8])]) -> impl Iterator<Item = (String, Vec<u8>)> {
 }
 
 /// Returns a `ping` message that contains the bytes.
-fn around(bytes: &[u8]) -> Vec<u8> {
+fn ping_containing(bytes: &[u8]) -> Vec<u8> {
     [&br#"{"type":"ping","x":""#[..], bytes, br#""}"#].concat()
 }
 
@@ -157,7 +157,7 @@ fn around(bytes: &[u8]) -> Vec<u8> {
 async fn autobahn_6_text_is_utf8() {
     let mut cases = Vec::new();
     for (number, bytes) in valid() {
-        let message = around(&bytes);
+        let message = ping_containing(&bytes);
         assert!(std::str::from_utf8(&message).is_ok(), "{number}");
         let case = |how: &str| Case::json(format!("{number} {how}")).answers(1);
         cases.extend([
@@ -172,10 +172,10 @@ async fn autobahn_6_text_is_utf8() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn autobahn_6_text_that_is_no_utf8_closes_with_1007() {
+async fn autobahn_6_invalid_utf8_closes_with_1007() {
     let mut cases = Vec::new();
     for (number, bytes) in invalid() {
-        let message = around(&bytes);
+        let message = ping_containing(&bytes);
         assert!(std::str::from_utf8(&message).is_err(), "{number}");
         let case = |how: &str| Case::json(format!("{number} {how}")).ends(NO_UTF8);
         cases.extend([
@@ -192,7 +192,7 @@ async fn autobahn_6_text_that_is_no_utf8_closes_with_1007() {
 
 /// Autobahn sections 6.1 and 6.6: empty frames, and every prefix of a string.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn autobahn_6_text_that_is_cut() {
+async fn autobahn_6_truncated_text() {
     let (nothing, end) = (Frame::new(TEXT, "").more(), Frame::new(CONTINUATION, ""));
     let middle = Frame::new(CONTINUATION, PING_JSON).more();
     let mut cases = vec![
@@ -207,7 +207,7 @@ async fn autobahn_6_text_that_is_cut() {
             .answers(1),
         // NUL is valid UTF-8 but not valid in JSON.
         Case::json("6.7.1")
-            .frame(&Frame::new(TEXT, around(b"\0")))
+            .frame(&Frame::new(TEXT, ping_containing(b"\0")))
             .ends(PROTOCOL_ERROR),
     ];
     for length in 1..GREEK.len() {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::text_generator::Numbers;
+use crate::text_generator::SeededRng;
 
 pub const USERS: [&str; 3] = ["alice", "bob", "carol"];
 pub const ROOMS: u64 = 4;
@@ -30,7 +30,7 @@ pub enum Command {
 
 /// One conjunct of a policy's condition.
 #[derive(Clone, Copy, Debug)]
-enum Part {
+enum Conjunct {
     True,
     RoomBelow(u64),
     RoomIs(u64),
@@ -47,8 +47,8 @@ enum Part {
 #[derive(Clone, Debug)]
 pub struct Policy {
     command: Command,
-    using: Vec<Part>,
-    check: Vec<Part>,
+    using: Vec<Conjunct>,
+    check: Vec<Conjunct>,
 }
 
 #[derive(Clone, Default)]
@@ -59,13 +59,13 @@ pub struct Model {
     pub policies: BTreeMap<u64, Policy>,
 }
 
-impl Part {
-    fn some(numbers: &mut Numbers, only_key: bool) -> Vec<Self> {
-        let count = 1 + numbers.below(3) / 2;
-        let part = |_| match numbers.below(if only_key { 12 } else { 17 }) {
+impl Conjunct {
+    fn some(rng: &mut SeededRng, only_key: bool) -> Vec<Self> {
+        let count = 1 + rng.below(3) / 2;
+        let part = |_| match rng.below(if only_key { 12 } else { 17 }) {
             0 => Self::True,
-            1 => Self::RoomBelow(numbers.below(ROOMS)),
-            2 => Self::RoomIs(numbers.below(ROOMS)),
+            1 => Self::RoomBelow(rng.below(ROOMS)),
+            2 => Self::RoomIs(rng.below(ROOMS)),
             3 => Self::EvenId,
             4..=8 => Self::Member,
             9 | 10 => Self::Admin,
@@ -108,17 +108,17 @@ impl Part {
 }
 
 impl Policy {
-    pub fn random(numbers: &mut Numbers, command: Command) -> Self {
+    pub fn random(rng: &mut SeededRng, command: Command) -> Self {
         let using = match command {
             Command::Insert => Vec::new(),
-            _ => Part::some(numbers, matches!(command, Command::All | Command::Select)),
+            _ => Conjunct::some(rng, matches!(command, Command::All | Command::Select)),
         };
         let has_check = match command {
             Command::Insert => true,
-            Command::All | Command::Update => numbers.below(2) == 0,
+            Command::All | Command::Update => rng.below(2) == 0,
             Command::Select | Command::Delete => false,
         };
-        let check = has_check.then(|| Part::some(numbers, false));
+        let check = has_check.then(|| Conjunct::some(rng, false));
         Self {
             command,
             using,
@@ -143,11 +143,11 @@ impl Model {
     pub fn may_touch(&self, user: &'static str, command: Command, message: &Message) -> bool {
         [Command::Select, command]
             .into_iter()
-            .all(|command| self.passes(user, command, message, |policy| &policy.using))
+            .all(|command| self.satisfies(user, command, message, |policy| &policy.using))
     }
 
     pub fn may_write(&self, user: &'static str, command: Command, message: &Message) -> bool {
-        self.passes(user, command, message, |policy| match &policy.check[..] {
+        self.satisfies(user, command, message, |policy| match &policy.check[..] {
             [] => &policy.using,
             check => check,
         })
@@ -158,12 +158,12 @@ impl Model {
         self.may_touch(user, Command::Select, &Message { key, author, n })
     }
 
-    fn passes(
+    fn satisfies(
         &self,
         user: &'static str,
         command: Command,
         message: &Message,
-        parts_of: fn(&Policy) -> &[Part],
+        parts_of: fn(&Policy) -> &[Conjunct],
     ) -> bool {
         self.policies.values().any(|policy| {
             [command, Command::All].contains(&policy.command)

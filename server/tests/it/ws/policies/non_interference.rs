@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::cases;
-use crate::harness::{Answer, TestNode};
-use crate::text_generator::Numbers;
+use crate::harness::{TestNode, TestResponse};
+use crate::text_generator::SeededRng;
 use crate::ws::client::Client;
 
 /// The number of rooms. Alice is a member of the even-numbered ones.
@@ -59,12 +59,12 @@ const LIVE: [&str; 5] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i16_hidden_rows_change_no_byte_of_any_answer() {
+async fn i16_hidden_rows_do_not_affect_any_response() {
     let nodes = [TestNode::start().await, TestNode::start().await];
     for seed in 0..cases(3) {
         let (few, many) = tokio::join!(
-            answers(&nodes[0], seed, seed % 2),
-            answers(&nodes[1], seed, 10)
+            collect_responses(&nodes[0], seed, seed % 2),
+            collect_responses(&nodes[1], seed, 10)
         );
         assert_eq!(few.len(), many.len());
         for (few, many) in few.iter().zip(&many) {
@@ -82,21 +82,25 @@ struct Twin<'a> {
     node: &'a TestNode,
     namespace: String,
     /// The generator of visible writes, seeded identically in both databases.
-    visible: Numbers,
-    hidden: Numbers,
+    visible: SeededRng,
+    hidden: SeededRng,
     /// The number of hidden writes per visible write.
     hidden_writes: u64,
     /// Each query with its response.
     told: Vec<(String, String)>,
 }
 
-async fn answers(node: &TestNode, seed: u64, hidden_writes: u64) -> Vec<(String, String)> {
+async fn collect_responses(
+    node: &TestNode,
+    seed: u64,
+    hidden_writes: u64,
+) -> Vec<(String, String)> {
     node.create_user("alice", "user").await;
     let mut twin = Twin {
         node,
         namespace: format!("twin{seed}"),
-        visible: Numbers::seeded(seed),
-        hidden: Numbers::seeded(seed + 1_000 * (hidden_writes + 1)),
+        visible: SeededRng::seeded(seed),
+        hidden: SeededRng::seeded(seed + 1_000 * (hidden_writes + 1)),
         hidden_writes,
         told: Vec::new(),
     };
@@ -124,10 +128,10 @@ async fn answers(node: &TestNode, seed: u64, hidden_writes: u64) -> Vec<(String,
             .await;
     }
     twin.write(10).await;
-    twin.ask_all().await;
+    twin.run_all_queries().await;
     twin.as_root("STORAGE FLUSH TABLE t.messages").await;
     twin.watch().await;
-    twin.ask_all().await;
+    twin.run_all_queries().await;
     twin.told
 }
 
@@ -157,34 +161,34 @@ impl Twin<'_> {
         }
     }
 
-    async fn ask_all(&mut self) {
+    async fn run_all_queries(&mut self) {
         for query in QUERIES {
             for accept in [
                 "application/json",
                 "application/x-ndjson",
                 "application/vnd.apache.arrow.stream",
             ] {
-                self.ask(query, accept).await;
+                self.run_query(query, accept).await;
             }
-            self.ask(&format!("EXPLAIN {query}"), "application/json")
+            self.run_query(&format!("EXPLAIN {query}"), "application/json")
                 .await;
-            self.ask(&format!("EXPLAIN ANALYZE {query}"), "application/json")
+            self.run_query(&format!("EXPLAIN ANALYZE {query}"), "application/json")
                 .await;
         }
         for sql in OTHERS {
-            self.ask(sql, "application/json").await;
+            self.run_query(sql, "application/json").await;
         }
     }
 
-    async fn ask(&mut self, sql: &str, accept: &str) {
+    async fn run_query(&mut self, sql: &str, accept: &str) {
         let request = self
             .node
             .sql_request("alice", &json!({"sql": self.sql(sql)}))
             .await;
-        let answer = Answer::of(request.header("accept", accept)).await;
-        let text = match serde_json::from_slice::<Value>(&answer.bytes) {
-            Ok(json) if json["took"].is_number() => without_seqs(&answer.text_without_took()),
-            _ => answer.bytes.escape_ascii().to_string(),
+        let response = TestResponse::of(request.header("accept", accept)).await;
+        let text = match serde_json::from_slice::<Value>(&response.bytes) {
+            Ok(json) if json["took"].is_number() => without_seqs(&response.text_without_took()),
+            _ => response.bytes.escape_ascii().to_string(),
         };
         let text = if sql.starts_with("EXPLAIN ANALYZE") {
             without_times(&text)
@@ -193,7 +197,7 @@ impl Twin<'_> {
         };
         self.told.push((
             format!("{sql} as {accept}"),
-            format!("{} {text}", answer.status),
+            format!("{} {text}", response.status),
         ));
     }
 
@@ -234,9 +238,9 @@ impl Twin<'_> {
     }
 }
 
-fn write(numbers: &mut Numbers, room: u64, n: u64, body: &str) -> String {
-    let id = numbers.below(8);
-    match numbers.below(4) {
+fn write(rng: &mut SeededRng, room: u64, n: u64, body: &str) -> String {
+    let id = rng.below(8);
+    match rng.below(4) {
         0 => format!("DELETE FROM t.messages WHERE room_id = {room} AND id = {id}"),
         _ => format!(
             "INSERT INTO t.messages VALUES ({room}, {id}, {n}, '{body}') ON CONFLICT (room_id, id) DO UPDATE SET n = {n}"

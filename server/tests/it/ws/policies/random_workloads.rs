@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::cases;
 use super::model::{Command, IDS, Key, Message, Model, Policy, ROOMS, USERS};
 use crate::harness::TestNode;
-use crate::text_generator::Numbers;
+use crate::text_generator::SeededRng;
 use crate::ws::client::Client;
 
 const STEPS: usize = 80;
@@ -24,7 +24,7 @@ const COMMANDS: [Command; 5] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i16_live_rows_and_queries_are_those_of_a_naive_model() {
+async fn i16_live_rows_and_queries_match_a_naive_model() {
     let node = TestNode::start().await;
     for user in USERS {
         node.create_user(user, "user").await;
@@ -94,7 +94,7 @@ impl Query {
 }
 
 /// The client-side state of one subscription.
-struct Watched {
+struct SubscriptionState {
     query: Query,
     rows: BTreeMap<Key, Value>,
     last_seq: Option<u64>,
@@ -105,7 +105,7 @@ struct Watched {
 struct Watcher {
     user: &'static str,
     socket: Option<Client>,
-    watched: Vec<Watched>,
+    watched: Vec<SubscriptionState>,
     /// The keys that the user was allowed to see at any time since the second-to-last quiescent point, and since the
     /// last one.
     allowed: [BTreeSet<Key>; 2],
@@ -135,7 +135,7 @@ impl Watcher {
     }
 
     /// Handles the next message. If it is a beat (a marker write), returns its number.
-    async fn hear(&mut self) -> Option<u64> {
+    async fn receive(&mut self) -> Option<u64> {
         let socket = self.socket.as_mut().unwrap();
         let message = socket.next().await;
         let id = message["subscription_id"].as_str().unwrap();
@@ -183,7 +183,7 @@ impl Watcher {
 struct Case<'a> {
     node: &'a TestNode,
     namespace: String,
-    numbers: Numbers,
+    numbers: SeededRng,
     model: Model,
     watchers: Vec<Watcher>,
     /// The counter that numbers policies and beats.
@@ -197,7 +197,7 @@ impl<'a> Case<'a> {
         let mut case = Self {
             node,
             namespace: format!("case{seed}"),
-            numbers: Numbers::seeded(seed),
+            numbers: SeededRng::seeded(seed),
             model: Model::default(),
             watchers: Vec::new(),
             counter: 0,
@@ -226,7 +226,7 @@ impl<'a> Case<'a> {
                 Query::SmallN,
                 Query::FirstThree,
             ];
-            let watched = queries.map(|query| Watched {
+            let watched = queries.map(|query| SubscriptionState {
                 query,
                 rows: BTreeMap::new(),
                 last_seq: None,
@@ -283,11 +283,11 @@ impl<'a> Case<'a> {
     }
 
     async fn as_root(&self, sql: &str) {
-        let answer = self.node.sql_in("root", &self.namespace, sql).await;
-        assert_eq!(answer["status"], "success", "{sql}: {answer}");
+        let response = self.node.sql_in("root", &self.namespace, sql).await;
+        assert_eq!(response["status"], "success", "{sql}: {response}");
     }
 
-    fn note_rights(&mut self) {
+    fn record_visible_keys(&mut self) {
         for watcher in &mut self.watchers {
             let keys = (0..ROOMS).flat_map(|room| (0..IDS).map(move |id| (room, id)));
             let user = watcher.user;
@@ -300,7 +300,7 @@ impl<'a> Case<'a> {
         self.counter += 1;
         self.as_root(&policy.sql(self.counter)).await;
         self.model.policies.insert(self.counter, policy);
-        self.note_rights();
+        self.record_visible_keys();
     }
 
     async fn drop_policy(&mut self) {
@@ -322,7 +322,7 @@ impl<'a> Case<'a> {
             format!("DELETE FROM members WHERE user_id = '{user}' AND room_id = {room}")
         };
         self.as_root(&sql).await;
-        self.note_rights();
+        self.record_visible_keys();
     }
 
     async fn write_as_root(&mut self) {
@@ -363,15 +363,15 @@ impl<'a> Case<'a> {
                 changed(&mut after, user, is_meant, None),
             ),
         };
-        let answer = self.node.sql_in(user, &self.namespace, &sql).await;
-        let code = answer["error"]["code"].as_str();
+        let response = self.node.sql_in(user, &self.namespace, &sql).await;
+        let code = response["error"]["code"].as_str();
         let found = code.map_or_else(
-            || Ok(answer["results"][0]["row_count"].as_u64().unwrap()),
+            || Ok(response["results"][0]["row_count"].as_u64().unwrap()),
             Err,
         );
         assert_eq!(
             found, expected,
-            "{user}: {sql}: {answer}\n{:?}",
+            "{user}: {sql}: {response}\n{:?}",
             self.model.policies
         );
         let Ok(rows) = expected else { return "denied" };
@@ -381,7 +381,7 @@ impl<'a> Case<'a> {
 
     /// Reaches a quiescent point and checks all rows. Returns the number of rows that the users have.
     async fn settle(&mut self) -> usize {
-        self.note_rights();
+        self.record_visible_keys();
         for watcher in self
             .watchers
             .iter_mut()
@@ -394,15 +394,15 @@ impl<'a> Case<'a> {
             .await;
         let mut rows = 0;
         for watcher in &mut self.watchers {
-            while watcher.hear().await != Some(self.counter) {}
+            while watcher.receive().await != Some(self.counter) {}
             for at in 0..watcher.watched.len() {
                 let query = watcher.watched[at].query;
                 let expected = query.rows(&self.model, watcher.user);
-                let answer = self
+                let response = self
                     .node
                     .sql_ok(watcher.user, &query.sql(&self.namespace))
                     .await;
-                let mut selected = answer["results"][0]["rows"]
+                let mut selected = response["results"][0]["rows"]
                     .as_array()
                     .cloned()
                     .unwrap_or_default();
@@ -414,13 +414,13 @@ impl<'a> Case<'a> {
                 );
                 // If the rows never converge, waiting for the next message times out.
                 while watcher.watched[at].is_loading || watcher.watched[at].rows != expected {
-                    watcher.hear().await;
+                    watcher.receive().await;
                 }
                 rows += expected.len();
             }
             watcher.allowed = [std::mem::take(&mut watcher.allowed[1]), BTreeSet::new()];
         }
-        self.note_rights();
+        self.record_visible_keys();
         rows
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{prepared, root};
-use crate::harness::{Answer, TestNode};
+use crate::harness::{TestNode, TestResponse};
 use crate::ws::client::{Client, Serialization, all_features};
 
 const FILES: &str = "CREATE TABLE app.files (k BYTES PRIMARY KEY, data BYTES)";
@@ -14,14 +14,14 @@ async fn files() -> TestNode {
     prepared(&[FILES, insert]).await
 }
 
-async fn accepting(node: &TestNode, accept: &str, sql: &str) -> Answer {
+async fn accepting(node: &TestNode, accept: &str, sql: &str) -> TestResponse {
     let request = node.sql_request("root", &json!({"sql": sql})).await;
-    Answer::of(request.header("accept", accept)).await
+    TestResponse::of(request.header("accept", accept)).await
 }
 
-fn rows(answer: &Value) -> &Value {
-    assert_eq!(answer["status"], "success", "{answer}");
-    &answer["results"][0]["rows"]
+fn rows(response: &Value) -> &Value {
+    assert_eq!(response["status"], "success", "{response}");
+    &response["results"][0]["rows"]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,19 +33,19 @@ async fn every_kind_of_result_has_the_requested_encoding() {
         "SELECT a.data FROM app.files a JOIN app.files b ON a.k = b.k ORDER BY a.k LIMIT 1",
         "UPDATE app.files SET data = X'fbff' WHERE k = X'01' RETURNING data",
     ] {
-        let answer = accepting(&node, BASE64, sql).await.json();
-        assert_eq!(*rows(&answer), json!([["+/8="]]), "{sql}");
-        let answer = node.sql("root", sql).await;
-        assert_eq!(*rows(&answer), json!([[[251, 255]]]), "{sql}");
+        let response = accepting(&node, BASE64, sql).await.json();
+        assert_eq!(*rows(&response), json!([["+/8="]]), "{sql}");
+        let response = node.sql("root", sql).await;
+        assert_eq!(*rows(&response), json!([[[251, 255]]]), "{sql}");
     }
     let all = "SELECT data FROM app.files ORDER BY k";
     let lines = accepting(&node, "application/x-ndjson;bytes=base64", all).await;
     assert_eq!(lines.text(), "[\"+/8=\"]\n[null]\n[\"\"]\n");
     let nested = "SELECT array_agg(data) FROM app.files WHERE k = X'01'";
-    let answer = accepting(&node, BASE64, nested).await.json();
-    assert_eq!(*rows(&answer), json!([[[[251, 255]]]]));
+    let response = accepting(&node, BASE64, nested).await.json();
+    assert_eq!(*rows(&response), json!([[[[251, 255]]]]));
     let unknown = accepting(&node, "application/json; bytes=hex", all).await;
-    assert_eq!(unknown.refusal(), (400, "INVALID_INPUT".to_owned()));
+    assert_eq!(unknown.status_and_code(), (400, "INVALID_INPUT".to_owned()));
     node.stop().await;
 }
 
@@ -58,15 +58,15 @@ async fn a_base64_parameter_passes_through_coalesce_and_case() {
         "CASE WHEN data IS NOT NULL THEN $1 END",
     ] {
         let sql = format!("UPDATE app.files SET data = {value} WHERE k = X'01' RETURNING data");
-        let answer = node.sql_params("root", &sql, json!(["AQID"])).await;
-        assert_eq!(*rows(&answer), json!([[[1, 2, 3]]]), "{value}");
-        let answer = node.sql_params("root", &sql, json!(["no base64"])).await;
-        assert_eq!(answer["status"], "error", "{value}");
+        let response = node.sql_params("root", &sql, json!(["AQID"])).await;
+        assert_eq!(*rows(&response), json!([[[1, 2, 3]]]), "{value}");
+        let response = node.sql_params("root", &sql, json!(["no base64"])).await;
+        assert_eq!(response["status"], "error", "{value}");
     }
     let literal = "UPDATE app.files SET data = 'AQID' WHERE k = $1";
     root(&node, "INSERT INTO app.files (k) VALUES (X'010203')").await;
-    let answer = node.sql_params("root", literal, json!(["AQID"])).await;
-    assert_eq!(answer["status"], "error", "text is still no BYTES value");
+    let response = node.sql_params("root", literal, json!(["AQID"])).await;
+    assert_eq!(response["status"], "error", "text is still no BYTES value");
     node.stop().await;
 }
 
@@ -84,7 +84,7 @@ async fn subscribers_of_one_query_each_get_their_own_encoding() {
     let query = "?serialization=msgpack&features=seq,pong&bytes=base64";
     let mut on_upgrade = Client::connect(&node.url(), query, Some(&token)).await;
     assert_eq!(on_upgrade.next().await["type"], "auth_success");
-    on_upgrade.speak(Serialization::Msgpack);
+    on_upgrade.set_serialization(Serialization::Msgpack);
     let mut clients = [
         (in_band, json!(["+/8=", "AA==", "Ag=="])),
         (on_upgrade, json!(["+/8=", "AA==", "Ag=="])),

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::{BOARD, board, ids, keys, post, prepared, root, seq};
 use crate::harness::TestNode;
-use crate::ws::client::{Client, Load, all_features};
-use crate::ws::live_rows::View;
+use crate::ws::client::{Client, InitialSnapshot, all_features};
+use crate::ws::live_rows::ClientRows;
 
 const ALL: &str = "SELECT * FROM app.board";
 
@@ -160,7 +160,7 @@ async fn clients_without_features_get_no_new_fields() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_holds_what_was_selected() {
+async fn a_change_contains_the_selected_columns() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
     client.subscribe("s", "SELECT body FROM app.board").await;
@@ -179,7 +179,7 @@ async fn a_change_holds_what_was_selected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_of_several_columns_are_whole_in_every_change() {
+async fn composite_keys_are_complete_in_every_change() {
     let node = prepared(&[
         "CREATE TABLE app.seats (room TEXT, number INT, who TEXT, PRIMARY KEY (room, number)) WITH (TYPE='SHARED')",
     ])
@@ -285,11 +285,11 @@ async fn i6_concurrent_writers_are_seen_in_commit_order() {
 
 /// A slow subscriber loses nothing. Rows that overflow its queue are sent in their latest state (I7).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i7_who_does_not_read_gets_the_latest_state_and_delays_nobody() {
+async fn i7_a_stalled_subscriber_gets_the_latest_state_and_delays_nobody() {
     let node = prepared(&[BOARD]).await;
     let mut slow = Client::open(&node, "root").await;
     let load = slow.subscribe("s", ALL).await;
-    let mut view = View::new("s", &load);
+    let mut view = ClientRows::new("s", &load);
     post(&node, 1..=200).await;
     // 40 MB of changes, which is more than the socket buffers and queues hold.
     for round in 0..100 {
@@ -307,7 +307,7 @@ async fn i7_who_does_not_read_gets_the_latest_state_and_delays_nobody() {
             "change" => view.change(&message),
             "initial_data_batch" => {
                 let rows = message["rows"].as_array().unwrap().clone();
-                view.load(&Load {
+                view.load(&InitialSnapshot {
                     ack: Value::Null,
                     rows,
                     batches: Vec::new(),
@@ -319,7 +319,7 @@ async fn i7_who_does_not_read_gets_the_latest_state_and_delays_nobody() {
             }
             _ => panic!("{message}"),
         }
-        if view.len() == 100 && view.is(&["id", "n"], &expected) {
+        if view.len() == 100 && view.matches_select(&["id", "n"], &expected) {
             break;
         }
     }
@@ -328,7 +328,7 @@ async fn i7_who_does_not_read_gets_the_latest_state_and_delays_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_of_a_service_as_a_user_reach_that_user() {
+async fn writes_on_behalf_of_a_user_reach_that_user() {
     let node = prepared(&[super::NOTES]).await;
     for (name, role) in [("alice", "user"), ("bob", "user"), ("worker", "service")] {
         node.create_user(name, role).await;
@@ -349,12 +349,12 @@ async fn writes_of_a_service_as_a_user_reach_that_user() {
 
 /// This includes writes made over the subscribing socket itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_hears_of_its_own_writes() {
+async fn a_client_receives_its_own_writes() {
     let node: TestNode = board().await;
     let mut client = Client::open(&node, "root").await;
     client.subscribe("s", ALL).await;
-    let answer = client.query("INSERT INTO app.board (id) VALUES (1)").await;
-    assert_eq!(answer["status"], "success", "{answer}");
+    let response = client.query("INSERT INTO app.board (id) VALUES (1)").await;
+    assert_eq!(response["status"], "success", "{response}");
     let change = client.next_typed("s", "change").await;
     assert_eq!(change["rows"][0]["id"], "1");
     node.stop().await;

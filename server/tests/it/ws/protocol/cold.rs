@@ -4,13 +4,13 @@ use serde_json::json;
 
 use super::{board, ids, post, root, selected};
 use crate::ws::client::Client;
-use crate::ws::live_rows::View;
+use crate::ws::live_rows::ClientRows;
 
 const ALL: &str = "SELECT * FROM app.board";
 const FLUSH: &str = "STORAGE FLUSH TABLE app.board";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i14_a_flush_is_not_heard_and_changes_have_their_old_rows() {
+async fn i14_a_flush_is_invisible_and_changes_have_their_old_rows() {
     let node = board().await;
     post(&node, 1..=6).await;
     let mut client = Client::open(&node, "root").await;
@@ -59,7 +59,7 @@ async fn i6_more_old_rows_than_a_command_carries_are_read_from_storage() {
     root(&node, FLUSH).await;
     let query = "SELECT id, n FROM app.board WHERE id > 15";
     let mut client = Client::open(&node, "root").await;
-    let mut view = View::new("s", &client.subscribe("s", query).await);
+    let mut view = ClientRows::new("s", &client.subscribe("s", query).await);
     for change in [
         "DELETE FROM app.board WHERE id % 2 = 0",
         "UPDATE app.board SET n = 1",

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::{board, post, root};
-use crate::ws::client::{Carrier, Client, Ending, Serialization};
+use crate::ws::client::{Client, CloseStatus, FrameEncoding, Serialization};
 
 /// The smallest message that the server compresses.
 const GZIP_BYTES_MIN: usize = 512;
@@ -15,7 +15,7 @@ fn protocol(serialization: &str, compression: &str) -> Value {
 
 /// Every server message has the same content in all encodings.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_forms_say_the_same() {
+async fn all_encodings_carry_the_same_messages() {
     let node = board().await;
     post(&node, 1..=300).await;
     let mut said = Vec::new();
@@ -33,11 +33,11 @@ async fn all_forms_say_the_same() {
         load.ack["server_time_ms"] = json!(0);
         client.request("x", "SELECT", json!({})).await;
         let error = client.error_of("x").await;
-        let mut answer = client
+        let mut response = client
             .query("SELECT * FROM app.board ORDER BY id LIMIT 50")
             .await;
-        answer["took"] = json!(0);
-        said.push(json!([load.ack, load.rows, load.batches, error, answer]));
+        response["took"] = json!(0);
+        said.push(json!([load.ack, load.rows, load.batches, error, response]));
     }
     for other in &said[1..] {
         assert_eq!(*other, said[0]);
@@ -46,7 +46,7 @@ async fn all_forms_say_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_are_the_same_in_all_forms() {
+async fn changes_are_the_same_in_all_encodings() {
     let node = board().await;
     let mut clients = Vec::new();
     for (serialization, compression) in [
@@ -82,14 +82,17 @@ async fn changes_are_the_same_in_all_forms() {
 
 /// Only frames that shrink are compressed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_frames_are_compressed_if_that_was_asked_for() {
+async fn large_frames_are_compressed_on_request() {
     let node = board().await;
     root(
         &node,
         "INSERT INTO app.board VALUES (1, repeat('long ', 1000), 1)",
     )
     .await;
-    for (serialization, plain) in [("json", Carrier::Text), ("msgpack", Carrier::Binary)] {
+    for (serialization, plain) in [
+        ("json", FrameEncoding::Text),
+        ("msgpack", FrameEncoding::Binary),
+    ] {
         for compression in ["none", "gzip"] {
             let protocol = protocol(serialization, compression);
             let mut client = Client::open_with(&node, "root", protocol).await;
@@ -102,7 +105,7 @@ async fn large_frames_are_compressed_if_that_was_asked_for() {
             let mut compressed = 0;
             for _ in 0..4 {
                 let delivery = client.receive().await.unwrap();
-                if delivery.carrier == Carrier::Gzip {
+                if delivery.carrier == FrameEncoding::Gzip {
                     assert_eq!(compression, "gzip");
                     assert!(delivery.message_bytes >= GZIP_BYTES_MIN, "{delivery:?}");
                     assert!(
@@ -133,13 +136,13 @@ async fn text_is_json_whatever_was_negotiated() {
     let delivery = client.receive().await.unwrap();
     assert_eq!(
         (&delivery.message["type"], delivery.carrier),
-        (&json!("pong"), Carrier::Binary)
+        (&json!("pong"), FrameEncoding::Binary)
     );
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_message_ends_the_socket() {
+async fn an_undecodable_frame_closes_the_socket() {
     let node = board().await;
     for (serialization, frame) in [
         ("json", Message::text("")),
@@ -160,8 +163,8 @@ async fn what_is_no_message_ends_the_socket() {
     ] {
         let mut client = Client::open_with(&node, "root", protocol(serialization, "none")).await;
         client.send_frame(frame.clone()).await;
-        let (messages, ending) = client.end().await;
-        assert_eq!(ending, Ending(Some(1002)), "{frame:?}");
+        let (messages, ending) = client.read_until_closed().await;
+        assert_eq!(ending, CloseStatus(Some(1002)), "{frame:?}");
         for message in messages {
             assert_eq!(message["type"], "error", "{frame:?}: {message}");
             assert_eq!(message["code"], "PROTOCOL", "{frame:?}: {message}");
@@ -177,7 +180,7 @@ async fn what_is_no_message_ends_the_socket() {
 /// Well-formed JSON or MessagePack that is not a protocol message gets an error. The server may or may not close the
 /// socket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_another_message_is_refused_by_name() {
+async fn an_unknown_message_gets_a_protocol_error() {
     let node = board().await;
     for message in [
         json!(null),
@@ -213,7 +216,7 @@ async fn what_is_another_message_is_refused_by_name() {
             let first = match client.receive().await {
                 Ok(delivery) => delivery.message,
                 Err(ending) => {
-                    assert_eq!(ending, Ending(Some(1002)), "{message}");
+                    assert_eq!(ending, CloseStatus(Some(1002)), "{message}");
                     continue;
                 }
             };

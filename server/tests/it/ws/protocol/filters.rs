@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{board, ids, post, prepared, root, selected};
-use crate::text_generator::Numbers;
+use crate::text_generator::SeededRng;
 use crate::ws::client::{Client, all_features};
-use crate::ws::live_rows::View;
+use crate::ws::live_rows::ClientRows;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_that_enter_or_leave_come_as_inserts_and_deletes() {
@@ -53,7 +53,7 @@ async fn rows_that_enter_or_leave_come_as_inserts_and_deletes() {
 
 /// When a row leaves the filter, its delete carries the seq of the update that caused it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_that_leaves_has_the_seq_of_its_leaving() {
+async fn a_row_that_leaves_has_the_seq_of_the_update() {
     let node = board().await;
     post(&node, [1]).await;
     let mut client = Client::open(&node, "root").await;
@@ -105,7 +105,7 @@ const FILTERS: &[&str] = &[
 
 /// Checks I6 with random writes: a subscription always matches its SELECT.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i6_filtered_rows_are_those_of_a_select_after_any_changes() {
+async fn i6_filtered_rows_match_a_select_after_any_changes() {
     let node = board().await;
     post(&node, 1..=5).await;
     let mut client = Client::open(&node, "root").await;
@@ -116,12 +116,12 @@ async fn i6_filtered_rows_are_those_of_a_select_after_any_changes() {
             format!("SELECT id, n FROM app.board WHERE {filter}"),
         );
         let load = client.subscribe(&id, &sql).await;
-        views.push((View::new(&id, &load), sql));
+        views.push((ClientRows::new(&id, &load), sql));
     }
-    let mut numbers = Numbers::seeded(11);
+    let mut rng = SeededRng::seeded(11);
     for _ in 0..150 {
-        let (id, n) = (numbers.below(10), numbers.below(10));
-        let sql = match numbers.below(6) {
+        let (id, n) = (rng.below(10), rng.below(10));
+        let sql = match rng.below(6) {
             0 => format!("DELETE FROM app.board WHERE id = {id}"),
             1 => format!("UPDATE app.board SET n = {n} WHERE id > {id}"),
             2 => format!("UPDATE app.board SET n = NULL, body = 'x' WHERE id = {id}"),
@@ -141,7 +141,7 @@ async fn i6_filtered_rows_are_those_of_a_select_after_any_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_current_user_in_a_filter_is_the_one_of_the_socket() {
+async fn current_user_in_a_filter_is_the_sockets_user() {
     let node = prepared(&[
         "CREATE TABLE app.mail (id BIGINT PRIMARY KEY, to_user TEXT) WITH (TYPE='SHARED', ACCESS_LEVEL='PUBLIC')",
         "INSERT INTO app.mail VALUES (1, 'alice'), (2, 'bob'), (3, 'root')",

@@ -4,19 +4,19 @@ use serde_json::{Value, json};
 
 use super::{BOARD, NOTES, TYPING, board, ids, keys, post, prepared, root, seq};
 use crate::harness::TestNode;
-use crate::ws::client::{Client, Load, all_features, column};
-use crate::ws::live_rows::View;
+use crate::ws::client::{Client, InitialSnapshot, all_features, column};
+use crate::ws::live_rows::ClientRows;
 
 const ALL: &str = "SELECT * FROM app.board";
 
-fn statuses(load: &Load) -> Vec<&str> {
+fn statuses(load: &InitialSnapshot) -> Vec<&str> {
     load.batches
         .iter()
         .map(|control| control["status"].as_str().unwrap())
         .collect()
 }
 
-fn numbers(load: &Load) -> Vec<u64> {
+fn numbers(load: &InitialSnapshot) -> Vec<u64> {
     load.batches
         .iter()
         .map(|control| control["batch_num"].as_u64().unwrap())
@@ -86,7 +86,7 @@ async fn an_empty_table_is_ready_after_one_empty_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_schema_is_that_of_a_select() {
+async fn the_schema_matches_that_of_a_select() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
     for sql in [
@@ -123,7 +123,7 @@ async fn rows_come_in_batches_of_a_thousand() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_is_not_sent_before_it_is_asked_for() {
+async fn a_batch_is_not_sent_before_it_is_requested() {
     let node = board().await;
     post(&node, 1..=5).await;
     let mut client = Client::open(&node, "root").await;
@@ -157,7 +157,7 @@ async fn a_batch_that_the_rows_fill_exactly_is_the_last() {
 
 /// A row with every data type is encoded exactly as it is over HTTP.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cells_are_those_of_a_select() {
+async fn values_are_encoded_as_in_a_select() {
     let node = prepared(&[
         "CREATE TABLE app.all_types (id BIGINT PRIMARY KEY, b BOOLEAN, si SMALLINT, i INT, f FLOAT, d DOUBLE, dec DECIMAL(10,2), \
          t TEXT, ts TIMESTAMP, dt DATETIME, da DATE, ti TIME, j JSON, by BYTES, u UUID, e EMBEDDING(3)) WITH (TYPE='SHARED')",
@@ -226,7 +226,7 @@ async fn a_row_has_its_key_and_seq_whatever_is_selected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_come_in_the_order_that_is_asked_for() {
+async fn rows_arrive_in_the_requested_order() {
     let node = board().await;
     post(&node, 1..=7).await;
     root(&node, "UPDATE app.board SET n = NULL WHERE id = 3").await;
@@ -251,7 +251,7 @@ async fn rows_come_in_the_order_that_is_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_newest_rows_come_if_that_is_asked_for() {
+async fn last_rows_returns_only_the_newest_rows() {
     let node = board().await;
     post(&node, 1..=5).await;
     root(&node, "UPDATE app.board SET body = 'new' WHERE id = 1").await;
@@ -277,7 +277,7 @@ async fn only_the_newest_rows_come_if_that_is_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_rows_come_if_that_is_asked_for() {
+async fn last_rows_zero_returns_no_rows() {
     let node = board().await;
     post(&node, 1..=5).await;
     let mut client = Client::open(&node, "root").await;
@@ -294,7 +294,7 @@ async fn no_rows_come_if_that_is_asked_for() {
 
 /// Without `options`, the initial rows depend on the protocol that the client negotiated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn absent_options_mean_what_the_generation_of_the_client_means() {
+async fn absent_options_depend_on_the_client_generation() {
     let node = board().await;
     post(&node, 1..=3).await;
     let negotiated = json!({"serialization": "json", "compression": "none"});
@@ -376,7 +376,7 @@ async fn i6_changes_during_the_load_come_after_the_last_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i6_rows_and_changes_meet_without_gap_while_others_write() {
+async fn i6_snapshot_and_changes_have_no_gap_during_concurrent_writes() {
     let node = board().await;
     let writing = async {
         for id in 1..=300 {
@@ -408,7 +408,7 @@ async fn i6_rows_and_changes_meet_without_gap_while_others_write() {
 
 /// A client that stalls its initial snapshot does not pin old row versions. It gets the latest state instead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i7_a_load_that_is_not_gone_on_with_becomes_a_resume() {
+async fn i7_a_stalled_load_becomes_a_resume() {
     use std::time::{Duration, Instant};
     const TIMEOUT: Duration = Duration::from_millis(100);
     let settings = [("KALAMDB_WEBSOCKET_LOAD_TIMEOUT_MS", "100")];
@@ -427,13 +427,13 @@ async fn i7_a_load_that_is_not_gone_on_with_becomes_a_resume() {
     root(&node, "DELETE FROM app.board WHERE id = 3").await;
     post(&node, [6]).await;
     let rows = first["rows"].as_array().unwrap().clone();
-    let begun = Load {
+    let begun = InitialSnapshot {
         ack,
         rows,
         batches: Vec::new(),
         changes: Vec::new(),
     };
-    let mut view = View::new("s", &begun);
+    let mut view = ClientRows::new("s", &begun);
     client.next_batch("s").await;
     loop {
         let message = client.next_of("s").await;
@@ -443,7 +443,7 @@ async fn i7_a_load_that_is_not_gone_on_with_becomes_a_resume() {
         }
         assert_eq!(message["type"], "initial_data_batch", "{message}");
         let rows = message["rows"].as_array().unwrap().clone();
-        let more = Load {
+        let more = InitialSnapshot {
             ack: Value::Null,
             rows,
             batches: Vec::new(),
@@ -461,7 +461,7 @@ async fn i7_a_load_that_is_not_gone_on_with_becomes_a_resume() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_say_how_long_their_rows_live() {
+async fn stream_tables_report_their_ttl() {
     let node = prepared(&[TYPING, NOTES]).await;
     root(&node, "INSERT INTO app.typing VALUES ('before')").await;
     let mut client = Client::open(&node, "root").await;
@@ -482,7 +482,7 @@ async fn streams_say_how_long_their_rows_live() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn parameters_stand_for_values() {
+async fn parameters_are_bound() {
     let node = board().await;
     post(&node, 1..=5).await;
     let mut client = Client::open(&node, "root").await;
@@ -536,7 +536,7 @@ async fn an_id_in_use_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_unsubscribes_hears_no_more() {
+async fn nothing_is_sent_after_unsubscribe() {
     let node = board().await;
     post(&node, 1..=3).await;
     let mut client = Client::open(&node, "root").await;
@@ -574,7 +574,7 @@ async fn messages_for_unknown_subscriptions_are_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn several_subscriptions_load_side_by_side() {
+async fn several_subscriptions_load_concurrently() {
     let node: TestNode = board().await;
     post(&node, 1..=6).await;
     let mut client = Client::open(&node, "root").await;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{BOARD, board, keys, prepared_with};
 use crate::harness::{ROOT_PASSWORD, TestNode, USER_PASSWORD};
-use crate::ws::client::{Carrier, Client, Ending, all_features, is_type};
+use crate::ws::client::{Client, CloseStatus, FrameEncoding, all_features, is_type};
 use crate::ws::raw_client::{Frame, PING, RawSocket, Received, TEXT};
 
 const NO_PROTOCOL: Value = Value::Null;
@@ -16,8 +16,8 @@ async fn basic(node: &TestNode, user: &str, password: &str) -> (Client, Value) {
     let message =
         json!({"type": "authenticate", "method": "basic", "username": user, "password": password});
     client.send(message).await;
-    let answer = client.receive().await.unwrap().message;
-    (client, answer)
+    let response = client.receive().await.unwrap().message;
+    (client, response)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -28,12 +28,12 @@ async fn a_password_authenticates_in_band() {
         ("root", ROOT_PASSWORD, "system"),
         ("alice", USER_PASSWORD, "user"),
     ] {
-        let (mut client, answer) = basic(&node, user, password).await;
+        let (mut client, response) = basic(&node, user, password).await;
         let plain = json!({"serialization": "json", "compression": "none"});
         let expected = json!({"type": "auth_success", "user_id": user, "user": user, "role": role, "protocol": plain});
-        assert_eq!(answer, expected);
-        let answer = client.query("SELECT CURRENT_USER()").await;
-        assert_eq!(answer["results"][0]["rows"], json!([[user]]));
+        assert_eq!(response, expected);
+        let response = client.query("SELECT CURRENT_USER()").await;
+        assert_eq!(response["results"][0]["rows"], json!([[user]]));
     }
     node.stop().await;
 }
@@ -53,16 +53,16 @@ async fn a_token_authenticates_in_band_and_the_protocol_is_confirmed() {
         let message =
             json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": protocol});
         client.send(message).await;
-        let answer = client.receive().await.unwrap();
-        assert_eq!(answer.carrier, Carrier::Text);
-        assert_eq!(answer.message["type"], "auth_success");
-        assert_eq!(answer.message["protocol"], protocol);
+        let response = client.receive().await.unwrap();
+        assert_eq!(response.carrier, FrameEncoding::Text);
+        assert_eq!(response.message["type"], "auth_success");
+        assert_eq!(response.message["protocol"], protocol);
     }
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_newer_client_asks_for_is_left_out() {
+async fn unknown_features_and_fields_are_ignored() {
     let node = TestNode::start().await;
     let protocol =
         json!({"serialization": "json", "features": ["pong", "time_travel"], "colour": "red"});
@@ -70,15 +70,15 @@ async fn what_a_newer_client_asks_for_is_left_out() {
     let token = node.token("root").await;
     let message = json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": protocol, "new": 1});
     client.send_unchecked(message).await;
-    let answer = client.next().await;
-    assert_eq!(answer["type"], "auth_success", "{answer}");
-    assert_eq!(answer["protocol"]["features"], json!(["pong"]));
+    let response = client.next().await;
+    assert_eq!(response["type"], "auth_success", "{response}");
+    assert_eq!(response["protocol"]["features"], json!(["pong"]));
     client.assert_quiet().await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_on_the_upgrade_is_answered_unasked() {
+async fn a_token_on_the_upgrade_gets_auth_success_without_a_message() {
     let node = board().await;
     let token = node.token("root").await;
     for (query, protocol) in [
@@ -105,18 +105,18 @@ async fn a_token_on_the_upgrade_is_answered_unasked() {
         ),
     ] {
         let mut client = Client::connect(&node.url(), query, Some(&token)).await;
-        let answer = client.receive().await.unwrap();
-        assert_eq!(answer.carrier, Carrier::Text, "{query}");
-        assert_eq!(answer.message["type"], "auth_success", "{query}");
-        assert_eq!(answer.message["user"], "root", "{query}");
-        assert_eq!(answer.message["protocol"], protocol, "{query}");
+        let response = client.receive().await.unwrap();
+        assert_eq!(response.carrier, FrameEncoding::Text, "{query}");
+        assert_eq!(response.message["type"], "auth_success", "{query}");
+        assert_eq!(response.message["user"], "root", "{query}");
+        assert_eq!(response.message["protocol"], protocol, "{query}");
     }
     node.stop().await;
 }
 
 /// The response is identical for every cause, so it does not reveal whether the account exists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wrong_credentials_end_the_socket() {
+async fn wrong_credentials_close_the_socket() {
     let node = TestNode::start().await;
     node.create_user("alice", "user").await;
     let mut said = Vec::new();
@@ -126,11 +126,11 @@ async fn wrong_credentials_end_the_socket() {
         ("", ""),
         ("root", USER_PASSWORD),
     ] {
-        let (mut client, answer) = basic(&node, user, password).await;
-        assert_eq!(keys(&answer), ["message", "type"], "{user}");
-        assert_eq!(answer["type"], "auth_error", "{user}");
-        said.push(answer.to_string());
-        let (messages, ending) = client.end().await;
+        let (mut client, response) = basic(&node, user, password).await;
+        assert_eq!(keys(&response), ["message", "type"], "{user}");
+        assert_eq!(response["type"], "auth_error", "{user}");
+        said.push(response.to_string());
+        let (messages, ending) = client.read_until_closed().await;
         assert_eq!(messages, Vec::<Value>::new());
         assert!(ending.0.is_some(), "with a close frame");
     }
@@ -142,7 +142,7 @@ async fn wrong_credentials_end_the_socket() {
         client
             .send(json!({"type": "authenticate", "method": "jwt", "token": token}))
             .await;
-        let (messages, ending) = client.end().await;
+        let (messages, ending) = client.read_until_closed().await;
         assert_eq!(messages.len(), 1, "{messages:?}");
         assert_eq!(messages[0]["type"], "auth_error");
         assert!(ending.0.is_some());
@@ -151,7 +151,7 @@ async fn wrong_credentials_end_the_socket() {
 }
 
 async fn refresh_token(node: &TestNode) -> (String, String) {
-    let answer: Value = node
+    let response: Value = node
         .post("/v1/api/auth/login")
         .json(&json!({"user": "root", "password": ROOT_PASSWORD}))
         .send()
@@ -160,18 +160,18 @@ async fn refresh_token(node: &TestNode) -> (String, String) {
         .json()
         .await
         .unwrap();
-    let text = |name: &str| answer[name].as_str().unwrap().to_owned();
+    let text = |name: &str| response[name].as_str().unwrap().to_owned();
     (text("access_token"), text("refresh_token"))
 }
 
 /// The rejection is either an HTTP error before the upgrade or an `auth_error` after it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_token_on_the_upgrade_is_refused() {
+async fn a_wrong_token_on_the_upgrade_is_rejected() {
     let node = TestNode::start().await;
     for value in ["Bearer abc", "Bearer ", "Bearer", "Digest x"] {
         let headers = [("Authorization", value)];
         match RawSocket::open(&node.url(), "/v1/ws", &headers).await {
-            Err(refused) => assert_eq!(refused.status, 401, "{value}: {}", refused.head),
+            Err(rejected) => assert_eq!(rejected.status, 401, "{value}: {}", rejected.head),
             Ok(mut socket) => {
                 let all = socket.rest().await;
                 let message = all[0].message().unwrap();
@@ -183,10 +183,10 @@ async fn a_wrong_token_on_the_upgrade_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_says_nothing_is_not_waited_for() {
+async fn a_silent_client_hits_the_authentication_timeout() {
     let node = TestNode::start_with(&[("KALAMDB_WEBSOCKET_AUTH_TIMEOUT_MS", "50")]).await;
     let mut client = Client::connect(&node.url(), "", None).await;
-    let (messages, ending) = client.end().await;
+    let (messages, ending) = client.read_until_closed().await;
     let expected = json!({"type": "auth_error", "message": "Authentication timeout"});
     assert_eq!(messages, [expected]);
     assert!(ending.0.is_some(), "with a close frame");
@@ -195,7 +195,7 @@ async fn who_says_nothing_is_not_waited_for() {
 
 /// Control frames do not extend the authentication timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pings_are_no_authentication() {
+async fn pings_do_not_count_as_authentication() {
     let node = TestNode::start_with(&[("KALAMDB_WEBSOCKET_AUTH_TIMEOUT_MS", "200")]).await;
     let mut socket = RawSocket::open(&node.url(), "/v1/ws", &[]).await.unwrap();
     let error = loop {
@@ -210,7 +210,7 @@ async fn pings_are_no_authentication() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_known_is_waited_for() {
+async fn an_authenticated_socket_has_no_authentication_timeout() {
     const TIMEOUT: Duration = Duration::from_millis(100);
     let node = TestNode::start_with(&[("KALAMDB_WEBSOCKET_AUTH_TIMEOUT_MS", "100")]).await;
     let token = node.token("root").await;
@@ -224,7 +224,7 @@ async fn who_is_known_is_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_done_for_strangers() {
+async fn unauthenticated_requests_are_rejected() {
     let node = board().await;
     for message in [
         json!({"type": "subscribe", "subscription": {"id": "s", "sql": "SELECT * FROM app.board"}}),
@@ -235,21 +235,24 @@ async fn nothing_is_done_for_strangers() {
     ] {
         let mut client = Client::connect(&node.url(), "", None).await;
         client.send(message.clone()).await;
-        let answer = client.next().await;
+        let response = client.next().await;
         assert_eq!(
-            keys(&answer),
+            keys(&response),
             ["code", "message", "subscription_id", "type"],
             "{message}"
         );
-        assert_eq!(answer["type"], "error", "{message}: {answer}");
-        assert_eq!(answer["code"], "AUTH_REQUIRED", "{message}: {answer}");
-        assert!(answer["subscription_id"].is_string(), "{message}: {answer}");
+        assert_eq!(response["type"], "error", "{message}: {response}");
+        assert_eq!(response["code"], "AUTH_REQUIRED", "{message}: {response}");
+        assert!(
+            response["subscription_id"].is_string(),
+            "{message}: {response}"
+        );
     }
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_have_sixteen_kilobytes() {
+async fn unauthenticated_messages_are_limited_to_sixteen_kilobytes() {
     let node = TestNode::start().await;
     let token = node.token("root").await;
     let message = |bytes: usize| {
@@ -259,8 +262,8 @@ async fn strangers_have_sixteen_kilobytes() {
     };
     let mut socket = RawSocket::open(&node.url(), "/v1/ws", &[]).await.unwrap();
     socket.send_frame(&message(16_384)).await;
-    let answer = socket.next().await.message().unwrap();
-    assert_eq!(answer["type"], "auth_success", "as large as allowed");
+    let response = socket.next().await.message().unwrap();
+    assert_eq!(response["type"], "auth_success", "as large as allowed");
     // An authenticated client may send more.
     let mut text = r#"{"type":"ping"}"#.to_owned();
     text.push_str(&" ".repeat(500_000));
@@ -288,7 +291,7 @@ async fn strangers_have_sixteen_kilobytes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_socket_stays_with_its_account() {
+async fn a_socket_cannot_switch_accounts() {
     let node = board().await;
     node.create_user("alice", "user").await;
     let mut client = Client::open(&node, "alice").await;
@@ -300,7 +303,7 @@ async fn a_socket_stays_with_its_account() {
     client
         .send(json!({"type": "authenticate", "method": "jwt", "token": other}))
         .await;
-    let (messages, Ending(code)) = client.end().await;
+    let (messages, CloseStatus(code)) = client.read_until_closed().await;
     assert_eq!(messages.len(), 1, "{messages:?}");
     assert!(is_type(&messages[0], "auth_error"), "{messages:?}");
     assert!(code.is_some());
@@ -308,7 +311,7 @@ async fn a_socket_stays_with_its_account() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_sockets_of_one_account_live_beside_each_other() {
+async fn one_account_can_have_many_sockets() {
     let node = prepared_with(&[], &[BOARD]).await;
     let mut clients = Vec::new();
     for _ in 0..20 {

@@ -38,7 +38,7 @@ async fn check_subscriptions_max(node: &TestNode, max: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_socket_has_a_hundred_subscriptions() {
+async fn a_socket_is_limited_to_a_hundred_subscriptions() {
     let node = board().await;
     check_subscriptions_max(&node, 100).await;
     node.stop().await;
@@ -54,7 +54,7 @@ async fn the_number_of_subscriptions_is_a_setting() {
 
 /// A rejected subscription frees its slot for another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refused_subscriptions_do_not_count() {
+async fn rejected_subscriptions_do_not_count() {
     let settings = [("KALAMDB_WEBSOCKET_SUBSCRIPTIONS_MAX", "2")];
     let node = prepared_with(&settings, &[BOARD]).await;
     let mut client = Client::open(&node, "root").await;
@@ -71,7 +71,7 @@ async fn refused_subscriptions_do_not_count() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_sends_too_many_messages_is_told() {
+async fn exceeding_the_message_rate_returns_an_error() {
     let settings = [
         ("KALAMDB_SERVER_HOST", "0.0.0.0"),
         ("KALAMDB_WEBSOCKET_MESSAGES_PER_SECOND", "5"),
@@ -97,7 +97,7 @@ async fn who_sends_too_many_messages_is_told() {
 
 /// A message that has an id is rejected under that id, and the rest of the socket is unaffected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_too_many_is_refused_by_its_own_id() {
+async fn a_rate_limited_message_is_rejected_under_its_own_id() {
     let settings = [
         ("KALAMDB_SERVER_HOST", "0.0.0.0"),
         ("KALAMDB_WEBSOCKET_MESSAGES_PER_SECOND", "5"),
@@ -112,8 +112,8 @@ async fn a_message_too_many_is_refused_by_its_own_id() {
             .await;
         client.request(&id, ALL, json!({"last_rows": 0})).await;
     }
-    let (mut answers, mut refused) = (0, Vec::new());
-    while answers < 200 {
+    let (mut responses, mut refused) = (0, Vec::new());
+    while responses < 200 {
         let message = client.next().await;
         match message["type"].as_str().unwrap() {
             "query_result" if message["status"] == "error" => {
@@ -126,7 +126,7 @@ async fn a_message_too_many_is_refused_by_its_own_id() {
             "query_result" | "subscription_ack" => {}
             _ => panic!("{message}"),
         }
-        answers += 1;
+        responses += 1;
     }
     assert!(!refused.is_empty());
     assert!(refused.iter().all(|code| code == "RATE_LIMIT_EXCEEDED"));
@@ -152,7 +152,7 @@ async fn messages_are_not_counted_on_a_loopback_address() {
 
 /// A 1 MB text frame is handled like any other. The size of its SQL is subject to the statement limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_subscription_is_answered() {
+async fn a_large_subscription_gets_a_response() {
     let node = board().await;
     post(&node, [1]).await;
     let mut client = Client::open(&node, "root").await;
@@ -219,7 +219,7 @@ fn quick_pings() -> [(&'static str, &'static str); 2] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_does_not_answer_is_closed() {
+async fn an_unresponsive_peer_is_closed() {
     let node = TestNode::start_with(&quick_pings()).await;
     let mut socket = authenticated(&node).await;
     let all = socket.rest().await;
@@ -254,12 +254,12 @@ async fn i7_a_peer_that_does_not_read_for_a_while_is_not_closed() {
     while begun.elapsed() < SILENCE {
         node.sql_ok("root", "SELECT 1").await;
     }
-    let mut answers = 0;
-    while answers < ANSWERS {
+    let mut responses = 0;
+    while responses < ANSWERS {
         let received = socket.next().await;
         if let Some(message) = received.message() {
             assert_eq!(message["type"], "query_result", "{message}");
-            answers += 1;
+            responses += 1;
         } else {
             assert!(matches!(received, Received::Ping(_)), "{received:?}");
             socket.send_frame(&Frame::new(PONG, "")).await;
@@ -270,7 +270,7 @@ async fn i7_a_peer_that_does_not_read_for_a_while_is_not_closed() {
 
 /// A pong, a ping and a message fragment each show that the peer is alive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_frame_counts_as_life() {
+async fn any_frame_counts_as_activity() {
     let settings = [
         ("KALAMDB_WEBSOCKET_PING_AFTER_MS", "20"),
         // Long enough that a slow machine does not look like a dead peer.
@@ -311,7 +311,7 @@ async fn any_frame_counts_as_life() {
 
 /// An ordinary client, whose library responds to pings automatically.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_client_that_answers_pings_hears_changes() {
+async fn a_silent_client_that_responds_to_pings_receives_changes() {
     let settings = [
         ("KALAMDB_WEBSOCKET_PING_AFTER_MS", "10"),
         ("KALAMDB_WEBSOCKET_PING_TIMEOUT_MS", "5000"),
@@ -332,14 +332,14 @@ async fn a_silent_client_that_answers_pings_hears_changes() {
 
 /// Responses that a client does not read use server memory, which is bounded. Other clients keep working.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_that_nobody_reads_are_bounded() {
+async fn unread_responses_are_bounded() {
     const LARGE: &str = "SELECT repeat('x', 1000000)";
     const QUERIES: usize = 60;
     let settings = [("KALAMDB_LIMITS_UNSENT_ANSWERS_BYTES", "8000000")];
     let node = prepared_with(&settings, &[]).await;
     let is_large_answered = async || {
-        let answer = node.sql("root", LARGE).await;
-        let code = &answer["error"]["code"];
+        let response = node.sql("root", LARGE).await;
+        let code = &response["error"]["code"];
         assert!(code.is_null() || code == "RESULT_TOO_LARGE", "{code}");
         code.is_null()
     };
@@ -352,8 +352,8 @@ async fn answers_that_nobody_reads_are_bounded() {
     node.sql_ok("root", "SELECT repeat('x', 10000)").await;
     let mut answered = 0;
     for _ in 0..QUERIES {
-        let answer = lazy.next_where(|it| it["type"] == "query_result").await;
-        match answer["error"]["code"].as_str() {
+        let response = lazy.next_where(|it| it["type"] == "query_result").await;
+        match response["error"]["code"].as_str() {
             None => answered += 1,
             Some(code) => assert_eq!(code, "RESULT_TOO_LARGE"),
         }

@@ -15,7 +15,7 @@ fn without_took(mut answer: Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_are_those_of_http_with_an_id() {
+async fn results_match_those_of_http_plus_an_id() {
     let node = board().await;
     post(&node, 1..=3).await;
     node.create_user("alice", "user").await;
@@ -57,7 +57,7 @@ async fn answers_are_those_of_http_with_an_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_has_the_fields_of_the_envelope() {
+async fn a_result_has_the_fields_of_the_envelope() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
     let answer = client.query("SELECT 1").await;
@@ -74,7 +74,7 @@ async fn an_answer_has_the_fields_of_the_envelope() {
 
 /// The number as written has more digits than the parsed message keeps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_decimal_is_no_number_that_json_has_rounded() {
+async fn a_decimal_rejects_a_number_that_json_has_rounded() {
     let table =
         "CREATE TABLE app.sums (id BIGINT PRIMARY KEY, total DECIMAL(20,3)) WITH (TYPE='SHARED')";
     let node = prepared(&[table]).await;
@@ -101,7 +101,7 @@ async fn a_decimal_is_no_number_that_json_has_rounded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_of_many_statements_is_answered_once() {
+async fn each_of_many_statements_gets_one_result() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
     for n in 0..100 {
@@ -128,7 +128,7 @@ async fn each_of_many_statements_is_answered_once() {
 
 /// A slow statement blocks neither other statements nor changes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_statement_holds_up_nothing_else() {
+async fn a_long_statement_blocks_nothing_else() {
     let settings = [("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "3600000")];
     let node = super::prepared_with(&settings, &[BOARD]).await;
     let mut client = Client::open(&node, "root").await;
@@ -151,7 +151,7 @@ async fn a_long_statement_holds_up_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repeated_write_is_done_once() {
+async fn a_retried_write_is_executed_once() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
     let insert = "INSERT INTO app.board (id) VALUES (1)";
@@ -167,7 +167,7 @@ async fn a_repeated_write_is_done_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn statements_have_the_rights_of_the_socket() {
+async fn statements_have_the_permissions_of_the_socket() {
     let node = prepared(&[NOTES]).await;
     node.create_user("alice", "user").await;
     let mut client = Client::open(&node, "alice").await;
@@ -188,7 +188,7 @@ async fn statements_have_the_rights_of_the_socket() {
 
 /// The result is larger than the limit for client messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_answers_come_whole() {
+async fn large_results_arrive_complete() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
     let answer = client.query("SELECT repeat('x', 3000000)").await;

@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 
 use super::{board, ids, post, root, selected, seq};
 use crate::harness::TestNode;
-use crate::ws::client::{Client, Load};
-use crate::ws::live_rows::View;
+use crate::ws::client::{Client, InitialSnapshot};
+use crate::ws::live_rows::ClientRows;
 
 const ALL: &str = "SELECT * FROM app.board";
 
 /// Starts a server with the ids 1 to 5, and returns the seq at which a client saw them.
-async fn seen() -> (TestNode, u64) {
+async fn board_with_resume_point() -> (TestNode, u64) {
     let node = board().await;
     post(&node, 1..=5).await;
     let mut client = Client::open(&node, "root").await;
@@ -18,7 +18,7 @@ async fn seen() -> (TestNode, u64) {
     (node, load.last_seq())
 }
 
-async fn resumed(node: &TestNode, sql: &str, options: Value) -> Load {
+async fn resumed(node: &TestNode, sql: &str, options: Value) -> InitialSnapshot {
     let mut client = Client::open(node, "root").await;
     let load = client.subscribe_with("s", sql, options).await;
     client.assert_quiet().await;
@@ -26,7 +26,7 @@ async fn resumed(node: &TestNode, sql: &str, options: Value) -> Load {
 }
 
 /// Returns the keys of the deletes in a resume.
-fn deleted(load: &Load) -> Vec<Value> {
+fn deleted(load: &InitialSnapshot) -> Vec<Value> {
     load.changes
         .iter()
         .map(|change| {
@@ -38,7 +38,7 @@ fn deleted(load: &Load) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i6_nothing_comes_when_nothing_changed() {
-    let (node, from) = seen().await;
+    let (node, from) = board_with_resume_point().await;
     let load = resumed(&node, ALL, json!({"from": from})).await;
     assert_eq!((load.rows.len(), load.changes.len()), (0, 0));
     assert!(load.last_seq() >= from);
@@ -47,7 +47,7 @@ async fn i6_nothing_comes_when_nothing_changed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i6_each_changed_key_comes_once_in_its_latest_state() {
-    let (node, from) = seen().await;
+    let (node, from) = board_with_resume_point().await;
     for n in 10..15 {
         root(&node, &format!("UPDATE app.board SET n = {n} WHERE id = 2")).await;
     }
@@ -86,7 +86,7 @@ async fn i6_each_changed_key_comes_once_in_its_latest_state() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i6_a_row_that_left_the_filter_comes_as_a_delete() {
-    let (node, _) = seen().await;
+    let (node, _) = board_with_resume_point().await;
     let filtered = "SELECT * FROM app.board WHERE n < 4";
     let mut client = Client::open(&node, "root").await;
     let load = client.subscribe("s", filtered).await;
@@ -103,19 +103,19 @@ async fn i6_a_row_that_left_the_filter_comes_as_a_delete() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i6_going_on_from_any_seq_gives_the_same_rows() {
+async fn i6_resuming_from_any_seq_yields_the_same_rows() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
     let load = client.subscribe("s", ALL).await;
     let mut points = vec![load.last_seq()];
-    let mut views = vec![View::new("s", &load)];
+    let mut views = vec![ClientRows::new("s", &load)];
     post(&node, 1..=4).await;
     root(&node, "UPDATE app.board SET n = 9 WHERE id = 2").await;
     root(&node, "DELETE FROM app.board WHERE id = 1").await;
     post(&node, [1]).await;
     root(&node, "DELETE FROM app.board WHERE id = 4").await;
     for change in client.changes("s", 8).await {
-        let mut next = View::new("s", &load);
+        let mut next = ClientRows::new("s", &load);
         // All changes up to this one.
         points.push(change["seq"].as_u64().unwrap());
         next.copy(views.last().unwrap());
@@ -132,8 +132,8 @@ async fn i6_going_on_from_any_seq_gives_the_same_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn from_has_two_names() {
-    let (node, from) = seen().await;
+async fn from_seq_id_is_an_alias_of_from() {
+    let (node, from) = board_with_resume_point().await;
     post(&node, [6]).await;
     for name in ["from", "from_seq_id"] {
         let load = resumed(&node, ALL, json!({name: from})).await;
@@ -143,8 +143,8 @@ async fn from_has_two_names() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn from_zero_is_everything() {
-    let (node, _) = seen().await;
+async fn from_zero_returns_all_rows() {
+    let (node, _) = board_with_resume_point().await;
     root(&node, "DELETE FROM app.board WHERE id = 2").await;
     let mut client = Client::open(&node, "root").await;
     client.request("s", ALL, json!({"from": 0})).await;
@@ -163,7 +163,7 @@ async fn from_zero_is_everything() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_follow_a_resume() {
-    let (node, from) = seen().await;
+    let (node, from) = board_with_resume_point().await;
     post(&node, [6]).await;
     let mut client = Client::open(&node, "root").await;
     client.subscribe_with("s", ALL, json!({"from": from})).await;
@@ -179,7 +179,7 @@ async fn changes_follow_a_resume() {
 /// Every seq stays valid across a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i6_a_resume_outlives_a_restart() {
-    let (node, from) = seen().await;
+    let (node, from) = board_with_resume_point().await;
     root(&node, "DELETE FROM app.board WHERE id = 2").await;
     let node = node.restart().await;
     post(&node, [6]).await;
@@ -191,8 +191,8 @@ async fn i6_a_resume_outlives_a_restart() {
 
 /// A LIMIT window is reloaded, because changes to rows outside of it may have pushed rows out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_window_is_not_gone_on_with() {
-    let (node, from) = seen().await;
+async fn a_window_cannot_be_resumed() {
+    let (node, from) = board_with_resume_point().await;
     post(&node, [6]).await;
     let mut client = Client::open(&node, "root").await;
     let window = "SELECT * FROM app.board ORDER BY n DESC LIMIT 2";

@@ -64,7 +64,7 @@ const NO_SQL: &[&str] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_kept_live_is_refused_and_the_socket_goes_on() {
+async fn unsupported_sql_is_rejected_and_the_socket_stays_open() {
     let node = prepared(&[BOARD, NOTES]).await;
     let mut client = Client::open(&node, "root").await;
     for sql in NOT_LIVE.iter().chain(NO_SQL) {
@@ -90,7 +90,7 @@ async fn what_cannot_be_kept_live_is_refused_and_the_socket_goes_on() {
 
 /// An unsupported clause is named in the error, and is never ignored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_names_what_it_is_about() {
+async fn the_error_names_the_unsupported_clause() {
     let node = prepared(&[BOARD, NOTES]).await;
     let mut client = Client::open(&node, "root").await;
     for (sql, word) in [
@@ -197,7 +197,7 @@ async fn names_are_found_however_they_are_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ids_of_subscriptions_are_neither_empty_nor_long() {
+async fn empty_and_overlong_subscription_ids_are_rejected() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
     for id in ["", "x".repeat(257).as_str(), "x".repeat(100_000).as_str()] {
@@ -241,7 +241,7 @@ async fn missing_tables_are_not_found() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn subscribe_to_is_another_form_of_the_same() {
+async fn subscribe_to_is_equivalent_to_select() {
     let node = board().await;
     post(&node, 1..=5).await;
     let mut client = Client::open(&node, "root").await;

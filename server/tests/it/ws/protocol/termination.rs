@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{BOARD, NOTES, board, ids, keys, post, prepared, root};
-use crate::harness::Answer;
-use crate::ws::client::{Client, Ending, all_features};
+use crate::harness::TestResponse;
+use crate::ws::client::{Client, CloseStatus, all_features};
 
 const ALL: &str = "SELECT * FROM app.board";
 
@@ -14,7 +14,7 @@ fn without_resync() -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_altered_table_begins_anew() {
+async fn altering_a_table_resyncs_its_subscriptions() {
     let node = board().await;
     post(&node, 1..=3).await;
     let mut client = Client::open(&node, "root").await;
@@ -60,7 +60,7 @@ async fn an_altered_table_ends_the_subscriptions_of_old_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_table_altered_during_a_load_begins_anew() {
+async fn altering_a_table_during_a_load_resyncs() {
     let node = board().await;
     post(&node, 1..=3).await;
     let mut client = Client::open(&node, "root").await;
@@ -86,7 +86,7 @@ async fn a_table_altered_during_a_load_begins_anew() {
 
 /// A resync is impossible when a column that the subscription names has been dropped.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscription_whose_column_is_gone_ends() {
+async fn dropping_a_used_column_ends_the_subscription() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
     client
@@ -147,7 +147,7 @@ async fn a_dropped_table_ends_its_subscriptions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_right_ends_the_subscription() {
+async fn losing_permission_ends_the_subscription() {
     let node = board().await;
     node.create_user("alice", "user").await;
     let mut alice = Client::open(&node, "alice").await;
@@ -181,10 +181,10 @@ async fn a_subscription_can_be_killed() {
         (&json!("alice"), &json!("app"), &json!("board"))
     );
     let kill = format!("KILL LIVE QUERY '{}'", row[0].as_str().unwrap());
-    let refused = node.sql("alice", "KILL LIVE QUERY 'no-such'").await;
-    assert_eq!(refused["status"], "error");
-    let answer = node.sql_ok("root", &kill).await;
-    let message = answer["results"][0]["message"].as_str().unwrap();
+    let rejected = node.sql("alice", "KILL LIVE QUERY 'no-such'").await;
+    assert_eq!(rejected["status"], "error");
+    let response = node.sql_ok("root", &kill).await;
+    let message = response["results"][0]["message"].as_str().unwrap();
     assert!(message.starts_with("Live query killed: "), "{message}");
     assert_eq!(alice.code_of("killed").await, "SUBSCRIPTION_KILLED");
     post(&node, [1]).await;
@@ -200,7 +200,7 @@ async fn a_subscription_can_be_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn live_subscriptions_are_listed_while_they_live() {
+async fn subscriptions_are_listed_while_they_are_active() {
     let node = board().await;
     node.create_user("alice", "user").await;
     node.create_user("bob", "user").await;
@@ -224,7 +224,7 @@ async fn live_subscriptions_are_listed_while_they_live() {
 
 /// Changing an account closes its sockets, whichever features they negotiated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_changed_account_ends_its_sockets() {
+async fn changing_an_account_closes_its_sockets() {
     let node = board().await;
     for (name, change) in [
         (
@@ -245,7 +245,7 @@ async fn a_changed_account_ends_its_sockets() {
         }
         root(&node, change).await;
         for client in [&mut plain, &mut featured] {
-            let (messages, Ending(code)) = client.end().await;
+            let (messages, CloseStatus(code)) = client.read_until_closed().await;
             assert!(code.is_some(), "{name}: {messages:?}");
             let changes = messages
                 .iter()
@@ -259,34 +259,34 @@ async fn a_changed_account_ends_its_sockets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revoked_token_ends_its_sockets() {
+async fn revoking_a_token_closes_its_sockets() {
     let node = board().await;
     node.create_user("alice", "user").await;
     let login = async || -> String {
         let body = json!({"user": "alice", "password": crate::harness::USER_PASSWORD});
-        let answer = Answer::of(node.post("/v1/api/auth/login").json(&body)).await;
-        answer.json()["access_token"].as_str().unwrap().to_owned()
+        let response = TestResponse::of(node.post("/v1/api/auth/login").json(&body)).await;
+        response.json()["access_token"].as_str().unwrap().to_owned()
     };
     let (revoked, other) = (login().await, login().await);
     let mut ends = Client::open_by_token(&node, &revoked, all_features()).await;
     let mut stays = Client::open_by_token(&node, &other, all_features()).await;
-    let answer = Answer::of(node.post("/v1/api/auth/logout").bearer_auth(&revoked)).await;
-    assert_eq!(answer.status, 200);
-    let (_, Ending(code)) = ends.end().await;
+    let response = TestResponse::of(node.post("/v1/api/auth/logout").bearer_auth(&revoked)).await;
+    assert_eq!(response.status, 200);
+    let (_, CloseStatus(code)) = ends.read_until_closed().await;
     assert!(code.is_some());
     stays.assert_quiet().await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_stops_says_so() {
+async fn shutdown_sends_a_close_frame() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
     client.subscribe("s", ALL).await;
     let mut stranger = Client::connect(&node.url(), "", None).await;
     let stopping = tokio::spawn(node.stop());
-    let (_, Ending(code)) = client.end().await;
+    let (_, CloseStatus(code)) = client.read_until_closed().await;
     assert!(matches!(code, Some(1001 | 1012)), "{code:?}");
-    stranger.end().await;
+    stranger.read_until_closed().await;
     stopping.await.unwrap();
 }

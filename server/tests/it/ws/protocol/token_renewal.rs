@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use super::{BOARD, post, prepared_with};
 use crate::harness::TestNode;
-use crate::ws::client::{Client, Ending, all_features, is_type};
+use crate::ws::client::{Client, CloseStatus, all_features, is_type};
 
 const JWT_SECRET: &str = "a-secret-of-the-tests-with-enough-bytes";
-const EXPIRED: Ending = Ending(Some(4401));
+const EXPIRED: CloseStatus = CloseStatus(Some(4401));
 const ALL: &str = "SELECT * FROM app.board";
 
 async fn node() -> TestNode {
@@ -35,7 +35,7 @@ const SOON: Duration = Duration::from_secs(3);
 const LATER: Duration = Duration::from_secs(3_600);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_that_ends_within_a_minute_is_announced() {
+async fn a_token_that_expires_within_a_minute_triggers_a_warning() {
     let node = node().await;
     let token = token(&node, "root", Duration::from_secs(50)).await;
     let mut client = Client::open_by_token(&node, &token, all_features()).await;
@@ -51,7 +51,7 @@ async fn a_token_that_ends_within_a_minute_is_announced() {
 
 /// Otherwise short-lived tokens would cause an endless renewal loop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_end_of_a_token_that_was_just_renewed_is_not_announced_at_once() {
+async fn a_freshly_renewed_token_does_not_trigger_an_immediate_warning() {
     let node = node().await;
     let short = token(&node, "root", Duration::from_secs(50)).await;
     let mut client = Client::open_by_token(&node, &short, all_features()).await;
@@ -65,7 +65,7 @@ async fn the_end_of_a_token_that_was_just_renewed_is_not_announced_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_that_ends_later_is_not_announced() {
+async fn a_token_that_expires_later_triggers_no_warning() {
     let node = node().await;
     let token = token(&node, "root", LATER).await;
     let mut client = Client::open_by_token(&node, &token, all_features()).await;
@@ -74,15 +74,15 @@ async fn a_token_that_ends_later_is_not_announced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_socket_ends_with_its_token() {
+async fn a_socket_closes_when_its_token_expires() {
     let node = node().await;
-    let ending = token(&node, "root", SOON).await;
-    let mut in_band = Client::open_by_token(&node, &ending, all_features()).await;
+    let expiring = token(&node, "root", SOON).await;
+    let mut in_band = Client::open_by_token(&node, &expiring, all_features()).await;
     let query = "?features=resync,auth_expiring";
-    let mut on_upgrade = Client::connect(&node.url(), query, Some(&ending)).await;
+    let mut on_upgrade = Client::connect(&node.url(), query, Some(&expiring)).await;
     for client in [&mut in_band, &mut on_upgrade] {
-        let (messages, ending) = client.end().await;
-        assert_eq!(ending, EXPIRED, "{messages:?}");
+        let (messages, expiring) = client.read_until_closed().await;
+        assert_eq!(expiring, EXPIRED, "{messages:?}");
         assert!(
             messages
                 .iter()
@@ -95,9 +95,9 @@ async fn a_socket_ends_with_its_token() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_token_keeps_the_socket_and_its_subscriptions() {
     let node = node().await;
-    let ending = token(&node, "root", SOON).await;
+    let expiring = token(&node, "root", SOON).await;
     let until = Instant::now() + SOON + Duration::from_secs(2);
-    let mut client = Client::open_by_token(&node, &ending, all_features()).await;
+    let mut client = Client::open_by_token(&node, &expiring, all_features()).await;
     client.subscribe("s", ALL).await;
     let later = token(&node, "root", LATER).await;
     client.authenticate(&later, all_features()).await;
@@ -116,11 +116,11 @@ async fn a_new_token_keeps_the_socket_and_its_subscriptions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_cannot_renew_outlive_their_token() {
     let node = node().await;
-    let ending = token(&node, "root", SOON).await;
+    let expiring = token(&node, "root", SOON).await;
     let until = Instant::now() + SOON + Duration::from_secs(2);
-    let mut old = Client::open_by_token(&node, &ending, Value::Null).await;
+    let mut old = Client::open_by_token(&node, &expiring, Value::Null).await;
     let pong = json!({"serialization": "json", "features": ["pong"]});
-    let mut newer = Client::open_by_token(&node, &ending, pong).await;
+    let mut newer = Client::open_by_token(&node, &expiring, pong).await;
     for client in [&mut old, &mut newer] {
         client.subscribe("s", ALL).await;
     }
@@ -136,7 +136,7 @@ async fn clients_that_cannot_renew_outlive_their_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renewal_with_a_bad_token_ends_the_socket() {
+async fn a_renewal_with_a_bad_token_closes_the_socket() {
     let node = node().await;
     node.create_user("alice", "user").await;
     let bad = [
@@ -150,9 +150,9 @@ async fn a_renewal_with_a_bad_token_ends_the_socket() {
         client
             .send(json!({"type": "authenticate", "method": "jwt", "token": bad}))
             .await;
-        let (messages, ending) = client.end().await;
+        let (messages, expiring) = client.read_until_closed().await;
         assert!(is_type(&messages[0], "auth_error"), "{messages:?}");
-        assert!(ending.0.is_some());
+        assert!(expiring.0.is_some());
     }
     node.stop().await;
 }
@@ -167,9 +167,9 @@ async fn a_renewal_keeps_the_protocol() {
     client
         .send(json!({"type": "authenticate", "method": "jwt", "token": later}))
         .await;
-    let answer = client.receive().await.unwrap();
-    assert_eq!(answer.message["type"], "auth_success");
-    assert_eq!(answer.message["protocol"], protocol);
+    let response = client.receive().await.unwrap();
+    assert_eq!(response.message["type"], "auth_success");
+    assert_eq!(response.message["protocol"], protocol);
     client.assert_quiet().await;
     node.stop().await;
 }

@@ -1,9 +1,9 @@
 //! The upgrade request: the allowed origins, and requests that are not valid upgrades.
 
 use crate::harness::TestNode;
-use crate::ws::raw_client::{RawSocket, Refused};
+use crate::ws::raw_client::{RawSocket, RejectedUpgrade};
 
-async fn upgrade(node: &TestNode, origin: &str) -> Result<RawSocket, Refused> {
+async fn upgrade(node: &TestNode, origin: &str) -> Result<RawSocket, RejectedUpgrade> {
     RawSocket::open(&node.url(), "/v1/ws", &[("Origin", origin)]).await
 }
 
@@ -12,14 +12,14 @@ async fn assert_allowed(node: &TestNode, origin: &str) {
     assert!(socket.is_ok(), "{origin}: {:?}", socket.err());
 }
 
-async fn assert_refused(node: &TestNode, origin: &str) {
+async fn assert_rejected(node: &TestNode, origin: &str) {
     match upgrade(node, origin).await {
-        Err(refused) => assert_eq!(refused.status, 403, "{origin}: {}", refused.head),
+        Err(rejected) => assert_eq!(rejected.status, 403, "{origin}: {}", rejected.head),
         Ok(_) => panic!("{origin} may upgrade"),
     }
 }
 
-const STRANGERS: [&str; 8] = [
+const DISALLOWED_ORIGINS: [&str; 8] = [
     "https://evil.example.com",
     "http://localhost.evil.org",
     "http://127.0.0.1.evil.org",
@@ -31,7 +31,7 @@ const STRANGERS: [&str; 8] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_of_this_machine_may_upgrade_on_a_loopback_address() {
+async fn loopback_origins_may_upgrade_on_a_loopback_address() {
     let node = TestNode::start().await;
     for origin in [
         node.url().as_str(),
@@ -44,8 +44,8 @@ async fn pages_of_this_machine_may_upgrade_on_a_loopback_address() {
     ] {
         assert_allowed(&node, origin).await;
     }
-    for origin in STRANGERS {
-        assert_refused(&node, origin).await;
+    for origin in DISALLOWED_ORIGINS {
+        assert_rejected(&node, origin).await;
     }
     let programs = RawSocket::open(&node.url(), "/v1/ws", &[]).await;
     assert!(programs.is_ok(), "who is no browser has no origin");
@@ -53,7 +53,7 @@ async fn pages_of_this_machine_may_upgrade_on_a_loopback_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn named_pages_and_its_own_may_upgrade_on_other_addresses() {
+async fn configured_and_same_origins_may_upgrade_on_other_addresses() {
     let settings = [
         ("KALAMDB_SERVER_HOST", "0.0.0.0"),
         (
@@ -70,16 +70,16 @@ async fn named_pages_and_its_own_may_upgrade_on_other_addresses() {
         "http://app.example.com",
     ]
     .into_iter()
-    .chain(STRANGERS)
+    .chain(DISALLOWED_ORIGINS)
     {
-        assert_refused(&node, origin).await;
+        assert_rejected(&node, origin).await;
     }
     node.stop().await;
 }
 
 /// A disallowed origin gets the same response for a valid and an invalid token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_origin_is_looked_at_before_the_token() {
+async fn the_origin_is_checked_before_the_token() {
     let node = TestNode::start().await;
     let bearer = format!("Bearer {}", node.token("root").await);
     let mut heads = Vec::new();
@@ -88,24 +88,24 @@ async fn the_origin_is_looked_at_before_the_token() {
             ("Origin", "https://evil.example.com"),
             ("Authorization", token),
         ];
-        let refused = RawSocket::open(&node.url(), "/v1/ws", &headers)
+        let rejected = RawSocket::open(&node.url(), "/v1/ws", &headers)
             .await
             .err()
             .unwrap();
-        assert_eq!(refused.status, 403);
-        heads.push(refused.status);
+        assert_eq!(rejected.status, 403);
+        heads.push(rejected.status);
     }
     assert_eq!(heads[0], heads[1]);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_upgrade_is_refused() {
+async fn a_request_that_is_not_an_upgrade_is_rejected() {
     let node = TestNode::start().await;
-    let answer = node.get("/v1/ws").send().await.unwrap();
-    assert!(answer.status().is_client_error(), "{}", answer.status());
-    let answer = node.post("/v1/ws").send().await.unwrap();
-    assert_eq!(answer.status(), 405);
+    let response = node.get("/v1/ws").send().await.unwrap();
+    assert!(response.status().is_client_error(), "{}", response.status());
+    let response = node.post("/v1/ws").send().await.unwrap();
+    assert_eq!(response.status(), 405);
     let upgrade = "GET /v1/ws HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n";
     for rest in [
         "Sec-WebSocket-Version: 13\r\n",

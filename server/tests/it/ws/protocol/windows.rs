@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::{board, ids, post, root, selected};
-use crate::text_generator::Numbers;
+use crate::text_generator::SeededRng;
 use crate::ws::client::Client;
-use crate::ws::live_rows::View;
+use crate::ws::live_rows::ClientRows;
 
 const TOP: &str = "SELECT * FROM app.board ORDER BY n DESC LIMIT 3";
 
 /// Returns the type, id and reason of each change.
-fn said(changes: &[Value]) -> Vec<Value> {
+fn summarize(changes: &[Value]) -> Vec<Value> {
     changes
         .iter()
         .map(|change| {
@@ -23,7 +23,7 @@ fn said(changes: &[Value]) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_acknowledgement_says_order_and_limit() {
+async fn the_acknowledgement_includes_order_and_limit() {
     let node = board().await;
     post(&node, 1..=5).await;
     let mut client = Client::open(&node, "root").await;
@@ -49,13 +49,13 @@ async fn the_acknowledgement_says_order_and_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_that_comes_in_pushes_one_out() {
+async fn a_row_that_enters_pushes_one_out() {
     let node = board().await;
     post(&node, 1..=5).await;
     let mut client = Client::open(&node, "root").await;
     client.subscribe("s", TOP).await;
     root(&node, "INSERT INTO app.board VALUES (10, 'new', 10)").await;
-    let mut changes = said(&client.changes("s", 2).await);
+    let mut changes = summarize(&client.changes("s", 2).await);
     changes.sort_by_key(Value::to_string);
     let expected = [
         json!(["delete", "3", "left_window"]),
@@ -63,7 +63,7 @@ async fn a_row_that_comes_in_pushes_one_out() {
     ];
     assert_eq!(changes, expected);
     root(&node, "UPDATE app.board SET n = 20 WHERE id = 1").await;
-    let mut changes = said(&client.changes("s", 2).await);
+    let mut changes = summarize(&client.changes("s", 2).await);
     changes.sort_by_key(Value::to_string);
     let expected = [
         json!(["delete", "4", "left_window"]),
@@ -82,20 +82,20 @@ async fn a_row_that_comes_in_pushes_one_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_that_goes_makes_room_for_the_next() {
+async fn a_row_that_leaves_is_replaced_by_the_next() {
     let node = board().await;
     post(&node, 1..=5).await;
     let mut client = Client::open(&node, "root").await;
     client.subscribe("s", TOP).await;
     root(&node, "DELETE FROM app.board WHERE id = 5").await;
-    let changes = said(&client.changes("s", 2).await);
+    let changes = summarize(&client.changes("s", 2).await);
     let expected = [
         json!(["delete", "5", null]),
         json!(["insert", "2", "entered_window"]),
     ];
     assert_eq!(changes, expected);
     root(&node, "UPDATE app.board SET n = -1 WHERE id = 4").await;
-    let changes = said(&client.changes("s", 2).await);
+    let changes = summarize(&client.changes("s", 2).await);
     let expected = [
         json!(["delete", "4", "left_window"]),
         json!(["insert", "1", "entered_window"]),
@@ -106,7 +106,7 @@ async fn a_row_that_goes_makes_room_for_the_next() {
     root(&node, "INSERT INTO app.board VALUES (6, 'last', 6)").await;
     let mut shown = BTreeSet::from(["1".to_owned(), "2".to_owned(), "3".to_owned()]);
     while !shown.contains("6") {
-        let change = &said(&client.changes("s", 1).await)[0];
+        let change = &summarize(&client.changes("s", 1).await)[0];
         let id = change[1].as_str().unwrap().to_owned();
         let changed = if change[0] == "delete" {
             shown.remove(&id)
@@ -132,7 +132,7 @@ const WINDOWS: &[&str] = &[
 
 /// Checks I6 with random writes: the window always matches a SELECT, with ties broken by primary key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i6_windows_are_those_of_a_select_after_any_changes() {
+async fn i6_windows_match_a_select_after_any_changes() {
     let node = board().await;
     post(&node, 1..=5).await;
     let mut client = Client::open(&node, "root").await;
@@ -149,12 +149,12 @@ async fn i6_windows_are_those_of_a_select_after_any_changes() {
         } else {
             format!("{before}, id LIMIT {limit}")
         };
-        views.push((View::new(&id, &load), separated));
+        views.push((ClientRows::new(&id, &load), separated));
     }
-    let mut numbers = Numbers::seeded(12);
+    let mut rng = SeededRng::seeded(12);
     for _ in 0..150 {
-        let (id, n) = (numbers.below(12), numbers.below(10));
-        let sql = match numbers.below(6) {
+        let (id, n) = (rng.below(12), rng.below(10));
+        let sql = match rng.below(6) {
             0 | 1 => format!("DELETE FROM app.board WHERE id = {id}"),
             2 => format!("UPDATE app.board SET n = NULL, body = 'x' WHERE id = {id}"),
             3 => format!("UPDATE app.board SET n = n + 1 WHERE id > {id}"),
@@ -202,7 +202,7 @@ async fn loads_and_windows_read_through_an_index() {
         )
         .await;
     assert_eq!(window.column("id"), ids([580, 581, 582]));
-    let mut view = View::new("s", &window);
+    let mut view = ClientRows::new("s", &window);
     for kept in [581, 561, 400, 222] {
         root(&node, &format!("DELETE FROM app.board WHERE id > {kept}")).await;
         let expected = selected(&node, "SELECT id, n FROM app.board ORDER BY n DESC LIMIT 3").await;

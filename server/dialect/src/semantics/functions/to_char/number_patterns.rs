@@ -3,17 +3,17 @@
 
 use datafusion::common::{Result, exec_err, not_impl_err};
 use kalam_link_core::Decimal;
-use kalam_sql::decimals::{self, Digits};
+use kalam_sql::decimals::{self, PrecisionScale};
 
-use super::{eat, eat_text, in_case_of, ordinal_suffix};
+use super::{consume_keyword, consume_literal, in_case_of, ordinal_suffix};
 
-const REFUSED: [&str; 6] = ["EEEE", "PL", "PR", "RN", "V", "L"];
+const UNSUPPORTED: [&str; 6] = ["EEEE", "PL", "PR", "RN", "V", "L"];
 
 /// A parsed numeric pattern.
 pub(super) struct NumberPattern {
     items: Vec<Item>,
     /// Fill mode (`FM`), which suppresses padding spaces, and trailing zeros other than those of `0` positions.
-    is_tight: bool,
+    is_fill_mode: bool,
     /// The digit positions before the decimal point, each `9` or `0`.
     whole: String,
     /// The digit positions after the decimal point.
@@ -27,7 +27,7 @@ enum Item {
     Point,
     Group,
     /// `S`: a sign directly before the first digit or after the last one.
-    SignBeside,
+    AnchoredSign,
     /// `MI` or `SG`, with the character that marks a positive number.
     Sign(char),
     Ordinal(&'static str),
@@ -38,18 +38,18 @@ impl NumberPattern {
     pub fn parse(mut rest: &str) -> Result<Self> {
         let mut pattern = Self {
             items: Vec::new(),
-            is_tight: false,
+            is_fill_mode: false,
             whole: String::new(),
             fraction: String::new(),
         };
         let mut has_point = false;
         while !rest.is_empty() {
-            let is_small = rest.starts_with(char::is_lowercase);
+            let is_lower_case = rest.starts_with(char::is_lowercase);
             let words = ["9", "0", ".", "D", ",", "G", "FM", "MI", "SG", "S", "TH"];
             let item = match words
                 .into_iter()
-                .chain(REFUSED)
-                .find(|word| eat(&mut rest, word))
+                .chain(UNSUPPORTED)
+                .find(|word| consume_keyword(&mut rest, word))
             {
                 Some(place @ ("9" | "0")) => {
                     let places = if has_point {
@@ -68,16 +68,16 @@ impl NumberPattern {
                     Item::Point
                 }
                 Some("FM") => {
-                    pattern.is_tight = true;
+                    pattern.is_fill_mode = true;
                     continue;
                 }
                 Some("," | "G") => Item::Group,
                 Some("MI") => Item::Sign(' '),
                 Some("SG") => Item::Sign('+'),
-                Some("S") => Item::SignBeside,
-                Some("TH") => Item::Ordinal(if is_small { "th" } else { "TH" }),
-                Some(refused) => return not_impl_err!("the pattern {refused} of to_char"),
-                None => Item::Text(eat_text(&mut rest)),
+                Some("S") => Item::AnchoredSign,
+                Some("TH") => Item::Ordinal(if is_lower_case { "th" } else { "TH" }),
+                Some(unsupported) => return not_impl_err!("the pattern {unsupported} of to_char"),
+                None => Item::Text(consume_literal(&mut rest)),
             };
             pattern.items.push(item);
         }
@@ -97,16 +97,16 @@ impl NumberPattern {
                 .chars()
                 .chain(fraction.chars())
                 .any(|digit| digit != '0');
-        let filling = (!self.is_tight).then_some(' ');
+        let padding = (!self.is_fill_mode).then_some(' ');
         let sign = |positive| match positive {
             _ if is_negative => Some('-'),
-            ' ' => filling,
+            ' ' => padding,
             plus => Some(plus),
         };
         let has_sign = self
             .items
             .iter()
-            .any(|item| matches!(item, Item::Sign(_) | Item::SignBeside));
+            .any(|item| matches!(item, Item::Sign(_) | Item::AnchoredSign));
         let mut before_digits = sign(' ').filter(|_| !has_sign);
         let places = " ".repeat(self.whole.len() - whole.len()) + &whole + &fraction;
         let mut places = places.chars();
@@ -118,23 +118,23 @@ impl NumberPattern {
                 } else {
                     places.next()
                 } {
-                    Some(' ') => text.extend(filling),
+                    Some(' ') => text.extend(padding),
                     shown => {
                         text.extend(before_digits.take().into_iter().chain(shown));
                         has_begun = true;
                     }
                 },
                 Item::Group if has_begun => text.push(','),
-                Item::Group => text.extend(filling),
-                Item::SignBeside if has_begun => text.extend(sign('+')),
-                Item::SignBeside => before_digits = sign('+'),
+                Item::Group => text.extend(padding),
+                Item::AnchoredSign if has_begun => text.extend(sign('+')),
+                Item::AnchoredSign => before_digits = sign('+'),
                 Item::Sign(positive) => text.extend(sign(*positive)),
                 Item::Ordinal(_)
                     if is_negative || !self.fraction.is_empty() || whole.starts_with('#') => {}
                 Item::Ordinal(written) => {
                     text.push_str(&in_case_of(written, ordinal_suffix(&whole)))
                 }
-                Item::Text(itself) => text.push_str(itself),
+                Item::Text(literal) => text.push_str(literal),
             }
         }
         text
@@ -161,7 +161,7 @@ impl NumberPattern {
             );
         };
         let zeros = |places: usize, digits: &str| "0".repeat(places.saturating_sub(digits.len()));
-        let kept = if self.is_tight {
+        let kept = if self.is_fill_mode {
             self.fraction.trim_end_matches('9')
         } else {
             &self.fraction
@@ -178,15 +178,17 @@ impl NumberPattern {
         match number.parse::<Decimal>() {
             Ok(exact) => decimals::round(
                 exact,
-                Digits {
+                PrecisionScale {
                     precision,
                     scale: scale.min(exact.scale()),
                 },
             )
             .ok(),
-            Err(_) => {
-                decimals::from_float(number.parse::<f64>().ok()?, Digits { precision, scale }).ok()
-            }
+            Err(_) => decimals::from_float(
+                number.parse::<f64>().ok()?,
+                PrecisionScale { precision, scale },
+            )
+            .ok(),
         }
     }
 }

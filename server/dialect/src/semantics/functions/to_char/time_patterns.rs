@@ -3,7 +3,7 @@
 use chrono::{Datelike as _, NaiveDate, NaiveDateTime, Timelike as _};
 use datafusion::common::{Result, exec_err};
 
-use super::{eat, eat_text, in_case_of, ordinal_suffix};
+use super::{consume_keyword, consume_literal, in_case_of, ordinal_suffix};
 use crate::semantics::functions::date_time::SECOND_MICROS;
 
 /// The field names. A name comes before any name that is a prefix of it.
@@ -18,7 +18,7 @@ const ROMAN_MONTHS: [&str; 12] = [
 const JULIAN_DAYS_BEFORE_CE: i32 = 1_721_425;
 
 /// The components of a timestamp or an interval.
-pub(super) struct Parts {
+pub(super) struct TimeParts {
     /// The date, or `None` for an interval.
     date: Option<NaiveDate>,
     year: i32,
@@ -30,12 +30,12 @@ pub(super) struct Parts {
 }
 
 /// The value of a field, with the width to which it is padded.
-enum Shown {
+enum FieldValue {
     Number(i64, usize),
     Word(String, usize),
 }
 
-impl Parts {
+impl TimeParts {
     pub fn of_time(time: NaiveDateTime, zone: &'static str) -> Self {
         Self {
             date: Some(time.date()),
@@ -60,19 +60,19 @@ impl Parts {
     }
 
     /// Returns the value of `field`, or `None` if the field needs a date and there is none.
-    fn show(&self, field: &str) -> Option<Shown> {
+    fn field_value(&self, field: &str) -> Option<FieldValue> {
         let seconds = self.micros / SECOND_MICROS;
         let hours = seconds / 3_600;
-        let word = |word: &str| Shown::Word(word.to_owned(), 0);
+        let word = |word: &str| FieldValue::Word(word.to_owned(), 0);
         let fraction =
             |digits: usize| word(&format!("{:06}", (self.micros % SECOND_MICROS).abs())[..digits]);
         let is_morning = hours % 24 < 12;
         Some(match field {
-            "HH24" => Shown::Number(hours, 2),
-            "HH" | "HH12" => Shown::Number(if hours % 12 == 0 { 12 } else { hours % 12 }, 2),
-            "MI" => Shown::Number(seconds / 60 % 60, 2),
-            "SS" => Shown::Number(seconds % 60, 2),
-            "SSSS" | "SSSSS" => Shown::Number(seconds, 0),
+            "HH24" => FieldValue::Number(hours, 2),
+            "HH" | "HH12" => FieldValue::Number(if hours % 12 == 0 { 12 } else { hours % 12 }, 2),
+            "MI" => FieldValue::Number(seconds / 60 % 60, 2),
+            "SS" => FieldValue::Number(seconds % 60, 2),
+            "SSSS" | "SSSSS" => FieldValue::Number(seconds, 0),
             "FF1" => fraction(1),
             "FF2" => fraction(2),
             "FF3" | "MS" => fraction(3),
@@ -83,21 +83,21 @@ impl Parts {
             "A.M." | "P.M." => word(if is_morning { "A.M." } else { "P.M." }),
             "Y,YYY" => word(&format!("{},{:03}", self.year / 1_000, self.year % 1_000)),
             "YYYY" | "YYY" | "YY" | "Y" => last_digits(self.year, field.len()),
-            "MM" => Shown::Number(self.month.into(), 2),
-            "DD" => Shown::Number(self.day.into(), 2),
+            "MM" => FieldValue::Number(self.month.into(), 2),
+            "DD" => FieldValue::Number(self.day.into(), 2),
             "TZ" => word(self.zone),
             "TZH" | "OF" => word("+00"),
             "TZM" => word("00"),
             // FX affects only parsing and prints nothing.
             "FX" => word(""),
-            _ => return show_date(self.date?, field),
+            _ => return date_field_value(self.date?, field),
         })
     }
 }
 
-fn show_date(date: NaiveDate, field: &str) -> Option<Shown> {
-    let number = |number: u32, width| Shown::Number(number.into(), width);
-    let name = |format, width| Shown::Word(date.format(format).to_string(), width);
+fn date_field_value(date: NaiveDate, field: &str) -> Option<FieldValue> {
+    let number = |number: u32, width| FieldValue::Number(number.into(), width);
+    let name = |format, width| FieldValue::Word(date.format(format).to_string(), width);
     let (is_common_era, year) = date.year_ce();
     let (week, weekday) = (date.iso_week(), date.weekday().number_from_monday());
     Some(match field {
@@ -105,7 +105,7 @@ fn show_date(date: NaiveDate, field: &str) -> Option<Shown> {
         "MON" | "Mon" => name("%b", 0),
         "DAY" | "Day" => name("%A", 9),
         "DY" | "Dy" => name("%a", 0),
-        "RM" => Shown::Word(ROMAN_MONTHS[date.month0() as usize].to_owned(), 4),
+        "RM" => FieldValue::Word(ROMAN_MONTHS[date.month0() as usize].to_owned(), 4),
         "AD" | "BC" => name(if is_common_era { "AD" } else { "BC" }, 0),
         "A.D." | "B.C." => name(if is_common_era { "A.D." } else { "B.C." }, 0),
         "CC" => number(year.div_ceil(100), 2),
@@ -118,19 +118,19 @@ fn show_date(date: NaiveDate, field: &str) -> Option<Shown> {
         "IW" => number(week.week(), 2),
         "IDDD" => number(week.week0() * 7 + weekday, 3),
         "ID" => number(weekday, 0),
-        "J" => Shown::Number((date.num_days_from_ce() + JULIAN_DAYS_BEFORE_CE).into(), 0),
+        "J" => FieldValue::Number((date.num_days_from_ce() + JULIAN_DAYS_BEFORE_CE).into(), 0),
         _ => return None,
     })
 }
 
 /// Returns the last `digits` digits of the year, or the whole year if `digits` is 4.
-fn last_digits(year: i32, digits: usize) -> Shown {
+fn last_digits(year: i32, digits: usize) -> FieldValue {
     let shown = if digits < 4 {
         year % 10_i32.pow(digits as u32)
     } else {
         year
     };
-    Shown::Number(shown.into(), digits)
+    FieldValue::Number(shown.into(), digits)
 }
 
 /// A parsed date and time pattern.
@@ -159,14 +159,17 @@ impl<'a> TimePattern<'a> {
         while !rest.is_empty() {
             let prefix = ["FM", "TM"]
                 .into_iter()
-                .find(|prefix| eat(&mut rest, prefix));
+                .find(|prefix| consume_keyword(&mut rest, prefix));
             let start = rest;
-            let Some(name) = FIELDS.split(' ').find(|name| eat(&mut rest, name)) else {
-                items.push(Item::Text(eat_text(&mut rest)));
+            let Some(name) = FIELDS
+                .split(' ')
+                .find(|name| consume_keyword(&mut rest, name))
+            else {
+                items.push(Item::Text(consume_literal(&mut rest)));
                 continue;
             };
             let (written, after) = start.split_at(name.len());
-            let ordinal = eat(&mut rest, "TH").then(|| &after[..2]);
+            let ordinal = consume_keyword(&mut rest, "TH").then(|| &after[..2]);
             items.push(Item::Field(Field {
                 name,
                 written,
@@ -177,11 +180,11 @@ impl<'a> TimePattern<'a> {
         Self(items)
     }
 
-    pub fn write(&self, parts: &Parts) -> Result<String> {
+    pub fn write(&self, parts: &TimeParts) -> Result<String> {
         let mut text = String::new();
         for item in &self.0 {
             match item {
-                Item::Text(itself) => text.push_str(itself),
+                Item::Text(literal) => text.push_str(literal),
                 Item::Field(field) => text.push_str(&field.write(parts)?),
             }
         }
@@ -190,9 +193,9 @@ impl<'a> TimePattern<'a> {
 }
 
 impl Field<'_> {
-    fn write(&self, parts: &Parts) -> Result<String> {
-        match parts.show(self.name) {
-            Some(Shown::Number(number, digits)) => {
+    fn write(&self, parts: &TimeParts) -> Result<String> {
+        match parts.field_value(self.name) {
+            Some(FieldValue::Number(number, digits)) => {
                 let width = if self.prefix == Some("FM") {
                     0
                 } else {
@@ -204,7 +207,7 @@ impl Field<'_> {
                     .map(|written| in_case_of(written, ordinal_suffix(&text)));
                 Ok(text + &suffix.unwrap_or_default())
             }
-            Some(Shown::Word(word, width)) => {
+            Some(FieldValue::Word(word, width)) => {
                 let width = if self.prefix.is_some() { 0 } else { width };
                 Ok(format!("{:width$}", in_case_of(self.written, &word)))
             }

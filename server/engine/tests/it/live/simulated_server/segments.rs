@@ -3,20 +3,25 @@
 
 use kalam_link_core::time::Millis;
 use kalam_model::{Command, Mutation, SeqId, SeqRange, TableWrite, Timestamp};
-use kalam_store::cold::{self, Summary, directories};
+use kalam_store::cold::{self, ColdSummary, directories};
 use kalam_store::{Slice, meta};
 
-use super::{Name, Tiers, World};
+use super::{SimulatedServer, SimulatedTable, Tiers};
 use crate::support::{add_segment, rows};
 
-impl World {
+impl SimulatedServer {
     /// Applies a write to the model, and adds the old cold rows that the write must include.
-    pub(super) fn foresee(&mut self, name: Name, write: &mut TableWrite, time: Timestamp) {
+    pub(super) fn prepare_write(
+        &mut self,
+        name: SimulatedTable,
+        write: &mut TableWrite,
+        time: Timestamp,
+    ) {
         let table = self.table(name);
         let Some(model) = self.model.get_mut(&name) else {
             return;
         };
-        let hot = Summary::of(
+        let hot = ColdSummary::of(
             &self.store.snapshot(),
             &Slice::new(write.table, &write.scope),
         )
@@ -49,7 +54,7 @@ impl World {
         if self.tiers == Tiers::Hot || self.random.below(2) == 0 {
             return 0;
         }
-        let name = [Name::Notes, Name::Board][self.random.below(2) as usize];
+        let name = [SimulatedTable::Notes, SimulatedTable::Board][self.random.below(2) as usize];
         let (table, scope) = (self.table(name), Self::scope(name));
         let slice = Slice::new(table.def.number, &scope);
         let command = match (self.begun.remove(&name), self.random.below(10)) {
@@ -73,11 +78,11 @@ impl World {
             .unwrap()
             .map_or(0, |hot| hot.rows);
         assert_eq!(
-            Summary::of(&snapshot, &slice).unwrap().live_rows + hot,
+            ColdSummary::of(&snapshot, &slice).unwrap().live_rows + hot,
             expected.len() as u64
         );
         self.begun.extend(
-            meta::BEGUN
+            meta::PENDING_SEGMENTS
                 .get(&snapshot, &slice)
                 .unwrap()
                 .map(|begun| (name, (begun, snapshot))),
@@ -86,8 +91,9 @@ impl World {
     }
 
     /// Picks a range of adjacent segments, the oldest hot rows, or both.
-    fn some_range(&mut self, name: Name, slice: &Slice) -> SeqRange {
-        let Summary { segments, hot, .. } = Summary::of(&self.store.snapshot(), slice).unwrap();
+    fn some_range(&mut self, name: SimulatedTable, slice: &Slice) -> SeqRange {
+        let ColdSummary { segments, hot, .. } =
+            ColdSummary::of(&self.store.snapshot(), slice).unwrap();
         let mut parts = Vec::from_iter(segments.iter().map(|(segment, _)| segment.seqs));
         let ends = self.model[&name]
             .range(hot.first..)

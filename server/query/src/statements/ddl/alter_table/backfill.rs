@@ -9,12 +9,12 @@ use kalam_engine::Table;
 use kalam_model::{Caller, ColumnDef, Role, Scope, TableKind};
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, TableRef};
 use kalam_store::RowSearch;
-use kalam_store::list_slices::{Census, Having};
+use kalam_store::list_slices::{SliceLister, SlicesWith};
 
 use super::{Outcome, apply};
 use crate::error::Error;
 use crate::prepared::statement_cache::Prepared;
-use crate::request::statement_env::Call;
+use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::tables;
 use crate::statements::dml;
 
@@ -33,14 +33,14 @@ pub(super) fn is_needed(column: &ColumnDef) -> Result<bool, Error> {
 
 /// Adds the column as nullable, backfills it, and then makes it NOT NULL if requested. A failure drops the column again.
 pub(super) async fn add_column(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     reference: &TableRef,
     new: &NewColumn,
     column: &ColumnDef,
     if_exists: IfExists,
 ) -> Result<Outcome, Error> {
-    let table = tables::changeable(call, reference)?;
-    scopes(call, &table, column).await?;
+    let table = tables::target_table(env, reference)?;
+    scopes(env, &table, column).await?;
     let nullable = NewColumn {
         nullable: true,
         ..new.clone()
@@ -49,18 +49,18 @@ pub(super) async fn add_column(
         column: nullable,
         if_exists,
     };
-    let table = match apply(call, reference, &add).await? {
+    let table = match apply(env, reference, &add).await? {
         Outcome::Altered(table) => table,
         unchanged @ Outcome::Unchanged(_) => return Ok(unchanged),
     };
-    let Err(error) = complete(call, reference, &table, column).await else {
+    let Err(error) = complete(env, reference, &table, column).await else {
         return Ok(Outcome::Altered(table));
     };
     let undo = AlterTable::DropColumn {
         name: column.name.clone(),
         if_exists: IfExists::Ignore,
     };
-    apply(call, reference, &undo).await?;
+    apply(env, reference, &undo).await?;
     Err(match error {
         Error::Backfill { .. } => error,
         other => rejection(&table, column, other.to_string()),
@@ -68,16 +68,16 @@ pub(super) async fn add_column(
 }
 
 async fn complete(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     reference: &TableRef,
     table: &Table,
     column: &ColumnDef,
 ) -> Result<(), Error> {
     // List the scopes again, because a user may have written their first row before the column was added.
-    let scopes = scopes(call, table, column).await?;
+    let scopes = scopes(env, table, column).await?;
     let update = Prepared::of(&update_statement(table, column))?;
     for scopes in scopes.chunks(CONCURRENT_UPDATES) {
-        let updates = Vec::from_iter(scopes.iter().map(|scope| run_update(call, &update, scope)));
+        let updates = Vec::from_iter(scopes.iter().map(|scope| run_update(env, &update, scope)));
         join_all(updates)
             .await
             .into_iter()
@@ -88,49 +88,53 @@ async fn complete(
             name: column.name.clone(),
             nullable: false,
         };
-        apply(call, reference, &not_null).await?;
+        apply(env, reference, &not_null).await?;
     }
     Ok(())
 }
 
 /// Runs the update as the owner of the rows, so that `CURRENT_USER()` returns the owner.
-async fn run_update(call: &Call<'_>, update: &Prepared, scope: &Scope) -> Result<(), Error> {
+async fn run_update(env: &StatementEnv<'_>, update: &Prepared, scope: &Scope) -> Result<(), Error> {
     let caller = match scope {
-        Scope::Shared => call.caller.clone(),
+        Scope::Shared => env.caller.clone(),
         Scope::User(owner) => Caller {
-            actor: Some(call.caller.user.clone()),
+            actor: Some(env.caller.user.clone()),
             ..Caller::new(owner.clone(), Role::Dba)
         },
     };
-    let call = Call {
+    let env = StatementEnv {
         caller: &caller,
-        ..call.clone()
+        ..env.clone()
     };
-    Box::pin(dml::run_one(&call, update, &update.parsed.statement, None)).await?;
+    Box::pin(dml::run_one(&env, update, &update.parsed.statement, None)).await?;
     Ok(())
 }
 
 /// Returns the scopes that have rows. Fails if they cannot be backfilled.
-async fn scopes(call: &Call<'_>, table: &Table, column: &ColumnDef) -> Result<Vec<Scope>, Error> {
+async fn scopes(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    column: &ColumnDef,
+) -> Result<Vec<Scope>, Error> {
     let reject = |reason: &str| Err(rejection(table, column, reason.to_owned()));
-    let snapshot = call.inner.engine.snapshot();
+    let snapshot = env.state.engine.snapshot();
     if table.def.kind == TableKind::Stream {
         let search = RowSearch {
             snapshot,
             layouts: Arc::clone(&table.layouts),
             null_column: None,
-            now: call.now,
+            now: env.now,
         };
-        if call.blocking(move || search.finds(None)).await? {
+        if env.blocking(move || search.finds(None)).await? {
             return reject("the rows of a STREAM table cannot be updated");
         }
         return Ok(Vec::new());
     }
-    let mut census = Census::new(table.def.number, Having::Keys);
+    let mut slices = SliceLister::new(table.def.number, SlicesWith::Keys);
     let count = move || {
         let (mut scopes, mut rows) = (Vec::new(), 0);
         while rows <= ROWS_MAX && scopes.len() <= USERS_MAX {
-            let page = census.count_page(&snapshot, ROWS_MAX + 1)?;
+            let page = slices.count_page(&snapshot, ROWS_MAX + 1)?;
             if page.is_empty() {
                 return Ok(Some(scopes));
             }
@@ -139,7 +143,7 @@ async fn scopes(call: &Call<'_>, table: &Table, column: &ColumnDef) -> Result<Ve
         }
         Ok(None)
     };
-    let Some(scopes) = call.blocking(count).await? else {
+    let Some(scopes) = env.blocking(count).await? else {
         return reject(&format!(
             "the table has more than {ROWS_MAX} rows or {USERS_MAX} users"
         ));

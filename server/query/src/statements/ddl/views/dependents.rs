@@ -7,8 +7,8 @@ use kalam_sql::ast::Query;
 
 use crate::error::Error;
 use crate::names::visibility;
-use crate::output::result::Answer;
-use crate::request::statement_env::Call;
+use crate::output::result::StatementResult;
+use crate::request::statement_env::StatementEnv;
 
 /// Binds a query to the current columns of each table that it names.
 pub(super) fn bindings(
@@ -22,8 +22,8 @@ pub(super) fn bindings(
 }
 
 /// Binds the views that still resolve the table's columns by name, so that they follow a rename.
-pub(crate) async fn bind_to(call: &Call<'_>, table: &TableDef) -> Result<(), Error> {
-    let engine = &call.inner.engine;
+pub(crate) async fn bind_to(env: &StatementEnv<'_>, table: &TableDef) -> Result<(), Error> {
+    let engine = &env.state.engine;
     let names_table = |view: &ViewDef| {
         kalam_sql::parse_query(&view.query).is_ok_and(|query| {
             visibility::named_relations(&query, &view.id.namespace).contains(&table.id)
@@ -44,11 +44,11 @@ pub(crate) async fn bind_to(call: &Call<'_>, table: &TableDef) -> Result<(), Err
 
 /// Returns the result of a schema change: `message`, plus a warning for each dependent view that can no longer be read.
 pub(crate) async fn report(
-    call: &Call<'_>,
+    env: &StatementEnv<'_>,
     mut message: String,
     is_changed: impl Fn(&TableId) -> bool,
-) -> Answer {
-    let catalog = call.inner.engine.catalog();
+) -> StatementResult {
+    let catalog = env.state.engine.catalog();
     let is_dependent = |view: &ViewDef| {
         let query = kalam_sql::parse_query(&view.query).ok();
         query
@@ -58,7 +58,7 @@ pub(crate) async fn report(
     let dependents = Vec::from_iter(catalog.views().filter(|view| is_dependent(view)).cloned());
     for view in dependents {
         // The change is committed, so an error here is a warning.
-        match fields(call, &view.id).await {
+        match fields(env, &view.id).await {
             Ok(_) => {}
             Err(Error::BrokenView { cause, .. }) => {
                 message += &format!(". Warning: view `{}` is broken: {cause}", view.id);
@@ -71,16 +71,13 @@ pub(crate) async fn report(
             }
         }
     }
-    call.message(message)
+    env.message(message)
 }
 
 /// Plans a view without running it, and returns its result columns.
-pub(crate) async fn fields(call: &Call<'_>, view: &TableId) -> Result<Vec<Field>, Error> {
+pub(crate) async fn fields(env: &StatementEnv<'_>, view: &TableId) -> Result<Vec<Field>, Error> {
     let query = format!("SELECT * FROM \"{}\".\"{}\"", view.namespace, view.name);
     let query = kalam_sql::parse_query(&query)?;
-    let context = call.context();
-    call.inner
-        .planner
-        .fields(call.caller, &query, &context)
-        .await
+    let context = env.context();
+    env.state.planner.fields(env.caller, &query, &context).await
 }

@@ -2,18 +2,18 @@
 //! still matches the column list after columns are added to a table.
 
 use datafusion::common::{Column, TableReference};
-use kalam_dialect::{folded, name_subqueries};
+use kalam_dialect::{folded_name, name_subqueries};
 use kalam_sql::ast::{
     Expr, Ident, Query, Select, SelectItem, SetExpr, WildcardAdditionalOptions, With,
 };
 
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
-use crate::request::statement_env::Call;
+use crate::request::statement_env::StatementEnv;
 
 /// Expands every wildcard that contributes to the query's result columns.
-pub(super) async fn write_out(
-    call: &Call<'_>,
+pub(super) async fn expand_wildcards(
+    env: &StatementEnv<'_>,
     context: &StatementContext,
     query: &mut Query,
 ) -> Result<(), Error> {
@@ -30,10 +30,12 @@ pub(super) async fn write_out(
                 projection.push(item);
                 continue;
             };
-            let alone = only(item.clone(), select, with.clone())?;
-            let planner = &call.inner.planner;
-            let columns = planner.columns(call.caller, &alone, context).await?;
-            let written = columns.into_iter().map(|column| named(column, options));
+            let alone = select_only(item.clone(), select, with.clone())?;
+            let planner = &env.state.planner;
+            let columns = planner.columns(env.caller, &alone, context).await?;
+            let written = columns
+                .into_iter()
+                .map(|column| column_expr(column, options));
             projection.extend(written.map(SelectItem::UnnamedExpr));
         }
         select.projection = projection;
@@ -67,7 +69,7 @@ fn collect<'q>(
 }
 
 /// Returns `SELECT item FROM …` with the FROM clause of `select`.
-fn only(item: SelectItem, select: &Select, with: Option<With>) -> Result<Query, Error> {
+fn select_only(item: SelectItem, select: &Select, with: Option<With>) -> Result<Query, Error> {
     let mut query = *kalam_sql::parse_query("SELECT 1")?;
     let SetExpr::Select(alone) = query.body.as_mut() else {
         return Err(Error::internal("SELECT was parsed as something else"));
@@ -79,13 +81,13 @@ fn only(item: SelectItem, select: &Select, with: Option<With>) -> Result<Query, 
 }
 
 /// Returns the expression for one column of a wildcard.
-fn named(column: Column, options: &WildcardAdditionalOptions) -> Expr {
+fn column_expr(column: Column, options: &WildcardAdditionalOptions) -> Expr {
     let replaced = options
         .opt_replace
         .iter()
         .flat_map(|replace| &replace.items);
     for element in replaced {
-        if folded(&element.column_name) == column.name {
+        if folded_name(&element.column_name) == column.name {
             return element.expr.clone();
         }
     }
