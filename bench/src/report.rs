@@ -77,7 +77,7 @@ impl MachineLoad {
 pub enum Side {
     #[default]
     Ours,
-    /// A baseline or a peer, which serves as a reference for the machine's speed.
+    /// A baseline or a peer, which serves as a reference for the machine's speed. Saved reports contain this name.
     Beside,
 }
 

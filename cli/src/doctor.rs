@@ -245,9 +245,9 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
     findings
 }
 
-/// Lists the service accounts that any service may impersonate although no clause allowed it.
+/// Lists the service accounts that any service may impersonate because they have no explicit impersonation setting.
 async fn impersonation(client: &Client) -> Option<Finding> {
-    // Every column, because servers of earlier releases have no `impersonation`.
+    // Select `*`, because older servers have no `impersonation` column.
     let sql =
         "SELECT * FROM system.users WHERE role = 'service' AND deleted_at IS NULL ORDER BY user_id";
     match client.query(sql, &[]).await {

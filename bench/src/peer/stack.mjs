@@ -109,7 +109,7 @@ const everything = "everything";
 const subscribers = new Map();
 
 // Handles a request and returns the response body. The last path segment may be an id.
-async function answer(method, url, body) {
+async function handleRequest(method, url, body) {
   const [, table, id, ...values] = url.pathname.split("/");
   switch (`${method} ${table}`) {
     case "GET health":
@@ -184,7 +184,11 @@ const server = createServer(async (request, response) => {
   };
   try {
     const url = new URL(request.url, "http://localhost");
-    const value = await answer(request.method, url, await bodyOf(request));
+    const value = await handleRequest(
+      request.method,
+      url,
+      await bodyOf(request),
+    );
     if (value === undefined) send(404, { error: "not found" });
     else send(200, value);
   } catch (error) {

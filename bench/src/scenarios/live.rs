@@ -58,7 +58,7 @@ const SCENARIOS: [(&str, Scenario); 13] = [
     ("W2", |plan| Box::pin(pipelined_inserts::run(plan))),
 ];
 
-/// Runs the wanted scenarios.
+/// Runs the selected scenarios.
 pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
     for (name, scenario) in SCENARIOS {
         if !plan.includes(name) {

@@ -6,6 +6,7 @@ use reedline::{Highlighter, StyledText};
 
 use crate::repl::keywords::is_keyword;
 
+/// Reedline's highlighter for SQL.
 pub struct SqlHighlighter;
 
 impl Highlighter for SqlHighlighter {

@@ -22,6 +22,7 @@ pub struct Schema {
 #[derive(Clone, Debug, Default)]
 pub struct SchemaCache(Arc<(Mutex<State>, Condvar)>);
 
+/// The most recently loaded schema, and the loads that may replace it.
 #[derive(Debug, Default)]
 struct State {
     schema: Arc<Schema>,

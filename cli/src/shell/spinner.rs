@@ -19,6 +19,7 @@ pub struct Spinner {
     task: Option<JoinHandle<()>>,
 }
 
+/// The spinner's state, from the initial delay until it is dropped.
 #[derive(Debug)]
 enum State {
     Waiting,

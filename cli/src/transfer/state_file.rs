@@ -53,6 +53,7 @@ pub struct ImportState {
     /// Number of leading batches that are done.
     pub batches: u64,
     pub rows: u64,
+    /// Number of rejected rows. Existing state files use this field name.
     pub refused: u64,
     pub skipped: u64,
     pub last_line: u64,

@@ -97,7 +97,7 @@ fn start_partial_import(node: &Node, file: &str) -> Child {
     while state(node, file).is_none_or(|state| state["batches"].as_u64().unwrap() == 0) {
         assert!(
             child.try_wait().unwrap().is_none(),
-            "it ended before it could be stopped"
+            "the import finished before it could be stopped"
         );
         std::thread::sleep(Duration::from_millis(2));
     }
@@ -118,7 +118,7 @@ fn kill(mut child: Child) {
 async fn kill_and_resume(file: &str) {
     let node = with_file(file).await;
     kill(start_partial_import(&node, file));
-    let saved = state(&node, file).expect("the state outlives the program");
+    let saved = state(&node, file).expect("the state file survives the process");
     assert!(saved["rows"].as_u64().unwrap() < row_count() as u64);
 
     let again = node.run(&["import", file, "--into", "io.t"]);

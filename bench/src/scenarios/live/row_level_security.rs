@@ -13,7 +13,7 @@ use crate::report::Measurement;
 use crate::run_plan::RunPlan;
 use crate::subscribers::{Start, SubscriberPool, SubscriberScript, subscribe};
 
-/// Number of rooms per user. Most rooms have two members, so the total is half of this times the number of users.
+/// Number of rooms per user. Most rooms have two members, so there are about `users * ROOMS_EACH / 2` rooms in total.
 const ROOMS_EACH: usize = 200;
 
 /// The room that all users are members of. In addition, user n is the only member of room n.

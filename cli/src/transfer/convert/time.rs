@@ -77,7 +77,7 @@ impl Converter {
         let clock = written.clock.unwrap_or_default();
         let day = match (written.date, self.data_type == DataType::Time) {
             (Some(date), false) => self.day(date, cell)?,
-            // 1970-01-01.
+            // A time of day is placed on the default date, 1970-01-01.
             (None, true) if clock.offset_seconds.is_none() => NaiveDate::default(),
             _ => return Err(self.invalid(cell)),
         };

@@ -13,7 +13,7 @@ pub fn masked(json: &str) -> Option<String> {
     replace_outside_strings(json, &masks)
 }
 
-/// Returns `None` if there is no `NaN`.
+/// Replaces each `NaN` outside strings with `null`. Returns `None` if there is no `NaN`.
 pub fn nan_as_null(json: &str) -> Option<String> {
     replace_outside_strings(json, &[("NaN", "null")])
 }
