@@ -47,7 +47,7 @@ class PageSocket {
 
   close() {}
 
-  give(frame) {
+  deliver(frame) {
     this.onmessage?.({ data: frame });
   }
 }
@@ -68,7 +68,7 @@ async function connected() {
     compression: "none",
     features: ["resync", "auth_expiring", "pong", "seq"],
   };
-  socket.give(
+  socket.deliver(
     JSON.stringify({
       type: "auth_success",
       user_id: "u",
@@ -111,7 +111,7 @@ const batch = (id, rows, number, has_more) =>
   });
 
 /** Returns the median time of each variant. The variants alternate, so that background load affects all equally. */
-async function inTurns(...ways) {
+async function medianTimes(...ways) {
   const times = ways.map(() => []);
   for (let turn = 0; turn < TURNS; turn += 1)
     for (const [index, way] of ways.entries()) times[index].push(await way());
@@ -121,21 +121,21 @@ async function inTurns(...ways) {
 /** Returns the milliseconds needed to process frames that arrive one per task, as they do from a real socket. */
 async function inTasks(frames, take) {
   const { port1, port2 } = new MessageChannel();
-  const begun = performance.now();
+  const started = performance.now();
   await new Promise((resolve) => {
-    let given = 0;
+    let delivered = 0;
     port1.onmessage = () => {
-      if (given === frames.length) {
+      if (delivered === frames.length) {
         resolve();
         return;
       }
-      take(frames[given]);
-      given += 1;
+      take(frames[delivered]);
+      delivered += 1;
       port2.postMessage(0);
     };
     port2.postMessage(0);
   });
-  const took = performance.now() - begun;
+  const took = performance.now() - started;
   port1.close();
   return took;
 }
@@ -156,8 +156,8 @@ async function batches() {
       if (event.type === "initial_data_batch") seen += event.rows.length;
     });
     const id = named(socket);
-    socket.give(ack(id));
-    const took = await inTasks(frames(id), (frame) => socket.give(frame));
+    socket.deliver(ack(id));
+    const took = await inTasks(frames(id), (frame) => socket.deliver(frame));
     client.unsubscribeAll();
     await client.disconnect();
     return took;
@@ -167,18 +167,18 @@ async function batches() {
     inTasks(frames("s1"), (frame) => {
       parsed += JSON.parse(frame).rows.length;
     });
-  const [ours, alone] = await inTurns(client, parse);
+  const [ours, alone] = await medianTimes(client, parse);
   if (seen !== TURNS * BATCHES * ROWS || parsed !== seen)
     throw new Error(`${seen} rows, ${parsed} parsed`);
   return { ours: (ours * 1000) / BATCHES, parse: (alone * 1000) / BATCHES };
 }
 
 /** The handwritten baseline: rows in key order, a new array for each change, and one listener. */
-class ByHand {
+class HandwrittenClient {
   rows = [];
   onRows = () => {};
 
-  give(frame) {
+  deliver(frame) {
     const message = JSON.parse(frame);
     const rows = this.rows.slice();
     for (const cells of message.rows ?? []) this.put(rows, cells);
@@ -244,32 +244,33 @@ async function changes() {
     const { client, socket } = await connected();
     const live = client.live("SELECT * FROM chat.messages");
     const id = named(socket);
-    socket.give(ack(id));
-    socket.give(batch(id, initial, 1, false));
+    socket.deliver(ack(id));
+    socket.deliver(batch(id, initial, 1, false));
     await live.ready();
-    let told = 0;
+    let notifications = 0;
     live.onRows((rows) => {
-      told += 1;
+      notifications += 1;
       lengths.add(rows.length);
     });
-    const took = await inTasks(frames(id), (frame) => socket.give(frame));
-    if (told !== CHANGES + 1) throw new Error(`told ${told} times`);
+    const took = await inTasks(frames(id), (frame) => socket.deliver(frame));
+    if (notifications !== CHANGES + 1)
+      throw new Error(`notified ${notifications} times`);
     live.close();
     await client.disconnect();
     return took;
   };
-  const byHand = () => {
-    const client = new ByHand();
-    client.give(batch("s1", initial, 1, false));
+  const handwritten = () => {
+    const client = new HandwrittenClient();
+    client.deliver(batch("s1", initial, 1, false));
     client.onRows = (rows) => lengths.add(rows.length);
-    return inTasks(frames("s1"), (frame) => client.give(frame));
+    return inTasks(frames("s1"), (frame) => client.deliver(frame));
   };
   const nothing = () => inTasks(frames("s1"), () => {});
-  const [ours, hand, tasks] = await inTurns(client, byHand, nothing);
+  const [ours, hand, tasks] = await medianTimes(client, handwritten, nothing);
   // The row count grows by one for every second change.
   if (lengths.size !== CHANGES / 2 + 1)
     throw new Error(`${lengths.size} lengths`);
-  return { ours: ours - tasks, byHand: hand - tasks };
+  return { ours: ours - tasks, handwritten: hand - tasks };
 }
 
 globalThis.measure = async () => ({

@@ -45,25 +45,25 @@ function serve() {
   );
 }
 
-function startDatabase(folder) {
+function startDatabase(directory) {
   const child = spawn(binary, [], {
     env: {
       ...process.env,
-      KALAMDB_DATA_DIR: folder,
+      KALAMDB_DATA_DIR: directory,
       KALAMDB_SERVER_PORT: "0",
       KALAMDB_ROOT_PASSWORD: PASSWORD,
     },
     stdio: ["ignore", "pipe", "pipe"],
   });
   return new Promise((resolve, reject) => {
-    const hear = (chunk) => {
+    const onOutput = (chunk) => {
       const [, url] = /ready at (http:\S+)/.exec(chunk.toString()) ?? [];
       if (url) resolve({ child, url });
     };
-    child.stdout.on("data", hear);
-    child.stderr.on("data", hear);
+    child.stdout.on("data", onOutput);
+    child.stderr.on("data", onOutput);
     child.once("exit", (code) =>
-      reject(new Error(`the server ended with ${code}`)),
+      reject(new Error(`the server exited with ${code}`)),
     );
   });
 }
@@ -81,9 +81,9 @@ async function inFreshPage(browser, pages, measure, argument) {
 /** Measures the baseline cost of any import, in milliseconds. */
 const emptyImport = (browser, pages) =>
   inFreshPage(browser, pages, async () => {
-    const begun = performance.now();
+    const started = performance.now();
     await import("/empty.js");
-    return performance.now() - begun;
+    return performance.now() - started;
   });
 
 /** Measures the milliseconds from importing the package to the first row, with a token or a password. */
@@ -92,13 +92,13 @@ const firstRow = (browser, pages, database, token) =>
     browser,
     pages,
     async ([url, password, token]) => {
-      const begun = performance.now();
+      const started = performance.now();
       const { Auth, createClient } = await import("/browser.js");
       const auth = token ? Auth.jwt(token) : Auth.basic("root", password);
       const client = createClient({ url, auth });
       const [row] = await client.live("SELECT body FROM bench.t").ready();
       if (row.body !== "first") throw new Error("another row");
-      return performance.now() - begun;
+      return performance.now() - started;
     },
     [database, PASSWORD, token],
   );
@@ -107,9 +107,9 @@ const median = (times) => times.toSorted((a, b) => a - b)[times.length >> 1];
 
 const ratio = (a, b) => (a / b).toFixed(2);
 
-const folder = mkdtempSync(join(tmpdir(), "kalam-bench-"));
+const directory = mkdtempSync(join(tmpdir(), "kalam-bench-"));
 const pages = await serve();
-const database = await startDatabase(folder);
+const database = await startDatabase(directory);
 const browser = await chromium.launch({
   executablePath: BROWSERS.find(existsSync),
   args: ["--no-sandbox", "--disable-gpu"],
@@ -135,7 +135,7 @@ try {
     `batch of 1,000 rows to objects: ${batches.ours.toFixed(0)} µs; JSON.parse alone ${batches.parse.toFixed(0)} µs; ratio ${ratio(batches.ours, batches.parse)}`,
   );
   console.log(
-    `20,000 single changes: ${changes.ours.toFixed(0)} ms; by hand ${changes.byHand.toFixed(0)} ms; ratio ${ratio(changes.ours, changes.byHand)}`,
+    `20,000 single changes: ${changes.ours.toFixed(0)} ms; by hand ${changes.handwritten.toFixed(0)} ms; ratio ${ratio(changes.ours, changes.handwritten)}`,
   );
   await page.close();
   const login = await fetch(`${database.url}/v1/api/auth/login`, {
@@ -163,5 +163,5 @@ try {
   pages.server.close();
   database.child.removeAllListeners("exit");
   database.child.kill();
-  rmSync(folder, { recursive: true, force: true });
+  rmSync(directory, { recursive: true, force: true });
 }

@@ -35,7 +35,7 @@ function connect(options: Partial<ClientOptions> = {}): KalamClient {
 }
 
 /** A client whose network the test switches off and on. */
-async function distant() {
+async function proxiedClient() {
   const proxy = new FaultyProxy(server.url);
   await proxy.start();
   onTestFinished(() => proxy.stop());
@@ -43,11 +43,11 @@ async function distant() {
     proxy.isRefusing = isOffline;
     if (isOffline) proxy.cut();
   };
-  return { far: connect({ url: proxy.url }), proxy, setOffline };
+  return { remote: connect({ url: proxy.url }), proxy, setOffline };
 }
 
 test.each(["date", "string"] as const)(
-  "a time that was read as a %s finds its row",
+  "a timestamp read as a %s matches its row when used as a parameter",
   async (timestamps) => {
     const client = connect({ timestamps });
     const table = `readings_${timestamps}`;
@@ -116,8 +116,8 @@ test("undefined is the default in an insert and no change in an update", async (
     { id: 3 },
   ]);
   await client.update("tasks", { id: 1 }, { state: undefined, n: 1 });
-  const answer = await client.query("SELECT state FROM tasks ORDER BY id");
-  expect(answer.results[0]?.rows).toEqual([["open"], [null], ["open"]]);
+  const response = await client.query("SELECT state FROM tasks ORDER BY id");
+  expect(response.results[0]?.rows).toEqual([["open"], [null], ["open"]]);
 });
 
 test("rows with BIGINT as a string survive JSON serialization", async () => {
@@ -136,14 +136,14 @@ test("a live query fails while `auth` throws, and resumes afterwards", async () 
       return Auth.basic(server.user, server.password);
     },
   }).live("SELECT * FROM app.waited");
-  const told: string[] = [];
-  live.onRows((_, status) => told.push(status));
+  const statuses: string[] = [];
+  live.onRows((_, status) => statuses.push(status));
   await expect(live.ready(AbortSignal.timeout(30_000))).rejects.toThrow(
     "please sign in",
   );
   isSignedIn = true;
-  await until(() => told.at(-1) === "live", "the rows");
-  expect(told[0]).toBe("failed");
+  await until(() => statuses.at(-1) === "live", "the rows");
+  expect(statuses[0]).toBe("failed");
 });
 
 test("reusing a request id for another statement is not retryable", async () => {
@@ -167,7 +167,7 @@ test("live queries support the client's namespace and array parameters", async (
   await client.query(
     "ALTER TABLE near ADD COLUMN n INT; INSERT INTO near (id) VALUES (3), (4)",
   );
-  await until(() => live.rows.length === 2, "the row after a new load");
+  await until(() => live.rows.length === 2, "the row after the resync");
   await expect(client.query(sql, [[1, "x"]])).rejects.toThrow("parameter $1");
   await expect(client.query(sql, [Array(70_000).fill(1)])).rejects.toThrow(
     "65535",
@@ -218,8 +218,8 @@ test("a transaction is atomic, and each statement has its own parameters", async
   await client.query("CREATE TABLE pairs (id INT PRIMARY KEY, body TEXT)");
   const add = (id: number) =>
     ["INSERT INTO pairs VALUES ($1, '$1') RETURNING *; -- $2", [id]] as const;
-  const answer = await client.transaction([add(1), add(2)]);
-  expect([answer.rows(0), answer.rows()]).toEqual([
+  const response = await client.transaction([add(1), add(2)]);
+  expect([response.rows(0), response.rows()]).toEqual([
     [{ id: 1, body: "$1" }],
     [{ id: 2, body: "$1" }],
   ]);
@@ -236,12 +236,12 @@ test("a transaction is atomic, and each statement has its own parameters", async
 });
 
 test("follow reports missed changes like live ones", async () => {
-  const [client, { far, setOffline }] = [connect(), await distant()];
+  const [client, { remote, setOffline }] = [connect(), await proxiedClient()];
   await client.query(
     "CREATE TABLE log (id INT PRIMARY KEY); INSERT INTO log VALUES (1), (2)",
   );
   const known = new Set<unknown>();
-  await far.follow("SELECT * FROM log", ({ reset, rows, removed }) => {
+  await remote.follow("SELECT * FROM log", ({ reset, rows, removed }) => {
     if (reset) known.clear();
     for (const { id } of removed) known.delete(id);
     for (const { id } of rows) known.add(id);
@@ -259,17 +259,20 @@ test("follow reports missed changes like live ones", async () => {
 });
 
 test("a TanStack DB insert waits for the network, and is stored once", async () => {
-  const [client, { far, proxy, setOffline }] = [connect(), await distant()];
+  const [client, { remote, proxy, setOffline }] = [
+    connect(),
+    await proxiedClient(),
+  ];
   await client.query("CREATE TABLE drafts (id INT PRIMARY KEY)");
   const drafts = createCollection(
-    kalamCollectionOptions<Row>({ client: far, table: "drafts", key: "id" }),
+    kalamCollectionOptions<Row>({ client: remote, table: "drafts", key: "id" }),
   );
   await drafts.preload();
   setOffline(true);
   const { isPersisted } = drafts.insert({ id: 1 });
-  await until(() => far.getReconnectAttempts() > 3, "some time offline");
+  await until(() => remote.getReconnectAttempts() > 3, "some time offline");
   expect(drafts.size).toBe(1);
-  proxy.losesAnswerWith = "Inserted";
+  proxy.dropResponseWith = "Inserted";
   setOffline(false);
   await isPersisted.promise;
   expect((await client.query("SELECT * FROM drafts")).rows()).toEqual([
@@ -278,7 +281,7 @@ test("a TanStack DB insert waits for the network, and is stored once", async () 
 });
 
 test("a presence row is removed when its socket or server goes down, and is restored", async () => {
-  const [client, { far, setOffline }] = [connect(), await distant()];
+  const [client, { remote, setOffline }] = [connect(), await proxiedClient()];
   await client.query(
     "CREATE STREAM TABLE online (name TEXT) WITH (TTL_SECONDS=3600, ON_DISCONNECT='DELETE')",
   );
@@ -294,9 +297,9 @@ test("a presence row is removed when its socket or server goes down, and is rest
       names,
     );
   const here = client.presence("online", { name: "a" });
-  const there = far.presence("online", { name: "b" });
+  const remotePresence = remote.presence("online", { name: "b" });
   await shows("a,b");
-  there.set({ name: "c" });
+  remotePresence.set({ name: "c" });
   await shows("a,c");
   setOffline(true);
   await shows("a");
@@ -314,7 +317,7 @@ test("a presence row is removed when its socket or server goes down, and is rest
   expect(error.message).toContain("nothing");
   await until(
     () => client.getSubscriptionCount() === 1,
-    "their subscriptions ended",
+    "their subscriptions to close",
   );
 });
 
@@ -338,16 +341,16 @@ test("origins of apps and extensions can be allowed", async () => {
     "tauri://localhost",
     "chrome-extension://abc",
   ];
-  const own = await TestServer.start({
+  const dedicatedServer = await TestServer.start({
     KALAMDB_SECURITY_ALLOWED_ORIGINS: origins.join(),
   });
-  onTestFinished(() => own.dispose());
+  onTestFinished(() => dedicatedServer.dispose());
   for (const origin of [...origins, "chrome-extension://other"]) {
-    const answer = await fetch(`${own.url}/v1/api/sql`, {
+    const response = await fetch(`${dedicatedServer.url}/v1/api/sql`, {
       method: "OPTIONS",
       headers: { origin, "access-control-request-method": "POST" },
     });
-    expect(answer.headers.get("access-control-allow-origin")).toBe(
+    expect(response.headers.get("access-control-allow-origin")).toBe(
       origins.includes(origin) ? origin : null,
     );
   }

@@ -138,10 +138,10 @@ test("rows enter and leave a filter, and change", async () => {
     await client.insert("web.t", { id: 50n, body: "in" });
     await client.insert("web.t", { id: 51n, body: "out" });
   });
-  const shows = (wanted: [string, string][]) =>
+  const shows = (expected: [string, string][]) =>
     until(
-      async () => JSON.stringify(await rows(page)) === JSON.stringify(wanted),
-      JSON.stringify(wanted),
+      async () => JSON.stringify(await rows(page)) === JSON.stringify(expected),
+      JSON.stringify(expected),
     );
   const set = (id: string, body: string) =>
     page.evaluate(
@@ -173,7 +173,7 @@ test("values of every type round-trip, including their extremes", async () => {
       id BIGINT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, f FLOAT, d DOUBLE, n DECIMAL(38,10), t TEXT,
       ts TIMESTAMP, dt DATETIME, da DATE, ti TIME, j JSON, by BYTES, u UUID, e EMBEDDING(3)
     ) WITH (TYPE='SHARED')`);
-    const most = {
+    const extremes = {
       id: 2n ** 63n - 1n,
       b: true,
       s: 32767,
@@ -192,14 +192,14 @@ test("values of every type round-trip, including their extremes", async () => {
       e: [0.5, -1, 2],
     };
     const empty = Object.fromEntries(
-      Object.keys(most).map((name) => [name, null]),
+      Object.keys(extremes).map((name) => [name, null]),
     );
-    const wanted = [
+    const expected = [
       { ...empty, id: -(2n ** 63n), d: Number.NaN, f: -Infinity },
       { ...empty, id: 0n, d: 5e-324, t: "" },
-      most,
+      extremes,
     ];
-    for (const row of wanted) await client.insert("web.everything", row);
+    for (const row of expected) await client.insert("web.everything", row);
     const sql = "SELECT * FROM web.everything ORDER BY id";
     const everything = client.live(sql);
     await everything.ready();
@@ -214,7 +214,7 @@ test("values of every type round-trip, including their extremes", async () => {
     const queried = (await client.query(sql)).rows();
     const shown = everything.rows.map(({ _seq, ...row }) => row);
     everything.close();
-    return [queried, shown].filter((rows) => text(rows) !== text(wanted))
+    return [queried, shown].filter((rows) => text(rows) !== text(expected))
       .length;
   });
   expect(differing).toBe(0);
@@ -293,7 +293,7 @@ test("a hidden page that lost its connection reconnects when it becomes visible"
 test("a write that the browser resends is stored once", async () => {
   const proxy = new FaultyProxy(server.url);
   await proxy.start();
-  proxy.losesAnswerWith = "Inserted 1 row";
+  proxy.dropResponseWith = "Inserted 1 row";
   const page = await chat();
   const stored = await page.evaluate(
     async ([url, password]) => {
@@ -307,7 +307,7 @@ test("a write that the browser resends is stored once", async () => {
     },
     [proxy.url, server.password] as const,
   );
-  expect(proxy.losesAnswerWith).toBeUndefined();
+  expect(proxy.dropResponseWith).toBeUndefined();
   expect(stored).toEqual([{ body: "once" }]);
   await page.close();
   await proxy.stop();
@@ -352,8 +352,8 @@ test("an expiring token is refreshed on the same socket", async () => {
       rows.onRows((_, status) => statuses.push(status));
       await rows.ready();
       // Wait until the first token has expired by the server's clock.
-      const begun = Date.now();
-      for (let id = 0; Date.now() - begun < 9_000; id += 1) {
+      const started = Date.now();
+      for (let id = 0; Date.now() - started < 9_000; id += 1) {
         await short.insert("n.t", { id });
         while (rows.rows.length <= id)
           await new Promise((resolve) => setTimeout(resolve, 20));
@@ -383,7 +383,7 @@ test("the client runs in a worker", async () => {
 
 test("each commit is delivered in one call, as a consistent snapshot", async () => {
   const page = await chat();
-  const told = await page.evaluate(async () => {
+  const deliveries = await page.evaluate(async () => {
     await client.query(
       "CREATE TABLE web.steps (id INT PRIMARY KEY); INSERT INTO web.steps VALUES (3), (4), (5)",
     );
@@ -392,11 +392,12 @@ test("each commit is delivered in one call, as a consistent snapshot", async () 
     );
     const all = client.live("SELECT id FROM web.steps");
     await Promise.all([top.ready(), all.ready()]);
-    const told = { top: [] as string[], all: [] as number[] };
-    top.onRows((rows) => told.top.push(rows.map(({ id }) => id).join()));
-    all.onRows((rows) => told.all.push(rows.length));
+    const deliveries = { top: [] as string[], all: [] as number[] };
+    top.onRows((rows) => deliveries.top.push(rows.map(({ id }) => id).join()));
+    all.onRows((rows) => deliveries.all.push(rows.length));
     const series = "INSERT INTO web.steps SELECT value FROM generate_series";
-    // The third overflows the server's queue, the fourth empties the window, and the last row of the fifth is outside of it.
+    // The third statement overflows the server's queue, and the fourth empties the LIMIT window.
+    // The last row of the fifth is outside the window.
     for (const [sql, first, count] of [
       [`${series}(6, 6)`, 6, 4],
       [`${series}(7, 506)`, 506, 504],
@@ -408,9 +409,9 @@ test("each commit is delivered in one call, as a consistent snapshot", async () 
       while (top.rows[0]?.id !== first || all.rows.length !== count)
         await new Promise((resolve) => setTimeout(resolve, 10));
     }
-    return told;
+    return deliveries;
   });
-  expect(told).toEqual({
+  expect(deliveries).toEqual({
     top: [
       "5,4,3",
       "6,5,4",

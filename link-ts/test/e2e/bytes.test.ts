@@ -68,10 +68,10 @@ test("many small values fit into one request", async () => {
 test("raw results keep their arrays, and small values still fit other column types", async () => {
   const bytes = Uint8Array.of(1, 2);
   await client.insert("files", { id: 2, data: bytes, e: bytes, j: bytes });
-  const answer = await client.query(
+  const sqlResponse = await client.query(
     "SELECT data, e, j FROM files WHERE id = 2",
   );
-  expect(answer.results[0]?.rows).toEqual([[[1, 2], [1, 2], "[1,2]"]]);
+  expect(sqlResponse.results[0]?.rows).toEqual([[[1, 2], [1, 2], "[1,2]"]]);
 });
 
 test("the client works with a server that ignores the request for base64", async () => {

@@ -20,7 +20,7 @@ import { TestServer, until } from "../support/server.js";
 
 const isLong = process.env.KALAMDB_LONG_TESTS === "1";
 const ROUNDS = isLong ? 50 : 4;
-const CUTS_A_ROUND = isLong ? 10 : 5;
+const DROPS_PER_ROUND = isLong ? 10 : 5;
 const RESTARTS = isLong ? 3 : 1;
 /** The nominal duration of one round, in milliseconds. A round may take longer. */
 const ROUND_MS = isLong ? 12_000 : 2_000;
@@ -157,14 +157,14 @@ function current(live: LiveQuery, index: number): string[] {
 }
 
 /** Waits until nothing is in flight, then compares the rows. */
-async function compare(lives: LiveQuery[]): Promise<void> {
-  for (const [index, live] of lives.entries()) {
-    const wanted = await selected(index);
+async function compare(liveQueries: LiveQuery[]): Promise<void> {
+  for (const [index, live] of liveQueries.entries()) {
+    const expected = await selected(index);
     await until(
       () =>
         live.status === "live" &&
-        JSON.stringify(current(live, index)) === JSON.stringify(wanted),
-      `${live.sql} equal to SELECT; it is ${live.status} and has ${current(live, index)}, not ${wanted}`,
+        JSON.stringify(current(live, index)) === JSON.stringify(expected),
+      `${live.sql} equal to SELECT; it is ${live.status} and has ${current(live, index)}, not ${expected}`,
     );
     const ids = live.rows.map(({ id }) => id);
     expect(new Set(ids).size, `a row twice in ${live.sql}`).toBe(ids.length);
@@ -206,10 +206,10 @@ class Ledger {
   }
 
   async equals(rows: string[]): Promise<void> {
-    const own = () => [...this.rows.values()].map(shown).sort();
+    const ledgerRows = () => [...this.rows.values()].map(shown).sort();
     await until(
-      () => JSON.stringify(own()) === JSON.stringify(rows),
-      `events give ${rows}, but ${own()}`,
+      () => JSON.stringify(ledgerRows()) === JSON.stringify(rows),
+      `events produce ${rows}, but ${ledgerRows()}`,
     );
   }
 
@@ -223,11 +223,13 @@ class Ledger {
 }
 
 test(
-  "i6 rows are those of SELECT through cuts, restarts and tokens that end",
+  "i6 live rows match SELECT across dropped connections, restarts and token expiry",
   async () => {
     const random = new Random(SEED);
-    const lives = QUERIES.map(({ sql, params }) => client.live(sql, params));
-    expect(lives.length).toBe(20);
+    const liveQueries = QUERIES.map(({ sql, params }) =>
+      client.live(sql, params),
+    );
+    expect(liveQueries.length).toBe(20);
     const ledger = new Ledger();
     await client.subscribe("chaos.t", (event) => ledger.take(event));
     let disconnects = 0;
@@ -241,21 +243,22 @@ test(
     );
     for (let round = 0; round < ROUNDS; round += 1) {
       const end = performance.now() + ROUND_MS;
-      let cuts = 0;
+      let drops = 0;
       let restarted: Promise<void> | undefined;
-      while (performance.now() < end || cuts < CUTS_A_ROUND) {
+      while (performance.now() < end || drops < DROPS_PER_ROUND) {
         await write(random).catch(lost);
-        const due = CUTS_A_ROUND * (1 - (end - performance.now()) / ROUND_MS);
-        if (cuts >= due) continue;
-        cuts += 1;
-        if (restarts.has(round) && cuts * 2 >= CUTS_A_ROUND)
+        const due =
+          DROPS_PER_ROUND * (1 - (end - performance.now()) / ROUND_MS);
+        if (drops >= due) continue;
+        drops += 1;
+        if (restarts.has(round) && drops * 2 >= DROPS_PER_ROUND)
           restarted ??= restart();
         proxy.isRefusing = random.below(5) === 0;
         proxy.cut();
       }
       proxy.isRefusing = false;
       await restarted;
-      await compare(lives);
+      await compare(liveQueries);
       const rows = (await writer.query("SELECT * FROM chaos.t")).rows();
       const events = [...ledger.rows.values()].map(shown).sort();
       expect(events).toEqual(rows.map(shown).sort());
@@ -265,7 +268,7 @@ test(
     // The server can fill every gap in this test.
     expect(ledger.resyncs).toBe(0);
     console.log(
-      `${ROUNDS} quiet points, ${ROUNDS * CUTS_A_ROUND} cuts, ${disconnects} lost connections, ${RESTARTS} restarts`,
+      `${ROUNDS} quiet points, ${ROUNDS * DROPS_PER_ROUND} cuts, ${disconnects} lost connections, ${RESTARTS} restarts`,
     );
   },
   Number.POSITIVE_INFINITY,

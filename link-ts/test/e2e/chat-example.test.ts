@@ -29,8 +29,9 @@ const TOKEN_SECONDS = 6;
 const OFFLINE_SECONDS = process.env.KALAMDB_LONG_TESTS ? 60 : TOKEN_SECONDS + 1;
 
 async function screenshot(page: Page, name: string): Promise<void> {
-  const folder = process.env.KALAM_SCREENSHOTS;
-  if (folder) await page.screenshot({ path: join(folder, `${name}.png`) });
+  const directory = process.env.KALAM_SCREENSHOTS;
+  if (directory)
+    await page.screenshot({ path: join(directory, `${name}.png`) });
 }
 
 beforeAll(async () => {
@@ -59,11 +60,11 @@ function startAssistant(): void {
 
 /** Resolves to the process's exit code. */
 function stopAssistant(signal: NodeJS.Signals): Promise<number | null> {
-  const ended = new Promise<number | null>((resolve) =>
+  const exited = new Promise<number | null>((resolve) =>
     assistant.once("exit", resolve),
   );
   assistant.kill(signal);
-  return ended;
+  return exited;
 }
 
 afterAll(async () => {
@@ -134,7 +135,7 @@ async function createRoom(page: Page, name: string): Promise<void> {
 /** Records every frame and response that a page receives. */
 class Received {
   readonly frames: string[] = [];
-  readonly #answers: Promise<string>[] = [];
+  readonly #responses: Promise<string>[] = [];
 
   readonly watch = (page: Page): void => {
     page.on("websocket", (socket) =>
@@ -143,15 +144,17 @@ class Received {
       ),
     );
     page.on("requestfinished", (request) => {
-      const text = request.response().then((answer) => answer?.text() ?? "");
+      const text = request
+        .response()
+        .then((response) => response?.text() ?? "");
       // An unreadable response fails `all`, unless it arrived after the test had closed the page.
       text.catch(() => {});
-      this.#answers.push(text);
+      this.#responses.push(text);
     });
   };
 
   async all(): Promise<string> {
-    return [...this.frames, ...(await Promise.all(this.#answers))].join("\n");
+    return [...this.frames, ...(await Promise.all(this.#responses))].join("\n");
   }
 }
 
@@ -171,7 +174,7 @@ const PRIVATE = [
 ];
 
 /** Makes the page request more than the app does: it follows every table in full, and `readAll` queries them. */
-async function askForEverything(page: Page, user: keyof typeof people) {
+async function requestEveryTable(page: Page, user: keyof typeof people) {
   // Pass the code as a string, because vitest rewrites `import`.
   await page.evaluate(`import("/link.js").then(async ({ Auth, createClient }) => {
     const client = createClient({ url: "${server.url}", namespace: "chat_app", auth: Auth.basic("${user}", "${people[user]}") });
@@ -304,7 +307,7 @@ test("two users share a private room, and an outsider's browser receives none of
 }, async () => {
   const [toBen, toCleo] = [new Received(), new Received()];
   const cleo = await signIn("cleo", server.url, toCleo.watch);
-  const readAll = await askForEverything(cleo, "cleo");
+  const readAll = await requestEveryTable(cleo, "cleo");
   const anna = await signIn("anna");
   const ben = await signIn("ben", server.url, toBen.watch);
 
@@ -328,8 +331,8 @@ test("two users share a private room, and an outsider's browser receives none of
   expect(await readAll()).toEqual(PRIVATE.map(() => 0));
   await ben.press(".composer input", "Enter");
   await shows(ben, 3);
-  const answer = "First said by anna: “The cake hides in the boathouse”";
-  expect((await lines(ben)).at(-1)).toBe(answer);
+  const reply = "First said by anna: “The cake hides in the boathouse”";
+  expect((await lines(ben)).at(-1)).toBe(reply);
   // The reply was streamed in chunks.
   expect(toBen.frames.some((frame) => frame.includes('"body":"First"'))).toBe(
     true,
@@ -481,14 +484,14 @@ test("a question gets one reply, even if the assistant crashes or the message is
   ]);
 
   expect(await stopAssistant("SIGTERM")).toBe(0);
-  const answers = () =>
+  const readReplies = () =>
     server.shell(
       "-F",
       "json",
       "-c",
       "SELECT id, is_writing, body FROM chat_app.messages WHERE author = 'assistant' ORDER BY id",
     );
-  const before = JSON.parse(answers());
+  const before = JSON.parse(readReplies());
   server.shell("-c", "ALTER TOPIC chat_app.questions DROP GROUP 'assistant'");
   startAssistant();
   const caughtUp =
@@ -497,7 +500,7 @@ test("a question gets one reply, even if the assistant crashes or the message is
     () => JSON.parse(server.shell("-F", "json", "-c", caughtUp)).length === 1,
     "all questions again",
   );
-  expect(JSON.parse(answers())).toEqual(before);
+  expect(JSON.parse(readReplies())).toEqual(before);
 });
 
 test("a wrong password shows an error", async () => {

@@ -124,7 +124,7 @@ describe("queries", () => {
     ).rejects.toMatchObject({ code: "INVALID_INPUT" });
   });
 
-  test("errors have code and hint", async () => {
+  test("errors have a code and a hint", async () => {
     const failure = await client
       .query("SELECT * FROM chat.mesages")
       .catch((error: unknown) => error);
@@ -145,8 +145,8 @@ describe("queries", () => {
     await expect(stranger.connect()).rejects.toMatchObject({
       code: "INVALID_CREDENTIALS",
     });
-    const nobody = createClient({ url: server.url });
-    await expect(nobody.query("SELECT 1")).rejects.toMatchObject({
+    const anonymous = createClient({ url: server.url });
+    await expect(anonymous.query("SELECT 1")).rejects.toMatchObject({
       code: "MISSING_AUTHORIZATION",
     });
     const lost = createClient({
@@ -173,7 +173,7 @@ describe("queries", () => {
     const waiting = createClient({
       url: "http://127.0.0.1:1",
       auth: Auth.jwt("x"),
-      // Never opens.
+      // This socket never opens.
       WebSocket: class {
         close() {}
         send() {}
@@ -242,7 +242,10 @@ test("the auth function can switch the client to another user", async () => {
   await reconnect();
   expect(await ids()).toEqual([]);
   await link.insert("chat.private", { id: 2n });
-  await until(() => live.rows.some(({ id }) => id === 2n), "the own row");
+  await until(
+    () => live.rows.some(({ id }) => id === 2n),
+    "the new user's row",
+  );
   expect(live.rows).toMatchObject([{ id: 2n }]);
   live.close();
   auth = Auth.basic("carol", "Secret-123!");
@@ -315,7 +318,7 @@ describe("live queries", () => {
     const end = await client.subscribeWithSql(sql, (event) =>
       events.push(event),
     );
-    await until(() => events.at(-1)?.type === "live", "the end of the load");
+    await until(() => events.at(-1)?.type === "live", "the initial snapshot");
     expect(events[1]).toMatchObject({ rows: [row] });
     end();
   });
@@ -332,7 +335,7 @@ describe("live queries", () => {
     live.close();
   });
 
-  test("an unsupported live query fails with the server's code", async () => {
+  test("a live query on a missing table fails with the server's code", async () => {
     const live = client.live("SELECT * FROM chat.nothing");
     await expect(live.ready()).rejects.toMatchObject({ code: "NOT_FOUND" });
     expect(live.status).toBe("failed");
@@ -349,7 +352,7 @@ describe("live queries", () => {
     );
     await until(
       () => events.some(({ type }) => type === "live"),
-      "the end of the load",
+      "the initial snapshot",
     );
     const batches = events.filter(
       (event) => event.type === "initial_data_batch",
@@ -382,10 +385,10 @@ describe("live queries", () => {
 });
 
 test("a live query resumes after a server restart", async () => {
-  const own = await TestServer.start();
+  const dedicatedServer = await TestServer.start();
   const link = createClient({
-    url: own.url,
-    auth: Auth.basic(own.user, own.password),
+    url: dedicatedServer.url,
+    auth: Auth.basic(dedicatedServer.user, dedicatedServer.password),
     reconnect: { delayFirstMs: 20, delayMaxMs: 100 },
   });
   await link.query("CREATE NAMESPACE n");
@@ -396,10 +399,10 @@ test("a live query resumes after a server restart", async () => {
   await live.ready();
   const statuses = new Set<string>();
   live.onRows((_, status) => statuses.add(status));
-  await own.stop("SIGKILL");
+  await dedicatedServer.stop("SIGKILL");
   await until(() => live.status === "offline", "offline");
   expect(link.isReconnecting()).toBe(true);
-  await own.start();
+  await dedicatedServer.start();
   await link.insert("n.t", { id: 1 });
   await until(
     () => live.rows.length === 1 && live.status === "live",
@@ -413,5 +416,5 @@ test("a live query resumes after a server restart", async () => {
   await link.insert("n.t", { id: 2 });
   await until(() => live.rows.length === 2, "a row after a new connection");
   await link.disconnect();
-  await own.dispose();
+  await dedicatedServer.dispose();
 });

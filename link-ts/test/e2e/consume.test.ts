@@ -73,28 +73,28 @@ function connect(options: Partial<ClientOptions> = {}): KalamClient {
 }
 
 /** A client whose network can fail, and the statements that it has sent over its sockets. */
-async function distant() {
+async function proxiedClient() {
   const proxy = new FaultyProxy(server.url);
   await proxy.start();
   onTestFinished(() => proxy.stop());
   const sent: string[] = [];
-  class Overheard extends WebSocket {
+  class RecordingSocket extends WebSocket {
     override send(text: string): void {
       sent.push(JSON.parse(text).sql ?? "");
       super.send(text);
     }
   }
-  const far = connect({
+  const remote = connect({
     url: proxy.url,
-    WebSocket: Overheard as unknown as SocketConstructor,
+    WebSocket: RecordingSocket as unknown as SocketConstructor,
   });
   const count = (verb: string) =>
     sent.filter((sql) => sql.startsWith(verb)).length;
-  return { far, proxy, sent, count };
+  return { remote, proxy, sent, count };
 }
 
 /** Starts a consumer and returns a function that stops it. */
-function work<T = Note>(
+function startConsumer<T = Note>(
   handler: TopicHandler<T>,
   options: Partial<ConsumeOptions<T>> = {},
   client = connect(),
@@ -137,7 +137,9 @@ function gate() {
 
 test("rows are converted as in queries, even after their table is altered or dropped", async () => {
   const events: TopicEvent[] = [];
-  const stop = work<Record<string, unknown>>((event) => events.push(event));
+  const stop = startConsumer<Record<string, unknown>>((event) =>
+    events.push(event),
+  );
   await write("ada", 1);
   await groupHas("lag = 0");
   await root.query(`ALTER TABLE ${name} ADD COLUMN big BIGINT; ALTER TABLE ${name} ADD COLUMN at TIMESTAMP;
@@ -175,9 +177,12 @@ test("rows are converted as in queries, even after their table is altered or dro
 
   await root.query(`DROP TABLE ${name}`);
   const cells: unknown[] = [];
-  const stopLate = work<{ big?: string }>(({ row }) => cells.push(row.big), {
-    group: "late",
-  });
+  const stopLate = startConsumer<{ big?: string }>(
+    ({ row }) => cells.push(row.big),
+    {
+      group: "late",
+    },
+  );
   await until(() => cells.length === 4, "the messages of a dropped table");
   await stopLate();
   expect(cells[1]).toBe(String(big));
@@ -189,7 +194,7 @@ test("users are handled concurrently up to the limit, each in order", async () =
   const running = new Set<string>();
   const seen = new Map(USERS.map((user) => [user, [] as number[]]));
   const faults: string[] = [];
-  const stop = work(
+  const stop = startConsumer(
     async ({ user, row }) => {
       if (running.has(user) || running.size === 3) faults.push(user);
       if (running.add(user).size === 3) open();
@@ -207,17 +212,17 @@ test("users are handled concurrently up to the limit, each in order", async () =
 });
 
 test("a message whose handler throws is redelivered before the user's next message", async () => {
-  const { far, sent } = await distant();
+  const { remote, sent } = await proxiedClient();
   await write("user0", 1, 2);
   const seen: string[] = [];
   const errors: unknown[] = [];
-  const stop = work(
+  const stop = startConsumer(
     ({ row, attempt }) => {
       seen.push(`${row.id} at ${attempt}`);
       if (row.id === 1 && attempt < 3) throw "not yet";
     },
     { onError: (error, { attempt }) => errors.push([error, attempt]) },
-    far,
+    remote,
   );
   await groupHas("lag = 0");
   await stop();
@@ -233,22 +238,22 @@ test("a message whose handler throws is redelivered before the user's next messa
 });
 
 test("stopping lets handlers finish, acknowledges them, and nacks later messages", async () => {
-  const { far, count } = await distant();
-  await far.connect();
+  const { remote, count } = await proxiedClient();
+  await remote.connect();
   await write("user0", 1);
   const { open, opened } = gate();
   const events: TopicEvent<Note>[] = [];
-  const stop = work(
+  const stop = startConsumer(
     async (event) => {
       events.push(event);
       await opened;
     },
     {},
-    far,
+    remote,
   );
   await until(
     () => events.length === 1 && count("CONSUME") === 2,
-    "a handler, and a wait for more",
+    "a running handler and the next CONSUME",
   );
   const stopped = stop();
   open();
@@ -259,17 +264,17 @@ test("stopping lets handlers finish, acknowledges them, and nacks later messages
     ),
   ).toEqual({ lag: 0n });
   await write("user1", 2);
-  await until(() => count("NACK") === 1, "the late message is given back");
+  await until(() => count("NACK") === 1, "the nack of the late message");
   await groupHas("lag = 1 AND in_flight = 0");
   expect(events.map(({ signal }) => signal.aborted)).toEqual([false]);
 });
 
 test("a lost connection aborts a handler, and the redelivery waits for it to finish", async () => {
-  const { far, proxy } = await distant();
+  const { remote, proxy } = await proxiedClient();
   await write("user0", 1, 2);
   const { open, opened } = gate();
   const steps: string[] = [];
-  const stop = work(
+  const stop = startConsumer(
     async ({ row, signal }) => {
       steps.push(`begin ${row.id}`);
       signal.addEventListener("abort", () => steps.push("abort"));
@@ -277,7 +282,7 @@ test("a lost connection aborts a handler, and the redelivery waits for it to fin
       steps.push(`end ${row.id}`);
     },
     {},
-    far,
+    remote,
   );
   await until(() => steps.length === 1, "the handler");
   proxy.isRefusing = true;
@@ -300,27 +305,27 @@ test("a lost connection aborts a handler, and the redelivery waits for it to fin
 });
 
 test("an acknowledgement without a response is resent", async () => {
-  const { far, proxy, count } = await distant();
+  const { remote, proxy, count } = await proxiedClient();
   await write("user0", 1);
-  proxy.losesAnswerWith = "Acknowledged";
+  proxy.dropResponseWith = "Acknowledged";
   const seen: number[] = [];
-  const stop = work(({ row }) => seen.push(row.id), {}, far);
+  const stop = startConsumer(({ row }) => seen.push(row.id), {}, remote);
   await until(() => count("ACK") === 2, "the second ACK");
   await stop();
   expect(seen).toEqual([1]);
 });
 
 test("a late acknowledgement leaves the message of a re-created topic alone", async () => {
-  const { far, sent } = await distant();
+  const { remote, sent } = await proxiedClient();
   await write("user0", 1);
   const [late, seen] = [gate(), [] as number[]];
-  const stop = work(
+  const stop = startConsumer(
     async ({ row }) => {
       seen.push(row.id);
       await late.opened;
     },
     { concurrency: 1 },
-    far,
+    remote,
   );
   await until(() => seen.length === 1, "the handler");
   await root.query(`DROP TOPIC ${name}; CREATE TOPIC ${name} PARTITIONS 3;
@@ -342,10 +347,10 @@ test("a slow handler extends its lease, and is aborted when the lease is lost", 
 }, async () => {
   vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
   onTestFinished(() => void vi.useRealTimers());
-  const { far, count } = await distant();
+  const { remote, count } = await proxiedClient();
   await write("user0", 1);
   const events: TopicEvent<Note>[] = [];
-  const stop = work(
+  const stop = startConsumer(
     async (event) => {
       events.push(event);
       await new Promise((resolve) =>
@@ -353,7 +358,7 @@ test("a slow handler extends its lease, and is aborted when the lease is lost", 
       );
     },
     { concurrency: 1 },
-    far,
+    remote,
   );
   await until(() => events.length === 1, "the handler");
   // The long variant runs beyond the one-minute lease.
@@ -377,9 +382,12 @@ test("consumers lose nothing and keep the order across dropped connections and a
   const seen = new Map(USERS.map((user) => [user, [] as number[]]));
   let handled = 0;
   const stops = [];
-  for (const { far, proxy } of [await distant(), await distant()])
+  for (const { remote, proxy } of [
+    await proxiedClient(),
+    await proxiedClient(),
+  ])
     stops.push(
-      work(
+      startConsumer(
         async ({ user, row }) => {
           seen.get(user)?.push(row.id);
           handled += 1;
@@ -387,7 +395,7 @@ test("consumers lose nothing and keep the order across dropped connections and a
           await sleep(1);
         },
         { concurrency: 3 },
-        far,
+        remote,
       ),
     );
   await until(() => handled > each, "some messages");
@@ -420,7 +428,7 @@ test("a consumer continues after being rate limited", async () => {
     url: strict.url,
     auth: Auth.basic(strict.user, strict.password),
   });
-  const stop = work(({ row }) => seen.push(row.id), {}, client);
+  const stop = startConsumer(({ row }) => seen.push(row.id), {}, client);
   await until(() => seen.length === 6, "all messages");
   await stop();
   expect(seen).toEqual([1, 2, 3, 4, 5, 6]);
@@ -430,7 +438,11 @@ test("a group can start at the latest offset, and pauses while its client is dis
   await write("user0", 1);
   const client = connect();
   const seen: number[] = [];
-  const stop = work(({ row }) => seen.push(row.id), { from: "latest" }, client);
+  const stop = startConsumer(
+    ({ row }) => seen.push(row.id),
+    { from: "latest" },
+    client,
+  );
   await groupHas("lag = 0");
   await client.disconnect();
   await write("user0", 2);
@@ -484,10 +496,10 @@ test("a Node process stays alive while it consumes, and exits once stopped", asy
     const stopping = new AbortController();
     await client.consume("app.${name}", { group: "g", signal: stopping.signal }, () => stopping.abort());
     console.log("stopped");`;
-  const ended = spawnSync(
+  const child = spawnSync(
     process.execPath,
     ["--input-type=module", "-e", program],
     { encoding: "utf8", timeout: 100_000 },
   );
-  expect(ended).toMatchObject({ status: 0, stdout: "stopped\n" });
+  expect(child).toMatchObject({ status: 0, stdout: "stopped\n" });
 });

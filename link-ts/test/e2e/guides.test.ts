@@ -11,8 +11,8 @@ test.each(guides)("the guide to %s", async (name) => {
   onTestFinished(() => server.dispose());
   for (const sql of blocksOf(path, "sql")) server.shell("-c", sql);
   const program = blocksOf(path, "ts").join("\n");
-  const promised = [...program.matchAll(/console\.log\(.*\); \/\/ (.*)/g)];
-  expect(promised.length).toBeGreaterThan(0);
-  const said = await runProgram(program, server);
-  expect(said.map(String)).toEqual(promised.map(([, text]) => text));
+  const expected = [...program.matchAll(/console\.log\(.*\); \/\/ (.*)/g)];
+  expect(expected.length).toBeGreaterThan(0);
+  const printed = await runProgram(program, server);
+  expect(printed.map(String)).toEqual(expected.map(([, text]) => text));
 });

@@ -51,7 +51,7 @@ test.each([
   "$1 $& $2",
   "x' (SELECT 1); --",
   'a"b) ☀️',
-])("every call works on the rows of %s, and on no others", async (name) => {
+])("every call affects only the rows of %s", async (name) => {
   await root.query("CREATE USER $1 WITH INTERNAL ROLE user", [name]);
   const user = service.as(name);
   expect(await user.insert("notes", { id: 1n, body: "a" })).toEqual([
@@ -88,17 +88,17 @@ test("nothing runs as the caller when the user or the statement is invalid", asy
     `SELECT 1); ${insert}; SELECT (1`,
     `SELECT 1; ${insert}`,
   ]) {
-    const refusal = { code: "INVALID_INPUT" };
-    await expect(service.as("ada").query(sql)).rejects.toMatchObject(refusal);
+    const rejection = { code: "INVALID_INPUT" };
+    await expect(service.as("ada").query(sql)).rejects.toMatchObject(rejection);
     await expect(service.as("ada").transaction([sql])).rejects.toMatchObject(
-      refusal,
+      rejection,
     );
   }
   expect(await service.queryOne("SELECT * FROM notes")).toBeUndefined();
   expect(await bodyOf(9n)).toBeUndefined();
 });
 
-test("an impersonated write has a request id only if one is passed or a browser may resend it", async () => {
+test("a write through `as` has a request id only if one is passed or a browser may resend it", async () => {
   const ada = service.as("ada");
   await ada.insert("notes", { id: 10n });
   expect(sent.at(-1)).not.toHaveProperty("request_id");

@@ -23,9 +23,9 @@ async function run(code: string): Promise<unknown[][]> {
     auth: link.Auth.basic(server.user, server.password),
   });
   const fetchToken = async () => "t";
-  const said = await runProgram(code, server, { client, fetchToken });
+  const printed = await runProgram(code, server, { client, fetchToken });
   await client.disconnect();
-  return said;
+  return printed;
 }
 
 test("the first program prints the rows", async () => {
@@ -35,11 +35,11 @@ test("the first program prints the rows", async () => {
 test("every other block runs", async () => {
   expect(blocks.length).toBeGreaterThan(5);
   for (const block of blocks.slice(1)) {
-    const said = await run(block);
+    const printed = await run(block);
     if (block.includes("consume"))
-      expect(said).toEqual([["Which is nearer? The sea."]]);
+      expect(printed).toEqual([["Which is nearer? The sea."]]);
     if (block.includes("mesages"))
-      expect(said).toEqual([
+      expect(printed).toEqual([
         ["TABLE_NOT_FOUND", expect.stringContaining("chat.messages")],
       ]);
   }
@@ -47,12 +47,12 @@ test("every other block runs", async () => {
 
 test("the programs of the first release's README run unchanged", async () => {
   await run('await client.query("DROP NAMESPACE IF EXISTS chat CASCADE")');
-  const said: unknown[][] = [];
+  const printed: unknown[][] = [];
   for (const block of blocksOf("link-ts/test/released/readme.txt", "ts"))
-    said.push(...(await run(block)));
-  expect(said[0]).toEqual([["Mountains or the sea?"]]);
-  expect(said).toContainEqual(["live", 1]);
-  expect(said.at(-1)).toEqual([
+    printed.push(...(await run(block)));
+  expect(printed[0]).toEqual([["Mountains or the sea?"]]);
+  expect(printed).toContainEqual(["live", 1]);
+  expect(printed.at(-1)).toEqual([
     expect.arrayContaining(["The sea!", "Mountains or the sea?"]),
   ]);
 });

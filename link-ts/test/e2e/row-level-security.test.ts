@@ -105,12 +105,12 @@ test("live rows, follow and a collection reflect joined and left rooms, even whi
   );
   await Promise.all([live.ready(), collection.preload()]);
   const ids = (rows: readonly Note[]) => rows.map(({ id }) => id).sort();
-  const allHave = (...wanted: number[]) =>
+  const allHave = (...expected: number[]) =>
     becomes(() => [
       ids(live.rows),
       [...followed].sort(),
       ids(collection.toArray),
-    ]).toEqual([wanted, wanted, wanted]);
+    ]).toEqual([expected, expected, expected]);
 
   await join("a");
   await allHave(1, 2);

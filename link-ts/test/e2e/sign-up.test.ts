@@ -22,7 +22,7 @@ let server: TestServer;
 let provider: Pages;
 let backend: ChildProcess;
 let key = "";
-let said = "";
+let output = "";
 
 beforeAll(async () => {
   const documents: Record<string, string> = {
@@ -53,7 +53,7 @@ beforeAll(async () => {
     stdio: ["ignore", "pipe", "inherit"],
   });
   backend.stdout?.on("data", (chunk) => {
-    said += chunk;
+    output += chunk;
   });
 });
 
@@ -64,8 +64,8 @@ afterAll(async () => {
 });
 
 async function printed(pattern: RegExp): Promise<string> {
-  await until(() => pattern.test(said), String(pattern));
-  return pattern.exec(said)?.[1] ?? "";
+  await until(() => pattern.test(output), String(pattern));
+  return pattern.exec(output)?.[1] ?? "";
 }
 
 async function post(
@@ -155,8 +155,8 @@ test("a provider's token is exchanged for a session", async () => {
     "{ Auth, createClient, url, getProviderToken }",
     `return (async () => { ${block("js exchange")} return client; })();`,
   );
-  const given = { Auth, createClient, url: server.url };
-  const client = await make({ ...given, getProviderToken: () => token });
+  const variables = { Auth, createClient, url: server.url };
+  const client = await make({ ...variables, getProviderToken: () => token });
   expect(await userOf(client)).toBe("id:7");
 });
 

@@ -52,7 +52,7 @@ describe("subscriptions", () => {
     client.unsubscribe(one.id);
     expect([one.isClosed, two.isClosed]).toEqual([true, false]);
     await client.insert("n.t", { id: 2, body: "two" });
-    await until(() => two.rows.length === 2, "the row of the one that is left");
+    await until(() => two.rows.length === 2, "the row in the remaining query");
     expect(one.rows).toHaveLength(1);
     client.unsubscribeAll();
     expect(two.isClosed).toBe(true);
@@ -63,7 +63,7 @@ describe("subscriptions", () => {
     const live = client.live<{ id: number }>("SELECT * FROM n.t");
     await live.ready();
     const from = client.getLastSeqId(live.id);
-    if (from === undefined) throw new Error("a live query has a seq");
+    if (from === undefined) throw new Error("expected a sequence number");
     await client.insert("n.t", { id: 20, body: "later" });
     const events: SubscriptionEvent<{ id: number }>[] = [];
     const end = await client.subscribe<{ id: number }>(
@@ -73,7 +73,7 @@ describe("subscriptions", () => {
     );
     await until(
       () => events.some(({ type }) => type === "live"),
-      "the end of the load",
+      "the initial snapshot",
     );
     expect(events[0]).toMatchObject({
       type: "subscription_ack",
@@ -136,28 +136,31 @@ test("a process exits after disconnect, even with rows that have yet to expire",
 });
 
 test("the auth function is called for each connection, and again after a rejection", async () => {
-  const answer = await fetch(`${server.url}/v1/api/auth/login`, {
+  const response = await fetch(`${server.url}/v1/api/auth/login`, {
     method: "POST",
     headers: { "content-type": "application/json" },
     body: JSON.stringify({ user: server.user, password: server.password }),
   });
-  const { access_token } = (await answer.json()) as { access_token: string };
+  const { access_token } = (await response.json()) as { access_token: string };
   const proxy = new FaultyProxy(server.url);
   await proxy.start();
   const tokens = ["stale"];
-  let asked = 0;
+  let authCalls = 0;
   const guest = createClient({
     url: proxy.url,
     auth: async () => {
-      asked += 1;
+      authCalls += 1;
       return Auth.jwt(tokens.shift() ?? access_token);
     },
     reconnect: { delayFirstMs: 1, delayMaxMs: 10 },
   });
   await guest.connect();
-  expect(asked).toBe(2);
+  expect(authCalls).toBe(2);
   proxy.cut();
-  await until(() => asked === 3 && guest.isConnected(), "another connection");
+  await until(
+    () => authCalls === 3 && guest.isConnected(),
+    "another connection",
+  );
   await guest.disconnect();
   await proxy.stop();
 });

@@ -250,12 +250,13 @@ describe("writes", () => {
 });
 
 describe("writes to one row", () => {
-  /** Resolves when all of them are stored, and rejects if one is not. */
-  const over = (...writes: { isPersisted: { promise: Promise<unknown> } }[]) =>
-    Promise.all(writes.map(({ isPersisted }) => isPersisted.promise));
+  /** Resolves once all writes are stored, and rejects if any fails. */
+  const persisted = (
+    ...writes: { isPersisted: { promise: Promise<unknown> } }[]
+  ) => Promise.all(writes.map(({ isPersisted }) => isPersisted.promise));
   const stored = async (id: bigint) =>
     elsewhere.queryOne(`SELECT body FROM ${table} WHERE id = $1`, [id]);
-  const say = (messages: Messages, key: string, body: string) =>
+  const setBody = (messages: Messages, key: string, body: string) =>
     messages.update(key, (draft) => {
       draft.body = body;
     });
@@ -264,7 +265,7 @@ describe("writes to one row", () => {
     const messages = await follow();
     for (let round = 0; round < 20; round += 1) {
       const typed = ["h", "he", "hel", "hell", `hello ${round}`];
-      await over(...typed.map((body) => say(messages, "1", body)));
+      await persisted(...typed.map((body) => setBody(messages, "1", body)));
       expect(await stored(1n)).toEqual({ body: `hello ${round}` });
     }
     expect(messages.get("1")).toMatchObject({ body: "hello 19" });
@@ -276,9 +277,13 @@ describe("writes to one row", () => {
     messages.subscribeChanges(() => shown.push(messages.get("5")?.body));
     const insert = (body: string) =>
       messages.insert({ id: 5n, room: "lobby", body });
-    await over(insert("new"), say(messages, "5", "edited"));
+    await persisted(insert("new"), setBody(messages, "5", "edited"));
     expect(await stored(5n)).toEqual({ body: "edited" });
-    await over(messages.delete("5"), insert("again"), messages.delete("5"));
+    await persisted(
+      messages.delete("5"),
+      insert("again"),
+      messages.delete("5"),
+    );
     expect(await stored(5n)).toBeUndefined();
     await shows(messages, { 1: "one", 2: "two", 3: "three" });
     // No earlier state reappeared after a later one.
@@ -288,11 +293,11 @@ describe("writes to one row", () => {
 
   test("continue after a rejected write, unless it was the insert", async () => {
     const messages = await follow({ where: "room = 'lobby'" });
-    const refused = messages.update("1", (draft) => {
+    const rejected = messages.update("1", (draft) => {
       draft.room = null as unknown as string;
     });
-    await over(say(messages, "1", "ONE"));
-    await expect(over(refused)).rejects.toMatchObject({
+    await persisted(setBody(messages, "1", "ONE"));
+    await expect(persisted(rejected)).rejects.toMatchObject({
       code: "CONSTRAINT_VIOLATION",
     });
     expect(await stored(1n)).toEqual({ body: "ONE" });
@@ -300,7 +305,7 @@ describe("writes to one row", () => {
     const inserted = messages.insert({ id: 3n, room: "lobby", body: "mine" });
     const deleted = messages.delete("3");
     for (const write of [inserted, deleted])
-      await expect(over(write)).rejects.toMatchObject({
+      await expect(persisted(write)).rejects.toMatchObject({
         code: "CONSTRAINT_VIOLATION",
       });
     expect(await stored(3n)).toEqual({ body: "three" });
@@ -311,13 +316,13 @@ describe("writes to one row", () => {
     const own = client();
     const messages = await follow({ client: own });
     await own.disconnect();
-    const writes = ["a", "b"].map((body) => say(messages, "1", body));
+    const writes = ["a", "b"].map((body) => setBody(messages, "1", body));
     await until(
       async () => (await stored(1n))?.body === "b",
       "the second update",
     );
     await own.connect();
-    await over(...writes);
+    await persisted(...writes);
     await own.disconnect();
   });
 });

@@ -15,22 +15,22 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { launch, open, Pages } from "../support/pages.js";
 import { TestServer } from "../support/server.js";
 
-let folder: string;
+let directory: string;
 let server: TestServer;
 let browser: Browser;
 
 const run = (command: string, args: string[]) =>
-  execFileSync(command, args, { cwd: folder, encoding: "utf8" });
+  execFileSync(command, args, { cwd: directory, encoding: "utf8" });
 
 beforeAll(async () => {
-  folder = mkdtempSync(join(tmpdir(), "kalam-link-package-"));
-  execFileSync("npm", ["pack", "--silent", "--pack-destination", folder], {
+  directory = mkdtempSync(join(tmpdir(), "kalam-link-package-"));
+  execFileSync("npm", ["pack", "--silent", "--pack-destination", directory], {
     cwd: join(import.meta.dirname, "../.."),
   });
   const tarball =
-    readdirSync(folder).find((name) => name.endsWith(".tgz")) ?? "";
+    readdirSync(directory).find((name) => name.endsWith(".tgz")) ?? "";
   writeFileSync(
-    join(folder, "package.json"),
+    join(directory, "package.json"),
     JSON.stringify({ name: "app", private: true, type: "module" }),
   );
   run("npm", [
@@ -54,7 +54,7 @@ beforeAll(async () => {
 afterAll(async () => {
   await browser?.close();
   await server?.dispose();
-  rmSync(folder, { recursive: true, force: true });
+  rmSync(directory, { recursive: true, force: true });
 });
 
 /** The README's first program, with the test server's URL and password. */
@@ -83,7 +83,7 @@ async function main() {
   await client.disconnect();
   return row.body;
 }
-main().then((said) => ${done}(said), (error) => ${done}(String(error)));
+main().then((output) => ${done}(output), (error) => ${done}(String(error)));
 `;
 }
 
@@ -103,7 +103,7 @@ async function titleOf(files: string): Promise<string> {
 }
 
 test("the first program of the README, with the package `ws` and with Node's own WebSocket", () => {
-  writeFileSync(join(folder, "first.mjs"), first());
+  writeFileSync(join(directory, "first.mjs"), first());
   for (const options of [[], ["--experimental-websocket"]])
     expect(run(process.execPath, [...options, "first.mjs"]).trim()).toMatch(
       PRINTED,
@@ -112,7 +112,7 @@ test("the first program of the README, with the package `ws` and with Node's own
 
 test("Node, as CommonJS", () => {
   writeFileSync(
-    join(folder, "main.cjs"),
+    join(directory, "main.cjs"),
     program(
       'const { Auth, createClient } = require("kalam-link");',
       "console.log",
@@ -122,7 +122,7 @@ test("Node, as CommonJS", () => {
 });
 
 test("the first program of the README, in a page built with Vite", async () => {
-  const app = join(folder, "vite-app");
+  const app = join(directory, "vite-app");
   mkdirSync(app);
   writeFileSync(
     join(app, "index.html"),
@@ -158,8 +158,8 @@ for (const [name, build] of [
   ],
 ] as const)
   test(`a page built with ${name}`, async () => {
-    writeFileSync(join(folder, "page.js"), program(ESM, PAGE));
-    const app = join(folder, `${name}-app`);
+    writeFileSync(join(directory, "page.js"), program(ESM, PAGE));
+    const app = join(directory, `${name}-app`);
     mkdirSync(app, { recursive: true });
     run("npx", [...build]);
     writeFileSync(
@@ -170,7 +170,7 @@ for (const [name, build] of [
   });
 
 test("a worker of a page built with Vite", async () => {
-  const app = join(folder, "worker-app");
+  const app = join(directory, "worker-app");
   mkdirSync(app);
   writeFileSync(
     join(app, "index.html"),
@@ -187,13 +187,13 @@ test("a worker of a page built with Vite", async () => {
 });
 
 test("a service worker", async () => {
-  const app = join(folder, "service-app");
+  const app = join(directory, "service-app");
   mkdirSync(app);
   const script = program(
     ESM,
-    "((text) => new BroadcastChannel('said').postMessage(text))",
+    "((text) => new BroadcastChannel('output').postMessage(text))",
   );
-  writeFileSync(join(folder, "service.js"), script);
+  writeFileSync(join(directory, "service.js"), script);
   run("npx", [
     "esbuild",
     "service.js",
@@ -204,7 +204,7 @@ test("a service worker", async () => {
   writeFileSync(
     join(app, "index.html"),
     `<!doctype html><script>
-      new BroadcastChannel("said").onmessage = ({ data }) => { document.title = data; };
+      new BroadcastChannel("output").onmessage = ({ data }) => { document.title = data; };
       navigator.serviceWorker.register("/service.js");
     </script>`,
   );
@@ -212,10 +212,10 @@ test("a service worker", async () => {
 });
 
 test("a runtime that imports the wasm as a module", async () => {
-  const app = join(folder, "edge-app");
+  const app = join(directory, "edge-app");
   mkdirSync(app);
   writeFileSync(
-    join(folder, "edge.js"),
+    join(directory, "edge.js"),
     `${program(ESM, "globalThis.ignored ??= ").split("main().then")[0]}
      export default { fetch: async () => new Response(await main().catch(String)) };`,
   );
@@ -249,26 +249,26 @@ test("a runtime that imports the wasm as a module", async () => {
      );`,
   );
   const child = spawn(
-    join(folder, "node_modules/.bin/workerd"),
+    join(directory, "node_modules/.bin/workerd"),
     ["serve", "--control-fd=3", join(app, "config.capnp")],
     { stdio: ["ignore", "inherit", "inherit", "pipe"] },
   );
   const port = await new Promise<number>((resolve, reject) => {
-    child.once("exit", (code) => reject(new Error(`workerd ended: ${code}`)));
+    child.once("exit", (code) => reject(new Error(`workerd exited: ${code}`)));
     child.stdio[3]?.on("data", (chunk: Buffer) => {
       const found = /"port":(\d+)/.exec(chunk.toString());
       if (found) resolve(Number(found[1]));
     });
   });
-  const answer = await fetch(`http://127.0.0.1:${port}/`);
-  expect(await answer.text()).toBe("hello");
+  const response = await fetch(`http://127.0.0.1:${port}/`);
+  expect(await response.text()).toBe("hello");
   child.removeAllListeners("exit");
   child.kill();
 });
 
 test("types resolve in every module resolution mode", () => {
   writeFileSync(
-    join(folder, "types.ts"),
+    join(directory, "types.ts"),
     `${ESM}
      const client = createClient({ url: "http://x", auth: Auth.none() });
      const rows: readonly { id: bigint }[] = client.live<{ id: bigint }>("SELECT 1").rows;
@@ -305,7 +305,7 @@ test("types resolve in every module resolution mode", () => {
 
 test("Node exits when its last live query is closed", () => {
   writeFileSync(
-    join(folder, "idle.mjs"),
+    join(directory, "idle.mjs"),
     first().replace("await client.disconnect();", ""),
   );
   for (const options of [[], ["--experimental-websocket"]])
@@ -315,9 +315,9 @@ test("Node exits when its last live query is closed", () => {
 });
 
 test("Jest with jsdom requires the package and runs its core", () => {
-  mkdirSync(join(folder, "jest-app"));
+  mkdirSync(join(directory, "jest-app"));
   writeFileSync(
-    join(folder, "jest-app/app.test.cjs"),
+    join(directory, "jest-app/app.test.cjs"),
     `const { createClient } = require("kalam-link");
 test("core", () => expect(createClient({ url: "${server.url}" }).transaction([["SELECT $2", [1]]]))
   .rejects.toMatchObject({ code: "INVALID_PARAMETER" }), 60_000);`,
@@ -334,6 +334,9 @@ test("core", () => expect(createClient({ url: "${server.url}" }).transaction([["
 test("the React entry point has the use client directive", () => {
   for (const name of ["react.js", "react.cjs"])
     expect(
-      readFileSync(join(folder, "node_modules/kalam-link/dist", name), "utf8"),
+      readFileSync(
+        join(directory, "node_modules/kalam-link/dist", name),
+        "utf8",
+      ),
     ).toMatch(/^"use client";/);
 });

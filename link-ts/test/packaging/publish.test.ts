@@ -31,7 +31,7 @@ beforeAll(() => {
 });
 afterAll(() => rmSync(directory, { recursive: true }));
 
-/** `lookup` is the shell code that answers lookups. Every other command is recorded and returned. */
+/** `lookup` is the shell code that handles registry lookups. Every other command is recorded and returned. */
 function publish(args: string, lookup: string) {
   const log = join(directory, "log");
   writeFileSync(log, "");

@@ -37,11 +37,11 @@ export class Pages {
   readonly #server: Server;
   url = "";
 
-  constructor(folder: string, texts: Record<string, string> = {}) {
+  constructor(directory: string, texts: Record<string, string> = {}) {
     this.#server = createServer((request, response) => {
       const path = new URL(request.url ?? "/", "http://pages").pathname;
       const name = path === "/" ? "/index.html" : path;
-      const file = join(folder, name);
+      const file = join(directory, name);
       const body =
         texts[name] ?? (existsSync(file) ? readFileSync(file) : undefined);
       response.writeHead(body === undefined ? 404 : 200, {

@@ -14,13 +14,13 @@ export class FaultyProxy {
   /** Whether new connections are closed immediately. */
   isRefusing = false;
   /** The next response that contains this text is dropped, together with its connection. */
-  losesAnswerWith: string | undefined;
+  dropResponseWith: string | undefined;
   #isSilent = false;
   url = "";
 
   constructor(target: string) {
     this.#target = new URL(target);
-    this.#server = createServer((near) => this.#join(near));
+    this.#server = createServer((downstream) => this.#join(downstream));
   }
 
   async start(): Promise<void> {
@@ -48,22 +48,22 @@ export class FaultyProxy {
       else socket.resume();
   }
 
-  #join(near: Socket): void {
+  #join(downstream: Socket): void {
     if (this.isRefusing) {
-      near.destroy();
+      downstream.destroy();
       return;
     }
-    const far = connect(Number(this.#target.port), this.#target.hostname);
+    const upstream = connect(Number(this.#target.port), this.#target.hostname);
     for (const [from, to] of [
-      [near, far],
-      [far, near],
+      [downstream, upstream],
+      [upstream, downstream],
     ] as const) {
       this.#sockets.add(from);
       from.setNoDelay(true);
       from.on("data", (chunk) => {
-        const lost = this.losesAnswerWith;
-        if (from === far && lost !== undefined && chunk.includes(lost)) {
-          this.losesAnswerWith = undefined;
+        const lost = this.dropResponseWith;
+        if (from === upstream && lost !== undefined && chunk.includes(lost)) {
+          this.dropResponseWith = undefined;
           from.destroy();
         } else to.write(chunk);
       });

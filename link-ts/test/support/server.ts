@@ -48,18 +48,18 @@ export class TestServer {
       stdio: ["ignore", "pipe", "pipe"],
     });
     this.#process = child;
-    let said = "";
+    let output = "";
     this.url = await new Promise<string>((resolve, reject) => {
-      const hear = (chunk: Buffer) => {
-        said += chunk.toString();
-        const found = /ready at (http:\S+)/.exec(said);
+      const onOutput = (chunk: Buffer) => {
+        output += chunk.toString();
+        const found = /ready at (http:\S+)/.exec(output);
         if (found?.[1]) resolve(found[1]);
       };
-      child.stdout?.on("data", hear);
-      child.stderr?.on("data", hear);
+      child.stdout?.on("data", onOutput);
+      child.stderr?.on("data", onOutput);
       child.once("error", reject);
       child.once("exit", (code) =>
-        reject(new Error(`the server ended with ${code}: ${said}`)),
+        reject(new Error(`the server exited with ${code}: ${output}`)),
       );
     });
   }
@@ -85,9 +85,9 @@ export class TestServer {
   async stop(signal: "SIGKILL" | "SIGTERM" = "SIGTERM"): Promise<void> {
     const child = this.#process;
     if (!child || child.exitCode !== null) return;
-    const ended = new Promise((resolve) => child.once("exit", resolve));
+    const exited = new Promise((resolve) => child.once("exit", resolve));
     child.kill(signal);
-    await ended;
+    await exited;
   }
 
   async dispose(): Promise<void> {

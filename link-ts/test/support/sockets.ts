@@ -48,7 +48,7 @@ export class FakeSocket implements SocketLike {
   }
 
   /** Opens the socket and rejects the credentials. */
-  refuse(): void {
+  rejectCredentials(): void {
     this.onopen?.({} as never);
     this.say({ type: "auth_error", message: "no such token" });
   }
@@ -83,8 +83,8 @@ export class FakeSocket implements SocketLike {
   }
 
   get #subscription(): string | undefined {
-    const begun = this.sent.filter(({ type }) => type === "subscribe");
-    return begun.at(-1)?.subscription?.id;
+    const subscribes = this.sent.filter(({ type }) => type === "subscribe");
+    return subscribes.at(-1)?.subscription?.id;
   }
 }
 

@@ -12,13 +12,13 @@ interface Call {
   authorization: string | undefined;
 }
 
-/** A fake server that issues numbered tokens. Tokens in `ended` are due for a refresh. */
+/** A fake server that issues numbered tokens. Tokens in `expiring` are due for a refresh. */
 function source(
   auth: AuthKind | AuthProvider,
-  refuse: (call: Call) => number = () => 200,
+  statusFor: (call: Call) => number = () => 200,
 ) {
   const calls: Call[] = [];
-  const ended = new Set<string>();
+  const expiring = new Set<string>();
   const fetch = async (url: unknown, init?: RequestInit) => {
     const headers = init?.headers as Record<string, string>;
     const call = {
@@ -26,7 +26,7 @@ function source(
       authorization: headers.authorization,
     };
     calls.push(call);
-    const status = refuse(call);
+    const status = statusFor(call);
     const body =
       status === 200
         ? {
@@ -38,9 +38,9 @@ function source(
   };
   const http = new Http(["http://server"], fetch as typeof globalThis.fetch);
   const tokens = new TokenSource(http, auth, (token) =>
-    ended.has(token) ? 0 : undefined,
+    expiring.has(token) ? 0 : undefined,
   );
-  return { tokens, calls, ended };
+  return { tokens, calls, expiring };
 }
 
 test("concurrent calls share one password sign-in", async () => {
@@ -72,12 +72,12 @@ test("all callers share a prefetched sign-in, and the first receives its error",
 });
 
 test("an expiring token is refreshed, with the password as the fallback", async () => {
-  const { tokens, calls, ended } = source(
+  const { tokens, calls, expiring } = source(
     Auth.basic("alice", "x"),
     ({ authorization }) => (authorization === "Bearer r2" ? 401 : 200),
   );
   await tokens.get("use");
-  ended.add("a1");
+  expiring.add("a1");
   expect(await tokens.get("use")).toBe("a2");
   expect(calls[1]).toEqual({
     path: "/v1/api/auth/refresh",
@@ -102,20 +102,20 @@ test("a rejected token is replaced, unless a newer one is already cached", async
 });
 
 test("the auth function is called for every connection, and before its token expires", async () => {
-  let asked = 0;
-  const { tokens, ended } = source(async () => {
-    asked += 1;
-    return Auth.jwt(`t${asked}`);
+  let authCalls = 0;
+  const { tokens, expiring } = source(async () => {
+    authCalls += 1;
+    return Auth.jwt(`t${authCalls}`);
   });
   expect(await tokens.get("dial")).toBe("t1");
   expect(await tokens.get("use")).toBe("t1");
   expect(await tokens.get("dial")).toBe("t2");
-  ended.add("t2");
+  expiring.add("t2");
   expect(await tokens.get("use")).toBe("t3");
 });
 
 test("the auth function can switch users on connect, even with a cached token", async () => {
-  const answers = [
+  const credentials = [
     Auth.basic("alice", "x"),
     Auth.basic("alice", "x"),
     Auth.basic("bob", "x"),
@@ -125,9 +125,11 @@ test("the auth function can switch users on connect, even with a cached token", 
     Auth.none(),
     Auth.none(),
   ];
-  const { tokens, calls, ended } = source(() => answers.shift() ?? Auth.none());
+  const { tokens, calls, expiring } = source(
+    () => credentials.shift() ?? Auth.none(),
+  );
   expect(await tokens.get("dial")).toBe("a1");
-  ended.add("a1");
+  expiring.add("a1");
   expect(await tokens.get("use")).toBe("a2");
   // The socket still has the first token, but another caller has fetched a newer one.
   expect(await tokens.get("dial", "a1")).toBe("a3");
@@ -203,11 +205,11 @@ test("a sign-in that hangs times out with a retryable error", async () => {
 });
 
 test("a rejected token is not reported as expired", async () => {
-  const { tokens, ended } = source(Auth.jwt("t"));
+  const { tokens, expiring } = source(Auth.jwt("t"));
   await expect(tokens.get("refused", "t")).rejects.toMatchObject({
     code: "INVALID_CREDENTIALS",
   });
-  ended.add("t");
+  expiring.add("t");
   await expect(tokens.get("refused", "t")).rejects.toMatchObject({
     code: "TOKEN_EXPIRED",
   });
@@ -215,20 +217,23 @@ test("a rejected token is not reported as expired", async () => {
 
 describe("when the first of several servers is down", () => {
   /** Returns where the requests went when the first server fails with this error. */
-  async function asked(cause: unknown, ask: (http: Http) => Promise<unknown>) {
+  async function requestTargets(
+    cause: unknown,
+    send: (http: Http) => Promise<unknown>,
+  ) {
     const hosts: string[] = [];
     const fetch = async (url: unknown) => {
       const { host } = new URL(String(url));
       hosts.push(host);
       if (host === "one") throw new TypeError("fetch failed", { cause });
-      const answer = { status: "success", results: [], took: 0 };
+      const result = { status: "success", results: [], took: 0 };
       const tokens = { access_token: "a", refresh_token: "r" };
-      return new Response(JSON.stringify({ ...answer, ...tokens }));
+      return new Response(JSON.stringify({ ...result, ...tokens }));
     };
     const urls = ["http://one", "http://two"];
     const http = new Http(urls, fetch as typeof globalThis.fetch);
-    const outcome = await ask(http).then(
-      () => "answered",
+    const outcome = await send(http).then(
+      () => "succeeded",
       ({ code }) => code,
     );
     return [...hosts, outcome];
@@ -238,9 +243,16 @@ describe("when the first of several servers is down", () => {
   const query = (http: Http) => http.sql("{}", "a");
 
   test("a browser, which hides the cause, signs in at the next server", async () => {
-    expect(await asked(undefined, login)).toEqual(["one", "two", "answered"]);
-    for (const ask of [refresh, query])
-      expect(await asked(undefined, ask)).toEqual(["one", "UNREACHABLE"]);
+    expect(await requestTargets(undefined, login)).toEqual([
+      "one",
+      "two",
+      "succeeded",
+    ]);
+    for (const send of [refresh, query])
+      expect(await requestTargets(undefined, send)).toEqual([
+        "one",
+        "UNREACHABLE",
+      ]);
   });
 
   test.each([
@@ -250,12 +262,16 @@ describe("when the first of several servers is down", () => {
     { code: "ENETUNREACH", syscall: "connect" },
     { code: "EAI_AGAIN", syscall: "getaddrinfo" },
   ])("all requests fail over after $code", async (cause) => {
-    for (const ask of [login, refresh, query])
-      expect(await asked(cause, ask)).toEqual(["one", "two", "answered"]);
+    for (const send of [login, refresh, query])
+      expect(await requestTargets(cause, send)).toEqual([
+        "one",
+        "two",
+        "succeeded",
+      ]);
   });
 
   test("a request that may have been executed is not resent", async () => {
     const cause = { code: "ETIMEDOUT", syscall: "read" };
-    expect(await asked(cause, query)).toEqual(["one", "UNREACHABLE"]);
+    expect(await requestTargets(cause, query)).toEqual(["one", "UNREACHABLE"]);
   });
 });

@@ -57,14 +57,14 @@ test("a platform that forbids WebAssembly gets a clear error", async () => {
   const client = new KalamClient(
     { url: "http://one", WebSocket },
     {
-      loadModule: () => Promise.reject(new Error("refused by the page")),
+      loadModule: () => Promise.reject(new Error("blocked by the page")),
       loadSocket: async () => WebSocket,
     },
   );
   for (const call of [() => client.connect(), () => client.query("SELECT 1")])
     await expect(call()).rejects.toMatchObject({
       code: "UNSUPPORTED",
-      message: expect.stringContaining("refused by the page"),
+      message: expect.stringContaining("blocked by the page"),
     });
 });
 
@@ -122,7 +122,7 @@ describe("credentials", () => {
       auth: () => Auth.jwt(tokens.shift() ?? "none"),
     });
     const opening = client.connect();
-    (await sockets.next()).refuse();
+    (await sockets.next()).rejectCredentials();
     const second = await sockets.next();
     second.accept();
     await opening;
@@ -132,7 +132,7 @@ describe("credentials", () => {
   test("that are wrong make connect reject with their error code", async () => {
     const { client, sockets } = clientOf();
     const opening = client.connect();
-    (await sockets.next()).refuse();
+    (await sockets.next()).rejectCredentials();
     await expect(opening).rejects.toMatchObject({
       code: "INVALID_CREDENTIALS",
     });
@@ -158,21 +158,21 @@ describe("the socket that opens while the core loads", () => {
   });
 
   test("is discarded if the server has closed it", async () => {
-    let give = () => {};
-    const given = new Promise<void>((resolve) => {
-      give = resolve;
+    let release = () => {};
+    const released = new Promise<void>((resolve) => {
+      release = resolve;
     });
     const { client, sockets } = clientOf({
       auth: async () => {
-        await given;
+        await released;
         return Auth.jwt(TOKEN);
       },
     });
     const opening = client.connect();
     const early = await sockets.next();
-    early.refuse();
+    early.rejectCredentials();
     early.cut();
-    give();
+    release();
     (await sockets.next()).accept();
     await opening;
     expect(early.sent).toEqual([]);
@@ -201,24 +201,19 @@ test.each([
   ["ws://one:8080/v1/ws", "one:8080", ""],
   [" WSS://one/v1/ws/ ", "one", "s"],
   ["https://one/db/", "one/db", "s"],
-])(
-  "the address %s is one for queries and for the socket",
-  async (url, host, s) => {
-    const asked: string[] = [];
-    const { sockets, client } = await connected({
-      url,
-      fetch: async (url) => {
-        asked.push(String(url));
-        return new Response(EMPTY);
-      },
-    });
-    await client.query("SELECT 1");
-    expect(asked).toEqual([`http${s}://${host}/v1/api/sql`]);
-    expect(sockets.all.map(({ url }) => url)).toEqual([
-      `ws${s}://${host}/v1/ws`,
-    ]);
-  },
-);
+])("the URL %s works for both queries and the socket", async (url, host, s) => {
+  const requested: string[] = [];
+  const { sockets, client } = await connected({
+    url,
+    fetch: async (url) => {
+      requested.push(String(url));
+      return new Response(EMPTY);
+    },
+  });
+  await client.query("SELECT 1");
+  expect(requested).toEqual([`http${s}://${host}/v1/api/sql`]);
+  expect(sockets.all.map(({ url }) => url)).toEqual([`ws${s}://${host}/v1/ws`]);
+});
 
 test("impersonation accepts only one complete statement", async () => {
   const sent: string[] = [];
@@ -263,21 +258,21 @@ describe("live rows", () => {
   });
 
   test.each(["onRows", "onEdits"] as const)(
-    "are told to nobody any more when they are closed in %s",
+    "notify no further listeners after being closed in %s",
     async (listen) => {
       const { client, socket } = await connected();
       const live = client.live("SELECT id FROM t");
-      const told: string[] = [];
+      const events: string[] = [];
       live[listen](() => {
-        told.push("first");
+        events.push("first");
         live.close();
       });
-      live[listen](() => void told.push("second"));
-      live.onRows(() => void told.push("last"));
+      live[listen](() => void events.push("second"));
+      live.onRows(() => void events.push("last"));
       socket.acknowledge();
       socket.row(1, false);
       await until(() => live.isClosed, "the end");
-      expect(told).toEqual(["first"]);
+      expect(events).toEqual(["first"]);
     },
   );
 
@@ -309,8 +304,10 @@ describe("the socket", () => {
     const socket = await sockets.next();
     socket.accept();
     await opening;
-    const begun = socket.sent.flatMap((one) => one.subscription?.id ?? []);
-    expect(begun).toEqual([before.id, after.id]);
+    const subscriptionIds = socket.sent.flatMap(
+      (one) => one.subscription?.id ?? [],
+    );
+    expect(subscriptionIds).toEqual([before.id, after.id]);
   });
 
   test("does not skip the backoff for a new subscription", async () => {
@@ -371,33 +368,33 @@ test("a timer keeps the process alive only while a connection is wanted", async 
   });
   const timers = vi.spyOn(globalThis, "setTimeout");
   const at = host.now() + 3_600_000;
-  const keeps = [true, false, true].map((isAway) => {
+  const keepsAlive = [true, false, true].map((isAway) => {
     host.wait(at, isAway);
     return timers.mock.results[0]?.value.hasRef();
   });
   const count = timers.mock.calls.length;
   timers.mockRestore();
   host.free();
-  expect([count, keeps]).toEqual([1, [false, true, false]]);
+  expect([count, keepsAlive]).toEqual([1, [false, true, false]]);
 });
 
 test("a subscription that received an error is closed, and can be restarted immediately", async () => {
   const { client, sockets } = clientOf({ reconnect: { attemptsMax: 1 } });
-  const told: string[] = [];
+  const events: string[] = [];
   const begin = () =>
     client.subscribe("t", (event) => {
-      told.push(event.type);
+      events.push(event.type);
       if (event.type === "error") void begin();
     });
   await begin();
   (await sockets.next()).cut();
-  await until(() => told.length > 0, "the error");
-  expect(told).toEqual(["error"]);
+  await until(() => events.length > 0, "the error");
+  expect(events).toEqual(["error"]);
   const socket = await sockets.next();
   socket.accept();
   socket.acknowledge();
   socket.row(1, false);
-  expect(told.slice(1)).toEqual([
+  expect(events.slice(1)).toEqual([
     "subscription_ack",
     "initial_data_batch",
     "live",
@@ -418,9 +415,9 @@ test("a disconnect listener can reconnect", async () => {
   expect(client.isConnected()).toBe(true);
 });
 
-describe("without setAutoReconnect", () => {
-  /** The errors reported to `onError`. */
-  function manual(client: KalamClient) {
+describe("with automatic reconnection turned off", () => {
+  /** Turns off automatic reconnection, and returns the error codes reported to `onError`. */
+  function disableReconnect(client: KalamClient) {
     const errors: string[] = [];
     client.onError(({ code }) => errors.push(code));
     client.setAutoReconnect(false);
@@ -429,7 +426,7 @@ describe("without setAutoReconnect", () => {
 
   test("live rows fail when no server can be reached", async () => {
     const { client, sockets } = clientOf();
-    const errors = manual(client);
+    const errors = disableReconnect(client);
     const live = client.live("SELECT id FROM t");
     (await sockets.next()).cut();
     await expect(live.ready()).rejects.toMatchObject({ code: "UNREACHABLE" });
@@ -438,9 +435,9 @@ describe("without setAutoReconnect", () => {
 
   test("live rows fail on a lost connection, and resume with subscriptions after connect", async () => {
     const { client, sockets, socket } = await connected();
-    manual(client);
-    const told: string[] = [];
-    await client.subscribe("t", ({ type }) => told.push(type));
+    disableReconnect(client);
+    const events: string[] = [];
+    await client.subscribe("t", ({ type }) => events.push(type));
     const live = client.live("SELECT id FROM t");
     socket.cut();
     expect([live.status, live.error?.code]).toEqual(["failed", "UNREACHABLE"]);
@@ -449,14 +446,16 @@ describe("without setAutoReconnect", () => {
     next.accept();
     await opening;
     expect(live.status).toBe("loading");
-    const begun = next.sent.flatMap((one) => one.subscription?.sql ?? []);
-    expect(begun).toEqual(["SELECT * FROM t", "SELECT id FROM t"]);
-    expect(told).not.toContain("error");
+    const requestedQueries = next.sent.flatMap(
+      (one) => one.subscription?.sql ?? [],
+    );
+    expect(requestedQueries).toEqual(["SELECT * FROM t", "SELECT id FROM t"]);
+    expect(events).not.toContain("error");
   });
 
   test("live rows do not fail if a disconnect listener reconnects", async () => {
     const { client, sockets, socket } = await connected();
-    const errors = manual(client);
+    const errors = disableReconnect(client);
     const live = client.live("SELECT id FROM t");
     client.onDisconnect(() => void client.connect());
     socket.cut();
@@ -474,8 +473,10 @@ test("subscribe resolves a table in the client's namespace", async () => {
   const { client, socket } = await connected({ namespace: "chat" });
   await client.subscribe("messages", () => {});
   await client.subscribe("shop.orders", () => {});
-  const begun = socket.sent.flatMap((one) => one.subscription?.sql ?? []);
-  expect(begun).toEqual([
+  const requestedQueries = socket.sent.flatMap(
+    (one) => one.subscription?.sql ?? [],
+  );
+  expect(requestedQueries).toEqual([
     'SELECT * FROM "chat".messages',
     "SELECT * FROM shop.orders",
   ]);

@@ -8,21 +8,21 @@ type Type = Mutation["type"];
 
 /** Creates writes whose responses and completion the test controls. */
 function writes() {
-  const turns = new RowWriteQueue();
+  const queue = new RowWriteQueue();
   const log: string[] = [];
-  const give = new Map<string, (error?: Error) => void>();
+  const settlers = new Map<string, (error?: Error) => void>();
   const wait = (name: string) => {
     log.push(name);
     return new Promise<void>((resolve, reject) =>
-      give.set(name, (error) => (error ? reject(error) : resolve())),
+      settlers.set(name, (error) => (error ? reject(error) : resolve())),
     );
   };
   const write = (name: string, type: Type, ...keys: string[]) => {
-    const taken = turns.take(
+    const taken = queue.take(
       keys.map((key) => ({ key, type })),
       () => wait(`send ${name}`),
-      async (answer) => {
-        await answer;
+      async (response) => {
+        await response;
         await wait(`end ${name}`);
       },
     );
@@ -34,7 +34,7 @@ function writes() {
   /** Returns the events that follow from this step. */
   const after = async (name?: string, error?: Error) => {
     log.length = 0;
-    if (name) give.get(name)?.(error);
+    if (name) settlers.get(name)?.(error);
     await new Promise((resolve) => setTimeout(resolve));
     return log.slice();
   };
@@ -58,15 +58,18 @@ test("a write is sent after earlier writes to its rows get a response, and finis
 
 test("a rejected update does not block the next write, but a rejected insert fails later writes to its row", async () => {
   const { write, after } = writes();
-  const no = new Error("no");
+  const failure = new Error("no");
   write("update", "update", "a");
   write("next", "update", "a");
   write("insert", "insert", "b");
   write("change", "update", "b");
   write("delete", "delete", "b");
   await after();
-  expect(await after("send update", no)).toEqual(["update: no", "send next"]);
-  expect(await after("send insert", no)).toEqual([
+  expect(await after("send update", failure)).toEqual([
+    "update: no",
+    "send next",
+  ]);
+  expect(await after("send insert", failure)).toEqual([
     "insert: no",
     "change: no",
     "delete: no",
@@ -78,11 +81,11 @@ test("a rejected update does not block the next write, but a rejected insert fai
 test("a row is forgotten once its writes have finished", async () => {
   setFlagsFromString("--expose-gc");
   const collect = runInNewContext("gc") as () => void;
-  const turns = new RowWriteQueue();
+  const queue = new RowWriteQueue();
   const write = async () => {
     const key = {};
     const done = async () => {};
-    const take = () => turns.take([{ key, type: "update" }], done, done);
+    const take = () => queue.take([{ key, type: "update" }], done, done);
     await Promise.all([take(), take()]);
     return new WeakRef(key);
   };
@@ -92,5 +95,5 @@ test("a row is forgotten once its writes have finished", async () => {
     return key.deref() === undefined;
   }, "the key collected");
   // The queue itself was not garbage collected.
-  expect(turns).toBeDefined();
+  expect(queue).toBeDefined();
 });

@@ -29,15 +29,15 @@ test("an unqualified table gets the client's namespace", () => {
 });
 
 test("an empty filter or an invalid table name is rejected", () => {
-  const refused = { code: "INVALID_INPUT" };
+  const rejection = { code: "INVALID_INPUT" };
   const check = (run: () => unknown) => {
     try {
       run();
     } catch (error) {
-      expect(error).toMatchObject(refused);
+      expect(error).toMatchObject(rejection);
       return;
     }
-    throw new Error("it was not refused");
+    throw new Error("expected a rejection");
   };
   check(() => deleteFrom("t", {}));
   check(() => updateSet("t", {}, { a: 1 }));

@@ -14,37 +14,37 @@ const rows = () => new SyncedRows<Row>(({ id }) => String(id));
 
 /** Tracks whether a promise has resolved. */
 function watch(promise: Promise<void>): () => boolean {
-  let isOver = false;
+  let isResolved = false;
   void promise.then(() => {
-    isOver = true;
+    isResolved = true;
   });
-  return () => isOver;
+  return () => isResolved;
 }
 
 test("the timeout for a stored row runs only while the query is live", async () => {
   const synced = rows();
   synced.wake("offline");
-  const isOver = watch(synced.arrival("1", { _seq: "5" }));
+  const isResolved = watch(synced.arrival("1", { _seq: "5" }));
   await vi.advanceTimersByTimeAsync(2 * ARRIVAL_MAX_MS);
-  expect(isOver()).toBe(false);
+  expect(isResolved()).toBe(false);
   synced.wake("live");
   await vi.advanceTimersByTimeAsync(ARRIVAL_MAX_MS - 1);
-  expect(isOver()).toBe(false);
+  expect(isResolved()).toBe(false);
   await vi.advanceTimersByTimeAsync(1);
-  expect(isOver()).toBe(true);
+  expect(isResolved()).toBe(true);
 });
 
 test("the timeout for a deleted row starts with the response", async () => {
   const synced = rows();
   synced.take([{ kind: "reset", rows: [{ id: 1, _seq: "1" }] }]);
-  let answer = () => {};
-  const answered = new Promise<void>((resolve) => {
-    answer = resolve;
+  let respond = () => {};
+  const responded = new Promise<void>((resolve) => {
+    respond = resolve;
   });
-  const isOver = watch(synced.gone("1", answered));
+  const isResolved = watch(synced.gone("1", responded));
   await vi.advanceTimersByTimeAsync(2 * ARRIVAL_MAX_MS);
-  expect(isOver()).toBe(false);
-  answer();
+  expect(isResolved()).toBe(false);
+  respond();
   await vi.advanceTimersByTimeAsync(ARRIVAL_MAX_MS);
-  expect(isOver()).toBe(true);
+  expect(isResolved()).toBe(true);
 });
