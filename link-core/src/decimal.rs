@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The exact number `unscaled × 10^-scale`, with at most 38 digits.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-// With the alignment of `i128`, every `Value` would take 48 bytes instead of 32.
+// Packed, because the 16-byte alignment of `i128` would make every `Value` take 48 bytes instead of 32.
 #[repr(C, packed(8))]
 pub struct Decimal {
     unscaled: i128,

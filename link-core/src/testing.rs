@@ -44,7 +44,7 @@ pub enum PeerOutput {
 pub struct Wire<P> {
     pub session: Session,
     pub peer: P,
-    /// The input that answers every request for credentials.
+    /// The input that is fed to the session whenever it requests credentials.
     pub credentials: Input,
     pub faults: Faults,
     now: Millis,
@@ -65,6 +65,7 @@ struct Connection {
     is_cut: bool,
 }
 
+/// An event in flight from the client to the peer.
 #[derive(Debug)]
 enum ToPeer {
     Opened,
@@ -72,6 +73,7 @@ enum ToPeer {
     Closed,
 }
 
+/// An event in flight from the peer to the client.
 #[derive(Debug)]
 enum ToClient {
     Opened,

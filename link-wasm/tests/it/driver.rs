@@ -90,7 +90,7 @@ fn i6_rows_are_passed_verbatim_and_edits_by_index() {
     harness
         .link
         .live("a", "SELECT * FROM chat.messages".into(), None, None)
-        .expect("no parameters to refuse");
+        .expect("there are no parameters to reject");
     harness.check(&[r#"send 1 {"type":"subscribe","subscription":{"id":"a""#]);
     harness.link.frame(1.0, ACKNOWLEDGED.as_bytes().to_vec());
     harness.check(&[r#"event {"id":"a","type":"subscription_ack","resumed":false"#]);
@@ -112,7 +112,7 @@ fn unselected_key_and_order_columns_are_reported_with_their_types() {
     harness
         .link
         .live("a", "SELECT body FROM t ORDER BY at".into(), None, None)
-        .expect("no parameters to refuse");
+        .expect("there are no parameters to reject");
     harness.host.take();
     let acknowledged = r#"{"type":"subscription_ack","subscription_id":"a","total_rows":0,"batch_control":{"batch_num":0,"has_more":true,"status":"loading","last_seq_id":null},"schema":[{"name":"body","data_type":"Text","index":0}],"key":[{"name":"id","data_type":"BigInt"}],"order_by":[{"column":"at","data_type":"Timestamp","descending":false,"nulls_first":false},{"column":"_seq","data_type":"BigInt","descending":false,"nulls_first":false}]}"#;
     harness.link.frame(1.0, acknowledged.as_bytes().to_vec());
@@ -127,7 +127,7 @@ fn a_lost_connection_fails_over_to_the_next_url_and_resumes() {
     harness
         .link
         .live("a", "SELECT * FROM chat.messages".into(), None, None)
-        .expect("no parameters to refuse");
+        .expect("there are no parameters to reject");
     harness.link.frame(1.0, ACKNOWLEDGED.as_bytes().to_vec());
     harness.link.frame(1.0, LOADED.as_bytes().to_vec());
     harness.host.take();

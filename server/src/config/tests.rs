@@ -220,7 +220,7 @@ fn relaxed_durability_parses_its_interval() {
 #[test]
 fn config_reference_is_up_to_date() {
     let path = PathBuf::from(
-        std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo says where the package is"),
+        std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR"),
     )
     .join("../docs/reference/config.md");
     if std::env::var_os("KALAMDB_UPDATE_REFERENCE").is_some() {

@@ -125,7 +125,10 @@ impl Reader {
                 return Ok(self.need_more_input());
             }
             if frame.is_final {
-                let message = self.message.take().expect("a data frame has its message");
+                let message = self
+                    .message
+                    .take()
+                    .expect("a data frame belongs to a message");
                 return message.complete().map(Some);
             }
         }
@@ -139,7 +142,8 @@ impl Reader {
         else {
             return Ok(None);
         };
-        self.taken += usize::try_from(cursor.position()).expect("a header is short");
+        self.taken +=
+            usize::try_from(cursor.position()).expect("a frame header has only a few bytes");
         let remaining = usize::try_from(length).unwrap_or(usize::MAX);
         self.check(&header, remaining, bytes_max)?;
         Ok(Some(PartialFrame {
@@ -213,7 +217,10 @@ impl Reader {
     fn take_data(&mut self, frame: &mut PartialFrame) {
         let available = &self.input[self.taken..];
         let available = &available[..available.len().min(frame.remaining)];
-        let message = self.message.as_mut().expect("a data frame has its message");
+        let message = self
+            .message
+            .as_mut()
+            .expect("a data frame belongs to a message");
         let start = message.bytes.len();
         message.bytes.extend_from_slice(available);
         unmask(&mut message.bytes[start..], frame.mask, frame.taken);

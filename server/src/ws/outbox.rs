@@ -45,7 +45,7 @@ impl Outbox {
         let (header, header_bytes) = header(kind, payload.len());
         let frame = Outgoing {
             header,
-            header_bytes: u8::try_from(header_bytes).expect("a header is short"),
+            header_bytes: u8::try_from(header_bytes).expect("a frame header has only a few bytes"),
             payload,
             unsent: Vec::new(),
         };

@@ -72,8 +72,8 @@ struct Socket {
     session: Option<Box<str>>,
     /// The API key that authenticated the socket, or the account that requested its token.
     grantor: Option<Box<Grantor>>,
-    /// The parameters of the last message that JSON parsing rounded. One slot is enough, because no other message is
-    /// read until `conn` has output that query.
+    /// The parameters of the last message whose values were rounded by JSON parsing. One slot is enough, because no
+    /// other message is read until `conn` has output that query.
     rounded: Option<Box<RoundedParams>>,
     /// The socket's presence state, created at its first statement.
     presence: Option<Arc<Presence>>,
@@ -105,7 +105,7 @@ struct WakeSources<'a, 's, E, N> {
     event: Pin<&'a mut E>,
     next_event: N,
     alarm: Pin<&'a mut Sleep>,
-    /// The deadline that `alarm` is set to.
+    /// The deadline that `timer` is set to.
     alarm_at: Option<Timestamp>,
 }
 

@@ -44,7 +44,7 @@ pub(crate) struct PendingSocket {
         ("serialization" = Option<String>, Query, description = "`json` or `msgpack`"),
         ("compression" = Option<String>, Query, description = "`none` or `gzip`"),
         ("bytes" = Option<String>, Query, description = "BYTES values as `array` or `base64`"),
-        ("features" = Option<String>, Query, description = "a comma-separated list of `resync`, `auth_expiring`, `pong`, `seq`"),
+        ("features" = Option<String>, Query, description = "a comma-separated list of `resync`, `auth_expiring`, `pong`, `seq`, `commits`"),
     ),
     responses(
         (status = 101, description = "the connection was upgraded to a WebSocket"),

@@ -116,7 +116,7 @@ async fn until(holds: impl AsyncFn() -> bool) {
         }
     };
     let waited = tokio::time::timeout(Duration::from_secs(60), waiting).await;
-    waited.expect("the condition comes true");
+    waited.expect("the condition holds before the timeout");
 }
 
 /// Asserts that every route rejects the token.

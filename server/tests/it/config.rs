@@ -226,7 +226,7 @@ fn a_valid_configuration_is_checked_and_printed_without_a_start() {
     assert_eq!(
         values(&again),
         values(&printed),
-        "what is printed is a configuration"
+        "the output is a valid configuration"
     );
     assert!(!dir.path().join("data").exists());
 }
@@ -350,6 +350,6 @@ async fn the_initial_password_is_shown_once_and_stored_privately() {
     drop(running);
 
     let (_running, said) = starting().await.unwrap();
-    assert_eq!(said.len(), 1, "it is shown once: {said:?}");
+    assert_eq!(said.len(), 1, "the password is shown only once: {said:?}");
     assert_eq!(log_in(&said, &password).await.status, 200);
 }

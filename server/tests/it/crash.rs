@@ -150,7 +150,7 @@ async fn check(server: &ServerProcess, ledgers: &mut [Ledger], last_seq: u64) ->
     for row in response["results"][0]["rows"].as_array().unwrap() {
         let text = |at: usize| row[at].as_str().unwrap();
         let replaced = stored.insert(text(0).parse().unwrap(), text(1).to_owned());
-        assert!(replaced.is_none(), "row {} stands twice", text(0));
+        assert!(replaced.is_none(), "row {} appears twice", text(0));
         highest = highest.max(text(2).parse::<u64>().unwrap());
     }
     for ledger in ledgers.iter_mut() {
@@ -167,7 +167,10 @@ async fn check(server: &ServerProcess, ledgers: &mut [Ledger], last_seq: u64) ->
             assert_eq!(stored.remove(id).as_ref(), body.as_ref(), "row {id}");
         }
     }
-    assert!(stored.is_empty(), "rows that nobody wrote: {stored:?}");
+    assert!(
+        stored.is_empty(),
+        "rows that were never written: {stored:?}"
+    );
     // A new row must get a higher sequence number than everything acknowledged before the kill.
     let written = server
         .sql_ok("INSERT INTO app.t (id, body) VALUES (-1, 'x') RETURNING _seq")
@@ -266,7 +269,7 @@ async fn i12_a_failed_fdatasync_stops_writes_immediately() {
     let response = server.sql("INSERT INTO app.t VALUES (9)").await;
     assert_eq!(
         response["error"]["code"], "STORAGE_UNAVAILABLE",
-        "writes went on after a failed sync: {response}"
+        "writes continued after a failed sync: {response}"
     );
     let read: Value = server.sql_ok("SELECT id FROM app.t WHERE id = 1").await;
     assert_eq!(read["results"][0]["row_count"], 1);

@@ -49,11 +49,11 @@ async fn the_chat_example_isolates_users() {
     assert_eq!(history[1][2], "To the sea \u{2600}\u{fe0f}");
     assert_eq!(history[2][2], "Where shall we go?");
     let id = |row: usize| history[row][0].as_str().unwrap().parse::<i64>().unwrap();
-    assert!(id(1) > id(2), "snowflake ids rise");
+    assert!(id(1) > id(2), "snowflake ids increase");
     assert_eq!(rows(&responses[12]), &json!([["alice", "typing"]]));
     assert_eq!(
         responses[13]["results"][0]["row_count"], 0,
-        "bob sees nothing of alice"
+        "bob sees none of alice's rows"
     );
     node.stop().await;
 }

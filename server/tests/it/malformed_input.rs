@@ -145,7 +145,7 @@ async fn malformed_input_gets_typed_errors_and_does_not_harm_the_server() {
             .body(body.clone())
             .send()
             .await
-            .unwrap_or_else(|error| panic!("input {n} ended the connection: {error}: {body:?}"));
+            .unwrap_or_else(|error| panic!("input {n} closed the connection: {error}: {body:?}"));
         check_response(response, &body).await;
     }
     assert_eq!(

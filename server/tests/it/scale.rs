@@ -93,7 +93,7 @@ async fn check_all(node: &TestNode) {
             .collect();
         assert!(
             read == messages_of(user),
-            "{} does not read what they wrote",
+            "{} did not read back their own rows",
             name(user)
         );
     }

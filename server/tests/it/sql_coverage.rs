@@ -440,7 +440,7 @@ fn every_error_code_has_a_test() {
     }
     assert!(
         missing.is_empty(),
-        "without a test, or tested though said to be not given: {}",
+        "error codes that have no test, or that are tested but listed as unused: {}",
         missing.join(", ")
     );
 }

@@ -67,22 +67,22 @@ where
                     running.cancel_all();
                 }
             }
-            Some((number, ended)) = handlers.next() => {
+            Some((number, outcome)) = handlers.next() => {
                 running.forget(number);
-                reports.add(Result::unwrap_or(ended, Ok::<_, Error>(Outcome::Cancelled))?);
+                reports.add(Result::unwrap_or(outcome, Ok::<_, Error>(Outcome::Cancelled))?);
             }
-            told = reports.next() => told?,
+            reported = reports.next() => reported?,
             events = &mut fetching, if !fetching.is_terminated() => {
                 for event in events.map_err(|_| Error::Closed)?? {
                     let user = event.user.clone();
-                    let (place, attempt) = (MessageId::of(&event), event.attempt);
+                    let (id, attempt) = (MessageId::of(&event), event.attempt);
                     // This redelivery was caused by a lost ACK, which is already being retried.
-                    if reports.done.contains(&place) {
+                    if reports.done.contains(&id) {
                         continue;
                     }
-                    let (handling, abort) = abortable(handle(group, place, attempt, handler(event)));
+                    let (handling, abort) = abortable(handle(group, id, attempt, handler(event)));
                     let number = running.begin(user, abort);
-                    handlers.push(handling.map(move |ended| (number, ended)));
+                    handlers.push(handling.map(move |outcome| (number, outcome)));
                 }
             }
             () = &mut stop, if !stop.is_terminated() => fetching = Fuse::terminated(),
@@ -106,7 +106,7 @@ async fn handle<E: Display>(
         }
     };
     tokio::select! {
-        ended = keeping => ended,
+        lease_lost = keeping => lease_lost,
         outcome = handling => Ok(match outcome {
             Ok(()) => Outcome::Done(id),
             Err(error) => {
@@ -187,12 +187,12 @@ impl<'a> Reports<'a> {
         }
         tokio::select! {
             Some(acknowledged) = self.acks.next() => {
-                for place in acknowledged? {
-                    self.done.remove(&place);
+                for id in acknowledged? {
+                    self.done.remove(&id);
                 }
                 Ok(())
             }
-            Some(told) = self.nacks.next() => told,
+            Some(reported) = self.nacks.next() => reported,
             else => std::future::pending().await,
         }
     }

@@ -37,7 +37,7 @@ enum Source {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Resume {
     FromSeq,
-    /// It must be reloaded, because it has a LIMIT or the server sends no sequence numbers.
+    /// It must be reloaded, because the query has a LIMIT or the server sends no sequence numbers.
     Never,
 }
 

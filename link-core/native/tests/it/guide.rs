@@ -47,15 +47,15 @@ async fn serve_socket(mut peer: Box<Peer>) {
     while let Some(message) = peer.next().await {
         match message["type"].as_str() {
             Some("query") => {
-                let mut answer = success(&results());
-                answer["type"] = json!("query_result");
-                answer["id"] = message["id"].clone();
-                peer.send(&answer).await;
+                let mut response = success(&results());
+                response["type"] = json!("query_result");
+                response["id"] = message["id"].clone();
+                peer.send(&response).await;
             }
             Some("subscribe") => {
                 let id = message["subscription"]["id"]
                     .as_str()
-                    .expect("it has an id");
+                    .expect("the message has an id");
                 peer.send(&ack(id)).await;
                 peer.send(&batch(id, &[row(1, "a", 1)], Some(1), false))
                     .await;
@@ -78,13 +78,13 @@ async fn statements() -> Result<(), Error> {
     let url = start().await;
     let client = Client::connect(url, Auth::basic("alice", "secret")).await?;
 
-    let answer = client
+    let response = client
         .query(
             "SELECT id, content FROM chat.messages WHERE role = $1",
             &[json!("user")],
         )
         .await?;
-    for row in answer.results[0].rows.iter().flatten() {
+    for row in response.results[0].rows.iter().flatten() {
         println!("{}: {}", row[0], row[1]);
     }
 
@@ -96,7 +96,7 @@ async fn statements() -> Result<(), Error> {
     client.request(request, Transport::Socket).await?;
 
     match client.query("SELECT * FROM chat.mesages", &[]).await {
-        Ok(answer) => println!("{} rows", answer.results[0].row_count),
+        Ok(response) => println!("{} rows", response.results[0].row_count),
         Err(error) if error.code() == Some("TABLE_NOT_FOUND") => {
             println!("{error}: {}", error.hint().unwrap_or("no hint"));
         }
@@ -172,15 +172,15 @@ async fn credentials_and_the_link() -> Result<(), Error> {
             }
         }
     };
-    let (answer, ()) = tokio::join!(
+    let (response, ()) = tokio::join!(
         async {
-            let answer = client.query_over_socket("SELECT 1", &[]).await;
+            let response = client.query_over_socket("SELECT 1", &[]).await;
             client.close().await;
-            answer
+            response
         },
         watch
     );
-    answer.map(drop)
+    response.map(drop)
 }
 
 /// The server's tests run consumers against real topics. This mock returns rows that are not topic messages.
@@ -228,7 +228,7 @@ fn every_example_in_the_guide_is_tested() {
     let guide = include_str!("../../../../docs/sdk/sdk.md");
     let mut examples = 0;
     for block in guide.split("```rust\n").skip(1) {
-        let (example, _) = block.split_once("```").expect("a block ends");
+        let (example, _) = block.split_once("```").expect("the code block is closed");
         examples += 1;
         // The guide's imports are at the top of this file instead.
         if !example.starts_with("use ") {

@@ -86,7 +86,10 @@ impl Server {
 
     /// Waits for the next HTTP request.
     pub async fn request(&mut self) -> Exchange {
-        self.requests.recv().await.expect("the server runs")
+        self.requests
+            .recv()
+            .await
+            .expect("the mock server is running")
     }
 
     pub async fn next(&mut self) -> Arrival {
@@ -103,7 +106,10 @@ impl Server {
 
     /// Waits for the next WebSocket, without authenticating it.
     pub async fn socket(&mut self) -> Peer {
-        self.sockets.recv().await.expect("the server runs")
+        self.sockets
+            .recv()
+            .await
+            .expect("the mock server is running")
     }
 
     /// Waits for the next WebSocket and accepts its token.
@@ -233,7 +239,7 @@ impl Exchange {
 impl Peer {
     /// Receives the client's next message.
     pub async fn receive(&mut self) -> Json {
-        self.next().await.expect("the client is there")
+        self.next().await.expect("the client is connected")
     }
 
     /// Receives the client's next message, or `None` once it has disconnected.
@@ -250,7 +256,7 @@ impl Peer {
 
     pub async fn frame(&mut self) -> Message {
         let frame = self.socket.recv().await;
-        frame.expect("the client is there").unwrap()
+        frame.expect("the client is connected").unwrap()
     }
 
     pub async fn send(&mut self, message: &Json) {
@@ -345,7 +351,7 @@ impl ClosedPort {
 }
 
 pub fn text(value: &Json) -> String {
-    value.as_str().expect("it is text").to_owned()
+    value.as_str().expect("the value is a string").to_owned()
 }
 
 pub fn success(results: &Json) -> Json {

@@ -149,14 +149,14 @@ async fn messagepack_and_gzip_are_used_if_the_server_accepts_them() {
     assert_eq!(hello["protocol"]["compression"], "gzip");
     peer.accept_with("msgpack", "gzip").await;
     let Message::Binary(bytes) = peer.frame().await else {
-        panic!("MessagePack was granted");
+        panic!("MessagePack was negotiated");
     };
     let frame = Frame::Binary(bytes.to_vec());
     let Ok(ClientMessage::Subscribe {
         subscription: request,
     }) = decode_client(&frame, Serialization::Msgpack)
     else {
-        panic!("it subscribes");
+        panic!("the client subscribes");
     };
     let id = request.id.as_str();
     peer.send_frame(Message::binary(packed(ack(id)))).await;

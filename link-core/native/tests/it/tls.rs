@@ -21,27 +21,28 @@ type Encrypted = StreamOwned<ServerConnection, TcpStream>;
 
 fn certificate() -> CertificateDer<'static> {
     let pem = include_bytes!("tls/certificate.pem");
-    CertificateDer::from_pem_slice(pem).expect("it is PEM")
+    CertificateDer::from_pem_slice(pem).expect("the file is valid PEM")
 }
 
 /// Serves one connection on a thread. Returns the URL and a handle to the result of `act`.
 fn serve<T: Send + 'static>(
     act: impl FnOnce(Encrypted) -> T + Send + 'static,
 ) -> (String, JoinHandle<T>) {
-    let key = PrivateKeyDer::from_pem_slice(include_bytes!("tls/key.pem")).expect("it is PEM");
+    let key = PrivateKeyDer::from_pem_slice(include_bytes!("tls/key.pem"))
+        .expect("the file is valid PEM");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .expect("ring has them")
+        .expect("ring supports the default TLS versions")
         .with_no_client_auth()
         .with_single_cert(vec![certificate()], key)
-        .expect("the key is that of the certificate");
+        .expect("the key matches the certificate");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let port = listener.local_addr().expect("it is bound").port();
+    let port = listener.local_addr().expect("the listener is bound").port();
     let server = std::thread::spawn(move || {
-        let (stream, _) = listener.accept().expect("a client comes");
+        let (stream, _) = listener.accept().expect("a client connects");
         let connection =
-            ServerConnection::new(Arc::new(config)).expect("the configuration is sound");
+            ServerConnection::new(Arc::new(config)).expect("the configuration is valid");
         act(StreamOwned::new(connection, stream))
     });
     (format!("https://127.0.0.1:{port}"), server)
@@ -50,12 +51,12 @@ fn serve<T: Send + 'static>(
 fn trusting(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     for certificate in certificates {
-        roots.add(certificate).expect("it is a certificate");
+        roots.add(certificate).expect("the certificate is valid");
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .expect("ring has them")
+        .expect("ring supports the default TLS versions")
         .with_root_certificates(roots)
         .with_no_client_auth()
 }
@@ -76,9 +77,9 @@ fn respond_to_sql(mut stream: Encrypted) -> String {
         stream,
         "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
     )
-    .expect("the client reads");
-    stream.flush().expect("the client reads");
-    String::from_utf8(request).expect("a request is text")
+    .expect("the client is connected");
+    stream.flush().expect("the client is connected");
+    String::from_utf8(request).expect("the request is UTF-8")
 }
 
 #[tokio::test]
@@ -104,15 +105,15 @@ async fn statements_are_encrypted() {
 #[tokio::test]
 async fn sockets_are_encrypted() {
     let (url, server) = serve(|stream| {
-        let mut socket = tungstenite::accept(stream).expect("it is an upgrade");
+        let mut socket = tungstenite::accept(stream).expect("the request is a WebSocket upgrade");
         let hello = socket.read().expect("the client authenticates");
         let accepted = json!({"type": "auth_success", "user_id": "alice", "user": "alice",
             "role": "user", "protocol": {}});
         let frame = Message::text(accepted.to_string());
-        socket.send(frame).expect("the client listens");
+        socket.send(frame).expect("the client is connected");
         // Read the close frame.
         while socket.read().is_ok() {}
-        hello.into_text().expect("it is text").to_string()
+        hello.into_text().expect("the message is text").to_string()
     });
     let client = Client::builder(url)
         .auth(Auth::jwt("secret"))

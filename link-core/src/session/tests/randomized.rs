@@ -31,7 +31,10 @@ impl Replica {
             SubscriptionEvent::Live => self.is_live = true,
             SubscriptionEvent::Change(change) if self.is_live && view != View::Window => {
                 let seq = change.seq.map(|seq| seq.0);
-                assert!(seq > self.last_seq, "changes come in order, once");
+                assert!(
+                    seq > self.last_seq,
+                    "changes arrive in order and exactly once"
+                );
                 self.last_seq = seq;
             }
             _ => {}
@@ -108,7 +111,7 @@ fn run(seed: u64) {
     for id in copies.keys().chain(&View::ALL.map(kept)) {
         wire.input(Input::Resume { id: id.clone() });
     }
-    assert!(wire.settle(600_000), "seed {seed}: it connects");
+    assert!(wire.settle(600_000), "seed {seed}: the session connects");
     take_events(&mut wire, &mut copies);
     for (view, copy) in copies.values() {
         let expected = wire.peer.expected(*view);

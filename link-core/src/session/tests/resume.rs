@@ -8,7 +8,7 @@ use wasm_bindgen_test::wasm_bindgen_test as test;
 fn options(bench: &mut Harness) -> serde_json::Value {
     let sent = bench.sent();
     let subscribe = sent.iter().rfind(|sent| sent["type"] == "subscribe");
-    subscribe.expect("it subscribed")["subscription"]["options"].clone()
+    subscribe.expect("the session has sent a subscription")["subscription"]["options"].clone()
 }
 
 fn resume_point(bench: &Harness) -> Option<SeqId> {

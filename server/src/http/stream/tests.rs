@@ -73,7 +73,7 @@ async fn complete_results_end_normally() {
         assert_eq!(read, expected);
         assert!(
             bytes.ends_with(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0]),
-            "the end mark of Arrow IPC"
+            "the Arrow IPC end-of-stream marker"
         );
         let lines = body(given(), Format::Ndjson).await.unwrap();
         assert_eq!(

@@ -55,7 +55,7 @@ fn rejected_headers(
             "INVALID_CREDENTIALS",
         ),
         (
-            "parts of nothing",
+            "empty parts",
             Some("Bearer ..".to_owned()),
             "INVALID_CREDENTIALS",
         ),
@@ -120,7 +120,7 @@ fn rejected_headers(
             "INVALID_CREDENTIALS",
         ),
         (
-            "no end",
+            "no expiry",
             forged(with(&token_claims, "exp", Value::Null)),
             "INVALID_CREDENTIALS",
         ),
@@ -235,7 +235,7 @@ async fn basic_credentials_run_statements() {
         assert_eq!(
             response.json()["error"],
             wrong.json()["error"],
-            "the answer does not say what is wrong"
+            "the response does not reveal the cause"
         );
     }
     for malformed in [
@@ -261,7 +261,7 @@ async fn basic_credentials_run_statements() {
         assert_eq!(
             (response.status, &response.json()["error"]),
             (401, &json!("unauthorized")),
-            "{path} is about tokens"
+            "{path} accepts only tokens"
         );
     }
     node.stop().await;
@@ -289,7 +289,7 @@ async fn a_token_expires_at_its_stated_time() {
     assert_eq!(
         refresh(&node, &refresh_token).await.status,
         200,
-        "the session goes on"
+        "the session stays valid"
     );
     node.stop().await;
 }

@@ -31,7 +31,7 @@ async fn wrong_passwords_lock_a_name_for_one_address() {
     assert_eq!(
         log_in(&node, "alice").await.status,
         200,
-        "a success makes failures forgotten"
+        "a successful login resets the failure count"
     );
     for _ in 0..FAILURES_MAX {
         assert_eq!(
@@ -50,12 +50,12 @@ async fn wrong_passwords_lock_a_name_for_one_address() {
     assert_eq!(
         sql_with(&node, &access).await.status,
         200,
-        "who is in stays in"
+        "existing sessions stay valid"
     );
     assert_eq!(
         log_in(&node, "root").await.status,
         200,
-        "others are not concerned"
+        "other accounts are not affected"
     );
     node.sql_ok(
         "root",
@@ -65,7 +65,7 @@ async fn wrong_passwords_lock_a_name_for_one_address() {
     assert_eq!(
         log_in(&node, "alice").await.status,
         200,
-        "a new password unlocks"
+        "a new password unlocks the account"
     );
     node.stop().await;
 }

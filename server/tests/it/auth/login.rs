@@ -84,7 +84,7 @@ async fn login_returns_the_account_and_tokens() {
             .json(&json!({"username": "root", "password": ROOT_PASSWORD, "more": 1})),
     )
     .await;
-    assert_eq!(again.status, 200, "`username` is another name of `user`");
+    assert_eq!(again.status, 200, "`username` is an alias of `user`");
     let account = me(&node, &field(&again, "access_token")).await;
     assert_eq!(
         (account.status, account.json()),
@@ -258,7 +258,7 @@ async fn cookies_are_accepted_on_auth_routes_only() {
     assert_eq!(
         response.status_and_code(),
         (401, "MISSING_AUTHORIZATION".to_owned()),
-        "no page makes a browser run statements"
+        "a cookie alone cannot run statements"
     );
 
     let second = with_cookies(node.post("/v1/api/auth/refresh"), cookie(&first)).await;

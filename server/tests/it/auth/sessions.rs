@@ -25,7 +25,11 @@ async fn a_refresh_returns_new_tokens() {
             .cloned()
             .collect::<Vec<_>>()
     };
-    assert_eq!(names(&response), names(&login), "as login answers");
+    assert_eq!(
+        names(&response),
+        names(&login),
+        "the same fields as a login response"
+    );
     assert_eq!(response.json()["user"], login.json()["user"]);
     let (second_access, second_refresh) = tokens(&response);
     assert!(second_access != first_access && second_refresh != first_refresh);
@@ -37,7 +41,7 @@ async fn a_refresh_returns_new_tokens() {
     assert_eq!(
         sql_with(&node, &tokens(&third).0).await.status,
         200,
-        "which does not end the session"
+        "the session is not revoked"
     );
     node.stop().await;
 }
@@ -58,7 +62,7 @@ async fn reusing_a_refresh_token_revokes_its_session() {
     assert_eq!(
         sql_with(&node, &other_access).await.status,
         200,
-        "other sessions of the account stay"
+        "other sessions of the account stay valid"
     );
     assert_eq!(refresh(&node, &other_refresh).await.status, 200);
     node.stop().await;
@@ -108,7 +112,7 @@ async fn logout_revokes_the_session_permanently() {
     assert_eq!(
         sql_with(&node, &other).await.status,
         200,
-        "other sessions stay, also over a restart"
+        "other sessions stay valid, even after a restart"
     );
     node.stop().await;
 }

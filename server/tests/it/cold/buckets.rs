@@ -266,7 +266,7 @@ async fn credentials_are_encrypted_and_can_be_replaced() {
         .arg(node.data())
         .status()
         .unwrap();
-    assert_eq!(search.code(), Some(1), "no file has the key");
+    assert_eq!(search.code(), Some(1), "no file contains the key");
 
     let node = node
         .restart_after(|data| std::fs::remove_file(data.join("storage-key")).unwrap())

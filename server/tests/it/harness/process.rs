@@ -73,7 +73,7 @@ impl ServerProcess {
         let ready = tokio::task::spawn_blocking(move || address(output))
             .await
             .unwrap();
-        let url = ready.unwrap_or_else(|| panic!("the server ended: {}", log.lock().unwrap()));
+        let url = ready.unwrap_or_else(|| panic!("the server exited: {}", log.lock().unwrap()));
         let client = client();
         let token = login(&client, &url, "root", ROOT_PASSWORD).await;
         Self {

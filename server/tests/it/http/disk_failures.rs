@@ -64,7 +64,7 @@ async fn i13_a_damaged_row_is_an_error_and_is_not_skipped() {
             );
             assert!(
                 !response.text().contains("no row"),
-                "what is stored is not shown"
+                "the error does not reveal stored data"
             );
         }
     }
@@ -124,7 +124,7 @@ async fn i12_a_full_disk_rejects_writes_and_loses_nothing() {
     );
     let count = json!([[acknowledged.to_string()]]);
     let rows = node.sql_ok("root", "SELECT count(*) FROM app.t").await;
-    assert_eq!(rows["results"][0]["rows"], count, "reads go on");
+    assert_eq!(rows["results"][0]["rows"], count, "reads still work");
     let ready = TestResponse::of(node.get("/readyz")).await;
     assert_eq!(
         (ready.status, ready.json()),
@@ -142,7 +142,7 @@ async fn i12_a_full_disk_rejects_writes_and_loses_nothing() {
     let rows = node.sql_ok("root", "SELECT count(*) FROM app.t").await;
     assert_eq!(
         rows["results"][0]["rows"], count,
-        "what was acknowledged is there after there is room again"
+        "acknowledged writes are intact once the disk has space again"
     );
     assert_eq!(
         node.sql_response("root", &insert(acknowledged))

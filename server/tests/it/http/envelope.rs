@@ -287,7 +287,7 @@ async fn the_first_failing_statement_stops_a_batch() {
     assert_eq!(
         body["results"],
         message_result(1, "Inserted 1 row(s)"),
-        "what came before is answered and stays"
+        "earlier statements return their results and stay committed"
     );
     let message = body["error"]["message"].as_str().unwrap();
     assert!(
@@ -308,7 +308,7 @@ async fn the_first_failing_statement_stops_a_batch() {
     assert_eq!(
         left["results"][0]["rows"],
         json!([["1"]]),
-        "nothing of a batch that does not parse is executed"
+        "a batch with a syntax error is not executed at all"
     );
     node.stop().await;
 }
@@ -347,7 +347,7 @@ async fn parameters_accept_every_value_encoding() {
     assert_eq!(
         node.sql_response("root", &null).await.status,
         200,
-        "null stands for absent"
+        "null means absent"
     );
     node.stop().await;
 }
@@ -394,7 +394,7 @@ async fn namespace_id_and_use_apply_to_one_request() {
     assert_eq!(
         without.status_and_code(),
         (404, "TABLE_NOT_FOUND".to_owned()),
-        "the namespace was another request's"
+        "the namespace applies to one request only"
     );
     let used = ask(json!({"sql": "USE app; SELECT id FROM t"}))
         .await
@@ -404,7 +404,7 @@ async fn namespace_id_and_use_apply_to_one_request() {
     assert_eq!(
         ask(json!({"sql": "SELECT id FROM t"})).await.code(),
         "TABLE_NOT_FOUND",
-        "so was USE"
+        "USE applies to one request only"
     );
     let missing = ask(json!({"sql": "SELECT id FROM t", "namespace_id": "nowhere"})).await;
     assert_eq!(missing.status, 404, "{}", missing.text());

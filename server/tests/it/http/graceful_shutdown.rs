@@ -85,7 +85,7 @@ async fn shutdown_finishes_running_requests_and_rejects_new_ones() {
     assert_eq!(
         TestResponse::of(get("/livez")).await.status,
         200,
-        "it still lives"
+        "the liveness probe still succeeds"
     );
 
     gate.open.add_permits(1);
@@ -94,7 +94,7 @@ async fn shutdown_finishes_running_requests_and_rejects_new_ones() {
     stopping.await.unwrap();
     assert!(
         get("/livez").send().await.unwrap_err().is_connect(),
-        "nobody listens any more"
+        "the listener is closed"
     );
 }
 
@@ -107,5 +107,8 @@ async fn a_hanging_request_does_not_block_shutdown() {
     let running = tokio::spawn(node.get("/test/gate").send());
     gate.entered.acquire().await.unwrap().forget();
     node.stop().await;
-    assert!(running.await.unwrap().is_err(), "its connection was cut");
+    assert!(
+        running.await.unwrap().is_err(),
+        "the request's connection was closed"
+    );
 }

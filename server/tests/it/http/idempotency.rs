@@ -104,7 +104,7 @@ async fn a_request_id_belongs_to_one_statement_of_one_user() {
     assert_eq!(
         node.sql_response("service", &insert("one")).await.status,
         200,
-        "another user's ids are their own"
+        "request ids are scoped to the user"
     );
     assert_eq!(count(&node).await, "2");
     for id in ["", &"x".repeat(129)] {
@@ -119,7 +119,7 @@ async fn a_request_id_belongs_to_one_statement_of_one_user() {
     assert_eq!(
         node.sql_response("root", &read).await.json()["results"][0]["rows"],
         json!([["2"]]),
-        "reads are not repeated"
+        "the results of reads are not replayed"
     );
     node.stop().await;
 }

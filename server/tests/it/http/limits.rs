@@ -211,7 +211,7 @@ async fn i13_a_result_over_a_limit_is_an_error_and_never_truncated() {
     assert_eq!(
         streamed.text().lines().count(),
         12,
-        "a stream is as long as it is"
+        "result limits do not apply to a stream"
     );
     node.stop().await;
 }
@@ -289,7 +289,7 @@ async fn i13_a_stream_that_times_out_is_aborted() {
                 Err(error) => break Err(error),
             }
         };
-        assert!(end.is_err(), "{accept}: a cut result looks whole");
+        assert!(end.is_err(), "{accept}: a truncated result looks complete");
     }
     let broken = super::metric(&node, "kalamdb_streams_broken_total").await;
     assert_eq!(broken.to_bits(), 2.0_f64.to_bits());
@@ -314,7 +314,7 @@ async fn a_user_of_a_network_listener_has_a_rate_limit() {
         assert_eq!(
             response.json()["results"],
             json!([]),
-            "all of a request runs, or nothing"
+            "a rate-limited request runs no statement"
         );
     };
     let never = node.sql_response("root", &batch).await;
@@ -322,7 +322,7 @@ async fn a_user_of_a_network_listener_has_a_rate_limit() {
     assert_eq!(
         never.header("retry-after"),
         None,
-        "waiting does not make it shorter"
+        "retrying cannot help a request that exceeds the limit"
     );
     // Send the requests concurrently, because sequential ones might stay below the limit.
     let single = json!({"sql": "SELECT 1"});

@@ -124,7 +124,7 @@ async fn an_oversized_content_length_is_rejected_without_waiting_for_the_body() 
         let answer = exchange(&node, request.into_bytes(), has_head).await;
         assert!(
             answer.starts_with("HTTP/1.1 413 "),
-            "it is neither waited nor asked for: {answer}"
+            "the server neither waits for the body nor requests it: {answer}"
         );
     }
     node.stop().await;

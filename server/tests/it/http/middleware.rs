@@ -69,7 +69,7 @@ async fn a_panic_returns_an_error_and_the_server_keeps_running() {
     assert_eq!(response.header("x-request-id"), Some("find-me"));
     assert!(
         !response.text().contains("of the test"),
-        "what went wrong is for the log only"
+        "the panic message is not sent to the client"
     );
     let response = TestResponse::of(node.get("/v1/api/auth/panic")).await;
     assert_eq!(

@@ -103,7 +103,7 @@ async fn openapi_lists_every_route_and_each_one_responds() {
         let name = reference.split('"').next().unwrap();
         assert!(
             description["components"]["schemas"].get(name).is_some(),
-            "{name} is referred to and missing"
+            "{name} is referenced but not defined"
         );
     }
     node.stop().await;

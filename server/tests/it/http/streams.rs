@@ -166,7 +166,7 @@ async fn an_error_before_the_first_row_is_returned_in_the_envelope() {
     assert_eq!(
         left["results"][0]["rows"],
         json!([["2"]]),
-        "what is refused is not executed"
+        "a rejected request is not executed"
     );
     let body = json!({"sql": "SELECT id FROM app.t WHERE id = $1", "params": [2]});
     let response = TestResponse::of(

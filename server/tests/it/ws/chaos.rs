@@ -75,5 +75,5 @@ async fn until(condition: impl Fn() -> bool) {
     };
     tokio::time::timeout(HANG_TIMEOUT, waiting)
         .await
-        .expect("what was waited for comes");
+        .expect("the condition holds before the timeout");
 }

@@ -237,7 +237,7 @@ impl Client {
     async fn next_from_wire(&mut self) -> Value {
         match self.receive().await {
             Ok(delivery) => delivery.message,
-            Err(ending) => panic!("the socket ended with {ending:?}"),
+            Err(ending) => panic!("the socket closed with {ending:?}"),
         }
     }
 

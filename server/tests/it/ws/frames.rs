@@ -177,9 +177,9 @@ impl Case {
             ..case
         };
         vec![
-            way(self.clone(), "in frames"),
-            way(self.clone().in_one_write(), "at once"),
-            way(self.clone().in_chops(1), "in bytes"),
+            way(self.clone(), "frame by frame"),
+            way(self.clone().in_one_write(), "in one write"),
+            way(self.clone().in_chops(1), "byte by byte"),
         ]
     }
 
@@ -209,7 +209,7 @@ impl Case {
         let number = &self.number;
         assert_eq!(
             actual.answers, self.answers,
-            "{number}: answers: {actual:?}"
+            "{number}: responses: {actual:?}"
         );
         assert_eq!(actual.pongs, self.pongs, "{number}: pongs");
         let failed = matches!(self.end, ExpectedClose::Failed(_));

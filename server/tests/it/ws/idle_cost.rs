@@ -50,8 +50,8 @@ async fn an_idle_socket_costs_a_few_kilobytes() {
     let before = server.memory_kib();
     let sockets = idle(&server, SOCKETS).await;
     let each = cost(&server, before, SOCKETS, IDLE_BYTES_MAX).await;
-    println!("{each} bytes a socket");
-    assert!(each <= IDLE_BYTES_MAX, "{each} bytes a socket");
+    println!("{each} bytes per socket");
+    assert!(each <= IDLE_BYTES_MAX, "{each} bytes per socket");
     drop((warm, sockets));
     server.stop().await;
 }
@@ -91,10 +91,10 @@ async fn a_subscription_with_unique_sql_costs_a_few_hundred_bytes() {
     watch(&mut sockets, 1..SUBSCRIPTIONS).await;
     let further = WARM_UP * (SUBSCRIPTIONS - 1);
     let each = cost(&server, before, further, SUBSCRIPTION_BYTES_MAX).await;
-    println!("{each} bytes a subscription");
+    println!("{each} bytes per subscription");
     assert!(
         each <= SUBSCRIPTION_BYTES_MAX,
-        "{each} bytes a subscription"
+        "{each} bytes per subscription"
     );
     drop(sockets);
     server.stop().await;

@@ -231,18 +231,14 @@ impl Listener {
             let leaked: Vec<&u64> = found.intersection(others).collect();
             assert!(
                 leaked.is_empty(),
-                "{} hears seqs of {other}: {text}",
+                "{} received seqs of {other}: {text}",
                 self.me
             );
             if let Some(total) = message["total_rows"].as_u64() {
-                assert!(
-                    total <= 5,
-                    "{} hears how many rows there are: {text}",
-                    self.me
-                );
+                assert!(total <= 5, "{} received a row count: {text}", self.me);
             }
         }
-        assert!(own > 50, "{} heard {own} messages of their own", self.me);
+        assert!(own > 50, "{} received {own} messages of their own", self.me);
     }
 }
 
@@ -420,9 +416,9 @@ async fn i8_missing_and_forbidden_tables_get_identical_responses() {
     }
     check_probes(&mut alice, "after somebody became alice").await;
     node.sql_ok("root", "DROP TABLE secret.hidden").await;
-    check_probes(&mut alice, "while neither is there").await;
+    check_probes(&mut alice, "while neither table exists").await;
     node.sql_ok("root", HIDDEN).await;
-    check_probes(&mut alice, "when it is there again").await;
+    check_probes(&mut alice, "after the table is re-created").await;
     node.stop().await;
 }
 

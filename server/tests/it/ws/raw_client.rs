@@ -213,7 +213,7 @@ impl RawSocket {
                 return socket;
             }
             let more = socket.fill().await;
-            assert!(more, "no answer to the upgrade");
+            assert!(more, "no response to the upgrade");
         }
     }
 
@@ -297,7 +297,10 @@ impl RawSocket {
                 None
             }
             CONTINUATION => {
-                let (_, begun) = self.begun.as_mut().expect("something to continue");
+                let (_, begun) = self
+                    .begun
+                    .as_mut()
+                    .expect("a continuation frame follows a fragment");
                 begun.extend_from_slice(&payload);
                 if !fin {
                     return None;

@@ -191,7 +191,7 @@ struct Case<'a> {
 }
 
 impl<'a> Case<'a> {
-    #[expect(clippy::print_stdout, reason = "a test that fails shows its seed")]
+    #[expect(clippy::print_stdout, reason = "a failing test prints its seed")]
     async fn begin(node: &'a TestNode, seed: u64) -> Self {
         println!("seed {seed}");
         let mut case = Self {

@@ -189,7 +189,7 @@ async fn values_are_encoded_as_in_a_select() {
             let mut expected = columns.clone();
             expected.push("_seq");
             expected.sort_unstable();
-            assert_eq!(keys(row), expected, "nulls are there");
+            assert_eq!(keys(row), expected, "null columns are included");
         }
     }
     node.stop().await;
@@ -220,7 +220,7 @@ async fn a_row_has_its_key_and_seq_whatever_is_selected() {
     assert_eq!(
         keys(&load.rows[0]),
         ["_seq", "body", "id", "n"],
-        "and what it is ordered by"
+        "the ORDER BY columns are included too"
     );
     node.stop().await;
 }
@@ -272,7 +272,7 @@ async fn last_rows_returns_only_the_newest_rows() {
             json!({"last_rows": 2}),
         )
         .await;
-    assert_eq!(load.column("id"), ids([3, 1]), "of those that match");
+    assert_eq!(load.column("id"), ids([3, 1]), "only matching rows count");
     node.stop().await;
 }
 
@@ -312,7 +312,11 @@ async fn absent_options_depend_on_the_client_generation() {
             assert_eq!(load.rows.len(), rows, "{protocol}, null: {null}");
         }
         let load = client.subscribe("s", ALL).await;
-        assert_eq!(load.rows.len(), 3, "{protocol}: empty options are options");
+        assert_eq!(
+            load.rows.len(),
+            3,
+            "{protocol}: empty options differ from absent ones"
+        );
     }
     let token = node.token("root").await;
     for (query, rows) in [
@@ -475,7 +479,11 @@ async fn stream_tables_report_their_ttl() {
     root(&node, "DELETE FROM app.typing WHERE what = 'before'").await;
     let change = client.next_typed("s", "change").await;
     assert_eq!(change["change_type"], "delete");
-    assert_eq!(change["old_seq"], seq(&load.rows[0]), "says which row ends");
+    assert_eq!(
+        change["old_seq"],
+        seq(&load.rows[0]),
+        "identifies the removed row"
+    );
     let load = client.subscribe("n", "SELECT * FROM app.notes").await;
     assert_eq!(load.ack.get("ttl_ms"), None);
     node.stop().await;
@@ -520,7 +528,10 @@ async fn an_id_in_use_is_replaced() {
     root(&node, "UPDATE app.board SET n = 0 WHERE id = 1").await;
     root(&node, "UPDATE app.board SET n = 0 WHERE id = 3").await;
     let change = client.next_typed("s", "change").await;
-    assert_eq!(change["rows"][0]["id"], "3", "the new one speaks, alone");
+    assert_eq!(
+        change["rows"][0]["id"], "3",
+        "only the new subscription sends messages"
+    );
     client.assert_quiet().await;
     // This also works in the middle of an initial snapshot.
     client.request("s", ALL, json!({"batch_size": 1})).await;

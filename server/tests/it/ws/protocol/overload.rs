@@ -189,7 +189,10 @@ async fn sockets_take_up_connections() {
     let third = tokio::spawn(async move { RawSocket::open(&url, "/v1/ws", &[]).await });
     second.send_frame(&Frame::new(PING, "")).await;
     assert_eq!(second.next().await, Received::Pong(Vec::new()));
-    assert!(!third.is_finished(), "it waits for a place");
+    assert!(
+        !third.is_finished(),
+        "the third connection waits for a free slot"
+    );
     drop(first);
     let third = third.await.unwrap();
     assert!(third.is_ok(), "{:?}", third.err());

@@ -77,7 +77,7 @@ async fn i6_each_changed_key_comes_once_in_its_latest_state() {
         assert_eq!(gone, ids([1]), "{options}");
         for change in &load.changes {
             let row = &change["old_values"][0];
-            assert!(seq(row) > from, "of the delete itself: {change}");
+            assert!(seq(row) > from, "the seq of the delete itself: {change}");
             assert_eq!(change["seq"], seq(row), "{change}");
         }
     }

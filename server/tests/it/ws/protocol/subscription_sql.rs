@@ -84,7 +84,7 @@ async fn unsupported_sql_is_rejected_and_the_socket_stays_open() {
     }
     post(&node, [1]).await;
     let load = client.subscribe("s", "SELECT * FROM app.board").await;
-    assert_eq!(load.column("id"), ids([1]), "nothing of it was done");
+    assert_eq!(load.column("id"), ids([1]), "no statement was executed");
     node.stop().await;
 }
 

@@ -194,7 +194,7 @@ async fn a_subscription_can_be_killed() {
     assert_eq!(
         node.sql("root", &kill).await["status"],
         "error",
-        "it is gone"
+        "the subscription no longer exists"
     );
     node.stop().await;
 }

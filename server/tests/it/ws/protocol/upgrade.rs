@@ -48,7 +48,7 @@ async fn loopback_origins_may_upgrade_on_a_loopback_address() {
         assert_rejected(&node, origin).await;
     }
     let programs = RawSocket::open(&node.url(), "/v1/ws", &[]).await;
-    assert!(programs.is_ok(), "who is no browser has no origin");
+    assert!(programs.is_ok(), "non-browser clients send no origin");
     node.stop().await;
 }
 
