@@ -181,6 +181,7 @@ impl Permissions<'_> {
 /// A cache that holds the newest version of each key's value.
 struct VersionedCache<K, V>(Cache<K, Entry<V>, ByBytes>);
 
+/// A cached value with its version and size.
 #[derive(Clone)]
 struct Entry<V> {
     /// The seq of the last membership change that the value reflects.

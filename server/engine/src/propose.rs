@@ -50,6 +50,7 @@ pub(crate) struct Health {
     state: Arc<RwLock<State>>,
 }
 
+/// The state of the proposer. Only `Accepting` allows new writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum State {
     #[default]

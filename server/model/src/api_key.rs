@@ -1,4 +1,4 @@
-//! API keys: long-lived secrets that let a program authenticate as an account.
+//! API keys: long-lived secrets with which an application authenticates as an account.
 
 use kalam_link_core::UserId;
 use serde::{Deserialize, Serialize};

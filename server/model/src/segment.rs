@@ -11,7 +11,9 @@ use crate::timestamp::Timestamp;
 /// A directory in a storage. The path is stored as it was created, so changing a path template affects only new files.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StorageLocation {
+    /// The id of the storage.
     pub storage: String,
+    /// The path of the directory, relative to the root of the storage.
     pub folder: String,
 }
 
@@ -28,6 +30,7 @@ pub struct SliceDirectory {
 pub struct Segment {
     /// The sequence number of the `BeginSegment` command, which makes the name unique (I1).
     pub name: SeqId,
+    /// The directory that contains the file.
     pub place: StorageLocation,
     /// The sequence numbers of the first and last row.
     pub seqs: SeqRange,
@@ -61,6 +64,7 @@ pub struct ColumnSummary {
 pub struct PendingSegment {
     pub name: SeqId,
     pub seqs: SeqRange,
+    /// The directory that the file is written to.
     pub folder: SliceDirectory,
 }
 

@@ -269,7 +269,7 @@ pub enum AckedOffsets {
 /// A command for one topic, applied by the data group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TopicCommand {
-    /// Stores the group's copy of the definition, which turns writes into messages. Idempotent.
+    /// Stores the data group's copy of the definition, which it uses to turn writes into messages. Idempotent.
     Define(Box<TopicDef>),
     /// Deletes the definition, the messages and the consumer groups. Idempotent.
     Forget,

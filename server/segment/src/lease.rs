@@ -168,7 +168,7 @@ mod tests {
                     .map(|()| known)
             };
             let copied = write(ask(1, Claim::Known(None), 0).unwrap()).unwrap();
-            assert!(ask(2, copied, 1).is_err(), "the lease lasts");
+            assert!(ask(2, copied, 1).is_err(), "the lease has not expired");
             assert!(
                 ask(2, Claim::Known(None), DURATION_MS).is_err(),
                 "another database"

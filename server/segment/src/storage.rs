@@ -40,7 +40,7 @@ pub(crate) struct VersionedFile {
 macro_rules! either {
     ($storage:ident.$method:ident($path:ident $(, $argument:expr)*)) => {
         match &$storage.backend {
-            Backend::Filesystem(folder) => folder.$method($path $(, $argument)*),
+            Backend::Filesystem(directory) => directory.$method($path $(, $argument)*),
             Backend::Bucket(bucket) => Box::pin(bucket.$method($path $(, $argument)*)).await,
         }
         .map_err(|cause| $storage.failure($path, &cause))

@@ -148,8 +148,8 @@ impl Batch {
         }
     }
 
-    /// Calls [`delete_range`](Self::delete_range) unless the range is empty, because every range delete slows all
-    /// readers slightly.
+    /// Calls [`delete_range`](Self::delete_range) unless the range contains no keys, because every range delete slows
+    /// all readers slightly.
     pub(crate) fn delete_used_range(
         &mut self,
         family: Family,
@@ -197,8 +197,8 @@ impl Batch {
         self.raise_format(FORMAT_WITH_POLICIES)
     }
 
-    /// Makes servers that know only formats 1 to 4 reject the directory. Call it before storing a record that they would
-    /// misread.
+    /// Raises the storage format to 5, so that servers that know only formats 1 to 4 reject the directory. Call it
+    /// before storing a record that they would misread.
     pub fn use_format_5(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }

@@ -22,6 +22,7 @@ pub struct StoredRequest {
     /// A hash of the request's contents.
     pub hash: u64,
     pub outcome: WriteOutcome,
+    /// The stored response, in the executor's own encoding.
     pub answer: Vec<u8>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_behalf_of: Vec<UserId>,

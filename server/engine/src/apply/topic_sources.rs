@@ -90,8 +90,8 @@ impl TopicSources {
 
 impl BoundTopicSource {
     fn new(topic: &Arc<TopicDef>, source: &TopicSource, table: &TableDef) -> Self {
-        // The meta group rejects a condition that is invalid for its table, but another server version may have judged
-        // it differently.
+        // The meta group rejects a condition that is invalid for its table, but the server version that accepted this
+        // one may have had different rules.
         let bind = |condition: &str| {
             bind_condition(condition, table)
                 .inspect_err(|error| {

@@ -403,10 +403,10 @@ impl SliceWriter<'_> {
     }
 
     /// Removes a live row version from the indexes, and marks it dead in the segment that contains it and in the
-    /// pending segment that will (I14).
+    /// pending segment that will contain it (I14).
     ///
-    /// Returns the old row if the table is watched: `stored` for a hot row, or `carried` from the command for a cold
-    /// row.
+    /// Returns the old row if the table is watched. A hot row is decoded from storage, and a cold row is the one that
+    /// the command included.
     fn retire_version(
         &mut self,
         batch: &mut Batch,

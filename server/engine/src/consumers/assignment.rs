@@ -100,8 +100,8 @@ impl Assignment {
         (!open.is_shared).then_some(&open.user)
     }
 
-    /// Returns the lowest deliverable offset at or after `from`. Its queue must have no holder, or be held by
-    /// `also_of`.
+    /// Returns the lowest deliverable offset at or after `from`. A message is deliverable if its queue has no holder,
+    /// or is held by `allowed_holder`.
     pub(crate) fn next(&self, from: u64, also_of: Option<LeaseHolder>) -> Option<u64> {
         self.heads.range(from..).copied().find(|&offset| {
             let holder = self.queue_of(offset).and_then(|queue| queue.holder);

@@ -86,7 +86,7 @@ pub struct JobInfo {
     pub status: JobStatus,
     /// A JSON object.
     pub parameters: serde_json::Value,
-    /// From 0 to 1.
+    /// The completed fraction of the work, from 0 to 1.
     pub progress: f64,
     /// The number of rows moved out of RocksDB.
     pub flushed_rows: u64,

@@ -1,7 +1,7 @@
 //! The retention job, which removes expired data: STREAM rows, topic messages, tombstones, stored responses of
 //! idempotent requests, refresh token families, audit records and the data of dropped users.
 //!
-//! The job reads the clock and proposes commands that contain a cutoff. `apply` decides what lies below the cutoff, so
+//! The job reads the clock and proposes commands that contain a cutoff. `apply` only compares data with that cutoff, so
 //! it stays deterministic (I2).
 
 mod erasure;

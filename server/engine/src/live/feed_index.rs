@@ -84,6 +84,7 @@ struct EqualColumn {
 /// The hash of a value. A collision only makes a feed evaluate a row unnecessarily.
 type ValueHash = u64;
 
+/// A randomly seeded hasher for column values, which hashes their key encoding.
 #[derive(Default)]
 struct ValueHasher(RandomState);
 

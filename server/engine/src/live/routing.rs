@@ -440,7 +440,7 @@ impl SubscriptionRegistry {
             for feed in &older {
                 index.remove(feed);
             }
-            // The shapes of `older` are still in use, and are removed next time.
+            // The shapes of these feeds are still in use, and are removed next time.
             index.remove_unused_shapes();
             older
         };
@@ -494,8 +494,8 @@ impl SubscriptionRegistry {
 /// Queues a change for the subscribers of a feed that it affects. `last` is the last seq of the commit that they
 /// receive.
 ///
-/// `forms` holds the encodings that other feeds received. Each member of a chat room has a separate feed, and they all
-/// share the encoded bytes.
+/// `encodings` holds the encodings that other feeds received. Each member of a chat room has a separate feed, and they
+/// all share the encoded bytes.
 fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, forms: &mut Vec<Arc<RoutedChange>>) {
     match feed.evaluate(change) {
         Ok(None) => {}

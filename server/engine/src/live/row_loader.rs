@@ -29,7 +29,7 @@ use crate::error::Error;
 /// thread.
 const SCAN_ROWS_MAX: usize = 100_000;
 
-/// The number of rows after which a scan yields to other jobs, which takes a few milliseconds to reach.
+/// The number of rows after which a scan yields to other jobs. Reading that many takes a few milliseconds.
 const ROWS_PER_YIELD: usize = 4_096;
 
 /// The number of non-matching rows that a window skips along a key or index before it falls back to another access
@@ -171,7 +171,8 @@ fn reader(snapshot: &Snapshot, feed: &Feed, now: Timestamp) -> SliceReader {
     .with_policy_filter(feed.policy_filter().cloned())
 }
 
-/// Runs `ask` with the indexes of the snapshot instead of the feed's, because a feed can be older than an index.
+/// Runs an index search. It uses the snapshot's indexes instead of the feed's, because a feed can be older than an
+/// index.
 fn find<T>(
     reader: &SliceReader,
     feed: &Feed,
@@ -247,6 +248,7 @@ struct Rows<'a> {
     pace: &'a ScanControl<'a>,
 }
 
+/// The scan behind [`Rows`]: stored rows, or the polled rows of a system table.
 enum Source<'a> {
     Stored(kalam_store::RowScan),
     System(btree_map::Range<'a, SeqId, Row>),

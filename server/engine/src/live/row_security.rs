@@ -20,8 +20,8 @@ pub(crate) struct FeedPolicy {
     pub(crate) user: UserId,
     /// The policy filter. All of the user's feeds and statements share it, unless this feed is pinned.
     pub(crate) filter: Arc<PolicyFilter>,
-    /// A column that the policy filter lists, and the single value that the query selects in it, such as one chat room.
-    /// Membership changes for other values do not affect a pinned feed.
+    /// A column for which the policy filter lists values, and the single value that the query selects in it, such as
+    /// one chat room. Such a feed is called pinned. Membership changes for other values do not affect it.
     pub(crate) pinned: Option<(usize, Value)>,
     /// The seq of the last membership change that the policy filter reflects.
     pub(crate) as_of: SeqId,

@@ -13,6 +13,7 @@ pub const LAST_SEEN_RESOLUTION_MS: u64 = 60_000;
 #[derive(Default)]
 pub(crate) struct LastSeenTimes(Mutex<Times>);
 
+/// The last-seen times, split by whether they have been written to the account records.
 #[derive(Default)]
 struct Times {
     unwritten: BTreeMap<UserId, Timestamp>,

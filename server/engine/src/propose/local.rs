@@ -38,6 +38,7 @@ const LARGE_WAITING_BYTES_MAX: usize = 128 << 20;
 /// a stack takes memory.
 const STACK_BYTES: usize = 8 << 20;
 
+/// The configuration of a [`LocalProposer`].
 pub(crate) struct LocalOptions {
     pub(crate) durability: Durability,
 }

@@ -11,12 +11,14 @@ use parking_lot::{Condvar, Mutex};
 use super::Health;
 use crate::error::Error;
 
+/// The flags that wake the fsync thread.
 #[derive(Default)]
 struct State {
     dirty: bool,
     closing: bool,
 }
 
+/// The state that the fsync thread shares with its handle.
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,

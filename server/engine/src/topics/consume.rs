@@ -297,8 +297,8 @@ impl PollAttempt<'_> {
                 *assignment = new();
             }
             assignment.expire_leases(self.now);
-            // Do not close them as this worker, which may still be processing a message that another consumer has
-            // acknowledged.
+            // These messages are closed as `Http` instead of as this worker, which may still be processing a message
+            // that another consumer has acknowledged.
             assignment.close_below(position.next, LeaseHolder::Http);
             assignment.unread = assignment.unread.max(position.next);
             self.lease_from(position, assignment, holder)?;

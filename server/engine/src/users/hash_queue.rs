@@ -19,6 +19,7 @@ const HASHES_WAITING_MAX: usize = 256;
 /// A semaphore for password hashing that is fair between clients.
 pub(super) struct HashQueue(Mutex<Queue>);
 
+/// The free slots and the waiters of a [`HashQueue`].
 struct Queue {
     free: usize,
     /// The waiters, ordered by round and then by arrival. Each client is served once per round.

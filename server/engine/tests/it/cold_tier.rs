@@ -26,7 +26,7 @@ use crate::support::{
     update, user, write, write_rows, written,
 };
 
-const FOLDER: &str = "user/alice/default.t";
+const DIRECTORY: &str = "user/alice/default.t";
 
 /// Opens an engine with `relaxed` durability, to check that files never get ahead of a log that nothing else fsyncs.
 fn open_with(
@@ -155,7 +155,7 @@ async fn until_reconciled(engine: &Engine, data: &Path) {
             .map(|segment| names::path(&segment.place, segment.name));
         files(data)
             == listed
-                .chain([format!("{FOLDER}/{}", names::MANIFEST)])
+                .chain([format!("{DIRECTORY}/{}", names::MANIFEST)])
                 .collect()
     })
     .await;
@@ -218,7 +218,7 @@ fn flush_one_row(fixture: &mut Fixture, folder: &SliceDirectory) {
         seqs: SeqRange::new(seq, seq),
     };
     let ApplyResult::Begun(begun) = fixture.commit([begin]).remove(0) else {
-        panic!("the segment was not begun")
+        panic!("the segment was not started")
     };
     let add = add_segment(&fixture.store.snapshot(), begun);
     assert_eq!(fixture.commit([add]), [ApplyResult::Done]);
@@ -282,7 +282,7 @@ async fn i14_a_crash_at_any_file_operation_loses_and_revives_nothing() {
         let engine = open(data);
         let found = content(&engine);
         let is_as_at_first =
-            found == [1, 2, 3].map(|id| row(id, "a")) && !data.join("answered").exists();
+            found == [1, 2, 3].map(|id| row(id, "a")) && !data.join("acknowledged").exists();
         assert!(
             is_as_at_first || found == filled(),
             "{operations}: {found:?}"
@@ -324,7 +324,7 @@ async fn flush_until_crash(operations: i64) {
         Ok(())
     });
     fill(&engine).await;
-    std::fs::write("answered", "").unwrap();
+    std::fs::write("acknowledged", "").unwrap();
     flush(&engine).await;
     until_reconciled(&engine, data).await;
 }

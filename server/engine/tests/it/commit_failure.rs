@@ -78,12 +78,12 @@ async fn child(dir: &Path) {
 }
 
 #[tokio::test]
-async fn i12_after_a_failed_commit_nothing_is_accepted_and_nothing_answered_is_lost() {
+async fn i12_after_a_failed_commit_nothing_is_accepted_and_nothing_acknowledged_is_lost() {
     if let Some(dir) = std::env::var_os(CHILD_DIR) {
         return child(Path::new(&dir)).await;
     }
     let dir = tempfile::tempdir().unwrap();
-    let name = "commit_failure::i12_after_a_failed_commit_nothing_is_accepted_and_nothing_answered_is_lost";
+    let name = "commit_failure::i12_after_a_failed_commit_nothing_is_accepted_and_nothing_acknowledged_is_lost";
     let output = Command::new(std::env::current_exe().unwrap())
         .args([name, "--exact", "--nocapture"])
         .env(CHILD_DIR, dir.path())

@@ -274,7 +274,7 @@ impl LogGenerator {
     }
 }
 
-/// Applies the log to an empty database, with up to `together` commands per commit.
+/// Applies the log to an empty database, with up to `per_commit` commands per commit.
 fn replayed(log: &[Command], together: usize) -> (Store, Vec<ApplyResult>) {
     let mut fixture = Fixture::new();
     let mut applied = Vec::new();

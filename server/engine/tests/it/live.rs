@@ -13,7 +13,7 @@ mod simulated_server;
 use random_schedules::Simulation;
 use simulated_server::{Bug, Tiers};
 
-/// Schedules, in worlds of [`random_schedules::PER_WORLD`].
+/// The total number of schedules. Each simulated server runs [`random_schedules::PER_SERVER`] of them.
 const SCHEDULES: u64 = 10_000;
 const SCHEDULES_LONG: u64 = 100_000;
 

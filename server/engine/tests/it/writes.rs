@@ -74,7 +74,7 @@ async fn ids_stay_unique_through_restarts_with_the_clock_behind() {
         let table = engine.catalog().tables().next().cloned().unwrap();
         let now = if start == 0 { ahead } else { Timestamp::now() };
         let id = engine.snowflakes().next(now);
-        assert!(ids.insert(id), "start {start} gave {id} again");
+        assert!(ids.insert(id), "start {start} generated {id} again");
         let part = table_write(table.def.number, &alice(), vec![insert(id, "x")]);
         written(&engine.write(write(now, vec![part])).await.unwrap());
         engine.close();

@@ -169,7 +169,7 @@ impl Bucket {
         self.writes.reset();
     }
 
-    /// Returns the store and the full path. Uses `AccessPath::parse`, because `AccessPath::from` would escape `%` and `~` a second
+    /// Returns the store and the full path. Uses `Path::parse`, because `Path::from` would escape `%` and `~` a second
     /// time.
     fn locate(&self, path: &str) -> io::Result<(Arc<dyn ObjectStore>, Path)> {
         let path = Path::parse(format!("{}/{path}", self.prefix)).map_err(io::Error::other)?;

@@ -1,8 +1,9 @@
 //! Records the data directory that owns each storage. Only the owner may take the storage's lease.
 //!
-//! A copy of the data directory has the same bytes as the original, so nothing inside a file can tell the two apart. The
-//! identity is therefore the inode number and birth time of the database directory, which the file system assigns. Both
-//! survive a restart, a rename and a mount in another container. The device number, the path and the host name do not.
+//! A copy of the data directory has the same bytes as the original, so nothing inside a file can tell the two apart.
+//! The identity is therefore the inode number and birth time of the database directory, which the file system assigns.
+//! Both survive a restart, a rename and a mount in another container. The device number, the path and the host name do
+//! not.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;

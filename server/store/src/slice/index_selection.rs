@@ -148,7 +148,7 @@ impl<'a> IndexSelector<'a> {
         Ok(Some(CandidateRows { via, seqs }))
     }
 
-    /// Chooses the strategy. `may_walk` tells which paths may be followed for their order.
+    /// Chooses the strategy. `may_follow` selects the paths that may be followed for their order.
     fn first_along(
         self,
         may_walk: impl Fn(&AccessPath<'_>) -> bool,

@@ -1,7 +1,7 @@
 //! Fences: the offsets that a dropped consumer group may have received.
 //!
-//! A re-created topic or group delivers these offsets again, so a late acknowledgement could refer to either delivery. A fence
-//! is stored by name and outlives the topic.
+//! A re-created topic or group delivers these offsets again, so a late acknowledgement could refer to either delivery.
+//! A fence is stored by name and outlives the topic.
 
 use kalam_model::topic::GroupName;
 use kalam_model::{SeqId, TableId};

@@ -102,7 +102,8 @@ fn i12_a_corrupt_commit_followed_by_others_is_detected() {
             // This is indistinguishable from a commit that was being written during a crash.
             assert_eq!(found, None);
         } else {
-            let found = found.unwrap_or_else(|| panic!("commit {number} is not missed"));
+            let found =
+                found.unwrap_or_else(|| panic!("commit {number} is not reported as corrupt"));
             assert_eq!(found.path, path);
             assert!(place.start <= found.offset && found.offset <= middle);
         }

@@ -183,8 +183,8 @@ impl MaintenancePass {
     }
 }
 
-/// Reconciles all directories of these slices, including those without recorded work: after a backup is restored, no
-/// record says what has changed in them. Returns the failures by slice.
+/// Reconciles all directories of these slices, including those without recorded work, because a restored backup has no
+/// record of the changes that followed it. Returns the failures by slice.
 pub(super) fn reconcile_slices(
     handles: &mut ColdTierHandles,
     slices: &BTreeSet<SliceName>,

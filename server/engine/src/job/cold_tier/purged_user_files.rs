@@ -1,4 +1,4 @@
-//! Makes all replaced segments of a purged user due for removal, without the usual waiting time.
+//! Makes all replaced segment files of a purged user due for deletion immediately, without the usual retention period.
 
 use std::collections::BTreeSet;
 

@@ -38,7 +38,7 @@ pub(super) fn probe(handles: &mut ColdTierHandles, id: &str) -> Result<Probe, Er
     })
 }
 
-/// An error of the storage is a finding of the probe. Any other error fails the probe.
+/// Separates storage errors, which the probe reports in its result, from other errors, which fail the probe.
 fn storage_error(error: Error) -> Result<kalam_segment::Error, Error> {
     match error {
         Error::Store(kalam_store::Error::Files(error)) => Ok(error),

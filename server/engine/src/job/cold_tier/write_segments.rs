@@ -32,8 +32,8 @@ const ROUND_BYTES: u64 = 64 << 20;
 /// but not repeatedly.
 const REJECTIONS_MAX: u32 = 8;
 
-/// The number of rows flushed from a slice by a statement at which their disk space is reclaimed immediately. Below it,
-/// RocksDB reclaims the space in its own compactions.
+/// Once a requested job has flushed this many rows of a slice, their disk space in RocksDB is reclaimed immediately.
+/// For fewer rows, this is left to RocksDB's own compactions.
 const COMPACTED_ROWS_MIN: u64 = 65_536;
 
 /// A segment that is about to be written, with its destination.

@@ -44,8 +44,8 @@ impl Worker {
         })
     }
 
-    /// Returns the build if it has to wait for a storage. An index that cannot be built, or whose job is killed, is
-    /// dropped: none stays half built.
+    /// Runs an index build, and returns it if it has to wait for a storage. If the build fails or its job is killed,
+    /// the index is dropped, so that no half-built index remains.
     pub(super) fn build(&self, def: &IndexDef, mut build: Build) -> Result<Option<Build>, Error> {
         let (job, table, index) = (build.job.clone(), def.table, def.number);
         let filled = self.fill(&mut build, def);

@@ -112,7 +112,7 @@ impl Conn {
     }
 
     /// Sets the dependencies of the next credentials. `sponsor` is another account whose changes also trigger a
-    /// [`Recheck`](Output::Recheck). At `cut_off_at`, the connection is closed regardless of the client's features.
+    /// [`Recheck`](Output::Recheck). At `close_at`, the connection is closed regardless of the client's features.
     pub fn set_credential_dependencies(
         &mut self,
         sponsor: Option<UserId>,

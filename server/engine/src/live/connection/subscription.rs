@@ -64,10 +64,12 @@ enum State {
     },
     /// A job is reading the next batch, or missed changes.
     Reading(ChangeBuffer),
+    /// Changes are sent as they arrive.
     Live {
         /// The seq up to which changes have been sent.
         after: SeqId,
     },
+    /// Changes are applied to a LIMIT window, and their effect on its visible rows is sent.
     Window {
         window: Box<Window>,
         after: SeqId,
@@ -89,6 +91,7 @@ impl ActiveSubscription {
 #[derive(Default)]
 struct ChangeBuffer(Option<Box<BufferedChanges>>);
 
+/// The contents of a [`ChangeBuffer`].
 #[derive(Default)]
 struct BufferedChanges {
     changes: VecDeque<Arc<RoutedChange>>,

@@ -90,7 +90,7 @@ impl Simulation {
             let seed = self.first_seed + number;
             let mut server = SimulatedServer::new(seed, self.bug, self.tiers);
             for schedule in 0..PER_SERVER {
-                let at = format!("world {seed}, schedule {schedule}");
+                let at = format!("server {seed}, schedule {schedule}");
                 let seed = (seed << 8) + schedule;
                 let mut run = ScheduleRun::new(server, seed, &mut self.statistics);
                 run.all().map_err(|failure| format!("{at}: {failure}"))?;

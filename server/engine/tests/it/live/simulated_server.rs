@@ -461,7 +461,7 @@ impl SimulatedServer {
                     });
                 }
                 Output::Query(Query { id, .. }) | Output::RejectQuery { id, .. } => {
-                    panic!("nobody asked: {id}")
+                    panic!("unexpected query: {id}")
                 }
                 // The client's socket responds to a ping without involving the client.
                 Output::Ping => link.conn.frame_received(time),

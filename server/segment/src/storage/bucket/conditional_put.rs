@@ -1,7 +1,7 @@
 //! Conditional PUT, on which leases rely, and a probe of how a bucket treats it.
 //!
-//! Some S3 servers (DigitalOcean Spaces, Ceph) reject the quoted ETag that they returned and accept it without quotes. Others
-//! ignore the condition.
+//! Some S3 servers (DigitalOcean Spaces, Ceph) reject the quoted ETag that they returned and accept it without quotes.
+//! Others ignore the condition.
 
 use std::io;
 
