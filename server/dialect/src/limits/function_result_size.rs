@@ -247,7 +247,7 @@ struct SizeLimitedFunction {
 impl SizeLimitedFunction {
     fn too_large<T>(&self) -> Result<T> {
         exec_err!(
-            "{}() returns more than {VALUES_BYTES_MAX} bytes",
+            "the result of {}() exceeds {VALUES_BYTES_MAX} bytes",
             self.inner.name()
         )
     }

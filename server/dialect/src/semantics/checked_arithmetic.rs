@@ -320,7 +320,7 @@ fn concat(args: &[ColumnarValue], rows: usize) -> Result<ArrayRef> {
     let (a, b) = (a.as_string::<i32>(), b.as_string::<i32>());
     let bytes = a.value_data().len() + b.value_data().len();
     if bytes > VALUES_BYTES_MAX {
-        return exec_err!("|| returns more than {VALUES_BYTES_MAX} bytes");
+        return exec_err!("the result of || exceeds {VALUES_BYTES_MAX} bytes");
     }
     let mut joined = StringBuilder::with_capacity(rows, bytes);
     for row in 0..rows {

@@ -187,7 +187,7 @@ pub fn parameter_count(query: &Query) -> Result<usize, Error> {
                 (Some(position), Ok(largest)) if position > 0 => *largest = position.max(*largest),
                 _ => {
                     self.0 = Err(Error::Plan {
-                        message: format!("`{name}` is not a valid parameter: use $1, $2, …"),
+                        message: format!("invalid parameter `{name}`: parameters are $1, $2, …"),
                     });
                     return ControlFlow::Break(());
                 }

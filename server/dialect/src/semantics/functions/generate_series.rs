@@ -108,7 +108,7 @@ fn append(values: &mut Vec<i64>, start: i64, stop: i64, step: Step) -> Result<()
     let mut next = Some(start);
     while let Some(value) = next.filter(|value| value.cmp(&stop) != direction) {
         if values.len() == VALUES_MAX {
-            return exec_err!("generate_series() returns more than {VALUES_BYTES_MAX} bytes");
+            return exec_err!("the result of generate_series() exceeds {VALUES_BYTES_MAX} bytes");
         }
         values.push(value);
         let moved = if step.months == 0 {

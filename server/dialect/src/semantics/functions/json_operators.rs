@@ -133,7 +133,10 @@ impl JsonGet {
             };
             found.append_option(value);
             if found.values_slice().len() > VALUES_BYTES_MAX {
-                return exec_err!("{} returns more than {VALUES_BYTES_MAX} bytes", self.name());
+                return exec_err!(
+                    "the result of {}() exceeds {VALUES_BYTES_MAX} bytes",
+                    self.name()
+                );
             }
         }
         Ok(Arc::new(found.finish()))

@@ -74,7 +74,7 @@ pub(crate) fn collect_strings(
     for text in rows {
         strings.append_option(text.transpose()?);
         if strings.values_slice().len() > VALUES_BYTES_MAX {
-            return exec_err!("{function}() returns more than {VALUES_BYTES_MAX} bytes");
+            return exec_err!("the result of {function}() exceeds {VALUES_BYTES_MAX} bytes");
         }
     }
     Ok(std::sync::Arc::new(strings.finish()))

@@ -85,7 +85,7 @@ impl Kernel for SimilarToEscape {
 fn regular_expression(pattern: &str, escape: &str) -> Result<String> {
     let mut escapes = escape.chars();
     let (escape, None) = (escapes.next(), escapes.next()) else {
-        return exec_err!("ESCAPE takes one character");
+        return exec_err!("ESCAPE must be a single character");
     };
     let mut regex = String::from("^(?:");
     // The depth is 2 inside `[[:alpha:]]`.

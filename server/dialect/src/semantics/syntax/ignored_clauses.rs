@@ -125,7 +125,7 @@ fn unescape(pattern: &mut Expr, escape_char: &mut Option<ValueWithSpan>) -> Resu
     let mut characters = written.chars();
     let (Some(escape), None) = (characters.next(), characters.next()) else {
         return Err(kalam_sql::Error::Invalid {
-            message: "ESCAPE takes one character".to_owned(),
+            message: "ESCAPE must be a single character".to_owned(),
             hint: None,
         }
         .into());

@@ -69,7 +69,7 @@ pub(super) fn cast_each(
     }
 }
 
-/// Converts strings, parameters and literals with an exponent to the decimal that their digits spell.
+/// Converts strings, parameters and literals with an exponent to decimals with exactly the digits that were written.
 fn constants_to_decimals(operands: &mut [Operand<'_>], context: CoercionContext) -> Result<()> {
     let is_declared = operands.iter().any(Operand::is_declared_decimal);
     for operand in operands {
@@ -84,7 +84,7 @@ fn constants_to_decimals(operands: &mut [Operand<'_>], context: CoercionContext)
                             message: format!(
                                 "the number {float} has more than 15 digits and cannot be compared exactly with a DECIMAL"
                             ),
-                            hint: Some("pass it as a string: '12345678901234567.89'"),
+                            hint: Some("pass the number as a string: '12345678901234567.89'"),
                         }));
                     }
                     DecimalRecovery::Rounded | DecimalRecovery::Float => None,
