@@ -1,6 +1,7 @@
 //! The errors that the dialect raises itself, as opposed to those that come from DataFusion.
 
-/// The reason why a query was rejected or stopped. `kalam-query` converts it to its own error, which adds the error code.
+/// The reason why a query was rejected or stopped. `kalam-query` converts it to its own error, which adds the error
+/// code.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]

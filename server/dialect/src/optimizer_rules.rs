@@ -86,8 +86,8 @@ impl<R: OptimizerRule> OptimizerRule for WrappedRule<R> {
     }
 }
 
-/// Returns DataFusion's physical optimizer rules, preceded by the workaround for outer joins, which all of them depend
-/// on.
+/// Returns DataFusion's physical optimizer rules. The workaround for outer joins runs first, so that all other rules
+/// see the corrected joins.
 pub fn physical_optimizer_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
     let mut rules = PhysicalOptimizer::new().rules;
     rules.insert(0, Arc::new(HideOuterJoinConstants));

@@ -186,8 +186,8 @@ pub enum Error {
     Shared { code: ErrorCode, message: String },
     #[error("the statement took longer than {limit_ms} ms")]
     Timeout { limit_ms: u64 },
-    /// The query was cancelled. Operators also fail with this error after a timeout or a disconnect, but nobody reads
-    /// it then.
+    /// The query was cancelled. Operators also fail with this error after a timeout or a disconnect, but it never
+    /// reaches the client in those cases.
     #[error("the query was cancelled by KILL QUERY")]
     Killed,
     #[error("the result has more than {rows_max} rows")]

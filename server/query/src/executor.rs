@@ -37,7 +37,8 @@ use crate::statements::{
 pub struct Outcome {
     pub results: Vec<StatementResult>,
     pub error: Option<ServerError>,
-    /// Whether a statement waited for topic messages. The request's duration then says nothing about server latency.
+    /// Whether a statement was a long poll for topic messages. The request's duration then does not reflect server
+    /// latency.
     pub waits: bool,
 }
 

@@ -520,7 +520,7 @@ impl PlanningTask {
             parameters::plan(names, &self.query, &self.context)?
         };
         match self.target {
-            PlanTarget::Rows(receiver) => names.finish(plan, receiver),
+            PlanTarget::Rows(consumer) => names.finish(plan, consumer),
             PlanTarget::Explanation(mode) => {
                 explained(names.finish(plan, ResultConsumer::Client)?, mode)
                     .map_err(|error| names.convert_error(error))
@@ -586,7 +586,7 @@ async fn run_to_end(
     let mut stream = match execute_stream(plan, task) {
         Ok(stream) => stream,
         Err(error) => {
-            // Sending only fails if the reader is gone, and then nobody needs the error.
+            // Sending fails only if the reader is gone, in which case the error can be dropped.
             let _ = sender.send(Err(execution_error(error, &state))).await;
             return Ok(());
         }

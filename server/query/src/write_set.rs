@@ -36,12 +36,12 @@ pub(crate) enum WriteUnit {
     Transaction,
 }
 
-/// The replaced row versions whose keys and old values a command includes.
+/// The replaced row versions for which a command includes the keys and old values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OldRows {
     Cold,
-    /// All versions, used after an attempt was rejected as stale. A flush may have happened between the read and the
-    /// apply, and on a busy table that would happen on every attempt.
+    /// All versions, used after an attempt was rejected as stale. A flush may have happened after the rows were read
+    /// and before the command was applied, and on a busy table that would happen on every attempt.
     All,
 }
 
@@ -296,8 +296,8 @@ impl WriteSet {
         self.slices.iter().all(|writes| writes.entries.is_empty())
     }
 
-    /// Adds a new row. `apply` checks for duplicate keys. In a transaction the key is also checked here, because the
-    /// row may be updated or deleted again before `apply` sees it.
+    /// Adds a new row. The engine checks for duplicate keys when it applies the command. In a transaction the key is
+    /// also checked here, because the row may be updated or deleted again before the engine sees it.
     pub fn insert(&mut self, id: SliceId, row: Row) -> Result<PendingRowId, Error> {
         let unit = self.unit;
         let writes = &self.slices[id.0];
@@ -482,8 +482,8 @@ impl WriteSet {
         Ok(true)
     }
 
-    /// Fetches the old values of replaced cold rows. Subscriptions and topics need old values, and `apply` reads no
-    /// segment files, so the command has to include them.
+    /// Fetches the old values of replaced cold rows. Subscriptions and topics need old values, and the engine reads no
+    /// segment files while it applies a command, so the command has to include them.
     pub async fn fetch_old_rows(&mut self, old_rows: OldRows) -> Result<(), Error> {
         let mut bytes = 0;
         for writes in &mut self.slices {

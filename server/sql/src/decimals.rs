@@ -19,7 +19,8 @@ const PRECISION_MAX: u8 = Decimal::PRECISION_MAX;
 const ROUNDED_SCALE_MIN: u8 = 18;
 const ROUNDED_SCALE_MAX: u8 = 20;
 
-/// A dividend with this many integer digits, such as a DECIMAL(38,0), gets the smaller quotient scale below.
+/// The number of integer digits at which a dividend, such as a DECIMAL(38,0), gets the smaller quotient scale
+/// [`HUGE_QUOTIENT_SCALE`].
 const HUGE_WHOLE_DIGITS: u8 = 38;
 const HUGE_QUOTIENT_SCALE: u8 = 10;
 

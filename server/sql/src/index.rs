@@ -19,6 +19,7 @@ pub enum IndexStatement {
     },
 }
 
+/// A parsed CREATE INDEX statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateIndex {
     /// The index name. The server generates one if it is `None`.

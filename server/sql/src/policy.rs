@@ -30,6 +30,7 @@ pub enum PolicyStatement {
     },
 }
 
+/// A parsed CREATE POLICY statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreatePolicy {
     pub name: String,

@@ -145,6 +145,7 @@ pub enum Statement {
     },
 }
 
+/// A parsed INSERT statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Insert {
     pub table: TableRef,
@@ -175,6 +176,7 @@ pub enum Cell {
     Expr(ast::Expr),
 }
 
+/// The ON CONFLICT clause of an INSERT.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OnConflict {
     /// The conflict target. It may be empty only with DO NOTHING.
@@ -182,6 +184,7 @@ pub struct OnConflict {
     pub action: ConflictAction,
 }
 
+/// The action of an ON CONFLICT clause: DO NOTHING or DO UPDATE.
 #[expect(clippy::large_enum_variant, reason = "a statement has at most one")]
 #[derive(Clone, Debug, PartialEq)]
 pub enum ConflictAction {
@@ -193,12 +196,14 @@ pub enum ConflictAction {
     },
 }
 
+/// One `column = value` item of a SET list.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Assignment {
     pub column: String,
     pub value: Cell,
 }
 
+/// A parsed UPDATE statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Update {
     pub table: TableRef,
@@ -208,6 +213,7 @@ pub struct Update {
     pub returning: Vec<ast::SelectItem>,
 }
 
+/// A parsed DELETE statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Delete {
     pub table: TableRef,
@@ -216,6 +222,7 @@ pub struct Delete {
     pub returning: Vec<ast::SelectItem>,
 }
 
+/// A parsed CREATE TABLE statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateTable {
     pub table: TableRef,
@@ -284,6 +291,7 @@ pub enum AlterTable {
     SetOptions(NewOptions),
 }
 
+/// A parsed CREATE VIEW statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateView {
     pub view: TableRef,
@@ -292,6 +300,7 @@ pub struct CreateView {
     pub query: Box<ast::Query>,
 }
 
+/// A parsed CREATE USER statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateUser {
     pub user: String,

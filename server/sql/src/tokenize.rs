@@ -49,7 +49,8 @@ impl Tokens {
     }
 }
 
-/// Joins pgvector's `<->` and `<#>`, which the tokenizer splits after the `<`. Returns whether `next` became part of `previous`.
+/// Joins pgvector's `<->` and `<#>`, which the tokenizer splits after the `<`. Returns whether `next` became part of
+/// `previous`.
 fn join_vector_operator(next: &mut TokenWithSpan, previous: &mut TokenWithSpan) -> bool {
     let joins =
         previous.token == Token::Lt && matches!(next.token, Token::Arrow | Token::HashArrow);

@@ -20,7 +20,7 @@ pub const LIMIT_DEFAULT: usize = 100;
 /// The maximum number of messages in one result, and of offsets in one statement.
 pub const LIMIT_MAX: usize = 10_000;
 pub const WAIT_SECONDS_MAX: u32 = 300;
-/// The lease on a message, unless the consumer extends it with KEEP.
+/// The lease duration of a message, unless the consumer extends the lease with KEEP.
 pub const KEEP_SECONDS_DEFAULT: u32 = 60;
 /// The maximum lease of KEEP and the maximum delay of NACK.
 const HOLD_SECONDS_MAX: u32 = 3_600;

@@ -136,7 +136,7 @@ fn subqueries(node: &Arc<dyn ExecutionPlan>) -> Result<Vec<Arc<dyn PhysicalExpr>
     Ok(subqueries)
 }
 
-/// Returns `node` with `bound` applied to each of its inputs.
+/// Returns `node` with `limit` applied to each of its inputs.
 fn with_limited_inputs(
     node: Arc<dyn ExecutionPlan>,
     bound: &BatchLimit,
@@ -151,7 +151,7 @@ fn with_limited_inputs(
     )
 }
 
-/// The treatment that a [`LimitedExec`] applies to the batches of its operator.
+/// The way in which a [`LimitedExec`] limits the batches of its operator.
 #[derive(Clone)]
 enum BatchLimit {
     /// Makes a join produce smaller batches when rows are large. Holds the scalar subqueries of the join condition.

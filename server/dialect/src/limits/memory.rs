@@ -15,7 +15,7 @@ use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use datafusion::logical_expr::ColumnarValue;
 
-/// The size up to which a scalar, repeated for every row of a batch, is not accounted for.
+/// The size up to which a scalar result is not accounted for, measured after repeating it for every row of a batch.
 const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
 
 thread_local! {

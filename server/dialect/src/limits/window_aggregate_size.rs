@@ -40,7 +40,7 @@ const SLOW: [&str; 6] = [
     "percentile_cont",
 ];
 
-/// The amount of results that may accumulate before memory is reserved for them.
+/// The number of result bytes that may accumulate before memory is reserved for them.
 const BYTES_COUNTED_MIN: usize = 64 << 10;
 
 /// Wraps a window aggregate if it is slow, or if its results or the values in its condition can be large.

@@ -179,7 +179,7 @@ fn one_of(expr: &Expr, list: Vec<Expr>, negated: bool) -> Expr {
     if negated { !any } else { any }
 }
 
-/// Normalizes the literal `expr` to the type of `beside`, and returns whether it did.
+/// Normalizes the literal `expr` to the type of `other`, and returns whether it did.
 fn normalize_literal(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> Result<bool> {
     let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = expr else {
         return Ok(false);

@@ -67,7 +67,8 @@ impl PhysicalOptimizerRule for HideOuterJoinConstants {
     }
 }
 
-/// An operator that passes its input through and reports all of its properties except the constants.
+/// An operator that passes the nullable input of an outer join through, and reports all of its properties except the
+/// constants.
 #[derive(Clone, Debug)]
 struct OptionalExec {
     input: Arc<dyn ExecutionPlan>,

@@ -12,7 +12,7 @@ use super::read_view::ReadView;
 pub(crate) struct StatementContext {
     /// The namespace of unqualified names.
     pub namespace: Namespace,
-    /// The beginning of the statement, for `system.queries`.
+    /// The first characters of the statement's text, for `system.queries`.
     pub sql: String,
     /// The `X-Request-ID` header, by which a client finds its query in `system.queries`.
     pub x_request_id: Option<String>,

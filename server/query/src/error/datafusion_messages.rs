@@ -1,7 +1,8 @@
 //! Rewrites the text of DataFusion's and Arrow's errors in terms of SQL.
 //!
-//! These libraries report most errors as strings that contain Arrow's type names, Rust's debug output or advice for their own
-//! developers. Known messages get our own wording. In the others, type names are translated and debug output is left out.
+//! These libraries report most errors as strings that contain Arrow's type names, Rust's debug output or advice for
+//! their own developers. Known messages get our own wording. In the others, type names are translated and debug output
+//! is removed.
 
 use std::iter::once;
 use std::sync::LazyLock;
@@ -236,7 +237,8 @@ pub(super) fn unsupported(message: &str) -> Error {
     }
 }
 
-/// Translates Arrow's type names, and writes a literal such as `Int64(1)` as `1`. Values in single quotes stay as they are.
+/// Translates Arrow's type names, and writes a literal such as `Int64(1)` as `1`. Values in single quotes stay
+/// unchanged.
 fn with_sql_types(message: &str) -> String {
     static LITERALS: LazyLock<Regex> =
         LazyLock::new(|| compiled(r#"\B'[^']*'|\b(?:U?Int\d+|Float\d+|Utf8|Boolean)\(([^()]*)\)"#));

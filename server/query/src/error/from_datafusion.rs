@@ -62,7 +62,8 @@ fn convert(error: DataFusionError, state: &SessionState, phase: Phase) -> Error 
                 message: arrow_message(&other),
             },
         },
-        // The column existed before optimization, so rewriting a subquery as a join has lost it.
+        // All columns were resolved before optimization. A missing column therefore means that the optimizer lost it
+        // while rewriting a subquery as a join.
         DataFusionError::SchemaError(..) if phase == Phase::Optimizing => unsupported_subquery(),
         DataFusionError::SchemaError(error, _) => schema_error(*error),
         DataFusionError::SQL(error, _) => Error::Plan {

@@ -20,7 +20,7 @@ pub(crate) use kalam_store::arrow_types::TYPE_METADATA as TYPE_KEY;
 /// The Arrow field metadata key that marks a primary key column.
 pub(crate) const PRIMARY_KEY_METADATA: &str = "kalam:pk";
 
-/// The maximum size of a batch that is encoded or copied in one piece, and therefore also of a single row.
+/// The maximum size of a batch that is encoded or copied in one piece. It also limits the size of a single row.
 const PART_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum size of such a batch as NDJSON. Encoding expands the data, by up to four times for BYTES.

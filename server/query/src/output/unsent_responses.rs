@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(responses.bytes.load(Ordering::Relaxed), 0);
         assert!(
             responses.try_reserve(2 << 20).is_ok(),
-            "one alone may have any size"
+            "a response of any size is accepted while no other is waiting"
         );
     }
 }

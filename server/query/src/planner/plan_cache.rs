@@ -36,12 +36,14 @@ pub(crate) struct PlanDependencies {
     pub has_rows: bool,
 }
 
+/// A cached plan with its dependencies and its estimated size.
 struct Entry {
     plan: LogicalPlan,
     sources: PlanDependencies,
     bytes: u64,
 }
 
+/// Weighs a cache entry by its estimated size in bytes.
 #[derive(Clone)]
 struct Weighter;
 

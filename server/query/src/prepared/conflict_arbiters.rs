@@ -23,7 +23,8 @@ pub(crate) struct ConflictDetector<'a> {
     arbiters: &'a Arbiters,
     table: &'a Table,
     id: SliceId,
-    /// For each index, a map from the current or earlier indexed values of each pending row to its key.
+    /// For each index, a map from indexed values to the key of the pending row that has them, or had them earlier in
+    /// the transaction.
     pending: Vec<HashMap<IndexValues, RowKey>>,
 }
 

@@ -47,7 +47,7 @@ pub(crate) enum RowSeq {
 }
 
 impl RowProjection {
-    /// Compiles a RETURNING or SELECT list. Fails with [`kalam_sql::Error::NotSimple`] if an item needs the planner.
+    /// Compiles a RETURNING or SELECT list. Fails with [`kalam_sql::Error::NeedsPlanner`] if an item needs the planner.
     pub fn compile(
         items: &[SelectItem],
         table: &Table,

@@ -151,6 +151,7 @@ impl Prepared {
     }
 }
 
+/// The key of a cache entry: the SQL text and the namespace of its unqualified names.
 #[derive(PartialEq, Eq)]
 struct Key {
     namespace: Namespace,
@@ -180,6 +181,7 @@ impl Equivalent<Key> for KeyRef<'_> {
     }
 }
 
+/// Weighs a cache entry by the estimated size of its syntax trees.
 #[derive(Clone)]
 struct Weighter;
 

@@ -127,8 +127,8 @@ pub(crate) struct WriteResult {
     /// The encoded rows, with a [`SEQ_PLACEHOLDER`] for each sequence number that is not assigned yet.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub rows: String,
-    /// For each placeholder, the position of its mutation in the command, or `None` if the row was not written in the
-    /// end.
+    /// For each placeholder, the position of its mutation in the command, or `None` if the command does not write the
+    /// row, for example because the transaction deleted it again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holes: Vec<Option<u64>>,
 }

@@ -283,8 +283,8 @@ fn finish(results: Vec<WriteResult>, first_seq: SeqId) -> Vec<StatementResult> {
         .collect()
 }
 
-/// Proposes the writes to the engine. It holds each table's gate, so that ALTER TABLE cannot check the existing rows
-/// while these writes are in flight.
+/// Proposes the writes to the engine. It holds the read side of each table's gate (a read-write lock), so that ALTER
+/// TABLE cannot check the existing rows while these writes are in flight.
 async fn propose(
     env: &StatementEnv<'_>,
     sealed: SealedWrites,
@@ -365,8 +365,8 @@ fn check_retryable(
     }
 }
 
-/// Creates the write set and pins its read view. A plain INSERT outside a transaction needs no view, because `apply`
-/// checks for duplicate keys.
+/// Creates the write set and pins its read view. A plain INSERT outside a transaction needs no view, because the engine
+/// checks for duplicate keys when it applies the command.
 fn begin(env: &StatementEnv<'_>, steps: &[Step<'_>], unit: WriteUnit) -> WriteSet {
     let is_plain = |step: &Step<'_>| match step.statement {
         Statement::Insert(insert) => insert.conflict.is_none(),
@@ -502,8 +502,11 @@ fn first_slot(steps: &[Step<'_>], unit: WriteUnit) -> Result<Slot, Error> {
     Ok(Slot(0))
 }
 
-/// Presence rows are deleted with their socket, so a retry on another socket has to insert them again. Returns the key
-/// for that, unless the steps also write other tables, which must not be written twice.
+/// Returns an idempotency key that is valid only on the request's socket, if the steps insert presence rows and write
+/// nothing else.
+///
+/// Presence rows are deleted when their socket closes, so a retry on another socket has to insert them again. Writes to
+/// other tables must not be repeated, so they keep the ordinary key.
 fn key_for_socket(steps: &[Step<'_>], key: Option<&RequestKey>) -> Option<RequestKey> {
     let (key, presence) = (key?, steps.first()?.env.meta.presence?);
     let is_presence = |step, reference| {

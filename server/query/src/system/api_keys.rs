@@ -21,7 +21,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "api_keys",
     columns: COLUMNS,
-    rows: Rows::All(|world| rows(&world.snapshot, world.now)),
+    rows: Rows::All(|context| rows(&context.snapshot, context.now)),
 };
 
 /// Returns one row per API key, sorted by name.

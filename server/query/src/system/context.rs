@@ -11,7 +11,8 @@ use kalam_store::Snapshot;
 use crate::context::server_facts::ServerFacts;
 use crate::error::Error;
 
-/// The inputs of a system table, as seen by one statement. The planner fills it in, so this module need not import the planner.
+/// The inputs of a system table, as seen by one statement. The planner fills them in, so that this module does not
+/// depend on the planner.
 pub(crate) struct SystemContext<'a> {
     pub engine: &'a Arc<Engine>,
     pub facts: &'a ServerFacts,

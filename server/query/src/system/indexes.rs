@@ -21,7 +21,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "indexes",
     columns: COLUMNS,
-    rows: Rows::All(|world| Ok(visible_rows(&world.catalog, world.caller))),
+    rows: Rows::All(|context| Ok(visible_rows(&context.catalog, context.caller))),
 };
 
 pub(crate) fn visible_rows(catalog: &Catalog, caller: &Caller) -> Vec<Vec<Value>> {

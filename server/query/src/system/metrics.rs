@@ -21,7 +21,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("memory_bytes", DataType::BigInt),
         ("disk_bytes", DataType::BigInt),
     ],
-    rows: Rows::All(|world| Ok(world.facts.metrics.map(row))),
+    rows: Rows::All(|context| Ok(context.facts.metrics.map(row))),
 };
 
 fn row(id: u64, sample: &MetricsSample) -> Vec<Value> {

@@ -20,7 +20,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "policies",
     columns: COLUMNS,
-    rows: Rows::All(|world| Ok(all_rows(&world.catalog))),
+    rows: Rows::All(|context| Ok(all_rows(&context.catalog))),
 };
 
 pub(crate) fn all_rows(catalog: &Catalog) -> Vec<Vec<Value>> {

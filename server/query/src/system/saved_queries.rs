@@ -17,12 +17,12 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("parameters", DataType::Json),
         ("saved_at", DataType::DateTime),
     ],
-    rows: Rows::All(|world| rows(world, QueryList::Saved)),
+    rows: Rows::All(|context| rows(context, QueryList::Saved)),
 };
 
 pub(super) const HISTORY: SystemTable = SystemTable {
     name: "query_history",
-    rows: Rows::All(|world| rows(world, QueryList::History)),
+    rows: Rows::All(|context| rows(context, QueryList::History)),
     ..TABLE
 };
 

@@ -17,7 +17,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("message", DataType::Text),
         ("log_id", DataType::BigInt),
     ],
-    rows: Rows::All(|world| Ok(world.facts.log.map(row))),
+    rows: Rows::All(|context| Ok(context.facts.log.map(row))),
 };
 
 fn row(id: u64, line: &LogLine) -> Vec<Value> {

@@ -56,6 +56,7 @@ struct SizeCounter {
     sizes: Option<Sizes>,
 }
 
+/// The running totals of one table.
 #[derive(Default)]
 struct Sizes {
     hot_rows: u64,

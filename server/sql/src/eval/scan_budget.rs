@@ -14,14 +14,14 @@ use crate::error::Error;
 pub struct ScanBudget(Cell<usize>);
 
 impl ScanBudget {
-    /// The budget for evaluations that cannot fall back to the planner. It lasts a fraction of a second.
+    /// The budget for evaluations that cannot fall back to the planner. Using it up takes a fraction of a second.
     pub const LARGE: usize = 256 << 20;
 
     /// The budget for the constants of a statement.
     pub const TINY: usize = 4 << 20;
 
     /// The budget for evaluations that fall back to the planner's own threads when it runs out, and for each row that a
-    /// live query filters. It lasts a few milliseconds.
+    /// live query filters. Using it up takes a few milliseconds.
     pub const SMALL: usize = 32 << 20;
 
     #[must_use]

@@ -293,7 +293,7 @@ proptest! {
         let row = row();
         let value = with_context(&params, |context| compiled.eval(&RowValues::new(&row, SeqId(42)), context));
         if let (Ok(value), Some(data_type)) = (value, compiled.data_type()) {
-            prop_assert!(has_type(&value, data_type), "{} gives {:?}, not {}", expression, value, data_type);
+            prop_assert!(has_type(&value, data_type), "{} returned {:?}, not {}", expression, value, data_type);
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::functions::Function;
 use crate::vector::VectorMetric;
 
 impl Compiler<'_> {
-    /// Compiles a distance. A string or parameter is cast to the type of the other, EMBEDDING operand.
+    /// Compiles a distance. One operand must be an EMBEDDING, and a string or parameter is cast to its type.
     pub(super) fn distance(
         &mut self,
         metric: VectorMetric,

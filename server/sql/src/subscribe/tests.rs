@@ -11,7 +11,7 @@ fn read(text: &str) -> Subscription {
 #[track_caller]
 fn check_rejected(text: &str, named: &str) {
     let error = match parse_subscription(text) {
-        Ok(subscription) => panic!("{text}\nwas read as {subscription:?}"),
+        Ok(subscription) => panic!("{text}\nwas parsed as {subscription:?}"),
         Err(error) => error,
     };
     let message = error.to_string();

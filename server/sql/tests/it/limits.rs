@@ -35,9 +35,9 @@ fn outcome(text: String) -> String {
             },
         });
     thread
-        .expect("a thread starts")
+        .expect("the thread can be spawned")
         .join()
-        .expect("it does not panic")
+        .expect("the parser does not panic")
 }
 
 fn chain(count: usize, term: impl Fn(usize) -> String, operator: &str) -> String {

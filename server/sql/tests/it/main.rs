@@ -24,7 +24,7 @@ fn parsed(text: &str) -> Statement {
 #[track_caller]
 fn rejected(text: &str) -> Error {
     match parse_one(text) {
-        Ok(statement) => panic!("{text}\nwas read as {statement:?}"),
+        Ok(statement) => panic!("{text}\nwas parsed as {statement:?}"),
         Err(error) => error,
     }
 }

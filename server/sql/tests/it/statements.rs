@@ -529,7 +529,7 @@ fn parameters_are_counted() {
 fn subscription(text: &str) -> Subscription {
     match parsed(text) {
         Statement::Subscribe(subscription) => *subscription,
-        other => panic!("{text}\nwas read as {other:?}"),
+        other => panic!("{text}\nwas parsed as {other:?}"),
     }
 }
 

@@ -23,7 +23,8 @@ use futures::{StreamExt as _, stream};
 
 use crate::limits::cancellation::{self, CancellationHandle};
 
-/// Runs a partition of `operator`. Before each batch, it stops if the query was cancelled, and yields if its time slice is over.
+/// Runs a partition of `operator`. Before each batch, the stream fails if the query was cancelled, and yields if the
+/// query's time slice is over.
 pub(super) fn execute(
     operator: &Arc<dyn ExecutionPlan>,
     partition: usize,
@@ -51,8 +52,10 @@ pub(super) fn execute(
     Ok(Box::pin(RecordBatchStreamAdapter::new(schema, checked)))
 }
 
-/// Puts a checkpoint into the filter of a join. A join compares one input batch with all rows of its other input, and if no pair
-/// produces output, its filter is the only code that it calls in that time.
+/// Adds a checkpoint to the filter of a join.
+///
+/// A join compares one input batch with all rows of its other input. If no pair produces output, the filter is the only
+/// place where that work can be interrupted.
 pub(super) fn in_join(node: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
     if let Some(join) = node.downcast_ref::<HashJoinExec>()
         && let Some(filter) = checked_filter(join.filter(), *join.join_type())

@@ -11,8 +11,8 @@ use arrow::array::{
 use arrow::datatypes::{DataType, Schema};
 use datafusion::common::{Result, ScalarValue};
 
-/// The assumed size of a value of any other type. Views and dictionary keys are copied without the data that they refer
-/// to.
+/// The assumed size of a value whose type has no fixed width and is not measured. Views and dictionary keys are copied
+/// without the data that they refer to.
 const CELL_BYTES: usize = 16;
 
 /// Returns whether any column has a variable size, so that rows can be large.

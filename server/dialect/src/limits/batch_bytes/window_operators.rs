@@ -110,7 +110,8 @@ fn partition_keys(operator: &Arc<dyn ExecutionPlan>) -> Result<Option<Vec<Physic
 fn constant_bytes(operator: &Arc<dyn ExecutionPlan>) -> Result<usize> {
     let mut bytes = split::subquery_bytes(&subqueries(operator)?);
     let mut add = |expr: &Arc<dyn PhysicalExpr>| -> Result<TreeNodeRecursion> {
-        // A row gets only one of several constants, such as the branches of a CASE.
+        // A row receives only one of several alternative constants, such as the branches of a CASE, so only the largest
+        // counts.
         let mut most = 0_usize;
         expr.apply(|part| {
             if let Some(literal) = part.downcast_ref::<Literal>() {

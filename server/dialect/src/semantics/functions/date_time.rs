@@ -108,8 +108,8 @@ impl Kernel for ToInterval {
     }
 }
 
-/// The function that returns the seconds field of an interval in microseconds. DataFusion loses the fraction from the
-/// third second on.
+/// The function that returns the seconds field of an interval in microseconds. DataFusion's version loses the fraction
+/// once the field is larger than about two seconds.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct MicrosOfMinute;
 

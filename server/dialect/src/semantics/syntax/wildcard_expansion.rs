@@ -12,8 +12,8 @@ use super::using_columns::result_column;
 use crate::common::identifiers::folded_name;
 use crate::error::Error;
 
-/// Expands the wildcards of `select`. `has_outer` says whether one of two joined columns may be NULL while the other is
-/// not.
+/// Expands the wildcards of `select`. `has_outer` is true if it has a USING or NATURAL outer join, after which one of
+/// two joined columns may be NULL while the other is not.
 pub(super) fn expand_wildcards(
     select: &mut Select,
     parts: &[FromPart],

@@ -139,7 +139,7 @@ impl<'a> ExprScope<'a> {
         if is_condition(expr) {
             return TypeInfo::new(ArrowType::Boolean, Origin::Plain);
         }
-        // `None` means that the type is declared.
+        // `None` stands for [`Origin::Declared`].
         let made_of = match expr {
             Expr::Column(column) | Expr::OuterReferenceColumn(_, column) => {
                 self.find(column).map(|(input, at)| input.origins[at])

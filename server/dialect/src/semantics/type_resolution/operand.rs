@@ -35,7 +35,7 @@ pub(super) struct TypeInfo {
 }
 
 impl TypeInfo {
-    /// Creates the type information of an expression whose operands have the origin `made_of`.
+    /// Creates the type information of an expression whose operands have the origin `operand_origin`.
     pub fn new(data_type: ArrowType, made_of: Origin) -> Self {
         let origin = match (&data_type, made_of) {
             (ArrowType::Decimal128(..), Origin::Literal) => Origin::Literal,

@@ -62,8 +62,8 @@ pub(super) fn aggregate_to_one_row(subquery: &Arc<LogicalPlan>) -> Result<Expr> 
     Ok(ScalarUDF::new_from_impl(only).call(vec![value]))
 }
 
-/// Removes the sort from `plan`, and returns the sort keys separately if `is_asked`. The columns of the returned plan
-/// are the value and the sort keys, with unique names, because the join confuses equal names.
+/// Removes the sort from `plan`, and returns the sort keys separately if `needs_order` is set. The columns of the
+/// returned plan are the value and the sort keys. They get unique names, because the join confuses equal names.
 fn ordered(mut plan: &Arc<LogicalPlan>, is_asked: bool) -> Result<(LogicalPlan, Vec<SortExpr>)> {
     let value = Column::from(plan.schema().qualified_field(0));
     let mut columns = vec![Expr::Column(value)];

@@ -32,6 +32,7 @@ pub(super) fn all(engine: &Arc<Engine>, now: Timestamp) -> [ScalarUDF; 3] {
     })
 }
 
+/// The format of a generated id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum IdKind {
     Snowflake,

@@ -269,8 +269,8 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
         Ok(rows)
     }
 
-    /// Looks up the join match of each row. Returns the distinct sequence numbers of the matches as the second list,
-    /// and each row's index into that list as the first.
+    /// Looks up the matching row of the joined table for each row. The second list that it returns has the distinct
+    /// sequence numbers of the matches, and the first has each row's index into the second.
     fn find_matches(
         &self,
         join: usize,

@@ -410,7 +410,7 @@ async fn check_segments(
     }
 }
 
-/// Checks the unexpired rows of every scope, except for those that `early` has already checked.
+/// Checks the unexpired rows of every scope, except for those that the search `early` has already checked.
 async fn check_rows(
     env: &StatementEnv<'_>,
     table: &Table,
@@ -418,8 +418,8 @@ async fn check_rows(
     early: Option<RowSearch>,
 ) -> Result<(), Error> {
     if !matches!(check, RowCheck::None) {
-        // A write whose client disconnected has released the gate, but may still be queued. An empty write waits until
-        // it is applied.
+        // A write whose client disconnected has released the table's gate (the lock that blocks writes), but may still
+        // be queued. An empty write waits until it has been applied.
         let last = WriteCommand {
             time: env.now,
             ..WriteCommand::default()

@@ -202,7 +202,7 @@ async fn reads_see_own_writes_or_are_rejected() {
         let sql = format!("BEGIN; UPDATE t SET n = 98 WHERE id = 1; {read}; COMMIT");
         match db.try_run(&root, &sql, &[]).await {
             Err(error) => assert_eq!(error.code, ErrorCode::Unsupported, "{read}: {error:?}"),
-            Ok(_) => panic!("{read} read past the transaction"),
+            Ok(_) => panic!("{read} ignored the transaction's writes"),
         }
     }
     assert_eq!(content(&db).await, "[[1,99],[2,20]] []");

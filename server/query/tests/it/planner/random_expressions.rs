@@ -1,5 +1,5 @@
 //! Compares `kalam_sql`'s evaluator with DataFusion on random expressions. The evaluator must return the same values or
-//! `NotSimple`. A live query must return the same rows or be rejected.
+//! `NeedsPlanner`. A live query must return the same rows or be rejected.
 
 use std::sync::Arc;
 
@@ -577,10 +577,10 @@ async fn live_queries_match_datafusion_or_are_rejected() {
             }
         }
     }
-    println!("{accepted} of {cases} filters were taken");
+    println!("{accepted} of {cases} filters were accepted");
     assert!(
         accepted * 3 > cases,
-        "only {accepted} of {cases} filters were taken"
+        "only {accepted} of {cases} filters were accepted"
     );
     assert_no_mismatches(&mismatches);
 }

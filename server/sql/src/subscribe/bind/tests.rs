@@ -17,7 +17,7 @@ fn bound(sql: &str) -> LiveQuery {
 #[track_caller]
 fn check_rejected(sql: &str, params: &[Json], code: ErrorCode, named: &str) {
     let error = match bind_on(&table(), sql, params) {
-        Ok(query) => panic!("{sql}\nwas read as {query:?}"),
+        Ok(query) => panic!("{sql}\nwas parsed as {query:?}"),
         Err(error) => error,
     };
     assert_eq!(error.code(), code, "{sql}\n{error}");
