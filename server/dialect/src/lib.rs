@@ -1,7 +1,7 @@
 //! KalamDB's SQL dialect on top of DataFusion: syntax rewrites, plan rewrites, optimizer rules and functions.
 //!
-//! This crate does not know about the catalog, callers or permissions. `kalam-query` installs its parts in a DataFusion session
-//! and calls its passes in order.
+//! This crate does not know about the catalog, callers or permissions. `kalam-query` installs its parts in a
+//! DataFusion session and calls its passes in order.
 //!
 //! The modules are layers, listed from top to bottom. A module may import only the modules below it.
 //!

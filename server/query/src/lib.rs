@@ -1,7 +1,8 @@
-//! Executes SQL: takes the text and parameters of a request, checks the caller's permissions and returns encoded results.
+//! Executes SQL: takes the text and parameters of a request, checks the caller's permissions and returns encoded
+//! results.
 //!
-//! Reads and writes by primary key go straight to the engine, and so do simple queries that read few rows. DataFusion plans
-//! every other query, with the semantics that `kalam-dialect` gives it.
+//! Reads and writes by primary key go straight to the engine, and so do simple queries that read few rows. DataFusion
+//! plans every other query, with the semantics that `kalam-dialect` gives it.
 //!
 //! The modules are layers, listed from top to bottom. A module may import only the modules below it.
 //!

@@ -31,7 +31,8 @@ pub(super) fn is_needed(column: &ColumnDef) -> Result<bool, Error> {
     Ok(default.is_some_and(|default| default.is_volatile() || default.reads_user()))
 }
 
-/// Adds the column as nullable, backfills it, and then makes it NOT NULL if requested. A failure drops the column again.
+/// Adds the column as nullable, backfills it, and then makes it NOT NULL if requested. A failure drops the column
+/// again.
 pub(super) async fn add_column(
     env: &StatementEnv<'_>,
     reference: &TableRef,
