@@ -5,17 +5,17 @@
 //! traffic stays on loopback, and every loop has a time limit.
 #![cfg(target_os = "linux")]
 
-mod accounts;
 mod app_queries;
 mod baseline;
+mod compare_peers;
 mod compare_reports;
-mod disk;
+mod create_accounts;
 mod epoll;
 mod html_report;
 mod http_client;
+mod inspect_disk;
 mod load_generator;
 mod peer;
-mod peer_comparison;
 mod report;
 mod row_marker;
 mod run_plan;
@@ -42,7 +42,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::report::{MachineLoad, Recorder, Report};
 use self::run_plan::RunPlan;
-use self::scenarios::{binaries, bulk_writes, live, reads, single_inserts, startup, stream_tables};
+use self::scenarios::{
+    bulk_writes, cli_startup_and_size, live, reads, single_inserts, startup, stream_tables,
+};
 
 /// Any error that aborts a measurement. It is only displayed, never matched on.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -159,7 +161,7 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
     if plan.includes_any(&["L1", "I3"]) {
         plan.shell()?;
     }
-    if plan.is_durable() && disk::is_in_memory(&plan.directory)? {
+    if plan.is_durable() && inspect_disk::is_in_memory(&plan.directory)? {
         let directory = plan.directory.display();
         let message = "is in memory, so writes there are not durable; set --data-dir to a directory on a disk";
         return Err(format!("{directory} {message}").into());
@@ -217,7 +219,7 @@ async fn scenarios(plan: &RunPlan) -> Result<(), Failure> {
         stream_tables::run(plan).await?;
     }
     live::run(plan).await?;
-    binaries::run(plan).await
+    cli_startup_and_size::run(plan).await
 }
 
 /// Returns the server binary: the one from `--server`, else the one next to `kalam` or this binary, else from `PATH`.

@@ -1,7 +1,7 @@
 //! The benchmark scenarios, grouped by subject.
 
-pub mod binaries;
 pub mod bulk_writes;
+pub mod cli_startup_and_size;
 pub mod live;
 pub mod reads;
 pub mod single_inserts;

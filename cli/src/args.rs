@@ -7,7 +7,7 @@ use clap::{ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Pars
 
 use crate::connection::ConnectionArgs;
 use crate::run_sql::{Source, SqlArgs};
-use crate::{codegen, doctor, login, manual, transfer};
+use crate::{codegen, doctor, import_export, login, man_and_completions};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -33,8 +33,8 @@ pub struct Args {
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    Import(Box<transfer::import::Args>),
-    Export(transfer::export::Args),
+    Import(Box<import_export::import::Args>),
+    Export(import_export::export::Args),
     #[cfg(target_os = "linux")]
     Bench(Box<kalam_cli_common::bench_args::Args>),
     Doctor(doctor::Args),
@@ -44,9 +44,9 @@ pub enum Command {
     /// Remove a saved login
     Logout(login::LogoutArgs),
     /// Print a completion script for a shell
-    Completions(manual::CompletionsArgs),
+    Completions(man_and_completions::CompletionsArgs),
     /// Print the man page of kalam or of one command
-    Man(manual::ManArgs),
+    Man(man_and_completions::ManArgs),
 }
 
 impl Args {

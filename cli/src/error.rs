@@ -17,7 +17,7 @@ pub enum Error {
     #[error(transparent)]
     Link(#[from] kalam_link::Error),
     #[error(transparent)]
-    Transfer(#[from] crate::transfer::Error),
+    Transfer(#[from] crate::import_export::Error),
     #[error(transparent)]
     Generate(#[from] crate::codegen::Error),
     #[cfg(target_os = "linux")]
@@ -116,7 +116,7 @@ impl Error {
     pub fn link(&self) -> Option<&kalam_link::Error> {
         match self {
             Self::Link(error)
-            | Self::Transfer(crate::transfer::Error::Link(error))
+            | Self::Transfer(crate::import_export::Error::Link(error))
             | Self::Generate(crate::codegen::Error::Link(error)) => Some(error),
             _ => None,
         }

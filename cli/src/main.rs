@@ -9,16 +9,16 @@ mod codegen;
 mod connection;
 mod doctor;
 mod error;
-mod error_report;
+mod format_error;
+mod import_export;
 mod login;
-mod manual;
+mod man_and_completions;
 mod output;
 mod panic_hook;
 mod repl;
 mod run_sql;
 mod script_parser;
 mod shell;
-mod transfer;
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
@@ -29,7 +29,7 @@ use kalam_cli_common::color::{Color, color_mode};
 use crate::args::{Args, Command};
 use crate::connection::connect;
 use crate::error::Error;
-use crate::error_report::Origin;
+use crate::format_error::Origin;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -63,10 +63,10 @@ async fn dispatch(args: Args, sources: Vec<run_sql::Source>) -> Result<ExitCode,
     Ok(match args.subcommand {
         None => run_sql::run(args.script, connection, sources).await?,
         Some(Command::Import(import)) => {
-            transfer::import::run(import, &connect(connection).await?).await?
+            import_export::import::run(import, &connect(connection).await?).await?
         }
         Some(Command::Export(export)) => {
-            transfer::export::run(export, &connect(connection).await?).await?
+            import_export::export::run(export, &connect(connection).await?).await?
         }
         #[cfg(target_os = "linux")]
         Some(Command::Bench(_)) => return Err(bench::exec()),
@@ -75,9 +75,9 @@ async fn dispatch(args: Args, sources: Vec<run_sql::Source>) -> Result<ExitCode,
         Some(Command::Login(login)) => login::save(connection, &login.name).await?,
         Some(Command::Logout(login)) => login::remove(&login.name)?,
         Some(Command::Completions(completions)) => {
-            manual::completions(&completions, Args::command())?
+            man_and_completions::completions(&completions, Args::command())?
         }
-        Some(Command::Man(man)) => manual::man_page(&man, Args::command())?,
+        Some(Command::Man(man)) => man_and_completions::man_page(&man, Args::command())?,
     })
 }
 
@@ -93,6 +93,6 @@ fn print_error(error: &Error, color: Color) {
         file: None,
         line: 1,
     };
-    let text = error_report::render(error, None, origin, paint);
+    let text = format_error::render(error, None, origin, paint);
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }

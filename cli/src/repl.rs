@@ -19,7 +19,7 @@ use reedline::{
 };
 
 use crate::error::Error;
-use crate::error_report::Origin;
+use crate::format_error::Origin;
 use crate::output::ColorMode;
 use crate::script_parser;
 use crate::shell::{Flow, ScriptInput, Shell};

@@ -1,8 +1,8 @@
 //! The state of a session and the execution of its input, one statement or meta-command at a time. The interactive
 //! prompt and scripts both use it.
 
+mod ctrl_c;
 mod describe_queries;
-mod interrupts;
 pub mod live;
 pub mod meta_command;
 mod output_sink;
@@ -19,14 +19,14 @@ use kalam_link::{Client, Json, SqlRequest, SqlResponse, Transport};
 
 use crate::connection::{Target, UserDirectories};
 use crate::error::{Error, is_connection_error};
-use crate::error_report::{Origin, render};
+use crate::format_error::{Origin, render};
 use crate::output::{self, ColorMode, Format, Rows, Style};
 use crate::script_parser::{self, Destructive, Step};
 use crate::shell::meta_command::MetaCommand;
 use crate::shell::spinner::Spinner;
 
+pub use ctrl_c::Interrupts;
 pub use describe_queries::{names, quoted};
-pub use interrupts::Interrupts;
 pub use output_sink::{OutputSink, terminal_size};
 
 /// The default interval of `\watch`.

@@ -17,9 +17,9 @@
 //! `docs/api/websocket.md` describes the states, their transitions and the protocol's guarantees.
 
 mod backoff;
+mod handle_messages;
 mod heartbeat;
 mod input;
-mod messages;
 mod options;
 mod output;
 mod queries;

@@ -1,19 +1,19 @@
 // The public client, which combines HTTP queries with the features that use the WebSocket.
 import { type AuthKind, type AuthProvider, TokenSource } from "./auth.js";
+import { checkTableName, qualified } from "./build-statements.js";
 import { Connection } from "./connection.js";
 import { Consumer } from "./consumer.js";
 import { ConsumerGroup } from "./consumer-group.js";
 import { loadCore, refreshAt, statementBounds } from "./core.js";
 import type { SocketConstructor } from "./core-host.js";
 import { type KalamError, uncaught } from "./errors.js";
-import { asChanges } from "./follow.js";
+import { asChanges } from "./follow-changes.js";
 import { Http, httpAddress } from "./http.js";
 import type { LiveQuery } from "./live-query.js";
 import type { Platform } from "./platform.js";
 import { Presence } from "./presence.js";
-import { Queries, type QueryContext } from "./queries.js";
+import { Queries, type QueryContext } from "./query-methods.js";
 import { newRequestId } from "./request-id.js";
-import { checkTableName, qualified } from "./statements.js";
 import { Subscriptions } from "./subscriptions.js";
 import type { ConsumeOptions, TopicHandler } from "./topic.js";
 import type {

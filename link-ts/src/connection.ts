@@ -1,5 +1,6 @@
 // Manages the lifetime of a client's WebSocket: connecting, reconnecting and releasing the core.
 import type { TokenReason, TokenSource } from "./auth.js";
+import type { Statement } from "./build-statements.js";
 import { type CoreEvent, loadCore, type SocketResponse } from "./core.js";
 import {
   DELAY_FIRST_MS,
@@ -13,7 +14,6 @@ import { guarded, KalamError, unlessAborted } from "./errors.js";
 import { toError } from "./http.js";
 import { type Platform, watchNetwork } from "./platform.js";
 import { Socket } from "./socket.js";
-import type { Statement } from "./statements.js";
 import type { ReconnectOptions } from "./types.js";
 import { toParams } from "./values.js";
 

@@ -1,7 +1,8 @@
 // Sends a consumer's statements. They use the WebSocket, because the server identifies a consumer by its connection.
+
+import { quoted } from "./build-statements.js";
 import type { Connection } from "./connection.js";
 import { KalamError } from "./errors.js";
-import { quoted } from "./statements.js";
 import {
   type ConsumeRow,
   type Message,

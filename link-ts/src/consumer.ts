@@ -1,9 +1,10 @@
 // The consumer loop that docs/reference/topics.md describes. It fetches one message per free handler slot, runs the
 // handlers, and acknowledges or nacks each message.
+
+import { invalid } from "./build-statements.js";
 import type { Connection } from "./connection.js";
 import type { ConsumerGroup, MessagePosition } from "./consumer-group.js";
 import { guarded } from "./errors.js";
-import { invalid } from "./statements.js";
 import type { ConsumeOptions, Message, TopicHandler } from "./topic.js";
 
 const CONCURRENCY = 16;

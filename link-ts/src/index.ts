@@ -11,7 +11,7 @@ export type {
   RowsListener,
 } from "./live-query.js";
 export type { Presence } from "./presence.js";
-export type { Queries } from "./queries.js";
+export type { Queries } from "./query-methods.js";
 export type { PiecesOptions } from "./stream-into.js";
 export type { ConsumeOptions, TopicEvent, TopicHandler } from "./topic.js";
 export type {

@@ -7,7 +7,7 @@ import type {
   LiveStatus,
   Row,
 } from "kalam-link";
-import { checkTableName, quoted } from "./statements.js";
+import { checkTableName, quoted } from "./build-statements.js";
 
 /**
  * Options for `useLiveList`.

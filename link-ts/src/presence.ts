@@ -1,7 +1,8 @@
 // Presence: a row that exists while the client is connected.
+
+import { insertInto } from "./build-statements.js";
 import type { Connection } from "./connection.js";
 import { guarded, KalamError } from "./errors.js";
-import { insertInto } from "./statements.js";
 import type { Subscriptions } from "./subscriptions.js";
 import { inTransaction } from "./transaction.js";
 import type { Row, SubscriptionEvent, TransactionStatement } from "./types.js";

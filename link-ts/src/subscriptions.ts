@@ -1,9 +1,10 @@
 // Tracks a client's subscriptions and live queries, and routes the core's events to them.
+
+import { qualified } from "./build-statements.js";
 import { type SubscriptionCoreEvent, withNamespace } from "./core.js";
 import type { Host } from "./core-host.js";
 import { guarded, KalamError } from "./errors.js";
 import { LiveQuery } from "./live-query.js";
-import { qualified } from "./statements.js";
 import type {
   LiveOptions,
   Row,

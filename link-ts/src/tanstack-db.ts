@@ -8,9 +8,6 @@ import type {
   UpdateMutationFnParams,
 } from "@tanstack/db";
 import { type KalamClient, KalamError, type Row } from "kalam-link";
-import { newRequestId } from "./request-id.js";
-import { writeWithRetry } from "./retry.js";
-import { RowWriteQueue } from "./row-write-queue.js";
 import {
   checkTableName,
   conditions,
@@ -18,7 +15,10 @@ import {
   invalid,
   qualified,
   updateSet,
-} from "./statements.js";
+} from "./build-statements.js";
+import { newRequestId } from "./request-id.js";
+import { writeWithRetry } from "./retry.js";
+import { RowWriteQueue } from "./row-write-queue.js";
 import { SyncedRows } from "./synced-rows.js";
 
 /**

@@ -1,6 +1,6 @@
+import type { Statement } from "./build-statements.js";
 import { enclosable, renumbered } from "./core.js";
 import { KalamError } from "./errors.js";
-import type { Statement } from "./statements.js";
 import type { TransactionStatement } from "./types.js";
 
 /** Joins statements into one BEGIN … COMMIT request and renumbers their parameters. The core must be loaded. */

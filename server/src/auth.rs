@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use kalam_engine::{Engine, LAST_SEEN_RESOLUTION_MS};
 use kalam_link_core::ErrorCode;
 use kalam_model::{ApiKey, Caller, Timestamp, UserId, UserRecord};
-use kalam_store::meta;
+use kalam_store::system_records;
 use parking_lot::RwLock;
 use quick_cache::sync::Cache;
 
@@ -228,7 +228,7 @@ impl Auth {
 
     /// Rejects a token whose session is revoked or missing in the database.
     fn check_family(&self, claims: &Claims) -> Result<(), RequestError> {
-        let family = meta::REFRESH_FAMILIES
+        let family = system_records::REFRESH_FAMILIES
             .get(&self.engine.snapshot(), claims.family())
             .map_err(|error| auth_failure(error.into()))?;
         if family.is_some_and(|family| !family.revoked) {

@@ -3,21 +3,21 @@
 //! Every setting is declared once, in `settings!` below. The reference page, `--print-config`, the environment
 //! variables and `system.settings` are derived from that declaration.
 
-mod entry;
+mod display_setting;
+mod generate_reference;
 mod load;
-mod providers;
-mod proxies;
-mod reference;
+mod oidc_providers;
+mod trusted_proxies;
 mod value_types;
 
-pub use entry::{Entry, Origin};
+pub use display_setting::{Entry, Origin};
+pub use generate_reference::reference;
 pub use load::{ConfigError, Overrides};
-pub use providers::ProviderList;
-pub use proxies::Proxies;
-pub use reference::reference;
+pub use oidc_providers::ProviderList;
+pub use trusted_proxies::Proxies;
 pub use value_types::{DurabilitySetting, LogFormat, LogLevel, Origins, Secret};
 
-pub(crate) use providers::{AudienceClaim, KeySource, ProviderSetting};
+pub(crate) use oidc_providers::{AudienceClaim, KeySource, ProviderSetting};
 use value_types::Setting;
 pub(crate) use value_types::without_port;
 

@@ -1,8 +1,7 @@
 //! The HTTP API: builds the router, derives the OpenAPI document from it and wraps every route in the [`middleware`].
 
-mod accept;
+mod accept_header;
 pub(crate) mod auth;
-mod body;
 mod client_ip;
 pub(crate) mod cors;
 mod drain_body;
@@ -11,10 +10,11 @@ mod health;
 mod metrics;
 pub(crate) mod middleware;
 pub(crate) mod openapi;
+mod read_body;
 pub(crate) mod serve;
 mod sql;
 mod sql_fast_path;
-mod stream;
+mod stream_result;
 mod topics;
 mod user_tokens;
 
@@ -42,7 +42,7 @@ use crate::ws::{self, SocketContext};
 pub(crate) use error::RequestError;
 pub(crate) use sql_fast_path::Dispatcher;
 
-pub(crate) use body::BodyLimits;
+pub(crate) use read_body::BodyLimits;
 
 /// Maximum body size on the auth routes, which need no authentication. It matches the default message limit of an
 /// unauthenticated WebSocket.

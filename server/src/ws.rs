@@ -11,8 +11,8 @@
 mod background_tasks;
 mod frames;
 mod gzip;
-mod outbox;
 mod query_result;
+mod send_queue;
 mod socket;
 pub(crate) mod upgrade;
 

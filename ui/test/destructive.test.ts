@@ -1,6 +1,6 @@
 import { createClient } from "kalam-link";
 import { expect, test } from "vitest";
-import { destructiveStatements } from "../src/features/studio/destructive";
+import { destructiveStatements } from "../src/features/studio/find-destructive-statements";
 import { Fixture } from "./support/fixture";
 
 const fixture = new Fixture(

@@ -6,11 +6,11 @@ use std::time::Instant;
 use serde_json::json;
 
 use crate::Failure;
-use crate::disk;
+use crate::compare_peers::Comparison;
 use crate::http_client::{Client, body};
+use crate::inspect_disk;
 use crate::load_generator::{ExpectedResponse, MakeBody};
 use crate::peer::{Change, RANGE, Workload, insert_or_delete, spread, spread_range};
-use crate::peer_comparison::Comparison;
 use crate::report::Measurement;
 use crate::row_marker::TEXT;
 use crate::run_plan::RunPlan;
@@ -35,7 +35,7 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
         server = start().await?;
         root = Client::sign_in(server.port).await?;
         server.wait_until_idle().await?;
-        let each = disk::bytes_in(directory.path())? as f64 / plan.rows as f64;
+        let each = inspect_disk::bytes_in(directory.path())? as f64 / plan.rows as f64;
         let hot = Measurement::new("D1", format!("{} rows with their key", plan.rows));
         plan.record(hot.metric("bytes a row", each));
     }

@@ -18,8 +18,8 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::Failure;
-use crate::accounts::Accounts;
 use crate::baseline::sockets::BaselineCommand;
+use crate::create_accounts::Accounts;
 use crate::http_client::{Client, body};
 use crate::row_marker::{Marker, now_ns};
 use crate::run_plan::RunPlan;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
 
+use crate::compare_peers::Comparison;
 use crate::http_client::{Client, body};
 use crate::load_generator::ExpectedResponse;
 use crate::peer::{PAGE, Peer, Workload, conversations, spread};
-use crate::peer_comparison::Comparison;
 use crate::run_plan::RunPlan;
 use crate::server_process::ServerProcess;
 use crate::table_setup::{PAGE_OF_CHAT, create_tables, load_rows, message, message_in};

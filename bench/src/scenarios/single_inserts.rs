@@ -11,10 +11,10 @@ use tempfile::TempDir;
 
 use crate::Failure;
 use crate::baseline;
+use crate::compare_peers::{Comparison, TURNS};
 use crate::http_client::{Client, body};
 use crate::load_generator::{ExpectedResponse, LoadResult, MakeBody, SqlLoadClient, generate_load};
 use crate::peer::{Durability, Workload};
-use crate::peer_comparison::{Comparison, TURNS};
 use crate::run_plan::RunPlan;
 use crate::server_process::{Process, ServerProcess, free_port};
 use crate::table_setup::{create_tables, message};

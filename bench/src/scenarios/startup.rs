@@ -4,7 +4,7 @@ use hdrhistogram::Histogram;
 use serde_json::json;
 
 use crate::Failure;
-use crate::accounts::create_users;
+use crate::create_accounts::create_users;
 use crate::http_client::Client;
 use crate::report::{Measurement, micros};
 use crate::run_plan::RunPlan;

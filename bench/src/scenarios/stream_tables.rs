@@ -6,10 +6,10 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::Failure;
-use crate::disk;
+use crate::compare_peers::Comparison;
 use crate::http_client::{Client, body};
+use crate::inspect_disk;
 use crate::load_generator::{ExpectedResponse, MakeBody};
-use crate::peer_comparison::Comparison;
 use crate::run_plan::RunPlan;
 use crate::server_process::ServerProcess;
 use crate::table_setup::{create_tables, values};
@@ -53,7 +53,7 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
             expected: ExpectedResponse::Rows(rows),
         };
         comparison.run(plan, &server, &root).await?;
-        let disk_mib = disk::bytes_in(directory.path())? as f64 / f64::from(1 << 20);
+        let disk_mib = inspect_disk::bytes_in(directory.path())? as f64 / f64::from(1 << 20);
         let single = plan.recorder.rate_of("W1");
         plan.recorder.amend(first, |measurement| {
             let rate = measurement.per_second.zip(single);

@@ -8,13 +8,13 @@ use kalam_link::core::value::{DataType, Field};
 
 use crate::connection::{self, ConnectionArgs, ConnectionDefaults};
 use crate::error::Error;
+use crate::import_export;
 use crate::output::{Format, Header, Rows};
 use crate::shell::live;
 use crate::shell::meta_command::{MetaCommand, Setting, Switch};
 use crate::shell::{
     Flow, Messages, OutputSink, Pager, ScriptInput, Shell, Timing, WATCH_SECONDS, describe_queries,
 };
-use crate::transfer;
 
 /// Executes one meta-command. The caller prints its error.
 pub async fn run(shell: &mut Shell, command: MetaCommand) -> Result<Flow, Error> {
@@ -340,14 +340,14 @@ async fn connection_info(shell: &Shell) -> Result<(), Error> {
 async fn copy(shell: &mut Shell, what: &str) -> Result<(), Error> {
     let what = crate::script_parser::substitute(what, &shell.variables)?;
     let namespace = shell.namespace.as_deref();
-    let report = transfer::copy(&what, namespace, &shell.client).await?;
+    let report = import_export::copy(&what, namespace, &shell.client).await?;
     shell.print_message(&report.to_string());
     match report.end {
-        transfer::Completion::Interrupted { .. } => Err(Error::Interrupted),
-        transfer::Completion::Complete if report.rejected > 0 => Err(Error::RowsRejected {
+        import_export::Completion::Interrupted { .. } => Err(Error::Interrupted),
+        import_export::Completion::Complete if report.rejected > 0 => Err(Error::RowsRejected {
             rows: report.rejected,
         }),
-        transfer::Completion::Complete => Ok(()),
+        import_export::Completion::Complete => Ok(()),
     }
 }
 

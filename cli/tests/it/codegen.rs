@@ -1,6 +1,6 @@
 //! Tests `kalam gen ts` against a real server's schema.
 
-use crate::transfer_harness::Node;
+use crate::import_export_harness::Node;
 
 #[tokio::test]
 async fn generated_code_is_deterministic() {

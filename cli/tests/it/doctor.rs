@@ -2,7 +2,7 @@
 
 use kalam_link::Json;
 
-use crate::transfer_harness::Node;
+use crate::import_export_harness::Node;
 
 #[tokio::test]
 async fn healthy_server_fails_no_check() {

@@ -10,7 +10,7 @@ mod state_file;
 mod value_formats;
 mod workbook;
 
-use crate::transfer_harness::{CommandOutput, Node};
+use crate::import_export_harness::{CommandOutput, Node};
 
 const INVOICES: &str = include_str!("../samples/invoices.csv");
 const MEMBERS: &str = include_str!("../samples/members.tsv");

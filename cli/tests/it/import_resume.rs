@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use kalam_link::{Json, json};
 
+use crate::import_export_harness::{CommandOutput, Node};
 use crate::pseudo_terminal::WAIT_TIMEOUT;
-use crate::transfer_harness::{CommandOutput, Node};
 
 const CSV: &str = "in.csv";
 const PARQUET: &str = "in.parquet";

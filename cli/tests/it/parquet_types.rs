@@ -11,7 +11,7 @@ use arrow::datatypes::Int32Type;
 use kalam_link::json;
 use parquet::arrow::ArrowWriter;
 
-use crate::transfer_harness::Node;
+use crate::import_export_harness::Node;
 
 fn array(array: impl Array + 'static) -> ArrayRef {
     Arc::new(array)

@@ -6,7 +6,7 @@
 
 mod auth_recovery;
 mod backpressure;
-mod dial;
+mod open_socket;
 mod signals;
 mod socket;
 
@@ -39,7 +39,7 @@ use crate::live::RowCacheWriter;
 use crate::subscription::MailboxWriter;
 use auth_recovery::Recovery;
 use backpressure::Feed;
-use dial::Dialled;
+use open_socket::Dialled;
 pub(crate) use signals::{Signal, Signals};
 use socket::{Received, Socket};
 
@@ -408,7 +408,7 @@ impl Driver {
                 self.link.send_replace(Link::Connecting);
                 self.connection = Connection::Dialling {
                     id: dial.connection,
-                    dial: dial::dial(dial, Arc::clone(&self.parts.tls)).boxed(),
+                    dial: open_socket::dial(dial, Arc::clone(&self.parts.tls)).boxed(),
                 };
             }
             Output::Send { connection, frame } => {

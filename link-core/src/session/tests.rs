@@ -9,9 +9,9 @@ use wasm_bindgen_test::wasm_bindgen_test as test;
 mod authentication;
 mod connection;
 mod kept_rows;
-mod model_server;
 mod queries;
 mod randomized;
+mod reference_server;
 mod resume;
 mod transition_table;
 

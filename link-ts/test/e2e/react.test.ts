@@ -7,7 +7,7 @@ import type { Browser, Page } from "playwright-core";
 import { renderToString } from "react-dom/server";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { KalamClient } from "../../dist/browser.js";
-import { rendered } from "../react/rendered.js";
+import { rendered } from "../react/server-rendered-page.js";
 import { launch, open, Pages } from "../support/pages.js";
 import { TestServer, until } from "../support/server.js";
 
@@ -62,7 +62,7 @@ beforeAll(async () => {
     ),
     "/rendered.js": await bundle(`${begin}
       import { hydrateRoot } from "react-dom/client";
-      import { rendered } from "./rendered.tsx";
+      import { rendered } from "./server-rendered-page.tsx";
       hydrateRoot(place, rendered(client));`),
     "/readme.html": html("/readme.js"),
     "/readme.js": await bundle(`${begin}

@@ -8,8 +8,8 @@
 //! commands before it. In-memory state is changed last, after everything that can fail.
 
 mod api_key;
+mod commit_effects;
 mod ddl;
-mod effects;
 mod index;
 pub(crate) mod membership_changes;
 mod meta_group;
@@ -30,11 +30,11 @@ use kalam_model::{
     TableDef, TableKind, TableNumber, UserId,
 };
 use kalam_store::index::IndexEntries;
-use kalam_store::meta::{self as store_meta, TableFloors};
-use kalam_store::{Batch, Layouts, Slice, Store, hot, requests, stream};
+use kalam_store::system_records::{self as store_meta, TableFloors};
+use kalam_store::{Batch, Layouts, Slice, Store, hot_tier, idempotent_requests, stream_table};
 
-pub use effects::Effects;
-pub(crate) use effects::SliceName;
+pub use commit_effects::Effects;
+pub(crate) use commit_effects::SliceName;
 use membership_changes::{MemberQueries, member_queries};
 pub(crate) use reconcile_schemas::reconcile;
 pub(crate) use topic::partition_of;
@@ -163,11 +163,11 @@ impl Applier {
                 scopes,
             } => self.purge_tombstones(batch, table, below, &scopes),
             Command::ExpireStream { table, below } => self.expire_stream(batch, table, below),
-            Command::PurgeRequests { before } => requests::purge(batch, before)
+            Command::PurgeRequests { before } => idempotent_requests::purge(batch, before)
                 .map(purge_result)
                 .map_err(ApplyError::from),
             Command::PurgeRequestsOfUsers { slot, users } => {
-                requests::purge_users(batch, slot, &users)
+                idempotent_requests::purge_users(batch, slot, &users)
                     .map(purge_result)
                     .map_err(ApplyError::from)
             }
@@ -268,7 +268,7 @@ impl Applier {
         if !self.schemas.contains_key(&table) {
             return Ok(ApplyResult::Done);
         }
-        hot::drop_table(batch, table)?;
+        hot_tier::drop_table(batch, table)?;
         self.store_indexes(batch, table, &[])?;
         store_meta::SCHEMAS.delete_under(batch, &(GroupId::LOCAL, table))?;
         store_meta::TABLE_FLOORS.delete(batch, &(GroupId::LOCAL, table));
@@ -293,8 +293,8 @@ impl Applier {
         let scope = Scope::User(user.clone());
         for table in Vec::from_iter(self.schemas.keys().copied()) {
             let slice = Slice::new(table, &scope);
-            hot::drop_slice(batch, &slice)?;
-            stream::drop_slice(batch, &slice)?;
+            hot_tier::drop_slice(batch, &slice)?;
+            stream_table::drop_slice(batch, &slice)?;
             for index in self.indexes_of(table) {
                 IndexEntries::new(&slice, index.number).clear(batch)?;
             }
@@ -323,9 +323,9 @@ impl Applier {
         let mut removed = 0;
         for scope in scopes {
             let slice = Slice::new(table, scope);
-            let left = hot::PURGE_KEYS_MAX - removed;
-            removed += hot::purge_tombstones(batch, &slice, below, left)?;
-            if removed == hot::PURGE_KEYS_MAX {
+            let left = hot_tier::PURGE_KEYS_MAX - removed;
+            removed += hot_tier::purge_tombstones(batch, &slice, below, left)?;
+            if removed == hot_tier::PURGE_KEYS_MAX {
                 break;
             }
         }
@@ -354,7 +354,7 @@ impl Applier {
         if !self.schemas.contains_key(&table) {
             return Ok(ApplyResult::Done);
         }
-        stream::expire(batch, table, below)?;
+        stream_table::expire(batch, table, below)?;
         Ok(ApplyResult::Done)
     }
 
@@ -367,7 +367,7 @@ impl Applier {
 
 /// Returns the result of a purge that removed `keys` keys. It is `Unfinished` if the purge reached its limit.
 fn purge_result(keys: usize) -> ApplyResult {
-    if keys < hot::PURGE_KEYS_MAX {
+    if keys < hot_tier::PURGE_KEYS_MAX {
         ApplyResult::Done
     } else {
         ApplyResult::Unfinished

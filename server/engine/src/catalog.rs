@@ -12,7 +12,7 @@ use kalam_model::{
     ColumnId, IndexDef, IndexState, Namespace, NamespaceDef, TableDef, TableId, TableNumber,
     ViewDef,
 };
-use kalam_store::{Layouts, Reader, meta};
+use kalam_store::{Layouts, Reader, system_records};
 use tokio::sync::RwLock;
 
 pub use topics::TopicCatalog;
@@ -211,17 +211,17 @@ impl Catalog {
             version: 1,
             ..Self::default()
         };
-        for namespace in meta::NAMESPACES.all(reader)? {
+        for namespace in system_records::NAMESPACES.all(reader)? {
             catalog.put_namespace(namespace);
         }
         let mut versions = BTreeMap::<TableNumber, Vec<Arc<TableDef>>>::new();
-        for def in meta::TABLE_HISTORY.all(reader)? {
+        for def in system_records::TABLE_HISTORY.all(reader)? {
             versions.entry(def.number).or_default().push(Arc::new(def));
         }
         for (_, history) in versions {
             catalog.put_table(Table::new(history, Arc::default()));
         }
-        for indexes in meta::INDEXES
+        for indexes in system_records::INDEXES
             .all(reader)?
             .chunk_by(|a, b| a.table == b.table)
         {
@@ -230,7 +230,7 @@ impl Catalog {
                 indexes.iter().cloned().map(Arc::new).collect(),
             );
         }
-        for view in meta::VIEWS.all(reader)? {
+        for view in system_records::VIEWS.all(reader)? {
             catalog.put_view(view);
         }
         for topic in kalam_store::topic::TOPICS.all(reader)? {

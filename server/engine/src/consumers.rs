@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use kalam_model::TableId;
 use kalam_model::topic::{GroupName, Incarnation, Message, TopicDef, TopicNumber};
-use kalam_sql::topic::ReportTarget;
+use kalam_sql::parse::topic::ReportTarget;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::Instant;

@@ -11,7 +11,7 @@ use kalam_link_core::SeqId;
 use kalam_model::{
     ApplyResult, Command, GroupId, RowKey, SnowflakeGenerator, Timestamp, WriteCommand,
 };
-use kalam_store::{Slice, Snapshot, Store, meta};
+use kalam_store::{Slice, Snapshot, Store, system_records};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
 
 pub use key_locks::KeyGuard;
@@ -143,7 +143,7 @@ impl Engine {
 
     /// Returns the sequence number of the newest change.
     pub fn last_seq(&self) -> Result<SeqId, Error> {
-        let last = meta::LAST_SEQ.get(&self.snapshot(), &GroupId::LOCAL)?;
+        let last = system_records::LAST_SEQ.get(&self.snapshot(), &GroupId::LOCAL)?;
         Ok(last.unwrap_or_default())
     }
 
@@ -242,7 +242,7 @@ impl Engine {
 
     /// Returns a setting that is stored in the database.
     pub fn setting(&self, name: &str) -> Result<Option<String>, Error> {
-        Ok(meta::SETTINGS
+        Ok(system_records::SETTINGS
             .get(&self.store.snapshot(), name)?
             .map(|(_, value)| value))
     }

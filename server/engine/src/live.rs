@@ -15,7 +15,6 @@ mod connection;
 mod encode;
 mod feed;
 mod feed_index;
-mod introspection;
 mod limit_window;
 mod load_job;
 mod outbound_queue;
@@ -23,27 +22,28 @@ mod resume;
 mod routing;
 mod row_loader;
 mod row_security;
-mod system_tables;
+mod system_table_rows;
+mod system_table_subscriptions;
 
 use std::sync::{Arc, OnceLock};
 
 use kalam_link_core::UserId;
 use kalam_link_core::message::LiveErrorCode;
-use kalam_model::name::NameError;
+use kalam_model::object_name::NameError;
 use kalam_model::{Caller, Timestamp};
 use kalam_store::Store;
 
 pub use connection::{Conn, ConnOptions, Identity, Output};
-pub use introspection::{LiveInfo, SessionInfo};
 pub use limit_window::check_limit;
 pub use load_job::{LoadJob, LoadResult};
 pub use outbound_queue::{ConnQueue, Peer, QueueLimits};
 pub use row_loader::YieldFn;
-pub use system_tables::{LiveSystemTable, ReadRows};
+pub use system_table_rows::{LiveInfo, SessionInfo};
+pub use system_table_subscriptions::{LiveSystemTable, ReadRows};
 
 use feed::{Feed, Subscriber};
 use routing::{CommitChanges, Router, SubscriptionRegistry};
-use system_tables::SystemTablePoller;
+use system_table_subscriptions::SystemTablePoller;
 
 use crate::apply::{Applier, Effects};
 use crate::catalog::{Catalog, Table};

@@ -12,7 +12,7 @@ use kalam_model::{
     ApplyResult, Mutation, Rejection, Scope, SeqId, TableDef, TableNumber, TableWrite, Timestamp,
     UserId, WriteCommand,
 };
-use kalam_store::{Slice, stream};
+use kalam_store::{Slice, stream_table};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -91,7 +91,7 @@ impl Presence {
             if let Some(table) = catalog.table_by_number(write.table)
                 && table.def.options.deletes_on_disconnect
             {
-                let floor = stream::floor_of(&table.def.options, command.time);
+                let floor = stream_table::floor_of(&table.def.options, command.time);
                 for (index, (seq, mutation)) in (next..).zip(&write.mutations).enumerate() {
                     let author = Author::of(&write.authors, index).cloned();
                     let inserted = (write.table, write.scope.clone(), author);
@@ -143,8 +143,8 @@ async fn delete(
         );
         let mut mutations = Vec::new();
         for &old_seq in seqs {
-            if old_seq >= stream::floor_of(&table.def.options, time)
-                && stream::get(&snapshot, &slice, table.layouts.ttls(), old_seq)?.is_some()
+            if old_seq >= stream_table::floor_of(&table.def.options, time)
+                && stream_table::get(&snapshot, &slice, table.layouts.ttls(), old_seq)?.is_some()
             {
                 mutations.push(Mutation::Delete {
                     old_seq,

@@ -19,11 +19,11 @@ use std::sync::Arc;
 
 use kalam_model::topic::{GroupName, TopicCommand, TopicDef};
 use kalam_model::{ApplyResult, Command, GroupId, MetaCommand, Rejection, TableId, Timestamp};
-use kalam_store::topic::{self, progress};
+use kalam_store::topic::{self, consumer_progress};
 
 pub use acknowledge::ReportOutcome;
 pub use consume::ConsumeResult;
-pub use kalam_sql::topic::{
+pub use kalam_sql::parse::topic::{
     Consume, LIMIT_DEFAULT, LIMIT_MAX, Report, ReportTarget, WAIT_SECONDS_MAX,
 };
 
@@ -116,7 +116,7 @@ impl Engine {
         let mut assignments = consumers.assignments.lock();
         let snapshot = self.snapshot();
         for partition in def.all_partitions() {
-            let position = progress::position(&snapshot, partition, group)?;
+            let position = consumer_progress::position(&snapshot, partition, group)?;
             let current = position.map(|position| position.incarnation());
             let key = (group.clone(), partition.index);
             if assignments
@@ -136,7 +136,7 @@ impl Engine {
         for partition in def.all_partitions() {
             let extent = topic::extent(&snapshot, partition)?;
             status.messages += extent.messages;
-            for position in progress::positions(&snapshot, partition)? {
+            for position in consumer_progress::positions(&snapshot, partition)? {
                 let oldest = topic::headers(&snapshot, partition, position.next, 1)?.pop();
                 let in_flight = consumers.in_flight(&position.group, partition.index);
                 let group = status.groups.entry(position.group).or_default();

@@ -18,7 +18,7 @@ use kalam_model::{
     ApplyResult, Authentication, Command, GroupId, Impersonation, MetaCommand, Rejection, Role,
     Timestamp, UserId, UserRecord,
 };
-use kalam_store::{Store, meta};
+use kalam_store::{Store, system_records};
 
 pub use api_key::NewApiKey;
 pub use lockout::LoginState;
@@ -118,9 +118,9 @@ impl Users {
 
     /// Returns the account, even if it is deleted. Recently used accounts are served from the cache.
     pub fn get(&self, id: &UserId) -> Result<Option<Arc<UserRecord>>, Error> {
-        self.state
-            .users
-            .get_or_load(id, || Ok(meta::USERS.get(&self.store.snapshot(), id)?))
+        self.state.users.get_or_load(id, || {
+            Ok(system_records::USERS.get(&self.store.snapshot(), id)?)
+        })
     }
 
     /// Returns the account, unless it does not exist or is deleted.
@@ -130,7 +130,7 @@ impl Users {
 
     /// Returns up to `limit` accounts after `after`, ordered by name and including deleted ones.
     pub fn page(&self, after: Option<&UserId>, limit: usize) -> Result<Vec<UserRecord>, Error> {
-        Ok(meta::USERS.page(&self.store.snapshot(), after, limit)?)
+        Ok(system_records::USERS.page(&self.store.snapshot(), after, limit)?)
     }
 
     /// Creates `root` if it does not exist. If no password is given, generates one and returns it. It cannot be

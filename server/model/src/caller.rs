@@ -2,7 +2,7 @@
 
 use kalam_link_core::{Role, UserId};
 
-use crate::scope::Scope;
+use crate::slice_scope::Scope;
 use crate::table::{AccessLevel, TableDef, TableKind, WriteLevel};
 use crate::user::UserRecord;
 

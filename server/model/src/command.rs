@@ -8,16 +8,16 @@ use kalam_link_core::{SeqId, UserId};
 use serde::{Deserialize, Serialize};
 
 use crate::api_key::ApiKey;
-use crate::group::Slot;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
-use crate::name::{Namespace, TableId};
-use crate::record::{self, RecordError};
+use crate::object_name::{Namespace, TableId};
+use crate::record_encoding::{self, RecordError};
+use crate::replication_group::Slot;
 use crate::row::{Row, RowKey};
 use crate::saved_query::{QueryList, SavedQuery};
-use crate::scope::Scope;
 use crate::segment::{PendingSegment, Segment, SliceDirectory};
 use crate::seq_range::SeqRange;
-use crate::storage::StorageDef;
+use crate::slice_scope::Scope;
+use crate::storage_definition::StorageDef;
 use crate::table::{TableDef, TableNumber};
 use crate::timestamp::Timestamp;
 use crate::topic::{Author, TopicCommand, TopicDef, TopicNumber, TopicRejection};
@@ -105,12 +105,12 @@ impl Command {
     /// Encodes the command in the versioned form that a log stores (I11).
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        record::encode(self)
+        record_encoding::encode(self)
     }
 
     /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        record::decode(bytes)
+        record_encoding::decode(bytes)
     }
 }
 

@@ -2,21 +2,21 @@
 
 pub mod api_key;
 pub mod caller;
-pub mod change;
+pub mod column_restriction;
 pub mod command;
-pub mod group;
 pub mod index;
-pub mod name;
+pub mod object_name;
 pub mod policy;
 pub mod policy_filter;
-pub mod record;
-pub mod restriction;
+pub mod record_encoding;
+pub mod replication_group;
 pub mod row;
+pub mod row_change;
 pub mod saved_query;
-pub mod scope;
 pub mod segment;
 pub mod seq_range;
-pub mod storage;
+pub mod slice_scope;
+pub mod storage_definition;
 pub mod table;
 pub mod timestamp;
 pub mod topic;
@@ -25,29 +25,29 @@ mod view;
 
 pub use api_key::{ApiKey, ApiKeyStatus};
 pub use caller::{AccessDenied, Action, Caller};
-pub use change::{Change, ChangeKind};
+pub use column_restriction::{AllowedValues, OrderColumn, Restriction};
 pub use command::{
     ApplyResult, Command, MetaCommand, Mutation, Rejection, RequestRecord, TableWrite,
     WriteCommand, WriteOutcome,
 };
-pub use group::{GroupId, SLOTS, Slot, slot_of};
 pub use index::{IndexColumn, IndexDef, IndexEntry, IndexNumber, IndexState, IndexValues};
 pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError, UserId, Value};
-pub use name::{NameError, Namespace, TableId, check_identifier};
+pub use object_name::{NameError, Namespace, TableId, check_identifier};
 pub use policy::{
     Condition, MemberQuery, Membership, Policy, PolicyCommand, PolicyPurpose, RowFilter,
 };
 pub use policy_filter::{PolicyFilter, PolicyRule, RuleRestrictions, ValueSet};
-pub use record::RecordError;
-pub use restriction::{AllowedValues, OrderColumn, Restriction};
+pub use record_encoding::RecordError;
+pub use replication_group::{GroupId, SLOTS, Slot, slot_of};
 pub use row::{Row, RowKey};
+pub use row_change::{Change, ChangeKind};
 pub use saved_query::{QueryList, SavedQuery};
-pub use scope::Scope;
 pub use segment::{
     ColumnSummary, FileTask, PendingSegment, Segment, SliceDirectory, StorageLocation,
 };
 pub use seq_range::SeqRange;
-pub use storage::{BucketConfig, PathTemplates, StorageDef, StorageKind};
+pub use slice_scope::Scope;
+pub use storage_definition::{BucketConfig, PathTemplates, StorageDef, StorageKind};
 pub use table::{
     AccessLevel, ColumnDef, ColumnId, FlushPolicy, NamespaceDef, TableDef, TableKind, TableNumber,
     TableOptions, WriteLevel,

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::name::TableId;
+use crate::object_name::TableId;
 use crate::table::{ColumnId, TableDef, TableNumber};
 use crate::timestamp::Timestamp;
 

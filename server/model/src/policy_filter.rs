@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kalam_link_core::Value;
 
-use crate::restriction::{AllowedValues, Restriction};
+use crate::column_restriction::{AllowedValues, Restriction};
 
 /// The rows that policies allow one user at one point in time. A row is allowed if it satisfies any rule, so a filter
 /// without rules allows nothing.

@@ -3,7 +3,7 @@
 use kalam_link_core::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::record;
+use crate::record_encoding;
 
 /// The values of a row in column order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,7 +24,12 @@ impl Row {
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {
         const LENGTH_BYTES: usize = 3;
-        LENGTH_BYTES + self.0.iter().map(record::value_bytes).sum::<usize>()
+        LENGTH_BYTES
+            + self
+                .0
+                .iter()
+                .map(record_encoding::value_bytes)
+                .sum::<usize>()
     }
 }
 

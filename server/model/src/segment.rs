@@ -3,8 +3,8 @@
 use kalam_link_core::{SeqId, UserId, Value};
 use serde::{Deserialize, Serialize};
 
-use crate::scope::Scope;
 use crate::seq_range::SeqRange;
+use crate::slice_scope::Scope;
 use crate::table::{ColumnId, TableNumber};
 use crate::timestamp::Timestamp;
 

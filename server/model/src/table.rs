@@ -6,9 +6,9 @@ use std::str::FromStr;
 use kalam_link_core::{DataType, SeqId, Value};
 use serde::{Deserialize, Serialize};
 
-use crate::name::{Namespace, TableId};
+use crate::object_name::{Namespace, TableId};
 use crate::policy::{Policy, PolicyCommand};
-use crate::storage::StorageKind;
+use crate::storage_definition::StorageKind;
 use crate::timestamp::Timestamp;
 
 /// The number that identifies a table in storage keys. It is never reused, even after DROP TABLE.

@@ -6,7 +6,7 @@ use kalam_link_core::UserId;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash64;
 
-use crate::name::TableId;
+use crate::object_name::TableId;
 use crate::table::TableNumber;
 use crate::timestamp::Timestamp;
 

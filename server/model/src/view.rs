@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kalam_link_core::UserId;
 use serde::{Deserialize, Serialize};
 
-use crate::name::TableId;
+use crate::object_name::TableId;
 use crate::table::{ColumnDef, TableDef, TableNumber};
 use crate::timestamp::Timestamp;
 

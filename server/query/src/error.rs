@@ -112,7 +112,7 @@ pub enum Error {
     PrimaryKey { table: String, row: Option<u64> },
     #[error(
         "the primary key is longer than {} bytes (row {row})",
-        kalam_store::key::KEY_BYTES_MAX
+        kalam_store::key_encoding::KEY_BYTES_MAX
     )]
     KeyTooLong { row: u64 },
     #[error(

@@ -1,7 +1,7 @@
 //! Parsed statements and their compiled forms, which are cached across requests.
 
-pub(crate) mod conflict_arbiters;
 pub(crate) mod direct_plan;
+pub(crate) mod on_conflict;
 pub(crate) mod primary_key_filter;
 pub(crate) mod row_projection;
 pub(crate) mod single_table_plan;

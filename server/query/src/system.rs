@@ -37,7 +37,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
 use kalam_dialect::memory;
 use kalam_link_core::{DataType, Field, Value};
-use kalam_model::name::RESERVED_NAMESPACES;
+use kalam_model::object_name::RESERVED_NAMESPACES;
 use kalam_model::{Caller, Role, Timestamp};
 
 use crate::error::Error;

@@ -3,11 +3,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use kalam_model::{Scope, Segment, SeqId, TableDef, UserId, record};
+use kalam_model::{Scope, Segment, SeqId, TableDef, UserId, record_encoding};
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::names;
+use crate::file_names;
 
 const VERSION: u32 = 1;
 
@@ -54,10 +54,10 @@ impl Manifest {
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
         let (segments, dead): (Vec<_>, Vec<_>) = self.segments.into_iter().unzip();
-        let records = record::encode(&(&self.versions, &segments));
+        let records = record_encoding::encode(&(&self.versions, &segments));
         let table = self.versions.last().expect("a table has a current version");
         let listed = |(segment, dead_seqs): (Segment, _)| FileEntry {
-            file: names::file(segment.name),
+            file: file_names::file(segment.name),
             rows: segment.rows,
             bytes: segment.bytes,
             dead_seqs,
@@ -94,12 +94,14 @@ impl Manifest {
             .decode(&document.records)
             .ok()
             .filter(|records| crc32c::crc32c(records) == document.records_crc32c)
-            .and_then(|records| record::decode::<(Vec<TableDef>, Vec<Segment>)>(&records).ok())
+            .and_then(|records| {
+                record_encoding::decode::<(Vec<TableDef>, Vec<Segment>)>(&records).ok()
+            })
             .filter(|(versions, segments)| {
                 let files = document
                     .files
                     .iter()
-                    .map(|listed| names::segment_of(&listed.file));
+                    .map(|listed| file_names::segment_of(&listed.file));
                 !versions.is_empty() && files.eq(segments.iter().map(|segment| Some(segment.name)))
             })
             .ok_or_else(|| {

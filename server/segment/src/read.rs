@@ -17,8 +17,8 @@ use parquet::arrow::push_decoder::ParquetPushDecoderBuilder;
 
 use crate::cache::Cache;
 use crate::error::Error;
+use crate::file_names;
 use crate::footer::{self, BLOCK_BYTES, ColumnBounds, Footer, RowRun};
-use crate::names;
 use crate::storage::Storage;
 use crate::storage_registry::StorageRegistry;
 
@@ -257,11 +257,11 @@ async fn fetch_to_end(
 /// Fetches a byte range. Falls back to `.replaced/`, because an older snapshot or a restored backup may refer to a file
 /// that has since been replaced.
 async fn fetch(storage: &Storage, segment: &Segment, range: Range<u64>) -> Result<Bytes, Error> {
-    let path = names::path(&segment.place, segment.name);
+    let path = file_names::path(&segment.place, segment.name);
     let mut found = storage.get_range(&path, range.clone()).await?;
     if found.is_none() {
         found = storage
-            .get_range(&names::replaced(&path), range.clone())
+            .get_range(&file_names::replaced(&path), range.clone())
             .await?;
     }
     match found {
@@ -300,7 +300,7 @@ fn verify_checksum(segment: &Segment, expected: u32, bytes: &[u8]) -> Result<(),
 fn corrupt(segment: &Segment, detail: impl ToString) -> Error {
     Error::Damaged {
         storage: segment.place.storage.clone(),
-        path: names::path(&segment.place, segment.name),
+        path: file_names::path(&segment.place, segment.name),
         detail: detail.to_string(),
     }
 }

@@ -1,7 +1,7 @@
 //! A common interface for directories and object store buckets. Paths are relative and use `/` as the separator.
 
 mod bucket;
-pub(crate) mod client;
+pub(crate) mod bucket_client;
 mod filesystem;
 mod probe;
 

@@ -14,8 +14,8 @@ use tokio::sync::watch;
 
 use crate::cache::Cache;
 use crate::error::Error;
-use crate::storage::{Backend, Bucket, FilesystemBackend, Storage, client};
-use crate::{credentials, names, validate_storage};
+use crate::storage::{Backend, Bucket, FilesystemBackend, Storage, bucket_client};
+use crate::{credentials, file_names, validate_storage};
 
 /// The time that requests get at shutdown. It is enough to write the last manifests and release a lease.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(1_500);
@@ -140,7 +140,7 @@ impl StorageRegistry {
         new_credentials: Option<&str>,
         existing: &[StorageDef],
     ) -> Result<(), Error> {
-        names::check_templates(&def.templates)?;
+        file_names::check_templates(&def.templates)?;
         match def.kind {
             StorageKind::Filesystem => {
                 validate_storage::check_filesystem(def, self.local_directory())?
@@ -194,7 +194,7 @@ impl StorageRegistry {
             .runtime
             .clone()
             .ok_or_else(|| Error::definition("this server cannot access buckets"))?;
-        let store = client::build(def, credentials.as_ref()).map_err(|_| {
+        let store = bucket_client::build(def, credentials.as_ref()).map_err(|_| {
             Error::definition(
                 "cannot create a client from these CREDENTIALS; check that the key is complete",
             )

@@ -6,8 +6,8 @@ use kalam_model::{BucketConfig, StorageDef, StorageKind};
 use reqwest_of_object_store::Url;
 
 use crate::error::Error;
-use crate::storage::client::is_forbidden;
-use crate::{lease, names};
+use crate::storage::bucket_client::is_forbidden;
+use crate::{file_names, storage_lease};
 
 fn require(holds: bool, rule: &str) -> Result<(), Error> {
     if holds {
@@ -49,7 +49,7 @@ pub(crate) fn check_filesystem(def: &StorageDef, local: Option<&Path>) -> Result
         Err(error) => return Err(Error::definition(format!("PATH cannot be read: {error}"))),
     };
     require(
-        is_empty || path.join(lease::FILE).exists(),
+        is_empty || path.join(storage_lease::FILE).exists(),
         "PATH contains other files; use an empty or new directory",
     )
 }
@@ -114,7 +114,7 @@ pub(crate) fn check_bucket(def: &StorageDef) -> Result<(), Error> {
         config
             .prefix
             .as_ref()
-            .is_none_or(|prefix| names::is_plain_path(&prefix.to_ascii_lowercase())),
+            .is_none_or(|prefix| file_names::is_plain_path(&prefix.to_ascii_lowercase())),
         "the prefix must be a path of letters, digits and . _ - @ + =",
     )?;
     let has_trailing_dot = |prefix: &String| prefix.split('/').any(|name| name.ends_with('.'));

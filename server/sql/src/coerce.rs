@@ -176,7 +176,7 @@ fn to_double(value: &Value, target: DataType) -> Result<f64, Error> {
         Value::BigInt(number) => exactly(*number),
         Value::Float(number) => Ok(f64::from(*number)),
         Value::Double(number) => Ok(*number),
-        Value::Decimal(number) => Ok(crate::decimals::to_double(*number)),
+        Value::Decimal(number) => Ok(crate::decimal_arithmetic::to_double(*number)),
         Value::Text(text) => {
             let cell = serde_json::Value::String(text.clone());
             match value_from_cell(&cell, DataType::Double) {

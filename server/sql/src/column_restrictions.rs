@@ -9,7 +9,7 @@ use crate::eval::Context;
 use crate::eval::compare::compare;
 use crate::eval::scan_budget::ScanBudget;
 use crate::expr::{CaseSensitivity, Comparison, Node, RowValues, TypedNode};
-use crate::point_filter::{KeyPart, equal_key};
+use crate::primary_key_filter::{KeyPart, equal_key};
 
 /// Returns the restrictions that `filter` places on the columns of `table`, which must be the leading columns of the
 /// filtered rows.

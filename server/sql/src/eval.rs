@@ -10,7 +10,7 @@ use crate::expr::concat::json_operands;
 use crate::expr::{
     Arithmetic, CaseSensitivity, Comparison, EvalContext, Node, RowValues, TypedNode,
 };
-use crate::json::json_concat;
+use crate::json_operators::json_concat;
 use crate::params;
 
 pub(crate) mod arithmetic;

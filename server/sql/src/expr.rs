@@ -8,7 +8,7 @@ use kalam_model::{ColumnDef, TableDef, Timestamp};
 use sqlparser::ast;
 
 use crate::coerce::coerce;
-use crate::decimals;
+use crate::decimal_arithmetic;
 use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::scan_budget::ScanBudget;
@@ -18,13 +18,13 @@ use crate::rounded_params::RoundedParams;
 pub(crate) mod bind;
 pub(crate) mod compile;
 pub(crate) mod concat;
-mod distance;
 mod interval;
 pub(crate) mod literal;
 pub(crate) mod operand_types;
-pub(crate) mod types;
+pub(crate) mod result_types;
+mod vector_operators;
 
-pub(crate) use types::Ty;
+pub(crate) use result_types::Ty;
 
 /// The columns that an expression may reference.
 #[derive(Clone, Copy, Debug)]
@@ -145,7 +145,7 @@ impl Expr {
             Value::Decimal(number)
                 if self.uses.declared_decimals == 0 && self.parameter().is_none() =>
             {
-                Value::Double(decimals::to_double(number))
+                Value::Double(decimal_arithmetic::to_double(number))
             }
             other => other,
         })
@@ -376,7 +376,7 @@ pub(crate) enum Node {
         otherwise: Box<TypedNode>,
     },
     Call {
-        function: crate::functions::Function,
+        function: crate::scalar_functions::Function,
         arguments: Vec<TypedNode>,
     },
 }

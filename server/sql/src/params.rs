@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::eval::cast::invalid;
 use crate::expr::EvalContext;
 use crate::expr::literal::{DecimalRecovery, recover_decimal};
-use crate::expr::types::{is_integer, is_numeric};
+use crate::expr::result_types::{is_integer, is_numeric};
 
 mod time_units;
 

@@ -1,5 +1,16 @@
 //! The parser's entry points. Splits a request into statements and dispatches each one on its leading keywords.
 
+pub(crate) mod admin;
+pub mod api_key;
+pub mod cold_tier;
+pub(crate) mod ddl;
+pub(crate) mod dml;
+pub mod index;
+pub(crate) mod option_list;
+pub mod policy;
+pub mod saved_query;
+pub mod topic;
+
 use std::ops::{ControlFlow, Range};
 
 use kalam_link_core::statements::{line_and_column, split};
@@ -13,9 +24,9 @@ use crate::dialect::KalamDialect;
 use crate::error::Error;
 use crate::query_allowlist::check_query;
 use crate::statement::Statement;
+use crate::subscribe;
 use crate::token_reader::TokenReader;
 use crate::tokenize::Tokens;
-use crate::{admin, ddl, dml, subscribe};
 
 /// The maximum number of statements in one request.
 pub const STATEMENTS_MAX: usize = 1_000;
@@ -300,18 +311,18 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
 
 /// Tries the modules that recognize their own statements.
 fn statement_by_subject(input: &mut TokenReader<'_>) -> Result<Option<Statement>, Error> {
-    Ok(if let Some(statement) = crate::storage::statement(input)? {
+    Ok(if let Some(statement) = cold_tier::statement(input)? {
         Some(Statement::Storage(Box::new(statement)))
-    } else if let Some(statement) = crate::api_key::statement(input)? {
+    } else if let Some(statement) = api_key::statement(input)? {
         Some(Statement::ApiKey(statement))
-    } else if let Some(statement) = crate::index::statement(input)? {
+    } else if let Some(statement) = index::statement(input)? {
         Some(Statement::Index(statement))
-    } else if let Some(statement) = crate::policy::statement(input)? {
+    } else if let Some(statement) = policy::statement(input)? {
         Some(Statement::Policy(statement))
-    } else if let Some(statement) = crate::topic::statement(input)? {
+    } else if let Some(statement) = topic::statement(input)? {
         Some(Statement::Topic(Box::new(statement)))
     } else {
-        crate::saved_query::statement(input)?.map(Statement::SavedQuery)
+        saved_query::statement(input)?.map(Statement::SavedQuery)
     })
 }
 

@@ -18,8 +18,8 @@ use crate::eval::compare::compare;
 use crate::eval::scan_budget::ScanBudget;
 use crate::expr::bind::Binder;
 use crate::expr::{ColumnScope, Comparison, Node, RowValues, TypedNode, compile};
-use crate::functions::Function;
-use crate::point_filter::{KeyPart, equal_key};
+use crate::primary_key_filter::{KeyPart, equal_key};
+use crate::scalar_functions::Function;
 
 /// A row filter whose parameters and CURRENT_USER() are bound.
 #[derive(Clone, Debug)]

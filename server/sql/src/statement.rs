@@ -6,13 +6,13 @@ use kalam_link_core::{DataType, Role};
 use kalam_model::{AccessLevel, FlushPolicy, Impersonation, TableKind, WriteLevel};
 use sqlparser::ast;
 
-use crate::api_key::ApiKeyStatement;
-use crate::index::IndexStatement;
-use crate::policy::PolicyStatement;
-use crate::saved_query::SavedQueryStatement;
-use crate::storage::StorageStatement;
+use crate::parse::api_key::ApiKeyStatement;
+use crate::parse::cold_tier::StorageStatement;
+use crate::parse::index::IndexStatement;
+use crate::parse::policy::PolicyStatement;
+use crate::parse::saved_query::SavedQueryStatement;
+use crate::parse::topic::TopicStatement;
 use crate::subscribe::Subscription;
-use crate::topic::TopicStatement;
 
 /// The name of a table, view, index or topic. Unquoted names are folded to lower case. Without a namespace, the
 /// request's default namespace applies.

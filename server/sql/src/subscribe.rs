@@ -15,14 +15,14 @@ use crate::dialect::KalamDialect;
 use crate::error::Error;
 use crate::expr::compile::shorten;
 use crate::limit_clause::Limit;
-use crate::options::subscribe_options;
 use crate::params::highest_parameter;
-use crate::parse::{CODE_BYTES_MAX, canonical, offset_position, reject_inline_user};
+use crate::parse::option_list::subscribe_options;
+use crate::parse::{CODE_BYTES_MAX, canonical, dml, offset_position, reject_inline_user};
+use crate::query_allowlist;
 use crate::query_allowlist::{check_column, check_expr, check_query};
 use crate::statement::TableRef;
 use crate::token_reader::{TokenReader, fold};
 use crate::tokenize::Tokens;
-use crate::{dml, query_allowlist};
 
 pub(crate) mod bind;
 

@@ -2,7 +2,7 @@
 //! contents of a string, because it could be a password.
 
 use kalam_link_core::UserId;
-use kalam_model::name::check_new_identifier;
+use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Namespace, check_identifier};
 use sqlparser::ast::{Expr, Ident, Query};
 use sqlparser::parser::{Parser, ParserError};

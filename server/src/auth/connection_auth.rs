@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use kalam_engine::live::Identity;
 use kalam_model::{Caller, Timestamp, UserId, UserRecord};
-use kalam_store::meta;
+use kalam_store::system_records;
 
 use super::{Auth, AuthMethod, Authenticated, Grantor};
 use crate::http::RequestError;
@@ -106,7 +106,7 @@ impl Auth {
         if self.revoked_sessions.read().contains_key(session) {
             return Ok(true);
         }
-        let family = meta::REFRESH_FAMILIES.get(&self.engine.snapshot(), session)?;
+        let family = system_records::REFRESH_FAMILIES.get(&self.engine.snapshot(), session)?;
         Ok(family.is_some_and(|family| family.revoked))
     }
 }

@@ -7,7 +7,7 @@
 //! A token can only select one of the configured providers. URLs and keys are never taken from a token. The server does
 //! not redirect to a provider's login page; the application does that.
 
-mod fetch;
+mod fetch_keys;
 mod jwks;
 mod key_cache;
 mod rejection_log;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::entry::variable;
+use super::display_setting::variable;
 use super::{Config, Origin};
 
 /// An error in reading or validating the configuration.

@@ -14,9 +14,9 @@ use kalam_link_core::http::{LoginRequest, LoginResponse, MeResponse, UserInfo};
 use kalam_model::{Timestamp, UserRecord};
 use serde_json::json as object;
 
-use super::body::BodyLimits;
 use super::cors::check_browser_origin;
 use super::error::{RequestError, json};
+use super::read_body::BodyLimits;
 use super::serve::Peer;
 use super::{Exposure, openapi};
 use crate::auth::credentials::{Authorization, authorization, cookie};

@@ -16,7 +16,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
 
-use super::body::BodyLimits;
+use super::read_body::BodyLimits;
 
 /// At most this multiple of the body size limit is drained.
 const DISCARD_FACTOR: usize = 4;

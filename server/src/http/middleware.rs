@@ -15,9 +15,9 @@ use axum::response::Response;
 use futures::FutureExt as _;
 use kalam_link_core::ErrorCode;
 
-use super::body::BodyLimits;
 use super::drain_body::SharedBody;
 use super::error::RequestError;
+use super::read_body::BodyLimits;
 use crate::metrics::Metrics;
 use crate::shutdown::Lifecycle;
 

@@ -16,13 +16,13 @@ use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
 use kalam_model::Caller;
 use kalam_query::{RequestMeta, ResponseReservation, RoundedParams, WsOrigin, rounded_params};
 
-use super::accept::bytes_encoding;
-use super::body::{BodyLimits, parse};
+use super::accept_header::bytes_encoding;
 use super::error::{RequestError, json_response, json_text, status_of};
 use super::middleware::RequestId;
 use super::openapi;
+use super::read_body::{BodyLimits, parse};
 use super::serve::Peer;
-use super::stream::{self, Format};
+use super::stream_result::{self, Format};
 use crate::auth::Auth;
 use crate::auth::credentials::authorization;
 use crate::metrics::RunningSql;
@@ -84,7 +84,7 @@ pub(super) async fn handle(
 ) -> Response {
     let statements = &state.statements;
     let mut running = RunningSql::begin(&statements.metrics);
-    let format = stream::requested_format(&parts.headers);
+    let format = stream_result::requested_format(&parts.headers);
     let (caller, sql, rounded, bytes) = match admit(state, peer.ip(), parts, body).await {
         Ok(admitted) => admitted,
         Err(failure) => {
@@ -141,7 +141,8 @@ async fn admit(
 > {
     let authorization = authorization(&parts.headers);
     let caller = state.auth.caller(authorization, from).await?;
-    if parts.version < Version::HTTP_11 && stream::requested_format(&parts.headers).is_some() {
+    if parts.version < Version::HTTP_11 && stream_result::requested_format(&parts.headers).is_some()
+    {
         // An HTTP/1.0 body ends when the connection closes, so a truncated stream would look complete (I13).
         return Err(RequestError::new(
             ErrorCode::Unsupported,
@@ -166,7 +167,7 @@ async fn run_streaming(
 ) -> Response {
     let metrics = &statements.metrics;
     let started = match statements.executor.stream(caller, sql, meta).await {
-        Ok(rows) => stream::begin(rows, format, meta.bytes).await,
+        Ok(rows) => stream_result::begin(rows, format, meta.bytes).await,
         Err(error) => Err(error),
     };
     match started {

@@ -15,7 +15,7 @@ use kalam_engine::topics::{
     WAIT_SECONDS_MAX,
 };
 use kalam_link_core::ErrorCode;
-use kalam_model::name::DEFAULT_NAMESPACE;
+use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::topic::{
     self, AckedOffsets, GroupName, Incarnation, Message, Operation, TopicDef,
 };

@@ -15,13 +15,13 @@ use rocksdb::{
     DBWithThreadMode, Env, FlushOptions, InfoLogger, LogLevel, Options, SingleThreaded, properties,
 };
 
-use crate::batch::{Batch, Sync};
 use crate::error::Error;
-use crate::key::Slice;
-use crate::meta::{self, AtRisk};
+use crate::inspect_wal::{self, LogCorruption};
+use crate::key_encoding::Slice;
 use crate::snapshot::Snapshot;
 use crate::sync_marker::SyncMarker;
-use crate::wal::{self, LogCorruption};
+use crate::system_records::{self, AtRisk};
+use crate::write_batch::{Batch, Sync};
 
 /// The RocksDB handle. Column families are created once at startup, so looking one up needs no lock.
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
@@ -220,7 +220,7 @@ impl Store {
     /// restored from a copy.
     fn check_log(dir: &Path, options: &StoreOptions) -> Result<(), Error> {
         let synced = SyncMarker::read(dir).map_err(|source| directory_error(dir, source))?;
-        let log = wal::inspect(dir).map_err(|source| directory_error(dir, source))?;
+        let log = inspect_wal::inspect(dir).map_err(|source| directory_error(dir, source))?;
         if log.damage.is_none() && log.last_sequence >= synced {
             return Ok(());
         }
@@ -228,7 +228,8 @@ impl Store {
         let replayed = Self::open_read_only(dir, options)?;
         let is_short = replayed.inner.database.latest_sequence_number() < synced;
         if let Some(damage) = log.damage {
-            let at_risk = meta::AT_RISK.get(&replayed.snapshot(), &meta::EmptyKey)?;
+            let at_risk =
+                system_records::AT_RISK.get(&replayed.snapshot(), &system_records::EmptyKey)?;
             // When the machine crashes, unsynced writes can reach the disk out of order and leave holes in the log.
             let was_at_risk = match at_risk.unwrap_or_default() {
                 AtRisk::Nothing => false,
@@ -257,14 +258,14 @@ impl Store {
         let store = match opened {
             Err(Error::MissingLog { .. }) => {
                 // RocksDB would otherwise continue with the next log file and ignore the gap.
-                wal::remove(dir).map_err(|source| directory_error(dir, source))?;
+                inspect_wal::remove(dir).map_err(|source| directory_error(dir, source))?;
                 settings.set_track_and_verify_wals_in_manifest(false);
                 Self::open_in(dir, options, &settings)?
             }
             opened => opened?,
         };
         let mut batch = store.batch();
-        meta::AT_RISK.put(&mut batch, &meta::EmptyKey, &AtRisk::Everything);
+        system_records::AT_RISK.put(&mut batch, &system_records::EmptyKey, &AtRisk::Everything);
         batch.commit(Sync::Yes)?;
         Ok(store)
     }
@@ -340,7 +341,7 @@ impl Store {
     }
 
     fn check_format(&self, dir: &Path) -> Result<(), Error> {
-        match meta::format_version(&self.snapshot())? {
+        match system_records::format_version(&self.snapshot())? {
             Some(version) if version > FORMAT_VERSION => Err(Error::NewerVersion {
                 path: dir.to_owned(),
             }),
@@ -352,7 +353,7 @@ impl Store {
             }
             None => {
                 let mut batch = self.batch();
-                meta::put_format_version(&mut batch, FORMAT_WITHOUT_SEGMENTS);
+                system_records::put_format_version(&mut batch, FORMAT_WITHOUT_SEGMENTS);
                 batch.commit(Sync::Yes)
             }
         }

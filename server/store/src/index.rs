@@ -11,14 +11,14 @@ use kalam_model::{
     IndexDef, IndexEntry, IndexNumber, IndexValues, Row, RowKey, TableDef, TableNumber,
 };
 
-use crate::batch::Batch;
 use crate::db::{Family, Reader};
 use crate::error::Error;
-use crate::hot;
-use crate::key::{self, Slice};
+use crate::hot_tier;
+use crate::key_encoding::{self, Slice};
+use crate::write_batch::Batch;
 
 /// The maximum encoded size of one row's indexed values.
-pub const VALUES_BYTES_MAX: usize = key::KEY_BYTES_MAX;
+pub const VALUES_BYTES_MAX: usize = key_encoding::KEY_BYTES_MAX;
 
 /// Encodes the indexed values of a row of `table`.
 #[must_use]
@@ -28,7 +28,7 @@ pub fn values_of(index: &IndexDef, table: &TableDef, row: &Row) -> IndexValues {
         is_exclusive: index.is_unique,
     };
     for (column, position) in index.columns.iter().zip(index.positions(table)) {
-        key::push_indexed(&mut values.bytes, &row.0[position], *column);
+        key_encoding::push_indexed(&mut values.bytes, &row.0[position], *column);
         values.is_exclusive &= !row.0[position].is_null();
     }
     values
@@ -36,7 +36,7 @@ pub fn values_of(index: &IndexDef, table: &TableDef, row: &Row) -> IndexValues {
 
 /// Removes an index's entries from all slices.
 pub fn drop_index(batch: &mut Batch, index: IndexNumber) -> Result<(), Error> {
-    hot::drop_number(batch, Family::Keys, TableNumber(index.0))
+    hot_tier::drop_number(batch, Family::Keys, TableNumber(index.0))
 }
 
 /// The entries of one index in one slice.
@@ -56,7 +56,8 @@ impl<'a> IndexEntries<'a> {
 
     pub fn put(&self, batch: &mut Batch, entry: &IndexEntry) {
         let key_bytes = u16::try_from(entry.key.0.len()).expect("longer keys are rejected");
-        let value = key::joined(&hot::encode_seq(entry.seq), &key_bytes.to_be_bytes());
+        let value =
+            key_encoding::joined(&hot_tier::encode_seq(entry.seq), &key_bytes.to_be_bytes());
         batch.put(
             Family::Keys,
             self.stored_key(&entry.values, &entry.key),
@@ -71,7 +72,11 @@ impl<'a> IndexEntries<'a> {
     /// Removes an entry, unless the entry of a newer row version has overwritten it.
     pub fn remove_version(&self, batch: &mut Batch, entry: &IndexEntry) -> Result<(), Error> {
         let key = self.stored_key(&entry.values, &entry.key);
-        if batch.read(Family::Keys, &key, |value| Ok(hot::split_seq(value)?.0))? == Some(entry.seq)
+        if batch.read(
+            Family::Keys,
+            &key,
+            |value| Ok(hot_tier::split_seq(value)?.0),
+        )? == Some(entry.seq)
         {
             batch.delete(Family::Keys, key);
         }
@@ -79,12 +84,12 @@ impl<'a> IndexEntries<'a> {
     }
 
     pub fn clear(&self, batch: &mut Batch) -> Result<(), Error> {
-        batch.delete_used_range(Family::Keys, key::prefix_range(&self.prefix))
+        batch.delete_used_range(Family::Keys, key_encoding::prefix_range(&self.prefix))
     }
 
     /// Returns whether the entry refers to the live version of its row.
     pub fn is_live(&self, reader: &impl Reader, entry: &IndexEntry) -> Result<bool, Error> {
-        Ok(hot::live_seq(reader, self.slice, &entry.key)? == Some(entry.seq))
+        Ok(hot_tier::live_seq(reader, self.slice, &entry.key)? == Some(entry.seq))
     }
 
     /// Returns the first live entry that has these values and satisfies `predicate`.
@@ -94,7 +99,7 @@ impl<'a> IndexEntries<'a> {
         values: &IndexValues,
         predicate: impl Fn(&IndexEntry) -> bool,
     ) -> Result<Option<IndexEntry>, Error> {
-        let range = key::prefix_range(&key::joined(&self.prefix, &values.bytes));
+        let range = key_encoding::prefix_range(&key_encoding::joined(&self.prefix, &values.bytes));
         let mut found = None;
         reader.scan(Family::Keys, &range.start..&range.end, &mut |key, value| {
             let entry = self.decode(key, value)?;
@@ -116,12 +121,12 @@ impl<'a> IndexEntries<'a> {
     ) -> Result<Vec<IndexEntry>, Error> {
         let from = after.map_or_else(
             || self.prefix.clone(),
-            |last| key::prefix_end(&self.stored_key(&last.values, &last.key)),
+            |last| key_encoding::prefix_end(&self.stored_key(&last.values, &last.key)),
         );
         let mut page = Vec::new();
         reader.scan(
             Family::Keys,
-            &from..&key::prefix_end(&self.prefix),
+            &from..&key_encoding::prefix_end(&self.prefix),
             &mut |key, value| {
                 page.push(self.decode(key, value)?);
                 Ok(if page.len() < limit {
@@ -140,7 +145,7 @@ impl<'a> IndexEntries<'a> {
 
     /// Decodes an entry. `is_exclusive` is not stored, so it is always false in the result.
     fn decode(&self, key: &[u8], value: &[u8]) -> Result<IndexEntry, Error> {
-        let (rest, (seq, key_bytes)) = (&key[self.prefix.len()..], hot::split_seq(value)?);
+        let (rest, (seq, key_bytes)) = (&key[self.prefix.len()..], hot_tier::split_seq(value)?);
         let (values, key) = split_entry(rest, key_bytes)?;
         Ok(IndexEntry {
             values: IndexValues {

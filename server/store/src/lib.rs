@@ -1,47 +1,47 @@
 //! The storage layer. RocksDB holds hot rows, keys, tombstones, stream rows, stored responses and system records, as
-//! well as the list of segments that hold cold rows ([`cold`]). A [`SliceReader`] reads rows from both tiers.
+//! well as the list of segments that hold cold rows ([`cold_tier`]). A [`SliceReader`] reads rows from both tiers.
 //!
 //! All changes of one command go into one [`Batch`] and are committed atomically (I3). All reads of one query come from
-//! one [`Snapshot`] (I4). Both implement [`Reader`]. The byte formats are described in [`key`] for keys, [`row_codec`]
-//! for rows and [`meta`] for system records.
+//! one [`Snapshot`] (I4). Both implement [`Reader`]. The byte formats are described in [`key_encoding`] for keys, [`row_codec`]
+//! for rows and [`system_records`] for system records.
 
 pub mod arrow_types;
 pub mod arrow_values;
-mod batch;
-pub mod cold;
+pub mod cold_tier;
 mod db;
 mod error;
-pub mod hot;
+pub mod hot_tier;
+pub mod idempotent_requests;
 pub mod index;
-pub mod key;
-mod layout;
+mod inspect_wal;
+pub mod key_encoding;
 pub mod list_slices;
-pub mod meta;
-pub mod requests;
 pub mod row_codec;
+mod row_layout;
 mod slice;
 mod snapshot;
-pub mod stream;
+pub mod stream_table;
 mod sync_marker;
+pub mod system_records;
 pub mod topic;
-mod wal;
+mod write_batch;
 
 #[cfg(test)]
-mod fixtures;
+mod format_compatibility_tests;
 #[cfg(test)]
 mod testing;
 
-pub use batch::{Batch, Sync};
 pub use db::{Entry, Family, Reader, Store, StoreOptions, StoreStatistics, Visit};
 pub use error::Error;
-pub use hot::{Direction, KeyRange, Scan as HotScan, Tombstone};
-pub use key::Slice;
-pub use layout::{Layouts, widens};
+pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};
+pub use key_encoding::Slice;
 pub use row_codec::ColumnBuilders;
+pub use row_layout::{Layouts, widens};
 pub use slice::{
     AccessMethod, BatchScan, CandidateRows, ColdPart, ColumnBatch, FilterError, IndexSelector,
     LISTED_ROWS_MAX, Lookup, PruningBounds, RowScan, RowSearch, ScanFilter, ScanRequest,
     SliceReader, TopNScan, TopNStrategy,
 };
 pub use snapshot::Snapshot;
-pub use stream::Scan as StreamScan;
+pub use stream_table::Scan as StreamScan;
+pub use write_batch::{Batch, Sync};

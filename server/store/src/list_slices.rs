@@ -5,9 +5,9 @@ use kalam_model::{SLOTS, Scope, SeqId, Slot, TableNumber};
 
 use crate::db::Family;
 use crate::error::Error;
-use crate::key::{self, Slice};
-use crate::meta::{DEAD, EmptyKey, SEGMENTS};
+use crate::key_encoding::{self, Slice};
 use crate::snapshot::Snapshot;
+use crate::system_records::{DEAD, EmptyKey, SEGMENTS};
 
 /// A page ends after this many slices, or with the slice in which the count reaches `PAGE_KEYS`.
 const PAGE_SLICES: usize = 256;
@@ -83,7 +83,7 @@ impl SliceLister {
         snapshot: &Snapshot,
         count_max: u64,
     ) -> Result<Vec<ListedSlice>, Error> {
-        let end = key::joined(&self.space, &SLOTS.to_be_bytes());
+        let end = key_encoding::joined(&self.space, &SLOTS.to_be_bytes());
         let mut cursor = snapshot.uncached_cursor(self.family, &self.next..&end);
         cursor.seek(&self.next);
         let (mut page, mut keys) = (Vec::new(), 0);
@@ -92,18 +92,18 @@ impl SliceLister {
             && let Some((found, _)) = cursor.item()?
         {
             let found = &found[self.space.len()..];
-            let (slot, table) = key::slot_and_table(found)?;
+            let (slot, table) = key_encoding::slot_and_table(found)?;
             if table != self.table {
                 let slot = Slot(slot.0 + u16::from(table > self.table));
-                cursor.seek(&key::joined(
+                cursor.seek(&key_encoding::joined(
                     &self.space,
-                    &key::table_prefix(slot, self.table),
+                    &key_encoding::table_prefix(slot, self.table),
                 ));
                 continue;
             }
-            let (scope, first) = (key::scope_of(found)?, key::seq_of(found)?);
-            let prefix = key::joined(&self.space, Slice::new(table, &scope).prefix());
-            (self.next, self.slot) = (key::prefix_end(&prefix), slot);
+            let (scope, first) = (key_encoding::scope_of(found)?, key_encoding::seq_of(found)?);
+            let prefix = key_encoding::joined(&self.space, Slice::new(table, &scope).prefix());
+            (self.next, self.slot) = (key_encoding::prefix_end(&prefix), slot);
             let mut count = 0;
             while cursor
                 .item()?

@@ -17,13 +17,13 @@ use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::{Row, RowKey};
 
 use crate::error::Error;
-use crate::key;
-use crate::layout::{ColumnLayout, Layouts, StoredLayout, ValuePosition, widen};
+use crate::key_encoding;
+use crate::row_layout::{ColumnLayout, Layouts, StoredLayout, ValuePosition, widen};
 
-mod columns;
+mod decode_to_arrow;
 
-pub use columns::ColumnBuilders;
-pub(crate) use columns::repeated;
+pub use decode_to_arrow::ColumnBuilders;
+pub(crate) use decode_to_arrow::repeated;
 
 /// The first byte of every row.
 const VERSION: u8 = 1;
@@ -133,7 +133,7 @@ pub fn key_of(layouts: &Layouts, bytes: &[u8]) -> Result<Option<RowKey>, Error> 
         return Ok(None);
     }
     let values = decode_columns(layouts, bytes, layouts.key_indexes())?;
-    Ok(key::encode_key(&values.iter().collect::<Vec<_>>()))
+    Ok(key_encoding::encode_key(&values.iter().collect::<Vec<_>>()))
 }
 
 /// A stored row, split into its areas.

@@ -8,15 +8,15 @@
 //! The futures need no runtime. Without a policy filter, a future that reads only hot rows is ready on its first poll.
 
 mod access_path;
-mod cold;
-mod decode;
-mod hot;
+mod alter_table_check;
+mod conceal_hidden_rows;
+mod decode_hot_rows;
 mod index_selection;
 mod lookup;
 mod policy_check;
-mod rebatch;
-mod row_search;
 mod scan;
+mod scan_cold_tier;
+mod scan_hot_tier;
 mod scan_request;
 mod top_n;
 
@@ -27,22 +27,22 @@ use kalam_model::{
     PolicyFilter, Row, RowKey, Segment, SeqId, SeqRange, TableKind, TableOptions, Timestamp,
 };
 
+pub use alter_table_check::RowSearch;
 pub use index_selection::{
     AccessMethod, CandidateRows, IndexSelector, LISTED_ROWS_MAX, TopNStrategy,
 };
 pub use lookup::Lookup;
 pub(crate) use policy_check::PolicyCheck;
-pub use row_search::RowSearch;
 pub use scan::{BatchScan, RowScan};
 pub use scan_request::{ColumnBatch, FilterError, PruningBounds, ScanFilter, ScanRequest};
 pub use top_n::TopNScan;
 
 use crate::error::Error;
-use crate::hot::{Direction, KeyRange, KeyScan, Tombstone};
-use crate::key::Slice;
-use crate::layout::Layouts;
+use crate::hot_tier::{Direction, KeyRange, KeyScan, Tombstone};
+use crate::key_encoding::Slice;
+use crate::row_layout::Layouts;
 use crate::snapshot::Snapshot;
-use crate::{row_codec, stream};
+use crate::{row_codec, stream_table};
 
 /// A summary of the cold rows in a range.
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +88,7 @@ impl SliceReader {
             layouts: Arc::clone(layouts),
             slice,
             stream_floor: (table.kind == TableKind::Stream)
-                .then(|| stream::floor_of(&table.options, now)),
+                .then(|| stream_table::floor_of(&table.options, now)),
             columns: None,
             permitted: None,
         }
@@ -136,7 +136,7 @@ impl SliceReader {
 
     /// Returns the sequence number of the live row with this key. Keys are always in RocksDB, so no segment is read.
     pub fn seq_of(&self, key: &RowKey) -> Result<Option<SeqId>, Error> {
-        match crate::hot::live_seq(&self.snapshot, &self.slice, key)? {
+        match crate::hot_tier::live_seq(&self.snapshot, &self.slice, key)? {
             Some(_) if !self.allows_key(key)? => Ok(None),
             seq => Ok(seq),
         }
@@ -162,7 +162,7 @@ impl SliceReader {
 
     /// Returns the segments that overlap the range.
     pub fn segments(&self, seqs: SeqRange) -> Result<Vec<Segment>, Error> {
-        crate::cold::segments(&self.snapshot, &self.slice, seqs)
+        crate::cold_tier::segments(&self.snapshot, &self.slice, seqs)
     }
 
     /// Summarizes the segments that a scan of the range has to read. Returns `None` if there are none.
@@ -173,16 +173,16 @@ impl SliceReader {
             is_local: segments
                 .iter()
                 .all(|segment| segment.place.storage == TableOptions::LOCAL_STORAGE),
-            hot: crate::cold::hot_part(seqs, &segments),
+            hot: crate::cold_tier::hot_part(seqs, &segments),
         }))
     }
 
     /// Returns whether the range has more than `rows` hot rows, without decoding any. Rows of STREAM tables are not
     /// counted.
     pub fn has_more_hot_rows(&self, seqs: SeqRange, rows: usize) -> Result<bool, Error> {
-        let are_more = |hot: &crate::cold::HotRun| hot.rows > rows as u64;
+        let are_more = |hot: &crate::cold_tier::HotRun| hot.rows > rows as u64;
         Ok(
-            crate::cold::hot_rows(&self.snapshot, &self.slice, seqs, are_more)?
+            crate::cold_tier::hot_rows(&self.snapshot, &self.slice, seqs, are_more)?
                 .as_ref()
                 .is_some_and(are_more),
         )
@@ -193,7 +193,7 @@ impl SliceReader {
         let mut found = Vec::new();
         loop {
             let seqs = (Bound::Excluded(after), Bound::Unbounded);
-            let page = crate::hot::tombstones(&self.snapshot, &self.slice, seqs, limit)?;
+            let page = crate::hot_tier::tombstones(&self.snapshot, &self.slice, seqs, limit)?;
             let is_last = page.len() < limit;
             for tombstone in page {
                 after = tombstone.seq;
@@ -218,10 +218,11 @@ impl SliceReader {
     ) -> Result<Option<Vec<Option<Row>>>, Error> {
         let (mut rows, mut others, mut bytes) = (Vec::with_capacity(seqs.len()), Vec::new(), 0);
         for seqs in seqs.chunks(MULTI_GET_ROWS) {
-            for (seq, stored) in
-                seqs.iter()
-                    .zip(crate::hot::get_many(&self.snapshot, &self.slice, seqs)?)
-            {
+            for (seq, stored) in seqs.iter().zip(crate::hot_tier::get_many(
+                &self.snapshot,
+                &self.slice,
+                seqs,
+            )?) {
                 match &stored {
                     Some(stored) => bytes += stored.len(),
                     None => others.push(*seq),
@@ -233,7 +234,8 @@ impl SliceReader {
             }
         }
         if !others.is_empty() {
-            let mut found = Box::pin(cold::rows_at(self, others, bytes_max - bytes)).await?;
+            let mut found =
+                Box::pin(scan_cold_tier::rows_at(self, others, bytes_max - bytes)).await?;
             bytes += found.values().map(Row::encoded_bytes).sum::<usize>();
             for (seq, row) in seqs.iter().zip(&mut rows) {
                 *row = row.take().or_else(|| found.remove(seq));
@@ -291,9 +293,9 @@ impl SliceReader {
             };
             parts.extend(segment.seqs.intersection(seqs).split(count));
         }
-        let hot = crate::cold::hot_part(seqs, &segments);
+        let hot = crate::cold_tier::hot_part(seqs, &segments);
         let end = |direction| -> Result<_, Error> {
-            Ok(hot::HotRows::of_range(self, hot, direction)?
+            Ok(scan_hot_tier::HotRows::of_range(self, hot, direction)?
                 .next()?
                 .map(|(seq, _)| seq))
         };
@@ -334,9 +336,9 @@ impl SliceReader {
     fn hot_row(&self, seq: SeqId) -> Result<Option<Row>, Error> {
         let decode = |bytes: &[u8]| self.decode(bytes);
         match self.stream_floor {
-            None => crate::hot::read(&self.snapshot, &self.slice, seq, decode),
+            None => crate::hot_tier::read(&self.snapshot, &self.slice, seq, decode),
             Some(floor) if seq < floor => Ok(None),
-            Some(_) => stream::get(&self.snapshot, &self.slice, self.layouts.ttls(), seq)?
+            Some(_) => stream_table::get(&self.snapshot, &self.slice, self.layouts.ttls(), seq)?
                 .as_deref()
                 .map(decode)
                 .transpose(),

@@ -8,8 +8,8 @@ use kalam_model::{
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::batch::{Batch, Sync};
 use crate::db::Store;
+use crate::write_batch::{Batch, Sync};
 
 pub(crate) const TYPES: [DataType; 20] = [
     DataType::Boolean,

@@ -1,8 +1,8 @@
 //! Stores the messages of topics, in offset order within each partition. The acknowledgements of consumer groups are in
-//! [`progress`].
+//! [`consumer_progress`].
 
-pub mod fence;
-pub mod progress;
+pub mod consumer_progress;
+pub mod dropped_group_fence;
 
 use std::ops::ControlFlow;
 
@@ -12,11 +12,11 @@ use kalam_model::{GroupId, TableId, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::batch::Batch;
 use crate::db::{Family, Reader};
 use crate::error::Error;
-use crate::key;
-use crate::meta::{self, MetaKey, PrefixOf, Space};
+use crate::key_encoding;
+use crate::system_records::{self, MetaKey, PrefixOf, Space};
+use crate::write_batch::Batch;
 
 /// Topics by name.
 pub const TOPICS: Space<TableId, TopicDef> = Space::new(30, "topic");
@@ -27,7 +27,7 @@ const MESSAGES: Space<(Partition, u64), Message> = Space::new(33, "message");
 /// The offsets of each user's messages, used to purge an account.
 const USER_OFFSETS: Space<(TopicNumber, UserId, u64), u64> = Space::new(34, "user message offset");
 
-/// The entry in [`meta::COUNTERS`] for the next topic number.
+/// The entry in [`system_records::COUNTERS`] for the next topic number.
 pub const TOPIC_COUNTER: &str = "topic";
 
 /// The range of offsets in a partition.
@@ -106,10 +106,10 @@ fn page<T: DeserializeOwned>(
 ) -> Result<Vec<T>, Error> {
     const PAGE_BYTES_MAX: usize = 1 << 20;
     let start = MESSAGES.key(&(partition, from));
-    let end = key::prefix_end(&MESSAGES.key(&partition));
+    let end = key_encoding::prefix_end(&MESSAGES.key(&partition));
     let (mut found, mut bytes) = (Vec::new(), 0);
     reader.scan(Family::Meta, &start..&end, &mut |_, record| {
-        found.push(meta::decode("message", record)?);
+        found.push(system_records::decode("message", record)?);
         bytes += record.len();
         Ok(if found.len() < limit && bytes < PAGE_BYTES_MAX {
             ControlFlow::Continue(())
@@ -146,7 +146,7 @@ pub fn expire(
         return Ok(0);
     };
     let (first, count) = (last.offset + 1, expired.len());
-    progress::advance_all(batch, partition, first)?;
+    consumer_progress::advance_all(batch, partition, first)?;
     for header in expired {
         MESSAGES.delete(batch, &(partition, header.offset));
         USER_OFFSETS.delete(batch, &(partition.topic, header.user, header.offset));
@@ -161,7 +161,7 @@ pub fn expire(
 pub fn clear(batch: &mut Batch, topic: &TopicDef) -> Result<(), Error> {
     for partition in topic.all_partitions() {
         let end = extent(batch, partition)?.end;
-        progress::advance_all(batch, partition, end)?;
+        consumer_progress::advance_all(batch, partition, end)?;
         let empty = PartitionExtent {
             first: end,
             end,
@@ -178,7 +178,7 @@ pub fn delete_topic(batch: &mut Batch, topic: TopicNumber) -> Result<(), Error> 
     clear_under(batch, EXTENTS.key(&topic))?;
     clear_under(batch, MESSAGES.key(&topic))?;
     clear_under(batch, USER_OFFSETS.key(&topic))?;
-    progress::delete_all(batch, topic)
+    consumer_progress::delete_all(batch, topic)
 }
 
 /// Removes the messages of one user.
@@ -188,7 +188,7 @@ pub fn purge_user(batch: &mut Batch, topic: &TopicDef, user: &UserId) -> Result<
         return Ok(());
     }
     let partition = topic.partition_of(user);
-    progress::acknowledge_for_all(batch, partition, &offsets)?;
+    consumer_progress::acknowledge_for_all(batch, partition, &offsets)?;
     for offset in &offsets {
         MESSAGES.delete(batch, &(partition, *offset));
     }
@@ -199,7 +199,7 @@ pub fn purge_user(batch: &mut Batch, topic: &TopicDef, user: &UserId) -> Result<
 }
 
 fn clear_under(batch: &mut Batch, prefix: Vec<u8>) -> Result<(), Error> {
-    batch.clear(Family::Meta, key::prefix_range(&prefix))
+    batch.clear(Family::Meta, key_encoding::prefix_range(&prefix))
 }
 
 impl MetaKey for TopicNumber {

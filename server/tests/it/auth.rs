@@ -6,8 +6,8 @@ mod lockout;
 mod login;
 mod mock_oidc_provider;
 mod oidc;
+mod revoke_slow_reader;
 mod sessions;
-mod slow_reader;
 mod user_tokens;
 
 use std::time::Duration;
@@ -18,7 +18,7 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 
 use crate::harness::{ROOT_PASSWORD, TestNode, TestResponse, USER_PASSWORD};
-use crate::ws::client::{Client, CloseStatus};
+use crate::ws::test_client::{Client, CloseStatus};
 
 /// A known signing secret, for tests that forge tokens.
 const JWT_SECRET: &str = "a-secret-of-the-tests-with-enough-bytes";

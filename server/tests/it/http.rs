@@ -2,14 +2,14 @@
 
 mod disconnect;
 mod disk_failures;
-mod envelope;
 mod graceful_shutdown;
 mod idempotency;
 mod limits;
 mod malformed_http;
 mod middleware;
+mod response_envelope;
 mod routes;
-mod streams;
+mod streamed_results;
 
 use serde_json::Value;
 

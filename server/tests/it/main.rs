@@ -2,23 +2,23 @@
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod auth;
-mod cold;
-mod config;
-mod crash;
-mod docs;
+mod cold_tier;
+mod crash_recovery;
+mod doc_examples;
 mod erasure;
-mod examples;
+mod example_scripts;
 mod harness;
 mod http;
-mod indexes;
-mod isolation;
+mod index_build_crash;
 mod malformed_input;
-mod scale;
+mod many_users;
 mod schema_changes;
 mod sql_coverage;
 mod sql_logic;
+mod startup_and_config;
 mod text_generator;
 mod topics;
+mod user_isolation;
 mod ws;
 
 /// Returns the directory of the server's `Cargo.toml`. It is read at run time, so that a test binary compiled in

@@ -1,12 +1,12 @@
 //! Topics from the consumers' point of view. Behaviour that sequential statements can show is tested in
 //! `tests/sql/topics`.
 
-mod access;
+mod access_control;
 mod chaos;
-mod client;
-mod groups;
+mod consumer_groups;
 mod retention;
 mod routes;
+mod rust_client;
 mod sources;
 mod stale_acks;
 

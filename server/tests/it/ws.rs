@@ -1,19 +1,19 @@
 //! WebSocket tests: framing, the protocol, old clients, misbehaving clients and isolation between users.
 
 mod chaos;
-pub mod client;
-mod frames;
-mod idle_cost;
-mod isolation;
-mod live_rows;
+mod client_rows;
+mod fault_proxy;
+mod idle_memory;
 mod misbehaving_clients;
-mod msgpack;
+mod msgpack_decoder;
 mod old_clients;
 mod policies;
 mod protocol;
-mod proxy;
 mod raw_client;
 mod restarts;
+mod rfc6455_conformance;
+pub mod test_client;
+mod user_isolation;
 
 use crate::harness::{TestNode, TestResponse};
 

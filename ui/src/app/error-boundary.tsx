@@ -1,6 +1,6 @@
 import { Component, type ReactNode, Suspense } from "react";
 import { Button } from "~/components/button";
-import { ErrorBox } from "~/components/states";
+import { ErrorBox } from "~/components/placeholders";
 
 /** An error boundary for lazily loaded code, which fails to load while the server is down or after an upgrade. */
 export class ErrorBoundary extends Component<

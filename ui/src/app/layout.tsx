@@ -3,12 +3,12 @@ import { lazy, type ReactNode, useEffect, useState } from "react";
 import { Link, Redirect, useLocation } from "wouter";
 import { Button } from "~/components/button";
 import logo from "~/components/logo.svg";
-import { Empty, Loading } from "~/components/states";
+import { Empty, Loading } from "~/components/placeholders";
 import { shortcutText, useCommands } from "~/lib/commands";
 import { session, useConnection } from "~/lib/connection";
-import { notice, notify } from "~/lib/notices";
-import { useStore } from "~/lib/store";
+import { useStore } from "~/lib/observable-store";
 import { toggleTheme } from "~/lib/theme";
+import { notice, notify } from "~/lib/toasts";
 import { ErrorBoundary } from "./error-boundary";
 import { type Screen, useScreens } from "./screens";
 

@@ -1,9 +1,9 @@
 import { Download } from "lucide-react";
 import type { ReactNode } from "react";
-import type { RowSet } from "~/lib/cells";
 import { useCommands } from "~/lib/commands";
 import type { ExportFormat } from "~/lib/export";
-import { notify } from "~/lib/notices";
+import type { RowSet } from "~/lib/format-cells";
+import { notify } from "~/lib/toasts";
 import { Button } from "./button";
 
 const FORMATS: ExportFormat[] = ["CSV", "JSON", "Parquet"];

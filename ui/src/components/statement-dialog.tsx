@@ -1,10 +1,10 @@
 import type { ReactNode, SubmitEvent } from "react";
 import { attempt } from "~/lib/attempt";
-import { useSqlMutation } from "~/lib/queries";
+import { useSqlMutation } from "~/lib/query-hooks";
 import { Button } from "./button";
 import { Code } from "./code";
 import { Dialog } from "./dialog";
-import { ErrorBox } from "./states";
+import { ErrorBox } from "./placeholders";
 
 export interface Closable {
   onClose: () => void;

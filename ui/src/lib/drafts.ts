@@ -1,7 +1,7 @@
 // Saves unsubmitted input to `localStorage` on every change. Drafts are stored per user and shared between windows.
 import { useConnection } from "./connection";
-import { notify } from "./notices";
-import { Store, useStore } from "./store";
+import { Store, useStore } from "./observable-store";
+import { notify } from "./toasts";
 
 const drafts = new Map<string, Store<unknown>>();
 

@@ -2,7 +2,7 @@
 import type { SchemaElement } from "hyparquet";
 import { parquetWriteBuffer } from "hyparquet-writer";
 import type { DataType, Field } from "kalam-link";
-import { cellText, type RowSet } from "./cells";
+import { cellText, type RowSet } from "./format-cells";
 import { escapeFormula } from "./formula-escaping";
 
 export type ExportFormat = "CSV" | "JSON" | "Parquet";

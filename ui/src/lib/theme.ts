@@ -1,4 +1,4 @@
-import { Store } from "./store";
+import { Store } from "./observable-store";
 
 const KEY = "kalam-theme";
 const system = matchMedia("(prefers-color-scheme: dark)");

@@ -1,7 +1,7 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
-import { useAction } from "./action";
 import { accept, decline } from "./membership";
 import type { Invitations as Invitation } from "./schema";
+import { useAction } from "./use-action";
 
 /** Lists the user's pending invitations. */
 export function Invitations(props: { onJoined: (room: string) => void }) {

@@ -1,6 +1,6 @@
 import { useLiveList } from "kalam-link/react";
 import { type UIEvent, useLayoutEffect, useRef } from "react";
-import { Line } from "./line";
+import { Line } from "./message-line";
 import type { Outbox } from "./outbox";
 import type { Messages as Message } from "./schema";
 

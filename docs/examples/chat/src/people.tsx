@@ -1,9 +1,9 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
-import { useAction } from "./action";
 import { Avatar } from "./avatar";
 import { invite, leave } from "./membership";
 import { NameForm } from "./name-form";
 import type { Invitations, Members, Rooms } from "./schema";
+import { useAction } from "./use-action";
 
 /** Lists the room's members and invited users, with controls to invite and to leave. */
 export function People({ room }: { room: Rooms }) {

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::{Error as SocketError, Message};
 
-use super::dial::Stream;
+use super::open_socket::Stream;
 
 /// The maximum size of a received message, both before and after decompression.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 << 20;

@@ -3,13 +3,13 @@
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod credentials;
-mod guide;
+mod doc_examples;
 mod http;
 mod live;
 mod mock_server;
+mod query_streams;
 mod slow_reader;
 mod socket;
-mod streams;
 mod subscriptions;
 mod tls;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::model_server::{Model, View};
+use super::reference_server::{Model, View};
 use super::*;
 use crate::live_rows::{LiveRows, LiveStatus};
 use crate::random::Random;

@@ -48,7 +48,7 @@ pub fn scalar_of(value: &Value, data_type: DataType) -> ScalarValue {
 pub fn decimal_scalar(number: Decimal) -> ScalarValue {
     scalar_of(
         &Value::Decimal(number),
-        kalam_sql::decimals::PrecisionScale::of(number).data_type(),
+        kalam_sql::decimal_arithmetic::PrecisionScale::of(number).data_type(),
     )
 }
 

@@ -9,10 +9,10 @@
 
 mod cancellation_checkpoints;
 mod coalesce;
-mod join_lanes;
+mod shrink_join_batches;
 mod split;
 pub(crate) mod value_sizes;
-mod window_operators;
+mod window_function_memory;
 
 use std::any::Any;
 use std::fmt;
@@ -38,8 +38,8 @@ use datafusion::physical_plan::{
 };
 use parking_lot::Mutex;
 
-use join_lanes::JoinLanes;
-use window_operators::BufferedRows;
+use shrink_join_batches::JoinLanes;
+use window_function_memory::BufferedRows;
 
 /// The physical optimizer rule that adds the limits. It must run last, because other rules cannot tell a wrapper from
 /// the operator inside it.
@@ -294,7 +294,12 @@ impl ExecutionPlan for LimitedExec {
             return Ok(coalesce::coalesce_batches(joined, rows));
         }
         if let BatchLimit::Windows = &self.bound {
-            return window_operators::execute(&self.operator, partition, context, &self.metrics);
+            return window_function_memory::execute(
+                &self.operator,
+                partition,
+                context,
+                &self.metrics,
+            );
         }
         let batches = self.operator.execute(partition, context)?;
         Ok(match &self.bound {

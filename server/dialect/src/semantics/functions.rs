@@ -8,7 +8,7 @@ pub(crate) mod decimal_arithmetic;
 pub(crate) mod floats;
 pub(crate) mod generate_series;
 mod json_operators;
-pub(crate) mod kernel;
+pub(crate) mod scalar_function;
 pub(crate) mod strings;
 mod time_zones;
 mod to_char;
@@ -22,7 +22,7 @@ use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
 
 use crate::limits::function_result_size;
 use json_operators::JsonOperators;
-use kernel::Kernel as _;
+use scalar_function::Kernel as _;
 
 /// DataFusion functions that are not offered, because they reveal details of the server or refer to files.
 const EXCLUDED: [&str; 3] = ["version", "input_file_name", "file_row_index"];

@@ -9,7 +9,7 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable as _, Operator};
 use kalam_link_core::DataType;
 
-use super::functions::kernel::{Kernel, as_strings, collect_strings, sql_error};
+use super::functions::scalar_function::{Kernel, as_strings, collect_strings, sql_error};
 use super::numeric_casts::OnCastFailure;
 use super::uuid_json_casts::validating_cast;
 use crate::common::wire_types::wire_type;

@@ -20,12 +20,12 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{Expr, ExprSchemable as _};
 use kalam_link_core::Decimal;
-use kalam_sql::decimals::{self, PrecisionScale};
+use kalam_sql::decimal_arithmetic::{self, PrecisionScale};
 
 use super::checked_arithmetic::is_float;
 use super::functions::decimal_arithmetic::{decimal_of, decimal_type, digits_of};
 use super::functions::floats::RoundToEven;
-use super::functions::kernel::{Kernel, sql_error, strict_cast};
+use super::functions::scalar_function::{Kernel, sql_error, strict_cast};
 
 /// Replaces a cast that may round with a function call. Returns any other expression unchanged.
 pub(super) fn cast_as_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
@@ -87,7 +87,8 @@ impl Kernel for RoundingCast {
         let numbers = &columns[0];
         let rounded: ArrayRef = match (numbers.data_type(), digits_of(target)) {
             (ArrowType::Decimal128(_, scale), None) => {
-                let nearest = |unscaled| decimal_of(unscaled, *scale).map(decimals::to_double);
+                let nearest =
+                    |unscaled| decimal_of(unscaled, *scale).map(decimal_arithmetic::to_double);
                 let doubles: Float64Array = numbers
                     .as_primitive::<Decimal128Type>()
                     .try_unary(nearest)
@@ -119,7 +120,7 @@ impl RoundingCast {
         T: ArrowPrimitiveType<Native: LowerExp + Display>,
     {
         let floats = floats.as_primitive::<T>();
-        let nearest = |float| decimals::from_float(float, digits).map(Decimal::unscaled);
+        let nearest = |float| decimal_arithmetic::from_float(float, digits).map(Decimal::unscaled);
         let numbers: Decimal128Array = match self.failure {
             OnCastFailure::Error => floats.try_unary(nearest).map_err(sql_error)?,
             OnCastFailure::Null => floats.unary_opt(|float| nearest(float).ok()),

@@ -18,7 +18,7 @@ use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use super::checked_arithmetic::checked_expr;
 use super::functions::date_time::{INTERVAL, time_type};
 use super::functions::generate_series::SeriesValues;
-use super::functions::kernel::Kernel as _;
+use super::functions::scalar_function::Kernel as _;
 use super::type_resolution::resolve_constant;
 
 /// The name of the only column of a series.

@@ -16,7 +16,7 @@ use kalam_link_core::DataType;
 use kalam_link_core::Value;
 use kalam_link_core::cell::{UuidText, parse_uuid, value_from_cell};
 
-use super::functions::kernel::{Kernel as _, sql_error};
+use super::functions::scalar_function::{Kernel as _, sql_error};
 use super::functions::vectors::VectorArgument;
 use super::numeric_casts::OnCastFailure;
 use super::uuid_json_casts::validating_cast;

@@ -15,7 +15,7 @@ use kalam_link_core::DataType;
 use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_store::arrow_types::typed_field;
 
-use super::functions::kernel::sql_error;
+use super::functions::scalar_function::sql_error;
 use super::numeric_casts::OnCastFailure;
 use super::uuid_embedding_literals::invalid;
 

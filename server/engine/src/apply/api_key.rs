@@ -1,17 +1,17 @@
 //! Applies the commands that create and drop API keys.
 
 use kalam_model::{ApiKey, ApplyResult, Rejection, UserId};
-use kalam_store::{Batch, meta};
+use kalam_store::{Batch, system_records};
 
 use super::ddl::missing;
 use super::{Applier, ApplyError};
 
 pub(super) fn create(batch: &mut Batch, key: &ApiKey) -> Result<ApplyResult, ApplyError> {
-    let account = meta::USERS.get(batch, &key.user)?;
+    let account = system_records::USERS.get(batch, &key.user)?;
     if account.is_none_or(|account| account.version != key.user_version) {
         return Err(Rejection::Stale.into());
     }
-    let keys = meta::API_KEYS.all(batch)?;
+    let keys = system_records::API_KEYS.all(batch)?;
     if keys.iter().any(|other| other.name == key.name) {
         let name = key.name.clone();
         return Err(Rejection::Exists { name }.into());
@@ -23,14 +23,14 @@ pub(super) fn create(batch: &mut Batch, key: &ApiKey) -> Result<ApplyResult, App
         return Err(Rejection::ListFull.into());
     }
     batch.use_format_4()?;
-    meta::API_KEYS.put(batch, &key.id, key);
+    system_records::API_KEYS.put(batch, &key.id, key);
     Ok(ApplyResult::Done)
 }
 
 pub(super) fn purge_keys_of(batch: &mut Batch, user: &UserId) -> Result<(), ApplyError> {
-    for key in meta::API_KEYS.all(batch)? {
+    for key in system_records::API_KEYS.all(batch)? {
         if key.user == *user {
-            meta::API_KEYS.delete(batch, &key.id);
+            system_records::API_KEYS.delete(batch, &key.id);
         }
     }
     Ok(())
@@ -42,8 +42,10 @@ impl Applier {
         batch: &mut Batch,
         id: &str,
     ) -> Result<ApplyResult, ApplyError> {
-        let key = meta::API_KEYS.get(batch, id)?.ok_or_else(|| missing(&id))?;
-        meta::API_KEYS.delete(batch, id);
+        let key = system_records::API_KEYS
+            .get(batch, id)?
+            .ok_or_else(|| missing(&id))?;
+        system_records::API_KEYS.delete(batch, id);
         // Closes the connections that depend on the key.
         self.effects.users.insert(key.user);
         Ok(ApplyResult::Done)

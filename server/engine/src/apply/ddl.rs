@@ -4,7 +4,7 @@ use kalam_model::{
     ApplyResult, Namespace, NamespaceDef, Rejection, TableDef, TableId, TableNumber, Timestamp,
     ViewDef,
 };
-use kalam_store::{Batch, meta};
+use kalam_store::{Batch, system_records};
 
 use super::{Applier, ApplyError, policy_dependencies};
 use crate::catalog::Table;
@@ -51,7 +51,7 @@ impl Applier {
         batch: &mut Batch,
         namespace: NamespaceDef,
     ) -> Result<ApplyResult, ApplyError> {
-        meta::NAMESPACES.put(batch, &namespace.name, &namespace);
+        system_records::NAMESPACES.put(batch, &namespace.name, &namespace);
         self.change_catalog().put_namespace(namespace);
         Ok(ApplyResult::Done)
     }
@@ -71,7 +71,7 @@ impl Applier {
             }
             .into());
         }
-        meta::NAMESPACES.delete(batch, name);
+        system_records::NAMESPACES.delete(batch, name);
         self.change_catalog().remove_namespace(name);
         Ok(ApplyResult::Done)
     }
@@ -89,7 +89,7 @@ impl Applier {
             }
             .into());
         }
-        let number = meta::next_number(batch, meta::TABLE_COUNTER)?;
+        let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
         table.number = TableNumber(u32::try_from(number).expect("table numbers fit into 32 bits"));
         store_table(batch, &table);
         self.change_catalog().put_table_version(table.clone());
@@ -124,9 +124,9 @@ impl Applier {
         number: TableNumber,
     ) -> Result<ApplyResult, ApplyError> {
         policy_dependencies::check_drop_table(&self.catalog, &self.stored_table(id, number)?.def)?;
-        meta::TABLES.delete(batch, id);
-        meta::TABLE_HISTORY.delete_under(batch, &number)?;
-        meta::INDEXES.delete_under(batch, &number)?;
+        system_records::TABLES.delete(batch, id);
+        system_records::TABLE_HISTORY.delete_under(batch, &number)?;
+        system_records::INDEXES.delete_under(batch, &number)?;
         self.drop_sources(batch, number);
         self.change_catalog().remove_table(id);
         Ok(ApplyResult::Done)
@@ -153,7 +153,7 @@ impl Applier {
         if !view.bindings.is_empty() {
             batch.use_format_5()?;
         }
-        meta::VIEWS.put(batch, &view.id, &view);
+        system_records::VIEWS.put(batch, &view.id, &view);
         self.change_catalog().put_view(view);
         Ok(ApplyResult::Done)
     }
@@ -164,7 +164,7 @@ impl Applier {
         id: &TableId,
     ) -> Result<ApplyResult, ApplyError> {
         self.catalog.view(id).ok_or_else(|| missing(id))?;
-        meta::VIEWS.delete(batch, id);
+        system_records::VIEWS.delete(batch, id);
         self.change_catalog().remove_view(id);
         Ok(ApplyResult::Done)
     }
@@ -187,8 +187,8 @@ impl Applier {
 }
 
 fn store_table(batch: &mut Batch, table: &TableDef) {
-    meta::TABLES.put(batch, &table.id, table);
-    meta::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);
+    system_records::TABLES.put(batch, &table.id, table);
+    system_records::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);
 }
 
 pub(super) fn missing(name: &impl ToString) -> Rejection {

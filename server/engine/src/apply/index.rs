@@ -10,7 +10,7 @@ use kalam_model::{
     Scope, SeqId, TableDef, TableKind, TableNumber,
 };
 use kalam_store::index::{self, IndexEntries, VALUES_BYTES_MAX};
-use kalam_store::{Batch, Slice, meta};
+use kalam_store::{Batch, Slice, system_records};
 
 use super::{Applier, ApplyError, policy_dependencies};
 
@@ -33,10 +33,10 @@ impl Applier {
         if self.catalog.index(&def.id.namespace, &index.name).is_some() {
             return Err(Rejection::Exists { name: index.name }.into());
         }
-        let number = meta::next_number(batch, meta::TABLE_COUNTER)?;
+        let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
         index.number = IndexNumber(u32::try_from(number).expect("index numbers fit into 32 bits"));
         batch.use_indexes()?;
-        meta::INDEXES.put(batch, &(table, index.number), &index);
+        system_records::INDEXES.put(batch, &(table, index.number), &index);
         self.effects.has_index_work = true;
         self.publish_indexes(batch, table)
     }
@@ -47,10 +47,10 @@ impl Applier {
         table: TableNumber,
         index: IndexNumber,
     ) -> Result<ApplyResult, ApplyError> {
-        let built = meta::INDEXES
+        let built = system_records::INDEXES
             .get(batch, &(table, index))?
             .ok_or(Rejection::Stale)?;
-        meta::INDEXES.put(
+        system_records::INDEXES.put(
             batch,
             &(table, index),
             &IndexDef {
@@ -67,13 +67,13 @@ impl Applier {
         table: TableNumber,
         index: IndexNumber,
     ) -> Result<ApplyResult, ApplyError> {
-        meta::INDEXES
+        system_records::INDEXES
             .get(batch, &(table, index))?
             .ok_or(Rejection::Stale)?;
         if let Some(stored) = self.catalog.table_by_number(table) {
             policy_dependencies::check_drop_index(&self.catalog, stored, index)?;
         }
-        meta::INDEXES.delete(batch, &(table, index));
+        system_records::INDEXES.delete(batch, &(table, index));
         self.publish_indexes(batch, table)
     }
 
@@ -82,7 +82,7 @@ impl Applier {
         batch: &Batch,
         table: TableNumber,
     ) -> Result<ApplyResult, ApplyError> {
-        let indexes = meta::INDEXES.under(batch, &table)?;
+        let indexes = system_records::INDEXES.under(batch, &table)?;
         self.change_catalog()
             .put_indexes(table, indexes.iter().cloned().map(Arc::new).collect());
         Ok(ApplyResult::Indexes { table, indexes })
@@ -120,11 +120,11 @@ impl Applier {
         for old in self.indexes_of(table) {
             if indexes.iter().all(|index| index.number != old.number) {
                 index::drop_index(batch, old.number)?;
-                meta::INDEX_COPIES.delete(batch, &(GroupId::LOCAL, table, old.number));
+                system_records::INDEX_COPIES.delete(batch, &(GroupId::LOCAL, table, old.number));
             }
         }
         for index in indexes {
-            meta::INDEX_COPIES.put(batch, &(GroupId::LOCAL, table, index.number), index);
+            system_records::INDEX_COPIES.put(batch, &(GroupId::LOCAL, table, index.number), index);
         }
         Ok(())
     }
@@ -168,11 +168,11 @@ pub(super) fn end_sweep(
     slice: &Slice,
     until: SeqId,
 ) -> Result<ApplyResult, ApplyError> {
-    if meta::SWEEPS
+    if system_records::SWEEPS
         .get(batch, slice)?
         .is_some_and(|sweep| sweep.until <= until)
     {
-        meta::SWEEPS.delete(batch, slice);
+        system_records::SWEEPS.delete(batch, slice);
     }
     Ok(ApplyResult::Done)
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kalam_model::{
     Change, ChangeKind, MemberQuery, Policy, Row, SeqId, TableNumber, UserId, Value,
 };
-use kalam_store::meta::MEMBER_CHANGES;
+use kalam_store::system_records::MEMBER_CHANGES;
 use kalam_store::{Batch, Layouts, Reader};
 
 use super::Applier;

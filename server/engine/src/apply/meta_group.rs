@@ -1,7 +1,7 @@
 //! Dispatches each command of the meta group to the function that applies it.
 
 use kalam_model::{ApplyResult, MetaCommand};
-use kalam_store::{Batch, meta};
+use kalam_store::{Batch, system_records};
 
 use super::segment::put_storage;
 use super::user::put_last_seen;
@@ -39,7 +39,7 @@ impl Applier {
             M::DropApiKey { id } => self.drop_api_key(batch, &id),
             M::PutLastSeen { users } => put_last_seen(batch, &users),
             M::PutRefreshFamily { family } => {
-                meta::REFRESH_FAMILIES.put(batch, &family.id, &family);
+                system_records::REFRESH_FAMILIES.put(batch, &family.id, &family);
                 Ok(ApplyResult::Done)
             }
             M::RotateRefresh {
@@ -49,27 +49,28 @@ impl Applier {
             } => self.rotate(batch, &id, from, expires_at),
             M::RevokeRefresh { id } => self.revoke(batch, &id),
             M::PurgeRefreshFamilies { ids, ended_before } => {
-                meta::purge_refresh_families(batch, &ids, ended_before)?;
+                system_records::purge_refresh_families(batch, &ids, ended_before)?;
                 Ok(ApplyResult::Done)
             }
             M::PurgeAudit { before } => {
-                meta::purge_audit(batch, before)?;
+                system_records::purge_audit(batch, before)?;
                 Ok(ApplyResult::Done)
             }
             M::Audit { record } => {
-                meta::append_audit(batch, &record)?;
+                system_records::append_audit(batch, &record)?;
                 Ok(ApplyResult::Done)
             }
             M::SaveQuery { user, list, query } => saved_query::save(batch, &user, list, &query),
             M::ForgetQueries { user, list, name } => saved_query::delete(batch, user, list, name),
             M::RaiseSnowflakeWatermark { until } => {
-                let stored = meta::COUNTERS.get(batch, meta::SNOWFLAKE_COUNTER)?;
+                let stored =
+                    system_records::COUNTERS.get(batch, system_records::SNOWFLAKE_COUNTER)?;
                 let raised = until.unix_ms().max(stored.unwrap_or_default());
-                meta::COUNTERS.put(batch, meta::SNOWFLAKE_COUNTER, &raised);
+                system_records::COUNTERS.put(batch, system_records::SNOWFLAKE_COUNTER, &raised);
                 Ok(ApplyResult::Done)
             }
             M::PutSetting { name, value } => {
-                meta::SETTINGS.put(batch, &name, &(name.clone(), value));
+                system_records::SETTINGS.put(batch, &name, &(name.clone(), value));
                 Ok(ApplyResult::Done)
             }
         }?;

@@ -2,7 +2,7 @@
 
 use kalam_model::{ApplyResult, QueryList, Rejection, SavedQuery, UserId};
 use kalam_store::Batch;
-use kalam_store::meta::QUERIES;
+use kalam_store::system_records::QUERIES;
 
 use super::ApplyError;
 use super::ddl::missing;

@@ -9,7 +9,7 @@ use kalam_model::{
     ApplyResult, FileTask, PendingSegment, Rejection, Scope, Segment, SeqId, SeqRange,
     SliceDirectory, StorageDef, TableKind, TableNumber,
 };
-use kalam_store::{Batch, Reader as _, Slice, cold, meta};
+use kalam_store::{Batch, Reader as _, Slice, cold_tier, system_records};
 
 use super::ddl::missing;
 use super::{Applier, ApplyError};
@@ -30,7 +30,7 @@ impl Applier {
         if layouts.current().kind == TableKind::Stream || seqs.is_empty() {
             return Err(Rejection::Malformed { table }.into());
         }
-        let is_taken = meta::DIRECTORIES
+        let is_taken = system_records::DIRECTORIES
             .get(batch, &folder.place)?
             .is_some_and(|owner| owner != folder);
         if is_taken || seqs.last > self.last_seq || !is_valid_segment_range(batch, &slice, seqs)? {
@@ -44,8 +44,8 @@ impl Applier {
             seqs,
             folder,
         };
-        meta::DIRECTORIES.put(batch, &begun.folder.place, &begun.folder);
-        meta::PENDING_SEGMENTS.put(batch, &slice, &begun);
+        system_records::DIRECTORIES.put(batch, &begun.folder.place, &begun.folder);
+        system_records::PENDING_SEGMENTS.put(batch, &slice, &begun);
         self.pending_segments.insert(slice, begun.clone());
         self.durable = true;
         Ok(ApplyResult::Begun(begun))
@@ -72,13 +72,13 @@ impl Applier {
             }
             .into());
         }
-        let old = cold::replace(batch, &slice, begun.seqs, segment)?;
+        let old = cold_tier::replace(batch, &slice, begun.seqs, segment)?;
         if segment.is_none() {
             self.request_manifest_update(batch, folder.table);
         }
         self.request_directory_work(batch, folder.table, &folder.scope, old);
         self.request_file_work(batch, FileTask::Folder(folder.clone()));
-        meta::PENDING_SEGMENTS.delete(batch, &slice);
+        system_records::PENDING_SEGMENTS.delete(batch, &slice);
         self.pending_segments.remove(&slice);
         self.durable = true;
         Ok(ApplyResult::Done)
@@ -98,8 +98,8 @@ impl Applier {
         for (slice, begun) in
             Vec::from_iter(selected.map(|(slice, begun)| (slice.clone(), begun.clone())))
         {
-            cold::clear_dead_rows(batch, &slice, begun.name)?;
-            meta::PENDING_SEGMENTS.delete(batch, &slice);
+            cold_tier::clear_dead_rows(batch, &slice, begun.name)?;
+            system_records::PENDING_SEGMENTS.delete(batch, &slice);
             self.request_file_work(batch, FileTask::Folder(begun.folder));
         }
         self.pending_segments.retain(|slice, _| !is_selected(slice));
@@ -127,7 +127,7 @@ impl Applier {
         table: TableNumber,
         scope: &Scope,
     ) -> Result<(), ApplyError> {
-        let old = cold::take_segments(batch, &Slice::new(table, scope), SeqRange::ALL)?;
+        let old = cold_tier::take_segments(batch, &Slice::new(table, scope), SeqRange::ALL)?;
         if !old.is_empty() {
             self.request_manifest_update(batch, table);
         }
@@ -174,7 +174,7 @@ impl Applier {
             // tier thread is processing and is about to delete.
             self.last_seq = self.last_seq.max(SeqId(self.seq_before_command.0 + 1));
             let request = (work, self.last_seq);
-            meta::FILE_TASKS.put(batch, &request, &request);
+            system_records::FILE_TASKS.put(batch, &request, &request);
             self.effects.has_file_work = true;
         }
     }
@@ -184,7 +184,9 @@ impl Applier {
         batch: &mut Batch,
         id: &str,
     ) -> Result<ApplyResult, ApplyError> {
-        meta::STORAGES.get(batch, id)?.ok_or_else(|| missing(&id))?;
+        system_records::STORAGES
+            .get(batch, id)?
+            .ok_or_else(|| missing(&id))?;
         if self
             .catalog
             .tables()
@@ -192,7 +194,7 @@ impl Applier {
         {
             return Err(Rejection::Stale.into());
         }
-        meta::STORAGES.delete(batch, id);
+        system_records::STORAGES.delete(batch, id);
         Ok(ApplyResult::Done)
     }
 }
@@ -201,14 +203,14 @@ pub(super) fn put_storage(
     batch: &mut Batch,
     storage: &StorageDef,
 ) -> Result<ApplyResult, ApplyError> {
-    let stored = meta::STORAGES
+    let stored = system_records::STORAGES
         .get(batch, &storage.id)?
         .map_or(0, |stored| stored.revision);
     if storage.revision != stored + 1 {
         return Err(Rejection::Stale.into());
     }
     batch.use_cold_tier()?;
-    meta::STORAGES.put(batch, &storage.id, storage);
+    system_records::STORAGES.put(batch, &storage.id, storage);
     Ok(ApplyResult::Done)
 }
 
@@ -219,10 +221,13 @@ fn is_valid_segment_range(
     seqs: SeqRange,
 ) -> Result<bool, ApplyError> {
     let so_far = SeqRange::new(SeqId::ZERO, seqs.last);
-    let segments = cold::segments(batch, slice, so_far)?;
+    let segments = cold_tier::segments(batch, slice, so_far)?;
     let cuts = segments
         .iter()
         .any(|segment| seqs.overlaps(segment.seqs) && !seqs.covers(segment.seqs));
-    let first_hot = cold::hot_rows(batch, slice, cold::hot_part(so_far, &segments), |_| true)?;
+    let first_hot =
+        cold_tier::hot_rows(batch, slice, cold_tier::hot_part(so_far, &segments), |_| {
+            true
+        })?;
     Ok(!cuts && first_hot.is_none_or(|hot| seqs.covers(hot.seqs)))
 }

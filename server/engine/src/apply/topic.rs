@@ -9,9 +9,9 @@ use kalam_model::topic::{
 use kalam_model::{
     ApplyResult, GroupId, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId,
 };
-use kalam_sql::topic::bind_condition;
-use kalam_store::topic::progress::{self, GroupPosition};
-use kalam_store::{Batch, hot, meta, topic};
+use kalam_sql::parse::topic::bind_condition;
+use kalam_store::topic::consumer_progress::{self, GroupPosition};
+use kalam_store::{Batch, hot_tier, system_records, topic};
 
 use super::ddl::missing;
 use super::{Applier, ApplyError, purge_result};
@@ -35,7 +35,7 @@ impl Applier {
             .ok_or_else(|| missing(namespace))?;
         match self.catalog.topics().get(&def.id) {
             None if def.revision == 1 => {
-                let number = meta::next_number(batch, topic::TOPIC_COUNTER)?;
+                let number = system_records::next_number(batch, topic::TOPIC_COUNTER)?;
                 def.number =
                     TopicNumber(u32::try_from(number).expect("topic numbers fit into 32 bits"));
             }
@@ -209,13 +209,18 @@ impl Applier {
         let mut ends = Vec::new();
         for partition in def.all_partitions() {
             let end = topic::extent(batch, partition)?.end;
-            for position in progress::positions(batch, partition)? {
+            for position in consumer_progress::positions(batch, partition)? {
                 if end > 0 && !position.has_only_acks && is_dropped(&position.group) {
                     ends.push((position.group, end));
                 }
             }
         }
-        Ok(topic::fence::raise(batch, &def.id, ends, self.last_seq)?)
+        Ok(topic::dropped_group_fence::raise(
+            batch,
+            &def.id,
+            ends,
+            self.last_seq,
+        )?)
     }
 
     fn define_topic(&mut self, batch: &mut Batch, def: TopicDef) {
@@ -259,8 +264,8 @@ pub(crate) fn partition_of(def: &TopicDef, index: u16) -> Result<Partition, Topi
 fn expire(batch: &mut Batch, def: &TopicDef, before: Timestamp) -> Result<ApplyResult, ApplyError> {
     let mut removed = 0;
     for partition in def.all_partitions() {
-        while removed < hot::PURGE_KEYS_MAX {
-            match topic::expire(batch, partition, before, hot::PURGE_KEYS_MAX - removed)? {
+        while removed < hot_tier::PURGE_KEYS_MAX {
+            match topic::expire(batch, partition, before, hot_tier::PURGE_KEYS_MAX - removed)? {
                 0 => break,
                 count => removed += count,
             }
@@ -276,10 +281,10 @@ fn join(
     start: StartPosition,
     at: Timestamp,
 ) -> Result<GroupPosition, ApplyError> {
-    if let Some(position) = progress::position(batch, partition, group)? {
+    if let Some(position) = consumer_progress::position(batch, partition, group)? {
         return Ok(position);
     }
-    if progress::positions(batch, partition)?.len() >= TopicDef::GROUPS_MAX {
+    if consumer_progress::positions(batch, partition)?.len() >= TopicDef::GROUPS_MAX {
         return Err(TopicRejection::TooManyGroups.into());
     }
     let end = topic::extent(batch, partition)?.end;
@@ -305,7 +310,7 @@ fn position_of(
     group: &GroupName,
     incarnation: Incarnation,
 ) -> Result<GroupPosition, ApplyError> {
-    let position = progress::position(batch, partition, group)?;
+    let position = consumer_progress::position(batch, partition, group)?;
     let current = position.filter(|position| position.incarnation() == incarnation);
     Ok(current.ok_or(TopicRejection::GroupDropped)?)
 }
@@ -333,7 +338,7 @@ fn acknowledge(
 fn drop_group(batch: &mut Batch, def: &TopicDef, group: &GroupName) -> Result<(), ApplyError> {
     let mut outcome = Err(missing(group).into());
     for partition in def.all_partitions() {
-        if let Some(position) = progress::position(batch, partition, group)? {
+        if let Some(position) = consumer_progress::position(batch, partition, group)? {
             position.delete(batch)?;
             outcome = Ok(());
         }

@@ -9,7 +9,7 @@ use kalam_model::topic::{
 };
 use kalam_model::{ChangeKind, Row, SeqId, TableDef, TableNumber, Timestamp, UserId, Value};
 use kalam_sql::Predicate;
-use kalam_sql::topic::bind_condition;
+use kalam_sql::parse::topic::bind_condition;
 use kalam_store::{Batch, Layouts, topic};
 
 use super::ApplyError;

@@ -4,7 +4,7 @@ use kalam_model::{
     ApplyResult, Authentication, ProviderLink, RefreshFamily, Rejection, Timestamp, UserId,
     UserRecord,
 };
-use kalam_store::{Batch, meta};
+use kalam_store::{Batch, system_records};
 
 use super::api_key::purge_keys_of;
 use super::ddl::missing;
@@ -16,12 +16,12 @@ pub(super) fn put_last_seen(
     users: &[(UserId, Timestamp)],
 ) -> Result<ApplyResult, ApplyError> {
     for (id, at) in users {
-        if let Some(stored) = meta::USERS.get(batch, id)? {
+        if let Some(stored) = system_records::USERS.get(batch, id)? {
             let user = UserRecord {
                 last_seen: stored.last_seen.max(Some(*at)),
                 ..stored
             };
-            meta::USERS.put(batch, id, &user);
+            system_records::USERS.put(batch, id, &user);
         }
     }
     Ok(ApplyResult::Done)
@@ -31,21 +31,24 @@ pub(super) fn put_last_seen(
 /// rejection names the account that has it.
 fn index_subject(batch: &mut Batch, user: &UserRecord) -> Result<(), ApplyError> {
     let key_of = |user: &UserRecord| user.authentication.link().map(ProviderLink::key);
-    let before = meta::USERS.get(batch, &user.id)?.as_ref().and_then(key_of);
+    let before = system_records::USERS
+        .get(batch, &user.id)?
+        .as_ref()
+        .and_then(key_of);
     let after = key_of(user);
     if before == after {
         return Ok(());
     }
     if let Some(key) = before {
-        meta::SUBJECTS.delete(batch, &key);
+        system_records::SUBJECTS.delete(batch, &key);
     }
     if let Some(key) = after {
-        if let Some(other) = meta::SUBJECTS.get(batch, &key)? {
+        if let Some(other) = system_records::SUBJECTS.get(batch, &key)? {
             let name = other.to_string();
             return Err(Rejection::Exists { name }.into());
         }
         batch.use_format_4()?;
-        meta::SUBJECTS.put(batch, &key, &user.id);
+        system_records::SUBJECTS.put(batch, &key, &user.id);
     }
     Ok(())
 }
@@ -57,7 +60,7 @@ impl Applier {
         batch: &mut Batch,
         user: &UserRecord,
     ) -> Result<ApplyResult, ApplyError> {
-        if meta::USERS.get(batch, &user.id)?.is_some() {
+        if system_records::USERS.get(batch, &user.id)?.is_some() {
             return Err(Rejection::Exists {
                 name: user.id.to_string(),
             }
@@ -71,14 +74,14 @@ impl Applier {
         batch: &mut Batch,
         user: &UserRecord,
     ) -> Result<ApplyResult, ApplyError> {
-        let stored = meta::USERS
+        let stored = system_records::USERS
             .get(batch, &user.id)?
             .ok_or_else(|| missing(&user.id))?;
         if user.revision != stored.revision + 1 {
             return Err(Rejection::Stale.into());
         }
         if user.role != stored.role {
-            meta::ROLE_CHANGES.put(batch, &user.id, &self.last_seq);
+            system_records::ROLE_CHANGES.put(batch, &user.id, &self.last_seq);
         }
         let user = UserRecord {
             // The last-seen time may have been written since the caller read the account.
@@ -96,11 +99,13 @@ impl Applier {
         revision: u32,
         at: Timestamp,
     ) -> Result<ApplyResult, ApplyError> {
-        let stored = meta::USERS.get(batch, id)?.ok_or_else(|| missing(id))?;
+        let stored = system_records::USERS
+            .get(batch, id)?
+            .ok_or_else(|| missing(id))?;
         if stored.revision != revision || stored.deleted_at.is_none() {
             return Err(Rejection::Stale.into());
         }
-        meta::QUERIES.delete_under(batch, id)?;
+        system_records::QUERIES.delete_under(batch, id)?;
         purge_keys_of(batch, id)?;
         let purged = UserRecord {
             email: None,
@@ -123,7 +128,7 @@ impl Applier {
             // An older server would ignore the setting.
             batch.use_format_5()?;
         }
-        meta::USERS.put(batch, &user.id, user);
+        system_records::USERS.put(batch, &user.id, user);
         self.effects.users.insert(user.id.clone());
         Ok(ApplyResult::Done)
     }
@@ -137,16 +142,16 @@ impl Applier {
         from: u32,
         expires_at: Timestamp,
     ) -> Result<ApplyResult, ApplyError> {
-        let family = meta::REFRESH_FAMILIES
+        let family = system_records::REFRESH_FAMILIES
             .get(batch, id)?
             .filter(|family| !family.revoked)
             .ok_or_else(|| missing(&id))?;
-        let unchanged = meta::USERS
+        let unchanged = system_records::USERS
             .get(batch, &family.user)?
             .is_some_and(|user| user.deleted_at.is_none() && user.version == family.user_version);
         if family.generation != from || !unchanged {
             self.effects.users.insert(family.user.clone());
-            meta::REFRESH_FAMILIES.put(
+            system_records::REFRESH_FAMILIES.put(
                 batch,
                 id,
                 &RefreshFamily {
@@ -156,7 +161,7 @@ impl Applier {
             );
             return Ok(ApplyResult::Rejected(Rejection::RefreshReused));
         }
-        meta::REFRESH_FAMILIES.put(
+        system_records::REFRESH_FAMILIES.put(
             batch,
             id,
             &RefreshFamily {
@@ -173,14 +178,14 @@ impl Applier {
         batch: &mut Batch,
         id: &str,
     ) -> Result<ApplyResult, ApplyError> {
-        if let Some(family) = meta::REFRESH_FAMILIES.get(batch, id)? {
+        if let Some(family) = system_records::REFRESH_FAMILIES.get(batch, id)? {
             // Closes the connections that this session opened.
             self.effects.users.insert(family.user.clone());
             let revoked = RefreshFamily {
                 revoked: true,
                 ..family
             };
-            meta::REFRESH_FAMILIES.put(batch, id, &revoked);
+            system_records::REFRESH_FAMILIES.put(batch, id, &revoked);
         }
         Ok(ApplyResult::Done)
     }

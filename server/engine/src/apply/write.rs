@@ -9,9 +9,12 @@ use kalam_model::{
     Row, RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory, TableKind, TableNumber,
     TableWrite, WriteCommand, WriteOutcome,
 };
-use kalam_store::key::KEY_BYTES_MAX;
-use kalam_store::meta::{SWEEPS, Sweep};
-use kalam_store::{Batch, Layouts, Reader as _, Slice, cold, hot, requests, row_codec, stream};
+use kalam_store::key_encoding::KEY_BYTES_MAX;
+use kalam_store::system_records::{SWEEPS, Sweep};
+use kalam_store::{
+    Batch, Layouts, Reader as _, Slice, cold_tier, hot_tier, idempotent_requests, row_codec,
+    stream_table,
+};
 
 use super::index::IndexWriter;
 use super::membership_changes::MembershipChange;
@@ -54,7 +57,8 @@ impl Applier {
         command: WriteCommand,
     ) -> Result<ApplyResult, ApplyError> {
         if let Some(request) = &command.request
-            && let Some(earlier) = requests::get(batch, request.slot, &request.user, &request.id)?
+            && let Some(earlier) =
+                idempotent_requests::get(batch, request.slot, &request.user, &request.id)?
         {
             return replay(request, earlier);
         }
@@ -79,7 +83,7 @@ impl Applier {
         }
         let outcome = outcome(first, next);
         if let Some(request) = &command.request {
-            requests::put(batch, request, command.time, outcome);
+            idempotent_requests::put(batch, request, command.time, outcome);
         }
         for table in streams {
             self.effects.streams.insert(table, outcome.last_seq);
@@ -258,7 +262,7 @@ fn change(target: &SliceWriter<'_>, scope: &Scope, seq: SeqId, kind: ChangeKind)
 
 fn replay(
     request: &RequestRecord,
-    earlier: requests::StoredRequest,
+    earlier: idempotent_requests::StoredRequest,
 ) -> Result<ApplyResult, ApplyError> {
     if earlier.hash != request.hash {
         return Err(Rejection::RequestMismatch.into());
@@ -311,7 +315,7 @@ fn apply_mutation(
 impl SliceWriter<'_> {
     fn append(&self, batch: &mut Batch, row: &Row, seq: SeqId) -> Result<(), ApplyError> {
         let bytes = self.encode(row)?;
-        stream::append(batch, self.slice, self.ttl_seconds(), seq, bytes);
+        stream_table::append(batch, self.slice, self.ttl_seconds(), seq, bytes);
         Ok(())
     }
 
@@ -329,7 +333,7 @@ impl SliceWriter<'_> {
             return Err(Rejection::KeyTooLong { table, mutation }.into());
         }
         let bytes = self.encode(row)?;
-        if hot::insert_new(batch, self.slice, seq, &key, bytes)? {
+        if hot_tier::insert_new(batch, self.slice, seq, &key, bytes)? {
             self.indexes.add(batch, &key, seq, row)
         } else {
             Err(Rejection::DuplicateKey { table, mutation }.into())
@@ -349,13 +353,13 @@ impl SliceWriter<'_> {
         self.require_live(batch, &key, old_seq)?;
         let bytes = self.encode(&row)?;
         let old = if self.needs_old_rows() || batch.may_have_segments() {
-            let stored = hot::get(batch, self.slice, old_seq)?;
+            let stored = hot_tier::get(batch, self.slice, old_seq)?;
             self.gained += u64::from(stored.is_none());
             self.retire_version(batch, &key, old_seq, stored, carried)?
         } else {
             None
         };
-        hot::replace(batch, self.slice, old_seq, seq, &key, bytes);
+        hot_tier::replace(batch, self.slice, old_seq, seq, &key, bytes);
         self.indexes.add(batch, &key, seq, &row)?;
         Ok(old.map(|old| ChangeKind::Update {
             old_seq,
@@ -374,7 +378,7 @@ impl SliceWriter<'_> {
         key: Option<RowKey>,
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, ApplyError> {
-        let stored = hot::get(batch, self.slice, old_seq)?;
+        let stored = hot_tier::get(batch, self.slice, old_seq)?;
         let key = match &stored {
             Some(stored) => {
                 row_codec::key_of(self.layouts, stored)?.ok_or_else(|| self.malformed())?
@@ -386,12 +390,12 @@ impl SliceWriter<'_> {
             }
         };
         let old = self.retire_version(batch, &key, old_seq, stored, carried)?;
-        hot::remove(batch, self.slice, old_seq, seq, &key);
+        hot_tier::remove(batch, self.slice, old_seq, seq, &key);
         Ok(old.map(|old| ChangeKind::Delete { old_seq, old }))
     }
 
     fn require_live(&self, batch: &Batch, key: &RowKey, seq: SeqId) -> Result<(), ApplyError> {
-        if hot::live_seq(batch, self.slice, key)? == Some(seq) {
+        if hot_tier::live_seq(batch, self.slice, key)? == Some(seq) {
             Ok(())
         } else {
             Err(Rejection::Stale.into())
@@ -419,7 +423,7 @@ impl SliceWriter<'_> {
             .pending_segment
             .filter(|begun| begun.seqs.contains(seq))
         {
-            cold::mark_dead(batch, self.slice, begun.name, seq);
+            cold_tier::mark_dead(batch, self.slice, begun.name, seq);
         }
         let old = match stored {
             Some(stored) => self
@@ -431,7 +435,7 @@ impl SliceWriter<'_> {
             }
             None => {
                 let name = self.segment_of(batch, seq)?;
-                cold::mark_dead(batch, self.slice, name, seq);
+                cold_tier::mark_dead(batch, self.slice, name, seq);
                 carried
             }
         };
@@ -446,7 +450,7 @@ impl SliceWriter<'_> {
         {
             return Ok(known.name);
         }
-        let segment = cold::segments(batch, self.slice, SeqRange::new(seq, seq))?
+        let segment = cold_tier::segments(batch, self.slice, SeqRange::new(seq, seq))?
             .pop()
             .ok_or(Rejection::Stale)?;
         Ok(self
@@ -464,10 +468,10 @@ impl SliceWriter<'_> {
         old_seq: SeqId,
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, ApplyError> {
-        let stored = stream::take(batch, self.slice, self.layouts.ttls(), old_seq)?;
+        let stored = stream_table::take(batch, self.slice, self.layouts.ttls(), old_seq)?;
         let stored = stored.ok_or(Rejection::Stale)?;
         let key = row_codec::key_of(self.layouts, &stored)?.unwrap_or_default();
-        hot::put_tombstone(batch, self.slice, old_seq, seq, &key);
+        hot_tier::put_tombstone(batch, self.slice, old_seq, seq, &key);
         self.removed(old_seq, &stored)
     }
 

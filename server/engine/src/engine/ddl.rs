@@ -182,7 +182,7 @@ impl Engine {
         mut def: StorageDef,
         credentials: Option<&str>,
     ) -> Result<(), Error> {
-        let existing = kalam_store::meta::STORAGES.all(&self.snapshot())?;
+        let existing = kalam_store::system_records::STORAGES.all(&self.snapshot())?;
         self.store()
             .files()?
             .prepare_definition(&mut def, credentials, &existing)?;

@@ -6,7 +6,7 @@
 
 use kalam_model::{Command, GroupId, MetaCommand, Timestamp};
 use kalam_store::Store;
-use kalam_store::meta::{COUNTERS, SNOWFLAKE_COUNTER};
+use kalam_store::system_records::{COUNTERS, SNOWFLAKE_COUNTER};
 use parking_lot::Mutex;
 
 use crate::error::Error;

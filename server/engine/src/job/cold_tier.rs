@@ -14,8 +14,8 @@
 mod file_maintenance;
 mod flush_policy;
 mod handles;
+mod job_progress;
 mod purged_user_files;
-mod running_job;
 mod segment_plan;
 mod storage_admin;
 mod worker;
@@ -29,11 +29,11 @@ use std::thread::JoinHandle;
 use kalam_model::TableNumber;
 use kalam_segment::Probe;
 use kalam_store::Store;
-use kalam_store::cold::owner;
+use kalam_store::cold_tier::storage_owner;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-pub use running_job::JobRequest;
+pub use job_progress::JobRequest;
 
 use self::handles::ColdTierHandles;
 use self::worker::{ColdTierWorker, Request};
@@ -119,7 +119,7 @@ impl ColdTier {
     /// before the first flush.
     pub(crate) async fn own_storage(&self, storage: String) -> Result<(), Error> {
         let store = self.store.clone();
-        let owned = tokio::task::spawn_blocking(move || owner::take(&store, &storage));
+        let owned = tokio::task::spawn_blocking(move || storage_owner::take(&store, &storage));
         Ok(owned.await.map_err(|_| Error::ShuttingDown)??)
     }
 

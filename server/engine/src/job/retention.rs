@@ -16,8 +16,8 @@ use std::time::Duration;
 use kalam_model::{
     ApplyResult, Command, MetaCommand, SeqId, TableDef, TableKind, TableNumber, Timestamp,
 };
-use kalam_store::meta::{self, EmptyKey};
-use kalam_store::{Store, hot, stream};
+use kalam_store::system_records::{self, EmptyKey};
+use kalam_store::{Store, hot_tier, stream_table};
 use parking_lot::{Condvar, Mutex};
 
 use crate::error::Error;
@@ -67,7 +67,8 @@ impl Retention {
         options: &EngineOptions,
     ) -> Result<Self, Error> {
         let stop = Arc::new(StopSignal::default());
-        let erased_ms = meta::COUNTERS.get(&store.snapshot(), meta::ERASURE_COUNTER)?;
+        let erased_ms =
+            system_records::COUNTERS.get(&store.snapshot(), system_records::ERASURE_COUNTER)?;
         let erased_until = Timestamp::from_unix_ms(erased_ms.unwrap_or_default());
         let job = Arc::new(Mutex::new(RetentionWorker {
             store,
@@ -251,7 +252,7 @@ impl RetentionSchedule {
         let table = versions.last()?;
         let ttl_ms = u64::from(table.options.ttl_seconds?) * SECOND_MS;
         let ttls = versions.iter().filter_map(|def| def.options.ttl_seconds);
-        let last_bucket_ms = stream::bucket_end_ms(ttls.max()?, newest);
+        let last_bucket_ms = stream_table::bucket_end_ms(ttls.max()?, newest);
         let state = self.streams.entry(table.number).or_default();
         if now_ms < state.due_ms || state.cutoff.unix_ms() >= last_bucket_ms {
             return None;
@@ -265,7 +266,7 @@ impl RetentionSchedule {
     fn purge_users(&mut self, store: &Store, now_ms: u64) -> Result<Vec<Command>, Error> {
         let (now, restorable) = (before(now_ms, 0), before(now_ms, self.user_ms));
         let mut commands = Vec::new();
-        meta::USERS.visit(&store.snapshot(), &EmptyKey, |user| {
+        system_records::USERS.visit(&store.snapshot(), &EmptyKey, |user| {
             let is_due =
                 user.purged_at.is_none() && user.deleted_at.is_some_and(|at| at < restorable);
             let is_new = |at: Timestamp| at > self.purges_known_until;
@@ -290,13 +291,13 @@ impl RetentionSchedule {
 /// does not have to read all families.
 fn purge_families(store: &Store, ended_before: Timestamp) -> Result<Vec<Command>, Error> {
     let mut ended = Vec::new();
-    meta::REFRESH_FAMILIES.visit(&store.snapshot(), &EmptyKey, |family| {
+    system_records::REFRESH_FAMILIES.visit(&store.snapshot(), &EmptyKey, |family| {
         if family.expires_at < ended_before {
             ended.push(family.id);
         }
         ControlFlow::Continue(())
     })?;
-    let commands = ended.chunks(hot::PURGE_KEYS_MAX).map(|ids| {
+    let commands = ended.chunks(hot_tier::PURGE_KEYS_MAX).map(|ids| {
         Command::Meta(MetaCommand::PurgeRefreshFamilies {
             ids: ids.to_vec(),
             ended_before,
@@ -312,14 +313,15 @@ fn purge_tombstones(
     table: TableNumber,
     below: SeqId,
 ) -> Result<Vec<Command>, Error> {
-    let scopes = hot::scopes_with_tombstones(&store.snapshot(), table, below)?;
-    let commands = scopes
-        .chunks(hot::PURGE_SCOPES_MAX)
-        .map(|scopes| Command::PurgeTombstones {
-            table,
-            below,
-            scopes: scopes.to_vec(),
-        });
+    let scopes = hot_tier::scopes_with_tombstones(&store.snapshot(), table, below)?;
+    let commands =
+        scopes
+            .chunks(hot_tier::PURGE_SCOPES_MAX)
+            .map(|scopes| Command::PurgeTombstones {
+                table,
+                below,
+                scopes: scopes.to_vec(),
+            });
     Ok(commands.collect())
 }
 

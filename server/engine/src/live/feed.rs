@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::outbound_queue::{ConnQueue, Slot};
 use super::row_security::FeedPolicy;
-use super::system_tables::is_system_table;
+use super::system_table_subscriptions::is_system_table;
 use crate::catalog::{Catalog, Table};
 
 /// The projection and order of a query, without its filter and limit. Feeds that agree on them share one instance.
@@ -359,7 +359,7 @@ impl Feed {
         let options = &self.table().def.options;
         options
             .ttl_seconds
-            .map(|_| kalam_store::stream::floor_of(options, now))
+            .map(|_| kalam_store::stream_table::floor_of(options, now))
     }
 }
 

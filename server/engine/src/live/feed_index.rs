@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 use kalam_link_core::Value;
 use kalam_model::{Change, ChangeKind, PolicyFilter, Row, TableNumber, UserId};
 use kalam_sql::LiveQuery;
-use kalam_store::{Slice, key};
+use kalam_store::{Slice, key_encoding};
 
 use super::feed::{Feed, FeedKey, QueryShape};
 use crate::apply::membership_changes::MembershipChange;
@@ -91,7 +91,7 @@ struct ValueHasher(RandomState);
 impl ValueHasher {
     /// Hashes a value. Returns `None` for NULL.
     fn hash(&self, value: &Value) -> Option<ValueHash> {
-        Some(self.0.hash_one(key::encode_key(&[value])?))
+        Some(self.0.hash_one(key_encoding::encode_key(&[value])?))
     }
 
     /// Returns the column values that the policy filter lists. Every row that it allows has one of them.

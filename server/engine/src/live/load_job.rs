@@ -1,8 +1,8 @@
 //! The blocking jobs that read a subscription's rows from storage: its initial snapshot in batches, and the changes
 //! that it missed. A job runs outside the connection's task, and returns the encoded frames for the connection to send.
 
-mod batches;
-mod frames;
+mod encode_frames;
+mod read_batches;
 mod subscribe;
 
 use std::cell::Cell;
@@ -20,7 +20,7 @@ use super::limit_window::{SeqRow, Window};
 use super::outbound_queue::{ConnQueue, Slot};
 use super::routing::FeedRegistration;
 use super::row_loader::{LoadError, LoadProgress, RowLoader, ScanControl, TableSnapshot, YieldFn};
-use super::system_tables::is_system_table;
+use super::system_table_subscriptions::is_system_table;
 use crate::error::Error;
 use crate::policies::Permissions;
 

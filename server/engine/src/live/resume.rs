@@ -2,7 +2,7 @@
 
 use kalam_link_core::message::ResyncReason;
 use kalam_model::{GroupId, PolicyPurpose, SeqId, TableDef};
-use kalam_store::meta;
+use kalam_store::system_records;
 
 use super::feed::Feed;
 use super::row_loader::{LoadError, TableSnapshot};
@@ -22,10 +22,10 @@ pub(crate) fn cannot_resume(
     let TableSnapshot::Stored(snapshot) = view else {
         return Ok(Some(ResyncReason::BelowResumeFloor));
     };
-    let group = meta::RESUME_FLOOR
+    let group = system_records::RESUME_FLOOR
         .get(snapshot, &GroupId::LOCAL)?
         .unwrap_or_default();
-    let table = meta::TABLE_FLOORS
+    let table = system_records::TABLE_FLOORS
         .get(snapshot, &(GroupId::LOCAL, feed.key.slice.table()))?
         .unwrap_or_default();
     Ok(
@@ -52,12 +52,14 @@ pub(crate) fn permissions_changed_since(
         return Ok(false);
     }
     let (snapshot, user) = (permissions.snapshot, &permissions.caller.user);
-    let has_changed = match meta::ROLE_CHANGES.get(snapshot, user)? {
+    let has_changed = match system_records::ROLE_CHANGES.get(snapshot, user)? {
         Some(last_seq) => last_seq >= from,
         // Formats 1 to 4 record only the wall-clock time of a change, and seqs can run ahead of that clock.
-        None => meta::USERS.get(snapshot, user)?.is_some_and(|account| {
-            account.version > 1 && account.updated_at.unix_ms() >= from.unix_ms()
-        }),
+        None => system_records::USERS
+            .get(snapshot, user)?
+            .is_some_and(|account| {
+                account.version > 1 && account.updated_at.unix_ms() >= from.unix_ms()
+            }),
     };
     Ok(has_changed
         || (permissions.caller.is_subject_to_policies(table)

@@ -17,12 +17,12 @@ use kalam_model::{GroupId, Row, RowKey, SeqId, SeqRange, Timestamp};
 use kalam_sql::SelectedColumn;
 use kalam_store::{
     CandidateRows, Direction, IndexSelector, Lookup, Slice, SliceReader, Snapshot, Tombstone,
-    TopNStrategy, key, meta,
+    TopNStrategy, key_encoding, system_records,
 };
 
 use super::feed::Feed;
 use super::limit_window::Window;
-use super::system_tables::PolledRows;
+use super::system_table_subscriptions::PolledRows;
 use crate::error::Error;
 
 /// The maximum number of rows that one batch scans, whether or not they match. It bounds how long other jobs wait for a
@@ -133,7 +133,7 @@ impl TableSnapshot {
     /// Returns the seq of the newest change in the snapshot.
     pub(crate) fn seq(&self) -> Result<SeqId, kalam_store::Error> {
         match self {
-            Self::Stored(snapshot) => Ok(meta::LAST_SEQ
+            Self::Stored(snapshot) => Ok(system_records::LAST_SEQ
                 .get(snapshot, &GroupId::LOCAL)?
                 .unwrap_or_default()),
             Self::System(reading) => Ok(reading.seq),
@@ -673,7 +673,7 @@ impl BatchBuilder<'_> {
             self.batch.last = Some(tombstone.seq);
             return Ok(true);
         }
-        let key = key::decode_key(&tombstone.key, &types)?;
+        let key = key_encoding::decode_key(&tombstone.key, &types)?;
         Ok(self.add_removed(tombstone.seq, Some(tombstone.old_seq), key))
     }
 

@@ -15,7 +15,7 @@ use kalam_model::{
     TableWrite, Value, WriteCommand,
 };
 use kalam_store::Sync;
-use kalam_store::meta::GAPS;
+use kalam_store::system_records::GAPS;
 use serde_json::json;
 
 use super::outbound_queue::Event;

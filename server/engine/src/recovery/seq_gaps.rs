@@ -7,7 +7,7 @@
 
 use kalam_link_core::SeqId;
 use kalam_model::{GroupId, Timestamp};
-use kalam_store::meta::{GAPS, Gap, LAST_SEQ};
+use kalam_store::system_records::{GAPS, Gap, LAST_SEQ};
 use kalam_store::{Reader, Store, Sync};
 
 /// The number of gaps that are kept, at one per start.

@@ -5,7 +5,7 @@
 //! commits that contain nothing but STREAM rows can be lost.
 
 use kalam_model::{GroupId, SeqId, TableKind, Timestamp};
-use kalam_store::meta::{
+use kalam_store::system_records::{
     AT_RISK, AtRisk, EmptyKey, LAST_SEQ, RESUME_FLOOR, TABLE_FLOORS, TABLES, TableFloors,
 };
 use kalam_store::{Batch, Store, Sync};

@@ -2,15 +2,15 @@
 //! that was re-created after the messages were delivered.
 //!
 //! A report that names an incarnation of the group is checked against it. An ACK without one is checked against the
-//! [fence](kalam_store::topic::fence): below the fence, it applies only to messages that the current group has
+//! [fence](kalam_store::topic::dropped_group_fence): below the fence, it applies only to messages that the current group has
 //! received.
 
 use std::time::Duration;
 
 use kalam_model::Timestamp;
 use kalam_model::topic::{AckedOffsets, Incarnation, TopicCommand, TopicDef, TopicRejection};
-use kalam_sql::topic::{Report, ReportTarget};
-use kalam_store::topic::{fence, progress};
+use kalam_sql::parse::topic::{Report, ReportTarget};
+use kalam_store::topic::{consumer_progress, dropped_group_fence};
 use tokio::time::Instant;
 
 use crate::apply::partition_of;
@@ -122,14 +122,16 @@ impl Engine {
         let assignments = consumers.assignments.lock();
         let snapshot = self.snapshot();
         let position =
-            progress::position(&snapshot, def.partition(target.partition), &target.group)?;
-        let current = position.as_ref().map(progress::GroupPosition::incarnation);
+            consumer_progress::position(&snapshot, def.partition(target.partition), &target.group)?;
+        let current = position
+            .as_ref()
+            .map(consumer_progress::GroupPosition::incarnation);
         let ack = |messages, outcome| CurrentAck {
             messages,
             incarnation: target.incarnation.or(current),
             outcome,
         };
-        let fence_end = fence::end(&snapshot, &def.id, &target.group)?;
+        let fence_end = dropped_group_fence::end(&snapshot, &def.id, &target.group)?;
         if target.incarnation.is_some() || fence_end == 0 {
             return Ok(Some(ack(messages.clone(), ReportOutcome::Acknowledged)));
         }

@@ -11,10 +11,10 @@ use kalam_model::topic::{
     TopicRejection,
 };
 use kalam_model::{Caller, Timestamp};
-use kalam_sql::topic::{Consume, KEEP_SECONDS_DEFAULT, ReportTarget};
+use kalam_sql::parse::topic::{Consume, KEEP_SECONDS_DEFAULT, ReportTarget};
 use kalam_store::Snapshot;
 use kalam_store::topic;
-use kalam_store::topic::progress::{self, GroupPosition};
+use kalam_store::topic::consumer_progress::{self, GroupPosition};
 use tokio::time::Instant;
 
 use super::access_control::ConsumerPermissions;
@@ -281,7 +281,7 @@ impl PollAttempt<'_> {
     ) -> Result<Self, Error> {
         let mut positions = Vec::with_capacity(partitions.len());
         for &partition in partitions {
-            match progress::position(&self.snapshot, partition, group)? {
+            match consumer_progress::position(&self.snapshot, partition, group)? {
                 Some(position) if !position.has_only_acks => positions.push(position),
                 _ => self.unjoined.push(partition.index),
             }

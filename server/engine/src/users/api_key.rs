@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kalam_model::{
     ApiKey, ApiKeyStatus, ApplyResult, MetaCommand, Rejection, Timestamp, UserId, UserRecord,
 };
-use kalam_store::meta;
+use kalam_store::system_records;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
@@ -73,13 +73,13 @@ impl Users {
     }
 
     pub fn api_key_by_name(&self, name: &str) -> Result<ApiKey, Error> {
-        let keys = meta::API_KEYS.all(&self.store.snapshot())?;
+        let keys = system_records::API_KEYS.all(&self.store.snapshot())?;
         let found = keys.into_iter().find(|key| key.name == name);
         found.ok_or_else(|| not_found(name))
     }
 
     pub fn api_key_by_id(&self, id: &str) -> Result<Option<ApiKey>, Error> {
-        Ok(meta::API_KEYS.get(&self.store.snapshot(), id)?)
+        Ok(system_records::API_KEYS.get(&self.store.snapshot(), id)?)
     }
 
     /// Authenticates an API key.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use kalam_model::{Authentication, ProviderLink, Timestamp, UserId, UserRecord};
-use kalam_store::meta;
+use kalam_store::system_records;
 use serde_json::Value as Json;
 
 use super::{ROOT, Users, require_active};
@@ -19,7 +19,7 @@ impl Users {
         subject: &str,
     ) -> Result<Option<Arc<UserRecord>>, Error> {
         let key = (issuer.to_owned(), subject.to_owned());
-        let Some(id) = meta::SUBJECTS.get(&self.store.snapshot(), &key)? else {
+        let Some(id) = system_records::SUBJECTS.get(&self.store.snapshot(), &key)? else {
             return Ok(None);
         };
         // The account may have changed between the two reads.

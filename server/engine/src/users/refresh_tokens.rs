@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use kalam_model::{ApplyResult, MetaCommand, RefreshFamily, Rejection, Timestamp, UserRecord};
-use kalam_store::meta;
+use kalam_store::system_records;
 
 use crate::error::Error;
 use crate::propose::{expect_done, unexpected};
@@ -48,7 +48,7 @@ impl Users {
         now: Timestamp,
         expires_at: Timestamp,
     ) -> Result<(Arc<UserRecord>, RefreshFamily), Error> {
-        let family = meta::REFRESH_FAMILIES
+        let family = system_records::REFRESH_FAMILIES
             .get(&self.store.snapshot(), id)?
             .filter(|family| !family.revoked && family.expires_at > now)
             .ok_or(Error::InvalidRefreshToken)?;

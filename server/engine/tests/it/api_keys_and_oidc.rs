@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kalam_engine::users::NewApiKey;
 use kalam_engine::{Credential, Engine, Error, NewUser};
 use kalam_model::{ApiKey, ApplyResult, Command, GroupId, MetaCommand, Role, UserRecord};
-use kalam_store::meta;
+use kalam_store::system_records;
 
 use crate::support::{at, engine, user};
 
@@ -48,8 +48,11 @@ async fn a_purged_account_leaves_neither_subject_nor_keys() {
     let purged = engine.propose(GroupId::Meta, Command::Meta(purge)).await;
     assert_eq!(purged.unwrap(), ApplyResult::Done);
     let snapshot = engine.snapshot();
-    assert_eq!(meta::SUBJECTS.all(&snapshot).unwrap(), [user("ben")]);
-    assert_eq!(meta::API_KEYS.all(&snapshot).unwrap().len(), 1);
+    assert_eq!(
+        system_records::SUBJECTS.all(&snapshot).unwrap(),
+        [user("ben")]
+    );
+    assert_eq!(system_records::API_KEYS.all(&snapshot).unwrap().len(), 1);
     engine.users().verify_api_key(&of_ben, at(3)).unwrap();
     account(&engine, "cat", "1").await.unwrap();
 }

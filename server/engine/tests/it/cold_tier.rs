@@ -15,9 +15,9 @@ use kalam_model::{
     ApplyResult, Command, ErrorCode, FileTask, GroupId, MetaCommand, Mutation, Rejection, Role,
     Row, Scope, SeqId, SeqRange, SliceDirectory, TableKind, Timestamp,
 };
-use kalam_segment::{FileOptions, block_on, names};
-use kalam_store::cold::{self, directories, recover};
-use kalam_store::meta::FILE_TASKS;
+use kalam_segment::{FileOptions, block_on, file_names};
+use kalam_store::cold_tier::{self, directories, rebuild_database};
+use kalam_store::system_records::FILE_TASKS;
 use kalam_store::{Slice, SliceReader, Store, StoreOptions};
 use serde_json::json;
 
@@ -149,13 +149,13 @@ async fn until(holds: impl Fn() -> bool) {
 async fn until_reconciled(engine: &Engine, data: &Path) {
     let slice = Slice::new(table(engine).def.number, &alice());
     until(|| {
-        let segments = cold::segments(&engine.snapshot(), &slice, SeqRange::ALL).unwrap();
+        let segments = cold_tier::segments(&engine.snapshot(), &slice, SeqRange::ALL).unwrap();
         let listed = segments
             .iter()
-            .map(|segment| names::path(&segment.place, segment.name));
+            .map(|segment| file_names::path(&segment.place, segment.name));
         files(data)
             == listed
-                .chain([format!("{DIRECTORY}/{}", names::MANIFEST)])
+                .chain([format!("{DIRECTORY}/{}", file_names::MANIFEST)])
                 .collect()
     })
     .await;
@@ -293,7 +293,7 @@ async fn i14_a_crash_at_any_file_operation_loses_and_revives_nothing() {
         drop(engine);
 
         std::fs::remove_dir_all(data.join("db")).unwrap();
-        recover::rebuild(
+        rebuild_database::rebuild(
             &data.join("db"),
             &data.join("storage"),
             "root",
@@ -376,7 +376,7 @@ async fn i4_a_snapshot_keeps_the_files_of_a_dropped_table() {
     until(|| {
         files(data.path())
             .iter()
-            .all(|file| file.starts_with(names::REPLACED))
+            .all(|file| file.starts_with(file_names::REPLACED))
     })
     .await;
     // The last maintenance pass at shutdown would remove the files.
@@ -415,7 +415,7 @@ async fn a_purged_user_leaves_no_file_though_replaced_ones_are_kept() {
     assert!(
         files(data.path())
             .iter()
-            .any(|file| file.starts_with(names::REPLACED))
+            .any(|file| file.starts_with(file_names::REPLACED))
     );
     assert_eq!(content(&engine), filled());
 

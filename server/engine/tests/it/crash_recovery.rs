@@ -5,7 +5,7 @@ use std::path::Path;
 
 use kalam_engine::{Durability, Engine, EngineOptions, Error, Table};
 use kalam_model::{Command, GroupId, SeqId, SnowflakeGenerator, TableKind, Timestamp};
-use kalam_store::{Store, StoreOptions, Sync, meta};
+use kalam_store::{Store, StoreOptions, Sync, system_records};
 
 use crate::support::{
     Random, alice, create, delete, dump, insert, rows, update, user, write_rows, written,
@@ -144,7 +144,7 @@ async fn i6_the_floors_of_streams_rise_after_an_unclean_run_that_synced() {
 }
 
 fn table_floor(engine: &Engine, table: &Table) -> SeqId {
-    meta::TABLE_FLOORS
+    system_records::TABLE_FLOORS
         .get(&engine.snapshot(), &(GroupId::LOCAL, table.def.number))
         .unwrap()
         .unwrap_or_default()
@@ -158,7 +158,7 @@ async fn ids_of_a_restart_come_after_those_of_the_rows_that_are_there() {
     let later = Timestamp::now().plus_ms(3_600_000);
     let mut batch = store.batch();
     let last_seq = SeqId::at_time(later.unix_ms());
-    meta::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &last_seq);
+    system_records::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &last_seq);
     batch.commit(Sync::No).unwrap();
     let before = SnowflakeGenerator::new(0, Timestamp(0)).next(later);
     let engine = Engine::open(store, EngineOptions::default()).unwrap();
@@ -171,8 +171,12 @@ async fn i6_lost_seqs_are_not_reused_after_the_clock_goes_back() {
     let store = Store::open_in_memory().unwrap();
     let last_ms = Timestamp::now().plus_ms(3_600_000).unix_ms();
     let mut batch = store.batch();
-    meta::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &SeqId::at_time(last_ms));
-    meta::AT_RISK.put(&mut batch, &meta::EmptyKey, &meta::AtRisk::Everything);
+    system_records::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &SeqId::at_time(last_ms));
+    system_records::AT_RISK.put(
+        &mut batch,
+        &system_records::EmptyKey,
+        &system_records::AtRisk::Everything,
+    );
     batch.commit(Sync::No).unwrap();
     let engine = Engine::open(store, EngineOptions::default()).unwrap();
     // Subscribers may have seen this seq within the longest `relaxed` window.
@@ -184,7 +188,7 @@ async fn i6_lost_seqs_are_not_reused_after_the_clock_goes_back() {
 }
 
 fn floor(engine: &Engine) -> SeqId {
-    meta::RESUME_FLOOR
+    system_records::RESUME_FLOOR
         .get(&engine.snapshot(), &GroupId::LOCAL)
         .unwrap()
         .unwrap_or_default()

@@ -6,7 +6,7 @@ use kalam_model::{
     ApplyResult, Command, ErrorCode, MetaCommand, Namespace, Rejection, SeqId, TableDef, TableId,
     TableKind, TableNumber, Timestamp, ViewDef,
 };
-use kalam_store::{Family, Store, hot};
+use kalam_store::{Family, Store, hot_tier};
 
 use crate::support::{
     Fixture, alice, altered, at, create, dump, engine, engine_on, insert, rows, table_def,
@@ -265,7 +265,7 @@ async fn i3_a_crash_between_the_steps_of_drop_is_repaired_at_open() {
     fixture.commit([Command::Meta(MetaCommand::DropTable { id, number })]);
     let store = fixture.store.clone();
     let statistics = || {
-        hot::table_statistics(&store.snapshot(), Family::Rows, number)
+        hot_tier::table_statistics(&store.snapshot(), Family::Rows, number)
             .unwrap()
             .rows
     };

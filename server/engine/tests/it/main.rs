@@ -3,13 +3,13 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests are tests
 
 mod api_keys_and_oidc;
-mod apply_model;
+mod apply_randomized;
 mod cold_tier;
 mod commit_failure;
 mod crash_recovery;
 mod ddl;
 mod deterministic_replay;
-mod live;
+mod live_simulation;
 mod support;
 mod users;
 mod writes;

@@ -12,8 +12,10 @@ use kalam_model::{
     Timestamp, UserId, Value, WriteCommand, WriteOutcome,
 };
 use kalam_segment::block_on;
-use kalam_store::cold::{self, SegmentBuilder};
-use kalam_store::{Direction, Family, Reader as _, Slice, SliceReader, Snapshot, Store, Sync, key};
+use kalam_store::cold_tier::{self, SegmentBuilder};
+use kalam_store::{
+    Direction, Family, Reader as _, Slice, SliceReader, Snapshot, Store, Sync, key_encoding,
+};
 
 /// 2026-01-01T00:00:00Z.
 pub const START_MS: u64 = 1_767_225_600_000;
@@ -113,7 +115,7 @@ pub fn row(id: i64, body: &str) -> Row {
 }
 
 pub fn row_key(id: i64) -> RowKey {
-    key::encode_key(&[&Value::BigInt(id)]).unwrap()
+    key_encoding::encode_key(&[&Value::BigInt(id)]).unwrap()
 }
 
 pub fn insert(id: i64, body: &str) -> Mutation {
@@ -209,10 +211,10 @@ pub fn rows_at(store: &Store, table: &Table, scope: &Scope, now: Timestamp) -> V
 
 /// Writes a segment's file from the snapshot at its start, and returns the command that adds it.
 pub fn add_segment(snapshot: &Snapshot, begun: PendingSegment) -> Command {
-    let layouts = cold::layouts(snapshot, begun.folder.table)
+    let layouts = cold_tier::layouts(snapshot, begun.folder.table)
         .unwrap()
         .unwrap();
-    let storage = cold::storage(snapshot, &begun.folder.place.storage).unwrap();
+    let storage = cold_tier::storage(snapshot, &begun.folder.place.storage).unwrap();
     let mut maker = SegmentBuilder::new(snapshot, &layouts, begun.clone()).unwrap();
     while block_on(maker.step()).unwrap() {}
     let segment = maker

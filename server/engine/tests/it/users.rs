@@ -9,7 +9,7 @@ use kalam_model::{
     ApplyResult, Authentication, Caller, Command, ErrorCode, GroupId, MetaCommand, RefreshFamily,
     Rejection, Role, Scope, TableKind, Timestamp, UserRecord,
 };
-use kalam_store::{Store, meta};
+use kalam_store::{Store, system_records};
 
 use crate::support::{
     at, create, engine, engine_on, insert, rows, table_write, user, write, written,
@@ -404,7 +404,9 @@ async fn last_seen_times_are_written_periodically() {
     let engine = engine_on(store.clone());
     create_user(&engine, "alice", PASSWORD).await.unwrap();
     let last_seen = |engine: &Engine| {
-        let record = meta::USERS.get(&engine.snapshot(), &user("alice")).unwrap();
+        let record = system_records::USERS
+            .get(&engine.snapshot(), &user("alice"))
+            .unwrap();
         engine.users().last_seen(&record.unwrap())
     };
     assert_eq!(last_seen(&engine), None);

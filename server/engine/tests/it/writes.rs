@@ -7,8 +7,8 @@ use kalam_model::{
     ApplyResult, ColumnId, Command, ErrorCode, GroupId, Rejection, RequestRecord, Scope, SeqId,
     TableKind, TableNumber, Timestamp, WriteCommand, slot_of,
 };
-use kalam_store::key::KEY_BYTES_MAX;
-use kalam_store::{Direction, Slice, Store, StreamScan, hot, meta};
+use kalam_store::key_encoding::KEY_BYTES_MAX;
+use kalam_store::{Direction, Slice, Store, StreamScan, hot_tier, system_records};
 
 use crate::support::{
     Fixture, alice, at, create, delete, engine, engine_on, insert, row, row_key, rows, table_write,
@@ -83,7 +83,7 @@ async fn ids_stay_unique_through_restarts_with_the_clock_behind() {
 
 #[tokio::test]
 async fn the_snowflake_watermark_is_not_written_once_writes_are_rejected() {
-    use kalam_store::meta::{COUNTERS, SNOWFLAKE_COUNTER};
+    use kalam_store::system_records::{COUNTERS, SNOWFLAKE_COUNTER};
 
     let engine = engine();
     let table = create(&engine, "t", TableKind::User).await;
@@ -174,7 +174,7 @@ fn a_delete_leaves_a_tombstone_with_its_own_seq() {
     let old = put(insert(1, "a"));
     let removed = put(delete(old));
     let slice = Slice::new(table.def.number, &alice());
-    let found = hot::tombstones(&fixture.store.snapshot(), &slice, .., usize::MAX).unwrap();
+    let found = hot_tier::tombstones(&fixture.store.snapshot(), &slice, .., usize::MAX).unwrap();
     assert_eq!(found.len(), 1);
     assert_eq!(
         (found[0].seq, found[0].old_seq, &found[0].key),
@@ -186,7 +186,7 @@ fn a_delete_leaves_a_tombstone_with_its_own_seq() {
         scopes: vec![alice()],
     }]);
     assert_eq!(
-        hot::tombstones(&fixture.store.snapshot(), &slice, .., usize::MAX).unwrap(),
+        hot_tier::tombstones(&fixture.store.snapshot(), &slice, .., usize::MAX).unwrap(),
         []
     );
 }
@@ -197,10 +197,10 @@ fn a_purge_that_reaches_its_limit_reports_unfinished() {
     let scopes = vec![alice(), Scope::User(user("bob"))];
     let slices = [0, 1].map(|index| Slice::new(table.def.number, &scopes[index]));
     let mut batch = fixture.store.batch();
-    let deleted = hot::PURGE_KEYS_MAX as u64 + 1;
+    let deleted = hot_tier::PURGE_KEYS_MAX as u64 + 1;
     for seq in 0..deleted {
         let slice = &slices[usize::from(seq > 5)];
-        hot::put_tombstone(&mut batch, slice, SeqId(seq), SeqId(seq), &row_key(1));
+        hot_tier::put_tombstone(&mut batch, slice, SeqId(seq), SeqId(seq), &row_key(1));
     }
     batch.commit(kalam_store::Sync::No).unwrap();
     let purge = Command::PurgeTombstones {
@@ -211,7 +211,11 @@ fn a_purge_that_reaches_its_limit_reports_unfinished() {
     assert_eq!(fixture.commit([purge.clone()]), [ApplyResult::Unfinished]);
     assert_eq!(fixture.commit([purge]), [ApplyResult::Done]);
     let snapshot = fixture.store.snapshot();
-    let left = slices.map(|slice| hot::tombstones(&snapshot, &slice, .., 1).unwrap().len());
+    let left = slices.map(|slice| {
+        hot_tier::tombstones(&snapshot, &slice, .., 1)
+            .unwrap()
+            .len()
+    });
     assert_eq!(left, [0, 0]);
 }
 
@@ -223,7 +227,7 @@ fn i6_the_floor_of_purged_tombstones_never_decreases() {
         let number = table.def.number;
         let (slice, deleted) = (Slice::new(number, &alice()), SeqId(deleted));
         let mut batch = fixture.store.batch();
-        hot::put_tombstone(&mut batch, &slice, deleted, deleted, &row_key(1));
+        hot_tier::put_tombstone(&mut batch, &slice, deleted, deleted, &row_key(1));
         batch.commit(kalam_store::Sync::No).unwrap();
         let below = SeqId(below);
         fixture.commit([Command::PurgeTombstones {
@@ -231,7 +235,8 @@ fn i6_the_floor_of_purged_tombstones_never_decreases() {
             below,
             scopes: vec![alice()],
         }]);
-        let floors = meta::TABLE_FLOORS.get(&fixture.store.snapshot(), &(GroupId::LOCAL, number));
+        let floors =
+            system_records::TABLE_FLOORS.get(&fixture.store.snapshot(), &(GroupId::LOCAL, number));
         floors.unwrap().unwrap().tombstones
     };
     assert_eq!(floor_after(&mut fixture, &table, 1, 100), SeqId(100));

@@ -1,5 +1,5 @@
 use super::*;
-use crate::name::{Namespace, TableId};
+use crate::object_name::{Namespace, TableId};
 use crate::table::{ColumnId, TableNumber, TableOptions};
 use crate::timestamp::Timestamp;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
-use kalam_model::name::check_new_identifier;
+use kalam_model::object_name::check_new_identifier;
 use kalam_model::{AccessDenied, Caller, Namespace, Scope, TableId};
 use kalam_sql::statement::TableRef;
 

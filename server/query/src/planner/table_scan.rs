@@ -3,10 +3,10 @@
 //! Rows are decoded on demand, column by column, in batches of at most [`BATCH_ROWS`]. If there is a filter, its
 //! columns are decoded first, and the other columns only for matching rows.
 
+mod distribute_ranges;
 pub(crate) mod index_join_rule;
 mod join_key_lookup;
 mod row_filter;
-mod sequence_ranges;
 
 use std::sync::Arc;
 
@@ -34,8 +34,8 @@ use kalam_store::{BatchScan, CandidateRows, Direction, IndexSelector, ScanReques
 
 use super::filter_pushdown::{self, SEQ_COLUMN};
 use super::table_provider::TableSource;
+use distribute_ranges::RangeQueue;
 use join_key_lookup::JoinKeyLookup;
-use sequence_ranges::RangeQueue;
 
 /// The description of a scan: its table, columns, filter and access path.
 #[derive(Clone)]

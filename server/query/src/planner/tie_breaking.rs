@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
     SelectItem, SetExpr, TableFactor,
 };
 use kalam_dialect::{FunctionKind, folded_name};
-use kalam_sql::plain::QueryShape;
+use kalam_sql::plain_query::QueryShape;
 
 use super::filter_pushdown::SEQ_COLUMN;
 

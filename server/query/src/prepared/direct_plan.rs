@@ -6,7 +6,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_link_core::Field;
 use kalam_model::{Namespace, TableId};
 use kalam_sql::ast;
-use kalam_sql::plain::{PlainQuery, QueryShape};
+use kalam_sql::plain_query::{PlainQuery, QueryShape};
 
 use crate::names::table_lookup;
 use crate::output::result::EncodedColumns;

@@ -5,7 +5,7 @@ use kalam_link_core::SeqId;
 use kalam_model::{Row, RowKey};
 use kalam_sql::ast;
 use kalam_sql::{ColumnScope, EvalContext, Expr, PointFilter, RowValues};
-use kalam_store::key;
+use kalam_store::key_encoding;
 
 use super::row_projection::mentions_seq;
 use crate::error::Error;
@@ -51,7 +51,7 @@ impl KeyFilter {
         };
         Ok(keys
             .iter()
-            .map(|values| key::encode_key(&values.iter().collect::<Vec<_>>()))
+            .map(|values| key_encoding::encode_key(&values.iter().collect::<Vec<_>>()))
             .collect())
     }
 

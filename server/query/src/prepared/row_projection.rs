@@ -297,7 +297,7 @@ pub(crate) fn mentions_seq(tree: &impl ast::Visit) -> bool {
 }
 
 fn require_plain(options: &ast::WildcardAdditionalOptions) -> Result<(), Error> {
-    if kalam_sql::plain::is_plain_wildcard(options) {
+    if kalam_sql::plain_query::is_plain_wildcard(options) {
         Ok(())
     } else {
         Err(kalam_sql::Error::NeedsPlanner(format!("*{options}")).into())

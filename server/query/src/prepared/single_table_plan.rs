@@ -9,7 +9,7 @@ use kalam_sql::ast::{self, SelectItem};
 use kalam_sql::statement::{self, Assignment, Cell, ConflictAction, InsertSource, OnConflict};
 use kalam_sql::{ColumnScope, Expr, Limit};
 
-use super::conflict_arbiters::Arbiters;
+use super::on_conflict::Arbiters;
 use super::primary_key_filter::KeyFilter;
 use super::row_projection::{RowProjection, mentions_seq};
 use crate::error::Error;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use kalam_link_core::{SeqId, Value, append_cell};
 use kalam_model::Row;
-use kalam_sql::plain::{BoundQuery, PlainQuery};
+use kalam_sql::plain_query::{BoundQuery, PlainQuery};
 
 use crate::context::read_view::ReadView;
 use crate::error::Error;

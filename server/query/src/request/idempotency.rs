@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use kalam_link_core::http::QueryResult;
 use kalam_link_core::{Field, SeqId, UserId};
 use kalam_model::{Caller, RequestRecord, Slot};
-use kalam_store::{Snapshot, requests};
+use kalam_store::{Snapshot, idempotent_requests};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use twox_hash::XxHash64;
@@ -79,7 +79,7 @@ impl RequestKey {
         snapshot: &Snapshot,
         slot: Slot,
     ) -> Result<Option<(SeqId, Vec<WriteResult>)>, Error> {
-        let Some(stored) = requests::get(snapshot, slot, &self.user, &self.id)? else {
+        let Some(stored) = idempotent_requests::get(snapshot, slot, &self.user, &self.id)? else {
             return Ok(None);
         };
         if stored.hash != self.hash {

@@ -6,7 +6,7 @@
 use kalam_engine::users::NewApiKey;
 use kalam_link_core::{DataType, Value};
 use kalam_model::Timestamp;
-use kalam_sql::api_key::ApiKeyStatement;
+use kalam_sql::parse::api_key::ApiKeyStatement;
 
 use super::users::{manageable_account, require_admin, require_rank};
 use crate::error::Error;

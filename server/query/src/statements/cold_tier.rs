@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kalam_engine::{JobInfo, JobKind, JobRequest, Table, table_job_parameters};
 use kalam_link_core::{DataType, Value};
 use kalam_model::TableKind;
-use kalam_sql::storage::{StorageStatement, Tables};
+use kalam_sql::parse::cold_tier::{StorageStatement, Tables};
 use serde_json::json;
 
 use super::ddl::{namespaces, storages, tables};

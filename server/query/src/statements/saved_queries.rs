@@ -1,7 +1,7 @@
 //! SAVE QUERY, DROP SAVED QUERY and CLEAR QUERY HISTORY. Each account has its own saved queries and history.
 
 use kalam_model::{QueryList, SavedQuery};
-use kalam_sql::saved_query::SavedQueryStatement;
+use kalam_sql::parse::saved_query::SavedQueryStatement;
 
 use crate::error::Error;
 use crate::output::result::StatementResult;

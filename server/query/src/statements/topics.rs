@@ -6,8 +6,8 @@ use kalam_engine::topics::{Consume, Delivery, Report, ReportOutcome, ReportTarge
 use kalam_link_core::{DataType, Value};
 use kalam_model::topic::{Incarnation, Operation, TopicDef, TopicNumber, TopicSource};
 use kalam_model::{Action, TableDef, TableKind};
+use kalam_sql::parse::topic::{AlterTopic, TopicStatement, bind_condition};
 use kalam_sql::statement::{IfExists, Statement, TableRef};
-use kalam_sql::topic::{AlterTopic, TopicStatement, bind_condition};
 
 use super::ddl::tables;
 use super::users::require_admin;

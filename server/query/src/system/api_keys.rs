@@ -2,7 +2,7 @@
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::Timestamp;
-use kalam_store::{Snapshot, meta};
+use kalam_store::{Snapshot, system_records};
 
 use super::{Rows, SYSTEM, SystemTable, optional_time, text, time};
 use crate::error::Error;
@@ -26,11 +26,11 @@ pub(super) const TABLE: SystemTable = SystemTable {
 
 /// Returns one row per API key, sorted by name.
 pub(crate) fn rows(snapshot: &Snapshot, now: Timestamp) -> Result<Vec<Vec<Value>>, Error> {
-    let mut keys = meta::API_KEYS.all(snapshot)?;
+    let mut keys = system_records::API_KEYS.all(snapshot)?;
     keys.sort_by(|one, other| one.name.cmp(&other.name));
     let mut rows = Vec::with_capacity(keys.len());
     for key in keys {
-        let account = meta::USERS.get(snapshot, &key.user)?;
+        let account = system_records::USERS.get(snapshot, &key.user)?;
         let status = key.status(account.as_ref(), now);
         rows.push(vec![
             text(key.name),

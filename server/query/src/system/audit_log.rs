@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::AuditRecord;
-use kalam_store::meta;
+use kalam_store::system_records;
 
 use super::context::SystemContext;
 use super::paged_table::{self, OpenPages};
@@ -33,7 +33,7 @@ fn open(context: &SystemContext<'_>) -> OpenPages {
     let snapshot = context.snapshot.clone();
     Arc::new(move || {
         let mut same_time = (0, 0_u32);
-        paged_table::of_records(&meta::AUDIT, &snapshot, move |record| {
+        paged_table::of_records(&system_records::AUDIT, &snapshot, move |record| {
             same_time = if same_time.0 == record.at.0 {
                 (record.at.0, same_time.1 + 1)
             } else {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Scope, Segment, TableDef};
-use kalam_segment::names;
-use kalam_store::cold::{self, ColdSummary};
+use kalam_segment::file_names;
+use kalam_store::cold_tier::{self, ColdSummary};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Error, Slice, Snapshot};
 use serde_json::json;
@@ -87,7 +87,7 @@ impl ManifestCursor {
 fn row(snapshot: &Snapshot, table: &TableDef, scope: &Scope) -> Result<Vec<Value>, Error> {
     let slice = Slice::new(table.number, scope);
     let summary = ColdSummary::of(snapshot, &slice)?;
-    let hot = cold::hot_rows(snapshot, &slice, summary.hot, |_| false)?;
+    let hot = cold_tier::hot_rows(snapshot, &slice, summary.hot, |_| false)?;
     let segments = || summary.segments.iter().map(|(segment, _)| segment);
     Ok(vec![
         text(table.id.namespace.as_str()),
@@ -117,7 +117,7 @@ fn row(snapshot: &Snapshot, table: &TableDef, scope: &Scope) -> Result<Vec<Value
 fn file((segment, dead): &(Segment, u64)) -> serde_json::Value {
     json!({
         "storage": segment.place.storage,
-        "file": names::path(&segment.place, segment.name),
+        "file": file_names::path(&segment.place, segment.name),
         "rows": segment.rows,
         "deleted_rows": dead,
         "bytes": segment.bytes,

@@ -14,7 +14,7 @@ use datafusion::physical_plan::streaming::PartitionStream;
 use futures::stream;
 use kalam_link_core::{Field, Value};
 use kalam_store::Snapshot;
-use kalam_store::meta::{MetaKey, Space};
+use kalam_store::system_records::{MetaKey, Space};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -2,7 +2,7 @@
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::{QueryList, SavedQuery};
-use kalam_store::meta;
+use kalam_store::system_records;
 
 use super::context::SystemContext;
 use super::{Rows, SYSTEM, SystemTable, text, time};
@@ -35,7 +35,7 @@ fn rows(context: &SystemContext<'_>, list: QueryList) -> Result<Vec<Vec<Value>>,
             time(query.saved_at),
         ]
     };
-    Ok(meta::QUERIES
+    Ok(system_records::QUERIES
         .under(&context.snapshot, &(&context.caller.user, list))?
         .into_iter()
         .map(row)

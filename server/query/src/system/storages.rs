@@ -3,7 +3,7 @@
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Namespace, PathTemplates, StorageDef, StorageKind, TableOptions};
 use kalam_segment::StorageRegistry;
-use kalam_store::meta::STORAGES;
+use kalam_store::system_records::STORAGES;
 
 use super::context::SystemContext;
 use super::{Rows, SYSTEM, SystemTable, optional_text, optional_time, text, time};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::{SeqRange, TableDef, TableKind};
-use kalam_store::cold::{self, ColdSummary};
+use kalam_store::cold_tier::{self, ColdSummary};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Slice, Snapshot};
 
@@ -106,7 +106,7 @@ impl SizeCounter {
             return Ok(Some(vec![names.into_iter().chain(numbers).collect()]));
         }
         for found in hot {
-            if let Some(hot) = cold::hot_rows(
+            if let Some(hot) = cold_tier::hot_rows(
                 snapshot,
                 &Slice::new(table.number, &found.scope),
                 SeqRange::ALL,

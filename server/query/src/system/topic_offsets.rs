@@ -1,7 +1,7 @@
 //! `system.topic_offsets`: the committed offset of each consumer group in each partition.
 
 use kalam_link_core::{DataType, Value};
-use kalam_store::topic::progress;
+use kalam_store::topic::consumer_progress;
 
 use super::context::SystemContext;
 use super::{Rows, SYSTEM, SystemTable, number, text, time, unsigned};
@@ -24,7 +24,7 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let (snapshot, mut rows) = (context.engine.snapshot(), Vec::new());
     for def in context.catalog.topics().all() {
         for partition in def.all_partitions() {
-            for position in progress::positions(&snapshot, partition)? {
+            for position in consumer_progress::positions(&snapshot, partition)? {
                 rows.push(vec![
                     text(def.id.to_string()),
                     text(position.group.as_str()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kalam_engine::Engine;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Impersonation, Role, Timestamp, UserRecord};
-use kalam_store::meta;
+use kalam_store::system_records;
 
 use super::context::SystemContext;
 use super::paged_table::{self, OpenPages};
@@ -41,7 +41,9 @@ fn open(context: &SystemContext<'_>) -> OpenPages {
     Arc::new(move || {
         let engine = Arc::clone(&engine);
         engine.live().record_last_seen();
-        paged_table::of_records(&meta::USERS, &snapshot, move |user| row(user, &engine, now))
+        paged_table::of_records(&system_records::USERS, &snapshot, move |user| {
+            row(user, &engine, now)
+        })
     })
 }
 

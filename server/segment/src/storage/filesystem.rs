@@ -11,7 +11,7 @@ use bytes::Bytes;
 use object_store::UpdateVersion;
 
 use super::VersionedFile;
-use crate::names::UNFINISHED;
+use crate::file_names::UNFINISHED;
 
 /// A storage in a local directory. Subdirectories are created with their first file and removed with their last.
 pub(crate) struct FilesystemBackend {

@@ -4,7 +4,7 @@ use std::io;
 
 use super::{Backend, Storage};
 use crate::error::Error;
-use crate::lease;
+use crate::storage_lease;
 
 const FILE: &str = "kalamdb.check";
 const MOVED_FILE: &str = "kalamdb.moved.check";
@@ -71,7 +71,7 @@ impl Storage {
         if let (Backend::Bucket(bucket), None) = (&self.backend, &probe.error) {
             match bucket.probe().await {
                 Ok(warnings) => probe.warnings = warnings,
-                Err(cause) => probe.error = Some(self.failure(lease::FILE, &cause)),
+                Err(cause) => probe.error = Some(self.failure(storage_lease::FILE, &cause)),
             }
         }
         probe
@@ -80,7 +80,7 @@ impl Storage {
     /// Probes a storage to which this server cannot write, for the given reason.
     pub async fn probe_reads(&self, reason: Error) -> Probe {
         Probe {
-            readable: self.get(lease::FILE).await.is_ok(),
+            readable: self.get(storage_lease::FILE).await.is_ok(),
             listable: self.list("").await.is_ok(),
             error: Some(reason),
             ..Probe::default()

@@ -5,7 +5,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 
 use super::wrong_type;
 use crate::coerce::{normalize_f32, normalize_f64};
-use crate::decimals::{self, PrecisionScale};
+use crate::decimal_arithmetic::{self, PrecisionScale};
 use crate::error::Error;
 use crate::expr::{Arithmetic, Ty};
 
@@ -51,7 +51,7 @@ pub(crate) fn apply(
         (V::Decimal(_), _) | (_, V::Decimal(_)) => {
             let (a, b) = (decimal(left)?, decimal(right)?);
             let result = digits(a, types[0]).result(operator, digits(b, types[1]));
-            decimals::compute(operator, a, b, result.scale).map(V::Decimal)
+            decimal_arithmetic::compute(operator, a, b, result.scale).map(V::Decimal)
         }
         _ => Err(wrong_type(
             "a number",
@@ -170,7 +170,7 @@ fn double(value: &Value) -> Result<f64, Error> {
     match value {
         Value::Double(number) => Ok(*number),
         Value::Float(number) => Ok(f64::from(*number)),
-        Value::Decimal(number) => Ok(decimals::to_double(*number)),
+        Value::Decimal(number) => Ok(decimal_arithmetic::to_double(*number)),
         Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => Ok(integer(value)? as f64),
         other => Err(wrong_type("a number", other)),
     }

@@ -12,10 +12,10 @@ use crate::coerce::time::{
     parse_time,
 };
 use crate::coerce::{check_json, embedding_from_json, normalize_f32, normalize_f64};
-use crate::decimals::{self, PrecisionScale};
+use crate::decimal_arithmetic::{self, PrecisionScale};
 use crate::error::Error;
 use crate::expr::OnFailure;
-use crate::expr::types::{is_numeric, is_text};
+use crate::expr::result_types::{is_numeric, is_text};
 
 /// Returns whether this module implements the cast, which it does only if the result is certain to match DataFusion's.
 pub(crate) fn is_castable(from: DataType, to: DataType) -> bool {
@@ -149,7 +149,7 @@ fn to_integer(value: &Value, target: DataType) -> Result<i64, Error> {
         Value::Float(number) => nearest(f64::from(*number)).ok_or(out_of_range),
         Value::Double(number) => nearest(*number).ok_or(out_of_range),
         Value::Decimal(number) => {
-            let whole = decimals::round(
+            let whole = decimal_arithmetic::round(
                 *number,
                 PrecisionScale {
                     precision: Decimal::PRECISION_MAX,
@@ -184,7 +184,7 @@ fn to_double(value: &Value) -> Result<f64, Error> {
     match value {
         Value::Float(number) => Ok(f64::from(*number)),
         Value::Double(number) => Ok(*number),
-        Value::Decimal(number) => Ok(decimals::to_double(*number)),
+        Value::Decimal(number) => Ok(decimal_arithmetic::to_double(*number)),
         Value::Text(text) | Value::Json(text) => text
             .trim_ascii()
             .parse()
@@ -215,18 +215,18 @@ fn to_decimal(value: &Value, precision: u8, scale: u8) -> Result<Decimal, Error>
     let digits = PrecisionScale { precision, scale };
     let target = digits.data_type();
     match value {
-        Value::Float(number) => decimals::from_float(number, digits),
-        Value::Double(number) => decimals::from_float(number, digits),
-        Value::Decimal(number) => decimals::round(*number, digits),
+        Value::Float(number) => decimal_arithmetic::from_float(number, digits),
+        Value::Double(number) => decimal_arithmetic::from_float(number, digits),
+        Value::Decimal(number) => decimal_arithmetic::round(*number, digits),
         Value::Text(text) | Value::Json(text) => {
             let number = text
                 .trim()
                 .parse()
                 .ok()
                 .filter(|_| !text.contains(['e', 'E']));
-            decimals::round(number.ok_or_else(|| invalid(text, target))?, digits)
+            decimal_arithmetic::round(number.ok_or_else(|| invalid(text, target))?, digits)
         }
-        other => decimals::round(to_integer(other, target)?.into(), digits),
+        other => decimal_arithmetic::round(to_integer(other, target)?.into(), digits),
     }
 }
 

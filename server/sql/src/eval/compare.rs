@@ -11,7 +11,7 @@ use super::cast::cast;
 use super::type_of;
 use crate::error::Error;
 use crate::expr::OnFailure;
-use crate::expr::types::comparison_type;
+use crate::expr::result_types::comparison_type;
 
 const DAY_MICROS: i128 = 86_400_000_000;
 

@@ -11,13 +11,13 @@ use sqlparser::ast;
 use super::compile::{cast_to, constant, fold, is_foldable, needs_planner};
 use super::concat::concatenation;
 use super::operand_types::{to_comparable, unify_branches, unify_compared};
-use super::types::{arithmetic_type, is_numeric, union_type};
+use super::result_types::{arithmetic_type, is_numeric, union_type};
 use super::{Node, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::scan_budget::ScanBudget;
-use crate::functions::{Function, date_of};
 use crate::params;
+use crate::scalar_functions::{Function, date_of};
 
 /// The values that an expression is bound to.
 #[derive(Clone, Copy)]

@@ -8,17 +8,17 @@ use super::literal::{self, Sign};
 use super::operand_types::{
     Purpose, infer_numeric_parameter, to_comparable, unify_branches, unify_compared,
 };
-use super::types::{arithmetic_type, is_numeric, union_type};
+use super::result_types::{arithmetic_type, is_numeric, union_type};
 use super::{
     Arithmetic, CaseSensitivity, ColumnScope, Comparison, Expr, Node, OnFailure, Ty, TypedNode,
     Usage,
 };
-use crate::decimals;
+use crate::decimal_arithmetic;
 use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::scan_budget::ScanBudget;
-use crate::functions::{self, Function};
-use crate::vector::VectorMetric;
+use crate::scalar_functions::{self, Function};
+use crate::vector_distance::VectorMetric;
 
 /// The maximum expression depth. Deeper expressions go to the planner, which grows its stack as needed.
 const DEPTH_MAX: usize = 96;
@@ -142,7 +142,7 @@ impl Compiler<'_> {
     }
 
     fn number(&mut self, value: Value) -> TypedNode {
-        if matches!(value, Value::Decimal(number) if !decimals::fits_double(number)) {
+        if matches!(value, Value::Decimal(number) if !decimal_arithmetic::fits_double(number)) {
             self.uses.declared_decimals += 1;
         }
         constant(value)
@@ -607,7 +607,7 @@ impl Compiler<'_> {
 
     fn function(&mut self, function: &ast::Function, ast: &ast::Expr) -> Result<TypedNode, Error> {
         let (name, arguments) =
-            functions::simple_call(function).ok_or_else(|| needs_planner(ast))?;
+            scalar_functions::simple_call(function).ok_or_else(|| needs_planner(ast))?;
         if let (Some(metric), &[left, right]) = (VectorMetric::of_function(&name), &arguments[..]) {
             return self.distance(metric, [left, right], ast);
         }
@@ -736,7 +736,7 @@ pub(super) fn cast_to(
 
 /// Returns the target type of a CAST, or `None` if it is unsupported or has a length limit.
 fn cast_target(data_type: &ast::DataType) -> Option<DataType> {
-    let written = crate::types::column_type(data_type).ok()?;
+    let written = crate::type_names::column_type(data_type).ok()?;
     written.max_chars.is_none().then_some(written.data_type)
 }
 

@@ -6,8 +6,8 @@ use sqlparser::ast;
 use super::compile::{Compiler, cast_to, has_text_form, needs_planner};
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
-use crate::functions::simple_call;
-use crate::json::is_json_container;
+use crate::json_operators::is_json_container;
+use crate::scalar_functions::simple_call;
 
 const JSON: Ty = Ty::Known(DataType::Json);
 

@@ -3,7 +3,7 @@
 use kalam_link_core::{DataType, Decimal, Value};
 use sqlparser::ast;
 
-use crate::decimals::{self, PrecisionScale};
+use crate::decimal_arithmetic::{self, PrecisionScale};
 use crate::error::Error;
 
 /// The sign of a numeric literal.
@@ -26,7 +26,7 @@ pub(super) fn number(digits: &str, sign: Sign) -> Result<Option<Value>, Error> {
     {
         return Ok(None);
     }
-    if let Some(number) = decimals::literal(&signed) {
+    if let Some(number) = decimal_arithmetic::literal(&signed) {
         return Ok(Some(Value::Decimal(number)));
     }
     match signed.parse::<f64>() {

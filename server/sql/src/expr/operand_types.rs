@@ -7,7 +7,7 @@ use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::literal::{self, DecimalRecovery};
-use super::types::{comparison_type, fold_types, is_decimal, is_numeric, is_text};
+use super::result_types::{comparison_type, fold_types, is_decimal, is_numeric, is_text};
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::cast::invalid;

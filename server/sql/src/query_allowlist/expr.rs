@@ -1,6 +1,6 @@
 //! The allow-list for expressions.
 
-use kalam_model::name::IDENTIFIER_BYTES_MAX;
+use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use sqlparser::ast::{
     AccessExpr, CastKind, CeilFloorKind, CharacterLength, DataType, Expr, Function, FunctionArg,
     FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident,

@@ -1,7 +1,7 @@
 use futures::FutureExt as _;
 use kalam_engine::{Engine, EngineOptions};
 use kalam_model::{Command, GroupId, MetaCommand};
-use kalam_store::{Store, StoreOptions, meta};
+use kalam_store::{Store, StoreOptions, system_records};
 use tempfile::TempDir;
 
 use super::super::jwt::TokenSigner;
@@ -57,7 +57,7 @@ async fn logout_revokes_tokens_issued_with_a_longer_lifetime() {
 
 fn is_revoked(auth: &Auth, token: &str) -> bool {
     let claims = auth.tokens.verify(token).unwrap();
-    let family = meta::REFRESH_FAMILIES
+    let family = system_records::REFRESH_FAMILIES
         .get(&auth.engine.snapshot(), claims.family())
         .unwrap();
     family.unwrap().revoked
@@ -98,7 +98,7 @@ async fn remove_record(auth: &Auth, session: &str) {
         .propose(GroupId::Meta, Command::Meta(command))
         .await
         .unwrap();
-    let record = meta::REFRESH_FAMILIES.get(&auth.engine.snapshot(), session);
+    let record = system_records::REFRESH_FAMILIES.get(&auth.engine.snapshot(), session);
     assert!(record.unwrap().is_none());
 }
 

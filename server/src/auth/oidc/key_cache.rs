@@ -15,7 +15,7 @@ use kalam_link_core::ErrorCode;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fetch::{FetchError, KeyFetcher};
+use super::fetch_keys::{FetchError, KeyFetcher};
 use super::jwks::Key;
 use super::token::SignedToken;
 use crate::config::{OidcConfig, ProviderSetting};

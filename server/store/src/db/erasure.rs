@@ -8,10 +8,10 @@ use kalam_model::{Slot, Timestamp};
 use rocksdb::{AsRawPtr as _, BottommostLevelCompaction, CompactOptions};
 
 use super::{Family, MANIFEST_BYTES_MAX, Store};
-use crate::batch::Sync;
 use crate::error::Error;
-use crate::key;
-use crate::meta::{COUNTERS, ERASURE_COUNTER};
+use crate::key_encoding;
+use crate::system_records::{COUNTERS, ERASURE_COUNTER};
+use crate::write_batch::Sync;
 
 /// RocksDB's default of `max_manifest_space_amp_pct`.
 const MANIFEST_GROWTH_PERCENT: usize = 500;
@@ -33,7 +33,7 @@ impl Store {
             database.compact_range_cf_opt(family, start, end, &options);
         };
         for slot in slots {
-            let range = key::prefix_range(&slot.0.to_be_bytes());
+            let range = key_encoding::prefix_range(&slot.0.to_be_bytes());
             for family in [
                 Family::Rows,
                 Family::Keys,

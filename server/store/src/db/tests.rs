@@ -381,7 +381,7 @@ fn i11_a_directory_of_a_newer_version_is_rejected() {
     {
         let store = Store::open(home.path(), &StoreOptions::default()).unwrap();
         let mut batch = store.batch();
-        meta::put_format_version(&mut batch, FORMAT_VERSION + 1);
+        system_records::put_format_version(&mut batch, FORMAT_VERSION + 1);
         batch.commit(Sync::Yes).unwrap();
     }
     let again = Store::open(home.path(), &StoreOptions::default());
@@ -431,7 +431,7 @@ fn a_compacted_slot_keeps_nothing_that_was_deleted() {
     store.flush().unwrap();
     let before = store.statistics().live_file_bytes;
     let mut batch = store.batch();
-    batch.delete_range(Family::Rows, crate::key::prefix_range(&prefix));
+    batch.delete_range(Family::Rows, crate::key_encoding::prefix_range(&prefix));
     batch.commit(Sync::No).unwrap();
     store
         .erase_deleted(

@@ -9,7 +9,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::layout::widens;
+use crate::row_layout::widens;
 use crate::testing::{column, data_type, nullable_value, table};
 
 fn layouts(versions: &[&TableDef]) -> Arc<Layouts> {
@@ -340,7 +340,7 @@ fn the_key_of_a_row_follows_key_order() {
     let key = layouts
         .key_of(&Row(vec![Value::Int(1), Value::Text("a".into())]))
         .unwrap();
-    let values = crate::key::decode_key(&key, &layouts.key_types()).unwrap();
+    let values = crate::key_encoding::decode_key(&key, &layouts.key_types()).unwrap();
     assert_eq!(values, [Value::Text("a".into()), Value::Int(1)]);
     assert_eq!(layouts.key_of(&Row(vec![Value::Int(1), Value::Null])), None);
 }

@@ -9,8 +9,8 @@ use kalam_model::{
     AllowedValues, IndexColumn, IndexDef, OrderColumn, Restriction, RowKey, TableDef, Value,
 };
 
-use crate::hot::{Direction, KeyRange};
-use crate::key;
+use crate::hot_tier::{Direction, KeyRange};
+use crate::key_encoding;
 
 /// Value lists on several columns multiply into key ranges. A column whose list would exceed this many ranges is left
 /// to the filter.
@@ -180,7 +180,7 @@ impl<'a> AccessPath<'a> {
 
 /// Returns whether a value can occur in a key. Longer values cannot, and every range would hold a copy of them.
 fn is_short(value: &Value) -> bool {
-    value.heap_bytes() <= key::KEY_BYTES_MAX
+    value.heap_bytes() <= key_encoding::KEY_BYTES_MAX
 }
 
 impl PathColumn {
@@ -203,8 +203,8 @@ impl PathColumn {
     fn after(self, before: &RowKey, value: &Value) -> Option<RowKey> {
         let mut bytes = before.0.clone();
         match self.indexed {
-            Some(column) => key::push_indexed(&mut bytes, value, column),
-            None => key::push_value(&mut bytes, value)?,
+            Some(column) => key_encoding::push_indexed(&mut bytes, value, column),
+            None => key_encoding::push_value(&mut bytes, value)?,
         }
         Some(RowKey(bytes))
     }

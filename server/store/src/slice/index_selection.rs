@@ -18,8 +18,8 @@ use super::SliceReader;
 use super::access_path::AccessPath;
 use super::top_n::TopNScan;
 use crate::error::Error;
-use crate::hot::{Direction, KeyRange, KeyScan};
-use crate::meta::INDEX_COPIES;
+use crate::hot_tier::{Direction, KeyRange, KeyScan};
+use crate::system_records::INDEX_COPIES;
 
 /// The maximum number of candidate rows. Fetching a row by sequence number costs about as much as scanning ten, and
 /// discovering that there are too many candidates takes a few milliseconds.

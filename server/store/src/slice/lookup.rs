@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use kalam_model::{Row, RowKey, SeqId};
 
 use super::SliceReader;
-use super::cold::{self, SeqSelection};
+use super::scan_cold_tier::{self, SeqSelection};
 use crate::db::Reader as _;
 use crate::error::Error;
 
@@ -78,7 +78,7 @@ impl Lookup {
             return Ok(Vec::new());
         }
         let versions = SeqSelection::named(versions.collect());
-        let segments = crate::cold::segments(snapshot, slice, versions.span())?;
+        let segments = crate::cold_tier::segments(snapshot, slice, versions.span())?;
         Ok(segments
             .iter()
             .filter_map(|segment| versions.named_in(segment.seqs))
@@ -97,7 +97,8 @@ impl Lookup {
     async fn fetch(&mut self, seq: SeqId, upcoming: &[SeqId]) -> Result<Option<Row>, Error> {
         loop {
             let mut requested = [&upcoming[..upcoming.len().min(self.ahead_rows)], &[seq]].concat();
-            let found = cold::rows_at(&self.reader, requested.clone(), AHEAD_BYTES).await?;
+            let found =
+                scan_cold_tier::rows_at(&self.reader, requested.clone(), AHEAD_BYTES).await?;
             if found.values().map(Row::encoded_bytes).sum::<usize>() > AHEAD_BYTES {
                 // The search stopped early, so nothing is known about the other sequence numbers.
                 requested.clear();

@@ -8,8 +8,8 @@ use kalam_model::{PolicyFilter, RowKey, Value};
 
 use crate::arrow_values::stored_values;
 use crate::error::Error;
-use crate::layout::Layouts;
-use crate::{key, row_codec};
+use crate::row_layout::Layouts;
+use crate::{key_encoding, row_codec};
 
 /// A policy filter with the layouts needed to decode its table's rows. Cheap to clone.
 #[derive(Clone)]
@@ -20,7 +20,7 @@ pub(crate) struct PolicyCheck {
 
 impl PolicyCheck {
     pub fn allows_key(&self, key: &RowKey) -> Result<bool, Error> {
-        let values = key::decode_key(key, &self.layouts.key_types())?;
+        let values = key_encoding::decode_key(key, &self.layouts.key_types())?;
         let mut row = self.empty_row();
         for (column, value) in self.layouts.key_indexes().iter().zip(values) {
             row[*column] = value;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use kalam_model::{Row, SeqId, SeqRange};
 use kalam_segment::yield_now;
 
-use super::cold::{ColdRows, SeqSelection};
-use super::decode::Decoder;
-use super::hot::HotRows;
-use super::rebatch::Rebatcher;
+use super::conceal_hidden_rows::Rebatcher;
+use super::decode_hot_rows::Decoder;
+use super::scan_cold_tier::{ColdRows, SeqSelection};
+use super::scan_hot_tier::HotRows;
 use super::scan_request::{ColumnBatch, ScanRequest};
 use super::{CandidateRows, SliceReader};
-use crate::cold;
+use crate::cold_tier;
 use crate::error::Error;
-use crate::hot::Direction;
+use crate::hot_tier::Direction;
 
 /// Candidate hot rows are fetched one by one, unless there are more than this many and they are dense enough for a
 /// range scan to be faster.
@@ -64,8 +64,8 @@ impl BatchScan {
             ),
             None => SeqSelection::Range(range),
         };
-        let segments = cold::segments(&reader.snapshot, &reader.slice, seqs.span())?;
-        let mut hot = cold::hot_part(seqs.span(), &segments);
+        let segments = cold_tier::segments(&reader.snapshot, &reader.slice, seqs.span())?;
+        let mut hot = cold_tier::hot_part(seqs.span(), &segments);
         if let Some([first, ..]) = seqs.named_in(hot) {
             hot.first = *first;
         }
@@ -148,7 +148,7 @@ fn are_dense(reader: &SliceReader, seqs: &[SeqId]) -> Result<bool, Error> {
         SeqRange::new(seqs[0], seqs[seqs.len() - 1]),
         seqs.len() as u64 * SCANNED_PER_LISTED_MAX,
     );
-    let between = cold::hot_rows(&reader.snapshot, &reader.slice, span, |hot| {
+    let between = cold_tier::hot_rows(&reader.snapshot, &reader.slice, span, |hot| {
         hot.rows > rows_max
     })?;
     Ok(between.is_none_or(|hot| hot.rows <= rows_max))

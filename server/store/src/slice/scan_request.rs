@@ -9,7 +9,7 @@ use kalam_model::{Row, SeqId, TableDef, Value};
 use kalam_segment::ColumnBounds;
 
 use crate::arrow_values::stored_values;
-use crate::cold::file::seqs_of;
+use crate::cold_tier::read_segment::seqs_of;
 use crate::error::Error;
 
 /// The projection and filter of a scan.

@@ -10,7 +10,7 @@ use kalam_model::{Row, SeqId, Value};
 use super::access_path::PathOrder;
 use super::index_selection::AccessMethod;
 use crate::error::Error;
-use crate::hot::KeyScan;
+use crate::hot_tier::KeyScan;
 
 /// The maximum number of rows to request at a time, which is one page of a segment.
 const FETCH_ROWS_MAX: usize = 1_024;

@@ -11,7 +11,7 @@ use super::{
     ENDED, INVALID, api_key, field, log_out, me, refresh, rows, socket, user_or_error_code,
 };
 use crate::harness::{ServerProcess, TestNode, TestResponse};
-use crate::ws::client::Client;
+use crate::ws::test_client::Client;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_works_wherever_a_token_does() {

@@ -16,7 +16,7 @@ use super::{
     user_or_error_code,
 };
 use crate::harness::USER_PASSWORD;
-use crate::ws::client::{Client, all_features};
+use crate::ws::test_client::{Client, all_features};
 
 const UNSIGNED: &str = "INVALID_SIGNATURE";
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use kalam_model::{Scope, Value as Cell};
-use kalam_store::{Slice, Store, StoreOptions, Sync, hot, key, meta};
+use kalam_store::{Slice, Store, StoreOptions, Sync, hot_tier, key_encoding, system_records};
 use serde_json::json;
 
 use crate::harness::{TestNode, TestResponse};
@@ -23,16 +23,18 @@ async fn prepared(settings: &[(&str, &str)]) -> TestNode {
 fn damage(data: &Path) {
     let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
     let snapshot = store.snapshot();
-    let tables = meta::TABLES.all(&snapshot).unwrap();
+    let tables = system_records::TABLES.all(&snapshot).unwrap();
     let table = tables
         .iter()
         .find(|table| table.id.to_string() == "app.t")
         .unwrap();
     let slice = Slice::new(table.number, &Scope::Shared);
-    let row_key = key::encode_key(&[&Cell::BigInt(2)]).unwrap();
-    let seq = hot::live_seq(&snapshot, &slice, &row_key).unwrap().unwrap();
+    let row_key = key_encoding::encode_key(&[&Cell::BigInt(2)]).unwrap();
+    let seq = hot_tier::live_seq(&snapshot, &slice, &row_key)
+        .unwrap()
+        .unwrap();
     let mut batch = store.batch();
-    hot::insert(&mut batch, &slice, seq, &row_key, b"no row".to_vec());
+    hot_tier::insert(&mut batch, &slice, seq, &row_key, b"no row".to_vec());
     batch.commit(Sync::Yes).unwrap();
 }
 

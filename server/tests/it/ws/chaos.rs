@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use kalam_link::{Auth, BackoffOptions, Client, HeartbeatOptions, Live, LiveStatus, Row};
 use serde_json::Value;
 
-use super::proxy::Proxy;
+use super::fault_proxy::Proxy;
 use super::raw_client::HANG_TIMEOUT;
 
 /// Builds a client that reconnects quickly and does not mistake a slow link for a dead one.

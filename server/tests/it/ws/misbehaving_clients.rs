@@ -3,7 +3,7 @@
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 
-use super::msgpack;
+use super::msgpack_decoder;
 use super::raw_client::{
     BINARY, CLOSE, CONTINUATION, Frame, PING, PONG, RawSocket, Received, TEXT, assert_known,
 };
@@ -580,7 +580,7 @@ impl Sequence<'_> {
                 bomb[..1 + self.size(5)].to_vec()
             }
             _ => {
-                let valid = msgpack::write(&self.valid_message());
+                let valid = msgpack_decoder::write(&self.valid_message());
                 self.mutated(valid)
             }
         };

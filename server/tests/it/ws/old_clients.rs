@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use tokio_tungstenite::tungstenite::Message;
 
-use super::client::{Client, Delivery, FrameEncoding, Serialization};
+use super::test_client::{Client, Delivery, FrameEncoding, Serialization};
 use crate::harness::{TestNode, USER_PASSWORD};
 use crate::package_dir;
 

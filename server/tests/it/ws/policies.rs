@@ -1,13 +1,13 @@
 //! Live queries with row-level security (I16). Users join and leave rooms, and never receive rows of other rooms.
 
-mod model;
-mod non_interference;
+mod hidden_row_leaks;
 mod random_workloads;
+mod reference_model;
 
 use serde_json::{Value, json};
 
-use super::client::Client;
 use super::prepared;
+use super::test_client::Client;
 use crate::harness::TestNode;
 
 const ALL: &str = "SELECT * FROM app.messages";
@@ -114,7 +114,8 @@ async fn i16_a_resume_becomes_a_resync_after_memberships_policies_or_roles_chang
         .await
         .last_seq();
     let resume = async |node: &TestNode, token: &str, from: u64| {
-        let mut alice = Client::open_by_token(node, token, super::client::all_features()).await;
+        let mut alice =
+            Client::open_by_token(node, token, super::test_client::all_features()).await;
         alice.request("all", ALL, json!({"from": from})).await;
         alice
     };
@@ -230,13 +231,13 @@ async fn too_many_memberships_are_an_error_only_for_their_user() {
 #[tokio::test]
 async fn i16_a_resume_notices_a_new_role_while_seqs_are_ahead_of_the_clock() {
     use kalam_model::{GroupId, SeqId, Timestamp};
-    use kalam_store::{Store, StoreOptions, Sync, meta};
+    use kalam_store::{Store, StoreOptions, Sync, system_records};
 
     let node = chat().await.restart_after(|data| {
         let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
         let ahead = SeqId::at_time(Timestamp::now().unix_ms() + 3_600_000);
         let mut batch = store.batch();
-        meta::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &ahead);
+        system_records::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &ahead);
         batch.commit(Sync::Yes).unwrap();
     });
     let node = node.await;

@@ -1,11 +1,12 @@
 //! Tests of each rule of the WebSocket protocol.
 
-mod bytes;
+mod bytes_as_base64;
 mod changes;
-mod cold;
+mod cold_tier;
 mod encoding;
 mod filters;
 mod initial_snapshot;
+mod limit_subscriptions;
 mod login;
 mod overload;
 mod query;
@@ -14,7 +15,6 @@ mod subscription_sql;
 mod termination;
 mod token_renewal;
 mod upgrade;
-mod windows;
 
 use serde_json::{Value, json};
 

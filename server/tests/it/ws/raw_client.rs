@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
-use super::msgpack;
+use super::msgpack_decoder;
 
 pub const CONTINUATION: u8 = 0;
 pub const TEXT: u8 = 1;
@@ -133,7 +133,7 @@ impl Received {
     pub fn message(&self) -> Option<Value> {
         match self {
             Self::Text(text) => Some(serde_json::from_str(text).unwrap()),
-            Self::Binary(bytes) => Some(msgpack::read(bytes)),
+            Self::Binary(bytes) => Some(msgpack_decoder::read(bytes)),
             _ => None,
         }
     }

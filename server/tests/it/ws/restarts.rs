@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::client::{Client, InitialSnapshot};
+use super::test_client::{Client, InitialSnapshot};
 use crate::harness::ServerProcess;
 
 const ALL: &str = "SELECT * FROM app.board";

@@ -1,7 +1,7 @@
 import type { DataType, Field } from "kalam-link";
 import { ArrowDown, ArrowUp, KeyRound } from "lucide-react";
 import type { ReactNode } from "react";
-import { cellPreview, type RowSet, typeName } from "~/lib/cells";
+import { cellPreview, type RowSet, typeName } from "~/lib/format-cells";
 
 export interface Sorting {
   order: { column: string; direction: "ascending" | "descending" } | null;

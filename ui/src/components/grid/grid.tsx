@@ -15,14 +15,14 @@ import {
   cellText,
   type RowSet,
   typeName,
-} from "~/lib/cells";
-import { copy, notify } from "~/lib/notices";
+} from "~/lib/format-cells";
 import { isNumberType } from "~/lib/sql-text";
+import { copy, notify } from "~/lib/toasts";
 import { useDialog } from "../use-dialog";
 import { CellViewer } from "./cell-viewer";
 import { type Cursor, clampCursor, moveCursor } from "./cursor";
 import { autoColumnWidths, GridHeader, type Sorting } from "./grid-header";
-import { useRowWindow } from "./row-window";
+import { useRowWindow } from "./visible-rows";
 import "./grid.css";
 
 /** The callbacks that make a grid editable. */

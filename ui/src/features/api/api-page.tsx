@@ -3,7 +3,7 @@ import type { ReactNode } from "react";
 import { Code } from "~/components/code";
 import { List } from "~/components/list";
 import { Badge, PageHeader, Section } from "~/components/page";
-import { QueryContent } from "~/components/states";
+import { QueryContent } from "~/components/placeholders";
 import {
   bodyType,
   curl,

@@ -4,7 +4,7 @@ import { Button } from "~/components/button";
 import { SelectField, TextField } from "~/components/fields";
 import { attempt } from "~/lib/attempt";
 import { useForm } from "~/lib/drafts";
-import { notify } from "~/lib/notices";
+import { notify } from "~/lib/toasts";
 import {
   type Column,
   condition,

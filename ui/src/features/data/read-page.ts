@@ -1,7 +1,7 @@
 // Reads a page of a table. If the page exceeds the server's limits, it is read again with large values truncated.
 // Truncation is only a fallback, because it makes the server scan the whole table.
 import { type KalamClient, KalamError } from "kalam-link";
-import { type Cells, type RowSet, rowSetOf } from "~/lib/cells";
+import { type Cells, type RowSet, rowSetOf } from "~/lib/format-cells";
 import { identifier, isTextType } from "~/lib/sql-text";
 import {
   type Column,

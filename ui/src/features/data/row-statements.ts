@@ -1,6 +1,11 @@
 // Builds the SQL statements that read and modify a table's rows.
 import type { Table } from "~/lib/catalog";
-import { type Cells, cellText, type RowSet, typeName } from "~/lib/cells";
+import {
+  type Cells,
+  cellText,
+  type RowSet,
+  typeName,
+} from "~/lib/format-cells";
 import { identifier, isTextType, literal, quoted } from "~/lib/sql-text";
 
 /** A column definition, as returned by DESCRIBE. */

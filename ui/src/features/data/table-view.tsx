@@ -3,16 +3,16 @@ import { type ReactNode, useState } from "react";
 import { Button } from "~/components/button";
 import { Switcher, TextField } from "~/components/fields";
 import { Badge, PageHeader } from "~/components/page";
-import { QueryContent } from "~/components/states";
+import { QueryContent } from "~/components/placeholders";
 import type { Table } from "~/lib/catalog";
 import { useConnection } from "~/lib/connection";
 import { useDraft } from "~/lib/drafts";
-import { useRows } from "~/lib/queries";
+import { useRows } from "~/lib/query-hooks";
 import { ImportDialog } from "./import/import-dialog";
 import type { ParsedFile } from "./import/read-file";
 import type { Column } from "./row-statements";
-import { Rows } from "./rows";
-import { Structure } from "./structure";
+import { Rows } from "./table-rows";
+import { Structure } from "./table-structure";
 
 export function TableView({
   table,

@@ -1,8 +1,8 @@
 import { memo, type ReactNode } from "react";
 import { ScrollArea } from "~/components/code";
 import { Badge } from "~/components/page";
-import { type Cells, cellText } from "~/lib/cells";
 import { timeOfDay } from "~/lib/format";
+import { type Cells, cellText } from "~/lib/format-cells";
 import type { Change } from "./query-watcher";
 
 const TONES = { insert: "good", update: "warning", delete: "bad" } as const;

@@ -7,8 +7,8 @@ import type {
   LiveStatus,
   Row,
 } from "kalam-link";
-import { type Cells, type RowSet, rowSetOf } from "~/lib/cells";
-import { Store } from "~/lib/store";
+import { type Cells, type RowSet, rowSetOf } from "~/lib/format-cells";
+import { Store } from "~/lib/observable-store";
 
 /** An entry in the change log. */
 export interface Change {

@@ -4,10 +4,10 @@ import { ExportButtons } from "~/components/export-buttons";
 import { CheckField, SearchField, Switcher } from "~/components/fields";
 import { Grid } from "~/components/grid/grid";
 import { PageHeader } from "~/components/page";
-import { Empty, QueryContent } from "~/components/states";
+import { Empty, QueryContent } from "~/components/placeholders";
 import { useForm } from "~/lib/drafts";
 import { plural } from "~/lib/format";
-import { searchCondition, useRowSet } from "~/lib/queries";
+import { searchCondition, useRowSet } from "~/lib/query-hooks";
 
 const LINES_MAX = 1_000;
 

@@ -1,7 +1,7 @@
 import { type ReactNode, useEffect, useRef, useState } from "react";
 import Plot from "uplot";
 import { Section } from "~/components/page";
-import { useStore } from "~/lib/store";
+import { useStore } from "~/lib/observable-store";
 import { theme } from "~/lib/theme";
 import "uplot/dist/uPlot.min.css";
 import "./chart.css";

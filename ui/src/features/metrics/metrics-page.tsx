@@ -2,7 +2,7 @@ import { KalamProvider, useLiveQuery } from "kalam-link/react";
 import type { ReactNode } from "react";
 import { Switcher } from "~/components/fields";
 import { PageHeader } from "~/components/page";
-import { ErrorBox, Loading } from "~/components/states";
+import { ErrorBox, Loading } from "~/components/placeholders";
 import { useConnection } from "~/lib/connection";
 import { useDraft } from "~/lib/drafts";
 import { bytes, count, duration } from "~/lib/format";

@@ -3,13 +3,13 @@ import { Button } from "~/components/button";
 import { SearchField } from "~/components/fields";
 import { LIST_ROWS_MAX, List } from "~/components/list";
 import { Badge, PageHeader, Section } from "~/components/page";
+import { QueryContent } from "~/components/placeholders";
 import { StatementDialog } from "~/components/statement-dialog";
-import { QueryContent } from "~/components/states";
 import { useDialog } from "~/components/use-dialog";
 import { useConnection } from "~/lib/connection";
 import { useDraft } from "~/lib/drafts";
 import { count, formatDateTime } from "~/lib/format";
-import { searchCondition, useRows } from "~/lib/queries";
+import { searchCondition, useRows } from "~/lib/query-hooks";
 import { quoted } from "~/lib/sql-text";
 
 type LiveQuery = Record<

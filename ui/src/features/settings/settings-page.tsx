@@ -2,10 +2,10 @@ import type { ReactNode } from "react";
 import { CheckField, SearchField } from "~/components/fields";
 import { List } from "~/components/list";
 import { Badge, PageHeader, Section } from "~/components/page";
-import { QueryContent } from "~/components/states";
+import { QueryContent } from "~/components/placeholders";
 import { useForm } from "~/lib/drafts";
 import { matches } from "~/lib/format";
-import { useRows } from "~/lib/queries";
+import { useRows } from "~/lib/query-hooks";
 import "./settings.css";
 
 type Setting = Record<

@@ -3,7 +3,7 @@ import { Button } from "~/components/button";
 import { Dialog } from "~/components/dialog";
 import { TextField } from "~/components/fields";
 import logo from "~/components/logo.svg";
-import { ErrorBox } from "~/components/states";
+import { ErrorBox } from "~/components/placeholders";
 import { session } from "~/lib/connection";
 
 export function SignInPage(): ReactNode {

@@ -3,11 +3,11 @@ import type { ReactNode } from "react";
 import { Button } from "~/components/button";
 import { List } from "~/components/list";
 import { Badge, Section, type Tone } from "~/components/page";
-import { QueryContent } from "~/components/states";
+import { QueryContent } from "~/components/placeholders";
 import { formatDateTime } from "~/lib/format";
-import { notify } from "~/lib/notices";
-import { useRows, useSqlMutation } from "~/lib/queries";
+import { useRows, useSqlMutation } from "~/lib/query-hooks";
 import { quoted } from "~/lib/sql-text";
+import { notify } from "~/lib/toasts";
 
 type Job = Record<
   "job_id" | "job_type" | "status" | "parameters" | "message" | "created_at",

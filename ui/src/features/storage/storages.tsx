@@ -2,8 +2,8 @@ import type { ReactNode } from "react";
 import { Button } from "~/components/button";
 import { List } from "~/components/list";
 import { Badge, Section, type Tone } from "~/components/page";
-import { ErrorBox, QueryContent } from "~/components/states";
-import { useRows, useSqlMutation } from "~/lib/queries";
+import { ErrorBox, QueryContent } from "~/components/placeholders";
+import { useRows, useSqlMutation } from "~/lib/query-hooks";
 import { identifier } from "~/lib/sql-text";
 
 type Storage = Record<"storage_id" | "storage_type" | "base_directory", string>;

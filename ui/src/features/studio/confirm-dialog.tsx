@@ -4,7 +4,7 @@ import { Code } from "~/components/code";
 import { Dialog } from "~/components/dialog";
 import type { Closable } from "~/components/statement-dialog";
 import { plural } from "~/lib/format";
-import type { DestructiveStatement } from "./destructive";
+import type { DestructiveStatement } from "./find-destructive-statements";
 
 /**
  * Asks the user to confirm destructive statements. It has no submit button, because that button would get the focus and

@@ -1,7 +1,7 @@
 import type { ReactNode } from "react";
 import { ScrollArea } from "~/components/code";
-import type { RowSet } from "~/lib/cells";
 import { duration } from "~/lib/format";
+import type { RowSet } from "~/lib/format-cells";
 
 interface Step {
   line: number;

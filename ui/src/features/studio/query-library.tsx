@@ -3,12 +3,12 @@ import { Trash2 } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { Button } from "~/components/button";
 import { SearchField, Switcher, TextField } from "~/components/fields";
+import { QueryContent } from "~/components/placeholders";
 import {
   type Closable,
   required,
   StatementDialog,
 } from "~/components/statement-dialog";
-import { QueryContent } from "~/components/states";
 import { useDialog } from "~/components/use-dialog";
 import { shortcutText, useCommands } from "~/lib/commands";
 import { useDraft } from "~/lib/drafts";
@@ -19,7 +19,7 @@ import {
   parameterValues,
   type QueryText,
 } from "~/lib/parameters";
-import { useRows } from "~/lib/queries";
+import { useRows } from "~/lib/query-hooks";
 import { quoted } from "~/lib/sql-text";
 
 interface Entry {

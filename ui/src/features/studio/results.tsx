@@ -4,7 +4,7 @@ import { Button } from "~/components/button";
 import { ExportButtons } from "~/components/export-buttons";
 import { Switcher } from "~/components/fields";
 import { Grid } from "~/components/grid/grid";
-import { Empty, ErrorBox, Loading } from "~/components/states";
+import { Empty, ErrorBox, Loading } from "~/components/placeholders";
 import { useCatalog } from "~/lib/catalog";
 import { shortcutText } from "~/lib/commands";
 import { useConnection } from "~/lib/connection";
@@ -12,7 +12,7 @@ import { duration, plural } from "~/lib/format";
 import { useQueryTabs } from "~/lib/open-queries";
 import example from "./example.sql?raw";
 import { isPlan, PlanTree } from "./plan-tree";
-import type { FinishedRun, Run } from "./run";
+import type { FinishedRun, Run } from "./run-sql";
 
 export function Results({
   run,

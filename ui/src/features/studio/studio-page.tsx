@@ -6,7 +6,7 @@ import { useCommands } from "~/lib/commands";
 import { useDraft } from "~/lib/drafts";
 import { type QueryTab, useQueryTabs } from "~/lib/open-queries";
 import { Library } from "./query-library";
-import { discardRun } from "./run";
+import { discardRun } from "./run-sql";
 import { Workbench } from "./workbench";
 import "./studio.css";
 

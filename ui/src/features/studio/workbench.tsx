@@ -13,10 +13,9 @@ import { SqlEditor } from "~/components/editor/sql-editor";
 import { useDialog } from "~/components/use-dialog";
 import { shortcutText, useCommands } from "~/lib/commands";
 import { useConnection } from "~/lib/connection";
-import { notify } from "~/lib/notices";
 import { type QueryTab, useWatchLive } from "~/lib/open-queries";
+import { notify } from "~/lib/toasts";
 import { ConfirmDialog } from "./confirm-dialog";
-import { destructiveStatements } from "./destructive";
 import {
   currentStatement,
   format,
@@ -24,9 +23,10 @@ import {
   underlineError,
 } from "./editor-actions";
 import type { Excerpt } from "./error-location";
+import { destructiveStatements } from "./find-destructive-statements";
 import { SaveDialog } from "./query-library";
 import { Results } from "./results";
-import { useRun } from "./run";
+import { useRun } from "./run-sql";
 
 /** The editor, toolbar and results of one tab. */
 export function Workbench({

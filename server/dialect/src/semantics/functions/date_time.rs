@@ -15,7 +15,7 @@ use datafusion::common::{DataFusionError, Result, exec_err};
 use kalam_link_core::DataType;
 use kalam_store::arrow_types::arrow_type;
 
-use super::kernel::{Kernel, LastParsed, as_strings, sql_error, strict_cast};
+use super::scalar_function::{Kernel, LastParsed, as_strings, sql_error, strict_cast};
 
 pub(crate) const TIMESTAMP: ArrowType = ArrowType::Timestamp(TimeUnit::Microsecond, None);
 pub(crate) const INTERVAL: ArrowType = ArrowType::Interval(IntervalUnit::MonthDayNano);

@@ -15,10 +15,10 @@ use datafusion::logical_expr::ExprSchemable as _;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use kalam_link_core::Decimal;
-use kalam_sql::decimals::{self, Arithmetic, PrecisionScale};
+use kalam_sql::decimal_arithmetic::{self, Arithmetic, PrecisionScale};
 use kalam_store::arrow_types::arrow_type;
 
-use super::kernel::{Kernel, strict_cast};
+use super::scalar_function::{Kernel, strict_cast};
 use crate::common::wire_types::wire_type_of;
 
 /// Returns the decimal type that can hold every value of an integer or decimal type.
@@ -92,7 +92,7 @@ impl Kernel for DecimalOperator {
         let (left_scale, right_scale, scale) =
             (left.scale(), right.scale(), exact_digits(result)?.scale);
         let one = |a, b| {
-            decimals::compute(
+            decimal_arithmetic::compute(
                 self.0,
                 decimal_of(a, left_scale)?,
                 decimal_of(b, right_scale)?,

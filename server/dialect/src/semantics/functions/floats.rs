@@ -6,7 +6,7 @@ use arrow::array::{ArrayRef, AsArray as _};
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Float64Type};
 use datafusion::common::{Result, plan_err};
 
-use super::kernel::{Kernel, strict_cast};
+use super::scalar_function::{Kernel, strict_cast};
 
 /// `float8(x)`, which wraps a literal with an exponent. DataFusion would otherwise parse the literal as a decimal.
 #[derive(Debug, PartialEq, Eq, Hash)]

@@ -9,7 +9,7 @@ use arrow::datatypes::{DataType as ArrowType, Field};
 use datafusion::common::{Result, exec_err, plan_err};
 
 use super::date_time::{add_months, as_intervals, as_timestamps, fixed_micros, time_type};
-use super::kernel::{Kernel, strict_cast};
+use super::scalar_function::{Kernel, strict_cast};
 use crate::limits::VALUES_BYTES_MAX;
 
 const VALUES_MAX: usize = VALUES_BYTES_MAX / size_of::<i64>();

@@ -17,7 +17,7 @@ use kalam_link_core::DataType;
 use kalam_sql::{JsonKey, json_text, json_value};
 use kalam_store::arrow_types::{data_type_of, typed_field};
 
-use super::kernel::sql_error;
+use super::scalar_function::sql_error;
 use crate::limits::{VALUES_BYTES_MAX, memory};
 
 /// The expression planner for the two operators.

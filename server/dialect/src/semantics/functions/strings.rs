@@ -7,7 +7,7 @@ use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::{Result, exec_err, plan_err};
 
 use super::date_time::as_timestamps;
-use super::kernel::{Kernel, as_strings, collect_strings, sql_error};
+use super::scalar_function::{Kernel, as_strings, collect_strings, sql_error};
 
 /// `upper`, which maps one character at a time. DataFusion's version turns `ß` into `SS`.
 #[derive(Debug, PartialEq, Eq, Hash)]

@@ -14,7 +14,7 @@ use kalam_store::arrow_types::arrow_type;
 use super::date_time::{
     DAY_MICROS, SECOND_MICROS, TIMESTAMP, as_timestamps, collect_timestamps, to_date_time,
 };
-use super::kernel::{Kernel, LastParsed, as_strings};
+use super::scalar_function::{Kernel, LastParsed, as_strings};
 
 /// The last year for which the time zone database lists daylight saving time transitions.
 const LISTED_YEAR_MAX: i32 = 2099;

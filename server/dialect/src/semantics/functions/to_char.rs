@@ -11,7 +11,7 @@ use arrow::util::display::{ArrayFormatter, DurationFormat, FormatOptions};
 use datafusion::common::{Result, exec_err, plan_err};
 
 use super::date_time::{TIMESTAMP, as_intervals, as_timestamps, to_date_time};
-use super::kernel::{Kernel, LastParsed, as_strings, collect_strings, strict_cast};
+use super::scalar_function::{Kernel, LastParsed, as_strings, collect_strings, strict_cast};
 use number_patterns::NumberPattern;
 use time_patterns::{TimeParts, TimePattern};
 

@@ -10,7 +10,7 @@ use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExp
 use datafusion::logical_expr::{Expr, ExprSchemable as _};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
-use super::kernel::{Kernel, as_strings, sql_error};
+use super::scalar_function::{Kernel, as_strings, sql_error};
 
 /// The expression planner for `<=>` when an operand is an EMBEDDING. For other operands, `<=>` remains DataFusion's
 /// null-safe equality.

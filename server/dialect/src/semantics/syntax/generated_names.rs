@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::ast::{
     Expr, Ident, Query, Select, SelectItem, SetExpr, TableAlias, TableFactor, Visit as _, VisitMut,
     Visitor, VisitorMut,
 };
-use kalam_sql::plain::NAME_CHARS_MAX;
+use kalam_sql::plain_query::NAME_CHARS_MAX;
 
 use crate::common::identifiers::folded_name;
 

@@ -168,7 +168,7 @@ fn double_digits(expr: &Expr) -> Option<&str> {
         Expr::Value(ValueWithSpan {
             value: Value::Number(digits, _),
             ..
-        }) if kalam_sql::decimals::literal(digits).is_none() => Some(digits),
+        }) if kalam_sql::decimal_arithmetic::literal(digits).is_none() => Some(digits),
         _ => None,
     }
 }

@@ -5,14 +5,14 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
 use kalam_link_core::{DataType, Decimal, Value};
 use kalam_sql::DecimalRecovery;
-use kalam_sql::decimals::PrecisionScale;
+use kalam_sql::decimal_arithmetic::PrecisionScale;
 
 use super::operand::Operand;
 use crate::common::scalar_values::{decimal_scalar, unnamed_column};
 use crate::common::wire_types::wire_type_of;
 use crate::semantics::functions::date_time::{INTERVAL, TIMESTAMP, ToInterval, time_type};
 use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
-use crate::semantics::functions::kernel::{Kernel as _, sql_error};
+use crate::semantics::functions::scalar_function::{Kernel as _, sql_error};
 
 /// The construct that combines the operands, which selects the coercion rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

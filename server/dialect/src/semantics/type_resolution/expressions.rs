@@ -11,7 +11,7 @@ use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{
     Case, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Subquery, TryCast, binary_expr,
 };
-use kalam_sql::decimals::{Arithmetic, fits_double};
+use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
 
 use super::common_types::{CoercionContext, unify};
 use super::operand::{Operand, Origin, TypeInfo, decimal_literal};
@@ -19,7 +19,7 @@ use super::union_and_values::OutputColumns;
 use super::{Input, ResolvedPlan, function_calls};
 use crate::common::plan_inspection::is_comparison;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
-use crate::semantics::functions::kernel::Kernel as _;
+use crate::semantics::functions::scalar_function::Kernel as _;
 use crate::semantics::json_concat::json_concat;
 
 const ARITHMETIC: [(Operator, Arithmetic); 5] = [

@@ -12,7 +12,7 @@ use datafusion::logical_expr::{
     Expr, Operator, ScalarUDF, WindowFunctionDefinition, binary_expr, cast, lit,
 };
 use kalam_link_core::Decimal;
-use kalam_sql::decimals::{Arithmetic, PrecisionScale};
+use kalam_sql::decimal_arithmetic::{Arithmetic, PrecisionScale};
 
 use super::common_types::{CoercionContext, as_interval, cast_each, unify};
 use super::operand::{Operand, Origin, TypeInfo};
@@ -23,7 +23,7 @@ use crate::semantics::functions::decimal_arithmetic::{
 };
 use crate::semantics::functions::floats::RoundToEven;
 use crate::semantics::functions::generate_series::SeriesValues;
-use crate::semantics::functions::kernel::Kernel;
+use crate::semantics::functions::scalar_function::Kernel;
 use crate::semantics::functions::strings::{TimestampInText, Upper};
 use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
 use crate::workarounds::lead_lag_ignore_nulls::over_whole_partitions;

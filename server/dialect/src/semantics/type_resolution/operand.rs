@@ -4,7 +4,7 @@ use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Expr, cast, lit};
 use kalam_link_core::Decimal;
-use kalam_sql::decimals::to_double;
+use kalam_sql::decimal_arithmetic::to_double;
 
 use crate::semantics::functions::decimal_arithmetic::decimal_of;
 

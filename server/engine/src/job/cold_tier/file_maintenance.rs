@@ -11,9 +11,11 @@ use kalam_model::{
     Command, FileTask, SeqId, SliceDirectory, StorageLocation, TableNumber, Timestamp, UserId,
 };
 use kalam_segment::block_on_all;
-use kalam_store::cold::{self, directories};
+use kalam_store::cold_tier::{self, directories};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
-use kalam_store::meta::{DIRECTORIES, EmptyKey, FILE_TASKS, FileTasksOf, REPLACED, ReplacedFile};
+use kalam_store::system_records::{
+    DIRECTORIES, EmptyKey, FILE_TASKS, FileTasksOf, REPLACED, ReplacedFile,
+};
 use kalam_store::{Slice, Sync};
 
 use super::handles::ColdTierHandles;
@@ -193,7 +195,7 @@ pub(super) fn reconcile_slices(
     for (table, scope) in slices {
         let snapshot = handles.store.snapshot();
         requested.extend(FILE_TASKS.under(&snapshot, &FileTasksOf(&Slice::new(*table, scope)))?);
-        folders.extend(cold::directories_of(&snapshot, *table, scope)?);
+        folders.extend(cold_tier::directories_of(&snapshot, *table, scope)?);
     }
     folders.extend(requested.iter().filter_map(directory_of).cloned());
     let folders = Vec::from_iter(folders);
@@ -338,7 +340,7 @@ fn request_one_manifest(
         return Ok(());
     };
     let mut batch = handles.store.batch();
-    for directory in cold::directories_of(&snapshot, table, &found.scope)? {
+    for directory in cold_tier::directories_of(&snapshot, table, &found.scope)? {
         let requested = (FileTask::Folder(directory), position);
         FILE_TASKS.put(&mut batch, &requested, &requested);
     }

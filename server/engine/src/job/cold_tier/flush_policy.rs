@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use kalam_model::{FlushPolicy, Scope, SeqId, SeqRange, TableNumber, Timestamp};
-use kalam_store::cold::{self, HotRun};
+use kalam_store::cold_tier::{self, HotRun};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Error, Slice, Snapshot};
 
@@ -181,11 +181,12 @@ impl FlushScheduler {
             return Ok(None);
         };
         let slice = Slice::new(name.0, &name.1);
-        let seqs = cold::hot_part(
+        let seqs = cold_tier::hot_part(
             SeqRange::ALL,
-            &cold::segments(snapshot, &slice, SeqRange::ALL)?,
+            &cold_tier::segments(snapshot, &slice, SeqRange::ALL)?,
         );
-        let first = |rows| cold::hot_rows(snapshot, &slice, seqs, |hot: &HotRun| hot.rows >= rows);
+        let first =
+            |rows| cold_tier::hot_rows(snapshot, &slice, seqs, |hot: &HotRun| hot.rows >= rows);
         let Some(hot) = first(rows_that_matter(policy).max(SEGMENT_ROWS_MAX))? else {
             return Ok(None);
         };

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kalam_model::{TableOptions, Timestamp};
-use kalam_segment::lease::{self, Claim, Renewal};
+use kalam_segment::storage_lease::{self, Claim, Renewal};
 use kalam_segment::{Storage, block_on};
-use kalam_store::cold::{self, owner};
-use kalam_store::{Snapshot, Store, Sync, meta};
+use kalam_store::cold_tier::{self, storage_owner};
+use kalam_store::{Snapshot, Store, Sync, system_records};
 
 use crate::error::Error;
 use crate::node_state::NodeState;
@@ -47,13 +47,13 @@ impl ColdTierHandles {
         state: Arc<NodeState>,
         closing: Arc<AtomicBool>,
     ) -> Result<Self, Error> {
-        owner::take_unowned(&store)?;
+        storage_owner::take_unowned(&store)?;
         Ok(Self {
             store,
             proposer,
             state,
             closing,
-            holder: lease::random_token()?,
+            holder: storage_lease::random_token()?,
             leases: BTreeMap::new(),
         })
     }
@@ -74,7 +74,7 @@ impl ColdTierHandles {
     }
 
     pub fn storage(&self, id: &str) -> Result<Arc<Storage>, Error> {
-        Ok(cold::storage(&self.store.snapshot(), id)?)
+        Ok(cold_tier::storage(&self.store.snapshot(), id)?)
     }
 
     /// Returns the storage if this server holds its lease. For `local`, the lock on the data directory serves as the
@@ -84,12 +84,13 @@ impl ColdTierHandles {
         storage.check_ready()?;
         let is_within = |since: Timestamp, ms| (since..since.plus_ms(ms)).contains(&now);
         // The disk may have been unmounted since, and files would then be written to the mount point.
-        let is_mounted =
-            || storage.is_bucket() || matches!(block_on(storage.get(lease::FILE)), Ok(Some(_)));
+        let is_mounted = || {
+            storage.is_bucket() || matches!(block_on(storage.get(storage_lease::FILE)), Ok(Some(_)))
+        };
         match self.leases.get(id).cloned() {
             _ if id == TableOptions::LOCAL_STORAGE => {}
             Some((since, LeaseState::Held))
-                if is_within(since, lease::RENEWAL_MS) && is_mounted() => {}
+                if is_within(since, storage_lease::RENEWAL_MS) && is_mounted() => {}
             Some((since, LeaseState::Denied(reason)))
                 if is_within(since, LEASE_FAILURE_CACHE_MS) =>
             {
@@ -104,20 +105,20 @@ impl ColdTierHandles {
             {
                 return Err(kalam_segment::Error::Unavailable {
                     storage: id.to_owned(),
-                    path: lease::FILE.to_owned(),
+                    path: storage_lease::FILE.to_owned(),
                     cause,
                 }
                 .into());
             }
-            _ => self.renew(id, self.claim(id)?, lease::DURATION_MS)?,
+            _ => self.renew(id, self.claim(id)?, storage_lease::DURATION_MS)?,
         }
         Ok(storage)
     }
 
     pub fn take_lease(&mut self, id: &str) -> Result<(), Error> {
         self.storage(id)?.reset_circuit_breakers();
-        self.renew(id, Claim::Forced, lease::DURATION_MS)?;
-        Ok(owner::take(&self.store, id)?)
+        self.renew(id, Claim::Forced, storage_lease::DURATION_MS)?;
+        Ok(storage_owner::take(&self.store, id)?)
     }
 
     /// Drops the cached lease state, so that the next use queries the storage again.
@@ -127,7 +128,7 @@ impl ColdTierHandles {
 
     /// Renews the lease of each storage that this database has written to, so that no copy of the database can take it.
     pub fn renew_leases(&mut self) -> Result<(), Error> {
-        for def in meta::STORAGES.all(&self.store.snapshot())? {
+        for def in system_records::STORAGES.all(&self.store.snapshot())? {
             if let Claim::Known(Some(_)) = self.claim(&def.id)?
                 && let Err(error) = self.writable(&def.id)
             {
@@ -155,10 +156,12 @@ impl ColdTierHandles {
     }
 
     fn claim(&self, id: &str) -> Result<Claim, Error> {
-        if owner::is_copy(&self.store, id)? {
+        if storage_owner::is_copy(&self.store, id)? {
             return Ok(Claim::Copied);
         }
-        Ok(Claim::Known(meta::LEASES.get(&self.store.snapshot(), id)?))
+        Ok(Claim::Known(
+            system_records::LEASES.get(&self.store.snapshot(), id)?,
+        ))
     }
 
     fn renew(&mut self, id: &str, claim: Claim, life_ms: u64) -> Result<(), Error> {
@@ -171,7 +174,7 @@ impl ColdTierHandles {
             .inspect_err(|error| self.record_failure(id, now, error))?;
         self.store_lease_numbers(
             id,
-            lease::LeaseTokens {
+            storage_lease::LeaseTokens {
                 seen: Some(numbers.next),
                 ..numbers
             },
@@ -191,9 +194,13 @@ impl ColdTierHandles {
         self.leases.insert(id.to_owned(), (now, lease));
     }
 
-    fn store_lease_numbers(&self, id: &str, numbers: lease::LeaseTokens) -> Result<(), Error> {
+    fn store_lease_numbers(
+        &self,
+        id: &str,
+        numbers: storage_lease::LeaseTokens,
+    ) -> Result<(), Error> {
         let mut batch = self.store.batch();
-        meta::LEASES.put(&mut batch, id, &numbers);
+        system_records::LEASES.put(&mut batch, id, &numbers);
         Ok(batch.commit(Sync::Yes)?)
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{Scope, StorageLocation, TableKind, Timestamp, UserId};
-use kalam_segment::{block_on, names};
+use kalam_segment::{block_on, file_names};
 use kalam_store::Sync;
-use kalam_store::cold::directories;
-use kalam_store::meta::{REPLACED, ReplacedFile};
+use kalam_store::cold_tier::directories;
+use kalam_store::system_records::{REPLACED, ReplacedFile};
 
 use super::file_maintenance::replaced_files;
 use super::handles::ColdTierHandles;
@@ -60,9 +60,9 @@ pub(super) fn expire_listed(
     place: &StorageLocation,
 ) -> Result<(), Error> {
     let storage = handles.storage(&place.storage)?;
-    let files = block_on(storage.list(&names::replaced(&place.folder)))?;
+    let files = block_on(storage.list(&file_names::replaced(&place.folder)))?;
     let mut batch = handles.store.batch();
-    for name in files.iter().filter_map(|file| names::segment_of(file)) {
+    for name in files.iter().filter_map(|file| file_names::segment_of(file)) {
         let file = ReplacedFile {
             name,
             place: place.clone(),

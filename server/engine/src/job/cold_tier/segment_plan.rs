@@ -1,7 +1,7 @@
 //! Chooses the seq range of a slice's next segment. A job plans again after each segment, until its goal is reached.
 
 use kalam_model::{Segment, SeqId, SeqRange, SliceDirectory, Timestamp};
-use kalam_store::cold::{self, HotRun, directories};
+use kalam_store::cold_tier::{self, HotRun, directories};
 use kalam_store::{Error, Layouts, Slice, Snapshot};
 
 /// The size limits of one segment. Its file is built in memory and uploaded with a single request.
@@ -94,7 +94,8 @@ pub(super) struct SegmentPlanner<'a> {
 impl SegmentPlanner<'_> {
     /// Returns the next segment to write, or `None` if the goal is reached.
     pub fn plan(&self, goal: SliceGoal) -> Result<Option<SegmentPlan>, Error> {
-        let segments = cold::segments(self.snapshot, &Slice::of(self.directory), SeqRange::ALL)?;
+        let segments =
+            cold_tier::segments(self.snapshot, &Slice::of(self.directory), SeqRange::ALL)?;
         let first = match goal {
             SliceGoal::Flush { until } | SliceGoal::Export { until } => {
                 self.flush(&segments, until)?
@@ -120,10 +121,10 @@ impl SegmentPlanner<'_> {
     /// gathered so far. A slice therefore has few segments even if its flushes get smaller, and a row is rewritten
     /// about once each time its segment doubles.
     fn flush(&self, segments: &[Segment], until: SeqId) -> Result<Option<SegmentPlan>, Error> {
-        let seqs = cold::hot_part(SeqRange::new(SeqId::ZERO, until), segments);
+        let seqs = cold_tier::hot_part(SeqRange::new(SeqId::ZERO, until), segments);
         let is_full = |hot: &HotRun| hot.rows >= SEGMENT_ROWS_MAX || hot.bytes >= HOT_BYTES_MAX;
         let Some(mut plan) =
-            cold::hot_rows(self.snapshot, &Slice::of(self.directory), seqs, is_full)?
+            cold_tier::hot_rows(self.snapshot, &Slice::of(self.directory), seqs, is_full)?
                 .map(SegmentPlan::of_hot)
         else {
             return Ok(None);
@@ -152,7 +153,7 @@ impl SegmentPlanner<'_> {
     }
 
     fn needs_rewriting(&self, segment: &Segment, goal: SliceGoal) -> Result<bool, Error> {
-        let dead = || cold::dead_rows(self.snapshot, &Slice::of(self.directory), segment);
+        let dead = || cold_tier::dead_rows(self.snapshot, &Slice::of(self.directory), segment);
         Ok(match goal {
             SliceGoal::Flush { .. } => false,
             SliceGoal::Export { until } | SliceGoal::Compact { until } => {

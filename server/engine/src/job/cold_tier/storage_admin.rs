@@ -8,9 +8,9 @@ use kalam_model::{
     ApplyResult, Command, MetaCommand, Mutation, Rejection, SeqRange, SliceDirectory,
     StorageLocation, TableWrite, Timestamp, WriteCommand,
 };
-use kalam_segment::{Probe, block_on, lease, names};
-use kalam_store::meta::{self, DIRECTORIES, EmptyKey};
-use kalam_store::{KeyRange, Slice, Sync, cold, hot};
+use kalam_segment::{Probe, block_on, file_names, storage_lease};
+use kalam_store::system_records::{self, DIRECTORIES, EmptyKey};
+use kalam_store::{KeyRange, Slice, Sync, cold_tier, hot_tier};
 
 use super::file_maintenance;
 use super::handles::ColdTierHandles;
@@ -56,7 +56,9 @@ pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<E
             by,
         });
     }
-    let was_written = meta::LEASES.get(&handles.store.snapshot(), id)?.is_some();
+    let was_written = system_records::LEASES
+        .get(&handles.store.snapshot(), id)?
+        .is_some();
     let failure = was_written
         .then(|| clear(handles, id, &folders).err())
         .flatten();
@@ -66,10 +68,10 @@ pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<E
         .iter()
         .for_each(|folder| DIRECTORIES.delete(&mut batch, &folder.place));
     for file in file_maintenance::replaced_files(handles, |file| file.place.storage == id)? {
-        meta::REPLACED.delete(&mut batch, &(file.at, file.name));
+        system_records::REPLACED.delete(&mut batch, &(file.at, file.name));
     }
-    meta::LEASES.delete(&mut batch, id);
-    cold::owner::forget(&mut batch, id);
+    system_records::LEASES.delete(&mut batch, id);
+    cold_tier::storage_owner::forget(&mut batch, id);
     batch.commit(Sync::Yes)?;
     handles.forget_lease(id);
     match handles
@@ -96,7 +98,7 @@ fn find_reference(
         return Ok(Some(format!("it is assigned to table `{}`", table.def.id)));
     }
     let mut found = None;
-    meta::USERS.visit(&snapshot, &EmptyKey, |user| {
+    system_records::USERS.visit(&snapshot, &EmptyKey, |user| {
         if user.storage_id.as_deref() != Some(id) || user.purged_at.is_some() {
             return ControlFlow::Continue(());
         }
@@ -105,7 +107,7 @@ fn find_reference(
     })?;
     for folder in folders.iter().filter(|_| found.is_none()) {
         if let Some(table) = catalog.table_by_number(folder.table)
-            && cold::segments(&snapshot, &Slice::of(folder), SeqRange::ALL)?
+            && cold_tier::segments(&snapshot, &Slice::of(folder), SeqRange::ALL)?
                 .iter()
                 .any(|segment| segment.place == folder.place)
         {
@@ -126,7 +128,7 @@ fn clear(handles: &mut ColdTierHandles, id: &str, folders: &[SliceDirectory]) ->
     }
     let replaced = file_maintenance::replaced_files(handles, |file| file.place.storage == id)?;
     file_maintenance::remove_files(handles, &replaced)?.map_or(Ok(()), Err)?;
-    Ok(block_on(storage.remove(lease::FILE))?)
+    Ok(block_on(storage.remove(storage_lease::FILE))?)
 }
 
 /// Discards a damaged segment. Its rows are removed with ordinary deletes, so that subscribers are notified, and then
@@ -144,14 +146,14 @@ pub(super) fn discard(
     let folder = DIRECTORIES
         .get(&handles.store.snapshot(), &place)?
         .ok_or_else(not_found)?;
-    let segments = cold::segments(
+    let segments = cold_tier::segments(
         &handles.store.snapshot(),
         &Slice::of(&folder),
         SeqRange::ALL,
     )?;
     let segment = segments
         .iter()
-        .find(|segment| segment.place == place && names::path(&place, segment.name) == path)
+        .find(|segment| segment.place == place && file_names::path(&place, segment.name) == path)
         .ok_or_else(not_found)?;
     // On an unmounted disk, every file is missing, including the lease. Checking the lease again detects that case.
     handles.forget_lease(&place.storage);
@@ -187,7 +189,7 @@ fn delete_rows(
     let (mut left, mut deleted) = (KeyRange::default(), 0);
     loop {
         handles.check_open()?;
-        let keys = hot::keys_of_seqs(
+        let keys = hot_tier::keys_of_seqs(
             &handles.store.snapshot(),
             &Slice::of(folder),
             &left,

@@ -7,15 +7,15 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use kalam_model::{GroupId, Segment, SeqId, TableNumber, Timestamp};
-use kalam_store::cold::directories;
+use kalam_store::cold_tier::directories;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
-use kalam_store::{Reader as _, meta};
+use kalam_store::{Reader as _, system_records};
 use serde_json::json;
 
 use super::file_maintenance::{self, Buckets, MaintenancePass};
 use super::flush_policy::FlushScheduler;
 use super::handles::ColdTierHandles;
-use super::running_job::{JobRequest, RunningJob, TaskKind};
+use super::job_progress::{JobRequest, RunningJob, TaskKind};
 use super::segment_plan::{SegmentPlanner, SliceGoal};
 use super::write_segments;
 use crate::apply::SliceName;
@@ -426,7 +426,7 @@ impl ColdTierWorker {
             && Instant::now() < deadline
             && pass.step(&mut self.handles, self.keep_replaced_ms).is_ok()
         {}
-        let left = meta::FILE_TASKS.page(&self.handles.store.snapshot(), None, 1);
+        let left = system_records::FILE_TASKS.page(&self.handles.store.snapshot(), None, 1);
         if left.is_ok_and(|left| !left.is_empty()) {
             tracing::warn!(
                 "some manifests are out of date and will be rewritten at the next start"
@@ -435,7 +435,7 @@ impl ColdTierWorker {
     }
 
     fn last_seq(&self) -> Result<SeqId, Error> {
-        Ok(meta::LAST_SEQ
+        Ok(system_records::LAST_SEQ
             .get(&self.handles.store.snapshot(), &GroupId::LOCAL)?
             .unwrap_or_default())
     }

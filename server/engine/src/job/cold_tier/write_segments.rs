@@ -13,12 +13,12 @@ use kalam_model::{
     ApplyResult, Command, PendingSegment, Segment, SeqId, SeqRange, SliceDirectory, Timestamp,
 };
 use kalam_segment::{Storage, block_on, block_on_all};
-use kalam_store::cold::{self, BuiltSegment, SegmentBuilder, directories};
-use kalam_store::{Slice, Snapshot, meta};
+use kalam_store::cold_tier::{self, BuiltSegment, SegmentBuilder, directories};
+use kalam_store::{Slice, Snapshot, system_records};
 
 use super::file_maintenance;
 use super::handles::ColdTierHandles;
-use super::running_job::{RunningJob, Task, TaskKind};
+use super::job_progress::{RunningJob, Task, TaskKind};
 use super::segment_plan::{SegmentPlan, SegmentPlanner, SliceGoal};
 use crate::error::Error;
 use crate::job::registry::Job;
@@ -92,7 +92,7 @@ pub(super) fn abandon_all(handles: &ColdTierHandles) -> Result<(), Error> {
         table: folder.table,
         scope: folder.scope,
     };
-    let begun = meta::PENDING_SEGMENTS.all(&handles.store.snapshot())?;
+    let begun = system_records::PENDING_SEGMENTS.all(&handles.store.snapshot())?;
     handles
         .proposer
         .propose_all(begun.into_iter().map(abandon).collect())
@@ -127,7 +127,7 @@ fn next(handles: &mut ColdTierHandles, job: &Job, task: &mut Task) -> Result<Nex
             }))
         }
         TaskKind::Verify { storage, after } => {
-            let segments = cold::segments(
+            let segments = cold_tier::segments(
                 &snapshot,
                 &Slice::new(task.table, &task.scope),
                 SeqRange::ALL.after(*after),
@@ -213,7 +213,7 @@ fn encode_segment(
     snapshot: &Snapshot,
     begun: &PendingSegment,
 ) -> Result<Option<BuiltSegment>, Error> {
-    let layouts = cold::layouts(snapshot, begun.folder.table)?
+    let layouts = cold_tier::layouts(snapshot, begun.folder.table)?
         .expect("a pending segment belongs to an existing table");
     let mut maker = SegmentBuilder::new(snapshot, &layouts, begun.clone())?;
     while block_on(maker.step())? {

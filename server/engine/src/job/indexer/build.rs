@@ -7,10 +7,10 @@ use kalam_model::{
     Command, ErrorCode, IndexDef, IndexEntry, MetaCommand, Scope, SeqId, SeqRange, TableOptions,
     Timestamp,
 };
-use kalam_segment::{block_on, lease};
+use kalam_segment::{block_on, storage_lease};
 use kalam_store::index::{VALUES_BYTES_MAX, values_of};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
-use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold};
+use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold_tier};
 
 use super::{COMMAND_ENTRIES, Worker, mark_running, record_outcome};
 use crate::catalog::Table;
@@ -91,8 +91,9 @@ impl Worker {
         match error.file_error() {
             Some(Unavailable { .. }) => true,
             Some(Missing { storage, .. }) if storage != TableOptions::LOCAL_STORAGE => {
-                cold::storage(&self.store.snapshot(), storage)
-                    .is_ok_and(|storage| !matches!(block_on(storage.get(lease::FILE)), Ok(Some(_))))
+                cold_tier::storage(&self.store.snapshot(), storage).is_ok_and(|storage| {
+                    !matches!(block_on(storage.get(storage_lease::FILE)), Ok(Some(_)))
+                })
             }
             _ => false,
         }
@@ -121,7 +122,7 @@ impl Worker {
         index: &IndexDef,
         snapshot: &Snapshot,
     ) -> Result<(), Error> {
-        let layouts = cold::layouts(snapshot, index.table)?
+        let layouts = cold_tier::layouts(snapshot, index.table)?
             .ok_or_else(|| Error::IndexNotFound(index.name.clone()))?;
         let table = layouts.current();
         let columns = Arc::from_iter(BTreeSet::from_iter(

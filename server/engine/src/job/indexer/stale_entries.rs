@@ -4,7 +4,7 @@
 use kalam_model::{Command, IndexDef, Scope};
 use kalam_store::Slice;
 use kalam_store::index::IndexEntries;
-use kalam_store::meta::{SWEEPS, Sweep};
+use kalam_store::system_records::{SWEEPS, Sweep};
 use serde_json::json;
 
 use super::{COMMAND_ENTRIES, Worker, mark_running, record_outcome};

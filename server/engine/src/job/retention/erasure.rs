@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{Command, Scope, TableNumber, Timestamp, UserId, slot_of};
-use kalam_store::{Store, requests};
+use kalam_store::{Store, idempotent_requests};
 
 use crate::error::Error;
 
@@ -37,7 +37,7 @@ impl Erasure {
             Some(sequence) => sequence,
             None => {
                 // The search runs here, so that the writer scans only the slots that have such records.
-                let slots = requests::slots_of_users(&store.snapshot(), &self.users)?;
+                let slots = idempotent_requests::slots_of_users(&store.snapshot(), &self.users)?;
                 for slot in slots {
                     let users = self.users.clone();
                     propose(&Command::PurgeRequestsOfUsers { slot, users })?;

@@ -130,7 +130,7 @@ fn store_with(accounts: &[UserRecord]) -> Store {
     let store = Store::open_in_memory().unwrap();
     let mut batch = store.batch();
     for account in accounts {
-        meta::USERS.put(&mut batch, &account.id, account);
+        system_records::USERS.put(&mut batch, &account.id, account);
     }
     batch.commit(Sync::No).unwrap();
     store
@@ -186,7 +186,9 @@ fn due_work_is_left_for_the_next_start_when_the_engine_closes() {
         *job.stop.closing.lock() = is_closing;
         job.plan = plan();
         job.run(NOW_MS + SLOW_FIRST_MS).unwrap();
-        let stored = meta::USERS.get(&store.snapshot(), &old.id).unwrap();
+        let stored = system_records::USERS
+            .get(&store.snapshot(), &old.id)
+            .unwrap();
         assert_eq!(stored.unwrap().purged_at.is_none(), is_closing);
         assert_eq!(job.plan.erasure.users.is_empty(), !is_closing);
     }
@@ -196,11 +198,11 @@ fn due_work_is_left_for_the_next_start_when_the_engine_closes() {
 fn scopes_with_old_tombstones_are_named_in_commands_of_bounded_size() {
     let store = Store::open_in_memory().unwrap();
     let mut batch = store.batch();
-    for number in 0..=hot::PURGE_SCOPES_MAX {
+    for number in 0..=hot_tier::PURGE_SCOPES_MAX {
         let scope = Scope::User(UserId::new(number.to_string()).unwrap());
         let seq = SeqId(if number == 0 { 10 } else { 9 });
         let slice = Slice::new(TableNumber(1), &scope);
-        hot::put_tombstone(&mut batch, &slice, SeqId(1), seq, &RowKey::default());
+        hot_tier::put_tombstone(&mut batch, &slice, SeqId(1), seq, &RowKey::default());
     }
     batch.commit(Sync::No).unwrap();
     let sizes = |below| {
@@ -212,15 +214,15 @@ fn scopes_with_old_tombstones_are_named_in_commands_of_bounded_size() {
         sizes.collect::<Vec<_>>()
     };
     assert_eq!(sizes(9), [0; 0]);
-    assert_eq!(sizes(10), [hot::PURGE_SCOPES_MAX]);
-    assert_eq!(sizes(11), [hot::PURGE_SCOPES_MAX, 1]);
+    assert_eq!(sizes(10), [hot_tier::PURGE_SCOPES_MAX]);
+    assert_eq!(sizes(11), [hot_tier::PURGE_SCOPES_MAX, 1]);
 }
 
 #[test]
 fn expired_refresh_families_are_named_in_commands_of_bounded_size() {
     let store = Store::open_in_memory().unwrap();
     let mut batch = store.batch();
-    for number in 0..=hot::PURGE_KEYS_MAX {
+    for number in 0..=hot_tier::PURGE_KEYS_MAX {
         let family = RefreshFamily {
             id: number.to_string(),
             user: UserId::new("ann").unwrap(),
@@ -229,7 +231,7 @@ fn expired_refresh_families_are_named_in_commands_of_bounded_size() {
             expires_at: Timestamp(if number == 0 { 10 } else { 9 }),
             revoked: false,
         };
-        meta::REFRESH_FAMILIES.put(&mut batch, &family.id, &family);
+        system_records::REFRESH_FAMILIES.put(&mut batch, &family.id, &family);
     }
     batch.commit(Sync::No).unwrap();
     let sizes = |ended_before| {
@@ -241,6 +243,6 @@ fn expired_refresh_families_are_named_in_commands_of_bounded_size() {
         sizes.collect::<Vec<_>>()
     };
     assert_eq!(sizes(9), [0; 0]);
-    assert_eq!(sizes(10), [hot::PURGE_KEYS_MAX]);
-    assert_eq!(sizes(11), [hot::PURGE_KEYS_MAX, 1]);
+    assert_eq!(sizes(10), [hot_tier::PURGE_KEYS_MAX]);
+    assert_eq!(sizes(11), [hot_tier::PURGE_KEYS_MAX, 1]);
 }

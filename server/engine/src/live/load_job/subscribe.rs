@@ -9,7 +9,7 @@ use kalam_model::{Namespace, TableId};
 use kalam_sql::Subscription;
 use kalam_store::Slice;
 
-use super::batches::live_after;
+use super::read_batches::live_after;
 use super::{
     JobContext, LoadOutcome, NextAction, Progress, Resync, SubscribeRequest, SubscriptionFailure,
 };

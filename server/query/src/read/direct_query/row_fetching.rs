@@ -9,9 +9,9 @@ use std::collections::hash_map::Entry;
 use kalam_engine::Table;
 use kalam_link_core::{ErrorCode, SeqId};
 use kalam_model::{Restriction, Row, RowKey, SeqRange};
-use kalam_sql::plain::{BoundQuery, RequiredRows, RowOrder};
+use kalam_sql::plain_query::{BoundQuery, RequiredRows, RowOrder};
 use kalam_store::{
-    AccessMethod, Direction, IndexSelector, SliceReader, TopNScan, TopNStrategy, key,
+    AccessMethod, Direction, IndexSelector, SliceReader, TopNScan, TopNStrategy, key_encoding,
 };
 
 use crate::error::Error;
@@ -285,7 +285,7 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
             let key = self
                 .query
                 .join_key(join, *seq, row)?
-                .and_then(|values| key::encode_key(&Vec::from_iter(&values)));
+                .and_then(|values| key_encoding::encode_key(&Vec::from_iter(&values)));
             places.push(match key.map(|key| known.entry(key)) {
                 None => None,
                 Some(Entry::Occupied(entry)) => *entry.get(),

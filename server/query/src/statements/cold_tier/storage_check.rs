@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use kalam_engine::JobRequest;
 use kalam_link_core::{DataType, Value};
-use kalam_sql::storage::Tables;
+use kalam_sql::parse::cold_tier::Tables;
 
 use super::run_job;
 use crate::error::Error;

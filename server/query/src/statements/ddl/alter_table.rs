@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::{DataType, Value};
-use kalam_model::name::check_new_identifier;
+use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, ColumnId, TableDef, TableKind, WriteCommand};
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef};
 use kalam_sql::{COLUMNS_MAX, coerce};
-use kalam_store::{RowSearch, stream};
+use kalam_store::{RowSearch, stream_table};
 
 use super::views::dependents;
 use super::{column_definition, require_permission, show_tables, tables};
@@ -359,7 +359,7 @@ fn set_options(env: &StatementEnv<'_>, def: &mut TableDef, new: &NewOptions) -> 
         // Keep expired rows hidden. Cap the floor at the next sequence number, so that future rows stay visible even if
         // the clock is ahead now.
         let next = env.state.engine.last_seq()?.next(0);
-        options.expired_below = Some(stream::floor_of(&def.options, env.now).min(next));
+        options.expired_below = Some(stream_table::floor_of(&def.options, env.now).min(next));
     }
     def.options = options;
     Ok(())

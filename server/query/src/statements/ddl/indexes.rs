@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
-use kalam_model::name::IDENTIFIER_BYTES_MAX;
+use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use kalam_model::{
     Action, DataType, IndexColumn, IndexDef, IndexNumber, IndexState, TableKind, Timestamp,
 };
-use kalam_sql::index::{CreateIndex, IndexStatement};
+use kalam_sql::parse::index::{CreateIndex, IndexStatement};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::alter_table::ATTEMPTS_MAX;

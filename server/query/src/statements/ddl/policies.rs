@@ -4,7 +4,9 @@
 use kalam_engine::{Catalog, Table};
 use kalam_model::{Action, Condition, MemberQuery, Policy, PolicyPurpose, TableDef};
 use kalam_sql::ast;
-use kalam_sql::policy::{ConditionContext, CreatePolicy, PolicyStatement, compile_condition};
+use kalam_sql::parse::policy::{
+    ConditionContext, CreatePolicy, PolicyStatement, compile_condition,
+};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};

@@ -5,7 +5,7 @@ use kalam_link_core::{DataType, Field, Value};
 use kalam_model::{ColumnDef, TableDef, TableId, Timestamp};
 use kalam_sql::statement::TableRef;
 use kalam_store::Slice;
-use kalam_store::cold::ColdSummary;
+use kalam_store::cold_tier::ColdSummary;
 
 use super::namespaces;
 use super::views::dependents;

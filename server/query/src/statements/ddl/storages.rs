@@ -1,9 +1,9 @@
 //! CREATE, ALTER and DROP STORAGE. This module builds a definition from the clauses, and `kalam_segment` validates it.
 
 use kalam_model::{BucketConfig, PathTemplates, StorageDef, StorageKind, TableOptions};
+use kalam_sql::parse::cold_tier::{Clause, Clauses};
 use kalam_sql::statement::IfExists;
-use kalam_sql::storage::{Clause, Clauses};
-use kalam_store::meta::STORAGES;
+use kalam_store::system_records::STORAGES;
 use serde_json::{Map, Value as Json};
 
 use crate::error::Error;

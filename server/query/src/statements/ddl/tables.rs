@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kalam_engine::Table;
-use kalam_model::name::check_new_identifier;
+use kalam_model::object_name::check_new_identifier;
 use kalam_model::{
     Action, ColumnDef, ColumnId, DataType, TableDef, TableId, TableKind, TableNumber, TableOptions,
 };

@@ -5,7 +5,7 @@ mod wildcard_expansion;
 
 use std::collections::BTreeSet;
 
-use kalam_model::name::check_new_identifier;
+use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, TableId, ViewDef};
 use kalam_sql::statement::{CreateView, IfExists, TableRef};
 

@@ -14,7 +14,7 @@ use super::{ComputedValues, PendingResult, apply_assignments};
 use crate::error::Error;
 use crate::output::arrow_conversion::coerce_computed;
 use crate::planner::CollectedRows;
-use crate::prepared::conflict_arbiters::ConflictDetector;
+use crate::prepared::on_conflict::ConflictDetector;
 use crate::prepared::single_table_plan::{Conflict, Insert, ValueSource};
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::policy_checks::{RequiredPolicies, UpdatePolicies};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use kalam_model::{Command, GroupId};
-use kalam_store::{Family, Reader as _, meta};
+use kalam_store::{Family, Reader as _, system_records};
 
 use crate::support::database::Db;
 use crate::support::requests::{alice, outcome_of, root};
@@ -128,7 +128,11 @@ async fn i15_stale_entries_of_cold_rows_are_ignored_and_removed() {
             .await,
         r#"[["100"]]"#
     );
-    while !meta::SWEEPS.all(&db.engine.snapshot()).unwrap().is_empty() {
+    while !system_records::SWEEPS
+        .all(&db.engine.snapshot())
+        .unwrap()
+        .is_empty()
+    {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(stored_keys(&db), before);

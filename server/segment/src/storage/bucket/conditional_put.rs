@@ -10,8 +10,8 @@ use kalam_model::StorageKind;
 use object_store::{Error as StoreError, GetOptions, PutMode, UpdateVersion};
 
 use super::{Bucket, unless_missing};
-use crate::lease;
 use crate::storage::{VersionedFile, Warning};
+use crate::storage_lease;
 
 /// The form in which an ETag is sent in `If-Match`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Bucket {
     /// Sends a matching and a stale conditional PUT to a scratch file, and remembers the form of the ETag that works.
     pub async fn probe(&self) -> io::Result<Vec<Warning>> {
         // Two servers may probe at the same time.
-        let unique = lease::random_token().map_err(io::Error::other)?;
+        let unique = storage_lease::random_token().map_err(io::Error::other)?;
         let path = format!("kalamdb.{unique:016x}.check");
         let warnings = self.probe_with(&path).await;
         let removed = self.remove(&path).await;

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::{UNSIGNED, with};
 use crate::auth::mock_oidc_provider::{DISCOVERY, Issuer, KEYS, Key, Reply, start_with_providers};
 use crate::auth::{me, until, user_or_error_code};
-use crate::ws::client::{Client, CloseStatus};
+use crate::ws::test_client::{Client, CloseStatus};
 
 const UNAVAILABLE: &str = "STORAGE_UNAVAILABLE";
 const SHORT_COOLDOWN: (&str, &str) = ("KALAMDB_OIDC_REFETCH_MS", "10");

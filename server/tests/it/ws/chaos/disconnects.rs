@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::{client, converges_to, until};
 use crate::harness::TestNode;
 use crate::text_generator::SeededRng;
+use crate::ws::fault_proxy::Proxy;
 use crate::ws::prepared;
-use crate::ws::proxy::Proxy;
 
 const CUTS: u64 = 200;
 const USERS: u64 = 4;

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{client, converges_to, until};
 use crate::harness::{ServerProcess, Session};
 use crate::text_generator::SeededRng;
-use crate::ws::proxy::{Proxy, Throttle};
+use crate::ws::fault_proxy::{Proxy, Throttle};
 
 const WRITERS: u64 = 16;
 const KEYS: u64 = 500;

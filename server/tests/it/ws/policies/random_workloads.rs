@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::cases;
-use super::model::{Command, IDS, Key, Message, Model, Policy, ROOMS, USERS};
+use super::reference_model::{Command, IDS, Key, Message, Model, Policy, ROOMS, USERS};
 use crate::harness::TestNode;
 use crate::text_generator::SeededRng;
-use crate::ws::client::Client;
+use crate::ws::test_client::Client;
 
 const STEPS: usize = 80;
 

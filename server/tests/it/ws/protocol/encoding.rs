@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::{board, post, root};
-use crate::ws::client::{Client, CloseStatus, FrameEncoding, Serialization};
+use crate::ws::test_client::{Client, CloseStatus, FrameEncoding, Serialization};
 
 /// The smallest message that the server compresses.
 const GZIP_BYTES_MIN: usize = 512;

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::{board, ids, post, prepared, root, selected};
 use crate::text_generator::SeededRng;
-use crate::ws::client::{Client, all_features};
-use crate::ws::live_rows::ClientRows;
+use crate::ws::client_rows::ClientRows;
+use crate::ws::test_client::{Client, all_features};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_that_enter_or_leave_come_as_inserts_and_deletes() {

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::{BOARD, NOTES, TYPING, board, ids, keys, post, prepared, root, seq};
 use crate::harness::TestNode;
-use crate::ws::client::{Client, InitialSnapshot, all_features, column};
-use crate::ws::live_rows::ClientRows;
+use crate::ws::client_rows::ClientRows;
+use crate::ws::test_client::{Client, InitialSnapshot, all_features, column};
 
 const ALL: &str = "SELECT * FROM app.board";
 

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::{BOARD, board, keys, prepared_with};
 use crate::harness::{ROOT_PASSWORD, TestNode, USER_PASSWORD};
-use crate::ws::client::{Client, CloseStatus, FrameEncoding, all_features, is_type};
 use crate::ws::raw_client::{Frame, PING, RawSocket, Received, TEXT};
+use crate::ws::test_client::{Client, CloseStatus, FrameEncoding, all_features, is_type};
 
 const NO_PROTOCOL: Value = Value::Null;
 

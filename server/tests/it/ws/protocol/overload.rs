@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::{BOARD, board, ids, post, prepared_with};
 use crate::harness::TestNode;
-use crate::ws::client::Client;
 use crate::ws::raw_client::{CONTINUATION, Frame, PING, PONG, RawSocket, Received, TEXT};
+use crate::ws::test_client::Client;
 use crate::ws::wait_for_metric;
 
 const ALL: &str = "SELECT * FROM app.board";

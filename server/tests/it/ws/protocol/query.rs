@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::{BOARD, NOTES, board, ids, keys, post, prepared, selected};
-use crate::ws::client::{Client, is_type};
+use crate::ws::test_client::{Client, is_type};
 use crate::ws::wait_for_metric;
 
 /// Zeroes `took`, which differs on every request.

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::{board, ids, post, root, selected, seq};
 use crate::harness::TestNode;
-use crate::ws::client::{Client, InitialSnapshot};
-use crate::ws::live_rows::ClientRows;
+use crate::ws::client_rows::ClientRows;
+use crate::ws::test_client::{Client, InitialSnapshot};
 
 const ALL: &str = "SELECT * FROM app.board";
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{BOARD, NOTES, TYPING, board, ids, keys, post, prepared, root};
-use crate::ws::client::Client;
+use crate::ws::test_client::Client;
 
 /// Statements that a subscription cannot maintain exactly.
 const NOT_LIVE: &[&str] = &[

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{BOARD, NOTES, board, ids, keys, post, prepared, root};
 use crate::harness::TestResponse;
-use crate::ws::client::{Client, CloseStatus, all_features};
+use crate::ws::test_client::{Client, CloseStatus, all_features};
 
 const ALL: &str = "SELECT * FROM app.board";
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{BOARD, post, prepared_with};
 use crate::harness::TestNode;
-use crate::ws::client::{Client, CloseStatus, all_features, is_type};
+use crate::ws::test_client::{Client, CloseStatus, all_features, is_type};
 
 const JWT_SECRET: &str = "a-secret-of-the-tests-with-enough-bytes";
 const EXPIRED: CloseStatus = CloseStatus(Some(4401));

@@ -4,22 +4,22 @@ import { Button } from "~/components/button";
 import { Code } from "~/components/code";
 import { Dialog } from "~/components/dialog";
 import { CheckField, SelectField } from "~/components/fields";
+import { ErrorBox } from "~/components/placeholders";
 import type { Closable } from "~/components/statement-dialog";
-import { ErrorBox } from "~/components/states";
 import { attempt } from "~/lib/attempt";
 import { useConnection } from "~/lib/connection";
 import { count, plural } from "~/lib/format";
 import { unescapeFormula } from "~/lib/formula-escaping";
-import { notify } from "~/lib/notices";
+import { notify } from "~/lib/toasts";
 import type { Target } from "../row-statements";
+import { toSnakeCase } from "./infer-schema";
 import {
   type Batch,
   batchesOf,
   type Choices,
   SKIPPED,
   UNMAPPED,
-} from "./batches";
-import { toSnakeCase } from "./infer-schema";
+} from "./insert-batches";
 import type { ParsedFile } from "./read-file";
 
 const PREVIEW_CHARS = 400;

@@ -6,7 +6,7 @@ import {
   type SchemaElement,
 } from "hyparquet";
 import { stringify } from "lossless-json";
-import { cellText, hex, timestampText } from "~/lib/cells";
+import { cellText, hex, timestampText } from "~/lib/format-cells";
 import type { FileRows } from "./read-file";
 
 /** A small Parquet file can decompress to more data than fits in the browser's memory. */

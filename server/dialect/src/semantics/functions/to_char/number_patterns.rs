@@ -3,7 +3,7 @@
 
 use datafusion::common::{Result, exec_err, not_impl_err};
 use kalam_link_core::Decimal;
-use kalam_sql::decimals::{self, PrecisionScale};
+use kalam_sql::decimal_arithmetic::{self, PrecisionScale};
 
 use super::{consume_keyword, consume_literal, in_case_of, ordinal_suffix};
 
@@ -176,7 +176,7 @@ impl NumberPattern {
         let precision = Decimal::PRECISION_MAX;
         let scale = self.fraction.len().min(precision.into()) as u8;
         match number.parse::<Decimal>() {
-            Ok(exact) => decimals::round(
+            Ok(exact) => decimal_arithmetic::round(
                 exact,
                 PrecisionScale {
                     precision,
@@ -184,7 +184,7 @@ impl NumberPattern {
                 },
             )
             .ok(),
-            Err(_) => decimals::from_float(
+            Err(_) => decimal_arithmetic::from_float(
                 number.parse::<f64>().ok()?,
                 PrecisionScale { precision, scale },
             )

@@ -1,0 +1,282 @@
+//! Errors that abort an import or export. A rejected row does not abort it; see `row_error`.
+
+use std::io;
+use std::path::PathBuf;
+
+use arrow::error::ArrowError;
+use parquet::errors::ParquetError;
+
+use super::file_format::Format;
+use super::format_inference::Ambiguity;
+use super::print_warnings::listed;
+
+/// An error that aborts an import or export.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Link(#[from] kalam_link::Error),
+    #[error("cannot read {name}: {source}")]
+    Read { name: String, source: io::Error },
+    #[error("cannot write {name}: {source}")]
+    Write { name: String, source: io::Error },
+    #[error("{name} is not a readable Parquet file: {source}")]
+    Parquet { name: String, source: ParquetError },
+    #[error("cannot write {name} as Parquet: {source}")]
+    WriteParquet { name: String, source: ParquetError },
+    #[error("cannot decode the rows: {0}")]
+    Decode(#[source] ArrowError),
+    #[error("column `{column}` of type {kind} cannot be written in this format")]
+    NotExportable { column: String, kind: String },
+    #[error("column `{column}` of type {kind} has values that cannot be converted without loss")]
+    LossyConversion { column: String, kind: String },
+    #[error("column `{column}` of type {kind} has no matching column type")]
+    NoColumnType { column: String, kind: String },
+    #[error("cannot determine the format of {name}")]
+    UnknownFormat { name: String },
+    #[error("`{name}` is not a valid table name")]
+    TableName { name: String },
+    #[error("the table {name} already exists")]
+    TableExists { name: String },
+    #[error("the table has no column `{column}`")]
+    NoColumn { column: String },
+    #[error("column `{column}` appears twice in the column list")]
+    ColumnTwice { column: String },
+    #[error("the input has no column `{column}`")]
+    NotInInput { column: String },
+    #[error("the table has no primary key to detect conflicts with")]
+    NoKey,
+    #[error("{name} has neither a header nor a row")]
+    Empty { name: String },
+    #[error("{name} has no header that names a column of the table: line {line} is '{shown}'")]
+    NoHeader {
+        name: String,
+        line: u64,
+        shown: String,
+        columns: Vec<String>,
+    },
+    #[error("the table has none of the input's columns: {}", listed(names))]
+    NoCommonColumn {
+        names: Vec<String>,
+        columns: Vec<String>,
+    },
+    #[error("column `{column}`: {question}")]
+    AmbiguousFormat {
+        column: String,
+        question: Box<Ambiguity>,
+    },
+    #[error("{option} does not apply to {format}")]
+    NotForFormat {
+        option: &'static str,
+        format: Format,
+    },
+    #[error("{option} names `{column}`, which is not a column that it applies to")]
+    NotForColumn {
+        option: &'static str,
+        column: String,
+    },
+    #[error("`{value}` is not one of {}", listed(known))]
+    UnknownValue { value: String, known: Vec<String> },
+    #[error("the delimiter could be either {first:?} or {second:?}")]
+    TwoDelimiters { first: char, second: char },
+    #[error("unknown encoding `{name}`")]
+    UnknownEncoding { name: String },
+    #[error("line {line} is not valid UTF-8 and does not look like Windows-1252")]
+    UndetectedEncoding {
+        line: u64,
+        likely: &'static str,
+        word: String,
+    },
+    #[error("{name} is not text: it is {kind}")]
+    NotText { name: String, kind: &'static str },
+    #[error("{name} changed while it was being read")]
+    Changed { name: String },
+    #[error("{name} is not a readable workbook: {source}")]
+    Workbook {
+        name: String,
+        source: Box<calamine::XlsxError>,
+    },
+    #[error("{name} decompresses to more than {bytes_max} bytes")]
+    WorkbookTooLarge { name: String, bytes_max: u64 },
+    #[error("the workbook has no sheet `{sheet}`")]
+    NoSheet { sheet: String, sheets: Vec<String> },
+    #[error("exporting to a workbook is not supported")]
+    WorkbookExport,
+    #[error("cannot buffer rows in a temporary file: {0}")]
+    Spool(#[source] io::Error),
+    #[error(
+        "line {line}: more than {bytes_max} bytes were buffered, and their format is still ambiguous"
+    )]
+    SpoolFull { line: u64, bytes_max: u64 },
+    #[error(
+        "line {line}: the objects have more than {keys_max} different keys, or the keys are too long"
+    )]
+    TooManyKeys { line: u64, keys_max: usize },
+    #[error("line {line}: the header has more than {fields_max} fields")]
+    HeaderTooWide { line: u64, fields_max: usize },
+    #[error("the input has more than the {columns_max} columns that a table may have")]
+    TooManyColumns { columns_max: usize },
+    #[error("line {line}: the object has more than {bytes_max} bytes")]
+    ObjectTooLong { line: u64, bytes_max: usize },
+    #[error("line {line}: the bracket that opens here is never closed")]
+    OpenBracket { line: u64 },
+    #[error("line {line}: '{shown}' is not a JSON object")]
+    NotAnObject { line: u64, shown: String },
+    #[error(
+        "line {line}: the record has more than {bytes_max} bytes, probably because a quote is not closed"
+    )]
+    RecordTooLong { line: u64, bytes_max: usize },
+    #[error("line {line} has more than {bytes_max} bytes")]
+    LineTooLong { line: u64, bytes_max: usize },
+    #[error("none of the first {lines} lines of {name} is a JSON object or array")]
+    NotNdjson { name: String, lines: u64 },
+    #[error("line {line}: the quote that opens here is never closed")]
+    OpenQuote { line: u64 },
+    #[error("the delimiter must be one ASCII character other than a quote or a line break")]
+    Delimiter,
+    #[error("the NULL string must not contain a quote, a line break or the delimiter")]
+    Null,
+    #[error("{format} cannot be read from standard input")]
+    NotFromPipe { format: Format },
+    #[error("--rejects names the input itself: {}", path.display())]
+    RejectsAreInput { path: PathBuf },
+    #[error("an import from standard input cannot be resumed")]
+    ResumeFromPipe,
+    #[error(
+        "an import of {source_name} was interrupted: {rows} rows were imported, up to line {line}"
+    )]
+    UnfinishedImport {
+        source_name: String,
+        rows: u64,
+        line: u64,
+        state: PathBuf,
+    },
+    #[error("there is nothing to resume: {} does not exist", state.display())]
+    NothingToResume { state: PathBuf },
+    #[error("{} is not a valid import state file", state.display())]
+    MalformedState { state: PathBuf },
+    #[error("the import in {} had a different {what}: it was {before}", state.display())]
+    StateMismatch {
+        state: PathBuf,
+        what: &'static str,
+        before: String,
+    },
+    #[error("cannot resume: the earlier run ended a batch at line {line}, but this run does not")]
+    BatchMismatch { line: u64 },
+    #[error("{refused} rows were rejected, more than --max-rejects {max}")]
+    TooManyRejected { refused: u64, max: u64 },
+    #[error("cannot get random bytes from the operating system")]
+    Random(#[source] getrandom::Error),
+    #[error("cannot listen for Ctrl-C: {0}")]
+    Interrupts(#[source] io::Error),
+    #[error("the input reader stopped unexpectedly")]
+    ReaderGone,
+    #[error("\\copy: {problem}")]
+    Copy { problem: String },
+}
+
+impl Error {
+    /// Returns advice on how to fix the error.
+    #[must_use]
+    pub fn hint(&self) -> Option<String> {
+        Some(match self {
+            Self::Link(error) => error.hint()?.to_owned(),
+            Self::AmbiguousFormat { question, .. } => question.hint(),
+            Self::UnfinishedImport { state, .. } => {
+                format!(
+                    "use --resume to continue; to start over, remove {}",
+                    state.display()
+                )
+            }
+            Self::StateMismatch { state, .. } | Self::MalformedState { state } => {
+                format!(
+                    "to start over, remove {} and omit --resume",
+                    state.display()
+                )
+            }
+            Self::NoHeader { columns, .. } => format!(
+                "the columns are {}; use --no-header to fill them in this order, --skip-lines to skip leading lines, or --delimiter to set the field separator",
+                listed(columns)
+            ),
+            Self::NoCommonColumn { columns, .. } => format!(
+                "the table's columns are {}; if the JSON rows are nested under a key, extract them with `jq .KEY`",
+                listed(columns)
+            ),
+            Self::UndetectedEncoding { likely, word, .. } => {
+                format!(
+                    "specify the encoding: --encoding {likely} reads '{word}' there; use --encoding windows-1252 for Western European text"
+                )
+            }
+            Self::NoSheet { sheets, .. } => format!("its sheets are {}", listed(sheets)),
+            other => other.fixed_hint()?.to_owned(),
+        })
+    }
+
+    fn fixed_hint(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::UnknownFormat { name }
+                if ends_with_any(name, &[".gz", ".zst", ".bz2", ".xz", ".zip"]) =>
+            {
+                "use a pipe to decompress or compress it, as in `xz -dc FILE | kalam import - --format csv`"
+            }
+            Self::UnknownFormat { name }
+                if ends_with_any(name, &[".xls", ".xlsb", ".ods", ".numbers"]) =>
+            {
+                "import spreadsheets as .xlsx or .csv, and export them as .csv with --excel"
+            }
+            Self::UnknownFormat { .. } | Self::NotNdjson { .. } => {
+                "specify --format csv, tsv, ndjson, json, parquet or xlsx"
+            }
+            Self::LineTooLong { .. } => {
+                "that is the size limit for one row; use --format json to read an array of any length"
+            }
+            Self::ObjectTooLong { .. } | Self::TooManyKeys { .. } => {
+                "each object is one row; if the rows are nested under a key, extract them with `jq .KEY`"
+            }
+            Self::NotAnObject { .. } => "the file must be an array of objects, without comments",
+            Self::OpenBracket { .. } => "the file may be truncated, or a quote may be missing",
+            Self::OpenQuote { .. } => {
+                "add the closing quote; a quote inside a quoted field must be doubled"
+            }
+            Self::NotText { .. } => {
+                "use --format xlsx for an .xlsx workbook; decompress other files, or save them as CSV"
+            }
+            Self::Workbook { .. } => "save it as .xlsx without a password, or as CSV",
+            Self::WorkbookTooLarge { .. } => "save the sheet as CSV, which has no size limit",
+            Self::WorkbookExport => "export CSV for spreadsheets instead: --to FILE.csv --excel",
+            Self::Spool(_) => "set TMPDIR to use another directory",
+            Self::SpoolFull { .. } => {
+                "import a CSV or JSON file instead, or specify --decimal, --date-order and --time-unit"
+            }
+            Self::NotFromPipe { .. } | Self::ResumeFromPipe => "save the input as a file first",
+            Self::Changed { .. } => "import a copy that is not being written to, or pipe it in",
+            Self::UnknownEncoding { .. } => {
+                "common encodings are utf-8, utf-16le, windows-1252, macintosh, gbk and shift_jis"
+            }
+            Self::NotExportable { .. } => "CAST it to TEXT in a --query",
+            Self::NoColumnType { .. } => "use --columns to import the other columns",
+            Self::TooManyColumns { .. } => "use --columns to select fewer columns",
+            Self::ColumnTwice { .. } => "rename or remove one of the two",
+            Self::NothingToResume { .. } => "omit --resume",
+            Self::BatchMismatch { .. } => {
+                "remove the state file, and import again with --on-conflict nothing"
+            }
+            Self::TableExists { .. } => "omit --create to add the rows to the existing table",
+            Self::TwoDelimiters { .. } => "specify it with --delimiter",
+            Self::NoKey => "omit --on-conflict",
+            Self::Copy { .. } => {
+                "\\copy ns.table [(columns)] from|to 'file' [(format csv, delimiter ',')]"
+            }
+            _ => return None,
+        })
+    }
+
+    /// Returns whether the reader of the output closed the pipe.
+    #[must_use]
+    pub fn is_broken_pipe(&self) -> bool {
+        matches!(self, Self::Write { source, .. } if source.kind() == io::ErrorKind::BrokenPipe)
+    }
+}
+
+fn ends_with_any(name: &str, ends: &[&str]) -> bool {
+    ends.iter().any(|end| name.ends_with(end))
+}

@@ -1,0 +1,181 @@
+//! Tracks which conventions a column's values rule out, and builds the error for the user unless exactly one remains.
+
+use std::fmt;
+
+use kalam_link::DataType;
+
+use crate::import_export::convert::{Convention, TimeUnit};
+use crate::import_export::input_options::word_for;
+
+/// A value that serves as evidence, with its line number.
+#[derive(Clone, Debug)]
+pub struct SampleValue {
+    pub line: u64,
+    pub shown: String,
+}
+
+impl fmt::Display for SampleValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "'{}' on line {}", self.shown, self.line)
+    }
+}
+
+/// An ambiguity in a column that only the user can resolve.
+#[derive(Debug, thiserror::Error)]
+pub enum Ambiguity {
+    #[error("{value} is ambiguous, and the other values do not resolve it")]
+    Ambiguous {
+        value: SampleValue,
+        choices: Choices,
+    },
+    #[error("{first} and {second} use different formats")]
+    Mixed {
+        first: SampleValue,
+        second: SampleValue,
+        choices: Choices,
+    },
+    #[error("{value} is a number, not a {data_type}")]
+    NoUnit {
+        value: SampleValue,
+        data_type: DataType,
+    },
+}
+
+/// An option and its candidate values, each with a description.
+#[derive(Debug)]
+pub struct Choices {
+    option: &'static str,
+    values: Vec<(String, &'static str)>,
+}
+
+impl Choices {
+    pub fn of<T: Convention>(values: &[T]) -> Self {
+        let values = values
+            .iter()
+            .map(|value| (word_for(value), value.description()));
+        Self {
+            option: T::OPTION,
+            values: values.collect(),
+        }
+    }
+}
+
+impl fmt::Display for Choices {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let option = self.option;
+        let choices = self
+            .values
+            .iter()
+            .map(|(word, form)| format!("{option} {word} reads {form}"));
+        f.write_str(&choices.collect::<Vec<_>>().join(", "))
+    }
+}
+
+impl Ambiguity {
+    pub fn between<T: Convention>(values: &[T], value: &SampleValue) -> Self {
+        Self::Ambiguous {
+            value: value.clone(),
+            choices: Choices::of(values),
+        }
+    }
+
+    pub fn mixed<T: Convention>(first: &(T, SampleValue), second: &(T, SampleValue)) -> Self {
+        let choices = Choices::of(&[first.0, second.0]);
+        Self::Mixed {
+            first: first.1.clone(),
+            second: second.1.clone(),
+            choices,
+        }
+    }
+
+    /// Returns whether further values could resolve the ambiguity.
+    pub fn may_resolve(&self) -> bool {
+        !matches!(self, Self::Mixed { .. })
+    }
+
+    pub fn hint(&self) -> String {
+        match self {
+            Self::Ambiguous { choices, .. } => choices.to_string(),
+            Self::Mixed { choices, .. } => format!("fix the file, or choose one format for all rows: {choices}"),
+            Self::NoUnit { data_type: DataType::Time, .. } => {
+                "write a time of day as 18:30, or use --time-unit to set the unit of the numbers since midnight".to_owned()
+            }
+            Self::NoUnit { data_type, .. } => {
+                let choices = Choices::of(&[TimeUnit::Excel, TimeUnit::protocol_default(*data_type)]);
+                format!("{choices}; a year needs its month and day")
+            }
+        }
+    }
+}
+
+/// The conventions that are still possible for a column.
+pub struct Evidence<T> {
+    /// The conventions under which every value so far is valid.
+    remaining: Vec<T>,
+    /// Each value that ruled out a convention, with a convention under which it is valid.
+    samples: Vec<(T, SampleValue)>,
+}
+
+/// The outcome of the evidence: one convention, several candidates, or a contradiction.
+pub enum Verdict<T> {
+    Only(T),
+    Undecided(Vec<T>),
+    Mixed(Ambiguity),
+}
+
+impl<T: Convention> Evidence<T> {
+    pub fn new() -> Self {
+        Self {
+            remaining: T::all().collect(),
+            samples: Vec::new(),
+        }
+    }
+
+    /// Rules out the conventions under which `read` fails for a value. Returns true if the value's meaning depends on
+    /// the convention.
+    pub fn observe<V: PartialEq>(
+        &mut self,
+        read: impl Fn(T) -> Option<V>,
+        sample: impl Fn() -> SampleValue,
+    ) -> bool {
+        let mut readings = T::all().filter_map(|convention| Some((convention, read(convention)?)));
+        // A value that is invalid under every convention is no evidence. Its row is rejected later.
+        let Some((convention, first)) = readings.next() else {
+            return false;
+        };
+        let before = self.remaining.len();
+        self.remaining
+            .retain(|left| *left == convention || read(*left).is_some());
+        if self.remaining.len() < before {
+            self.samples.push((
+                self.remaining.first().copied().unwrap_or(convention),
+                sample(),
+            ));
+        }
+        readings.any(|(_, other)| other != first)
+    }
+
+    pub fn is_only(&self, convention: T) -> bool {
+        self.remaining == [convention]
+    }
+
+    pub fn verdict(&self) -> Verdict<T> {
+        match (&self.remaining[..], &self.samples[..]) {
+            ([], [.., first, second]) => Verdict::Mixed(Ambiguity::mixed(first, second)),
+            ([only], _) => Verdict::Only(*only),
+            (left, _) => Verdict::Undecided(left.to_vec()),
+        }
+    }
+}
+
+/// Returns the single convention that is possible for all of these columns, if there is exactly one.
+pub fn agreed<'a, T: Convention>(
+    columns: impl Iterator<Item = &'a Evidence<T>> + Clone,
+) -> Option<T> {
+    let mut conventions = T::all().filter(|convention| {
+        columns
+            .clone()
+            .all(|column| column.remaining.contains(convention))
+    });
+    conventions.next().filter(|_| conventions.next().is_none())
+}

@@ -1,0 +1,250 @@
+//! Prepares an import before the first row is sent: infers the input's format, loads or creates the table, and sets up
+//! the state.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use indicatif::ProgressBar;
+use kalam_link::{Client, ErrorCode};
+use tokio::sync::oneshot;
+
+use super::Args;
+use super::drop_new_table::NewTable;
+use crate::import_export::column_mapping::ColumnMapping;
+use crate::import_export::error::Error;
+use crate::import_export::file_format::{CsvOptions, Location};
+use crate::import_export::insert_batches::rows_that_fit;
+use crate::import_export::print_warnings::Notices;
+use crate::import_export::reader::{ExpectedColumns, Input};
+use crate::import_export::row_source::RowSource;
+use crate::import_export::schema_inference;
+use crate::import_export::state_file::{self, ImportPlan, ImportState, now_ms};
+use crate::import_export::target_table::{TargetTable, table_name};
+
+const SPINNER_STEP: Duration = Duration::from_millis(200);
+// The server's default retention of request ids.
+const REQUEST_HOURS: u64 = 24;
+
+/// An import that is ready to send its first batch.
+pub struct PreparedImport {
+    pub source: RowSource,
+    pub table: TargetTable,
+    pub state: ImportState,
+    /// The path of the state file, or `None` if the input is a pipe.
+    pub state_path: Option<PathBuf>,
+}
+
+pub async fn prepare(
+    args: &Args,
+    input: Input,
+    client: &Client,
+    bar: &ProgressBar,
+    new_table: &mut NewTable,
+) -> Result<PreparedImport, Error> {
+    let mut notices = Notices::new(bar.clone());
+    let name = table_name(args.namespace.as_deref(), &args.into)?;
+    let file = state_file::InputFingerprint::from_location(&input.location)?;
+    let (resumed, state_path) = match (&input.location, &file) {
+        (Location::File(path), Some(file)) => {
+            let path = args
+                .state
+                .clone()
+                .unwrap_or_else(|| state_file::default_path(path));
+            (
+                state_to_resume(args, &name, file, &path, &mut notices)?,
+                Some(path),
+            )
+        }
+        _ if args.resume || args.state.is_some() => return Err(Error::ResumeFromPipe),
+        _ => (None, None),
+    };
+    let (mut source, table) = match args.create {
+        true => into_new_table(args, name, input, client, notices, new_table).await?,
+        false => into_table(args, name, input, client, notices).await?,
+    };
+    let mut plan = plan(args, &source, &table, file.unwrap_or_default());
+    let Some((mut state, path)) = resumed.zip(state_path.as_ref()) else {
+        return Ok(PreparedImport {
+            source,
+            table,
+            state: ImportState::new(plan)?,
+            state_path,
+        });
+    };
+    if state.plan.reading.is_none() {
+        // The state file comes from an older version. Accept any reading options, because this version may need them to
+        // resolve an ambiguity that the older one ignored.
+        plan.reading = None;
+        for converter in &mut source.columns.converters {
+            converter.keeps_numbers = true;
+        }
+    }
+    state.check(&plan, path)?;
+    state.ids_forgotten |= have_request_ids_expired(&state, client).await;
+    Ok(PreparedImport {
+        source,
+        table,
+        state,
+        state_path,
+    })
+}
+
+/// Returns the state to resume from, or `None` for a new import.
+fn state_to_resume(
+    args: &Args,
+    table: &str,
+    file: &state_file::InputFingerprint,
+    path: &Path,
+    notices: &mut Notices,
+) -> Result<Option<ImportState>, Error> {
+    let source_name = args.file.display().to_string();
+    match (ImportState::load(path)?, args.resume) {
+        (None, true) => Err(Error::NothingToResume {
+            state: path.to_owned(),
+        }),
+        (Some(state), false) if state.plan.input == *file || state.plan.table != table => {
+            Err(Error::UnfinishedImport {
+                source_name,
+                rows: state.rows,
+                line: state.last_line,
+                state: path.to_owned(),
+            })
+        }
+        (
+            Some(ImportState {
+                rows, last_line, ..
+            }),
+            false,
+        ) => {
+            notices.warn(format_args!(
+                "{source_name} has changed since its import was interrupted ({rows} rows were imported, up to line {last_line}); starting over"
+            ));
+            Ok(None)
+        }
+        (state, _) => Ok(state),
+    }
+}
+
+async fn into_table(
+    args: &Args,
+    name: String,
+    input: Input,
+    client: &Client,
+    mut notices: Notices,
+) -> Result<(RowSource, TargetTable), Error> {
+    let table = TargetTable::load(client, name)
+        .await
+        .map_err(with_hint_to_create)?;
+    // Check `--on-conflict` before the potentially long inference pass.
+    table.conflict_clause(&[], args.sending.on_conflict)?;
+    let mapping = ColumnMapping::new(&table.columns, table.choose(&args.columns)?);
+    let step_rows = Some(args.sending.batch_rows as usize);
+    let source = on_own_thread(spinner(&input, &notices), move || {
+        let reader = input.open(ExpectedColumns::Columns(&mapping.fields), &mut notices)?;
+        RowSource::open(input, reader, mapping, step_rows, notices)
+    });
+    Ok((source.await?, table))
+}
+
+fn with_hint_to_create(mut failure: Error) -> Error {
+    if let Error::Link(kalam_link::Error::Server { error, .. }) = &mut failure
+        && error.code == ErrorCode::TableNotFound
+    {
+        error
+            .hint
+            .get_or_insert_with(|| "use --create to create it from the file".into());
+    }
+    failure
+}
+
+async fn into_new_table(
+    args: &Args,
+    name: String,
+    input: Input,
+    client: &Client,
+    notices: Notices,
+    new_table: &mut NewTable,
+) -> Result<(RowSource, TargetTable), Error> {
+    if !args.resume && TargetTable::load(client, name.clone()).await.is_ok() {
+        return Err(Error::TableExists { name });
+    }
+    let (table, key) = (name.clone(), args.key.clone());
+    let opened = on_own_thread(spinner(&input, &notices), move || {
+        schema_inference::open(input, &table, &key, notices)
+    });
+    let (mut source, statement) = opened.await?;
+    if !args.resume {
+        source.notices.print(statement.clone());
+        client.query(statement, &[]).await?;
+        *new_table = Some(name.clone());
+    }
+    Ok((source, TargetTable::load(client, name).await?))
+}
+
+/// Returns the spinner. It is hidden for standard input, where it would overwrite what the user types.
+fn spinner(input: &Input, notices: &Notices) -> ProgressBar {
+    match input.location {
+        Location::Standard => ProgressBar::hidden(),
+        Location::File(_) => notices.bar.clone(),
+    }
+}
+
+/// Runs blocking work on a detached thread. After Ctrl-C the thread is abandoned, because it may block forever on an
+/// idle pipe.
+async fn on_own_thread<T: Send + 'static>(
+    spinner: ProgressBar,
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let (done, mut outcome) = oneshot::channel();
+    std::thread::spawn(move || done.send(work()).is_ok());
+    loop {
+        match tokio::time::timeout(SPINNER_STEP, &mut outcome).await {
+            Ok(outcome) => return outcome.map_err(|_| Error::ReaderGone)?,
+            Err(_) => spinner.tick(),
+        }
+    }
+}
+
+fn plan(
+    args: &Args,
+    source: &RowSource,
+    table: &TargetTable,
+    input: state_file::InputFingerprint,
+) -> ImportPlan {
+    let columns = source.columns.filled().take(source.columns.leading);
+    let format = source.input.format;
+    let delimiter = source
+        .outline
+        .delimiter
+        .or(Some(args.csv.delimiter_byte(format).into()));
+    ImportPlan {
+        server: table.server.clone(),
+        user: table.user.clone(),
+        table: table.name.clone(),
+        batch_rows: (args.sending.batch_rows as usize).min(rows_that_fit(columns.len())),
+        columns: columns.map(|field| field.name.clone()).collect(),
+        format,
+        csv: CsvOptions {
+            delimiter,
+            ..args.csv.clone()
+        },
+        reading: Some(args.reading.clone()),
+        on_conflict: args.sending.on_conflict,
+        input,
+    }
+}
+
+/// Returns whether the server may have expired the request ids of the interrupted run. Only administrators can read the
+/// retention setting, so the default is assumed for other users.
+async fn have_request_ids_expired(state: &ImportState, client: &Client) -> bool {
+    let sql = "SELECT value FROM system.settings WHERE name = 'retention.request_hours'";
+    let response = client.query(sql, &[]).await.ok();
+    let cell = response.and_then(|response| {
+        let rows = response.results.into_iter().next()?.rows?;
+        rows.into_iter().next()?.into_iter().next()
+    });
+    let hours = cell.and_then(|cell| cell.as_str()?.parse().ok());
+    let hours: u64 = hours.unwrap_or(REQUEST_HOURS);
+    let age = Duration::from_millis(now_ms().saturating_sub(state.saved_ms));
+    age >= Duration::from_secs(hours.saturating_mul(3600))
+}

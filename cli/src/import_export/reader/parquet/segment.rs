@@ -1,0 +1,85 @@
+//! Recognizes KalamDB's own segment files. They store JSON and UUID as text and an EMBEDDING as a plain list, so the
+//! exact types come from the `manifest.json` in their directory.
+
+use std::io::ErrorKind;
+
+use kalam_link::DataType;
+use serde::Deserialize;
+
+use super::file::ParquetFile;
+use crate::import_export::error::Error;
+use crate::import_export::file_format::Location;
+use crate::import_export::print_warnings::Notices;
+
+/// The last column of every segment. It is not part of the table.
+pub const SEQ_COLUMN: &str = "_seq";
+/// Every segment has this key in its footer.
+const CHECKSUMS_KEY: &str = "kalamdb.crc32c";
+
+/// The parts of `manifest.json` that an import needs.
+#[derive(Default, Deserialize)]
+pub struct Manifest {
+    /// Column definitions, each a name and a type separated by a space.
+    columns: Vec<String>,
+    files: Vec<ListedFile>,
+}
+
+/// One segment listed in the manifest.
+#[derive(Deserialize)]
+struct ListedFile {
+    file: String,
+    dead_seqs: Vec<u64>,
+}
+
+pub fn is_segment(file: &ParquetFile) -> bool {
+    let mut entries = file.footer().key_value_metadata().into_iter().flatten();
+    entries.any(|entry| entry.key == CHECKSUMS_KEY)
+}
+
+impl Manifest {
+    /// Loads the manifest next to a segment. The result is empty unless the file is a segment that the manifest lists.
+    pub fn load_for(file: &ParquetFile, notices: &mut Notices) -> Result<Self, Error> {
+        let (Location::File(segment), true) = (&file.input.location, is_segment(file)) else {
+            return Ok(Self::default());
+        };
+        let path = segment.with_file_name("manifest.json");
+        let read = std::fs::read_to_string(&path).and_then(|text| {
+            Ok(serde_json::from_str::<Self>(
+                text.trim_start_matches('\u{feff}'),
+            )?)
+        });
+        let manifest = match read {
+            Ok(manifest) => manifest,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
+            Err(source) => {
+                let name = path.display().to_string();
+                return Err(Error::Read { name, source });
+            }
+        };
+        let mut files = manifest.files.iter();
+        let Some(listed) = files.find(|listed| segment.ends_with(&listed.file)) else {
+            return Ok(Self::default());
+        };
+        if !listed.dead_seqs.is_empty() {
+            notices.warn(format_args!(
+                "this segment has rows that were later updated or deleted ({} in `dead_seqs` of {}); they are imported too",
+                listed.dead_seqs.len(),
+                path.display()
+            ));
+        }
+        Ok(manifest)
+    }
+
+    /// Returns a column's declared type, if the segment's own schema cannot express it.
+    pub fn declared_type(&self, column: &str) -> Option<DataType> {
+        let mut columns = self.columns.iter().filter_map(|text| text.rsplit_once(' '));
+        match columns.find(|(name, _)| *name == column)?.1 {
+            "JSON" => Some(DataType::Json),
+            "UUID" => Some(DataType::Uuid),
+            other => {
+                let length = other.strip_prefix("EMBEDDING(")?.strip_suffix(')')?;
+                length.parse().ok().map(DataType::Embedding)
+            }
+        }
+    }
+}

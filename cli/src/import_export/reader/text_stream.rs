@@ -1,0 +1,162 @@
+//! Opens a file or a pipe as a text stream. It decompresses the bytes, strips a byte order mark, and transcodes to
+//! UTF-8 if the encoding is known up front.
+
+use std::io::{self, BufReader, Chain, Cursor, Read, Seek as _};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
+use super::{Input, ReadMonitor};
+use crate::import_export::error::Error;
+use crate::import_export::file_format::Location;
+
+const READ_BUFFER_BYTES: usize = 256 << 10;
+/// The maximum number of bytes to read ahead for header detection.
+const HEAD_BYTES_MAX: usize = 1 << 20;
+const SIGNATURE_BYTES: usize = 4;
+const GZIP: &[u8] = b"\x1f\x8b";
+const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
+const BINARY_SIGNATURES: [(&[u8], &str); 4] = [
+    (b"PK\x03\x04", "a workbook or a zip archive"),
+    (b"\xd0\xcf\x11\xe0", "an Excel 97 workbook"),
+    (b"\xfd7zX", "compressed with xz"),
+    (b"BZh9", "compressed with bzip2"),
+];
+
+type Bytes = Box<dyn Read + Send>;
+pub type Stream = BufReader<Chain<Cursor<Vec<u8>>, Bytes>>;
+
+/// An opened text input.
+pub struct TextStream {
+    pub bytes: Lookahead,
+    /// The file's length, or `None` for a pipe.
+    pub length: Option<u64>,
+    /// The encoding from `--encoding` or from the first bytes, if known.
+    pub encoding: Option<&'static Encoding>,
+}
+
+impl TextStream {
+    pub fn open(input: &Input) -> Result<Self, Error> {
+        let unreadable = |source| input.unreadable(source);
+        let (inner, length) = open_location(&input.location).map_err(unreadable)?;
+        input.monitor.position.store(0, Ordering::Relaxed);
+        let watch = Arc::clone(&input.monitor);
+        let mut bytes =
+            decompressed(Lookahead::new(CountingReader { inner, watch })).map_err(unreadable)?;
+        let signature = bytes.signature().map_err(unreadable)?;
+        if let Some((_, kind)) = BINARY_SIGNATURES
+            .iter()
+            .find(|(own, _)| signature.starts_with(own))
+        {
+            let name = input.location.to_string();
+            return Err(Error::NotText { name, kind });
+        }
+        let (marked, mark_bytes) = Encoding::for_bom(signature).unzip();
+        let encoding = marked.or(input.options.encoding()?).or(match signature {
+            [1..=255, 0, _, 0, ..] => Some(UTF_16LE),
+            [0, 1..=255, 0, _, ..] => Some(UTF_16BE),
+            _ => None,
+        });
+        bytes.head.drain(..mark_bytes.unwrap_or(0));
+        if encoding.is_some_and(|encoding| encoding != UTF_8) {
+            let mut decoder = DecodeReaderBytesBuilder::new();
+            bytes = Lookahead::new(decoder.encoding(encoding).build(bytes.into_stream()));
+        }
+        Ok(Self {
+            bytes,
+            length,
+            encoding,
+        })
+    }
+}
+
+fn open_location(location: &Location) -> io::Result<(Bytes, Option<u64>)> {
+    let Location::File(path) = location else {
+        return Ok((Box::new(io::stdin()), None));
+    };
+    let mut file = std::fs::File::open(path)?;
+    let metadata = file.metadata()?;
+    if !metadata.is_file() {
+        return Ok((Box::new(file), None));
+    }
+    // On some systems, `/dev/stdin` opens at the position where the last reader stopped.
+    file.rewind()?;
+    Ok((Box::new(file), Some(metadata.len())))
+}
+
+fn decompressed(mut bytes: Lookahead) -> io::Result<Lookahead> {
+    let signature = bytes.signature()?;
+    Ok(if signature.starts_with(GZIP) {
+        Lookahead::new(flate2::bufread::MultiGzDecoder::new(bytes.into_stream()))
+    } else if signature.starts_with(ZSTD) {
+        Lookahead::new(zstd::Decoder::with_buffer(bytes.into_stream())?)
+    } else {
+        bytes
+    })
+}
+
+/// A byte stream whose start can be inspected without consuming it.
+pub struct Lookahead {
+    head: Vec<u8>,
+    /// The rest of the stream, or `None` after its end. A terminal reports the end only once.
+    rest: Option<Bytes>,
+}
+
+impl Lookahead {
+    fn new(bytes: impl Read + Send + 'static) -> Self {
+        Self {
+            head: Vec::new(),
+            rest: Some(Box::new(bytes)),
+        }
+    }
+
+    fn signature(&mut self) -> io::Result<&[u8]> {
+        self.until(|head| head.len() >= SIGNATURE_BYTES)
+    }
+
+    /// Returns the start of the stream, with at least this many lines if it has them.
+    pub fn lines(&mut self, lines: usize) -> io::Result<&[u8]> {
+        self.until(|head| {
+            let count = |end: u8| head.iter().filter(|byte| **byte == end).take(lines).count();
+            count(b'\n').max(count(b'\r')) == lines
+        })
+    }
+
+    /// Reads ahead until `is_enough` is satisfied, so that it does not wait on a pipe longer than necessary.
+    pub fn until(&mut self, is_enough: impl Fn(&[u8]) -> bool) -> io::Result<&[u8]> {
+        let mut buffer = vec![0; READ_BUFFER_BYTES];
+        while let Some(rest) = &mut self.rest
+            && self.head.len() < HEAD_BYTES_MAX
+            && !is_enough(&self.head)
+        {
+            match rest.read(&mut buffer)? {
+                0 => self.rest = None,
+                read => self.head.extend_from_slice(&buffer[..read]),
+            }
+        }
+        Ok(&self.head)
+    }
+
+    pub fn into_stream(self) -> Stream {
+        let rest = self.rest.unwrap_or_else(|| Box::new(io::empty()));
+        BufReader::with_capacity(READ_BUFFER_BYTES, Cursor::new(self.head).chain(rest))
+    }
+}
+
+/// A reader that counts the bytes read, for the progress bar.
+struct CountingReader {
+    inner: Bytes,
+    watch: Arc<ReadMonitor>,
+}
+
+impl Read for CountingReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.inner.read(buffer)?;
+        self.watch
+            .position
+            .fetch_add(bytes as u64, Ordering::Relaxed);
+        Ok(bytes)
+    }
+}

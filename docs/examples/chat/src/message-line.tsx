@@ -1,0 +1,79 @@
+import { useKalam } from "kalam-link/react";
+import { type FormEvent, memo, useState } from "react";
+import { Avatar } from "./avatar";
+import type { Messages as Message } from "./schema";
+import { useAction } from "./use-action";
+
+const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
+
+/** Renders a message. `isFirst` marks the first of several consecutive messages by the same author. */
+export const Line = memo(function Line(props: {
+  message: Message;
+  isOwn: boolean;
+  isFirst: boolean;
+}) {
+  const { author, body, sent_at, is_writing } = props.message;
+  const [isEditing, setIsEditing] = useState(false);
+  if (isEditing)
+    return <Editor message={props.message} onEnd={() => setIsEditing(false)} />;
+  return (
+    <li className={props.isOwn ? "message own" : "message"}>
+      {props.isOwn ? (
+        <button
+          type="button"
+          className="edit"
+          onClick={() => setIsEditing(true)}
+        >
+          Edit
+        </button>
+      ) : props.isFirst ? (
+        <Avatar name={author} />
+      ) : (
+        <span className="avatar none" />
+      )}
+      <div className="bubble" aria-busy={is_writing}>
+        {props.isFirst && !props.isOwn && <strong>{author}</strong>}
+        {body}
+        {!is_writing && <small>{TIME.format(sent_at)}</small>}
+      </div>
+    </li>
+  );
+});
+
+function Editor({ message, onEnd }: { message: Message; onEnd: () => void }) {
+  const client = useKalam();
+  const [text, setText] = useState(message.body);
+  const { run, isBusy, failure } = useAction();
+  const save = (event: FormEvent) => {
+    event.preventDefault();
+    const key = { room: message.room, id: message.id };
+    void run(async () => {
+      await client.update("chat_app.messages", key, { body: text.trim() });
+      onEnd();
+    });
+  };
+  return (
+    <li className="message own editing">
+      <form className="name-form" onSubmit={save}>
+        <input
+          aria-label="Edited message"
+          ref={focus}
+          value={text}
+          onChange={(event) => setText(event.target.value)}
+          onKeyDown={(event) => event.key === "Escape" && onEnd()}
+        />
+        <button type="submit" disabled={isBusy || text.trim() === ""}>
+          Save
+        </button>
+        <button type="button" onClick={onEnd}>
+          Cancel
+        </button>
+        {failure && <p role="alert">{failure}</p>}
+      </form>
+    </li>
+  );
+}
+
+function focus(input: HTMLInputElement | null): void {
+  input?.focus();
+}

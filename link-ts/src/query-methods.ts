@@ -1,0 +1,245 @@
+// The query methods that the client and `client.as(user)` share.
+import type { TokenSource } from "./auth.js";
+import {
+  deleteFrom,
+  insertInto,
+  invalid,
+  updateSet,
+} from "./build-statements.js";
+import { enclosable, loadCore } from "./core.js";
+import { KalamError } from "./errors.js";
+import type { Envelope, Http } from "./http.js";
+import type { Platform } from "./platform.js";
+import { newRequestId } from "./request-id.js";
+import { runQuery } from "./run-query.js";
+import { type PiecesOptions, writePieces } from "./stream-into.js";
+import { parseExactly } from "./timestamps.js";
+import { inTransaction, withoutBegin } from "./transaction.js";
+import type {
+  QueryAnswer,
+  QueryOptions,
+  Row,
+  TransactionStatement,
+} from "./types.js";
+import { RowReader, type ValueOptions } from "./values.js";
+
+/** @internal The transport, credentials and value settings that queries use. */
+export interface QueryContext {
+  platform: Platform;
+  http: Http;
+  tokens: TokenSource;
+  values: ValueOptions;
+  namespace: string | undefined;
+  /** Called after a successful request, which proves that the credentials are valid. */
+  onSuccess(): void;
+}
+
+/**
+ * The methods that run SQL over HTTP. The client has them, and `client.as(user)` returns a set that impersonates
+ * another user.
+ *
+ * @example
+ * ```ts
+ * const greet = (whose: Queries) => whose.insert("chat.messages", { body: "Hello" });
+ * await greet(client);
+ * await greet(client.as("ada"));
+ * ```
+ */
+export class Queries {
+  readonly #context: QueryContext;
+  /** The `EXECUTE AS USER 'name'` prefix, when impersonating a user. */
+  readonly #executeAsPrefix: string | undefined;
+
+  /** @internal */
+  constructor(context: QueryContext, executeAsPrefix?: string) {
+    this.#context = context;
+    this.#executeAsPrefix = executeAsPrefix;
+  }
+
+  /**
+   * Runs one or more SQL statements, with `params` as the values of `$1`, `$2`, … When impersonating a user, it accepts
+   * only one statement.
+   *
+   * @example
+   * ```ts
+   * const { rows } = await client.query("SELECT * FROM chat.messages WHERE id = $1", [7n]);
+   * ```
+   */
+  async query(
+    sql: string,
+    params?: readonly unknown[],
+    options?: QueryOptions,
+  ): Promise<QueryAnswer> {
+    await loadCore(this.#context.platform.loadModule);
+    return this.#send(
+      this.#wrapForUser(sql),
+      params,
+      this.#withRequestId(options),
+    );
+  }
+
+  /**
+   * Runs statements atomically, in one request. The response has one result per statement. Error messages number the
+   * statements from 1.
+   *
+   * @example
+   * ```ts
+   * await client.transaction([
+   *   ["INSERT INTO chat.messages (room, body) VALUES ($1, $2)", ["lobby", "Hello"]],
+   *   ["UPDATE chat.rooms SET unread = unread + 1 WHERE name = $1", ["lobby"]],
+   * ]);
+   * ```
+   */
+  async transaction(
+    statements: readonly TransactionStatement[],
+    options?: QueryOptions,
+  ): Promise<QueryAnswer> {
+    await loadCore(this.#context.platform.loadModule);
+    const { sql, params } = inTransaction(statements, (one) =>
+      this.#wrapForUser(one),
+    );
+    const { results, took, rows } = await this.#send(
+      sql,
+      params,
+      this.#withRequestId(options),
+    ).catch((error) => {
+      throw withoutBegin(error, statements.length);
+    });
+    return {
+      results: results.slice(1, -1),
+      took,
+      rows: <T = Row>(statement = statements.length - 1) =>
+        rows<T>(statement + 1),
+    };
+  }
+
+  /** Runs a query and returns its first row, or `undefined` if there are no rows. */
+  async queryOne<T = Row>(
+    sql: string,
+    params?: readonly unknown[],
+    options?: QueryOptions,
+  ): Promise<T | undefined> {
+    return (await this.query(sql, params, options)).rows<T>()[0];
+  }
+
+  /** Inserts one or more rows and returns them as stored. A missing or `undefined` column gets its default. */
+  async insert<T = Row>(
+    table: string,
+    rows: object | readonly object[],
+    options?: QueryOptions,
+  ): Promise<T[]> {
+    const { sql, params } = insertInto(table, [rows].flat() as Row[]);
+    return (await this.query(sql, params, options)).rows<T>();
+  }
+
+  /**
+   * Updates the rows whose columns equal the values in `where`, and returns their number. `where` must not be empty.
+   * Columns that are `undefined` in `set` are left unchanged.
+   */
+  async update(
+    table: string,
+    where: object,
+    set: object,
+    options?: QueryOptions,
+  ): Promise<number> {
+    const { sql, params } = updateSet(table, where as Row, set as Row);
+    return count(await this.query(sql, params, options));
+  }
+
+  /**
+   * Deletes the rows whose columns equal the values in `where`, and returns their number. `where` must not be empty.
+   */
+  async delete(
+    table: string,
+    where: object,
+    options?: QueryOptions,
+  ): Promise<number> {
+    const { sql, params } = deleteFrom(table, where as Row);
+    return count(await this.query(sql, params, options));
+  }
+
+  /**
+   * Streams text, such as the tokens of a language model, into a column and returns the complete text. Chunks are
+   * batched, and each write sets the column to all text received so far. Rejects with `NOT_FOUND` if no row matches
+   * `where`.
+   *
+   * @example
+   * ```ts
+   * async function reply(user: string, id: bigint, tokens: AsyncIterable<string>) {
+   *   await client.as(user).streamInto("chat.messages", { id }, "body", tokens);
+   * }
+   * ```
+   */
+  async streamInto(
+    table: string,
+    where: object,
+    column: string,
+    pieces: AsyncIterable<string> | Iterable<string>,
+    options: PiecesOptions = {},
+  ): Promise<string> {
+    await loadCore(this.#context.platform.loadModule);
+    const write = async (text: string) => {
+      const { sql, params } = updateSet(table, where as Row, {
+        [column]: text,
+      });
+      // This write is idempotent, so it needs no request id.
+      if (
+        count(await this.#send(this.#wrapForUser(sql), params, options)) === 0
+      )
+        throw new KalamError({
+          code: "NOT_FOUND",
+          message: `${table} has no such row`,
+        });
+    };
+    return writePieces(pieces, write, options);
+  }
+
+  #wrapForUser(sql: string): string {
+    if (!this.#executeAsPrefix) return sql;
+    const statement = enclosable(sql);
+    // SQL that escaped the parentheses would run with the caller's own permissions.
+    if (statement === undefined)
+      throw invalid("impersonation requires one complete statement");
+    return `${this.#executeAsPrefix} (${statement})`;
+  }
+
+  /**
+   * Adds a default request id, except for impersonated calls on platforms that never resend requests. Ids have a cost:
+   * the server stores the response for a day, and fsyncs even for a STREAM table.
+   */
+  #withRequestId(options: QueryOptions = {}): QueryOptions {
+    return this.#executeAsPrefix && !this.#context.platform.resendsPosts
+      ? options
+      : { ...options, requestId: options.requestId ?? newRequestId() };
+  }
+
+  async #send(
+    sql: string,
+    params: readonly unknown[] | undefined,
+    options: QueryOptions,
+  ): Promise<QueryAnswer> {
+    const { http, tokens, values } = this.#context;
+    const namespace = options.namespace ?? this.#context.namespace;
+    const request =
+      namespace === undefined ? options : { ...options, namespace };
+    const envelope = await runQuery(http, tokens, sql, params, request);
+    this.#context.onSuccess();
+    const { results, took } = envelope;
+    return {
+      results,
+      took,
+      rows: <T = Row>(statement = results.length - 1): T[] => {
+        const { schema = [], rows = [] } = results[statement] ?? {};
+        const reader = new RowReader(schema, values);
+        const exact = rows.some(reader.isRounded)
+          ? parseExactly<Envelope>(envelope.text).results[statement]?.rows
+          : undefined;
+        return (exact ?? rows).map((cells) => reader.object<T>(cells));
+      },
+    };
+  }
+}
+
+function count(response: QueryAnswer): number {
+  return response.results.at(-1)?.row_count ?? 0;
+}

@@ -1,0 +1,97 @@
+//! Deterministic simulation of live queries. A client [`Session`](kalam_link_core::session::Session) and the server's
+//! [`Conn`](kalam_engine::live::Conn) are connected in memory on a virtual clock. Writes, disconnects, delays, slow
+//! readers, ALTER and restarts occur in random order. Whenever all messages have arrived, each live query must show the
+//! result of its query.
+//!
+//! `KALAMDB_LONG_TESTS=1` runs at least ten times as many schedules.
+
+mod check_events;
+mod queries;
+mod random_schedules;
+mod simulated_server;
+
+use random_schedules::Simulation;
+use simulated_server::{Bug, Tiers};
+
+/// The total number of schedules. Each simulated server runs [`random_schedules::PER_SERVER`] of them.
+const SCHEDULES: u64 = 10_000;
+const SCHEDULES_LONG: u64 = 100_000;
+
+/// The number of schedules within which an injected bug must be detected.
+const SCHEDULES_PER_BUG: u64 = 1_000;
+
+/// The number of schedules that also flush rows into segments.
+const COLD_SCHEDULES: u64 = 600;
+const COLD_SCHEDULES_LONG: u64 = 10_000;
+
+fn schedules(short: u64, long: u64) -> u64 {
+    std::env::var_os("KALAMDB_LONG_TESTS").map_or(short, |_| long)
+}
+
+/// Runs one share of the schedules, so that several tests can run them in parallel.
+fn check(part: u64, parts: u64) {
+    let share = schedules(SCHEDULES, SCHEDULES_LONG) / parts;
+    check_simulation(&mut Simulation::new(part * share, None, Tiers::Hot), share);
+}
+
+fn check_simulation(simulation: &mut Simulation, share: u64) {
+    if let Err(failure) = simulation.run(share) {
+        panic!("{failure}");
+    }
+    println!("{share} schedules: {:?}", simulation.statistics);
+    simulation.statistics.check_everything_happened();
+}
+
+#[test]
+fn i6_every_quiet_point_shows_the_result_of_the_query() {
+    check(0, 2);
+}
+
+#[test]
+fn i7_slow_readers_delays_and_disconnects_lose_and_repeat_nothing() {
+    check(1, 2);
+}
+
+#[test]
+fn i14_flushes_and_compactions_change_no_row_and_no_live_query() {
+    let mut simulation = Simulation::new(1 << 30, None, Tiers::HotAndCold);
+    check_simulation(
+        &mut simulation,
+        schedules(COLD_SCHEDULES, COLD_SCHEDULES_LONG),
+    );
+    assert!(simulation.statistics.segments > 0);
+}
+
+#[track_caller]
+fn check_found(bug: Bug) {
+    let mut simulation = Simulation::new(1 << 40, Some(bug), Tiers::Hot);
+    let failure = simulation
+        .run(SCHEDULES_PER_BUG)
+        .expect_err("the injected bug is detected");
+    println!("{bug:?}: {failure}");
+}
+
+#[test]
+fn i6_publishing_before_the_commit_is_found() {
+    check_found(Bug::PublishBeforeCommit);
+}
+
+#[test]
+fn i6_a_delete_that_a_resume_forgets_is_found() {
+    check_found(Bug::LostDeleteOnResume);
+}
+
+#[test]
+fn i6_a_snapshot_that_is_off_by_one_is_found() {
+    check_found(Bug::SnapshotOffByOne);
+}
+
+#[test]
+fn i7_changes_that_an_overflow_drops_are_found() {
+    check_found(Bug::DropOnOverflow);
+}
+
+#[test]
+fn i6_a_filter_on_the_new_row_only_is_found() {
+    check_found(Bug::NewRowOnly);
+}

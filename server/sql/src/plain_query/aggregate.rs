@@ -1,0 +1,97 @@
+//! The aggregates of plain queries: count, min, max and sum over all rows.
+
+use std::cmp::Ordering;
+
+use kalam_link_core::{DataType, Decimal, Value};
+use sqlparser::ast;
+
+use crate::error::Error;
+use crate::eval::arithmetic;
+use crate::expr::result_types::is_integer;
+use crate::expr::{Arithmetic, Ty};
+use crate::scalar_functions::simple_call;
+
+/// The precision that DataFusion adds to a decimal type for its sum.
+const SUM_DIGITS: u8 = 10;
+
+/// An aggregate function that is computed without the planner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Aggregate {
+    Count,
+    Min,
+    Max,
+    Sum,
+}
+
+impl Aggregate {
+    /// Returns the aggregate that `expr` calls, and its argument. `count(*)` has none.
+    pub fn of(expr: &ast::Expr) -> Option<(Self, Option<&ast::Expr>)> {
+        let ast::Expr::Function(function) = expr else {
+            return None;
+        };
+        let Some((name, arguments)) = simple_call(function) else {
+            return function
+                .to_string()
+                .eq_ignore_ascii_case("count(*)")
+                .then_some((Self::Count, None));
+        };
+        let aggregate = match name.as_str() {
+            "count" => Self::Count,
+            "min" => Self::Min,
+            "max" => Self::Max,
+            "sum" => Self::Sum,
+            _ => return None,
+        };
+        (arguments.len() == 1).then(|| (aggregate, Some(arguments[0])))
+    }
+
+    /// Returns the result type, or `None` if the aggregate needs the planner. A sum of floats does, because its last
+    /// digits depend on the order in which the planner adds them.
+    pub fn result_type(self, argument: DataType) -> Option<DataType> {
+        match (self, argument) {
+            (Self::Count, _) => Some(DataType::BigInt),
+            (Self::Sum, DataType::Decimal { precision, scale }) => Some(DataType::Decimal {
+                precision: Decimal::PRECISION_MAX.min(precision + SUM_DIGITS),
+                scale,
+            }),
+            (Self::Sum, _) => is_integer(argument).then_some(DataType::BigInt),
+            (_, DataType::Json | DataType::Uuid | DataType::Embedding(_)) => None,
+            (Self::Min | Self::Max, _) => Some(argument),
+        }
+    }
+
+    /// Returns the result for empty input.
+    pub const fn start(self) -> Value {
+        match self {
+            Self::Count => Value::BigInt(0),
+            Self::Min | Self::Max | Self::Sum => Value::Null,
+        }
+    }
+
+    pub fn add(self, result: &mut Value, value: &Value) -> Result<(), Error> {
+        let plus = |a, b| arithmetic::apply(Arithmetic::Add, a, b, [Ty::of(a), Ty::of(b)]);
+        *result = match (self, &*result, value) {
+            (_, _, Value::Null) => return Ok(()),
+            (Self::Count, count, _) => plus(count, &Value::BigInt(1))?,
+            (Self::Sum, Value::Decimal(sum), Value::Decimal(more)) => {
+                let unscaled = sum.unscaled().checked_add(more.unscaled());
+                Value::Decimal(
+                    unscaled
+                        .and_then(|unscaled| Decimal::new(unscaled, sum.scale()))
+                        .ok_or(Error::Overflow)?,
+                )
+            }
+            (Self::Sum, Value::Null, Value::SmallInt(_) | Value::Int(_)) => {
+                plus(&Value::BigInt(0), value)?
+            }
+            (_, Value::Null, _) => value.clone(),
+            (Self::Sum, sum, _) => plus(sum, value)?,
+            (Self::Min, least, _) if value.compare(least) == Some(Ordering::Less) => value.clone(),
+            (Self::Max, greatest, _) if value.compare(greatest) == Some(Ordering::Greater) => {
+                value.clone()
+            }
+            (Self::Min | Self::Max, ..) => return Ok(()),
+        };
+        Ok(())
+    }
+}

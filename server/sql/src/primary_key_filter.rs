@@ -1,0 +1,318 @@
+//! Recognizes filters that select rows by primary key, so that they run as point lookups instead of scans.
+
+use std::cmp::Ordering;
+
+use kalam_link_core::{DataType, Decimal, Value};
+use kalam_model::TableDef;
+use sqlparser::ast::{self, BinaryOperator};
+
+use crate::coerce::{normalize_f32, normalize_f64, time};
+use crate::error::Error;
+use crate::eval::cast::is_nonstandard_time;
+use crate::expr::compile::qualifies;
+use crate::expr::operand_types::determines_parameter_type;
+use crate::expr::{ColumnScope, EvalContext, Expr, RowValues, compile};
+use crate::params;
+
+/// The longest IN list that is looked up by key. Longer lists cause a scan.
+const KEYS_MAX: usize = 1_000;
+
+/// A filter of the form `pk = constant [AND pk2 = constant …] [AND rest]` or `pk IN (constants) [AND rest]`.
+#[derive(Clone, Debug)]
+pub struct PointFilter {
+    /// The candidate keys, each with one expression per key column, in key order.
+    candidates: Vec<Vec<Expr>>,
+    key_types: Vec<DataType>,
+    /// The remaining conditions, which a row must also satisfy.
+    pub rest: Vec<ast::Expr>,
+}
+
+impl PointFilter {
+    /// Evaluates the keys to look up, sorted and deduplicated. Each key has one value per key column, in that column's
+    /// type.
+    ///
+    /// Returns `None` if the filter needs a scan, because a constant is compared in a different type than the key, such
+    /// as a DOUBLE with a BIGINT key.
+    pub fn keys(&self, context: &EvalContext<'_>) -> Result<Option<Vec<Vec<Value>>>, Error> {
+        let mut keys = Vec::with_capacity(self.candidates.len());
+        'candidates: for candidate in &self.candidates {
+            let mut key = Vec::with_capacity(candidate.len());
+            for (constant, data_type) in candidate.iter().zip(&self.key_types) {
+                match equal_key(constant_value(constant, *data_type, context)?, *data_type) {
+                    KeyPart::Equals(value) => key.push(value),
+                    KeyPart::Never => continue 'candidates,
+                    KeyPart::NeedsScan => return Ok(None),
+                }
+            }
+            keys.push(key);
+        }
+        keys.sort_by(|a: &Vec<Value>, b| compare_keys(a, b));
+        keys.dedup_by(|a, b| compare_keys(a, b).is_eq());
+        Ok(Some(keys))
+    }
+}
+
+fn compare_keys(a: &[Value], b: &[Value]) -> Ordering {
+    a.iter()
+        .zip(b)
+        .filter_map(|(a, b)| a.compare(b))
+        .find(|order| order.is_ne())
+        .unwrap_or(Ordering::Equal)
+}
+
+fn constant_value(
+    constant: &Expr,
+    data_type: DataType,
+    context: &EvalContext<'_>,
+) -> Result<Value, Error> {
+    match constant.parameter() {
+        Some(index)
+            if determines_parameter_type(data_type)
+                || matches!(data_type, DataType::Decimal { .. }) =>
+        {
+            params::read_checked(context, index, Some(data_type))
+        }
+        _ => match (constant.exact_number(), data_type) {
+            (Some(number), DataType::Decimal { .. }) => Ok(Value::Decimal(number)),
+            _ => constant.eval(&RowValues::NONE, context),
+        },
+    }
+}
+
+/// Converts `filter` to a point lookup, if it constrains the whole primary key.
+#[must_use]
+pub fn primary_key_lookup(
+    filter: &ast::Expr,
+    table: &TableDef,
+    alias: Option<&str>,
+) -> Option<PointFilter> {
+    let key: Vec<usize> = table.key_indexes().collect();
+    if key.is_empty() {
+        return None;
+    }
+    let mut parts: Vec<Option<Expr>> = vec![None; key.len()];
+    let mut list: Option<Vec<Expr>> = None;
+    let mut rest = Vec::new();
+    for conjunct in conjuncts(filter) {
+        let column_part = |column: &ast::Expr| {
+            let index = column_index(column, table, alias)?;
+            key.iter().position(|key_index| *key_index == index)
+        };
+        match key_condition(conjunct, &column_part) {
+            Some((part, Condition::Equals(constant)))
+                if parts[part].is_none() && list.is_none() =>
+            {
+                parts[part] = Some(constant);
+            }
+            Some((_, Condition::OneOf(constants)))
+                if key.len() == 1 && parts[0].is_none() && list.is_none() =>
+            {
+                list = Some(constants);
+            }
+            _ => rest.push(conjunct.clone()),
+        }
+    }
+    let candidates = match list {
+        Some(constants) => constants
+            .into_iter()
+            .map(|constant| vec![constant])
+            .collect(),
+        None => vec![parts.into_iter().collect::<Option<Vec<_>>>()?],
+    };
+    let key_types = key
+        .iter()
+        .map(|index| table.columns[*index].data_type)
+        .collect();
+    Some(PointFilter {
+        candidates,
+        key_types,
+        rest,
+    })
+}
+
+/// Returns the operands of an AND chain in source order.
+fn conjuncts(filter: &ast::Expr) -> Vec<&ast::Expr> {
+    let mut pending = vec![filter];
+    let mut found = Vec::new();
+    while let Some(expr) = pending.pop() {
+        match expr {
+            ast::Expr::Nested(inner) => pending.push(inner),
+            ast::Expr::BinaryOp {
+                left,
+                op: BinaryOperator::And,
+                right,
+            } => pending.extend([&**right, &**left]),
+            other => found.push(other),
+        }
+    }
+    found
+}
+
+/// A condition on one key column.
+enum Condition {
+    Equals(Expr),
+    OneOf(Vec<Expr>),
+}
+
+/// Returns the position of the key column that `conjunct` constrains, and the condition.
+fn key_condition(
+    conjunct: &ast::Expr,
+    column_part: &impl Fn(&ast::Expr) -> Option<usize>,
+) -> Option<(usize, Condition)> {
+    match conjunct {
+        ast::Expr::BinaryOp {
+            left,
+            op: BinaryOperator::Eq,
+            right,
+        } => {
+            let (part, other) = match (column_part(left), column_part(right)) {
+                (Some(part), None) => (part, right),
+                (None, Some(part)) => (part, left),
+                _ => return None,
+            };
+            Some((part, Condition::Equals(constant(other)?)))
+        }
+        ast::Expr::InList {
+            expr,
+            list,
+            negated: false,
+        } if list.len() <= KEYS_MAX => {
+            let part = column_part(expr)?;
+            Some((
+                part,
+                Condition::OneOf(list.iter().map(constant).collect::<Option<_>>()?),
+            ))
+        }
+        _ => None,
+    }
+}
+
+fn constant(ast: &ast::Expr) -> Option<Expr> {
+    compile(ast, &ColumnScope::None)
+        .ok()
+        .filter(|constant| !constant.is_volatile())
+}
+
+fn column_index(ast: &ast::Expr, table: &TableDef, alias: Option<&str>) -> Option<usize> {
+    let names: Vec<String> = match ast {
+        ast::Expr::Nested(inner) => return column_index(inner, table, alias),
+        ast::Expr::Identifier(name) => vec![crate::fold(name)],
+        ast::Expr::CompoundIdentifier(parts) => parts.iter().map(crate::fold).collect(),
+        _ => return None,
+    };
+    let (name, qualifier) = names.split_last()?;
+    qualifies(qualifier, table, alias)
+        .then(|| table.column_index(name))
+        .flatten()
+}
+
+/// The result of converting a constant to the type of a key column.
+pub(crate) enum KeyPart {
+    Equals(Value),
+    /// No key can match: the constant is NULL or out of range.
+    Never,
+    NeedsScan,
+}
+
+/// Returns the single value of type `data_type` that equals `constant` under SQL's comparison rules.
+pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
+    use DataType as D;
+    let sure = |value: Option<Value>| value.map_or(KeyPart::NeedsScan, KeyPart::Equals);
+    match (data_type, constant) {
+        (_, Value::Null) => KeyPart::Never,
+        (D::Boolean, constant @ Value::Boolean(_))
+        | (D::Bytes, constant @ Value::Bytes(_))
+        | (D::Uuid, constant @ Value::Uuid(_))
+        | (D::Date, constant @ Value::Date(_))
+        | (D::Time, constant @ Value::Time(_)) => KeyPart::Equals(constant),
+        (D::Bytes, Value::Text(text)) => KeyPart::Equals(Value::Bytes(text.into_bytes())),
+        (D::SmallInt | D::Int | D::BigInt, constant) => {
+            match integer(&constant).map(|number| integer_key(number, data_type)) {
+                Some(Some(key)) => KeyPart::Equals(key),
+                // A string is cast to the column's type, so a value out of range is an error instead of a mismatch.
+                Some(None) if !matches!(constant, Value::Text(_)) => KeyPart::Never,
+                _ => KeyPart::NeedsScan,
+            }
+        }
+        (D::Double, Value::Double(number)) => KeyPart::Equals(Value::Double(normalize_f64(number))),
+        (D::Double, Value::Decimal(number)) => {
+            KeyPart::Equals(Value::Double(crate::decimal_arithmetic::to_double(number)))
+        }
+        (D::Float, Value::Float(number)) => KeyPart::Equals(Value::Float(normalize_f32(number))),
+        (D::Decimal { precision, scale }, constant) => sure(
+            decimal(&constant)
+                .and_then(|number| number.rescale(precision, scale).ok().map(Value::Decimal)),
+        ),
+        (D::Text, Value::Text(text) | Value::Json(text)) => KeyPart::Equals(Value::Text(text)),
+        (D::Json, Value::Text(text) | Value::Json(text)) => KeyPart::Equals(Value::Json(text)),
+        (D::Uuid, Value::Text(text)) => {
+            sure(kalam_link_core::cell::parse_uuid(&text).map(Value::Uuid))
+        }
+        (D::Timestamp, Value::Timestamp(micros) | Value::DateTime(micros)) => {
+            KeyPart::Equals(Value::Timestamp(micros))
+        }
+        (D::DateTime, Value::Timestamp(micros) | Value::DateTime(micros)) => {
+            KeyPart::Equals(Value::DateTime(micros))
+        }
+        (D::Timestamp | D::DateTime, Value::Date(days)) => i64::from(days)
+            .checked_mul(time::DAY_MICROS)
+            .map_or(KeyPart::NeedsScan, |micros| {
+                equal_key(Value::Timestamp(micros), data_type)
+            }),
+        (D::Timestamp | D::DateTime | D::Date | D::Time, Value::Text(text)) => {
+            sure(time_key(&text, data_type))
+        }
+        _ => KeyPart::NeedsScan,
+    }
+}
+
+fn integer(constant: &Value) -> Option<i64> {
+    match constant {
+        Value::SmallInt(number) => Some(i64::from(*number)),
+        Value::Int(number) => Some(i64::from(*number)),
+        Value::BigInt(number) => Some(*number),
+        Value::Text(text) => {
+            let plain = text
+                .bytes()
+                .all(|byte| byte.is_ascii_digit() || byte == b'-');
+            plain.then(|| text.parse().ok()).flatten()
+        }
+        _ => None,
+    }
+}
+
+fn integer_key(number: i64, data_type: DataType) -> Option<Value> {
+    match data_type {
+        DataType::SmallInt => i16::try_from(number).ok().map(Value::SmallInt),
+        DataType::Int => i32::try_from(number).ok().map(Value::Int),
+        _ => Some(Value::BigInt(number)),
+    }
+}
+
+fn decimal(constant: &Value) -> Option<Decimal> {
+    match constant {
+        Value::Decimal(number) => Some(*number),
+        Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => {
+            integer(constant).map(Decimal::from)
+        }
+        Value::Text(text) => text.parse().ok(),
+        _ => None,
+    }
+}
+
+fn time_key(text: &str, data_type: DataType) -> Option<Value> {
+    if is_nonstandard_time(text, data_type) {
+        return None;
+    }
+    match data_type {
+        DataType::Date => time::parse_date(text).map(Value::Date),
+        DataType::Time => time::parse_time(text).map(|time| Value::Time(time.micros)),
+        DataType::Timestamp => {
+            time::parse_date_time(text).map(|time| Value::Timestamp(time.utc_micros()))
+        }
+        _ => time::parse_date_time(text).map(|time| Value::DateTime(time.utc_micros())),
+    }
+}
+
+#[cfg(test)]
+mod tests;

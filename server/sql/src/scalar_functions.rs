@@ -1,0 +1,381 @@
+//! The scalar functions that are evaluated without the planner.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use kalam_link_core::{DataType, Value};
+use kalam_model::Timestamp;
+use sqlparser::ast;
+
+use crate::coerce::time::DAY_MICROS;
+use crate::error::Error;
+use crate::eval::{Context, arithmetic, compare::compare, join, text_of, wrong_type};
+use crate::expr::result_types::{comparison_type, is_integer, is_numeric, is_text};
+use crate::expr::{RowValues, Ty, TypedNode};
+use crate::json_operators::{JsonKey, json_text, json_value};
+use crate::vector_distance::VectorMetric;
+
+/// A built-in scalar function, or an operator that is evaluated like one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Function {
+    Now,
+    CurrentDate,
+    CurrentUser,
+    SnowflakeId,
+    UuidV7,
+    Ulid,
+    Lower,
+    Upper,
+    Length,
+    Abs,
+    Concat,
+    Coalesce,
+    NullIf,
+    Greatest,
+    Least,
+    /// The `->` operator.
+    JsonGet,
+    /// The `->>` operator.
+    JsonGetText,
+    /// The distance between two EMBEDDINGs of the same dimension.
+    Distance(VectorMetric),
+}
+
+/// Returns the lower-case name and the arguments of a call that has no OVER, FILTER, DISTINCT or named arguments.
+pub(crate) fn simple_call(function: &ast::Function) -> Option<(String, Vec<&ast::Expr>)> {
+    let ast::Function {
+        name,
+        parameters,
+        args,
+        filter: None,
+        null_treatment: None,
+        over: None,
+        within_group,
+        ..
+    } = function
+    else {
+        return None;
+    };
+    let [ast::ObjectNamePart::Identifier(name)] = name.0.as_slice() else {
+        return None;
+    };
+    if !matches!(parameters, ast::FunctionArguments::None) || !within_group.is_empty() {
+        return None;
+    }
+    let arguments = match args {
+        ast::FunctionArguments::None => Vec::new(),
+        ast::FunctionArguments::Subquery(_) => return None,
+        ast::FunctionArguments::List(list) => {
+            if list.duplicate_treatment.is_some() || !list.clauses.is_empty() {
+                return None;
+            }
+            list.args
+                .iter()
+                .map(plain_argument)
+                .collect::<Option<_>>()?
+        }
+    };
+    Some((name.value.to_ascii_lowercase(), arguments))
+}
+
+fn plain_argument(argument: &ast::FunctionArg) -> Option<&ast::Expr> {
+    match argument {
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Some(expr),
+        _ => None,
+    }
+}
+
+impl Function {
+    pub(crate) fn find(name: &str) -> Option<Self> {
+        Some(match name {
+            "now" | "current_timestamp" => Self::Now,
+            "current_date" => Self::CurrentDate,
+            "current_user" => Self::CurrentUser,
+            "snowflake_id" => Self::SnowflakeId,
+            "uuid_v7" => Self::UuidV7,
+            "ulid" => Self::Ulid,
+            "lower" => Self::Lower,
+            "upper" => Self::Upper,
+            "length" | "char_length" | "character_length" => Self::Length,
+            "abs" => Self::Abs,
+            "concat" => Self::Concat,
+            "coalesce" => Self::Coalesce,
+            "nullif" => Self::NullIf,
+            "greatest" => Self::Greatest,
+            "least" => Self::Least,
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn accepts_argument_count(self, count: usize) -> bool {
+        match self {
+            Self::Now
+            | Self::CurrentDate
+            | Self::CurrentUser
+            | Self::SnowflakeId
+            | Self::UuidV7
+            | Self::Ulid => count == 0,
+            Self::Lower | Self::Upper | Self::Length | Self::Abs => count == 1,
+            Self::NullIf | Self::JsonGet | Self::JsonGetText | Self::Distance(_) => count == 2,
+            Self::Concat | Self::Coalesce | Self::Greatest | Self::Least => count >= 1,
+        }
+    }
+
+    /// Returns whether the function returns a new value on each call.
+    pub(crate) const fn is_volatile(self) -> bool {
+        matches!(self, Self::SnowflakeId | Self::UuidV7 | Self::Ulid)
+    }
+
+    /// Returns the rule that finds the arguments' common type, if the function returns one of its arguments.
+    pub(crate) fn common_type(self) -> Option<fn(DataType, DataType) -> Option<DataType>> {
+        match self {
+            Self::Coalesce => Some(coalesce_type),
+            Self::NullIf | Self::Greatest | Self::Least => Some(choice_type),
+            _ => None,
+        }
+    }
+
+    /// Returns the result type of a function that has no [`common_type`](Self::common_type), or `None` if these
+    /// argument types need the planner.
+    pub(crate) fn result_type(self, arguments: &[Ty]) -> Option<Ty> {
+        let all = |accepts: fn(DataType) -> bool| {
+            arguments.iter().all(|ty| ty.known().is_none_or(accepts))
+        };
+        let known = |data_type| Some(Ty::Known(data_type));
+        match self {
+            // DataFusion's NOW() has no time zone either.
+            Self::Now => known(DataType::Timestamp),
+            Self::CurrentDate => known(DataType::Date),
+            Self::SnowflakeId => known(DataType::BigInt),
+            Self::UuidV7 => known(DataType::Uuid),
+            Self::CurrentUser | Self::Ulid => known(DataType::Text),
+            Self::Lower | Self::Upper if all(is_text) => known(DataType::Text),
+            Self::Length if all(is_text) => known(DataType::Int),
+            // DataFusion types ABS(NULL) as DOUBLE.
+            Self::Abs if all(is_numeric) => arguments.first().copied().filter(|ty| *ty != Ty::Null),
+            Self::Concat if all(has_plain_text_form) => known(DataType::Text),
+            Self::Distance(_) => known(DataType::Double),
+            Self::JsonGet if is_json_access(arguments) => known(DataType::Json),
+            Self::JsonGetText if is_json_access(arguments) => known(DataType::Text),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn eval<'a>(
+        self,
+        arguments: &'a [TypedNode],
+        rows: &RowValues<'a>,
+        context: Context<'_>,
+    ) -> Result<Cow<'a, Value>, Error> {
+        let first = || match arguments.first() {
+            Some(argument) => argument.eval(rows, context),
+            None => Ok(Cow::Owned(Value::Null)),
+        };
+        let value = match self {
+            Self::Now => Value::Timestamp(context.statement()?.now.0),
+            Self::CurrentDate => date_of(context.statement()?.now)?,
+            Self::CurrentUser => Value::Text(context.statement()?.user.as_str().to_owned()),
+            Self::SnowflakeId => {
+                let context = context.statement()?;
+                Value::BigInt(context.ids.snowflake(context.now))
+            }
+            Self::UuidV7 => {
+                let context = context.statement()?;
+                Value::Uuid(context.ids.uuid_v7(context.now))
+            }
+            Self::Ulid => {
+                let context = context.statement()?;
+                Value::Text(context.ids.ulid(context.now))
+            }
+            Self::Lower => map_text(first()?, |text| Value::Text(text.to_lowercase()))?,
+            Self::Upper => map_text(first()?, |text| Value::Text(upper(text)))?,
+            Self::Length => map_text(first()?, |text| {
+                Value::Int(i32::try_from(text.chars().count()).unwrap_or(i32::MAX))
+            })?,
+            Self::Abs => arithmetic::absolute(&*first()?)?,
+            Self::Concat => concat(arguments, rows, context)?,
+            Self::Distance(metric) => distance(metric, arguments, rows, context)?,
+            Self::Coalesce => return coalesce(arguments, rows, context),
+            Self::NullIf => return null_if(arguments, rows, context),
+            Self::Greatest => return choose(arguments, Ordering::Greater, rows, context),
+            Self::Least => return choose(arguments, Ordering::Less, rows, context),
+            Self::JsonGet => json_get(arguments, rows, context, |json| {
+                Ok(Value::Json(json.to_owned()))
+            })?,
+            Self::JsonGetText => json_get(arguments, rows, context, |json| {
+                let text = json_text(json)?;
+                Ok(text.map_or(Value::Null, |text| Value::Text(text.into_owned())))
+            })?,
+        };
+        Ok(Cow::Owned(value))
+    }
+}
+
+pub(crate) fn date_of(now: Timestamp) -> Result<Value, Error> {
+    i32::try_from(now.0.div_euclid(DAY_MICROS))
+        .map(Value::Date)
+        .map_err(|_| Error::OutOfRange {
+            data_type: DataType::Date,
+        })
+}
+
+/// Converts to upper case character by character, as PostgreSQL does. `ß` is unchanged, because its upper-case form is
+/// two letters.
+#[must_use]
+pub fn upper(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_uppercase();
+    }
+    let capital = |letter: char| {
+        let mut capitals = letter.to_uppercase();
+        capitals
+            .next()
+            .filter(|_| capitals.len() == 0)
+            .unwrap_or(letter)
+    };
+    text.chars().map(capital).collect()
+}
+
+const fn has_plain_text_form(data_type: DataType) -> bool {
+    is_text(data_type) || is_integer(data_type) || matches!(data_type, DataType::Boolean)
+}
+
+/// Returns whether the arguments are a JSON document and an object key or array index.
+fn is_json_access(arguments: &[Ty]) -> bool {
+    let is_key = |data_type| data_type == DataType::Text || is_integer(data_type);
+    matches!(arguments, [Ty::Known(DataType::Json), key] if key.known().is_none_or(is_key))
+}
+
+/// Returns the common type for COALESCE. Mixing text with other types is left to the planner, which has special rules
+/// for it.
+fn coalesce_type(left: DataType, right: DataType) -> Option<DataType> {
+    match (left, right) {
+        (DataType::Embedding(_), _) | (_, DataType::Embedding(_)) => None,
+        _ if is_text(left) != is_text(right) => None,
+        (DataType::Date, _) | (_, DataType::Date) if left != right => None,
+        _ => {
+            if is_text(left) {
+                Some(DataType::Text)
+            } else {
+                comparison_type(left, right)
+            }
+        }
+    }
+}
+
+fn choice_type(left: DataType, right: DataType) -> Option<DataType> {
+    coalesce_type(left, right)
+}
+
+fn map_text(value: Cow<'_, Value>, map: impl FnOnce(&str) -> Value) -> Result<Value, Error> {
+    Ok(text_of(value)?.map_or(Value::Null, |text| map(&text)))
+}
+
+/// Evaluates `document -> key` and converts the JSON that it finds with `convert`.
+fn json_get(
+    arguments: &[TypedNode],
+    rows: &RowValues<'_>,
+    context: Context<'_>,
+    convert: impl FnOnce(&str) -> Result<Value, Error>,
+) -> Result<Value, Error> {
+    let [document, key] = arguments else {
+        return Ok(Value::Null);
+    };
+    let key = key.eval(rows, context)?;
+    let key = match &*key {
+        Value::Null => return Ok(Value::Null),
+        Value::Text(name) => JsonKey::Name(name),
+        Value::SmallInt(index) => JsonKey::Index((*index).into()),
+        Value::Int(index) => JsonKey::Index((*index).into()),
+        Value::BigInt(index) => JsonKey::Index(*index),
+        other => return Err(wrong_type("a key or an integer", other)),
+    };
+    let Some(document) = text_of(document.eval(rows, context)?)? else {
+        return Ok(Value::Null);
+    };
+    json_value(&document, key)?.map_or(Ok(Value::Null), convert)
+}
+
+fn distance(
+    metric: VectorMetric,
+    arguments: &[TypedNode],
+    rows: &RowValues<'_>,
+    context: Context<'_>,
+) -> Result<Value, Error> {
+    let [left, right] = arguments else {
+        return Ok(Value::Null);
+    };
+    let (left, right) = (left.eval(rows, context)?, right.eval(rows, context)?);
+    let (Value::Embedding(left), Value::Embedding(right)) = (&*left, &*right) else {
+        return Ok(Value::Null);
+    };
+    context.budget.spend(size_of_val(&left[..]))?;
+    Ok(metric
+        .between(left, right)
+        .map_or(Value::Null, Value::Double))
+}
+
+/// Evaluates CONCAT, which skips NULL arguments.
+fn concat(
+    arguments: &[TypedNode],
+    rows: &RowValues<'_>,
+    context: Context<'_>,
+) -> Result<Value, Error> {
+    let mut joined = String::new();
+    for argument in arguments {
+        let value = argument.eval(rows, context)?;
+        if !value.is_null() {
+            join(&mut joined, &value, "concat()")?;
+        }
+    }
+    Ok(Value::Text(joined))
+}
+
+fn coalesce<'a>(
+    arguments: &'a [TypedNode],
+    rows: &RowValues<'a>,
+    context: Context<'_>,
+) -> Result<Cow<'a, Value>, Error> {
+    for argument in arguments {
+        let value = argument.eval(rows, context)?;
+        if !value.is_null() {
+            return Ok(value);
+        }
+    }
+    Ok(Cow::Owned(Value::Null))
+}
+
+fn null_if<'a>(
+    arguments: &'a [TypedNode],
+    rows: &RowValues<'a>,
+    context: Context<'_>,
+) -> Result<Cow<'a, Value>, Error> {
+    let [value, unwanted] = arguments else {
+        return Ok(Cow::Owned(Value::Null));
+    };
+    let value = value.eval(rows, context)?;
+    let equal = compare(&value, &*unwanted.eval(rows, context)?)? == Some(Ordering::Equal);
+    Ok(if equal {
+        Cow::Owned(Value::Null)
+    } else {
+        value
+    })
+}
+
+/// Evaluates GREATEST or LEAST. NULLs are skipped, and the first of equal values wins.
+fn choose<'a>(
+    arguments: &'a [TypedNode],
+    wanted: Ordering,
+    rows: &RowValues<'a>,
+    context: Context<'_>,
+) -> Result<Cow<'a, Value>, Error> {
+    let mut chosen: Cow<'a, Value> = Cow::Owned(Value::Null);
+    for argument in arguments {
+        let value = argument.eval(rows, context)?;
+        let better = chosen.is_null() || compare(&value, &chosen)? == Some(wanted);
+        if better && !value.is_null() {
+            chosen = value;
+        }
+    }
+    Ok(chosen)
+}

@@ -1,0 +1,250 @@
+//! The storage directories of slices: choosing one for a slice, and reconciling its contents with the database.
+//!
+//! A single thread does this work and also builds all segments, so no file is being written while a directory is
+//! reconciled.
+
+use std::collections::BTreeSet;
+
+use kalam_model::{
+    Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef, TableNumber,
+    Timestamp,
+};
+use kalam_segment::manifest::Manifest;
+use kalam_segment::{Storage, file_names};
+
+use super::read_segment::version_of;
+use crate::db::Store;
+use crate::error::Error;
+use crate::key_encoding::Slice;
+use crate::row_layout::Layouts;
+use crate::snapshot::Snapshot;
+use crate::system_records::{self, DIRECTORIES, REPLACED, ReplacedFile};
+use crate::write_batch::Sync;
+
+/// Chooses the directory for a slice's new files. Pass the result to [`avoid_collision`], because the directory may be
+/// taken.
+pub fn choose(
+    snapshot: &Snapshot,
+    table: &TableDef,
+    scope: &Scope,
+) -> Result<SliceDirectory, Error> {
+    let of_user = match scope {
+        Scope::User(user) if table.options.use_user_storage => system_records::USERS
+            .get(snapshot, user)?
+            .and_then(|user| user.storage_id),
+        _ => None,
+    };
+    let storage = of_user.unwrap_or_else(|| table.options.storage_id.clone());
+    let templates = system_records::STORAGES
+        .get(snapshot, &storage)?
+        .map(|def| def.templates)
+        .unwrap_or_default();
+    let location = StorageLocation {
+        storage,
+        folder: file_names::directory(&templates, &table.id, scope),
+    };
+    let segments = super::segments(snapshot, &Slice::new(table.number, scope), SeqRange::ALL)?;
+    let mut in_use = segments.into_iter().rev().map(|segment| segment.place);
+    let older_name = file_names::directory_with_trailing_dots(&templates, &table.id, scope);
+    let kept = in_use.find(|used| {
+        let name = used.folder.trim_end_matches(&suffix(table.number));
+        used.storage == location.storage && (name == location.folder || name == older_name)
+    });
+    Ok(SliceDirectory {
+        table: table.number,
+        scope: scope.clone(),
+        place: kept.unwrap_or(location),
+    })
+}
+
+/// Appends the table number to the directory's name until the directory is free.
+///
+/// A directory is taken if it belongs to another slice, such as one of a dropped table with the same name. It is also
+/// taken if it has a manifest that this database does not know, because its files may be the only copy of their rows.
+pub async fn avoid_collision(
+    snapshot: &Snapshot,
+    storage: &Storage,
+    mut directory: SliceDirectory,
+) -> Result<SliceDirectory, Error> {
+    loop {
+        match DIRECTORIES.get(snapshot, &directory.place)? {
+            Some(owner) if owner == directory => return Ok(directory),
+            Some(_) => {}
+            None if storage
+                .get(&manifest_path(&directory.place))
+                .await?
+                .is_none() =>
+            {
+                return Ok(directory);
+            }
+            None => {
+                tracing::warn!(place = ?directory.place, "a directory contains segments that this database does not know; leaving it untouched")
+            }
+        }
+        directory.place.folder += &suffix(directory.table);
+    }
+}
+
+fn suffix(table: TableNumber) -> String {
+    format!("~{}", table.0)
+}
+
+fn manifest_path(location: &StorageLocation) -> String {
+    format!("{}/{}", location.folder, file_names::MANIFEST)
+}
+
+/// Returns whether a segment is in this directory and has the table's current columns.
+pub fn is_current(
+    layouts: &Layouts,
+    directory: &SliceDirectory,
+    segment: &Segment,
+) -> Result<bool, Error> {
+    let shape = |def: &TableDef| {
+        Vec::from_iter(
+            def.columns
+                .iter()
+                .map(|column| (column.id, column.name.clone(), column.data_type)),
+        )
+    };
+    Ok(segment.place == directory.place
+        && shape(version_of(layouts, segment)?) == shape(layouts.current()))
+}
+
+/// Reconciles a directory with the database. Writes the manifest first and then moves unlisted files to `.replaced/`,
+/// so that a crash never leaves a manifest without its files. A directory without segments is removed and becomes
+/// available to other slices.
+///
+/// Everything in `snapshot` must be durable, and no segment may have been added since it was taken.
+pub async fn reconcile(
+    store: &Store,
+    snapshot: &Snapshot,
+    storage: &Storage,
+    directory: &SliceDirectory,
+    now: Timestamp,
+) -> Result<(), Error> {
+    let (location, slice) = (&directory.place, Slice::of(directory));
+    let layouts = super::layouts(snapshot, directory.table)?;
+    let mut segments = super::segments(snapshot, &slice, SeqRange::ALL)?;
+    segments.retain(|segment| layouts.is_some() && segment.place == *location);
+    let listed: BTreeSet<SeqId> = segments.iter().map(|segment| segment.name).collect();
+    let files = storage.list(&location.folder).await?;
+    let present: BTreeSet<SeqId> = files
+        .iter()
+        .filter_map(|file| file_names::segment_of(file))
+        .collect();
+
+    // A restored backup can refer to files that were replaced after it was taken. Move them back.
+    for name in listed.difference(&present) {
+        let path = file_names::path(location, *name);
+        storage.rename(&file_names::replaced(&path), &path).await?;
+    }
+    let path = manifest_path(location);
+    match layouts.filter(|_| !listed.is_empty()) {
+        Some(layouts) => {
+            let manifest = manifest(snapshot, &layouts, directory, segments)?.encode();
+            if storage
+                .get(&path)
+                .await?
+                .is_none_or(|stored| stored != manifest)
+            {
+                storage.put(&path, manifest.into()).await?;
+            }
+        }
+        None => storage.remove(&path).await?,
+    }
+    for file in files
+        .iter()
+        .filter(|file| file.ends_with(file_names::UNFINISHED))
+    {
+        storage
+            .remove(&format!("{}/{file}", location.folder))
+            .await?;
+    }
+
+    let unlisted: Vec<SeqId> = present.difference(&listed).copied().collect();
+    record_replaced(store, snapshot, directory, &unlisted, now)?;
+    for name in unlisted {
+        let path = file_names::path(location, name);
+        storage.rename(&path, &file_names::replaced(&path)).await?;
+    }
+    if listed.is_empty() {
+        let mut batch = store.batch();
+        DIRECTORIES.delete(&mut batch, location);
+        batch.commit(Sync::Yes)?;
+    }
+    Ok(())
+}
+
+fn manifest(
+    snapshot: &Snapshot,
+    layouts: &Layouts,
+    directory: &SliceDirectory,
+    segments: Vec<Segment>,
+) -> Result<Manifest, Error> {
+    let slice = Slice::of(directory);
+    let mut versions = vec![layouts.current()];
+    let mut listed = Vec::with_capacity(segments.len());
+    for segment in segments {
+        versions.push(version_of(layouts, &segment)?);
+        let dead = super::dead(snapshot, &slice, segment.name, segment.seqs)?;
+        listed.push((segment, dead));
+    }
+    versions.sort_by_key(|def| def.schema_version);
+    versions.dedup_by_key(|def| def.schema_version);
+    Ok(Manifest {
+        versions: versions
+            .into_iter()
+            .map(|def| TableDef::clone(def))
+            .collect(),
+        scope: directory.scope.clone(),
+        segments: listed,
+    })
+}
+
+/// Records files as replaced. This happens before they are moved, so that a crash cannot orphan one. A purged user's
+/// files are recorded with time zero, which makes them due for deletion immediately.
+fn record_replaced(
+    store: &Store,
+    snapshot: &Snapshot,
+    directory: &SliceDirectory,
+    files: &[SeqId],
+    now: Timestamp,
+) -> Result<(), Error> {
+    let account = match &directory.scope {
+        Scope::User(user) => system_records::USERS.get(snapshot, user)?,
+        Scope::Shared => None,
+    };
+    let is_purged = account
+        .as_ref()
+        .is_some_and(|account| account.purged_at.is_some());
+    let at = if is_purged { Timestamp::default() } else { now };
+    let user = account.map(|account| account.id);
+    let mut batch = store.batch();
+    for &name in files {
+        let replaced = ReplacedFile {
+            name,
+            place: directory.place.clone(),
+            user: user.clone(),
+            at,
+            sequence: store.sequence(),
+        };
+        REPLACED.put(&mut batch, &(at, name), &replaced);
+    }
+    batch.commit(Sync::Yes)
+}
+
+impl ReplacedFile {
+    /// Returns whether a snapshot that may refer to the file is still open.
+    pub fn is_in_use(&self, store: &Store) -> Result<bool, Error> {
+        store.has_snapshot_before(self.sequence)
+    }
+
+    pub async fn remove(&self, storage: &Storage) -> Result<(), Error> {
+        Ok(storage
+            .remove(&file_names::replaced(&file_names::path(
+                &self.place,
+                self.name,
+            )))
+            .await?)
+    }
+}

@@ -1,0 +1,392 @@
+//! Rebuilds a database from the storage `local` alone. Table definitions come from the manifests, and primary key
+//! entries from the segment files. No file is modified.
+//!
+//! If two rows have the same key, the one with the higher sequence number is kept. A row that is marked dead stays
+//! dead, because its newer version may have been deleted before it was flushed.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use kalam_model::{
+    Authentication, FileTask, GroupId, NamespaceDef, Role, Scope, Segment, SeqId, SeqRange,
+    SliceDirectory, StorageLocation, TableDef, TableId, TableNumber, TableOptions, Timestamp,
+    UserId, UserRecord,
+};
+use kalam_segment::manifest::Manifest;
+use kalam_segment::{FileOptions, block_on, file_names};
+
+use crate::db::{Store, StoreOptions, directory_error};
+use crate::error::Error;
+use crate::hot_tier::{self, Direction};
+use crate::key_encoding::Slice;
+use crate::list_slices::{SliceLister, SlicesWith};
+use crate::row_layout::Layouts;
+use crate::slice::SliceReader;
+use crate::system_records::{self, AtRisk, EmptyKey, ReplacedFile};
+use crate::write_batch::{Batch, Sync};
+
+/// The number of primary key entries per commit.
+const COMMIT_ROWS: u64 = 10_000;
+
+/// The numbers of tables and rows that were recovered.
+#[derive(Debug, Default)]
+pub struct RecoveryReport {
+    pub tables: usize,
+    pub rows: u64,
+}
+
+/// Returns whether there are manifests but no database. The server must not start then, because an empty database would
+/// treat their directories as its own.
+pub fn is_database_lost(database: &Path, local: &Path) -> Result<bool, Error> {
+    if fs::read_dir(database).is_ok_and(|mut entries| entries.next().is_some()) || !local.exists() {
+        return Ok(false);
+    }
+    let mut at_manifest = |path: &Path| {
+        Ok(if path.ends_with(file_names::MANIFEST) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        })
+    };
+    Ok(walk(local, &mut at_manifest)?.is_break())
+}
+
+/// Rebuilds the database in a temporary directory and renames it into place, so that a crash leaves no partial
+/// database. Every user with files gets a locked account, except `root`, which the first start creates.
+pub fn rebuild(
+    database: &Path,
+    local: &Path,
+    root: &str,
+    now: Timestamp,
+) -> Result<RecoveryReport, Error> {
+    let staging = database.with_extension("recovering");
+    if staging.exists() {
+        fs::remove_dir_all(&staging).map_err(|source| directory_error(&staging, source))?;
+    }
+    let files = FileOptions {
+        local: Some(local.to_owned()),
+        ..FileOptions::default()
+    };
+    let store = Store::open(&staging, &StoreOptions::default())?.with_files(files);
+    let recovered = Recovery {
+        store,
+        local,
+        root,
+        now,
+        tables: BTreeMap::new(),
+        numbers: BTreeMap::new(),
+        last_seq: SeqId::ZERO,
+    }
+    .run()?;
+    let renamed = fs::rename(&staging, database)
+        .and_then(|()| fs::File::open(database.join(".."))?.sync_all());
+    renamed.map_err(|source| directory_error(database, source))?;
+    Ok(recovered)
+}
+
+fn walk(
+    directory: &Path,
+    visit: &mut impl FnMut(&Path) -> Result<ControlFlow<()>, Error>,
+) -> Result<ControlFlow<()>, Error> {
+    let unreadable = |source| directory_error(directory, source);
+    for entry in fs::read_dir(directory).map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        let is_directory =
+            entry.file_type().map_err(unreadable)?.is_dir() && entry.file_name() != "lost+found";
+        let flow = if is_directory {
+            walk(&entry.path(), visit)?
+        } else {
+            visit(&entry.path())?
+        };
+        if flow.is_break() {
+            return Ok(flow);
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+fn read(path: &Path) -> Result<Manifest, Error> {
+    let json = fs::read(path).map_err(|error| unrecoverable(path, &error))?;
+    Manifest::decode(&json).map_err(|error| unrecoverable(path, &error))
+}
+
+fn unrecoverable(path: &Path, reason: &impl ToString) -> Error {
+    Error::Unrecoverable {
+        path: path.to_owned(),
+        reason: reason.to_string(),
+    }
+}
+
+/// Returns the directory of `file`, relative to `top`, as a location in `local`.
+fn location_of(file: &Path, top: &Path) -> Option<StorageLocation> {
+    let directory = file
+        .parent()?
+        .strip_prefix(top)
+        .ok()?
+        .to_str()
+        .filter(|directory| !directory.is_empty())?;
+    Some(StorageLocation {
+        storage: TableOptions::LOCAL_STORAGE.to_owned(),
+        folder: directory.to_owned(),
+    })
+}
+
+/// A table that was found in the manifests.
+struct FoundTable {
+    /// The first manifest that mentioned the table.
+    manifest: PathBuf,
+    /// The schema versions, oldest first.
+    versions: Vec<TableDef>,
+}
+
+/// The state of a recovery in progress.
+struct Recovery<'a> {
+    store: Store,
+    local: &'a Path,
+    root: &'a str,
+    now: Timestamp,
+    tables: BTreeMap<TableNumber, FoundTable>,
+    numbers: BTreeMap<TableId, TableNumber>,
+    last_seq: SeqId,
+}
+
+impl Recovery<'_> {
+    fn run(mut self) -> Result<RecoveryReport, Error> {
+        let (mut manifests, mut replaced) = (Vec::<PathBuf>::new(), Vec::new());
+        let waiting = self.local.join(file_names::REPLACED);
+        let _ = walk(self.local, &mut |path| {
+            manifests.extend(
+                path.ends_with(file_names::MANIFEST)
+                    .then(|| path.to_owned()),
+            );
+            replaced.extend(
+                location_of(path, &waiting).zip(path.to_str().and_then(file_names::segment_of)),
+            );
+            Ok(ControlFlow::Continue(()))
+        })?;
+        for path in &manifests {
+            read(path)?
+                .versions
+                .into_iter()
+                .try_for_each(|version| self.register_version(path, version))?;
+        }
+        self.put_tables()?;
+        for path in &manifests {
+            self.put_directory(path)?;
+        }
+        let mut recovered = RecoveryReport {
+            tables: self.tables.len(),
+            rows: 0,
+        };
+        for FoundTable { versions, .. } in self.tables.values() {
+            recovered.rows += self.put_keys(&Arc::new(Layouts::new(versions.clone())))?;
+        }
+        let mut batch = self.store.batch();
+        for (place, name) in replaced {
+            let user = match system_records::DIRECTORIES
+                .get(&batch, &place)?
+                .map(|directory| directory.scope)
+            {
+                Some(Scope::User(user)) => Some(user),
+                _ => None,
+            };
+            let file = ReplacedFile {
+                name,
+                place,
+                user,
+                at: self.now,
+                sequence: 0,
+            };
+            system_records::REPLACED.put(&mut batch, &(file.at, name), &file);
+        }
+        system_records::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &self.last_seq);
+        // This makes the next start raise the resume floor, so that every live query resyncs (I6).
+        system_records::AT_RISK.put(&mut batch, &EmptyKey, &AtRisk::Everything);
+        batch.commit(Sync::Yes)?;
+        self.store.flush()?;
+        Ok(recovered)
+    }
+
+    /// Registers a schema version. Fails if two different tables have the same name or number, because nothing shows
+    /// which one is current. After a backup was restored, it may be the older one.
+    fn register_version(&mut self, manifest: &Path, mut version: TableDef) -> Result<(), Error> {
+        TableOptions::LOCAL_STORAGE.clone_into(&mut version.options.storage_id);
+        let number = self
+            .numbers
+            .entry(version.id.clone())
+            .or_insert(version.number);
+        let found = self.tables.entry(*number).or_insert_with(|| FoundTable {
+            manifest: manifest.to_owned(),
+            versions: vec![version.clone()],
+        });
+        let known = &found.versions[0];
+        if (&known.id, known.number, known.created_at)
+            != (&version.id, version.number, version.created_at)
+        {
+            return Err(Error::ConflictingTables {
+                manifests: [found.manifest.clone(), manifest.to_owned()],
+            });
+        }
+        if let Err(index) = found
+            .versions
+            .binary_search_by_key(&version.schema_version, |known| known.schema_version)
+        {
+            found.versions.insert(index, version);
+        }
+        Ok(())
+    }
+
+    fn put_tables(&self) -> Result<(), Error> {
+        let mut batch = self.store.batch();
+        batch.use_cold_tier()?;
+        for def in self.tables.values().flat_map(|found| &found.versions) {
+            let namespace = NamespaceDef {
+                name: def.id.namespace.clone(),
+                description: None,
+                created_at: def.created_at,
+            };
+            if def.policies.is_some() {
+                batch.use_format_4()?;
+            }
+            system_records::NAMESPACES.put(&mut batch, &namespace.name, &namespace);
+            system_records::TABLES.put(&mut batch, &def.id, def);
+            system_records::TABLE_HISTORY.put(&mut batch, &(def.number, def.schema_version), def);
+        }
+        let next = self
+            .tables
+            .last_key_value()
+            .map_or(1, |(number, _)| u64::from(number.0) + 1);
+        system_records::COUNTERS.put(&mut batch, system_records::TABLE_COUNTER, &next);
+        batch.commit(Sync::No)
+    }
+
+    fn put_directory(&mut self, path: &Path) -> Result<(), Error> {
+        let Manifest {
+            versions,
+            scope,
+            segments,
+        } = read(path)?;
+        let place = location_of(path, self.local)
+            .ok_or_else(|| unrecoverable(path, &"it must be in its own directory"))?;
+        let directory = SliceDirectory {
+            table: versions[0].number,
+            scope,
+            place,
+        };
+        let mut batch = self.store.batch();
+        system_records::DIRECTORIES.put(&mut batch, &directory.place, &directory);
+        let work = (FileTask::Folder(directory.clone()), SeqId::ZERO);
+        system_records::FILE_TASKS.put(&mut batch, &work, &work);
+        if let Scope::User(user) = &directory.scope
+            && user.as_str() != self.root
+        {
+            system_records::USERS.put(&mut batch, user, &locked_account(user, self.now));
+        }
+        for (segment, dead) in segments {
+            self.last_seq = self.last_seq.max(segment.name);
+            let segment = Segment {
+                place: directory.place.clone(),
+                ..segment
+            };
+            self.put_segment(&mut batch, &Slice::of(&directory), &segment, &dead)?;
+        }
+        batch.commit(Sync::No)
+    }
+
+    /// Registers a segment. If a manifest is out of date, two directories of a slice may list the same rows. The newer
+    /// segment then replaces the older one.
+    fn put_segment(
+        &self,
+        batch: &mut Batch,
+        slice: &Slice,
+        segment: &Segment,
+        dead: &[SeqId],
+    ) -> Result<(), Error> {
+        let path = self
+            .local
+            .join(file_names::path(&segment.place, segment.name));
+        match block_on(kalam_segment::verify(&self.store.files()?.local(), segment)) {
+            Ok(()) => {}
+            Err(kalam_segment::Error::Missing { .. }) => {
+                tracing::warn!(path = %path.display(), rows = segment.rows, "segment file is missing; its rows are lost");
+                return Ok(());
+            }
+            Err(error) => return Err(unrecoverable(&path, &error.for_administrators())),
+        }
+        let others = super::segments(batch, slice, segment.seqs)?;
+        if others.iter().all(|other| other.name < segment.name) {
+            super::replace(batch, slice, segment.seqs, Some(segment))?;
+        } else if others.iter().all(|other| other.name != segment.name) {
+            return Ok(());
+        }
+        dead.iter()
+            .for_each(|seq| super::mark_dead(batch, slice, segment.name, *seq));
+        Ok(())
+    }
+
+    /// Rebuilds a table's primary key entries, and returns its number of rows.
+    fn put_keys(&self, layouts: &Arc<Layouts>) -> Result<u64, Error> {
+        let (snapshot, table) = (self.store.snapshot(), layouts.current().number);
+        let (mut lister, mut count) = (SliceLister::new(table, SlicesWith::Segments), 0);
+        loop {
+            let page = lister.next_page(&snapshot)?;
+            if page.is_empty() {
+                return Ok(count);
+            }
+            for found in page {
+                let reader = SliceReader::new(
+                    &snapshot,
+                    layouts,
+                    Slice::new(table, &found.scope),
+                    self.now,
+                );
+                count += block_on(self.put_keys_of(&reader, layouts))?;
+            }
+        }
+    }
+
+    async fn put_keys_of(&self, reader: &SliceReader, layouts: &Layouts) -> Result<u64, Error> {
+        let (slice, mut batch, mut count) = (reader.slice(), self.store.batch(), 0_u64);
+        let mut rows = reader.rows(SeqRange::ALL, Direction::Reverse)?;
+        while let Some((seq, row)) = rows.next().await? {
+            let key = layouts
+                .key_of(&row)
+                .ok_or(Error::corrupt("segment", "a row has no key"))?;
+            if hot_tier::live_seq(&batch, slice, &key)?.is_some() {
+                for segment in super::segments(&batch, slice, SeqRange::new(seq, seq))? {
+                    super::mark_dead(&mut batch, slice, segment.name, seq);
+                }
+                continue;
+            }
+            hot_tier::put_key(&mut batch, slice, &key, seq);
+            count += 1;
+            if count.is_multiple_of(COMMIT_ROWS) {
+                std::mem::replace(&mut batch, self.store.batch()).commit(Sync::No)?;
+            }
+        }
+        batch.commit(Sync::No)?;
+        Ok(count)
+    }
+}
+
+fn locked_account(id: &UserId, now: Timestamp) -> UserRecord {
+    UserRecord {
+        id: id.clone(),
+        role: Role::User,
+        email: None,
+        authentication: Authentication::Internal,
+        storage_id: None,
+        // The current Unix time in seconds is higher than the version of any token issued so far.
+        version: u32::try_from(now.unix_ms() / 1_000).unwrap_or(u32::MAX / 2),
+        revision: 1,
+        created_at: now,
+        updated_at: now,
+        deleted_at: None,
+        purged_at: None,
+        last_seen: None,
+        impersonation: None,
+    }
+}

@@ -1,0 +1,608 @@
+//! The hot tier: live rows by sequence number, their primary key entries, and tombstones of deleted rows.
+
+use std::ops::{Bound, ControlFlow, Deref, RangeBounds};
+
+use kalam_link_core::SeqId;
+use kalam_model::{RowKey, SLOTS, Scope, SeqRange, Slot, TableNumber};
+
+use crate::db::{Family, Reader};
+use crate::error::Error;
+use crate::index;
+use crate::key_encoding::{self, Slice};
+use crate::slice::PolicyCheck;
+use crate::snapshot::{Cursor, Item, Snapshot};
+use crate::write_batch::Batch;
+
+/// The first byte of every value in `keys` and `tombstones`.
+const VERSION: u8 = 1;
+
+/// The order of a scan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    Forward,
+    Reverse,
+}
+
+/// The record of a deleted row, kept so that resuming subscribers learn of the delete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tombstone {
+    /// The sequence number of the delete.
+    pub seq: SeqId,
+    /// The sequence number of the deleted row version.
+    pub old_seq: SeqId,
+    pub key: RowKey,
+}
+
+/// The size of a table in the hot tier.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TableStatistics {
+    pub rows: u64,
+    /// The size of keys and rows before compression.
+    pub bytes: u64,
+    /// The number of slices that have rows.
+    pub scopes: u64,
+}
+
+/// Returns the sequence number of the live row with this key, if there is one.
+pub fn live_seq(reader: &impl Reader, slice: &Slice, key: &RowKey) -> Result<Option<SeqId>, Error> {
+    reader.read(Family::Keys, &slice.index_key(key), decode_seq)
+}
+
+/// A range of keys. Each bound is an encoded key or a prefix of one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyRange {
+    from: Vec<u8>,
+    /// The exclusive upper bound, if there is one.
+    to: Option<Vec<u8>>,
+}
+
+impl KeyRange {
+    /// Restricts the range to keys that start with `prefix` or sort after it.
+    pub fn at_least(&mut self, prefix: &RowKey) {
+        self.raise(prefix.0.clone());
+    }
+
+    /// Restricts the range to keys that sort after all keys starting with `prefix`.
+    pub fn above(&mut self, prefix: &RowKey) {
+        match key_encoding::after_prefix(&prefix.0) {
+            Some(from) => self.raise(from),
+            None => self.to = Some(Vec::new()),
+        }
+    }
+
+    /// Restricts the range to keys that sort before all keys starting with `prefix`.
+    pub fn below(&mut self, prefix: &RowKey) {
+        self.lower(prefix.0.clone());
+    }
+
+    /// Restricts the range to keys that start with `prefix` or sort before it.
+    pub fn at_most(&mut self, prefix: &RowKey) {
+        if let Some(to) = key_encoding::after_prefix(&prefix.0) {
+            self.lower(to);
+        }
+    }
+
+    /// Returns the inclusive start and exclusive end of the range, with `prefix` prepended.
+    pub(crate) fn under(&self, prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
+        let to = match &self.to {
+            Some(to) => key_encoding::joined(prefix, to),
+            None => key_encoding::prefix_end(prefix),
+        };
+        (key_encoding::joined(prefix, &self.from), to)
+    }
+
+    fn raise(&mut self, from: Vec<u8>) {
+        if from > self.from {
+            self.from = from;
+        }
+    }
+
+    fn lower(&mut self, to: Vec<u8>) {
+        if self.to.as_ref().is_none_or(|old| to < *old) {
+            self.to = Some(to);
+        }
+    }
+}
+
+/// Returns up to `limit` keys in `range` whose rows have a sequence number in `seqs`, in key order.
+pub fn keys_of_seqs(
+    reader: &impl Reader,
+    slice: &Slice,
+    range: &KeyRange,
+    seqs: SeqRange,
+    limit: usize,
+) -> Result<Vec<(RowKey, SeqId)>, Error> {
+    let (from, to) = range.under(slice.prefix());
+    let mut found = Vec::new();
+    reader.scan(Family::Keys, &from..&to, &mut |key, value| {
+        let seq = decode_seq(value)?;
+        if seqs.contains(seq) {
+            found.push((RowKey(key[slice.prefix().len()..].to_vec()), seq));
+        }
+        Ok(if found.len() < limit {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        })
+    })?;
+    Ok(found)
+}
+
+/// Returns the bytes of a live row.
+pub fn get(reader: &impl Reader, slice: &Slice, seq: SeqId) -> Result<Option<Vec<u8>>, Error> {
+    reader.get(Family::Rows, &slice.seq_key(seq))
+}
+
+/// Passes the bytes of a live row to `decode`.
+pub fn read<T>(
+    reader: &impl Reader,
+    slice: &Slice,
+    seq: SeqId,
+    decode: impl FnOnce(&[u8]) -> Result<T, Error>,
+) -> Result<Option<T>, Error> {
+    reader.read(Family::Rows, &slice.seq_key(seq), decode)
+}
+
+/// Returns the bytes of several live rows, in the order of `seqs`.
+pub fn get_many<'a>(
+    snapshot: &'a Snapshot,
+    slice: &Slice,
+    seqs: &[SeqId],
+) -> Result<Vec<Option<impl Deref<Target = [u8]> + 'a>>, Error> {
+    let keys: Vec<_> = seqs.iter().map(|seq| slice.seq_key(*seq)).collect();
+    snapshot.get_many(Family::Rows, &keys)
+}
+
+/// Inserts a row. The caller must have checked that its key is unused.
+pub fn insert(batch: &mut Batch, slice: &Slice, seq: SeqId, key: &RowKey, row: Vec<u8>) {
+    put(batch, slice, seq, slice.index_key(key), row);
+}
+
+fn put(batch: &mut Batch, slice: &Slice, seq: SeqId, index_key: Vec<u8>, row: Vec<u8>) {
+    batch.put(Family::Rows, slice.seq_key(seq), row);
+    batch.put(Family::Keys, index_key, encode_seq(seq));
+}
+
+/// Writes the primary key entry for a row that is in a segment.
+pub(crate) fn put_key(batch: &mut Batch, slice: &Slice, key: &RowKey, seq: SeqId) {
+    batch.put(Family::Keys, slice.index_key(key), encode_seq(seq));
+}
+
+/// Inserts a row unless its key is taken. Returns whether it was inserted.
+pub fn insert_new(
+    batch: &mut Batch,
+    slice: &Slice,
+    seq: SeqId,
+    key: &RowKey,
+    row: Vec<u8>,
+) -> Result<bool, Error> {
+    let index_key = slice.index_key(key);
+    let is_free = batch.get(Family::Keys, &index_key)?.is_none();
+    if is_free {
+        put(batch, slice, seq, index_key, row);
+    }
+    Ok(is_free)
+}
+
+/// Replaces a row version with a new one that has the same key.
+pub fn replace(
+    batch: &mut Batch,
+    slice: &Slice,
+    old_seq: SeqId,
+    seq: SeqId,
+    key: &RowKey,
+    row: Vec<u8>,
+) {
+    batch.delete(Family::Rows, slice.seq_key(old_seq));
+    insert(batch, slice, seq, key, row);
+}
+
+/// Removes a row and leaves a tombstone.
+pub fn remove(batch: &mut Batch, slice: &Slice, old_seq: SeqId, delete_seq: SeqId, key: &RowKey) {
+    batch.delete(Family::Rows, slice.seq_key(old_seq));
+    batch.delete(Family::Keys, slice.index_key(key));
+    put_tombstone(batch, slice, old_seq, delete_seq, key);
+}
+
+/// Writes a tombstone. For a table without a primary key, `key` is empty.
+pub fn put_tombstone(
+    batch: &mut Batch,
+    slice: &Slice,
+    old_seq: SeqId,
+    delete_seq: SeqId,
+    key: &RowKey,
+) {
+    let mut value = encode_seq(old_seq);
+    value.extend_from_slice(&key.0);
+    batch.put(Family::Tombstones, slice.seq_key(delete_seq), value);
+}
+
+/// Returns the first `limit` tombstones of a slice in a range of sequence numbers, in order.
+pub fn tombstones(
+    reader: &impl Reader,
+    slice: &Slice,
+    seqs: impl RangeBounds<SeqId>,
+    limit: usize,
+) -> Result<Vec<Tombstone>, Error> {
+    let (from, to) = seq_bounds(slice, seqs);
+    let mut found = Vec::new();
+    reader.scan(Family::Tombstones, &from..&to, &mut |key, value| {
+        if found.len() == limit {
+            return Ok(ControlFlow::Break(()));
+        }
+        found.push(decode_tombstone(key, value)?);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(found)
+}
+
+/// The maximum number of keys that one purge removes, because all writers wait for it. A purge that reaches the limit
+/// may have more to remove.
+pub const PURGE_KEYS_MAX: usize = 10_000;
+
+/// The maximum number of scopes in one purge, because each costs a seek.
+pub const PURGE_SCOPES_MAX: usize = 1_000;
+
+/// Returns the scopes of a table that have tombstones below a sequence number.
+pub fn scopes_with_tombstones(
+    snapshot: &Snapshot,
+    table: TableNumber,
+    below: SeqId,
+) -> Result<Vec<Scope>, Error> {
+    let mut scopes = Vec::new();
+    let mut slots = Slots::new(Family::Tombstones, table);
+    while let Some(slot) = slots.next(snapshot)? {
+        let range = key_encoding::prefix_range(&key_encoding::table_prefix(slot, table));
+        let mut cursor = snapshot.cursor(Family::Tombstones, &range.start..&range.end);
+        cursor.seek(&range.start);
+        while let Some((first, _)) = cursor.item()? {
+            if key_encoding::seq_of(first)? < below {
+                scopes.push(key_encoding::scope_of(first)?);
+            }
+            let next_slice = key_encoding::prefix_end(&first[..key_encoding::slice_bytes(first)?]);
+            cursor.seek(&next_slice);
+        }
+    }
+    Ok(scopes)
+}
+
+/// Removes up to `limit` of a slice's oldest tombstones below a sequence number, and returns the number removed.
+pub fn purge_tombstones(
+    batch: &mut Batch,
+    slice: &Slice,
+    below: SeqId,
+    limit: usize,
+) -> Result<usize, Error> {
+    let old = tombstones(batch, slice, ..below, limit)?;
+    for tombstone in &old {
+        batch.delete(Family::Tombstones, slice.seq_key(tombstone.seq));
+    }
+    Ok(old.len())
+}
+
+/// Removes every row, key, tombstone and stream row of a table. Slots without data are skipped.
+pub fn drop_table(batch: &mut Batch, table: TableNumber) -> Result<(), Error> {
+    for family in [
+        Family::Rows,
+        Family::Keys,
+        Family::Tombstones,
+        Family::Stream,
+    ] {
+        drop_number(batch, family, table)?;
+    }
+    Ok(())
+}
+
+/// Removes all keys with this table or index number from a column family.
+pub(crate) fn drop_number(
+    batch: &mut Batch,
+    family: Family,
+    table: TableNumber,
+) -> Result<(), Error> {
+    let mut slots = Slots::new(family, table);
+    while let Some(slot) = slots.next(batch)? {
+        batch.delete_range(
+            family,
+            key_encoding::prefix_range(&key_encoding::table_prefix(slot, table)),
+        );
+    }
+    Ok(())
+}
+
+/// Removes every row, key and tombstone of a slice.
+pub fn drop_slice(batch: &mut Batch, slice: &Slice) -> Result<(), Error> {
+    for family in [Family::Rows, Family::Keys, Family::Tombstones] {
+        batch.delete_used_range(family, key_encoding::prefix_range(slice.prefix()))?;
+    }
+    Ok(())
+}
+
+/// Computes a table's statistics in one column family by reading all its rows.
+pub fn table_statistics(
+    reader: &impl Reader,
+    family: Family,
+    table: TableNumber,
+) -> Result<TableStatistics, Error> {
+    let mut statistics = TableStatistics::default();
+    let mut slots = Slots::new(family, table);
+    let mut scopes = std::collections::BTreeSet::new();
+    let skipped = if family == Family::Stream {
+        key_encoding::BUCKET_BYTES
+    } else {
+        key_encoding::TABLE_BYTES
+    };
+    while let Some(slot) = slots.next(reader)? {
+        let range = key_encoding::prefix_range(&key_encoding::table_prefix(slot, table));
+        reader.scan(family, &range.start..&range.end, &mut |key, row| {
+            statistics.rows += 1;
+            statistics.bytes += (key.len() + row.len()) as u64;
+            let scope = &key[skipped.min(key.len())..key_encoding::slice_bytes(key)?.max(skipped)];
+            if !scopes.contains(scope) {
+                scopes.insert(scope.to_vec());
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        statistics.scopes += scopes.len() as u64;
+        scopes.clear();
+    }
+    Ok(statistics)
+}
+
+/// A callback that receives each row of a table.
+pub type VisitRow<'a> = dyn FnMut(SeqId, &[u8]) -> Result<ControlFlow<()>, Error> + 'a;
+
+/// Visits every row of a table, across all scopes, until `visit` breaks. Used for the checks before ALTER.
+pub fn visit_table(
+    reader: &impl Reader,
+    family: Family,
+    table: TableNumber,
+    visit: &mut VisitRow<'_>,
+) -> Result<(), Error> {
+    let mut slots = Slots::new(family, table);
+    let mut ended = false;
+    while let Some(slot) = slots.next(reader)? {
+        let range = key_encoding::prefix_range(&key_encoding::table_prefix(slot, table));
+        reader.scan(family, &range.start..&range.end, &mut |key, row| {
+            let flow = visit(key_encoding::seq_of(key)?, row)?;
+            ended = flow.is_break();
+            Ok(flow)
+        })?;
+        if ended {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// An iterator over the slots in which a table has keys. It seeks past the others.
+pub(crate) struct Slots {
+    family: Family,
+    table: TableNumber,
+    next: u16,
+}
+
+impl Slots {
+    pub(crate) const fn new(family: Family, table: TableNumber) -> Self {
+        Self {
+            family,
+            table,
+            next: 0,
+        }
+    }
+
+    pub(crate) fn next(&mut self, reader: &impl Reader) -> Result<Option<Slot>, Error> {
+        while self.next < SLOTS {
+            let from = key_encoding::table_prefix(Slot(self.next), self.table);
+            let mut found = None;
+            reader.scan(self.family, &from..&SLOTS.to_be_bytes(), &mut |key, _| {
+                found = Some(key_encoding::slot_and_table(key)?);
+                Ok(ControlFlow::Break(()))
+            })?;
+            let Some((slot, table)) = found else {
+                self.next = SLOTS;
+                break;
+            };
+            if table == self.table {
+                self.next = slot.0 + 1;
+                return Ok(Some(slot));
+            }
+            // The key belongs to another table. If that table sorts before ours, this slot may still contain our keys.
+            self.next = if table < self.table {
+                slot.0
+            } else {
+                slot.0 + 1
+            };
+        }
+        Ok(None)
+    }
+}
+
+/// A lazy, ordered scan over a key range in one column family.
+struct RangeScan {
+    cursor: Cursor,
+    direction: Direction,
+    position: ScanState,
+}
+
+/// The state of a [`RangeScan`].
+enum ScanState {
+    /// Not started. The first entry is found by seeking to this key.
+    Start(Vec<u8>),
+    Entry,
+    End,
+}
+
+impl RangeScan {
+    /// Creates a scan from the key `from` up to, but excluding, `to`.
+    fn new(
+        snapshot: &Snapshot,
+        family: Family,
+        (from, to): (Vec<u8>, Vec<u8>),
+        direction: Direction,
+    ) -> Self {
+        // A range that ends before it starts is empty.
+        let to = to.max(from.clone());
+        let cursor = snapshot.cursor(family, &from..&to);
+        let start = match direction {
+            Direction::Forward => from,
+            Direction::Reverse => to,
+        };
+        Self {
+            cursor,
+            direction,
+            position: ScanState::Start(start),
+        }
+    }
+
+    fn next(&mut self) -> Result<Option<Item<'_>>, Error> {
+        match (&self.position, self.direction) {
+            (ScanState::Start(key), Direction::Forward) => self.cursor.seek(key),
+            (ScanState::Start(key), Direction::Reverse) => self.cursor.seek_back(key),
+            (ScanState::Entry, Direction::Forward) => self.cursor.next(),
+            (ScanState::Entry, Direction::Reverse) => self.cursor.previous(),
+            (ScanState::End, _) => return Ok(None),
+        }
+        let item = self.cursor.item()?;
+        self.position = if item.is_some() {
+            ScanState::Entry
+        } else {
+            ScanState::End
+        };
+        Ok(item)
+    }
+}
+
+/// A lazy scan over a slice's hot rows in sequence number order.
+pub struct Scan(RangeScan);
+
+impl Scan {
+    #[must_use]
+    pub fn new(
+        snapshot: &Snapshot,
+        slice: &Slice,
+        seqs: impl RangeBounds<SeqId>,
+        direction: Direction,
+    ) -> Self {
+        let bounds = seq_bounds(slice, seqs);
+        Self(RangeScan::new(snapshot, Family::Rows, bounds, direction))
+    }
+
+    /// Returns the next row's sequence number and bytes.
+    #[allow(clippy::should_implement_trait)] // the result borrows from the scan
+    pub fn next(&mut self) -> Result<Option<(SeqId, &[u8])>, Error> {
+        match self.0.next()? {
+            Some((key, row)) => Ok(Some((key_encoding::seq_of(key)?, row))),
+            None => Ok(None),
+        }
+    }
+}
+
+/// A lazy scan over primary key or index entries in key order. It yields their sequence numbers.
+pub(crate) struct KeyScan {
+    walk: RangeScan,
+    prefix_bytes: usize,
+    permitted: Option<PolicyCheck>,
+}
+
+impl KeyScan {
+    pub fn new(snapshot: &Snapshot, prefix: &[u8], range: &KeyRange, direction: Direction) -> Self {
+        Self {
+            walk: RangeScan::new(snapshot, Family::Keys, range.under(prefix), direction),
+            prefix_bytes: prefix.len(),
+            permitted: None,
+        }
+    }
+
+    /// Makes the scan skip the entries that policies hide.
+    pub fn with_policy_check(self, permitted: Option<PolicyCheck>) -> Self {
+        Self { permitted, ..self }
+    }
+
+    fn next_seq(&mut self) -> Result<Option<SeqId>, Error> {
+        while let Some((stored, value)) = self.walk.next()? {
+            let (seq, key_bytes) = split_seq(value)?;
+            let Some(permitted) = &self.permitted else {
+                return Ok(Some(seq));
+            };
+            let key = match &stored[self.prefix_bytes..] {
+                key if key_bytes.is_empty() => key,
+                entry => index::split_entry(entry, key_bytes)?.1,
+            };
+            if permitted.allows_key(&RowKey(key.to_vec()))? {
+                return Ok(Some(seq));
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Iterator for KeyScan {
+    type Item = Result<SeqId, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.next_seq().transpose()
+    }
+}
+
+/// Returns the inclusive start key and exclusive end key for a range of sequence numbers.
+pub(crate) fn seq_bounds(slice: &Slice, seqs: impl RangeBounds<SeqId>) -> (Vec<u8>, Vec<u8>) {
+    let end = || key_encoding::prefix_end(slice.prefix());
+    let after = |seq: SeqId| {
+        seq.0
+            .checked_add(1)
+            .map_or_else(end, |seq| slice.seq_key(SeqId(seq)))
+    };
+    let from = match seqs.start_bound() {
+        Bound::Included(seq) => slice.seq_key(*seq),
+        Bound::Excluded(seq) => after(*seq),
+        Bound::Unbounded => slice.prefix().to_vec(),
+    };
+    let to = match seqs.end_bound() {
+        Bound::Included(seq) => after(*seq),
+        Bound::Excluded(seq) => slice.seq_key(*seq),
+        Bound::Unbounded => end(),
+    };
+    (from, to)
+}
+
+pub(crate) fn encode_seq(seq: SeqId) -> Vec<u8> {
+    let mut value = Vec::with_capacity(1 + key_encoding::SEQ_BYTES);
+    value.push(VERSION);
+    value.extend_from_slice(&seq.0.to_be_bytes());
+    value
+}
+
+fn decode_seq(value: &[u8]) -> Result<SeqId, Error> {
+    match split_seq(value)? {
+        (seq, []) => Ok(seq),
+        _ => Err(Error::corrupt("key entry", "has trailing bytes")),
+    }
+}
+
+fn decode_tombstone(key: &[u8], value: &[u8]) -> Result<Tombstone, Error> {
+    let (old_seq, row_key) = split_seq(value)?;
+    Ok(Tombstone {
+        seq: key_encoding::seq_of(key)?,
+        old_seq,
+        key: RowKey(row_key.to_vec()),
+    })
+}
+
+pub(crate) fn split_seq(value: &[u8]) -> Result<(SeqId, &[u8]), Error> {
+    let (VERSION, rest) = value
+        .split_first()
+        .ok_or(EMPTY)
+        .map(|(version, rest)| (*version, rest))?
+    else {
+        return Err(Error::corrupt("key entry", "has an unknown version"));
+    };
+    let (seq, rest) = rest
+        .split_first_chunk::<{ key_encoding::SEQ_BYTES }>()
+        .ok_or(EMPTY)?;
+    Ok((SeqId(u64::from_be_bytes(*seq)), rest))
+}
+
+const EMPTY: Error = Error::corrupt("key entry", "is too short");
+
+#[cfg(test)]
+mod tests;

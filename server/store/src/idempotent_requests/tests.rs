@@ -1,0 +1,82 @@
+use kalam_link_core::SeqId;
+
+use super::*;
+use crate::db::Store;
+use crate::testing::commit;
+
+fn record(user: &str, id: &str) -> RequestRecord {
+    let user = UserId::new(user).unwrap();
+    RequestRecord {
+        on_behalf_of: Vec::new(),
+        slot: Slot(3),
+        user,
+        id: id.to_owned(),
+        hash: 42,
+        answer: vec![0xff; 100],
+    }
+}
+
+#[test]
+fn a_request_is_remembered_until_it_is_purged() {
+    let store = Store::open_in_memory().unwrap();
+    let outcome = WriteOutcome {
+        first_seq: SeqId(5),
+        last_seq: SeqId(6),
+        rows: 2,
+    };
+    let (old, new) = (record("ann", "r1"), record("ann", "r2"));
+    commit(&store, |batch| {
+        put(batch, &old, Timestamp(100), outcome);
+        put(batch, &new, Timestamp(200), outcome);
+    });
+    let find = |request: &RequestRecord| {
+        get(&store.snapshot(), request.slot, &request.user, &request.id).unwrap()
+    };
+    let stored = StoredRequest {
+        on_behalf_of: Vec::new(),
+        time: Timestamp(100),
+        hash: 42,
+        outcome,
+        answer: vec![0xff; 100],
+    };
+    assert_eq!(find(&old), Some(stored));
+    commit(&store, |batch| {
+        assert_eq!(purge(batch, Timestamp(200)).unwrap(), 1)
+    });
+    assert_eq!(find(&old), None);
+    assert!(find(&new).is_some());
+    commit(&store, |batch| {
+        assert_eq!(purge(batch, Timestamp(200)).unwrap(), 0)
+    });
+}
+
+#[test]
+fn a_response_is_stored_as_a_byte_string() {
+    let store = Store::open_in_memory().unwrap();
+    let request = record("ann", "r1");
+    commit(&store, |batch| {
+        put(batch, &request, Timestamp(1), WriteOutcome::default())
+    });
+    let key = key_encoding::request_key(request.slot, &request.user, &request.id);
+    let stored = store.snapshot().get(Family::Requests, &key).unwrap();
+    let stored = stored.unwrap();
+    assert!(stored.windows(100).any(|part| part == request.answer));
+}
+
+#[test]
+fn i8_request_ids_are_separate_for_each_user() {
+    let store = Store::open_in_memory().unwrap();
+    commit(&store, |batch| {
+        put(
+            batch,
+            &record("ann", "bx"),
+            Timestamp(1),
+            WriteOutcome::default(),
+        )
+    });
+    let other = record("annb", "x");
+    assert_eq!(
+        get(&store.snapshot(), other.slot, &other.user, &other.id).unwrap(),
+        None
+    );
+}

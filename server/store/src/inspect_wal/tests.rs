@@ -1,0 +1,254 @@
+use std::fs;
+use std::ops::Range;
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::system_records::{self, AtRisk, EmptyKey};
+use crate::{Error, Family, Reader as _, Store, StoreOptions, Sync};
+
+/// A value longer than a block, so that some commits have several records.
+const LONG: usize = 50_000;
+
+fn open(directory: &TempDir) -> Result<Store, Error> {
+    Store::open(directory.path(), &StoreOptions::default())
+}
+
+fn damage(dir: &Path) -> io::Result<Option<LogCorruption>> {
+    inspect(dir).map(|findings| findings.damage)
+}
+
+/// Simulates a crash before the last fsync completed, or before its entry in `SYNCED` reached the disk.
+fn lose_synced_mark(directory: &TempDir) {
+    fs::remove_file(directory.path().join(crate::sync_marker::FILE_NAME)).unwrap();
+}
+
+fn log(directory: &TempDir) -> PathBuf {
+    let files = fs::read_dir(directory.path()).unwrap();
+    let mut logs: Vec<PathBuf> = files
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.extension().is_some_and(|extension| extension == "log"))
+        .collect();
+    logs.sort();
+    logs.pop().unwrap()
+}
+
+/// Writes one synced commit for each number, and returns their byte ranges in the log.
+fn write(directory: &TempDir, numbers: Range<u32>) -> Vec<Range<u64>> {
+    let store = open(directory).unwrap();
+    numbers
+        .map(|number| commit(directory, &store, number, (Family::Rows, Sync::Yes)))
+        .collect()
+}
+
+/// Writes one commit, and returns its byte range in the log.
+fn commit(
+    directory: &TempDir,
+    store: &Store,
+    number: u32,
+    (family, sync): (Family, Sync),
+) -> Range<u64> {
+    let length = || fs::metadata(log(directory)).unwrap().len();
+    let begin = length();
+    let mut batch = store.batch();
+    let value = vec![number as u8; if number.is_multiple_of(5) { LONG } else { 100 }];
+    batch.put(family, number.to_be_bytes().to_vec(), value);
+    batch.commit(sync).unwrap();
+    begin..length()
+}
+
+/// Records which commits a machine crash may lose.
+fn put_at_risk(store: &Store, at_risk: AtRisk) {
+    let mut batch = store.batch();
+    system_records::AT_RISK.put(&mut batch, &EmptyKey, &at_risk);
+    batch.commit(Sync::Yes).unwrap();
+}
+
+/// Zeroes a range of the log, as if it had never reached the disk.
+fn lose(directory: &TempDir, place: &Range<u64>) {
+    change(&log(directory), |bytes| {
+        bytes[place.start as usize..place.end as usize].fill(0);
+    });
+}
+
+fn change(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = fs::read(path).unwrap();
+    change(&mut bytes);
+    fs::write(path, bytes).unwrap();
+}
+
+fn numbers(store: &Store) -> Vec<u32> {
+    let snapshot = store.snapshot();
+    (0..100)
+        .filter(|number: &u32| {
+            let found = snapshot.get(Family::Rows, &number.to_be_bytes());
+            found.unwrap().is_some()
+        })
+        .collect()
+}
+
+#[test]
+fn i12_a_corrupt_commit_followed_by_others_is_detected() {
+    let directory = TempDir::new().unwrap();
+    let places = write(&directory, 0..20);
+    let path = log(&directory);
+    assert_eq!(damage(directory.path()).unwrap(), None);
+    let whole = fs::read(&path).unwrap();
+    for (number, place) in places.iter().enumerate() {
+        let middle = (place.start + place.end) / 2;
+        change(&path, |bytes| bytes[middle as usize] ^= 1);
+        let found = damage(directory.path()).unwrap();
+        if number + 1 == places.len() {
+            // This is indistinguishable from a commit that was being written during a crash.
+            assert_eq!(found, None);
+        } else {
+            let found =
+                found.unwrap_or_else(|| panic!("commit {number} is not reported as corrupt"));
+            assert_eq!(found.path, path);
+            assert!(place.start <= found.offset && found.offset <= middle);
+        }
+        fs::write(&path, &whole).unwrap();
+    }
+}
+
+#[test]
+fn i12_a_log_may_end_anywhere() {
+    let directory = TempDir::new().unwrap();
+    write(&directory, 0..12);
+    let path = log(&directory);
+    let whole = fs::read(&path).unwrap();
+    for length in (0..whole.len()).step_by(997) {
+        change(&path, |bytes| bytes.truncate(length));
+        assert_eq!(damage(directory.path()).unwrap(), None, "at {length}");
+        // Space that the file system allocated but that was never written.
+        change(&path, |bytes| bytes.resize(length + 100_000, 0));
+        assert_eq!(damage(directory.path()).unwrap(), None, "at {length}");
+        fs::write(&path, &whole).unwrap();
+    }
+}
+
+#[test]
+fn i12_the_next_run_continues_after_a_torn_write() {
+    let directory = TempDir::new().unwrap();
+    write(&directory, 0..4);
+    change(&log(&directory), |bytes| bytes.truncate(bytes.len() - 1));
+    lose_synced_mark(&directory);
+    write(&directory, 4..8);
+    assert_eq!(damage(directory.path()).unwrap(), None);
+    assert_eq!(numbers(&open(&directory).unwrap()), [0, 1, 2, 4, 5, 6, 7]);
+}
+
+#[test]
+fn i12_a_truncated_log_opens_only_with_recover() {
+    let directory = TempDir::new().unwrap();
+    let places = write(&directory, 0..40);
+    let path = log(&directory);
+    let whole = fs::read(&path).unwrap();
+    for length in [0, places[39].end - 1, places[38].end, places[22].start + 9] {
+        fs::write(&path, &whole[..length as usize]).unwrap();
+        let error = open(&directory).err();
+        assert!(
+            matches!(error, Some(Error::ShortLog { .. })),
+            "{length}: {error:?}"
+        );
+    }
+    drop(Store::recover(directory.path(), &StoreOptions::default()).unwrap());
+    assert_eq!(numbers(&open(&directory).unwrap()), Vec::from_iter(0..22));
+}
+
+#[test]
+fn i12_a_log_may_lose_only_what_follows_its_last_fsync() {
+    let directory = TempDir::new().unwrap();
+    let store = open(&directory).unwrap();
+    let synced = commit(&directory, &store, 1, (Family::Rows, Sync::No));
+    store.sync_wal().unwrap();
+    commit(&directory, &store, 2, (Family::Rows, Sync::No));
+    drop(store);
+    let path = log(&directory);
+    let whole = fs::read(&path).unwrap();
+    fs::write(&path, &whole[..synced.start as usize]).unwrap();
+    assert!(matches!(open(&directory), Err(Error::ShortLog { .. })));
+    fs::write(&path, &whole[..synced.end as usize]).unwrap();
+    assert_eq!(numbers(&open(&directory).unwrap()), [1]);
+}
+
+#[test]
+fn i12_a_corrupt_log_opens_only_with_recover() {
+    let directory = TempDir::new().unwrap();
+    let places = write(&directory, 0..8);
+    change(&log(&directory), |bytes| {
+        bytes[places[3].end as usize - 1] ^= 1
+    });
+    for _ in 0..2 {
+        assert!(matches!(open(&directory), Err(Error::CorruptLog { .. })));
+    }
+    let store = Store::recover(directory.path(), &StoreOptions::default()).unwrap();
+    assert_eq!(numbers(&store), [0, 1, 2]);
+    drop(store);
+    let store = open(&directory).unwrap();
+    assert_eq!(numbers(&store), [0, 1, 2]);
+    let at_risk = system_records::AT_RISK
+        .get(&store.snapshot(), &EmptyKey)
+        .unwrap();
+    assert_eq!(at_risk, Some(AtRisk::Everything));
+}
+
+#[test]
+fn unsynced_commits_may_reach_the_disk_with_holes() {
+    let directory = TempDir::new().unwrap();
+    let store = open(&directory).unwrap();
+    put_at_risk(&store, AtRisk::Everything);
+    let places: Vec<Range<u64>> = (0..12)
+        .map(|number| commit(&directory, &store, number, (Family::Rows, Sync::No)))
+        .collect();
+    drop(store);
+    lose(&directory, &places[5]);
+    assert!(damage(directory.path()).unwrap().is_some());
+    assert_eq!(numbers(&open(&directory).unwrap()), [0, 1, 2, 3, 4]);
+}
+
+/// Returns whether the store opens when its log has a hole among unsynced commits and ends with the commits in `last`.
+fn opens_with_a_hole(at_risk: AtRisk, last: &[(Family, Sync)]) -> bool {
+    let directory = TempDir::new().unwrap();
+    let store = open(&directory).unwrap();
+    put_at_risk(&store, at_risk);
+    let streams = [(Family::Stream, Sync::No); 12];
+    let places: Vec<Range<u64>> = (0..)
+        .zip(streams.iter().chain(last))
+        .map(|(number, written)| commit(&directory, &store, number, *written))
+        .collect();
+    drop(store);
+    lose(&directory, &places[5]);
+    assert!(damage(directory.path()).unwrap().is_some());
+    lose_synced_mark(&directory);
+    match open(&directory) {
+        Ok(_) => true,
+        Err(Error::CorruptLog { .. }) => false,
+        Err(error) => panic!("{error}"),
+    }
+}
+
+#[test]
+fn i12_at_risk_commits_may_be_missing_unless_a_later_fsync_completed() {
+    let event = (Family::Stream, Sync::No);
+    for at_risk in [AtRisk::Streams, AtRisk::Everything] {
+        assert!(opens_with_a_hole(at_risk, &[]));
+        // With a request id, rows of a STREAM table are synced too.
+        for family in [Family::Rows, Family::Stream] {
+            let synced = (family, Sync::Yes);
+            // The machine may have crashed during this fsync.
+            assert!(opens_with_a_hole(at_risk, &[synced]));
+            assert!(!opens_with_a_hole(at_risk, &[synced, event]));
+        }
+    }
+}
+
+/// A second server may inspect the logs while the first is removing those that it no longer needs.
+#[cfg(unix)]
+#[test]
+fn a_log_that_vanishes_is_skipped() {
+    let directory = TempDir::new().unwrap();
+    write(&directory, 0..4);
+    std::os::unix::fs::symlink("nowhere", directory.path().join("000001.log")).unwrap();
+    assert_eq!(damage(directory.path()).unwrap(), None);
+}

@@ -1,0 +1,118 @@
+//! Decodes hot rows into a batch. The filter's columns are decoded first, and the other columns only for matching rows.
+
+use std::sync::Arc;
+
+use kalam_model::SeqId;
+
+use super::scan_request::{ColumnBatch, ScanFilter, ScanRequest};
+use crate::error::Error;
+use crate::row_codec::ColumnBuilders;
+use crate::row_layout::Layouts;
+
+/// A builder that turns stored rows into one batch.
+pub(super) struct Decoder<'a> {
+    layouts: &'a Arc<Layouts>,
+    wanted: &'a ScanRequest,
+    rows: usize,
+    work: DecodeMode<'a>,
+}
+
+/// The processing that each incoming row gets.
+enum DecodeMode<'a> {
+    /// No column is requested, so rows are only counted.
+    Count,
+    Decode(ColumnBuilders),
+    Filter {
+        filter: &'a ScanFilter,
+        columns: ColumnBuilders,
+        kept: BufferedRows,
+    },
+}
+
+impl<'a> Decoder<'a> {
+    pub fn new(layouts: &'a Arc<Layouts>, wanted: &'a ScanRequest, rows_max: usize) -> Self {
+        let mode = match &wanted.filter {
+            Some(filter) => DecodeMode::Filter {
+                filter,
+                columns: ColumnBuilders::new(layouts, &filter.columns, rows_max),
+                kept: BufferedRows::default(),
+            },
+            None if wanted.columns.is_empty() => DecodeMode::Count,
+            None => DecodeMode::Decode(ColumnBuilders::new(layouts, &wanted.columns, rows_max)),
+        };
+        Self {
+            layouts,
+            wanted,
+            rows: 0,
+            work: mode,
+        }
+    }
+
+    pub const fn rows(&self) -> usize {
+        self.rows
+    }
+
+    pub fn push(&mut self, seq: SeqId, row: &[u8]) -> Result<(), Error> {
+        self.rows += 1;
+        match &mut self.work {
+            DecodeMode::Count => Ok(()),
+            DecodeMode::Decode(columns) => columns.append(seq, row),
+            DecodeMode::Filter { columns, kept, .. } => {
+                if !self.wanted.columns.is_empty() {
+                    kept.push(seq, row);
+                }
+                columns.append(seq, row)
+            }
+        }
+    }
+
+    /// Returns up to `rows_max` rows that match the filter.
+    pub fn finish(self, rows_max: usize) -> Result<ColumnBatch, Error> {
+        match self.work {
+            DecodeMode::Count => Ok(ColumnBatch::counted(self.rows)),
+            DecodeMode::Decode(columns) => decoded(columns),
+            DecodeMode::Filter {
+                filter,
+                columns,
+                kept,
+            } => {
+                let passed = filter.passing(decoded(columns)?)?;
+                let rows = passed.true_count().min(rows_max);
+                if self.wanted.columns.is_empty() {
+                    return Ok(ColumnBatch::counted(rows));
+                }
+                let mut wanted = ColumnBuilders::new(self.layouts, &self.wanted.columns, rows);
+                for row in passed.values().set_indices().take(rows) {
+                    let (seq, bytes) = kept.row(row);
+                    wanted.append(seq, bytes)?;
+                }
+                decoded(wanted)
+            }
+        }
+    }
+}
+
+fn decoded(mut columns: ColumnBuilders) -> Result<ColumnBatch, Error> {
+    let (_, arrays, rows) = columns.finish()?.into_parts();
+    Ok(ColumnBatch { arrays, rows })
+}
+
+/// Copies of stored rows, kept so that the matching ones can be decoded after filtering.
+#[derive(Default)]
+struct BufferedRows {
+    bytes: Vec<u8>,
+    rows: Vec<(SeqId, usize)>,
+}
+
+impl BufferedRows {
+    fn push(&mut self, seq: SeqId, row: &[u8]) {
+        self.bytes.extend_from_slice(row);
+        self.rows.push((seq, self.bytes.len()));
+    }
+
+    fn row(&self, index: usize) -> (SeqId, &[u8]) {
+        let start = index.checked_sub(1).map_or(0, |before| self.rows[before].1);
+        let (seq, end) = self.rows[index];
+        (seq, &self.bytes[start..end])
+    }
+}

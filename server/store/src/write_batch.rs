@@ -1,0 +1,357 @@
+//! Write batches. A batch collects the writes of one or more commands and commits them atomically (I3).
+//!
+//! A batch is an ordered overlay on the database. Reads through it see its own writes, so each command sees the effects
+//! of the commands before it.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow, Range};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
+
+use crate::db::{
+    FORMAT_VERSION, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES, FORMAT_WITHOUT_INDEXES, Family,
+    Reader, StoreState, Visit,
+};
+use crate::error::Error;
+use crate::{inspect_wal, system_records};
+
+/// Up to this many keys are deleted individually instead of with a range delete. With 2,000 range deletes in memory, a
+/// read takes 30 times as long.
+const SINGLE_DELETES_MAX: usize = 1_024;
+
+/// The choice of whether a commit waits for an fsync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sync {
+    Yes,
+    No,
+}
+
+/// Uncommitted writes on top of the latest state of the database.
+///
+/// Batches do not detect conflicts. Only the store's single writer may use them, or code that has exclusive use of the
+/// keys it writes.
+pub struct Batch {
+    inner: Arc<StoreState>,
+    overlays: [Overlay; Family::ALL.len()],
+    /// The undo log since the savepoint, oldest change first. `None` if the batch was empty at the savepoint.
+    undo: Option<Vec<Undo>>,
+}
+
+/// The uncommitted writes to one column family.
+#[derive(Default)]
+struct Overlay {
+    /// The written keys. `None` marks a deleted key.
+    entries: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// The deleted ranges. They hide keys in the database, but not `entries`, which are newer.
+    deleted: Vec<Range<Vec<u8>>>,
+}
+
+/// The information needed to undo one write.
+enum Undo {
+    Entry {
+        family: Family,
+        key: Vec<u8>,
+        previous: Option<Option<Vec<u8>>>,
+    },
+    Range {
+        family: Family,
+        removed: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    },
+}
+
+impl Batch {
+    pub(crate) fn new(inner: Arc<StoreState>) -> Self {
+        Self {
+            inner,
+            overlays: Default::default(),
+            undo: None,
+        }
+    }
+
+    /// Sets the point to which [`rollback_to_savepoint`](Self::rollback_to_savepoint) returns. Replaces an earlier
+    /// savepoint.
+    pub fn savepoint(&mut self) {
+        if self.is_empty() {
+            // Rolling back to an empty batch needs no undo log, so a command that is alone in its commit does not pay
+            // for one.
+            self.undo = None;
+        } else {
+            self.undo.get_or_insert_default().clear();
+        }
+    }
+
+    /// Undoes every write since the savepoint, and keeps the savepoint. Without a savepoint, undoes all writes.
+    pub fn rollback_to_savepoint(&mut self) {
+        let Some(undo) = &mut self.undo else {
+            self.overlays = Default::default();
+            return;
+        };
+        for step in undo.drain(..).rev() {
+            match step {
+                Undo::Entry {
+                    family,
+                    key,
+                    previous,
+                } => {
+                    let entries = &mut self.overlays[family as usize].entries;
+                    match previous {
+                        Some(entry) => entries.insert(key, entry),
+                        None => entries.remove(&key),
+                    };
+                }
+                Undo::Range {
+                    family,
+                    mut removed,
+                } => {
+                    let overlay = &mut self.overlays[family as usize];
+                    overlay.deleted.pop();
+                    overlay.entries.append(&mut removed);
+                }
+            }
+        }
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.touched().next().is_none()
+    }
+
+    /// Returns the column families that have writes.
+    pub fn touched(&self) -> impl Iterator<Item = Family> + '_ {
+        Family::ALL.into_iter().filter(|family| {
+            let overlay = &self.overlays[*family as usize];
+            !overlay.entries.is_empty() || !overlay.deleted.is_empty()
+        })
+    }
+
+    pub(crate) fn put(&mut self, family: Family, key: Vec<u8>, value: Vec<u8>) {
+        self.set(family, key, Some(value));
+    }
+
+    pub(crate) fn delete(&mut self, family: Family, key: Vec<u8>) {
+        self.set(family, key, None);
+    }
+
+    /// Deletes every key in a range.
+    pub(crate) fn delete_range(&mut self, family: Family, range: Range<Vec<u8>>) {
+        if range.start >= range.end {
+            return;
+        }
+        let overlay = &mut self.overlays[family as usize];
+        let mut removed = overlay.entries.split_off(&range.start);
+        overlay.entries.append(&mut removed.split_off(&range.end));
+        overlay.deleted.push(range);
+        if let Some(undo) = &mut self.undo {
+            undo.push(Undo::Range { family, removed });
+        }
+    }
+
+    /// Calls [`delete_range`](Self::delete_range) unless the range contains no keys, because every range delete slows
+    /// all readers slightly.
+    pub(crate) fn delete_used_range(
+        &mut self,
+        family: Family,
+        range: Range<Vec<u8>>,
+    ) -> Result<(), Error> {
+        if let Some((first, _)) = self.first(family, &range.start..&range.end)? {
+            self.delete_range(family, first..range.end);
+        }
+        Ok(())
+    }
+
+    /// Deletes every key in a range, individually if there are only a few.
+    pub(crate) fn clear(&mut self, family: Family, range: Range<Vec<u8>>) -> Result<(), Error> {
+        let mut keys = Vec::new();
+        self.scan(family, &range.start..&range.end, &mut |key, _| {
+            keys.push(key.to_vec());
+            Ok(if keys.len() > SINGLE_DELETES_MAX {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            })
+        })?;
+        if keys.len() > SINGLE_DELETES_MAX {
+            self.delete_range(family, keys.swap_remove(0)..range.end);
+        } else {
+            keys.into_iter().for_each(|key| self.delete(family, key));
+        }
+        Ok(())
+    }
+
+    /// Raises the storage format to 2 with this commit, so that servers without a cold tier reject the directory (I11).
+    pub fn use_cold_tier(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITHOUT_INDEXES)
+    }
+
+    /// Raises the storage format to 3. Servers without index support must reject the directory, because their writes
+    /// would not update the indexes.
+    pub fn use_indexes(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITH_INDEXES)
+    }
+
+    /// Raises the storage format to 4. Servers without policies, topics, API keys and OIDC accounts must reject the
+    /// directory, because they would return rows that a policy hides and omit changes from topics.
+    pub fn use_format_4(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITH_POLICIES)
+    }
+
+    /// Raises the storage format to 5, so that servers that know only formats 1 to 4 reject the directory. Call it
+    /// before storing a record that they would misread.
+    pub fn use_format_5(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_VERSION)
+    }
+
+    fn raise_format(&mut self, version: u32) -> Result<(), Error> {
+        self.inner.may_have_segments.store(true, Ordering::Release);
+        if system_records::format_version(self)? < Some(version) {
+            system_records::put_format_version(self, version);
+        }
+        Ok(())
+    }
+
+    /// Commits all writes atomically. An empty batch writes nothing.
+    pub fn commit(self, sync: Sync) -> Result<(), Error> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        let mut writes = WriteBatch::default();
+        if sync == Sync::Yes {
+            inspect_wal::mark_synced(&mut writes);
+        }
+        for family in self.touched() {
+            let handle = self.inner.family(family);
+            let overlay = &self.overlays[family as usize];
+            for range in &overlay.deleted {
+                writes.delete_range_cf(handle, &range.start, &range.end);
+            }
+            for (key, entry) in &overlay.entries {
+                match entry {
+                    Some(value) => writes.put_cf(handle, key, value),
+                    None => writes.delete_cf(handle, key),
+                }
+            }
+        }
+        let mut options = WriteOptions::default();
+        options.set_sync(sync == Sync::Yes);
+        let database = &self.inner.database;
+        // Read this before the write. Afterwards it could include a later commit from another thread, which is not
+        // synced.
+        let reached = database.latest_sequence_number() + writes.len() as u64;
+        database
+            .write_opt(writes, &options)
+            .map_err(Error::from_write)?;
+        if sync == Sync::Yes {
+            self.inner.record_synced(reached);
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, family: Family, key: Vec<u8>, entry: Option<Vec<u8>>) {
+        let entries = &mut self.overlays[family as usize].entries;
+        match &mut self.undo {
+            Some(undo) => {
+                let previous = entries.insert(key.clone(), entry);
+                undo.push(Undo::Entry {
+                    family,
+                    key,
+                    previous,
+                });
+            }
+            None => {
+                entries.insert(key, entry);
+            }
+        }
+    }
+}
+
+impl Overlay {
+    /// If a deleted range hides the database's value for `key`, returns the end of that range.
+    fn hidden_until(&self, key: &[u8]) -> Option<&[u8]> {
+        self.deleted
+            .iter()
+            .filter(|range| range.start.as_slice() <= key && key < range.end.as_slice())
+            .map(|range| range.end.as_slice())
+            .max()
+    }
+}
+
+impl Reader for Batch {
+    fn may_have_segments(&self) -> bool {
+        self.inner.may_have_segments.load(Ordering::Acquire)
+    }
+
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        let overlay = &self.overlays[family as usize];
+        if let Some(entry) = overlay.entries.get(key) {
+            return Ok(entry.clone());
+        }
+        if overlay.hidden_until(key).is_some() {
+            return Ok(None);
+        }
+        self.inner
+            .database
+            .get_cf(self.inner.family(family), key)
+            .map_err(Error::Read)
+    }
+
+    fn scan(
+        &self,
+        family: Family,
+        range: Range<&[u8]>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Error> {
+        if range.start >= range.end {
+            return Ok(());
+        }
+        let overlay = &self.overlays[family as usize];
+        let bounds = (Bound::Included(range.start), Bound::Excluded(range.end));
+        let mut pending = overlay.entries.range::<[u8], _>(bounds).peekable();
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(range.end);
+        let mut stored = self
+            .inner
+            .database
+            .raw_iterator_cf_opt(self.inner.family(family), options);
+        stored.seek(range.start);
+        while let Some((key, value)) = stored.item() {
+            while let Some((own, entry)) = pending.next_if(|(own, _)| own.as_slice() < key) {
+                if visit_entry(own, entry.as_deref(), visit)?.is_break() {
+                    return Ok(());
+                }
+            }
+            let hidden_until = overlay.hidden_until(key);
+            let flow = match pending.next_if(|(own, _)| own.as_slice() == key) {
+                Some((own, entry)) => visit_entry(own, entry.as_deref(), visit)?,
+                None if hidden_until.is_some() => ControlFlow::Continue(()),
+                None => visit(key, value)?,
+            };
+            if flow.is_break() {
+                return Ok(());
+            }
+            match hidden_until {
+                Some(end) => stored.seek(end),
+                None => stored.next(),
+            }
+        }
+        stored.status().map_err(Error::Read)?;
+        for (own, entry) in pending {
+            if visit_entry(own, entry.as_deref(), visit)?.is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn visit_entry(
+    key: &[u8],
+    entry: Option<&[u8]>,
+    visit: &mut Visit<'_>,
+) -> Result<ControlFlow<()>, Error> {
+    entry.map_or(Ok(ControlFlow::Continue(())), |value| visit(key, value))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,303 @@
+//! Opens a complete data directory of each format version. The fixtures are `tests/fixtures/format-N.tar.gz`, populated
+//! by the `content*.sql` files next to them.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use kalam_model::{Namespace, TableId, Timestamp, UserId, ViewDef, record_encoding};
+use kalam_store::{Family, Reader as _, Store, StoreOptions, Sync, system_records};
+use serde_json::json;
+
+use super::{FLUSH, error_message, run};
+use crate::harness::TestNode;
+use crate::package_dir;
+
+const EVERYTHING: &str = "SELECT * FROM t; SELECT * FROM rooms; SELECT * FROM odd ORDER BY id; EXECUTE AS USER 'ann' (SELECT * FROM t)";
+
+fn unpack(version: u32, data: &Path) {
+    fs::remove_dir_all(data.join("db")).unwrap();
+    let archive = package_dir().join(format!("tests/fixtures/format-{version}.tar.gz"));
+    assert!(
+        Command::new("tar")
+            .arg("-xzf")
+            .arg(archive)
+            .current_dir(data)
+            .status()
+            .unwrap()
+            .success()
+    );
+}
+
+/// Returns a data directory's format version, and whether it has records that version 1 does not know.
+fn format_of(data: &Path) -> (u32, bool) {
+    let snapshot = Store::open(&data.join("db"), &StoreOptions::default())
+        .unwrap()
+        .snapshot();
+    let version =
+        record_encoding::decode(&snapshot.get(Family::Meta, &[1]).unwrap().unwrap()).unwrap();
+    (
+        version,
+        snapshot
+            .first(Family::Meta, &[17]..&[255])
+            .unwrap()
+            .is_some(),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_each_format_opens_and_is_upgraded_only_by_the_first_flush() {
+    let fresh = TestNode::start().await;
+    fresh
+        .sql_ok("root", include_str!("../../fixtures/content.sql"))
+        .await;
+    let expected = fresh.sql_ok("root", EVERYTHING).await["results"].take();
+    fresh.stop().await;
+    for version in [1, 2, 3, 4, 5] {
+        let node = TestNode::start()
+            .await
+            .restart_after(|data| unpack(version, data))
+            .await;
+        assert_eq!(
+            node.sql_ok("root", EVERYTHING).await["results"],
+            expected,
+            "{version}"
+        );
+        run(
+            &node,
+            &[
+                "CREATE TABLE empty (id INT PRIMARY KEY)",
+                "ALTER TABLE empty ADD COLUMN n INT",
+                "STORAGE FLUSH TABLE empty",
+                "DROP TABLE empty",
+            ],
+        )
+        .await;
+        let node = node
+            .restart_after(|data| assert_eq!(format_of(data), (version, version > 1)))
+            .await;
+        run(&node, &[FLUSH]).await;
+        let node = node
+            .restart_after(|data| assert_eq!(format_of(data), (version.max(2), true)))
+            .await;
+        assert_eq!(
+            node.sql_ok("root", EVERYTHING).await["results"],
+            expected,
+            "{version}"
+        );
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_credentials_and_manifests_of_format_2_are_readable() {
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| unpack(2, data))
+        .await;
+    // This decrypts the credentials without sending a request.
+    run(&node, &["ALTER STORAGE archive SET NAME 'Archive'"]).await;
+    let recover = |data: &Path| {
+        fs::remove_dir_all(data.join("db")).unwrap();
+        let mut config = kalam_server::config::Config::default();
+        data.clone_into(&mut config.data.dir);
+        kalam_server::recover(&config).unwrap();
+    };
+    let node = node.restart_after(recover).await;
+    assert_eq!(
+        run(&node, &["SELECT count(*)::INT, max(later) FROM t"]).await,
+        json!([[19, "added"]])
+    );
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_the_first_index_upgrades_to_format_3_whose_entries_stay_readable() {
+    const FIND: &str = "SELECT id FROM t WHERE n = 1 AND body > 'G'";
+    for version in [1, 2, 3] {
+        let node = TestNode::start()
+            .await
+            .restart_after(|data| unpack(version, data))
+            .await;
+        run(
+            &node,
+            &[
+                "CREATE UNIQUE INDEX IF NOT EXISTS by_n ON t (n, body DESC)",
+                FLUSH,
+            ],
+        )
+        .await;
+        let node = node
+            .restart_after(|data| assert_eq!(format_of(data).0, 3))
+            .await;
+        assert_eq!(run(&node, &[FIND]).await, json!([[0]]));
+        assert_eq!(
+            run(&node, &[&format!("EXPLAIN {FIND}")]).await[2][1],
+            "DirectRead: table=default.t, index=by_n, rows_read=1"
+        );
+        error_message(
+            &node,
+            "INSERT INTO t (id, n, body) VALUES (99, 1, 'Grüße')",
+            "CONSTRAINT_VIOLATION",
+        )
+        .await;
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_the_first_policy_topic_key_or_provider_upgrades_to_format_4() {
+    let firsts = [
+        (1, "CREATE POLICY all_rows ON rooms USING (true)"),
+        (2, "CREATE TOPIC default.news"),
+        (3, "CREATE API KEY 'first' FOR 'ann'"),
+        (
+            1,
+            r#"ALTER USER 'ann' SET OAUTH '{"issuer": "https://id.example.com", "subject": "1"}'"#,
+        ),
+    ];
+    for (version, first) in firsts {
+        let node = TestNode::start()
+            .await
+            .restart_after(|data| unpack(version, data))
+            .await;
+        let before = node.sql_ok("root", EVERYTHING).await["results"].take();
+        run(&node, &[first]).await;
+        let node = node
+            .restart_after(|data| assert_eq!(format_of(data).0, 4, "{first}"))
+            .await;
+        assert_eq!(node.sql_ok("root", EVERYTHING).await["results"], before);
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_policies_topics_keys_and_providers_of_format_4_are_readable() {
+    const KEY: &str =
+        "kalam_a40fd19236cba102_293d334e4d659b9fde468305da4021d0a9c8cf63192e32d0a7e7f1152e239536";
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| unpack(4, data))
+        .await;
+    let of_ann = "EXECUTE AS USER 'ann' (SELECT id FROM posts ORDER BY id)";
+    assert_eq!(run(&node, &[of_ann]).await, json!([[1], [2], [3]]));
+    let forged = "EXECUTE AS USER 'ann' (INSERT INTO posts VALUES (1, 9, 'bob', ''))";
+    error_message(&node, forged, "PERMISSION_DENIED").await;
+    let same_subject =
+        r#"CREATE USER 'x' WITH OAUTH '{"issuer": "https://id.example.com", "subject": "42"}'"#;
+    error_message(&node, same_subject, "ALREADY_EXISTS").await;
+
+    let post = "EXECUTE AS USER 'bob' (INSERT INTO posts (room, id, body) VALUES (2, 5, 'five'))";
+    let messages = run(&node, &[post, "CONSUME FROM default.news GROUP 'g'"]).await;
+    let offsets = messages.as_array().unwrap().iter().map(|row| &row[2]);
+    assert_eq!(Vec::from_iter(offsets), ["1", "3"]);
+
+    let me = node.get("/v1/api/auth/me").bearer_auth(KEY).send().await;
+    assert_eq!(me.unwrap().status(), 200);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_a_service_of_format_4_can_be_impersonated_until_it_denies_that() {
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| unpack(4, data))
+        .await;
+    let setting = "SELECT impersonation FROM system.users WHERE user_id = 'agent'";
+    let unrelated = "ALTER USER 'agent' SET ROLE service";
+    assert_eq!(run(&node, &[unrelated, setting]).await, json!([["legacy"]]));
+    let node = node
+        .restart_after(|data| assert_eq!(format_of(data).0, 4))
+        .await;
+
+    node.create_user("tenant", "service").await;
+    let as_agent = "EXECUTE AS USER 'agent' (SELECT 1)";
+    node.sql_ok("tenant", as_agent).await;
+    run(&node, &["ALTER USER 'agent' DENY IMPERSONATION"]).await;
+    let node = node
+        .restart_after(|data| assert_eq!(format_of(data).0, 5))
+        .await;
+    let denied = node.sql("tenant", as_agent).await;
+    assert_eq!(denied["error"]["code"], "PERMISSION_DENIED");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_shared_messages_of_format_4_stay_readable_and_a_private_one_raises_the_format() {
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| unpack(4, data))
+        .await;
+    let consume = "EXECUTE AS USER 'agent' (CONSUME FROM default.news FROM EARLIEST)";
+    let messages = run(&node, &["ALTER USER 'ann' SET ROLE dba", consume]).await;
+    assert_eq!(messages.as_array().unwrap().len(), 3);
+    let private = [
+        "CREATE TABLE default.diary (id INT PRIMARY KEY)",
+        "ALTER TOPIC default.news ADD SOURCE default.diary ON INSERT",
+        "INSERT INTO default.diary VALUES (1)",
+    ];
+    run(&node, &private).await;
+    let node = node.restart_after(|data| assert_eq!(format_of(data).0, 5));
+    node.await.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_a_view_of_format_4_is_bound_by_the_first_rename() {
+    let node = TestNode::start().await.restart_after(|data| {
+        unpack(4, data);
+        let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
+        let view = ViewDef {
+            id: TableId::new(Namespace::default_namespace(), "bodies").unwrap(),
+            columns: Vec::new(),
+            query: "SELECT body FROM posts WHERE id = 1".to_owned(),
+            bindings: Vec::new(),
+            owner: UserId::new("root").unwrap(),
+            created_at: Timestamp(0),
+        };
+        let mut batch = store.batch();
+        system_records::VIEWS.put(&mut batch, &view.id, &view);
+        batch.commit(Sync::Yes).unwrap();
+    });
+    let node = node.await;
+    let read = "SELECT body FROM bodies";
+    assert_eq!(run(&node, &[read]).await, json!([["one"]]));
+    let swap = [
+        "DROP TOPIC default.news",
+        "ALTER TABLE posts RENAME COLUMN body TO content",
+        "ALTER TABLE posts ADD COLUMN body TEXT",
+    ];
+    run(&node, &swap).await;
+    let node = node
+        .restart_after(|data| assert_eq!(format_of(data).0, 5))
+        .await;
+    assert_eq!(run(&node, &[read]).await, json!([["one"]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_bindings_accounts_and_messages_of_format_5_are_readable() {
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| unpack(5, data))
+        .await;
+    assert_eq!(
+        run(&node, &["SELECT mood FROM moods"]).await,
+        json!([["calm"]])
+    );
+
+    node.create_user("tenant", "service").await;
+    node.sql_ok("tenant", "EXECUTE AS USER 'open' (SELECT 1)")
+        .await;
+    let denied = node
+        .sql("tenant", "EXECUTE AS USER 'closed' (SELECT 1)")
+        .await;
+    assert_eq!(denied["error"]["code"], "PERMISSION_DENIED");
+
+    let readable = "EXECUTE AS USER 'closed' (CONSUME FROM default.log FROM EARLIEST)";
+    let messages = run(&node, &[readable]).await;
+    let offsets = messages.as_array().unwrap().iter().map(|row| &row[2]);
+    assert_eq!(Vec::from_iter(offsets), ["1"]);
+    let skipped = "SELECT sum(skipped)::INT FROM system.topics";
+    assert_eq!(run(&node, &[skipped]).await, json!([[1]]));
+    node.stop().await;
+}

@@ -1,0 +1,279 @@
+//! RFC 6455 conformance, following the cases and numbering of the Autobahn test suite.
+//!
+//! Autobahn expects an echo server. These tests instead send a padded `ping` message and expect a `pong` message.
+
+mod closing;
+mod fragments;
+mod framing;
+mod limits;
+mod utf8;
+
+use std::fmt::Write as _;
+
+use futures::StreamExt as _;
+use serde_json::{Value, json};
+
+use super::msgpack_decoder;
+use super::raw_client::{BINARY, Frame, RawSocket, Received, TEXT, assert_known};
+use crate::harness::TestNode;
+
+/// The number of cases that run concurrently.
+const PARALLEL: usize = 8;
+
+/// The smallest `ping` message in JSON.
+const PING_JSON: &str = r#"{"type":"ping"}"#;
+
+/// The serialization of a case's messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MessageFormat {
+    Json,
+    Msgpack,
+}
+
+impl MessageFormat {
+    const BOTH: [Self; 2] = [Self::Json, Self::Msgpack];
+
+    fn opcode(self) -> u8 {
+        match self {
+            Self::Json => TEXT,
+            Self::Msgpack => BINARY,
+        }
+    }
+
+    /// Builds a `ping` message of `size` bytes. Size 0 yields an empty payload, which is not a valid message.
+    fn ping(self, size: usize) -> Vec<u8> {
+        if size == 0 {
+            return Vec::new();
+        }
+        let bytes = match self {
+            Self::Json => {
+                let mut text = PING_JSON.as_bytes().to_vec();
+                text.resize(size, b' ');
+                text
+            }
+            Self::Msgpack => {
+                let padded = |padding: usize| {
+                    msgpack_decoder::write(&json!({"type": "ping", "x": "x".repeat(padding)}))
+                };
+                let around = padded(0).len();
+                // The padding's length prefix takes up to four more bytes.
+                (0..=4)
+                    .filter_map(|length| size.checked_sub(around + length))
+                    .map(padded)
+                    .find(|bytes| bytes.len() == size)
+                    .unwrap()
+            }
+        };
+        assert_eq!(bytes.len(), size);
+        bytes
+    }
+}
+
+/// The expected end of a case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ExpectedClose {
+    /// The client closes the socket normally, with no error.
+    Normal,
+    /// The server closes with one of these codes, unless the socket is already closed.
+    Failed(&'static [u16]),
+    /// The client has sent a close frame, and the server replies with this code.
+    Closed(Option<u16>),
+}
+
+const PROTOCOL_ERROR: ExpectedClose = ExpectedClose::Failed(&[1002]);
+const NO_UTF8: ExpectedClose = ExpectedClose::Failed(&[1007]);
+
+/// A test case: the frames to send and the expected response.
+#[derive(Clone, Debug)]
+struct Case {
+    number: String,
+    form: MessageFormat,
+    sent: Vec<Sent>,
+    /// The number of `ping` messages that get a response.
+    answers: usize,
+    /// The expected payloads of the pong frames, in order.
+    pongs: Vec<Vec<u8>>,
+    end: ExpectedClose,
+}
+
+#[derive(Clone, Debug)]
+struct Sent {
+    bytes: Vec<u8>,
+    /// The number of bytes per write.
+    chop: usize,
+}
+
+impl Case {
+    fn new(number: impl Into<String>, form: MessageFormat) -> Self {
+        Self {
+            number: number.into(),
+            form,
+            sent: Vec::new(),
+            answers: 0,
+            pongs: Vec::new(),
+            end: ExpectedClose::Normal,
+        }
+    }
+
+    fn json(number: impl Into<String>) -> Self {
+        Self::new(number, MessageFormat::Json)
+    }
+
+    /// Sends a frame in a separate write.
+    fn frame(mut self, frame: &Frame) -> Self {
+        let bytes = frame.bytes();
+        let chop = bytes.len();
+        self.sent.push(Sent { bytes, chop });
+        self
+    }
+
+    fn frames<'a>(self, frames: impl IntoIterator<Item = &'a Frame>) -> Self {
+        frames.into_iter().fold(self, Self::frame)
+    }
+
+    /// Sends a `ping` message in one frame, and expects a response.
+    fn ping(mut self, size: usize) -> Self {
+        let frame = Frame::new(self.form.opcode(), self.form.ping(size));
+        self.answers += 1;
+        self.frame(&frame)
+    }
+
+    /// Sends all frames in a single write.
+    fn in_one_write(mut self) -> Self {
+        let bytes: Vec<u8> = self.sent.drain(..).flat_map(|sent| sent.bytes).collect();
+        self.sent = vec![Sent {
+            chop: bytes.len(),
+            bytes,
+        }];
+        self
+    }
+
+    /// Sends all frames in writes of `size` bytes.
+    fn in_chops(mut self, size: usize) -> Self {
+        self = self.in_one_write();
+        self.sent[0].chop = size;
+        self
+    }
+
+    fn answers(mut self, count: usize) -> Self {
+        self.answers = count;
+        self
+    }
+
+    fn pong(mut self, payload: impl Into<Vec<u8>>) -> Self {
+        self.pongs.push(payload.into());
+        self
+    }
+
+    fn ends(mut self, end: ExpectedClose) -> Self {
+        self.end = end;
+        self
+    }
+
+    /// Returns variants of the case that are sent frame by frame, in one write, and byte by byte.
+    fn in_each_way(self) -> Vec<Self> {
+        let way = |case: Self, way: &str| Self {
+            number: format!("{} {way}", self.number),
+            ..case
+        };
+        vec![
+            way(self.clone(), "frame by frame"),
+            way(self.clone().in_one_write(), "in one write"),
+            way(self.clone().in_chops(1), "byte by byte"),
+        ]
+    }
+
+    async fn run(&self, url: &str, token: &str) {
+        let mut socket = RawSocket::open(url, "/v1/ws", &[]).await.unwrap();
+        let serialization = match self.form {
+            MessageFormat::Json => "json",
+            MessageFormat::Msgpack => "msgpack",
+        };
+        let protocol =
+            json!({"serialization": serialization, "compression": "none", "features": ["pong"]});
+        socket.authenticate(token, &protocol).await;
+        for sent in &self.sent {
+            socket.send_in_chops(&sent.bytes, sent.chop).await;
+        }
+        if self.end == ExpectedClose::Normal {
+            socket.send_frame(&Frame::close(1000, "")).await;
+        }
+        let mut actual = ReceivedFrames::default();
+        for received in socket.rest().await {
+            actual.add(&received, &self.number);
+        }
+        self.check(&actual);
+    }
+
+    fn check(&self, actual: &ReceivedFrames) {
+        let number = &self.number;
+        assert_eq!(
+            actual.answers, self.answers,
+            "{number}: responses: {actual:?}"
+        );
+        assert_eq!(actual.pongs, self.pongs, "{number}: pongs");
+        let failed = matches!(self.end, ExpectedClose::Failed(_));
+        assert!(failed || actual.errors.is_empty(), "{number}: {actual:?}");
+        match (self.end, actual.closed.as_slice()) {
+            (ExpectedClose::Normal, [Some(1000)]) => {}
+            (ExpectedClose::Failed(codes), [Some(code)]) => {
+                assert!(codes.contains(code), "{number}: closed with {code}");
+            }
+            (ExpectedClose::Closed(code), [closed]) => assert_eq!(*closed, code, "{number}"),
+            (end, closed) => panic!("{number}: {closed:?} instead of {end:?}: {actual:?}"),
+        }
+    }
+}
+
+/// The received frames, grouped by kind because control frames may overtake messages.
+#[derive(Debug, Default)]
+struct ReceivedFrames {
+    answers: usize,
+    pongs: Vec<Vec<u8>>,
+    errors: Vec<Value>,
+    /// The codes of the close frames.
+    closed: Vec<Option<u16>>,
+}
+
+impl ReceivedFrames {
+    fn add(&mut self, received: &Received, number: &str) {
+        if let Some(message) = received.message() {
+            assert_known(&message);
+            assert!(
+                self.closed.is_empty(),
+                "{number}: {message} after the close"
+            );
+            match message["type"].as_str() {
+                Some("pong") => self.answers += 1,
+                Some("error") => self.errors.push(message),
+                _ => panic!("{number}: {message}"),
+            }
+            return;
+        }
+        match received {
+            Received::Pong(payload) => self.pongs.push(payload.clone()),
+            Received::Close(code) => self.closed.push(*code),
+            received => panic!("{number}: {received:?}"),
+        }
+    }
+}
+
+/// Runs the cases against a new server, and returns their number.
+async fn run(cases: Vec<Case>) -> usize {
+    let node = TestNode::start().await;
+    let (url, token) = (node.url(), node.token("root").await);
+    futures::stream::iter(&cases)
+        .for_each_concurrent(PARALLEL, |case| case.run(&url, &token))
+        .await;
+    node.sql_ok("root", "SELECT 1").await;
+    node.stop().await;
+    cases.len()
+}
+
+/// Formats bytes as hexadecimal.
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
