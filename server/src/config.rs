@@ -120,7 +120,7 @@ settings! {
         /// When writes are acknowledged. `sync` acknowledges after an fsync, using group commit. `relaxed` acknowledges
         /// immediately and fsyncs every 100 ms; `relaxed:50ms` sets a different interval. With `relaxed`, a machine
         /// crash can lose the writes of the last interval, but a process crash loses nothing. Writes to STREAM tables
-        /// never wait for an fsync, because their rows expire anyway.
+        /// do not wait for an fsync, unless they have a request id or produce a topic message.
         durability: DurabilitySetting = DurabilitySetting::default(),
     }
     /// The HTTP listener.
