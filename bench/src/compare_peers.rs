@@ -23,9 +23,9 @@ pub struct Comparison<'a> {
     /// Number of rows that one operation reads or writes.
     pub rows: u64,
     /// The equivalent workload for peers, or `None` if they have none.
-    pub work: Option<Workload>,
+    pub workload: Option<Workload>,
     /// Builds the requests for KalamDB.
-    pub make: MakeBody,
+    pub make_body: MakeBody,
     pub expected: ExpectedResponse,
 }
 
@@ -40,7 +40,7 @@ impl Comparison<'_> {
         let peers: Vec<_> = plan
             .peers
             .iter()
-            .filter_map(|peer| Some((peer, self.work.filter(|_| peer.has_rows())?)))
+            .filter_map(|peer| Some((peer, self.workload.filter(|_| peer.has_rows())?)))
             .collect();
         let turns = if peers.is_empty() { 1 } else { TURNS };
         let mut ours = LoadResult::new()?;
@@ -49,9 +49,9 @@ impl Comparison<'_> {
             theirs.push(LoadResult::new()?);
         }
         for _ in 0..turns {
-            let (make, answer) = (&self.make, self.expected);
+            let (make, expected) = (&self.make_body, self.expected);
             let clients =
-                SqlLoadClient::connect(server.port, root, self.clients, make, answer).await?;
+                SqlLoadClient::connect(server.port, root, self.clients, make, expected).await?;
             // Each system continues from the operation at which its last run stopped.
             let first = self.first + ours.operations();
             ours.add(&generate_load(plan, clients, first, &|| server.cpu()).await?)?;
@@ -59,8 +59,8 @@ impl Comparison<'_> {
                 // Wait for compaction to finish, so that it does not take CPU time from a peer.
                 server.wait_until_idle().await?;
             }
-            for ((peer, work), theirs) in peers.iter().zip(&mut theirs) {
-                let workers = peer.workers(*work, self.clients, plan.rows).await?;
+            for ((peer, workload), theirs) in peers.iter().zip(&mut theirs) {
+                let workers = peer.workers(*workload, self.clients, plan.rows).await?;
                 let first = self.first + theirs.operations();
                 theirs.add(&generate_load(plan, workers, first, &|| peer.cpu()).await?)?;
             }

@@ -18,7 +18,7 @@ enum Better {
 
 impl Better {
     /// Determines the direction from the prefix of the metric's name.
-    fn for_metric(figure: &str) -> Self {
+    fn for_metric(metric_name: &str) -> Self {
         const MORE: [&str; 3] = ["per s", "rate ", "rows/s"];
         // A ratio of two rates, and disk usage that grows with the number of rows inserted. Neither shows a regression.
         const NEITHER: [&str; 2] = ["rows/s / ", "disk [MiB]"];
@@ -39,7 +39,7 @@ impl Better {
             "server",
             "shell",
         ];
-        let begins = |with: &&str| figure.starts_with(*with);
+        let begins = |with: &&str| metric_name.starts_with(*with);
         if NEITHER.iter().any(begins) {
             Self::Neither
         } else if MORE.iter().any(begins) {
@@ -183,20 +183,21 @@ mod tests {
 
     #[test]
     fn only_server_metrics_count_as_regressions() {
-        let measured = |figure: &str, value| Measurement::new("W3", "INSERT").metric(figure, value);
+        let measured =
+            |metric_name: &str, value| Measurement::new("W3", "INSERT").metric(metric_name, value);
         assert_eq!(
             worse(measured("RSS [MiB]", 1.0), measured("RSS [MiB]", 2.0)),
             1
         );
-        for figure in ["pings", "spread [%]", "idle CPU [%]", "CPU [%]", FDATASYNC] {
+        for metric_name in ["pings", "spread [%]", "idle CPU [%]", "CPU [%]", FDATASYNC] {
             assert_eq!(
-                worse(measured(figure, 1.0), measured(figure, 2.0)),
+                worse(measured(metric_name, 1.0), measured(metric_name, 2.0)),
                 0,
-                "{figure}"
+                "{metric_name}"
             );
         }
-        let beside = |value| measured("RSS [MiB]", value).into_reference();
-        assert_eq!(worse(beside(1.0), beside(2.0)), 0);
+        let reference = |value| measured("RSS [MiB]", value).into_reference();
+        assert_eq!(worse(reference(1.0), reference(2.0)), 0);
         let busy = measured("RSS [MiB]", 2.0).metric(FDATASYNC, 4_000.0);
         assert_eq!(worse(measured("RSS [MiB]", 1.0), busy), 0);
     }

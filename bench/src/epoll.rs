@@ -28,12 +28,12 @@ impl Events {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = Event> {
-        const ENDED: i32 = libc::EPOLLHUP | libc::EPOLLRDHUP | libc::EPOLLERR;
+        const CLOSED: i32 = libc::EPOLLHUP | libc::EPOLLRDHUP | libc::EPOLLERR;
         self.0.iter().map(|event| Event {
             token: event.u64,
-            readable: event.events & (libc::EPOLLIN | ENDED) as u32 != 0,
-            writable: event.events & (libc::EPOLLOUT | ENDED) as u32 != 0,
-            closed: event.events & ENDED as u32 != 0,
+            readable: event.events & (libc::EPOLLIN | CLOSED) as u32 != 0,
+            writable: event.events & (libc::EPOLLOUT | CLOSED) as u32 != 0,
+            closed: event.events & CLOSED as u32 != 0,
         })
     }
 }

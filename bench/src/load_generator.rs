@@ -32,10 +32,10 @@ pub enum ExpectedResponse {
 }
 
 impl ExpectedResponse {
-    fn check(self, answer: &[u8]) -> Result<(), Failure> {
+    fn check(self, response: &[u8]) -> Result<(), Failure> {
         let (expected, found) = match self {
-            Self::Rows(rows) => (rows, row_count(answer)?),
-            Self::ArrowRows(rows) => (rows, arrow_rows(answer)?),
+            Self::Rows(rows) => (rows, row_count(response)?),
+            Self::ArrowRows(rows) => (rows, arrow_rows(response)?),
         };
         if found == expected {
             Ok(())
@@ -45,11 +45,11 @@ impl ExpectedResponse {
     }
 }
 
-fn row_count(answer: &[u8]) -> Result<u64, Failure> {
+fn row_count(response: &[u8]) -> Result<u64, Failure> {
     const COUNT: &[u8] = br#""row_count":"#;
     // `row_count` comes after the rows, close to the end of the response.
     const TAIL_BYTES: usize = 256;
-    let tail = &answer[answer.len().saturating_sub(TAIL_BYTES)..];
+    let tail = &response[response.len().saturating_sub(TAIL_BYTES)..];
     let count = find(tail, COUNT).and_then(|at| leading_number(&tail[at + COUNT.len()..]));
     count.ok_or_else(|| {
         format!(
@@ -60,9 +60,9 @@ fn row_count(answer: &[u8]) -> Result<u64, Failure> {
     })
 }
 
-fn arrow_rows(answer: &[u8]) -> Result<u64, Failure> {
+fn arrow_rows(response: &[u8]) -> Result<u64, Failure> {
     let mut rows = 0;
-    for batch in StreamReader::try_new(answer, None)? {
+    for batch in StreamReader::try_new(response, None)? {
         rows += batch?.num_rows() as u64;
     }
     Ok(rows)
@@ -111,8 +111,8 @@ impl SqlLoadClient {
 
 impl LoadClient for SqlLoadClient {
     async fn operate(&mut self, n: u64) -> Result<(), Failure> {
-        let answer = self.client.sql_body((self.make)(n)).await?;
-        self.expected.check(&answer)
+        let response = self.client.sql_body((self.make)(n)).await?;
+        self.expected.check(&response)
     }
 }
 
@@ -203,7 +203,7 @@ pub async fn generate_load<O: LoadClient>(
         .map(|operator| {
             let turns = ClientLoop {
                 pace,
-                begun: started,
+                started,
                 duration: plan.duration,
                 first,
                 counter: Arc::clone(&counter),
@@ -227,7 +227,7 @@ pub async fn generate_load<O: LoadClient>(
 /// The request loop of one client.
 struct ClientLoop {
     pace: Pace,
-    begun: Instant,
+    started: Instant,
     duration: Duration,
     first: u64,
     /// Number of operations started by all clients.
@@ -237,13 +237,13 @@ struct ClientLoop {
 impl ClientLoop {
     async fn run<O: LoadClient>(self, mut operator: O) -> Result<Histogram<u64>, Failure> {
         let mut histogram = Histogram::<u64>::new(3)?;
-        while self.begun.elapsed() < self.duration {
+        while self.started.elapsed() < self.duration {
             let number = self.counter.fetch_add(1, Ordering::Relaxed);
             let due = match self.pace {
                 Pace::Closed => Instant::now(),
                 Pace::Open(each) => {
-                    let due = self.begun + each.mul_f64(number as f64);
-                    if due - self.begun >= self.duration {
+                    let due = self.started + each.mul_f64(number as f64);
+                    if due - self.started >= self.duration {
                         break;
                     }
                     if Instant::now() < due {

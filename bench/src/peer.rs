@@ -146,15 +146,17 @@ impl Peer {
 
     pub async fn workers(
         &self,
-        work: Workload,
+        workload: Workload,
         clients: usize,
         rows: u64,
     ) -> Result<Vec<Worker>, Failure> {
         let mut workers = Vec::with_capacity(clients);
         for _ in 0..clients {
             workers.push(match self {
-                Self::Postgres(postgres) => Worker::Postgres(postgres.worker(work, rows).await?),
-                Self::Stack(stack) => Worker::Stack(stack.worker(work, rows).await?),
+                Self::Postgres(postgres) => {
+                    Worker::Postgres(postgres.worker(workload, rows).await?)
+                }
+                Self::Stack(stack) => Worker::Stack(stack.worker(workload, rows).await?),
                 Self::Redis(_) => return Err("redis has no tables".into()),
             });
         }

@@ -204,7 +204,7 @@ impl Measurement {
         } else {
             ""
         };
-        let figures = self.figures.iter().map(|(name, value)| {
+        let metrics = self.figures.iter().map(|(name, value)| {
             let goal = scenario_catalog::goal(&self.scenario, name);
             let mark = match goal.map(|goal| goal.is_reached(*value)) {
                 _ if self.is_invalid() => "",
@@ -214,7 +214,7 @@ impl Measurement {
             };
             format!("{name} {}{mark}", format_number(*value))
         });
-        format!("{void}{}", figures.collect::<Vec<_>>().join(", "))
+        format!("{void}{}", metrics.collect::<Vec<_>>().join(", "))
     }
 }
 

@@ -43,17 +43,17 @@ impl RunPlan {
     }
 
     pub fn includes(&self, name: &str) -> bool {
-        let is_it = |wanted: &String| wanted.eq_ignore_ascii_case(name);
-        self.selected.is_empty() || self.selected.iter().any(is_it)
+        let is_match = |wanted: &String| wanted.eq_ignore_ascii_case(name);
+        self.selected.is_empty() || self.selected.iter().any(is_match)
     }
 
     /// Returns whether the run includes writes that are fsynced before they are acknowledged.
     pub fn is_durable(&self) -> bool {
-        self.includes_any(&["W3", "W4"]) || self.live_are_durable()
+        self.includes_any(&["W3", "W4"]) || self.live_writes_are_durable()
     }
 
     /// Returns whether the live query scenarios fsync their writes.
-    pub fn live_are_durable(&self) -> bool {
+    pub fn live_writes_are_durable(&self) -> bool {
         self.durability == "sync"
     }
 

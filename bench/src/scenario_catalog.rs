@@ -60,9 +60,9 @@ const fn with_goals(entry: Entry, goals: &'static [Goal]) -> Entry {
 const AS_FAST_AS_POSTGRES: Goal = Goal::at_least("rate / postgres", 1.0);
 const FIVE_TIMES_THE_STACK: Goal = Goal::at_least("rate / stack", 5.0);
 
-const fn app_query(name: &'static str, work: &'static str) -> Entry {
+const fn app_query(name: &'static str, workload: &'static str) -> Entry {
     with_goals(
-        entry(name, work, "≥ PostgreSQL, ≥ 5 × stack"),
+        entry(name, workload, "≥ PostgreSQL, ≥ 5 × stack"),
         &[AS_FAST_AS_POSTGRES, FIVE_TIMES_THE_STACK],
     )
 }
@@ -345,9 +345,9 @@ pub const ALL: &[Entry] = &[
 ];
 
 /// Returns the target for a metric, if it has one.
-pub fn goal(scenario: &str, figure: &str) -> Option<&'static Goal> {
+pub fn goal(scenario: &str, metric_name: &str) -> Option<&'static Goal> {
     let entry = ALL.iter().find(|entry| entry.name == scenario)?;
-    entry.goals.iter().find(|goal| goal.metric == figure)
+    entry.goals.iter().find(|goal| goal.metric == metric_name)
 }
 
 pub fn exists(name: &str) -> bool {

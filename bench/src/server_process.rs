@@ -71,7 +71,7 @@ impl ServerProcess {
         settings: &[(&str, &str)],
     ) -> Result<Self, Failure> {
         let port = free_port()?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut command = Command::new(server);
         command
             .args([
@@ -96,13 +96,13 @@ impl ServerProcess {
             port,
             start_time: Duration::ZERO,
         };
-        server.wait_until_ready(begun).await?;
-        server.start_time = begun.elapsed();
+        server.wait_until_ready(started).await?;
+        server.start_time = started.elapsed();
         Ok(server)
     }
 
-    async fn wait_until_ready(&mut self, begun: Instant) -> Result<(), Failure> {
-        while begun.elapsed() < Duration::from_secs(60) {
+    async fn wait_until_ready(&mut self, started: Instant) -> Result<(), Failure> {
+        while started.elapsed() < Duration::from_secs(60) {
             if crate::http_client::Client::connect(self.port).await.is_ok() {
                 return Ok(());
             }

@@ -266,12 +266,12 @@ impl SubscriberPool {
 
     async fn command<T>(&self, make: impl FnOnce(Reply<T>) -> Command) -> Result<T, Failure> {
         self.progress.check()?;
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let commands = self.commands.as_ref().ok_or("the subscribers stopped")?;
         commands.send(make(reply))?;
         (&self.wake).write_all(&[1])?;
-        match tokio::time::timeout(STEP_TIMEOUT, answer).await {
-            Ok(Ok(answer)) => answer,
+        match tokio::time::timeout(STEP_TIMEOUT, response).await {
+            Ok(Ok(response)) => response,
             Ok(Err(_)) => self
                 .progress
                 .check()

@@ -87,8 +87,8 @@ pub async fn load_rows(
 /// Checks that a table has the expected number of rows.
 pub async fn check_rows(root: &mut Client, table: &str, rows: u64) -> Result<(), Failure> {
     let sql = format!("SELECT count(*) FROM {table}");
-    let answer = root.sql(&sql, json!([])).await?;
-    let found = &answer["results"][0]["rows"][0][0];
+    let response = root.sql(&sql, json!([])).await?;
+    let found = &response["results"][0]["rows"][0][0];
     if *found == json!(rows.to_string()) {
         Ok(())
     } else {

@@ -35,12 +35,12 @@ pub fn time_to(prompt: &str, mut command: Command) -> Result<Duration, Failure> 
             Ok(())
         });
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut child = command.spawn()?;
     // The command holds descriptors that would keep the terminal open after the process exits.
     drop(command);
     let seen = wait_for(prompt, &mut terminal);
-    let elapsed = begun.elapsed();
+    let elapsed = started.elapsed();
     child.kill()?;
     child.wait()?;
     seen.map(|()| elapsed)

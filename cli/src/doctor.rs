@@ -137,7 +137,7 @@ async fn check_reachable(
             Ok(response) => health = Some(response),
             Err(error) => {
                 let hint = "check that the server is running and that the URL is correct";
-                findings.push(Finding::fail("reachable", chain(&error), hint));
+                findings.push(Finding::fail("reachable", error_chain(&error), hint));
                 return None;
             }
         }
@@ -172,7 +172,7 @@ async fn clock(client: &Client, findings: &mut Vec<Finding>) -> Option<Clock> {
                 let hint = error
                     .hint()
                     .unwrap_or("check --user and --password, or --token");
-                findings.push(Finding::fail("sign-in", chain(&error), hint));
+                findings.push(Finding::fail("sign-in", error_chain(&error), hint));
                 return None;
             }
         };
@@ -209,7 +209,7 @@ fn micros() -> i64 {
 async fn socket(client: &Client, address: &str, findings: &mut Vec<Finding>) {
     if let Err(error) = client.query_over_socket("SELECT 1", &[]).await {
         let hint = "live queries need WebSockets; check that any proxy forwards upgrade requests";
-        findings.push(Finding::fail("socket", chain(&error), hint));
+        findings.push(Finding::fail("socket", error_chain(&error), hint));
         return;
     }
     findings.push(Finding::ok("socket", "WebSocket connections work"));
@@ -253,7 +253,7 @@ async fn impersonation(client: &Client) -> Option<Finding> {
     match client.query(sql, &[]).await {
         Ok(response) => checks::impersonation(response.results.first()?),
         Err(error) => {
-            let message = format!("not checked: {}", chain(&error));
+            let message = format!("not checked: {}", error_chain(&error));
             let hint = "read the column `impersonation` of system.users";
             Some(Finding::warn("impersonation", message, hint))
         }
@@ -261,7 +261,7 @@ async fn impersonation(client: &Client) -> Option<Finding> {
 }
 
 /// Formats an error followed by its causes.
-fn chain(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {

@@ -52,13 +52,13 @@ pub async fn save(connection: &ConnectionArgs, name: &str) -> Result<ExitCode, E
         user,
         password,
     };
-    let said = format!(
+    let message = format!(
         "saved the login for {} at {} as `{name}`",
         login.user, login.url
     );
     defaults.logins.insert(name, login);
     let path = defaults.logins.save(&directories)?;
-    let _ = writeln!(std::io::stderr(), "{said} in {}", path.display());
+    let _ = writeln!(std::io::stderr(), "{message} in {}", path.display());
     Ok(ExitCode::SUCCESS)
 }
 

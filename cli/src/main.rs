@@ -88,11 +88,11 @@ fn print_error(error: &Error, color: Color) {
     ) {
         return;
     }
-    let paint = color_mode(color, io::stderr().is_terminal());
+    let colors = color_mode(color, io::stderr().is_terminal());
     let origin = Origin {
         file: None,
         line: 1,
     };
-    let text = format_error::render(error, None, origin, paint);
+    let text = format_error::render(error, None, origin, colors);
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }

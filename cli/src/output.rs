@@ -39,7 +39,7 @@ pub struct Style {
     /// The text shown for NULL in formats that cannot represent it.
     pub null: String,
     pub header: Header,
-    pub paint: ColorMode,
+    pub colors: ColorMode,
 }
 
 /// Whether tables and CSV start with the column names.

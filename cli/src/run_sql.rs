@@ -76,9 +76,9 @@ async fn start(script: SqlArgs, connection: &ConnectionArgs, prompt: bool) -> Re
         Some(path) if path != Path::new("-") => OutputSink::file(path)?,
         _ => OutputSink::Stdout,
     };
-    let paint = |terminal: bool| color_mode(script.color, terminal);
+    let colors_for = |terminal: bool| color_mode(script.color, terminal);
     let on_screen = std::io::stdout().is_terminal() && matches!(sink, OutputSink::Stdout);
-    let asks = prompt || (std::io::stdin().is_terminal() && std::io::stderr().is_terminal());
+    let can_confirm = prompt || (std::io::stdin().is_terminal() && std::io::stderr().is_terminal());
     Ok(Shell {
         client,
         target,
@@ -90,7 +90,7 @@ async fn start(script: SqlArgs, connection: &ConnectionArgs, prompt: bool) -> Re
             format: script.format,
             null: "NULL".to_owned(),
             header: Header::Shown,
-            paint: paint(on_screen),
+            colors: colors_for(on_screen),
         },
         pager: if prompt { Pager::On } else { Pager::Off },
         timing: if script.timing {
@@ -103,14 +103,14 @@ async fn start(script: SqlArgs, connection: &ConnectionArgs, prompt: bool) -> Re
         } else {
             Messages::Shown
         },
-        confirmation: if asks && !script.yes {
+        confirmation: if can_confirm && !script.yes {
             Confirmation::Ask
         } else {
             Confirmation::None
         },
         on_error: script.on_error,
         sink,
-        colors: paint(std::io::stderr().is_terminal()),
+        colors: colors_for(std::io::stderr().is_terminal()),
         last: None,
         unfinished: None,
         includes: 0,

@@ -143,22 +143,22 @@ impl LiveRows {
             self.clock = Some(ServerClock { unix_ms, at: now });
         }
         self.status = self.incomplete();
-        let plan = RowLayout::new(ack);
+        let layout = RowLayout::new(ack);
         match load {
             Load::Fresh if self.was_live || !self.rows.shown().is_empty() => {
-                self.staged = Some(RowSet::new(plan));
+                self.staged = Some(RowSet::new(layout));
             }
             Load::Fresh => {
                 self.staged = None;
-                self.rows = RowSet::new(plan);
+                self.rows = RowSet::new(layout);
             }
             Load::Resumed => match &mut self.staged {
-                Some(staged) => staged.replan(plan),
+                Some(staged) => staged.set_layout(layout),
                 None => {
-                    if !self.rows.plan().has_same_positions(&plan) {
+                    if !self.rows.layout().has_same_positions(&layout) {
                         self.log.reset();
                     }
-                    self.rows.replan(plan);
+                    self.rows.set_layout(layout);
                 }
             },
         }
@@ -175,7 +175,7 @@ impl LiveRows {
     /// Swaps in a complete snapshot, and logs its differences from the previous rows.
     fn replace(&mut self, staged: RowSet) {
         let before = std::mem::replace(&mut self.rows, staged);
-        if before.plan() != self.rows.plan() {
+        if before.layout() != self.rows.layout() {
             self.log.reset();
             return;
         }
@@ -205,7 +205,7 @@ impl LiveRows {
     /// Returns the selected columns, which are empty until the first acknowledgement.
     #[must_use]
     pub fn schema(&self) -> &[Field] {
-        &self.rows.plan().schema
+        &self.rows.layout().schema
     }
 
     #[must_use]

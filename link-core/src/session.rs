@@ -94,9 +94,9 @@ pub struct Session {
     options: SessionOptions,
     bytes: BytesEncoding,
     link: Link,
-    memory: ReconnectState,
+    reconnect: ReconnectState,
     subscriptions: SortedMap<SubscriptionId, Subscription>,
-    wire_names: WireIds,
+    wire_ids: WireIds,
     queries: Queries,
     /// The outputs of the last input. The queue is bounded because the driver drains it before the next input.
     outputs: VecDeque<Output>,
@@ -110,12 +110,12 @@ impl Session {
     #[must_use]
     pub fn new(options: SessionOptions, seed: u64) -> Self {
         Self {
-            memory: ReconnectState::new(Backoff::new(options.backoff, seed)),
+            reconnect: ReconnectState::new(Backoff::new(options.backoff, seed)),
             options,
             bytes: BytesEncoding::Array,
             link: Link::Offline,
             subscriptions: SortedMap::default(),
-            wire_names: WireIds::default(),
+            wire_ids: WireIds::default(),
             queries: Queries::default(),
             outputs: VecDeque::new(),
         }
@@ -166,7 +166,7 @@ impl Session {
     /// Changes the reconnect backoff. A delay that has already started is not affected.
     pub fn set_backoff(&mut self, options: BackoffOptions) {
         self.options.backoff = options;
-        self.memory.backoff.set_options(options);
+        self.reconnect.backoff.set_options(options);
     }
 
     /// Requests this encoding of BYTES values, starting with the next connection. Older servers always send arrays.
@@ -213,7 +213,7 @@ impl Session {
 
     /// Returns whether `connection` is the current socket.
     fn is_current(&self, connection: ConnectionId) -> bool {
-        self.memory.connection == connection && self.link.has_socket()
+        self.reconnect.connection == connection && self.link.has_socket()
     }
 
     fn event(&mut self, event: SessionEvent) {

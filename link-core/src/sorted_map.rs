@@ -16,7 +16,7 @@ pub(crate) struct SortedMap<K, V> {
 
 /// The position of a key, or the position at which it would be inserted.
 #[derive(Clone, Copy)]
-struct Place {
+struct Slot {
     chunk: usize,
     index: usize,
 }
@@ -40,13 +40,13 @@ impl<K: Ord, V> SortedMap<K, V> {
     }
 
     pub fn get(&self, key: &K) -> Option<&V> {
-        let place = self.find(key).ok()?;
-        Some(&self.chunks[place.chunk][place.index].1)
+        let slot = self.find(key).ok()?;
+        Some(&self.chunks[slot.chunk][slot.index].1)
     }
 
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        let place = self.find(key).ok()?;
-        Some(&mut self.chunks[place.chunk][place.index].1)
+        let slot = self.find(key).ok()?;
+        Some(&mut self.chunks[slot.chunk][slot.index].1)
     }
 
     pub fn contains_key(&self, key: &K) -> bool {
@@ -55,37 +55,37 @@ impl<K: Ord, V> SortedMap<K, V> {
 
     /// Inserts an entry and returns the key's previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let place = match self.find(&key) {
-            Ok(place) => {
-                let entry = &mut self.chunks[place.chunk][place.index];
+        let slot = match self.find(&key) {
+            Ok(slot) => {
+                let entry = &mut self.chunks[slot.chunk][slot.index];
                 return Some(std::mem::replace(&mut entry.1, value));
             }
-            Err(place) => place,
+            Err(slot) => slot,
         };
         self.len += 1;
-        let Some(chunk) = self.chunks.get_mut(place.chunk) else {
+        let Some(chunk) = self.chunks.get_mut(slot.chunk) else {
             self.chunks.push(vec![(key, value)]);
             return None;
         };
-        chunk.insert(place.index, (key, value));
+        chunk.insert(slot.index, (key, value));
         if chunk.len() > CHUNK_ENTRIES_MAX {
             // Rows often arrive in order, so a chunk that overflows by an append is left full.
-            let half = match place.index + 1 == chunk.len() {
+            let half = match slot.index + 1 == chunk.len() {
                 true => CHUNK_ENTRIES_MAX,
                 false => CHUNK_ENTRIES_MAX / 2,
             };
             let rest = chunk.split_off(half);
-            self.chunks.insert(place.chunk + 1, rest);
+            self.chunks.insert(slot.chunk + 1, rest);
         }
         None
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        let place = self.find(key).ok()?;
-        let chunk = &mut self.chunks[place.chunk];
-        let (_, value) = chunk.remove(place.index);
+        let slot = self.find(key).ok()?;
+        let chunk = &mut self.chunks[slot.chunk];
+        let (_, value) = chunk.remove(slot.index);
         if chunk.is_empty() {
-            self.chunks.remove(place.chunk);
+            self.chunks.remove(slot.chunk);
         }
         self.len -= 1;
         Some(value)
@@ -118,15 +118,15 @@ impl<K: Ord, V> SortedMap<K, V> {
         entries.map(|(_, value)| value)
     }
 
-    fn find(&self, key: &K) -> Result<Place, Place> {
+    fn find(&self, key: &K) -> Result<Slot, Slot> {
         // Find the last chunk whose first key is not greater than `key`.
         let after = self.chunks.partition_point(|chunk| chunk[0].0 <= *key);
         let chunk = after.saturating_sub(1);
         let entries = self.chunks.get(chunk).map_or(&[][..], Vec::as_slice);
         let found = entries.binary_search_by(|(other, _)| other.cmp(key));
         found
-            .map(|index| Place { chunk, index })
-            .map_err(|index| Place { chunk, index })
+            .map(|index| Slot { chunk, index })
+            .map_err(|index| Slot { chunk, index })
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct Subscription {
     /// The resume point. `None` means that a full snapshot is needed.
     resume: Option<SeqId>,
     order: LoadOrder,
-    gate: FlowControl,
+    flow_control: FlowControl,
     rows: Option<KeptRows>,
     /// The events that the application has not received yet, in order.
     events: Vec<SubscriptionEvent>,
@@ -94,7 +94,7 @@ impl Subscription {
             state: State::Pending,
             resume: None,
             order: LoadOrder::Seq,
-            gate: FlowControl::Open,
+            flow_control: FlowControl::Open,
             rows,
             events: Vec::new(),
         }
@@ -187,8 +187,8 @@ impl Subscription {
         }
         self.state = State::Pending;
         // Drop any deferred batch request, because the next connection starts its own load.
-        if self.gate != FlowControl::Open {
-            self.gate = FlowControl::Paused;
+        if self.flow_control != FlowControl::Open {
+            self.flow_control = FlowControl::Paused;
         }
         self.deliver(SubscriptionEvent::Offline, now);
     }
@@ -240,13 +240,13 @@ impl Subscription {
         if stage == Stage::Loading(Load::Resumed) || self.order == LoadOrder::Seq {
             self.advance(control.last_seq_id);
         }
-        if self.gate == FlowControl::Open {
+        if self.flow_control == FlowControl::Open {
             return Some(ClientMessage::NextBatch {
                 subscription_id: wire,
                 last_seq_id: control.last_seq_id,
             });
         }
-        self.gate = FlowControl::RequestDeferred(control.last_seq_id);
+        self.flow_control = FlowControl::RequestDeferred(control.last_seq_id);
         None
     }
 
@@ -295,26 +295,26 @@ impl Subscription {
         };
         *stage = Stage::Requested(Load::Fresh);
         self.forget_resume_point();
-        if self.gate != FlowControl::Open {
-            self.gate = FlowControl::Paused;
+        if self.flow_control != FlowControl::Open {
+            self.flow_control = FlowControl::Paused;
         }
         self.deliver(SubscriptionEvent::Resync { reason }, now);
     }
 
-    pub(crate) fn on_ended(&mut self, error: SubscriptionError, now: Millis) {
+    pub(crate) fn on_failed(&mut self, error: SubscriptionError, now: Millis) {
         self.state = State::Closed;
         self.deliver(SubscriptionEvent::Ended(error), now);
     }
 
     pub(crate) fn pause(&mut self) {
-        if self.gate == FlowControl::Open {
-            self.gate = FlowControl::Paused;
+        if self.flow_control == FlowControl::Open {
+            self.flow_control = FlowControl::Paused;
         }
     }
 
     /// Continues a paused load. Returns the batch request that was deferred, if any.
     pub(crate) fn unpause(&mut self) -> Option<ClientMessage<Params>> {
-        let gate = std::mem::replace(&mut self.gate, FlowControl::Open);
+        let gate = std::mem::replace(&mut self.flow_control, FlowControl::Open);
         match (gate, self.wire()) {
             (FlowControl::RequestDeferred(last_seq_id), Some(wire)) => {
                 Some(ClientMessage::NextBatch {

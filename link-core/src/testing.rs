@@ -160,8 +160,8 @@ impl<P: Peer> Wire<P> {
                     }
                 }
                 Output::NeedCredentials(_) => {
-                    let answer = self.credentials.clone();
-                    self.session.handle_input(answer, self.now);
+                    let credentials = self.credentials.clone();
+                    self.session.handle_input(credentials, self.now);
                 }
                 Output::Event(event) => self.events.push_back(event),
             }
@@ -172,7 +172,7 @@ impl<P: Peer> Wire<P> {
     fn dial(&mut self, dial: &Dial) {
         let at = self.arrival();
         let mut link = Connection::default();
-        if self.faults.refuses(&mut self.random) {
+        if self.faults.should_fail_connect(&mut self.random) {
             link.to_client.push(at, ToClient::Failed);
         } else {
             link.to_peer.push(at, ToPeer::Opened);

@@ -157,8 +157,8 @@ impl Auth {
     fn authenticate_local_token(&self, token: &str) -> Result<Authenticated, RequestError> {
         let now = Timestamp::now();
         if token.starts_with(ApiKey::PREFIX) {
-            let proved = self.engine.users().verify_api_key(token, now);
-            let (user, key) = proved.map_err(auth_failure)?;
+            let verified_key = self.engine.users().verify_api_key(token, now);
+            let (user, key) = verified_key.map_err(auth_failure)?;
             let method = AuthMethod::Key(Box::new(key));
             return Ok(Authenticated { user, method });
         }
@@ -171,7 +171,7 @@ impl Auth {
         }
         let user = self.session_user(&verified.claims)?;
         let key_expiry = match &verified.claims.sponsor {
-            Some(sponsor) => self.check_grantor(sponsor, now)?,
+            Some(grantor) => self.check_grantor(grantor, now)?,
             None => None,
         };
         if verified.seen_until.load(Ordering::Relaxed) <= now.0 {
@@ -252,10 +252,10 @@ impl Auth {
         {
             // A token issued before a restart may have a longer lifetime than this process's tokens, and so outlive its
             // entry in `revoked_sessions`. Evicting it from `verified` forces its next use to check the database.
-            let ended = self.revoked_sessions.read();
+            let revoked = self.revoked_sessions.read();
             self.verified.retain(|_, verified| {
                 let claims = &verified.claims;
-                claims.check_expiry(now).is_ok() && !ended.contains_key(claims.family())
+                claims.check_expiry(now).is_ok() && !revoked.contains_key(claims.family())
             });
         }
         self.revoked_sessions

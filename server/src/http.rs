@@ -68,23 +68,28 @@ pub(crate) struct RouteDependencies {
 }
 
 /// Builds the dispatcher for all routes. The routes in `extra` are served too, behind the same middleware.
-pub(crate) fn dispatcher(parts: RouteDependencies, config: &Config, extra: Router) -> Dispatcher {
+pub(crate) fn dispatcher(
+    dependencies: RouteDependencies,
+    config: &Config,
+    extra: Router,
+) -> Dispatcher {
     let description = Arc::new(OnceLock::new());
     let sql = sql::SqlState {
         statements: StatementRunner {
-            executor: parts.executor.clone(),
-            rate: parts.rate.clone(),
-            metrics: Arc::clone(&parts.metrics),
+            executor: dependencies.executor.clone(),
+            rate: dependencies.rate.clone(),
+            metrics: Arc::clone(&dependencies.metrics),
         },
-        auth: Arc::clone(&parts.auth),
-        bodies: body_limits(config),
+        auth: Arc::clone(&dependencies.auth),
+        body_limits: body_limits(config),
     };
-    let (routes, api) = documented_routes(&parts, &sql, config, &description).split_for_parts();
+    let (routes, api) =
+        documented_routes(&dependencies, &sql, config, &description).split_for_parts();
     let described = description.set(api).is_ok();
     debug_assert!(described, "the cell was created above");
     let middleware = Arc::new(middleware::Middleware::new(
-        Arc::clone(&parts.metrics),
-        parts.lifecycle,
+        Arc::clone(&dependencies.metrics),
+        dependencies.lifecycle,
         body_limits(config),
     ));
     let router = routes
@@ -98,7 +103,7 @@ pub(crate) fn dispatcher(parts: RouteDependencies, config: &Config, extra: Route
         ))
         .layer(cors::layer(
             config.security.allowed_origins.clone(),
-            parts.exposure,
+            dependencies.exposure,
         ));
     Dispatcher {
         router,
@@ -117,44 +122,44 @@ fn body_limits(config: &Config) -> BodyLimits {
 
 /// Builds the routes that appear in the OpenAPI document.
 fn documented_routes(
-    parts: &RouteDependencies,
+    dependencies: &RouteDependencies,
     sql: &sql::SqlState,
     config: &Config,
     description: &openapi::Description,
 ) -> OpenApiRouter {
     let sockets = ws::SocketDependencies {
-        engine: Arc::clone(&parts.engine),
-        auth: Arc::clone(&parts.auth),
+        engine: Arc::clone(&dependencies.engine),
+        auth: Arc::clone(&dependencies.auth),
         statements: sql.statements.clone(),
-        metrics: Arc::clone(&parts.metrics),
-        lifecycle: parts.lifecycle.clone(),
-        exposure: parts.exposure,
+        metrics: Arc::clone(&dependencies.metrics),
+        lifecycle: dependencies.lifecycle.clone(),
+        exposure: dependencies.exposure,
     };
     let auth = auth::AuthState {
-        auth: Arc::clone(&parts.auth),
-        metrics: Arc::clone(&parts.metrics),
-        bodies: BodyLimits {
+        auth: Arc::clone(&dependencies.auth),
+        metrics: Arc::clone(&dependencies.metrics),
+        body_limits: BodyLimits {
             bytes_max: AUTH_BODY_BYTES_MAX,
-            ..sql.bodies
+            ..sql.body_limits
         },
-        rate: parts.rate.clone(),
+        rate: dependencies.rate.clone(),
         origins: Arc::new(config.security.allowed_origins.clone()),
-        exposure: parts.exposure,
+        exposure: dependencies.exposure,
     };
     let health = health::HealthState {
-        engine: Arc::clone(&parts.engine),
-        lifecycle: parts.lifecycle.clone(),
+        engine: Arc::clone(&dependencies.engine),
+        lifecycle: dependencies.lifecycle.clone(),
     };
     let metrics = metrics::MetricsState {
-        engine: Arc::clone(&parts.engine),
-        auth: Arc::clone(&parts.auth),
-        metrics: Arc::clone(&parts.metrics),
+        engine: Arc::clone(&dependencies.engine),
+        auth: Arc::clone(&dependencies.auth),
+        metrics: Arc::clone(&dependencies.metrics),
         token: config
             .metrics
             .token
             .clone()
             .map(|token: Secret| Arc::from(token.expose())),
-        exposure: parts.exposure,
+        exposure: dependencies.exposure,
     };
     OpenApiRouter::with_openapi(openapi::base())
         .merge(health_routes().with_state(health))
@@ -169,7 +174,7 @@ fn documented_routes(
                 .with_state(Arc::clone(description)),
         )
         .merge(auth_routes().with_state(auth))
-        .merge(topics::routes(&parts.engine, sql))
+        .merge(topics::routes(&dependencies.engine, sql))
         .merge(
             OpenApiRouter::new()
                 .routes(routes!(sql::run))

@@ -76,7 +76,7 @@ impl Node {
         };
         let listener = TcpListener::bind(&address).await.map_err(listen)?;
         let local = listener.local_addr().map_err(listen)?;
-        let reach = if local.ip().is_loopback() && !config.server.behind_proxy {
+        let exposure = if local.ip().is_loopback() && !config.server.behind_proxy {
             Exposure::Loopback
         } else {
             Exposure::Network
@@ -88,7 +88,7 @@ impl Node {
             extra,
             Arc::clone(&engine),
             listener,
-            (local, reach),
+            (local, exposure),
             started_at,
         )
         .await
@@ -121,7 +121,7 @@ impl Node {
         };
         let metrics = Arc::new(Metrics::new());
         let lifecycle = Lifecycle::default();
-        let facts = facts(config, started_at);
+        let facts = server_facts(config, started_at);
         let housekeeping = tokio::spawn(run_housekeeping(
             Sampler::new(facts.metrics.clone(), config.data.dir.join(DATABASE_DIR)),
             Arc::clone(&engine),
@@ -330,7 +330,7 @@ fn limits(config: &Config) -> Limits {
 
 /// Collects the server information that system tables such as `system.settings` show. The entries' secrets are already
 /// redacted.
-fn facts(config: &Config, started_at: Timestamp) -> ServerFacts {
+fn server_facts(config: &Config, started_at: Timestamp) -> ServerFacts {
     let row = |entry: crate::config::Entry| SettingRow {
         name: entry.path.to_owned(),
         value: entry.value.unwrap_or_default(),

@@ -32,7 +32,7 @@ pub fn start(config: &LogConfig) {
     // Dependencies are limited to warnings, because their lower levels may log the text of statements.
     let targets = Targets::new()
         .with_default(level.min(LevelFilter::WARN))
-        .with_targets(WORKSPACE_TARGETS.map(|ours| (ours, level)));
+        .with_targets(WORKSPACE_TARGETS.map(|target| (target, level)));
     let layer = match config.format {
         LogFormat::Text => fmt::layer()
             .with_writer(io::stderr)

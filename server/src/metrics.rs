@@ -269,7 +269,7 @@ impl Metrics {
 pub(crate) struct RunningSql {
     metrics: Arc<Metrics>,
     started: Instant,
-    ended: bool,
+    is_finished: bool,
     is_timed: bool,
 }
 
@@ -279,14 +279,14 @@ impl RunningSql {
         Self {
             metrics: Arc::clone(metrics),
             started: Instant::now(),
-            ended: false,
+            is_finished: false,
             is_timed: true,
         }
     }
 
     /// Marks the request as completed, so that it is not counted as cancelled.
     pub(crate) fn finish(&mut self) {
-        self.ended = true;
+        self.is_finished = true;
     }
 
     /// Excludes the request from the latency metrics, because it waited on purpose, as a long poll does.
@@ -312,7 +312,7 @@ impl Drop for RunningSql {
             .latencies_us
             .lock()
             .saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
-        if !self.ended {
+        if !self.is_finished {
             counters.statements_cancelled.increment(1);
         }
     }

@@ -74,9 +74,9 @@ impl SocketContext {
     }
 }
 
-fn options(config: &Config, reach: Exposure) -> ConnOptions {
+fn options(config: &Config, exposure: Exposure) -> ConnOptions {
     let settings = &config.websocket;
-    let limited = reach == Exposure::Network && settings.messages_per_second > 0;
+    let limited = exposure == Exposure::Network && settings.messages_per_second > 0;
     ConnOptions {
         auth_timeout_ms: settings.auth_timeout_ms,
         subscriptions_max: settings.subscriptions_max,

@@ -89,8 +89,8 @@ impl SocketBaseline {
             control_port,
         };
         let mut control = sockets.control().await?;
-        for (order, bytes) in responses {
-            control.send(*order, bytes).await?;
+        for (baseline_command, bytes) in responses {
+            control.send(*baseline_command, bytes).await?;
         }
         Ok(sockets)
     }

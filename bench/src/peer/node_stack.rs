@@ -48,10 +48,10 @@ impl Stack {
         })
     }
 
-    pub async fn worker(&self, work: Workload, rows: u64) -> Result<StackWorker, Failure> {
+    pub async fn worker(&self, workload: Workload, rows: u64) -> Result<StackWorker, Failure> {
         Ok(StackWorker {
             client: Client::connect(self.port).await?,
-            work,
+            workload,
             rows,
         })
     }
@@ -152,15 +152,15 @@ pub fn row(id: u64, conversation: u64, author: u64, body: &str) -> Bytes {
 /// One client connection to the backend.
 pub struct StackWorker {
     client: Client,
-    work: Workload,
+    workload: Workload,
     rows: u64,
 }
 
 impl StackWorker {
     pub async fn operate(&mut self, n: u64) -> Result<(), Failure> {
-        let Self { work, rows, .. } = *self;
+        let Self { workload, rows, .. } = *self;
         let message = |id: u64| row(id, id % 100, id % 50, TEXT);
-        let (method, path, body) = match work {
+        let (method, path, body) = match workload {
             Workload::Insert(durability) => {
                 let durability = match durability {
                     Durability::Relaxed => "relaxed",
@@ -191,11 +191,11 @@ impl StackWorker {
             }
         };
         let response = call(&mut self.client, method, &path, body).await?;
-        let is_right = match work {
+        let is_right = match workload {
             Workload::Get => count(&response, br#""id":"#) == 1,
             Workload::Page => count(&response, br#""id":"#) as u64 == PAGE,
             Workload::AppQuery(query) => count(&response, br#""id":"#) as u64 == query.rows,
-            _ => response == format!(r#"{{"changed":{}}}"#, work.changes()),
+            _ => response == format!(r#"{{"changed":{}}}"#, workload.changes()),
         };
         if is_right {
             Ok(())

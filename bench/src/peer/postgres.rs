@@ -64,15 +64,15 @@ impl Postgres {
         Ok(postgres)
     }
 
-    pub async fn worker(&self, work: Workload, rows: u64) -> Result<PostgresWorker, Failure> {
+    pub async fn worker(&self, workload: Workload, rows: u64) -> Result<PostgresWorker, Failure> {
         let client = connect(&self.config).await?;
-        let mode = match work {
+        let mode = match workload {
             Workload::Insert(Durability::Sync) => "on",
             _ => "off",
         };
         let settings = format!("SET search_path = {SCHEMA}; SET synchronous_commit = {mode}");
         client.batch_execute(&settings).await?;
-        let statements = match work {
+        let statements = match workload {
             Workload::Insert(_) => vec![insert("messages")],
             Workload::Get => vec!["SELECT * FROM big WHERE id = $1".to_owned()],
             Workload::Page => vec![PAGE_OF.to_owned()],
@@ -92,7 +92,7 @@ impl Postgres {
         Ok(PostgresWorker {
             client,
             prepared,
-            work,
+            workload,
             rows,
         })
     }
@@ -176,15 +176,15 @@ fn insert(table: &str) -> String {
 pub struct PostgresWorker {
     client: Client,
     prepared: Vec<Statement>,
-    work: Workload,
+    workload: Workload,
     rows: u64,
 }
 
 impl PostgresWorker {
     pub async fn operate(&self, n: u64) -> Result<(), Failure> {
-        let Self { work, rows, .. } = *self;
+        let Self { workload, rows, .. } = *self;
         let key = i64::try_from(spread(n, rows))?;
-        match work {
+        match workload {
             Workload::Insert(_) => self.insert(n).await,
             Workload::Get => {
                 self.client.query_one(&self.prepared[0], &[&key]).await?;
@@ -247,10 +247,10 @@ impl PostgresWorker {
             .client
             .execute(&self.prepared[statement], parameters)
             .await?;
-        if changed == self.work.changes() {
+        if changed == self.workload.changes() {
             Ok(())
         } else {
-            Err(format!("{:?} changed {changed} rows", self.work).into())
+            Err(format!("{:?} changed {changed} rows", self.workload).into())
         }
     }
 }

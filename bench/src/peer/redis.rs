@@ -48,8 +48,8 @@ impl Redis {
             .read_until(|response| response.ends_with(b":1\r\n"))
             .await?;
         let mut publisher = Connection::connect(self.port).await?;
-        let begun = Instant::now();
-        while begun.elapsed() < duration {
+        let started = Instant::now();
+        while started.elapsed() < duration {
             let sent_ns = now_ns();
             let marker = Marker { sent_ns, target: 0 };
             let publish = async {

@@ -109,7 +109,7 @@ async fn changes(plan: &RunPlan, server: &ServerProcess, root: &Client) -> Resul
             ]),
         )
     });
-    for (name, clients, rows, work, make) in [
+    for (name, clients, rows, workload, make_body) in [
         (
             "UPDATE by key, 32 clients",
             CLIENTS,
@@ -139,8 +139,8 @@ async fn changes(plan: &RunPlan, server: &ServerProcess, root: &Client) -> Resul
             clients,
             first: 0,
             rows,
-            work: Some(work),
-            make,
+            workload: Some(workload),
+            make_body,
             expected: ExpectedResponse::Rows(rows),
         };
         comparison.run(plan, server, root).await?;

@@ -97,16 +97,16 @@ async fn shell(plan: &RunPlan) -> Result<(), Failure> {
 /// Finds the real `psql` binary. On Debian, `psql` is a wrapper script that takes longer than the binary itself.
 fn psql_program() -> PathBuf {
     let versions = std::fs::read_dir("/usr/lib/postgresql");
-    let programs = versions.into_iter().flatten().flatten();
-    programs
+    let binaries = versions.into_iter().flatten().flatten();
+    binaries
         .map(|version| version.path().join("bin/psql"))
-        .filter(|program| program.is_file())
+        .filter(|binary| binary.is_file())
         .max()
         .unwrap_or_else(|| PathBuf::from("psql"))
 }
 
-fn is_installed(program: &Path) -> bool {
-    let mut command = Command::new(program);
+fn is_installed(binary: &Path) -> bool {
+    let mut command = Command::new(binary);
     command.arg("--version").stdout(Stdio::null());
     command.status().is_ok()
 }
@@ -125,10 +125,10 @@ impl<'a> TimedCommand<'a> {
             .stdout(Stdio::null())
             .process_group(0);
         let run = move || {
-            let begun = Instant::now();
+            let started = Instant::now();
             let status = command.status()?;
             if status.success() {
-                Ok(begun.elapsed())
+                Ok(started.elapsed())
             } else {
                 Err(format!("{name} failed with {status}").into())
             }
@@ -150,9 +150,9 @@ async fn alternate(
     for timed in [Some(ours), others].into_iter().flatten() {
         all.push((timed, Histogram::<u64>::new(3)?));
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut runs = 0;
-    while begun.elapsed() < plan.duration || runs <= WARM_UP {
+    while started.elapsed() < plan.duration || runs <= WARM_UP {
         runs += 1;
         for (timed, times) in &mut all {
             let elapsed = (timed.run)()?;

@@ -64,7 +64,7 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
         if !plan.includes(name) {
             continue;
         }
-        if plan.live_are_durable() {
+        if plan.live_writes_are_durable() {
             plan.durable(scenario(plan)).await?;
         } else {
             scenario(plan).await?;

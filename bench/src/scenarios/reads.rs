@@ -48,9 +48,9 @@ pub async fn run_app_queries(plan: &RunPlan) -> Result<(), Failure> {
             root.sql(&sql, json!([])).await?;
         }
         let params = move |n| json!(query.parameter(n, rows).as_slice());
-        let answer = root.sql(query.sql, params(0)).await?;
+        let response = root.sql(query.sql, params(0)).await?;
         for peer in &plan.peers {
-            same_ids(&answer, peer, peer.set_up(query, rows).await?)?;
+            same_ids(&response, peer, peer.set_up(query, rows).await?)?;
         }
         server.wait_until_idle().await?;
         let comparison = Comparison {
@@ -59,8 +59,8 @@ pub async fn run_app_queries(plan: &RunPlan) -> Result<(), Failure> {
             clients: 32,
             first: 0,
             rows: query.rows,
-            work: Some(Workload::AppQuery(query)),
-            make: Arc::new(move |n| body(query.sql, params(n))),
+            workload: Some(Workload::AppQuery(query)),
+            make_body: Arc::new(move |n| body(query.sql, params(n))),
             expected: ExpectedResponse::Rows(query.rows),
         };
         comparison.run(plan, &server, &root).await?;
@@ -83,8 +83,8 @@ async fn by_key(plan: &RunPlan, server: &ServerProcess, root: &mut Client) -> Re
             clients,
             first: 0,
             rows: 1,
-            work: Some(Workload::Get),
-            make: Arc::new(move |n| body(SELECT, json!([spread(n, rows).to_string()]))),
+            workload: Some(Workload::Get),
+            make_body: Arc::new(move |n| body(SELECT, json!([spread(n, rows).to_string()]))),
             expected: ExpectedResponse::Rows(1),
         };
         comparison.run(plan, server, root).await?;
@@ -95,8 +95,8 @@ async fn by_key(plan: &RunPlan, server: &ServerProcess, root: &mut Client) -> Re
 /// Checks that KalamDB and the peers return the same row.
 async fn same_row(plan: &RunPlan, root: &mut Client, id: u64) -> Result<(), Failure> {
     let sql = "SELECT conversation_id, author, body FROM bench.big WHERE id = $1";
-    let answer = root.sql(sql, json!([id.to_string()])).await?;
-    let ours = &answer["results"][0]["rows"][0];
+    let response = root.sql(sql, json!([id.to_string()])).await?;
+    let ours = &response["results"][0]["rows"][0];
     for peer in &plan.peers {
         if let Some(theirs) = peer.row(id).await?
             && *ours != json!(theirs)
@@ -128,23 +128,25 @@ async fn last_of_conversation(
         clients: 32,
         first: 0,
         rows: PAGE,
-        work: Some(Workload::Page),
-        make: Arc::new(move |n| body(PAGE_OF_CHAT, json!([spread(n, conversations).to_string()]))),
+        workload: Some(Workload::Page),
+        make_body: Arc::new(move |n| {
+            body(PAGE_OF_CHAT, json!([spread(n, conversations).to_string()]))
+        }),
         expected: ExpectedResponse::Rows(PAGE),
     };
     comparison.run(plan, server, root).await
 }
 
 async fn same_page(plan: &RunPlan, root: &mut Client) -> Result<(), Failure> {
-    let answer = root.sql(PAGE_OF_CHAT, json!(["0"])).await?;
+    let response = root.sql(PAGE_OF_CHAT, json!(["0"])).await?;
     for peer in &plan.peers {
-        same_ids(&answer, peer, peer.page(0).await?)?;
+        same_ids(&response, peer, peer.page(0).await?)?;
     }
     Ok(())
 }
 
-fn same_ids(answer: &Json, peer: &Peer, theirs: Option<Vec<String>>) -> Result<(), Failure> {
-    let rows = answer["results"][0]["rows"].as_array();
+fn same_ids(response: &Json, peer: &Peer, theirs: Option<Vec<String>>) -> Result<(), Failure> {
+    let rows = response["results"][0]["rows"].as_array();
     let ours: Vec<&Json> = rows.into_iter().flatten().map(|row| &row[0]).collect();
     match theirs {
         Some(theirs) if json!(ours) != json!(theirs) => Err(format!(
@@ -197,8 +199,8 @@ async fn scans(plan: &RunPlan, server: &ServerProcess, root: &mut Client) -> Res
             clients: 1,
             first: 0,
             rows,
-            work: None,
-            make: Arc::new(move |_| body(sql, json!([]))),
+            workload: None,
+            make_body: Arc::new(move |_| body(sql, json!([]))),
             expected,
         };
         comparison.run(plan, server, root).await?;

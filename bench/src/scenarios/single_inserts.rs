@@ -83,8 +83,8 @@ async fn relaxed(plan: &RunPlan) -> Result<(), Failure> {
         clients: 32,
         first: 0,
         rows: 1,
-        work: Some(Workload::Insert(Durability::Relaxed)),
-        make: Arc::new(insert),
+        workload: Some(Workload::Insert(Durability::Relaxed)),
+        make_body: Arc::new(insert),
         expected: ExpectedResponse::Rows(1),
     };
     comparison.run(plan, &server, &root).await
@@ -186,8 +186,8 @@ async fn synced(plan: &RunPlan) -> Result<(), Failure> {
                 // Use an id range that no other measurement uses.
                 first: (clients as u64) << 40,
                 rows: 1,
-                work: Some(Workload::Insert(Durability::Sync)),
-                make: Arc::new(insert),
+                workload: Some(Workload::Insert(Durability::Sync)),
+                make_body: Arc::new(insert),
                 expected: ExpectedResponse::Rows(1),
             };
             plan.durable(comparison.run(plan, &server, &root)).await?;

@@ -48,8 +48,8 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
             clients: 32,
             first: 0,
             rows,
-            work: None,
-            make: insert(rows),
+            workload: None,
+            make_body: insert(rows),
             expected: ExpectedResponse::Rows(rows),
         };
         comparison.run(plan, &server, &root).await?;

@@ -59,7 +59,7 @@ impl Totals {
 pub struct Connection {
     pub stream: TcpStream,
     pub phase: Phase,
-    pub begun_ns: u64,
+    pub started_ns: u64,
     pub changes: u32,
     /// The start of a frame that has not been fully received.
     partial_frame: Vec<u8>,
@@ -72,7 +72,7 @@ impl Connection {
         Self {
             stream,
             phase: Phase::Connecting,
-            begun_ns: now_ns(),
+            started_ns: now_ns(),
             changes: 0,
             partial_frame: Vec::new(),
             out: Vec::new(),
@@ -119,17 +119,17 @@ impl Connection {
     pub fn receive(
         &mut self,
         bytes: &[u8],
-        tally: &mut Totals,
+        totals: &mut Totals,
         progress: &Progress,
     ) -> Result<(), Failure> {
         if self.partial_frame.is_empty() {
-            let taken = self.frames(bytes, tally, progress)?;
+            let taken = self.frames(bytes, totals, progress)?;
             self.partial_frame.extend_from_slice(&bytes[taken..]);
             return Ok(());
         }
         let mut held = std::mem::take(&mut self.partial_frame);
         held.extend_from_slice(bytes);
-        let taken = self.frames(&held, tally, progress)?;
+        let taken = self.frames(&held, totals, progress)?;
         held.drain(..taken);
         if !held.is_empty() || held.capacity() <= KEPT_BYTES {
             self.partial_frame = held;
@@ -141,7 +141,7 @@ impl Connection {
     fn frames(
         &mut self,
         bytes: &[u8],
-        tally: &mut Totals,
+        totals: &mut Totals,
         progress: &Progress,
     ) -> Result<usize, Failure> {
         let mut taken = 0;
@@ -155,15 +155,15 @@ impl Connection {
         while let Some(received) = websocket_frame::first(&bytes[taken..])? {
             match received.opcode {
                 websocket_frame::TEXT if received.payload.starts_with(CHANGE) => {
-                    if tally.sample.is_empty() {
+                    if totals.sample.is_empty() {
                         let whole = &bytes[taken..taken + received.bytes];
-                        tally.sample.extend_from_slice(whole);
+                        totals.sample.extend_from_slice(whole);
                     }
-                    self.change(received.payload, tally, progress)?;
+                    self.change(received.payload, totals, progress)?;
                 }
-                websocket_frame::TEXT => self.message(received.payload, tally)?,
+                websocket_frame::TEXT => self.message(received.payload, totals)?,
                 websocket_frame::PING => {
-                    tally.pings += 1;
+                    totals.pings += 1;
                     let mut pong = Vec::new();
                     websocket_frame::append(
                         &mut pong,
@@ -186,7 +186,7 @@ impl Connection {
     fn change(
         &mut self,
         message: &[u8],
-        tally: &mut Totals,
+        totals: &mut Totals,
         progress: &Progress,
     ) -> Result<(), Failure> {
         let now_ns = now_ns();
@@ -197,7 +197,7 @@ impl Connection {
                 let text = String::from_utf8_lossy(message);
                 return Err(format!("received a change for another subscription: {text}").into());
             }
-            tally
+            totals
                 .latency
                 .record(now_ns.saturating_sub(marker.sent_ns) / 1_000)?;
         }
@@ -206,7 +206,7 @@ impl Connection {
     }
 
     /// Handles a message of the handshake or of the initial snapshot.
-    fn message(&mut self, message: &[u8], tally: &mut Totals) -> Result<(), Failure> {
+    fn message(&mut self, message: &[u8], totals: &mut Totals) -> Result<(), Failure> {
         if message.starts_with(AUTHENTICATED) && self.phase == Phase::Authenticating {
             self.phase = Phase::Loading { left: 0 };
             return Ok(());
@@ -214,7 +214,7 @@ impl Connection {
         let about = if message.starts_with(ACK) {
             message
         } else if message.starts_with(BATCH) {
-            tally.rows += count(message, br#""_seq":""#) as u64;
+            totals.rows += count(message, br#""_seq":""#) as u64;
             &message[message.len().saturating_sub(CONTROL_BYTES_MAX)..]
         } else {
             return Err(format!("unexpected message: {}", String::from_utf8_lossy(message)).into());
@@ -228,7 +228,7 @@ impl Connection {
             };
         }
         if let Some(seq) = control.last_seq_id {
-            tally.last_seq = tally.last_seq.min(seq.0);
+            totals.last_seq = totals.last_seq.min(seq.0);
         }
         match &mut self.phase {
             Phase::Loading { left: 1 } => self.phase = Phase::Live,

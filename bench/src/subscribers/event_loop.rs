@@ -44,10 +44,10 @@ struct Task {
     end: usize,
     pending: usize,
     pending_max: usize,
-    begun_ns: u64,
+    started_ns: u64,
     redials: usize,
     each: Histogram<u64>,
-    answers: [Vec<u8>; 2],
+    responses: [Vec<u8>; 2],
     reply: Reply<OpenResult>,
 }
 
@@ -65,7 +65,7 @@ pub struct EventLoop {
     commands: Receiver<Command>,
     progress: Arc<Progress>,
     connections: Vec<Connection>,
-    tally: Totals,
+    totals: Totals,
     task: Option<Task>,
     buffer: Vec<u8>,
     /// Total number of sockets opened.
@@ -87,7 +87,7 @@ impl EventLoop {
             commands,
             progress,
             connections: Vec::new(),
-            tally: Totals::new()?,
+            totals: Totals::new()?,
             task: None,
             buffer: vec![0; READ_BYTES],
             opened: 0,
@@ -103,7 +103,7 @@ impl EventLoop {
             for event in events.iter() {
                 if event.token == WAKE {
                     woken = true;
-                } else if let Err(failure) = self.ready(event) {
+                } else if let Err(failure) = self.handle_event(event) {
                     return self.fail(failure, event.token);
                 }
             }
@@ -155,15 +155,15 @@ impl EventLoop {
                 self.begin(Kind::Subscribe, script, range, pending_max, reply)?;
             }
             Command::Take(reply) => {
-                let tally = std::mem::replace(&mut self.tally, Totals::new()?);
+                let totals = std::mem::replace(&mut self.totals, Totals::new()?);
                 let changes = self.connections.iter_mut();
                 let received = ReceivedChanges {
                     changes: changes
                         .map(|connection| std::mem::take(&mut connection.changes))
                         .collect(),
-                    latency: tally.latency,
-                    pings: tally.pings,
-                    sample: tally.sample,
+                    latency: totals.latency,
+                    pings: totals.pings,
+                    sample: totals.sample,
                 };
                 let _ = reply.send(Ok(received));
             }
@@ -183,8 +183,8 @@ impl EventLoop {
         pending_max: usize,
         reply: Reply<OpenResult>,
     ) -> Result<(), Failure> {
-        self.tally.rows = 0;
-        self.tally.last_seq = u64::MAX;
+        self.totals.rows = 0;
+        self.totals.last_seq = u64::MAX;
         self.task = Some(Task {
             script,
             kind,
@@ -192,10 +192,10 @@ impl EventLoop {
             end,
             pending: 0,
             pending_max,
-            begun_ns: now_ns(),
+            started_ns: now_ns(),
             redials: 0,
             each: Histogram::new(3)?,
-            answers: Default::default(),
+            responses: Default::default(),
             reply,
         });
         self.advance()
@@ -213,19 +213,19 @@ impl EventLoop {
             match task.kind {
                 Kind::Open => self.connect(socket)?,
                 Kind::Subscribe => {
-                    self.connections[socket].begun_ns = now_ns();
+                    self.connections[socket].started_ns = now_ns();
                     self.subscribe(socket)?;
                 }
             }
         }
         if let Some(task) = self.task.take_if(|task| task.pending == 0) {
-            let elapsed = Duration::from_nanos(now_ns() - task.begun_ns);
+            let elapsed = Duration::from_nanos(now_ns() - task.started_ns);
             let _ = task.reply.send(Ok(OpenResult {
                 elapsed,
                 each: task.each,
-                rows: self.tally.rows,
-                last_seq: self.tally.last_seq,
-                responses: task.answers,
+                rows: self.totals.rows,
+                last_seq: self.totals.last_seq,
+                responses: task.responses,
             }));
         }
         Ok(())
@@ -255,9 +255,9 @@ impl EventLoop {
             return Err(format!("{REDIALS_MAX} connections were reset").into());
         }
         let stream = self.dial(socket)?;
-        let begun_ns = self.connections[socket].begun_ns;
+        let started_ns = self.connections[socket].started_ns;
         self.connections[socket] = Connection::new(stream);
-        self.connections[socket].begun_ns = begun_ns;
+        self.connections[socket].started_ns = started_ns;
         Ok(())
     }
 
@@ -274,7 +274,7 @@ impl EventLoop {
         connection.send_messages((0..count).map(|number| (task.script.message)(socket, number)))
     }
 
-    fn ready(&mut self, event: Event) -> Result<(), Failure> {
+    fn handle_event(&mut self, event: Event) -> Result<(), Failure> {
         let socket = usize::try_from(event.token)?;
         let connection = &mut self.connections[socket];
         if connection.phase == Phase::Connecting {
@@ -319,15 +319,15 @@ impl EventLoop {
                 && let Some(task) = &mut self.task
             {
                 let part = usize::from(matches!(before, Phase::Loading { .. }));
-                task.answers[part].extend_from_slice(&self.buffer[..bytes]);
+                task.responses[part].extend_from_slice(&self.buffer[..bytes]);
             }
-            connection.receive(&self.buffer[..bytes], &mut self.tally, &self.progress)?;
+            connection.receive(&self.buffer[..bytes], &mut self.totals, &self.progress)?;
             let after = connection.phase;
             if after == (Phase::Loading { left: 0 }) {
                 self.subscribe(socket)?;
             }
             if self.connections[socket].phase == Phase::Live && before != Phase::Live {
-                self.live(socket)?;
+                self.mark_live(socket)?;
             }
             // A short read means that the socket is drained. Epoll reports when more data arrives.
             if bytes < self.buffer.len() && !event.closed {
@@ -337,11 +337,11 @@ impl EventLoop {
     }
 
     /// Records that all of a socket's subscriptions are live.
-    fn live(&mut self, socket: usize) -> Result<(), Failure> {
-        let begun_ns = self.connections[socket].begun_ns;
+    fn mark_live(&mut self, socket: usize) -> Result<(), Failure> {
+        let started_ns = self.connections[socket].started_ns;
         if let Some(task) = &mut self.task {
             task.pending -= 1;
-            task.each.record((now_ns() - begun_ns) / 1_000)?;
+            task.each.record((now_ns() - started_ns) / 1_000)?;
         }
         self.advance()
     }

@@ -126,8 +126,8 @@ fn ctrl_c_keeps_partial_results_and_removes_the_data() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut said = BufReader::new(run.stderr.take().unwrap()).lines();
-    assert!(said.any(|line| line.unwrap().starts_with("I1 ")));
+    let mut progress_lines = BufReader::new(run.stderr.take().unwrap()).lines();
+    assert!(progress_lines.any(|line| line.unwrap().starts_with("I1 ")));
     // SAFETY: the call only sends a signal, and the child has not been reaped yet.
     assert_eq!(
         unsafe { libc::kill(run.id().cast_signed(), libc::SIGINT) },

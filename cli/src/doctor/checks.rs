@@ -186,11 +186,11 @@ pub fn root_credential(settings: &Settings, address: &str) -> Option<Finding> {
     if !is_loopback(address) {
         return None;
     }
-    let folder = settings.text("data.dir")?;
-    let file = Path::new(&folder).join("root-credential");
+    let directory = settings.text("data.dir")?;
+    let file = Path::new(&directory).join("root-credential");
     if !file.is_absolute() {
         let message =
-            format!("not checked: the server's data directory `{folder}` is a relative path");
+            format!("not checked: the server's data directory `{directory}` is a relative path");
         let hint = "change root's password, then delete root-credential in that directory";
         return Some(Finding::warn("root", message, hint));
     }
@@ -270,8 +270,8 @@ mod tests {
         ]);
         assert_eq!(listed(&current, mixed).unwrap(), r#""a", "d""#);
         assert_eq!(listed(&current, serde_json::json!([["c", "denied"]])), None);
-        let of_older_server = listed(&["user_id"], serde_json::json!([["a"]]));
-        assert_eq!(of_older_server.unwrap(), r#""a""#);
+        let older_server_result = listed(&["user_id"], serde_json::json!([["a"]]));
+        assert_eq!(older_server_result.unwrap(), r#""a""#);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use kalam_link::Field;
 
 use super::column_names::normalized_name;
 use super::error::Error;
-use super::print_warnings::{Notices, listed};
+use super::print_warnings::{Notices, format_list};
 
 /// The mapping from input columns to table columns.
 pub struct ColumnMapping {
@@ -124,13 +124,13 @@ impl ColumnMapping {
         }
         let left_out = format!(
             "skipped because the table has no such column: {}",
-            listed(&extra)
+            format_list(&extra)
         );
         match columns.is_empty() {
             true => notices.warn(left_out),
             false => notices.warn(format_args!(
                 "{left_out}; the input has no values for {}",
-                listed(&columns)
+                format_list(&columns)
             )),
         }
         Ok(())

@@ -210,9 +210,9 @@ impl Converter {
         }
     }
 
-    fn warn(&mut self, remark: ConversionWarning) {
-        if !self.warnings.contains(&remark) {
-            self.warnings.push(remark);
+    fn warn(&mut self, warning: ConversionWarning) {
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
         }
     }
 }

@@ -248,11 +248,11 @@ impl<'a> Tokenizer<'a> {
     }
 
     fn take(&mut self, wanted: char) -> bool {
-        let there = self.next_is(wanted);
-        if there {
+        let is_next = self.next_is(wanted);
+        if is_next {
             self.rest.next();
         }
-        there
+        is_next
     }
 
     fn peek_is_word(&mut self) -> bool {
@@ -399,13 +399,13 @@ mod tests {
 
     #[test]
     fn stdin_and_stdout_select_the_standard_streams() {
-        let places = [
+        let locations = [
             ("a to stdout", "-"),
             ("a to 'stdout'", "stdout"),
             ("a to stdin", "stdin"),
             ("a from STDIN (format csv)", "-"),
         ];
-        for (text, place) in places {
+        for (text, place) in locations {
             let found = match parse(text).unwrap() {
                 CopyCommand::Import(args) => args.file,
                 CopyCommand::Export(args) => args.to,

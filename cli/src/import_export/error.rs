@@ -8,7 +8,7 @@ use parquet::errors::ParquetError;
 
 use super::file_format::Format;
 use super::format_inference::Ambiguity;
-use super::print_warnings::listed;
+use super::print_warnings::format_list;
 
 /// An error that aborts an import or export.
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +54,7 @@ pub enum Error {
         shown: String,
         columns: Vec<String>,
     },
-    #[error("the table has none of the input's columns: {}", listed(names))]
+    #[error("the table has none of the input's columns: {}", format_list(names))]
     NoCommonColumn {
         names: Vec<String>,
         columns: Vec<String>,
@@ -74,7 +74,7 @@ pub enum Error {
         option: &'static str,
         column: String,
     },
-    #[error("`{value}` is not one of {}", listed(known))]
+    #[error("`{value}` is not one of {}", format_list(known))]
     UnknownValue { value: String, known: Vec<String> },
     #[error("the delimiter could be either {first:?} or {second:?}")]
     TwoDelimiters { first: char, second: char },
@@ -162,8 +162,8 @@ pub enum Error {
     },
     #[error("cannot resume: the earlier run ended a batch at line {line}, but this run does not")]
     BatchMismatch { line: u64 },
-    #[error("{refused} rows were rejected, more than --max-rejects {max}")]
-    TooManyRejected { refused: u64, max: u64 },
+    #[error("{rejected} rows were rejected, more than --max-rejects {max}")]
+    TooManyRejected { rejected: u64, max: u64 },
     #[error("cannot get random bytes from the operating system")]
     Random(#[source] getrandom::Error),
     #[error("cannot listen for Ctrl-C: {0}")]
@@ -195,18 +195,18 @@ impl Error {
             }
             Self::NoHeader { columns, .. } => format!(
                 "the columns are {}; use --no-header to fill them in this order, --skip-lines to skip leading lines, or --delimiter to set the field separator",
-                listed(columns)
+                format_list(columns)
             ),
             Self::NoCommonColumn { columns, .. } => format!(
                 "the table's columns are {}; if the JSON rows are nested under a key, extract them with `jq .KEY`",
-                listed(columns)
+                format_list(columns)
             ),
             Self::UndetectedEncoding { likely, word, .. } => {
                 format!(
                     "specify the encoding: --encoding {likely} reads '{word}' there; use --encoding windows-1252 for Western European text"
                 )
             }
-            Self::NoSheet { sheets, .. } => format!("its sheets are {}", listed(sheets)),
+            Self::NoSheet { sheets, .. } => format!("its sheets are {}", format_list(sheets)),
             other => other.fixed_hint()?.to_owned(),
         })
     }

@@ -78,7 +78,7 @@ impl Location {
     }
 
     /// Returns whether `path` is the same file as this input, possibly under another name.
-    pub fn reads(&self, path: &Path) -> bool {
+    pub fn is_same_file(&self, path: &Path) -> bool {
         let identity = |path: &Path| {
             let metadata = std::fs::metadata(path).ok()?;
             Some((metadata.dev(), metadata.ino()))
@@ -161,7 +161,7 @@ impl CsvOptions {
     }
 
     /// Returns an option that is set but has no effect on an import of `format`.
-    pub fn without_effect(&self, format: Format) -> Option<&'static str> {
+    pub fn ineffective_option(&self, format: Format) -> Option<&'static str> {
         match format {
             Format::Csv | Format::Tsv => None,
             _ if self.delimiter.is_some() => Some("--delimiter"),

@@ -242,22 +242,22 @@ async fn send(
         started: Instant::now(),
     };
     let (sender, receiver) = mpsc::channel(run.in_flight);
-    let driven = run
+    let drive_result = run
         .drive(receiver, read(source, state, sender), interrupts)
         .await;
     let mut progress = lock(&run.writer.progress);
     let may_have_stored = args.resume || progress.possible_writes > 0;
     // Keep a new table if it may have rows and the import finished, or was interrupted by Ctrl-C or a server error.
-    if may_have_stored && matches!(driven, Ok(_) | Err(Error::Link(_))) {
+    if may_have_stored && matches!(drive_result, Ok(_) | Err(Error::Link(_))) {
         *new_table = None;
     }
     let keeps_rows = may_have_stored && new_table.is_none();
-    match driven {
+    match drive_result {
         Ok(false) | Err(_) if keeps_rows => progress.save()?,
         _ => progress.finish()?,
     }
     let state = &progress.state;
-    if driven.is_err() && keeps_rows && state.rows > 0 {
+    if drive_result.is_err() && keeps_rows && state.rows > 0 {
         let (rows, line) = (pluralize(state.rows, "row"), state.last_line);
         Notices::new(bar.clone()).note(format_args!(
             "imported {rows} before the error, up to line {line}"
@@ -270,7 +270,7 @@ async fn send(
         rejected: state.refused,
         skipped: state.skipped,
         last_line: state.last_line,
-        end: if driven? {
+        end: if drive_result? {
             Completion::Complete
         } else {
             Completion::Interrupted { resumable }
@@ -291,7 +291,11 @@ fn show_length(bar: &ProgressBar, source: &RowSource) {
 /// Describes the input, and checks that `--rejects` would not overwrite it.
 fn input_of(args: &Args) -> Result<Input, Error> {
     let location = Location::new(args.file.clone());
-    if let Some(path) = args.rejects.as_ref().filter(|path| location.reads(path)) {
+    if let Some(path) = args
+        .rejects
+        .as_ref()
+        .filter(|path| location.is_same_file(path))
+    {
         return Err(Error::RejectsAreInput { path: path.clone() });
     }
     Ok(Input {
@@ -402,8 +406,8 @@ impl ImportRun {
             .set_message(format!("{} rows, {speed:.0} rows/s,", state.rows));
         match self.max_rejects {
             Some(max) if state.refused > max => {
-                let refused = state.refused;
-                Err(Error::TooManyRejected { refused, max })
+                let rejected = state.refused;
+                Err(Error::TooManyRejected { rejected, max })
             }
             _ => Ok(()),
         }

@@ -52,7 +52,7 @@ pub fn split_into_batches(
     let mut bytes = 0;
     loop {
         let row = source.next()?;
-        let ended = row.is_none();
+        let is_at_end = row.is_none();
         if let Some(row) = row {
             bytes += row.input.len();
             batch.push(row);
@@ -63,13 +63,13 @@ pub fn split_into_batches(
             .batch_rows
             .min(rows_that_fit(source.columns.filled().len()));
         let full = batch.len() >= rows_max || bytes >= BATCH_BYTES_MAX;
-        if batch.is_empty() || !(full || ended) {
-            if ended {
+        if batch.is_empty() || !(full || is_at_end) {
+            if is_at_end {
                 return Ok(());
             }
             continue;
         }
-        let ready = ready(number, source.fields(), std::mem::take(&mut batch));
+        let ready = build_batch(number, source.fields(), std::mem::take(&mut batch));
         bytes = 0;
         if number + 1 == state.batches && ready.last_line != state.last_line {
             return Err(Error::BatchMismatch {
@@ -87,7 +87,7 @@ pub fn rows_that_fit(columns: usize) -> usize {
     PARAMETERS_MAX / columns.max(1)
 }
 
-fn ready(number: u64, columns: Vec<Field>, all: Vec<Row>) -> Batch {
+fn build_batch(number: u64, columns: Vec<Field>, all: Vec<Row>) -> Batch {
     let last_line = all.last().map_or(0, |row| row.line);
     let mut rows = Vec::with_capacity(all.len());
     let mut rejected = Vec::new();
@@ -193,7 +193,9 @@ impl BatchWriter {
                 rows: first,
             });
         }
-        written.rejected.sort_by_key(|refused| refused.line);
+        written
+            .rejected
+            .sort_by_key(|rejected_row| rejected_row.line);
         Ok((batch.number, written))
     }
 

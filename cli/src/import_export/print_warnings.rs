@@ -55,7 +55,7 @@ pub fn excerpt(text: &str) -> String {
 }
 
 /// Formats a list of names for a message, truncating a long list.
-pub fn listed(names: &[impl AsRef<str>]) -> String {
+pub fn format_list(names: &[impl AsRef<str>]) -> String {
     let shown = names.iter().take(LISTED_MAX);
     let shown: Vec<_> = shown
         .map(|name| format!("`{}`", excerpt(name.as_ref())))

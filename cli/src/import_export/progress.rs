@@ -88,11 +88,11 @@ impl Progress {
             }
         }
         let number = self.state.batches.to_string();
-        let is_of_batch = |id: &str| {
+        let belongs_to_batch = |id: &str| {
             id.strip_prefix(number.as_str())
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
-        self.state.halved.retain(|id| !is_of_batch(id));
+        self.state.halved.retain(|id| !belongs_to_batch(id));
         self.state.batches += 1;
         self.state.rows += written.rows;
         self.state.skipped += written.skipped;

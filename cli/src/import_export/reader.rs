@@ -145,7 +145,7 @@ impl Input {
     ) -> Result<Box<dyn Reader>, Error> {
         self.options.check(self.format)?;
         self.csv.check(self.format)?;
-        if let Some(option) = self.csv.without_effect(self.format) {
+        if let Some(option) = self.csv.ineffective_option(self.format) {
             notices.warn(Error::NotForFormat {
                 option,
                 format: self.format,

@@ -84,7 +84,7 @@ impl RowSource {
                     .warn("the file grew during the import; the added rows are skipped");
                 return Ok(None);
             }
-            (Some(row), 1..) if self.columns.knows(row.names) => row,
+            (Some(row), 1..) if self.columns.has_seen_columns(row.names) => row,
             _ => {
                 return Err(Error::Changed {
                     name: self.input.location.to_string(),

@@ -126,7 +126,7 @@ impl ImportState {
 
     /// Checks that the state belongs to `plan`, and names the first difference if it does not.
     pub fn check(&self, plan: &ImportPlan, path: &Path) -> Result<(), Error> {
-        let mine = &self.plan;
+        let saved = &self.plan;
         let differs = |what, before: String| {
             Err(Error::StateMismatch {
                 state: path.to_owned(),
@@ -134,29 +134,32 @@ impl ImportState {
                 before,
             })
         };
-        if mine.server != plan.server {
-            return differs("server", mine.server.clone());
+        if saved.server != plan.server {
+            return differs("server", saved.server.clone());
         }
-        if mine.user != plan.user {
-            return differs("user", mine.user.clone());
+        if saved.user != plan.user {
+            return differs("user", saved.user.clone());
         }
-        if mine.table != plan.table {
-            return differs("--into", mine.table.clone());
+        if saved.table != plan.table {
+            return differs("--into", saved.table.clone());
         }
-        if mine.columns != plan.columns {
-            return differs("list of columns", mine.columns.join(","));
+        if saved.columns != plan.columns {
+            return differs("list of columns", saved.columns.join(","));
         }
-        if mine.batch_rows != plan.batch_rows {
-            return differs("--batch-rows", mine.batch_rows.to_string());
+        if saved.batch_rows != plan.batch_rows {
+            return differs("--batch-rows", saved.batch_rows.to_string());
         }
-        if mine.input != plan.input {
+        if saved.input != plan.input {
             return differs(
                 "input",
-                format!("{} bytes, and the file has changed since", mine.input.bytes),
+                format!(
+                    "{} bytes, and the file has changed since",
+                    saved.input.bytes
+                ),
             );
         }
-        if mine != plan {
-            let before = serde_json::to_string(mine).unwrap_or_default();
+        if saved != plan {
+            let before = serde_json::to_string(saved).unwrap_or_default();
             return differs("plan", before);
         }
         Ok(())

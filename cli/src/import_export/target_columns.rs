@@ -75,18 +75,18 @@ impl TargetColumns {
     }
 
     /// Returns whether format inference has seen all of these input columns.
-    pub fn knows(&self, names: &[String]) -> bool {
+    pub fn has_seen_columns(&self, names: &[String]) -> bool {
         names.len() == self.mapping.targets.len()
     }
 
     /// Returns whether the input's own types make format inference unnecessary.
     pub fn have_types(&self, types: &BTreeMap<usize, DataType>) -> bool {
         let kind = |data_type| (convert::is_number(data_type), convert::is_time(data_type));
-        let suits = |(place, own): (&usize, &DataType)| {
-            self.mapping.targets[*place]
+        let is_suitable = |(position, own): (&usize, &DataType)| {
+            self.mapping.targets[*position]
                 .is_none_or(|target| kind(self.mapping.fields[target].data_type) == kind(*own))
         };
-        !types.is_empty() && types.iter().all(suits)
+        !types.is_empty() && types.iter().all(is_suitable)
     }
 
     pub fn observe(&mut self, row: RawRow<'_>, notices: &mut Notices) {
@@ -94,16 +94,16 @@ impl TargetColumns {
         if self.leading == 0 {
             self.lead_with_first_row(&row);
         }
-        for (place, cell) in row.cells.into_iter().flatten() {
-            if let Some(target) = self.mapping.targets[place] {
+        for (position, cell) in row.cells.into_iter().flatten() {
+            if let Some(target) = self.mapping.targets[position] {
                 let cell = cell.for_column(self.mapping.fields[target].data_type);
                 self.inferences[target].observe(&cell, row.line);
-            } else if row.names[place].is_empty()
+            } else if row.names[position].is_empty()
                 && self.input.columns.is_empty()
                 && !cell.is_blank()
-                && self.unnamed.insert(place)
+                && self.unnamed.insert(position)
             {
-                let (number, shown, line) = (place + 1, convert::shown(&cell), row.line);
+                let (number, shown, line) = (position + 1, convert::shown(&cell), row.line);
                 notices.warn(format_args!(
                     "skipped because it has no name: column {number} ('{shown}' on line {line})"
                 ));
@@ -118,8 +118,10 @@ impl TargetColumns {
             filled, targets, ..
         } = &mut self.mapping;
         if row.input.starts_with('{') {
-            let place = |target| targets.iter().position(|own| *own == Some(target));
-            filled.sort_by_cached_key(|target| place(*target).map(|place| &row.names[place]));
+            let position = |target| targets.iter().position(|own| *own == Some(target));
+            filled.sort_by_cached_key(|target| {
+                position(*target).map(|position| &row.names[position])
+            });
         }
         self.leading = filled.len();
     }
@@ -169,7 +171,7 @@ impl TargetColumns {
     ) -> Result<Option<Params>, Rejection> {
         let format = self.input.format;
         if format.is_json() {
-            let is_known = |(place, _): &(usize, _)| self.mapping.targets[*place].is_some();
+            let is_known = |(position, _): &(usize, _)| self.mapping.targets[*position].is_some();
             if self.leading == 0 || !(cells.is_empty() || cells.iter().any(is_known)) {
                 return Err(Rejection::NoKnownKey);
             }
@@ -206,24 +208,24 @@ impl TargetColumns {
         notices: &mut Notices,
     ) -> Result<Params, Rejection> {
         let mut values: Params = vec![None; self.converters.len()];
-        for (place, cell) in cells {
-            let Some(target) = self.mapping.targets[place] else {
+        for (position, cell) in cells {
+            let Some(target) = self.mapping.targets[position] else {
                 continue;
             };
             let column = || self.mapping.fields[target].name.clone();
             let converter = &mut self.converters[target];
-            let remarked = converter.warnings.len();
+            let known_warnings = converter.warnings.len();
             let value = converter.parameter(cell);
-            for remark in &converter.warnings[remarked..] {
+            for warning in &converter.warnings[known_warnings..] {
                 notices.warn(format_args!(
                     "{}: {} (first on line {line})",
                     column(),
-                    remark.text()
+                    warning.text()
                 ));
             }
             let value = value.map_err(|source| match self.input.format.is_delimited() {
                 true => Rejection::Field {
-                    field: place + 1,
+                    field: position + 1,
                     column: column(),
                     source,
                 },
@@ -251,13 +253,13 @@ impl TargetColumns {
 fn check_named<T: convert::Convention>(
     given: &[ForColumn<T>],
     fields: &[Field],
-    suits: fn(DataType) -> bool,
+    is_suitable: fn(DataType) -> bool,
 ) -> Result<(), Error> {
     for given in given {
         if let Some(column) = &given.column
             && !fields
                 .iter()
-                .any(|field| given.names(&field.name) && suits(field.data_type))
+                .any(|field| given.names(&field.name) && is_suitable(field.data_type))
         {
             return Err(Error::NotForColumn {
                 option: T::OPTION,

@@ -178,8 +178,8 @@ fn identifier(text: &str) -> Option<usize> {
     }
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let end = text.find(|c| !is_part(c)).unwrap_or(text.len());
-    let starts_well = !text.starts_with(|c: char| c.is_ascii_digit());
-    (end > 0 && starts_well).then_some(end)
+    let has_valid_start = !text.starts_with(|c: char| c.is_ascii_digit());
+    (end > 0 && has_valid_start).then_some(end)
 }
 
 pub fn quoted(name: &str) -> String {

@@ -55,7 +55,7 @@ pub fn write_expanded(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io:
         writeln!(
             out,
             "{}",
-            style.paint.apply(Ansi::new().fg(Color::DarkGray), &line)
+            style.colors.apply(Ansi::new().fg(Color::DarkGray), &line)
         )?;
         for (name, (field, cell)) in names.iter().zip(rows.cells(row)) {
             let pad = " ".repeat(width - name.width());

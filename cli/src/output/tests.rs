@@ -28,7 +28,7 @@ fn written(format: Format, columns: &[(&str, DataType)], rows: &[Json]) -> Strin
         format,
         null: "NULL".into(),
         header: Header::Shown,
-        paint: ColorMode::Plain,
+        colors: ColorMode::Plain,
     };
     let mut out = Vec::new();
     let rows = Rows {

@@ -151,10 +151,14 @@ fn is_before_table(code: &[(Piece, &str)]) -> bool {
     let code = without_if_exists(code);
     match code {
         [.., (_, "\\"), (_, command)] => ["d", "di"].contains(command),
-        [.., (_, before), (_, word)] if is(before, &["DO"]) && is(word, &["UPDATE"]) => false,
+        [.., (_, before), (_, word)]
+            if is_any_of(before, &["DO"]) && is_any_of(word, &["UPDATE"]) =>
+        {
+            false
+        }
         // `DESC` means DESCRIBE only as the first word. Elsewhere it is a sort order.
-        [(_, word)] if is(word, &["DESC"]) => true,
-        [.., (Piece::Word, word)] => is(word, BEFORE_TABLE),
+        [(_, word)] if is_any_of(word, &["DESC"]) => true,
+        [.., (Piece::Word, word)] => is_any_of(word, BEFORE_TABLE),
         [list @ .., (_, ",")] => is_in_from_list(list),
         _ => false,
     }
@@ -163,8 +167,8 @@ fn is_before_table(code: &[(Piece, &str)]) -> bool {
 fn is_before_namespace(code: &[(Piece, &str)]) -> bool {
     match without_if_exists(code) {
         [.., (_, "\\"), (_, command)] => *command == "dt",
-        [.., (_, tables), (_, word)] if is(tables, &["TABLES"]) => is(word, &["IN"]),
-        [.., (Piece::Word, word)] => is(word, &["USE", "NAMESPACE"]),
+        [.., (_, tables), (_, word)] if is_any_of(tables, &["TABLES"]) => is_any_of(word, &["IN"]),
+        [.., (Piece::Word, word)] => is_any_of(word, &["USE", "NAMESPACE"]),
         _ => false,
     }
 }
@@ -172,14 +176,16 @@ fn is_before_namespace(code: &[(Piece, &str)]) -> bool {
 /// Strips a trailing `IF EXISTS`, so that `DROP TABLE IF EXISTS` completes like `DROP TABLE`.
 fn without_if_exists<'a, 'b>(code: &'a [(Piece, &'b str)]) -> &'a [(Piece, &'b str)] {
     match code {
-        [rest @ .., (_, first), (_, exists)] if is(first, &["IF"]) && is(exists, &["EXISTS"]) => {
+        [rest @ .., (_, first), (_, exists)]
+            if is_any_of(first, &["IF"]) && is_any_of(exists, &["EXISTS"]) =>
+        {
             rest
         }
         _ => code,
     }
 }
 
-fn is(word: &str, any: &[&str]) -> bool {
+fn is_any_of(word: &str, any: &[&str]) -> bool {
     any.iter().any(|known| known.eq_ignore_ascii_case(word))
 }
 

@@ -37,17 +37,18 @@ impl SchemaCache {
     /// Returns the schema, after waiting briefly for loads in flight.
     #[must_use]
     pub fn get(&self) -> Arc<Schema> {
-        let (state, ended) = &*self.0;
+        let (state, load_finished) = &*self.0;
         let guard = state.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = ended.wait_timeout_while(guard, LOAD_WAIT_MAX, |state| state.loading > 0);
+        let waited =
+            load_finished.wait_timeout_while(guard, LOAD_WAIT_MAX, |state| state.loading > 0);
         let (guard, _) = waited.unwrap_or_else(PoisonError::into_inner);
         Arc::clone(&guard.schema)
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
-        let (state, ended) = &*self.0;
+        let (state, load_finished) = &*self.0;
         change(&mut state.lock().unwrap_or_else(PoisonError::into_inner));
-        ended.notify_all();
+        load_finished.notify_all();
     }
 
     /// Reloads the schema in the background. On failure the old schema stays, and the user's next statement reports the

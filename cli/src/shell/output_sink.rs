@@ -161,13 +161,13 @@ fn fits_on_screen(text: &[u8]) -> bool {
 }
 
 fn page(text: &[u8]) -> Result<(), Error> {
-    let given = |name| {
+    let from_env = |name| {
         std::env::var(name)
             .ok()
             .filter(|program| !program.trim().is_empty())
     };
-    let program = given("KALAM_PAGER")
-        .or_else(|| given("PAGER"))
+    let program = from_env("KALAM_PAGER")
+        .or_else(|| from_env("PAGER"))
         .unwrap_or_else(|| DEFAULT_PAGER.to_owned());
     let Ok(mut child) = start(&program, Stdio::inherit()) else {
         return print(text);

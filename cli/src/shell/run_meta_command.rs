@@ -253,13 +253,13 @@ async fn edit(shell: &mut Shell, file: Option<PathBuf>) -> Result<Flow, Error> {
     if !std::io::stdin().is_terminal() {
         return Err(Error::NoTerminal { name: "e" });
     }
-    let given = |name| {
+    let from_env = |name| {
         std::env::var(name)
             .ok()
             .filter(|program| !program.trim().is_empty())
     };
-    let editor = given("VISUAL")
-        .or_else(|| given("EDITOR"))
+    let editor = from_env("VISUAL")
+        .or_else(|| from_env("EDITOR"))
         .unwrap_or_else(|| "vi".to_owned());
     let temporary = tempfile::Builder::new()
         .suffix(".sql")
@@ -374,8 +374,13 @@ fn instances(shell: &mut Shell) -> Result<(), Error> {
         ]
     });
     let servers = defaults.servers.iter().map(|server| {
-        let folder = format!("local server, data in {}", server.data_dir.display());
-        vec![String::new(), server.url.clone(), String::new(), folder]
+        let description = format!("local server, data in {}", server.data_dir.display());
+        vec![
+            String::new(),
+            server.url.clone(),
+            String::new(),
+            description,
+        ]
     });
     let rows: Vec<Vec<String>> = logins.chain(servers).collect();
     text_rows(shell, &["name", "url", "user", "what"], &rows)

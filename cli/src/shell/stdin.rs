@@ -16,7 +16,7 @@ use crate::shell::Interrupts;
 pub async fn read_all(interrupts: &Interrupts) -> Result<Vec<u8>, Error> {
     let mut all = Vec::new();
     loop {
-        interrupts.interruptible(ready()).await?;
+        interrupts.interruptible(wait_until_readable()).await?;
         let mut stdin = io::stdin().lock();
         // Consume the whole buffer, because the readiness check does not see buffered bytes.
         let length = match stdin.fill_buf() {
@@ -48,7 +48,7 @@ pub async fn confirm(question: &str, interrupts: &Interrupts) -> Result<bool, Er
         .write_all(question.as_bytes())
         .and_then(|()| stderr.flush());
     asked.map_err(Error::Terminal)?;
-    interrupts.interruptible(ready()).await?;
+    interrupts.interruptible(wait_until_readable()).await?;
     let mut answer = String::new();
     io::stdin()
         .read_line(&mut answer)
@@ -57,7 +57,7 @@ pub async fn confirm(question: &str, interrupts: &Interrupts) -> Result<bool, Er
 }
 
 /// Waits until standard input is readable or closed. A terminal becomes readable after each complete line.
-async fn ready() -> Result<(), Error> {
+async fn wait_until_readable() -> Result<(), Error> {
     // SAFETY: standard input is never closed, so its descriptor stays valid for the life of the process.
     let watched = unsafe { AsyncFd::register_with_interest(io::stdin(), Interest::READABLE) };
     match watched {

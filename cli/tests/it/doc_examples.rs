@@ -83,14 +83,14 @@ fn without_time(line: &str) -> &str {
 
 /// Runs a shell command with `kalam` on the PATH and returns its output.
 fn shell(server: &Server, line: &str) -> String {
-    let program = Path::new(env!("CARGO_BIN_EXE_kalam"));
+    let binary = Path::new(env!("CARGO_BIN_EXE_kalam"));
     let path = std::env::var("PATH").unwrap_or_default();
-    let folder = program.parent().unwrap().display();
+    let directory = binary.parent().unwrap().display();
     let mut command = Command::new("sh");
     server.set_up(&mut command);
     let output = command
         .args(["-c", &format!("{line} 2>&1")])
-        .env("PATH", format!("{folder}:{path}"))
+        .env("PATH", format!("{directory}:{path}"))
         .current_dir(server.path(""))
         .output()
         .unwrap();
@@ -103,7 +103,7 @@ fn read(document: &str) -> String {
 }
 
 /// Replays a page's session and returns the server in its final state.
-fn play(document: &str) -> Server {
+fn replay_session(document: &str) -> Server {
     let text = read(document);
     let server = Server::start();
     let mut screens: HashMap<bool, Screen> = HashMap::new();
@@ -170,7 +170,7 @@ fn script(text: &str, url: &str) -> String {
 }
 
 /// Runs a page's shell commands and checks that they print only successful server responses.
-fn follow(document: &str, server: &Server) {
+fn run_shell_commands(document: &str, server: &Server) {
     let mut command = Command::new("bash");
     server.set_up(&mut command);
     let output = command
@@ -180,26 +180,26 @@ fn follow(document: &str, server: &Server) {
         .unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{document}: {errors}");
-    let answers = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
-    let answers: Vec<serde_json::Value> = answers.map(Result::unwrap).collect();
-    assert!(answers.len() > 2, "{document}: {answers:?}");
-    for answer in answers {
-        assert_eq!(answer["status"], "success", "{document}: {answer}");
+    let responses = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    let responses: Vec<serde_json::Value> = responses.map(Result::unwrap).collect();
+    assert!(responses.len() > 2, "{document}: {responses:?}");
+    for response in responses {
+        assert_eq!(response["status"], "success", "{document}: {response}");
     }
 }
 
 #[test]
 fn readme_examples_work() {
-    let server = play("README.md");
-    follow("README.md", &server);
+    let server = replay_session("README.md");
+    run_shell_commands("README.md", &server);
 }
 
 #[test]
 fn quick_start_examples_work() {
-    follow("docs/getting-started/quick-start.md", &Server::start());
+    run_shell_commands("docs/getting-started/quick-start.md", &Server::start());
 }
 
 #[test]
 fn shell_tour_examples_work() {
-    play("docs/getting-started/cli.md");
+    replay_session("docs/getting-started/cli.md");
 }

@@ -199,12 +199,12 @@ async fn rejected_rows_are_reported_and_the_others_are_imported() {
         ran.stderr.contains("imported 3 rows into io.t, 6 rejected"),
         "{ran:?}"
     );
-    let refused = std::fs::read_to_string(node.path("refused.ndjson")).unwrap();
-    let refused: Vec<Json> = refused
+    let rejected_rows = std::fs::read_to_string(node.path("refused.ndjson")).unwrap();
+    let rejected_rows: Vec<Json> = rejected_rows
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
-    let said: Vec<(u64, &str)> = refused
+    let reported: Vec<(u64, &str)> = rejected_rows
         .iter()
         .map(|row| {
             (
@@ -213,7 +213,7 @@ async fn rejected_rows_are_reported_and_the_others_are_imported() {
             )
         })
         .collect();
-    for ((line, reason), (expected, part)) in said.iter().zip([
+    for ((line, reason), (expected, part)) in reported.iter().zip([
         (3, "1 fields instead of 2"),
         (4, "VARCHAR"),
         (6, "field 1"),
@@ -221,11 +221,11 @@ async fn rejected_rows_are_reported_and_the_others_are_imported() {
         (8, "CONSTRAINT_VIOLATION"),
         (11, "quote"),
     ]) {
-        assert_eq!(*line, expected, "{said:?}");
+        assert_eq!(*line, expected, "{reported:?}");
         assert!(part == "VARCHAR" || reason.contains(part), "{reason}");
         assert!(ran.stderr.contains(&format!("line {line}: ")), "{ran:?}");
     }
-    assert_eq!(said.len(), 6, "{said:?}");
+    assert_eq!(reported.len(), 6, "{reported:?}");
     let found = node.rows("SELECT id, v FROM io.t ORDER BY id").await;
     assert_eq!(json!(found), json!([[1, "one"], [6, ""], [7, null]]));
 
@@ -241,8 +241,8 @@ async fn rejected_row_cannot_control_the_terminal() {
         .await;
     std::fs::write(node.path("in.csv"), "id,b\n1,\u{1b}[2J\n").unwrap();
     let ran = node.run(&["import", "in.csv", "--into", "io.t"]);
-    let said = r"line 2: field 2: '\u{1b}[2J' is not a valid BOOLEAN";
-    assert!(ran.stderr.contains(said), "{ran:?}");
+    let reported = r"line 2: field 2: '\u{1b}[2J' is not a valid BOOLEAN";
+    assert!(ran.stderr.contains(reported), "{ran:?}");
 }
 
 #[tokio::test]
@@ -261,8 +261,8 @@ async fn ndjson_may_begin_with_a_byte_order_mark() {
 
     std::fs::write(node.path("in.ndjson"), vec![b'['; (16 << 20) + 1]).unwrap();
     let ran = node.run(&import);
-    let said = "line 1 has more than 16777216 bytes";
-    assert!(ran.stderr.contains(said), "{}", ran.stderr);
+    let reported = "line 1 has more than 16777216 bytes";
+    assert!(ran.stderr.contains(reported), "{}", ran.stderr);
 }
 
 #[tokio::test]
@@ -289,8 +289,8 @@ async fn first_valid_ndjson_row_determines_the_columns() {
 
     std::fs::write(node.path("in.ndjson"), "id;v\n".repeat(500_000)).unwrap();
     let ran = node.run(&import);
-    let said = "lines of in.ndjson is a JSON object or array";
-    assert!(ran.stderr.contains(said), "{}", ran.stderr);
+    let reported = "lines of in.ndjson is a JSON object or array";
+    assert!(ran.stderr.contains(reported), "{}", ran.stderr);
 }
 
 #[tokio::test]
@@ -349,8 +349,8 @@ async fn rejects_file_never_overwrites_the_input() {
     std::fs::write(node.path("in.csv"), "id\n1\n").unwrap();
     std::fs::hard_link(node.path("in.csv"), node.path("same.csv")).unwrap();
     let assert_rejected = |ran: CommandOutput| {
-        let says_why = ran.stderr.contains("--rejects names the input itself");
-        assert!(says_why, "{ran:?}");
+        let explains_why = ran.stderr.contains("--rejects names the input itself");
+        assert!(explains_why, "{ran:?}");
     };
     for rejects in ["in.csv", "./in.csv", "same.csv"] {
         assert_rejected(node.run(&["import", "in.csv", "--into", "io.t", "--rejects", rejects]));

@@ -47,7 +47,7 @@ async fn with_file(file: &str) -> Node {
     node
 }
 
-async fn assert_all_there(node: &Node) {
+async fn assert_all_rows_imported(node: &Node) {
     let ids = 0..row_count() as u128;
     let sums = ids.fold([0_u128; 4], |[count, sum, products, lengths], id| {
         let body = format!("row, {id}").len() as u128;
@@ -135,7 +135,7 @@ async fn kill_and_resume(file: &str) {
     let all = format!("imported {} rows into io.t in ", row_count());
     assert!(resumed.stderr.starts_with(&all), "{resumed:?}");
     assert_eq!(state(&node, file), None);
-    assert_all_there(&node).await;
+    assert_all_rows_imported(&node).await;
 }
 
 #[tokio::test]
@@ -157,8 +157,8 @@ async fn interrupt_and_resume(file: &str) {
     let ran = CommandOutput::from(child.wait_with_output().unwrap());
     assert_eq!(ran.code, Some(130), "{ran:?}");
     let rows = state(&node, file).unwrap()["rows"].as_u64().unwrap();
-    let said = format!("interrupted: imported {rows} rows into io.t in ");
-    assert!(ran.stderr.starts_with(&said), "{ran:?}");
+    let expected_summary = format!("interrupted: imported {rows} rows into io.t in ");
+    assert!(ran.stderr.starts_with(&expected_summary), "{ran:?}");
     let header = u64::from(file == CSV);
     let line = format!("up to line {} was processed", rows + header);
     assert!(ran.stderr.contains(&line), "{ran:?}");
@@ -169,7 +169,7 @@ async fn interrupt_and_resume(file: &str) {
         "the reported count matches the table"
     );
     resume(&node, file, &[]).ok();
-    assert_all_there(&node).await;
+    assert_all_rows_imported(&node).await;
 }
 
 #[tokio::test]
@@ -187,9 +187,9 @@ async fn second_interrupt_does_not_wait_for_a_response() {
     let node = with_file(CSV).await;
     let mut child = start_partial_import(&node, CSV);
     node.server.send(libc::SIGSTOP);
-    let begun = Instant::now();
+    let started = Instant::now();
     while child.try_wait().unwrap().is_none() {
-        assert!(begun.elapsed() < WAIT_TIMEOUT, "it still waits");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "it still waits");
         // SAFETY: the call only sends a signal, and the child has not been reaped yet.
         unsafe { libc::kill(child.id().cast_signed(), libc::SIGINT) };
         std::thread::sleep(Duration::from_millis(20));
@@ -197,7 +197,7 @@ async fn second_interrupt_does_not_wait_for_a_response() {
     assert_eq!(child.wait().unwrap().code(), Some(130));
     node.server.send(libc::SIGCONT);
     resume(&node, CSV, &[]).ok();
-    assert_all_there(&node).await;
+    assert_all_rows_imported(&node).await;
 }
 
 #[tokio::test]
@@ -223,5 +223,5 @@ async fn import_resumes_only_on_the_same_server_and_user() {
         "{ran:?}"
     );
     resume(&node, CSV, &[]).ok();
-    assert_all_there(&node).await;
+    assert_all_rows_imported(&node).await;
 }

@@ -63,7 +63,7 @@ impl ReleasePage {
     }
 
     fn publish(&self, release: &str, program: &str) {
-        let (programs, release) = (self.path("programs"), self.path(release));
+        let (binaries, release) = (self.path("programs"), self.path(release));
         for (_, platform) in PLATFORMS {
             for name in [
                 "kalam",
@@ -72,12 +72,12 @@ impl ReleasePage {
                 "LICENSE",
                 "THIRD-PARTY-LICENSES.gz",
             ] {
-                write_program(&programs.join(name), &format!("{program} {platform}"));
+                write_program(&binaries.join(name), &format!("{program} {platform}"));
             }
             let mut archive = script("packaging/archive.sh");
             assert!(
                 archive
-                    .arg(&programs)
+                    .arg(&binaries)
                     .arg(platform)
                     .arg(&release)
                     .status()
@@ -92,8 +92,8 @@ impl ReleasePage {
 
     /// Runs the script as if `uname -s -m` printed `machine`, and returns its output.
     fn install(&self, machine: &str, version: &str) -> Result<String, String> {
-        let (system, processor) = machine.split_once(' ').unwrap();
-        let uname = format!("[ $1 = -s ] && echo {system} || echo {processor}");
+        let (system, architecture) = machine.split_once(' ').unwrap();
+        let uname = format!("[ $1 = -s ] && echo {system} || echo {architecture}");
         write_program(&self.path("tools/uname"), &uname);
         let path = format!(
             "{}:{}",

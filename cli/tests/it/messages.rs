@@ -284,15 +284,15 @@ fn colours_are_used_on_terminals_unless_overridden() {
 #[test]
 fn every_command_has_a_man_page() {
     let server = Server::start();
-    let program = server.out(&["man"]);
-    assert!(program.contains(".TH kalam 1"), "{program}");
+    let main_page = server.out(&["man"]);
+    assert!(main_page.contains(".TH kalam 1"), "{main_page}");
     for words in SUBCOMMANDS.into_iter().skip(1) {
         let page = server.out(&[&["man"], words].concat());
         let title = format!(".TH kalam-{} 1", words.join("-"));
         assert!(page.contains(&title), "{title}: {page}");
         assert!(
-            words.len() > 1 || program.contains(&format!("kalam\\-{}(1)", words[0])),
-            "{program}"
+            words.len() > 1 || main_page.contains(&format!("kalam\\-{}(1)", words[0])),
+            "{main_page}"
         );
     }
     let none = server.run(&["man", "nothing"], "");

@@ -89,13 +89,13 @@ async fn row_whose_number_would_be_rounded_is_rejected() {
     write(&node, columns);
     let ran = node.run(&["import", "in.parquet", "--into", "io.t"]);
     assert_eq!(ran.code, Some(1), "{ran:?}");
-    for said in [
+    for expected_message in [
         "line 2: `d`: a DOUBLE cannot store 9007199254740993 exactly",
         "line 3: `f`: a FLOAT cannot store 16777217 exactly",
         "line 4: ",
         "imported 1 row into io.t, 3 rejected",
     ] {
-        assert!(ran.stderr.contains(said), "{ran:?}");
+        assert!(ran.stderr.contains(expected_message), "{ran:?}");
     }
     let found = node.rows("SELECT id, CAST(d AS BIGINT), f FROM io.t").await;
     assert_eq!(json!(found), json!([[1, exact.to_string(), 16_777_216.0]]));
@@ -115,12 +115,12 @@ async fn pandas_timestamps_go_into_date_and_timestamp_columns() {
     ];
     write(&node, columns);
     let ran = node.run(&["import", "in.parquet", "--into", "t"]).ok();
-    for said in [
+    for expected_message in [
         "`extra`",
         "at: digits below the microsecond are truncated",
         "seen: milliseconds",
     ] {
-        assert!(ran.stderr.contains(said), "{ran:?}");
+        assert!(ran.stderr.contains(expected_message), "{ran:?}");
     }
     let found = node.rows("SELECT * FROM t").await;
     assert_eq!(json!(found), json!([[1, 1, 1_750_000_000_000_000_i64]]));

@@ -57,8 +57,8 @@ impl Terminal {
         ));
         let reader = master.try_clone().unwrap();
         let shared = Arc::clone(&screen);
-        let answers = master.try_clone().unwrap();
-        std::thread::spawn(move || read(reader, answers, &shared));
+        let replies = master.try_clone().unwrap();
+        std::thread::spawn(move || read(reader, replies, &shared));
         Self {
             child,
             master,
@@ -112,8 +112,8 @@ impl Terminal {
     pub fn is_colored(&self) -> bool {
         let screen = self.screen.0.lock().unwrap();
         let screen = screen.parser.screen();
-        let mut places = (0..ROWS).flat_map(|row| (0..COLUMNS).map(move |column| (row, column)));
-        places.any(|(row, column)| {
+        let mut positions = (0..ROWS).flat_map(|row| (0..COLUMNS).map(move |column| (row, column)));
+        positions.any(|(row, column)| {
             let cell = screen.cell(row, column);
             cell.is_some_and(|cell| cell.fgcolor() != vt100::Color::Default)
         })
@@ -150,7 +150,7 @@ impl Drop for Terminal {
     }
 }
 
-fn read(mut reader: File, mut answers: File, shared: &(Mutex<Screen>, Condvar)) {
+fn read(mut reader: File, mut replies: File, shared: &(Mutex<Screen>, Condvar)) {
     let mut buffer = [0_u8; 4096];
     loop {
         let count = reader.read(&mut buffer).unwrap_or(0);
@@ -160,7 +160,7 @@ fn read(mut reader: File, mut answers: File, shared: &(Mutex<Screen>, Condvar)) 
         // Reply to cursor position queries, as a real terminal does.
         if buffer[..count].windows(4).any(|bytes| bytes == b"\x1b[6n") {
             let (row, column) = screen.parser.screen().cursor_position();
-            let _ = write!(answers, "\x1b[{};{}R", row + 1, column + 1);
+            let _ = write!(replies, "\x1b[{};{}R", row + 1, column + 1);
         }
         shared.1.notify_all();
         if count == 0 {
@@ -172,7 +172,7 @@ fn read(mut reader: File, mut answers: File, shared: &(Mutex<Screen>, Condvar)) 
 fn pair() -> (File, OwnedFd) {
     let (mut master, mut slave) = (0, 0);
     // SAFETY: both output pointers are valid, and the null pointers select the system's defaults.
-    let made = unsafe {
+    let status = unsafe {
         libc::openpty(
             &raw mut master,
             &raw mut slave,
@@ -181,7 +181,7 @@ fn pair() -> (File, OwnedFd) {
             std::ptr::null(),
         )
     };
-    assert_eq!(made, 0);
+    assert_eq!(status, 0);
     // SAFETY: the call just created both descriptors, and they have no other owner.
     let (master, slave) = unsafe { (File::from_raw_fd(master), OwnedFd::from_raw_fd(slave)) };
     set_size(&master, ROWS, COLUMNS);

@@ -24,7 +24,7 @@ fn host(server: &Server) -> String {
 }
 
 /// Waits for the prompt on the last line that is not empty.
-fn ready(terminal: &Terminal, server: &Server) {
+fn wait_for_prompt(terminal: &Terminal, server: &Server) {
     let host = host(server);
     terminal.wait("the prompt", |screen| {
         screen
@@ -44,7 +44,7 @@ fn statement_spans_lines_until_its_semicolon() {
     terminal.send("2 AS answer;\r");
     terminal.wait_for("     42");
     terminal.wait_for("(1 row)");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send(CTRL_D);
     assert!(terminal.wait_for_exit().success());
 }
@@ -57,7 +57,7 @@ fn history_is_restored_without_passwords() {
     terminal.wait_for("(1 row)");
     terminal.send("CREATE USER 'bo' WITH PASSWORD 'secret horse' ROLE user;\r");
     terminal.wait_for("User 'bo' created");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send("\\q\r");
     assert!(terminal.wait_for_exit().success());
 
@@ -91,7 +91,7 @@ fn tab_completes_from_the_schema() {
     terminal.wait_for("SELECT conversation FROM chat.messages m;");
     terminal.send(ENTER);
     terminal.wait_for("(0 rows)");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send("\\subsc\t");
     terminal.wait_for("> \\subscribe");
 }
@@ -107,7 +107,7 @@ fn ctrl_c_stops_statements_subscriptions_and_live_tables() {
     terminal.wait_for("Ctrl-C cancels");
     terminal.send(CTRL_C);
     terminal.wait_for("cancelled");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
 
     terminal.send("\\subscribe SELECT * FROM c.t\r");
     terminal.wait_for("live after 1 row;");
@@ -115,7 +115,7 @@ fn ctrl_c_stops_statements_subscriptions_and_live_tables() {
     terminal.wait_for("insert  id=2 v=two");
     terminal.send(CTRL_C);
     terminal.wait_for("-- 1 change");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
 
     terminal.send("\\live SELECT * FROM c.t ORDER BY id\r");
     terminal.wait_for("live, 2 rows");
@@ -124,7 +124,7 @@ fn ctrl_c_stops_statements_subscriptions_and_live_tables() {
     server.out(&["-c", "INSERT INTO c.t VALUES (3, 'שלום')"]);
     terminal.wait_for("live, 3 rows");
     terminal.send(CTRL_C);
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
 }
 
 #[test]
@@ -133,13 +133,13 @@ fn ten_thousand_rows_go_through_the_pager() {
     let mut command = server.kalam();
     command.env("KALAM_PAGER", "tail -n 2");
     let mut terminal = Terminal::start(command);
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send("SELECT value FROM generate_series(1, 10000);\r");
     terminal.wait_for("(10000 rows)");
     terminal.wait("the end alone", |screen| {
         screen.contains("10000\n") && !screen.contains(" 9998")
     });
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn prompt_survives_a_server_restart() {
     server.kill();
     terminal.send("SELECT 'gone';\r");
     terminal.wait_for("check that the server is running");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     server.start_again();
     terminal.send("SELECT 'back' AS again;\r");
     terminal.wait_for("(1 row)");
@@ -168,7 +168,7 @@ fn live_table_follows_resizes_and_changes() {
     terminal.wait_for("live, rows 26 to 31 of 31");
     terminal.wait_for("\n 31");
     terminal.send(CTRL_C);
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn live_queries_resume_after_a_server_restart() {
     server.out(&["-c", "INSERT INTO c.t VALUES (2)"]);
     terminal.wait_for("  id=2");
     terminal.send(CTRL_C);
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
 
     terminal.send("\\live SELECT * FROM c.t ORDER BY id\r");
     terminal.wait_for("live, 2 rows");
@@ -197,7 +197,7 @@ fn live_queries_resume_after_a_server_restart() {
     server.out(&["-c", "INSERT INTO c.t VALUES (3)"]);
     terminal.wait_for("live, 3 rows");
     terminal.send(CTRL_C);
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
 }
 
 #[test]
@@ -256,10 +256,10 @@ fn rows_are_shown_when_there_is_no_pager() {
     let mut command = server.kalam();
     command.env("KALAM_PAGER", "no-such-pager -x");
     let mut terminal = Terminal::start(command);
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send("SELECT value FROM generate_series(1, 100);\r");
     terminal.wait_for("   100\n(100 rows)");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn whole_table_changes_need_confirmation() {
     terminal.wait_for("Continue? [y/N]");
     terminal.send("n\r");
     terminal.wait_for("was not confirmed");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send("DROP TABLE y.t;\r");
     terminal.wait("the second question", |screen| {
         screen.matches("Continue? [y/N]").count() == 2
@@ -324,7 +324,7 @@ fn history_is_searched_backwards() {
     ] {
         terminal.send(statement);
         terminal.wait_for(row);
-        ready(&terminal, &server);
+        wait_for_prompt(&terminal, &server);
     }
     terminal.send(CTRL_R);
     terminal.wait_for("(history: )");
@@ -346,10 +346,10 @@ fn an_editor_changes_the_last_statement() {
     let mut command = server.kalam();
     command.env("EDITOR", "sed -i s/before/after/");
     let mut terminal = Terminal::start(command);
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send("SELECT 'before' AS word;\r");
     terminal.wait_for("(1 row)");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send("\\e\r");
     terminal.wait_for(" after\n(1 row)");
 }
@@ -363,7 +363,7 @@ fn a_statement_is_watched_until_ctrl_c() {
         screen.matches(" seen").count() > 2
     });
     terminal.send(CTRL_C);
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
 }
 
 #[test]
@@ -384,7 +384,7 @@ fn meta_command_keeps_the_pending_statement() {
     });
     terminal.send("WHERE id = 1;\r");
     terminal.wait_for("Deleted 1 row");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send("exit\r");
     assert!(terminal.wait_for_exit().success());
 }
@@ -399,13 +399,13 @@ fn unchanged_editor_buffer_is_not_run_again() {
     let mut command = server.kalam();
     command.env("EDITOR", "true");
     let mut terminal = Terminal::start(command);
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send("INSERT INTO n.t (a) VALUES (1);\r");
     terminal.wait_for("Inserted 1 row");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send("\\e\r");
     terminal.wait_for("No changes were made");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
     terminal.send("SELECT count(*) || ' in all' AS answer FROM n.t;\r");
     terminal.wait_for(" 1 in all");
 }
@@ -418,5 +418,5 @@ fn ctrl_c_cancels_a_confirmation() {
     terminal.wait_for("Continue? [y/N]");
     terminal.send(CTRL_C);
     terminal.wait_for("cancelled");
-    ready(&terminal, &server);
+    wait_for_prompt(&terminal, &server);
 }

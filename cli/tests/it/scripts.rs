@@ -301,9 +301,9 @@ fn login_is_saved_and_removed() {
 fn broken_pipe_is_not_an_error() {
     let server = Server::start();
     let mut command = std::process::Command::new("sh");
-    let program = env!("CARGO_BIN_EXE_kalam");
+    let binary = env!("CARGO_BIN_EXE_kalam");
     let line = format!(
-        "'{program}' --url '{}' --password \"$0\" -F csv -c 'SELECT 1' -c 'SELECT 2' | true",
+        "'{binary}' --url '{}' --password \"$0\" -F csv -c 'SELECT 1' -c 'SELECT 2' | true",
         server.url
     );
     let password = std::fs::read_to_string(server.path("data/root-credential")).unwrap();

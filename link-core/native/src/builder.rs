@@ -141,7 +141,7 @@ impl ClientBuilder {
         let tls = match &self.tls {
             Some(config) => config.clone(),
             None if addresses.iter().any(Address::is_encrypted) => tls::config(Trust::System)?,
-            None => tls::config(Trust::Nobody)?,
+            None => tls::config(Trust::NoRoots)?,
         };
         let bases = addresses.iter().map(|address| address.http.clone());
         let http = Arc::new(Http::new(bases.collect(), self.timeouts, tls.clone())?);

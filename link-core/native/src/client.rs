@@ -44,7 +44,7 @@ pub(crate) struct Shared {
     link: watch::Receiver<Link>,
     request_timeout: Duration,
     /// The last id assigned to a query or subscription.
-    numbers: AtomicU64,
+    last_id: AtomicU64,
 }
 
 /// The state of a client's WebSocket connection. Watch it with [`Client::link`].
@@ -111,7 +111,7 @@ impl Client {
                 signals,
                 link,
                 request_timeout,
-                numbers: AtomicU64::new(0),
+                last_id: AtomicU64::new(0),
             }),
         }
     }
@@ -229,12 +229,12 @@ impl Client {
 
     /// Starts a live query and returns a stream of its complete result, which is updated as rows change.
     pub async fn live(&self, sql: impl Into<String>, params: &[Json]) -> Result<Live, Error> {
-        let board = Arc::new(RowCache::default());
-        let writer = RowCacheWriter(Arc::clone(&board));
+        let cache = Arc::new(RowCache::default());
+        let writer = RowCacheWriter(Arc::clone(&cache));
         let options = SubscribeOptions::default();
         let request = self.live_query(sql, params, options, Delivery::Rows);
         let id = request.id.clone();
-        let live = Live::new(id, board, Arc::clone(&self.shared));
+        let live = Live::new(id, cache, Arc::clone(&self.shared));
         self.shared.send(Command::Live { request, writer }).await?;
         Ok(live)
     }
@@ -293,7 +293,7 @@ impl Shared {
     }
 
     fn number(&self) -> u64 {
-        self.numbers.fetch_add(1, Ordering::Relaxed) + 1
+        self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 }
 

@@ -230,8 +230,8 @@ impl Driver {
             () = self.signals.wait() => Event::Signals,
             event = network => event,
             token = token => Event::Token(token),
-            () = alarm(deadline) => Event::Timer,
-            () = alarm(self.recovery.retry_at) => Event::Recover,
+            () = sleep_until_deadline(deadline) => Event::Timer,
+            () = sleep_until_deadline(self.recovery.retry_at) => Event::Recover,
             Some(_) = self.closing.join_next() => Event::SocketClosed,
         }
     }
@@ -604,7 +604,7 @@ impl Reader {
 }
 
 /// Sleeps until `deadline`, or forever if there is none.
-async fn alarm(deadline: Option<Instant>) {
+async fn sleep_until_deadline(deadline: Option<Instant>) {
     match deadline {
         None => pending().await,
         Some(deadline) => sleep_until(deadline).await,

@@ -28,7 +28,7 @@ use crate::error::Error;
 #[must_use = "a live query ends when it is dropped"]
 pub struct Live {
     id: SubscriptionId,
-    board: Arc<RowCache>,
+    cache: Arc<RowCache>,
     shared: Arc<Shared>,
 }
 
@@ -43,29 +43,25 @@ pub struct LiveSnapshot {
 
 impl Live {
     pub(crate) fn new(id: SubscriptionId, cache: Arc<RowCache>, shared: Arc<Shared>) -> Self {
-        Self {
-            id,
-            board: cache,
-            shared,
-        }
+        Self { id, cache, shared }
     }
 
     /// Returns the current rows, which are incomplete during the initial load.
     #[must_use]
     pub fn rows(&self) -> Vec<Arc<Row>> {
-        self.board.lock().rows()
+        self.cache.lock().rows()
     }
 
     /// Returns whether the rows are up to date.
     #[must_use]
     pub fn status(&self) -> LiveStatus {
-        self.board.lock().status
+        self.cache.lock().status
     }
 
     /// Returns the selected columns, which are empty until the server has acknowledged the query.
     #[must_use]
     pub fn schema(&self) -> Vec<Field> {
-        self.board.lock().schema.clone()
+        self.cache.lock().schema.clone()
     }
 
     /// Unsubscribes. This is the same as dropping the stream.
@@ -76,13 +72,13 @@ impl Stream for Live {
     type Item = Result<LiveSnapshot, Error>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.board.poll(context)
+        self.cache.poll(context)
     }
 }
 
 impl Drop for Live {
     fn drop(&mut self) {
-        self.board.lock().end = Termination::Abandoned;
+        self.cache.lock().end = Termination::Abandoned;
         self.shared
             .signals
             .send(Signal::SubscriptionDropped(self.id.clone()));

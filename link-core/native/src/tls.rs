@@ -13,7 +13,7 @@ pub(crate) enum Trust {
     /// The operating system's certificates.
     System,
     /// No certificates. This avoids the cost of loading the system's when no server uses TLS.
-    Nobody,
+    NoRoots,
 }
 
 pub(crate) fn config(trust: Trust) -> Result<ClientConfig, Error> {
@@ -24,7 +24,7 @@ pub(crate) fn config(trust: Trust) -> Result<ClientConfig, Error> {
         .map_err(fail)?;
     let builder = match trust {
         Trust::System => builder.with_platform_verifier().map_err(fail)?,
-        Trust::Nobody => builder.with_root_certificates(RootCertStore::empty()),
+        Trust::NoRoots => builder.with_root_certificates(RootCertStore::empty()),
     };
     Ok(builder.with_no_client_auth())
 }

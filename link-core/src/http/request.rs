@@ -281,8 +281,8 @@ mod tests {
                 shown: "<html>Bad Gateway</html>".into()
             })
         );
-        let refused = br#"{"error":"unauthorized","message":"wrong password"}"#;
-        match login_reply(401, refused) {
+        let rejected = br#"{"error":"unauthorized","message":"wrong password"}"#;
+        match login_reply(401, rejected) {
             Err(ReplyError::Auth { status: 401, error }) => assert_eq!(error.error, "unauthorized"),
             other => panic!("{other:?}"),
         }

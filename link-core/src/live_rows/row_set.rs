@@ -83,8 +83,8 @@ fn seq_identity(seq: SeqId) -> Arc<[u8]> {
 /// The rows of one snapshot, with the later changes applied.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RowSet {
-    plan: RowLayout,
-    shown: SortedMap<Position, Arc<Row>>,
+    layout: RowLayout,
+    visible: SortedMap<Position, Arc<Row>>,
     /// The position of each identity. It is empty without ORDER BY, because the identity is then the position.
     positions: SortedMap<Arc<[u8]>, Position>,
     /// All versions of a STREAM table's rows. It is empty for other tables.
@@ -117,33 +117,33 @@ impl Versions {
 }
 
 impl RowSet {
-    pub(super) fn new(plan: RowLayout) -> Self {
+    pub(super) fn new(layout: RowLayout) -> Self {
         Self {
-            plan,
+            layout,
             ..Self::default()
         }
     }
 
-    pub(super) fn plan(&self) -> &RowLayout {
-        &self.plan
+    pub(super) fn layout(&self) -> &RowLayout {
+        &self.layout
     }
 
     pub(super) fn shown(&self) -> &SortedMap<Position, Arc<Row>> {
-        &self.shown
+        &self.visible
     }
 
     /// Switches to another layout, keeping the current rows.
-    pub(super) fn replan(&mut self, plan: RowLayout) {
-        if self.plan.has_same_positions(&plan)
-            && self.plan.ttl_ms.is_some() == plan.ttl_ms.is_some()
+    pub(super) fn set_layout(&mut self, layout: RowLayout) {
+        if self.layout.has_same_positions(&layout)
+            && self.layout.ttl_ms.is_some() == layout.ttl_ms.is_some()
         {
-            self.plan = plan;
+            self.layout = layout;
             return;
         }
-        let old = std::mem::replace(self, Self::new(plan));
+        let old = std::mem::replace(self, Self::new(layout));
         let mut unread = ChangeLog::discarding();
         if old.versions.by_seq.is_empty() {
-            for row in old.shown.into_values() {
+            for row in old.visible.into_values() {
                 self.put(row, None, &mut unread);
             }
         } else {
@@ -175,11 +175,11 @@ impl RowSet {
     /// Inserts a row, replacing any row with the same identity.
     pub(super) fn put(&mut self, row: Arc<Row>, replaced: Option<SeqId>, log: &mut ChangeLog) {
         let seq = row_seq(&row).unwrap_or_default();
-        let identity = self.plan.identity(&row, seq);
-        if let (true, Some(replaced)) = (self.plan.key.is_empty(), replaced) {
+        let identity = self.layout.identity(&row, seq);
+        if let (true, Some(replaced)) = (self.layout.key.is_empty(), replaced) {
             self.delete_by_seq(replaced, log);
         }
-        if self.plan.ttl_ms.is_some() {
+        if self.layout.ttl_ms.is_some() {
             let versions = &mut self.versions;
             versions
                 .by_seq
@@ -194,12 +194,12 @@ impl RowSet {
     fn delete(&mut self, old: &Row, old_seq: Option<SeqId>, log: &mut ChangeLog) {
         // The `_seq` in the old values belongs to the delete, not to the row, so prefer `old_seq`.
         let seq = old_seq.or_else(|| row_seq(old)).unwrap_or_default();
-        if self.plan.key.is_empty() || (self.plan.ttl_ms.is_some() && old_seq.is_some()) {
+        if self.layout.key.is_empty() || (self.layout.ttl_ms.is_some() && old_seq.is_some()) {
             self.delete_by_seq(seq, log);
             return;
         }
-        let identity = self.plan.identity(old, seq);
-        if self.plan.ttl_ms.is_none() {
+        let identity = self.layout.identity(old, seq);
+        if self.layout.ttl_ms.is_none() {
             self.hide(&identity, log);
             return;
         }
@@ -211,7 +211,7 @@ impl RowSet {
 
     /// Deletes a row that is identified by `_seq`, or one version in a STREAM table.
     fn delete_by_seq(&mut self, seq: SeqId, log: &mut ChangeLog) {
-        if self.plan.ttl_ms.is_none() {
+        if self.layout.ttl_ms.is_none() {
             self.hide(&seq_identity(seq), log);
         } else {
             self.remove_version(seq, log);
@@ -245,26 +245,26 @@ impl RowSet {
     }
 
     fn show(&mut self, identity: Arc<[u8]>, row: Arc<Row>, log: &mut ChangeLog) {
-        let position = self.plan.position(&row, &identity);
-        if !self.plan.order.is_empty()
+        let position = self.layout.position(&row, &identity);
+        if !self.layout.order.is_empty()
             && let Some(before) = self.positions.insert(identity, position.clone())
             && before != position
         {
-            self.shown.remove(&before);
+            self.visible.remove(&before);
             log.push(RowChange::Removed { position: before });
         }
-        self.shown.insert(position.clone(), Arc::clone(&row));
+        self.visible.insert(position.clone(), Arc::clone(&row));
         log.push(RowChange::Put { position, row });
     }
 
     fn hide(&mut self, identity: &Arc<[u8]>, log: &mut ChangeLog) {
-        let position = if self.plan.order.is_empty() {
+        let position = if self.layout.order.is_empty() {
             Some(Position(Arc::clone(identity)))
         } else {
             self.positions.remove(identity)
         };
         if let Some(position) = position
-            && self.shown.remove(&position).is_some()
+            && self.visible.remove(&position).is_some()
         {
             log.push(RowChange::Removed { position });
         }
@@ -272,7 +272,7 @@ impl RowSet {
 
     /// Returns the server time at which the oldest row expires.
     pub(super) fn next_expiry_unix_ms(&self) -> Option<u64> {
-        let ttl_ms = self.plan.ttl_ms?;
+        let ttl_ms = self.layout.ttl_ms?;
         let (oldest, _) = self.versions.by_seq.first()?;
         Some(oldest.unix_ms().saturating_add(ttl_ms))
     }

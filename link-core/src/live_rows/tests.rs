@@ -7,7 +7,7 @@ use crate::session::SubscriptionError;
 #[cfg(target_arch = "wasm32")]
 use wasm_bindgen_test::wasm_bindgen_test as test;
 
-const MADE_MS: u64 = 1_767_225_600_000;
+const CREATED_MS: u64 = 1_767_225_600_000;
 
 /// Live rows with a virtual clock, which tests feed with server messages.
 struct Table {
@@ -217,8 +217,8 @@ fn a_reader_that_is_too_far_behind_reloads() {
 
 #[test]
 fn a_stream_shows_the_newest_row_of_each_key_until_it_expires() {
-    let at = |ms: u64| SeqId::at_time(MADE_MS + ms).0;
-    let mut table = Table::new(&json!({"ttl_ms": 5_000, "server_time_ms": MADE_MS}));
+    let at = |ms: u64| SeqId::at_time(CREATED_MS + ms).0;
+    let mut table = Table::new(&json!({"ttl_ms": 5_000, "server_time_ms": CREATED_MS}));
     table.load(&[
         row(1, "new", at(200)),
         row(1, "old", at(100)),

@@ -114,7 +114,7 @@ impl Session {
         message: String,
         now: Millis,
     ) {
-        if self.wire_names.name(wire).is_some() {
+        if self.wire_ids.name(wire).is_some() {
             self.end_subscription(wire, SubscriptionError::Server { code, message }, now);
         } else if RESERVED.contains(&wire.as_str()) {
             self.event(SessionEvent::ServerRefused { code, message });
@@ -129,7 +129,7 @@ impl Session {
     pub(super) fn send(&mut self, message: &ClientMessage<Params>) {
         if let Link::Ready(ready) = &self.link {
             self.outputs.push_back(Output::Send {
-                connection: self.memory.connection,
+                connection: self.reconnect.connection,
                 frame: encode_client(message, ready.serialization),
             });
         }

@@ -74,7 +74,7 @@ impl Queries {
     /// Handles a lost connection. Idempotent queries are queued again. Returns the other queries in flight, which have
     /// failed.
     pub(super) fn interrupt(&mut self) -> Vec<QueryId> {
-        let mut ended = Vec::new();
+        let mut failed = Vec::new();
         self.open.retain_mut(|open| {
             if open.progress != Progress::Sent {
                 return true;
@@ -82,11 +82,11 @@ impl Queries {
             open.progress = Progress::WaitingAgain;
             let keep = open.query.request_id.is_some();
             if !keep {
-                ended.push(open.query.id);
+                failed.push(open.query.id);
             }
             keep
         });
-        ended
+        failed
     }
 
     /// Removes all queries and returns the error for each.

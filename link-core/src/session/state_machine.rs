@@ -190,8 +190,8 @@ impl Session {
             return;
         }
         if let Link::Offline | Link::Closed = self.link {
-            self.memory.backoff.reset();
-            self.memory.rejections = 0;
+            self.reconnect.backoff.reset();
+            self.reconnect.rejections = 0;
         }
         self.retry();
     }
@@ -207,7 +207,7 @@ impl Session {
 
     fn request_credentials(&mut self, mut reason: CredentialsReason) {
         // A rejection still applies if the attempt after it failed for another reason.
-        if self.memory.rejections > 0 {
+        if self.reconnect.rejections > 0 {
             reason = CredentialsReason::Refused;
         }
         self.link = Link::Asking;
@@ -233,7 +233,7 @@ impl Session {
             Link::Asking => self.dial(credentials, now),
             Link::Ready(ready) if matches!(ready.renewal, Renewal::Requested) => {
                 ready.renewal = Renewal::Done { at: now };
-                self.memory.renewal_pause_ms = renewal_pause_ms(&credentials);
+                self.reconnect.renewal_pause_ms = renewal_pause_ms(&credentials);
                 self.authenticate(credentials);
             }
             _ => {}
@@ -256,7 +256,7 @@ impl Session {
             }
             // The connection stays open until the old credentials expire.
             (Link::Ready(ready), _) if matches!(ready.renewal, Renewal::Requested) => {
-                let pause_ms = self.memory.renewal_pause_ms;
+                let pause_ms = self.reconnect.renewal_pause_ms;
                 ready.renewal = match failure {
                     CredentialsFailure::Temporary => Renewal::DueAt(now.plus_ms(pause_ms)),
                     CredentialsFailure::Permanent => Renewal::Done { at: now },
@@ -270,16 +270,16 @@ impl Session {
         let Some(url) = self
             .options
             .urls
-            .get(self.memory.address % self.options.urls.len().max(1))
+            .get(self.reconnect.address % self.options.urls.len().max(1))
         else {
             self.fail(SessionError::NoAddress);
             return;
         };
         let mut dial = Dial {
-            connection: ConnectionId(self.memory.connection.0 + 1),
+            connection: ConnectionId(self.reconnect.connection.0 + 1),
             url: url.clone(),
             bearer: None,
-            attempt: self.memory.backoff.failures(),
+            attempt: self.reconnect.backoff.failures(),
         };
         if let (AuthenticateBy::Upgrade, Credentials::Jwt { token }) =
             (self.options.authenticate_by, &credentials)
@@ -290,8 +290,8 @@ impl Session {
             }
             dial.bearer = Some(token.clone());
         }
-        self.memory.connection = dial.connection;
-        self.memory.renewal_pause_ms = renewal_pause_ms(&credentials);
+        self.reconnect.connection = dial.connection;
+        self.reconnect.renewal_pause_ms = renewal_pause_ms(&credentials);
         self.link = Link::Opening {
             credentials,
             until: now.plus_ms(self.options.open_timeout_ms),
@@ -323,7 +323,7 @@ impl Session {
         };
         // Always send JSON, which every server accepts regardless of the negotiated serialization.
         self.outputs.push_back(Output::Send {
-            connection: self.memory.connection,
+            connection: self.reconnect.connection,
             frame: Frame::Text(authenticate_text(&message, self.bytes)),
         });
     }
@@ -335,7 +335,7 @@ impl Session {
         protocol: Protocol,
         now: Millis,
     ) {
-        self.memory.rejections = 0;
+        self.reconnect.rejections = 0;
         let Link::Authenticating { .. } = self.link else {
             // This confirms a renewal on an open connection.
             return;
@@ -355,7 +355,7 @@ impl Session {
             },
             renewal: Renewal::NotDue,
         });
-        let last = self.memory.user.replace(user.clone());
+        let last = self.reconnect.user.replace(user.clone());
         if last.is_some_and(|last| last != user) {
             self.change_user();
         }
@@ -380,14 +380,14 @@ impl Session {
     /// Handles rejected credentials by retrying once, immediately, with new ones.
     fn credentials_rejected(&mut self, message: String, socket: Socket, now: Millis) {
         self.drop_socket(socket, now);
-        self.memory.rejections += 1;
+        self.reconnect.rejections += 1;
         self.event(SessionEvent::Disconnected {
             reason: DisconnectReason::Refused {
                 message: message.clone(),
             },
             retry_at: None,
         });
-        if self.memory.rejections >= REJECTIONS_MAX {
+        if self.reconnect.rejections >= REJECTIONS_MAX {
             self.fail(SessionError::CredentialsRefused { message });
         } else {
             self.request_credentials(CredentialsReason::Refused);
@@ -405,7 +405,7 @@ impl Session {
                     .push_back(Output::NeedCredentials(CredentialsReason::Expiring));
             }
             Renewal::Done { at } => {
-                let pause_ms = self.memory.renewal_pause_ms;
+                let pause_ms = self.reconnect.renewal_pause_ms;
                 ready.renewal = Renewal::DueAt(at.plus_ms(pause_ms).max(now));
             }
             Renewal::Requested | Renewal::DueAt(_) => {}
@@ -433,7 +433,7 @@ impl Session {
             self.lost(DisconnectReason::Expired, Socket::Gone, now);
             return;
         }
-        self.memory.backoff.reset();
+        self.reconnect.backoff.reset();
         self.drop_socket(Socket::Gone, now);
         self.event(SessionEvent::Disconnected {
             reason: DisconnectReason::Expired,
@@ -447,10 +447,10 @@ impl Session {
         if let Link::Ready(ready) = &self.link
             && now.since_ms(ready.since) >= STABLE_MS
         {
-            self.memory.backoff.reset();
+            self.reconnect.backoff.reset();
         }
         self.drop_socket(socket, now);
-        self.memory.address = (self.memory.address + 1) % self.options.urls.len().max(1);
+        self.reconnect.address = (self.reconnect.address + 1) % self.options.urls.len().max(1);
         let next = if reason == DisconnectReason::Expired {
             CredentialsReason::Expiring
         } else {
@@ -458,8 +458,8 @@ impl Session {
         };
         let addresses = self.options.urls.len();
         let delay_ms = match self.link {
-            Link::Ready(_) => self.memory.backoff.lose(addresses),
-            _ => self.memory.backoff.fail(addresses),
+            Link::Ready(_) => self.reconnect.backoff.lose(addresses),
+            _ => self.reconnect.backoff.fail(addresses),
         };
         let Some(delay_ms) = delay_ms else {
             self.event(SessionEvent::Disconnected {
@@ -467,7 +467,7 @@ impl Session {
                 retry_at: None,
             });
             self.fail(SessionError::AttemptsExhausted {
-                attempts: self.memory.backoff.attempts(),
+                attempts: self.reconnect.backoff.attempts(),
                 last: reason,
             });
             return;
@@ -487,7 +487,7 @@ impl Session {
     fn drop_socket(&mut self, socket: Socket, now: Millis) {
         if let (true, Socket::Open { code, reason }) = (self.link.has_socket(), socket) {
             self.outputs.push_back(Output::Close {
-                connection: self.memory.connection,
+                connection: self.reconnect.connection,
                 code,
                 reason,
             });
@@ -522,8 +522,8 @@ impl Session {
                     self.outputs
                         .push_back(Output::NeedCredentials(CredentialsReason::Expiring));
                 }
-                let beat = ready.heartbeat.timer(now);
-                self.beat(beat, now);
+                let action = ready.heartbeat.timer(now);
+                self.perform_heartbeat_action(action, now);
             }
         }
     }
@@ -532,15 +532,15 @@ impl Session {
         match (&mut self.link, hint) {
             (Link::Backoff { .. }, NetworkHint::Online | NetworkHint::Visible) => self.retry(),
             (Link::Ready(ready), _) => {
-                let beat = ready.heartbeat.probe(now);
-                self.beat(beat, now);
+                let action = ready.heartbeat.probe(now);
+                self.perform_heartbeat_action(action, now);
             }
             _ => {}
         }
     }
 
-    fn beat(&mut self, beat: HeartbeatAction, now: Millis) {
-        match beat {
+    fn perform_heartbeat_action(&mut self, action: HeartbeatAction, now: Millis) {
+        match action {
             HeartbeatAction::Nothing => {}
             HeartbeatAction::Ping => self.send(&ClientMessage::Ping),
             HeartbeatAction::Dead => self.lost(DisconnectReason::Silent, Socket::TIMEOUT, now),

@@ -44,7 +44,7 @@ impl Session {
             return;
         };
         if let Some(wire) = subscription.wire() {
-            self.wire_names.release(wire);
+            self.wire_ids.release(wire);
             self.send(&ClientMessage::Unsubscribe {
                 subscription_id: wire.clone(),
             });
@@ -60,14 +60,14 @@ impl Session {
         if let Some(subscription) = self.subscriptions.get_mut(id)
             && subscription.is_pending()
         {
-            let wire = self.wire_names.assign(id);
+            let wire = self.wire_ids.assign(id);
             let message = subscription.attach(wire, seq);
             self.send(&message);
         }
     }
 
     pub(super) fn attach_subscriptions(&mut self) {
-        self.wire_names.clear();
+        self.wire_ids.clear();
         let ids: Vec<SubscriptionId> = self.subscriptions.keys().cloned().collect();
         for id in &ids {
             self.attach(id);
@@ -83,7 +83,7 @@ impl Session {
     }
 
     pub(super) fn detach_subscriptions(&mut self, now: Millis) {
-        self.wire_names.clear();
+        self.wire_ids.clear();
         for subscription in self
             .subscriptions
             .iter_mut()
@@ -104,7 +104,7 @@ impl Session {
             return;
         };
         let seq = ready.seq;
-        let Some(name) = self.wire_names.name(wire).cloned() else {
+        let Some(name) = self.wire_ids.name(wire).cloned() else {
             return;
         };
         let Some(subscription) = self.subscriptions.get_mut(&name) else {
@@ -124,13 +124,13 @@ impl Session {
         now: Millis,
     ) {
         self.with_subscription(wire, |subscription, _| {
-            subscription.on_ended(error, now);
+            subscription.on_failed(error, now);
             None
         });
-        let Some(name) = self.wire_names.name(wire).cloned() else {
+        let Some(name) = self.wire_ids.name(wire).cloned() else {
             return;
         };
-        self.wire_names.release(wire);
+        self.wire_ids.release(wire);
         // The rows stay readable until the application unsubscribes.
         if self.rows(&name).is_none() {
             self.subscriptions.remove(&name);

@@ -37,11 +37,11 @@ impl Harness {
 
     /// Returns a session that has a stable connection and no subscriptions.
     fn ready() -> Self {
-        let mut bench = Self::new();
-        bench.connect();
-        bench.now = bench.now.plus_ms(6_000);
-        bench.outputs.clear();
-        bench
+        let mut harness = Self::new();
+        harness.connect();
+        harness.now = harness.now.plus_ms(6_000);
+        harness.outputs.clear();
+        harness
     }
 
     fn connect(&mut self) {
@@ -70,7 +70,7 @@ impl Harness {
     }
 
     fn connection(&self) -> ConnectionId {
-        self.session.memory.connection
+        self.session.reconnect.connection
     }
 
     fn input(&mut self, input: Input) {

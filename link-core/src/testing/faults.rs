@@ -43,7 +43,7 @@ impl Faults {
         random.up_to(999) < self.cut_per_mille
     }
 
-    pub(super) fn refuses(self, random: &mut Random) -> bool {
+    pub(super) fn should_fail_connect(self, random: &mut Random) -> bool {
         random.up_to(999) < self.refuse_per_mille
     }
 

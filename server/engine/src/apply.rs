@@ -118,7 +118,7 @@ impl Applier {
             pending_segments: store_meta::PENDING_SEGMENTS
                 .all(&snapshot)?
                 .into_iter()
-                .map(|begun| (Slice::of(&begun.folder), begun))
+                .map(|pending| (Slice::of(&pending.folder), pending))
                 .collect(),
             last_seq,
             last_seq_stored: last_seq,
@@ -156,7 +156,7 @@ impl Applier {
             Command::Write(write) => self.write(batch, write),
             Command::PutSchema { table } => self.put_schema(batch, table),
             Command::DropTable { table } => self.drop_table_data(batch, table),
-            Command::PurgeUser { user } => self.purge_rows_of(batch, user),
+            Command::PurgeUser { user } => self.purge_user_data(batch, user),
             Command::PurgeTombstones {
                 table,
                 below,
@@ -171,28 +171,32 @@ impl Applier {
                     .map(purge_result)
                     .map_err(ApplyError::from)
             }
-            Command::BeginSegment { folder, seqs } => self.begin_segment(batch, folder, seqs),
-            Command::AddSegment { begun, segment } => {
-                self.add_segment(batch, &begun, segment.as_deref())
-            }
+            Command::BeginSegment {
+                folder: directory,
+                seqs,
+            } => self.begin_segment(batch, directory, seqs),
+            Command::AddSegment {
+                begun: pending,
+                segment,
+            } => self.add_segment(batch, &pending, segment.as_deref()),
             Command::AbandonSegment { table, scope } => {
                 let slice = Slice::new(table, &scope);
                 self.abandon_segments(batch, |other| *other == slice)
             }
             Command::ForgetSegments { table, scopes } => {
-                self.forget_segments(batch, table, &scopes)
+                self.delete_segment_records(batch, table, &scopes)
             }
             Command::PutIndexes { table, indexes } => self.put_indexes(batch, table, indexes),
             Command::SettleEntries {
                 table,
                 index,
                 slices,
-            } => self.settle_entries(batch, table, index, slices),
+            } => self.reconcile_entries(batch, table, index, slices),
             Command::EndSweep {
                 table,
                 scope,
                 until,
-            } => index::end_sweep(batch, &Slice::new(table, &scope), until),
+            } => index::finish_sweep(batch, &Slice::new(table, &scope), until),
             Command::Topic { topic, command } => self.apply_topic(batch, topic, command),
             Command::Meta(command) => self.apply_meta(batch, command),
         };
@@ -285,7 +289,7 @@ impl Applier {
         Ok(ApplyResult::Done)
     }
 
-    fn purge_rows_of(
+    fn purge_user_data(
         &mut self,
         batch: &mut Batch,
         user: UserId,
@@ -298,7 +302,7 @@ impl Applier {
             for index in self.indexes_of(table) {
                 IndexEntries::new(&slice, index.number).clear(batch)?;
             }
-            self.forget_slice(batch, table, &scope)?;
+            self.delete_slice_segments(batch, table, &scope)?;
         }
         self.purge_messages_of(batch, &user)?;
         self.request_file_work(batch, FileTask::PurgedUser(user));

@@ -190,17 +190,17 @@ impl Catalog {
 }
 
 fn in_namespace<'a, T>(
-    things: &'a BTreeMap<TableId, T>,
+    objects: &'a BTreeMap<TableId, T>,
     namespace: &'a Namespace,
 ) -> impl Iterator<Item = &'a T> + use<'a, T> {
     let first = TableId {
         namespace: namespace.clone(),
         name: Arc::from(""),
     };
-    things
+    objects
         .range(first..)
         .take_while(move |(id, _)| id.namespace == *namespace)
-        .map(|(_, thing)| thing)
+        .map(|(_, object)| object)
 }
 
 /// Mutations, which `apply` makes to the copy that it publishes next.

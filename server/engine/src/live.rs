@@ -173,18 +173,18 @@ impl Live {
     }
 
     fn listed(&self, wanted: impl Fn(&UserId) -> bool) -> Vec<LiveInfo> {
-        let members = self.registry.all_subscribers();
+        let subscribers = self.registry.all_subscribers();
         let mut connections = std::collections::BTreeMap::new();
         self.registry.visit_connections(|number, connected| {
             if let Some(user) = connected.user.as_ref().filter(|user| wanted(user)) {
                 connections.insert(number, (user.clone(), Arc::clone(&connected.queue)));
             }
         });
-        let info = |(feed, member): &(Arc<Feed>, Arc<Subscriber>)| {
-            let (user, queue) = connections.get(&member.queue.connection())?;
-            Some(live_info(feed, member, user, queue))
+        let info = |(feed, subscriber): &(Arc<Feed>, Arc<Subscriber>)| {
+            let (user, queue) = connections.get(&subscriber.queue.connection())?;
+            Some(live_info(feed, subscriber, user, queue))
         };
-        members.iter().filter_map(info).collect()
+        subscribers.iter().filter_map(info).collect()
     }
 
     /// Returns all connections.

@@ -97,8 +97,8 @@ impl Permissions<'_> {
         pending: &PendingRows<'_>,
     ) -> Result<Option<Arc<PolicyFilter>>, Error> {
         let conditions = Vec::from_iter(table.conditions(purpose));
-        let admits_all = |one: &&Condition| one.filter.is_none() && one.memberships.is_empty();
-        if !self.caller.is_subject_to_policies(table) || conditions.iter().any(admits_all) {
+        let allows_all = |one: &&Condition| one.filter.is_none() && one.memberships.is_empty();
+        if !self.caller.is_subject_to_policies(table) || conditions.iter().any(allows_all) {
             return Ok(None);
         }
         let (mut rules, mut columns) = (Vec::new(), Vec::new());

@@ -94,8 +94,8 @@ impl Presence {
                 let floor = stream_table::floor_of(&table.def.options, command.time);
                 for (index, (seq, mutation)) in (next..).zip(&write.mutations).enumerate() {
                     let author = Author::of(&write.authors, index).cloned();
-                    let inserted = (write.table, write.scope.clone(), author);
-                    let seqs = rows.entry(inserted).or_default();
+                    let owner = (write.table, write.scope.clone(), author);
+                    let seqs = rows.entry(owner).or_default();
                     *seqs = seqs.split_off(&floor);
                     match mutation {
                         Mutation::Delete { old_seq, .. } => seqs.remove(old_seq),
@@ -110,11 +110,11 @@ impl Presence {
 
 impl Drop for Presence {
     fn drop(&mut self) {
-        for (inserted, seqs) in std::mem::take(self.rows.get_mut()) {
+        for (owner, seqs) in std::mem::take(self.rows.get_mut()) {
             let engine = Arc::clone(&self.engine);
             self.runtime.spawn(async move {
                 for seqs in Vec::from_iter(seqs).chunks(DELETES_PER_COMMAND) {
-                    match delete(&engine, &inserted, seqs).await {
+                    match delete(&engine, &owner, seqs).await {
                         Ok(()) | Err(Error::ShuttingDown) => {}
                         Err(error) => {
                             tracing::warn!(%error, "could not delete the presence rows of a closed connection, so they remain until they expire")

@@ -126,8 +126,8 @@ impl PolicyRule {
     }
 
     /// Combines the rule with a query's restrictions. Returns `None` if no row can satisfy both.
-    fn narrow(&self, given: &[Restriction]) -> Option<RuleRestrictions> {
-        let mut restrictions = [given, &self.bounds].concat();
+    fn narrow(&self, query_restrictions: &[Restriction]) -> Option<RuleRestrictions> {
+        let mut restrictions = [query_restrictions, &self.bounds].concat();
         for (column, set) in &self.lists {
             let values = Restriction::values(&restrictions, *column)
                 .map_or_else(|| set.0.to_vec(), |named| set.intersect(named));

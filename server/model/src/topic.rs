@@ -243,8 +243,8 @@ impl Author {
     /// Returns the user who made the mutation at this index.
     #[must_use]
     pub fn of(authors: &[Self], mutation: usize) -> Option<&UserId> {
-        let begun = authors.partition_point(|author| author.from <= mutation);
-        authors[..begun].last()?.user.as_ref()
+        let started = authors.partition_point(|author| author.from <= mutation);
+        authors[..started].last()?.user.as_ref()
     }
 }
 

@@ -156,7 +156,7 @@ impl Executor {
         waits: &mut bool,
     ) -> Result<(), Error> {
         let (script, mut env) = self.open(caller, request, meta)?;
-        let several = script.statements.len() > 1;
+        let is_batch = script.statements.len() > 1;
         let mut index = 0;
         while index < script.statements.len() {
             let first_result = results.len();
@@ -164,7 +164,7 @@ impl Executor {
                 env.restart();
             }
             *waits |= topics::waits(&script.statements[index].parsed.statement);
-            let part = several.then_some(index);
+            let part = is_batch.then_some(index);
             let text = &request.sql[script.statements[index].parsed.range.clone()];
             env.sql = text;
             let key = env.request_key(request, part, text)?;
@@ -190,7 +190,7 @@ impl Executor {
                     }),
             };
             done.map_err(|error| {
-                if several {
+                if is_batch {
                     with_statement_number(error, index)
                 } else {
                     error
@@ -245,10 +245,10 @@ impl Executor {
         let [prepared] = script.statements.as_slice() else {
             return Err(Error::NotStreamable);
         };
-        let (acting, statement) =
+        let (impersonated, statement) =
             users::unwrap_execute_as(&env, &prepared.parsed.statement).await?;
         let env = StatementEnv {
-            caller: acting.as_ref().unwrap_or(caller),
+            caller: impersonated.as_ref().unwrap_or(caller),
             ..env
         };
         prepared.check_params(env.params)?;
@@ -309,7 +309,7 @@ impl StatementEnv<'_> {
         statement: &Statement,
         key: Option<&RequestKey>,
     ) -> Result<StatementResult, Error> {
-        let (acting, pending_audit) = users::impersonate(self, user).await?;
+        let (impersonated, pending_audit) = users::impersonate(self, user).await?;
         let is_write = matches!(
             statement,
             Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_)
@@ -318,7 +318,7 @@ impl StatementEnv<'_> {
             pending_audit.write(&self.state.engine).await?;
         }
         let env = StatementEnv {
-            caller: &acting,
+            caller: &impersonated,
             pending_audit: Some(&pending_audit),
             ..self.clone()
         };

@@ -301,7 +301,7 @@ impl Planner {
             deadline: Box::pin(deadline),
             delivered_at: None,
             limit_ms,
-            ended: false,
+            is_finished: false,
         };
         Ok(QueryStream {
             fields,
@@ -569,8 +569,8 @@ async fn with_time_limit(
     running: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
     let limit_ms = u64::try_from(time_max.as_millis()).unwrap_or(u64::MAX);
-    let ended = tokio::time::timeout(time_max, running).await;
-    ended.unwrap_or(Err(Error::Timeout { limit_ms }))
+    let outcome = tokio::time::timeout(time_max, running).await;
+    outcome.unwrap_or(Err(Error::Timeout { limit_ms }))
 }
 
 /// Runs a plan and sends its batches to `sender`. Stops at the end, at the first error, or when the reader has accepted
@@ -623,7 +623,7 @@ struct BatchReceiver {
     /// towards the timeout.
     delivered_at: Option<Instant>,
     limit_ms: u64,
-    ended: bool,
+    is_finished: bool,
 }
 
 impl BatchReceiver {
@@ -643,7 +643,7 @@ impl Stream for BatchReceiver {
     type Item = Result<RecordBatch, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.ended {
+        if self.is_finished {
             return Poll::Ready(None);
         }
         if let Some(delivered_at) = self.delivered_at.take() {
@@ -661,7 +661,7 @@ impl Stream for BatchReceiver {
             }
         };
         if let Poll::Ready(None | Some(Err(_))) = &next {
-            self.ended = true;
+            self.is_finished = true;
             drop(self.cancel.take());
             self.running.0.abort();
         }

@@ -359,7 +359,7 @@ impl WriteSet {
 
     /// Returns the key of the stored row that has these values in a unique index, unless the write set changes that
     /// row. It reads no segment file.
-    pub fn stored_holder(
+    pub fn stored_key_with_values(
         &self,
         id: SliceId,
         index: &IndexDef,
@@ -455,14 +455,18 @@ impl WriteSet {
     /// Returns the keys whose versions the write set depends on.
     pub fn key_dependencies(&self) -> Vec<KeyDependency> {
         let of_slice = |writes: &'_ SliceWrites| {
-            let guard = |entry: &Entry| {
+            let dependency = |entry: &Entry| {
                 let key = entry.key.clone().filter(|_| entry.conditional)?;
                 Some(KeyDependency {
                     slice: writes.slice.clone(),
                     key,
                 })
             };
-            writes.entries.iter().filter_map(guard).collect::<Vec<_>>()
+            writes
+                .entries
+                .iter()
+                .filter_map(dependency)
+                .collect::<Vec<_>>()
         };
         self.slices.iter().flat_map(of_slice).collect()
     }

@@ -34,8 +34,8 @@ pub fn file(name: SeqId) -> String {
 
 /// Returns the path of a segment's file within its storage.
 #[must_use]
-pub fn path(place: &StorageLocation, name: SeqId) -> String {
-    format!("{}/{}", place.folder, file(name))
+pub fn path(location: &StorageLocation, name: SeqId) -> String {
+    format!("{}/{}", location.folder, file(name))
 }
 
 /// Returns the path to which a file is moved when it is replaced.

@@ -130,17 +130,17 @@ impl Reader {
     /// Decodes the selected rows, of which there must be at least one. `columns` are positions in the file.
     pub async fn read(
         &self,
-        picked: &SelectedRows,
+        selected: &SelectedRows,
         columns: &[usize],
     ) -> Result<Vec<ArrayRef>, Error> {
         if columns.is_empty() {
             return Ok(Vec::new());
         }
         let undecodable = |error| corrupt(&self.segment, error);
-        let (arrow, rows) = (&self.footer.arrow, picked.rows());
+        let (arrow, rows) = (&self.footer.arrow, selected.rows());
         let mut decoder = ParquetPushDecoderBuilder::new_with_metadata(arrow.clone())
-            .with_row_groups(vec![picked.group])
-            .with_row_selection(picked.selection.clone())
+            .with_row_groups(vec![selected.group])
+            .with_row_selection(selected.selection.clone())
             .with_projection(ProjectionMask::roots(
                 arrow.parquet_schema(),
                 columns.to_vec(),

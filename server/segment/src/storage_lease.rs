@@ -53,7 +53,7 @@ pub enum Claim {
 
 /// A prepared lease renewal. It may be written once its tokens are durable in the database.
 pub struct Renewal {
-    pub numbers: LeaseTokens,
+    pub tokens: LeaseTokens,
     holder: u64,
     seen: Option<VersionedFile>,
 }
@@ -105,12 +105,12 @@ impl Renewal {
                 _ => {}
             }
         }
-        let numbers = LeaseTokens {
+        let tokens = LeaseTokens {
             seen: lease.and_then(Result::ok).map(|lease| lease.number),
             next: random_token()?,
         };
         Ok(Self {
-            numbers,
+            tokens,
             holder,
             seen,
         })
@@ -118,7 +118,7 @@ impl Renewal {
 
     pub async fn write(self, storage: &Storage, expires_at: Timestamp) -> Result<(), Error> {
         let lease = Lease {
-            number: self.numbers.next,
+            number: self.tokens.next,
             holder: self.holder,
             expires_at,
         };
@@ -147,14 +147,14 @@ mod tests {
 
     #[test]
     fn the_first_of_two_copies_to_renew_locks_the_other_out() {
-        let folder = tempfile::tempdir().unwrap();
-        for local in [None, Some(folder.path().to_owned())] {
+        let directory = tempfile::tempdir().unwrap();
+        for local in [None, Some(directory.path().to_owned())] {
             let storage = StorageRegistry::new(FileOptions {
                 local,
                 ..FileOptions::default()
             })
             .local();
-            let ask = |holder, claim, now_ms| {
+            let prepare = |holder, claim, now_ms| {
                 block_on(Renewal::prepare(
                     &storage,
                     holder,
@@ -163,31 +163,31 @@ mod tests {
                 ))
             };
             let write = |renewal: Renewal| {
-                let known = Claim::Known(Some(renewal.numbers));
+                let known = Claim::Known(Some(renewal.tokens));
                 block_on(renewal.write(&storage, Timestamp::from_unix_ms(DURATION_MS)))
                     .map(|()| known)
             };
-            let copied = write(ask(1, Claim::Known(None), 0).unwrap()).unwrap();
-            assert!(ask(2, copied, 1).is_err(), "the lease has not expired");
+            let copied = write(prepare(1, Claim::Known(None), 0).unwrap()).unwrap();
+            assert!(prepare(2, copied, 1).is_err(), "the lease has not expired");
             assert!(
-                ask(2, Claim::Known(None), DURATION_MS).is_err(),
+                prepare(2, Claim::Known(None), DURATION_MS).is_err(),
                 "another database"
             );
 
             let (first, second) = (
-                ask(2, copied, DURATION_MS).unwrap(),
-                ask(3, copied, DURATION_MS).unwrap(),
+                prepare(2, copied, DURATION_MS).unwrap(),
+                prepare(3, copied, DURATION_MS).unwrap(),
             );
             let kept = write(first).unwrap();
             assert!(write(second).is_err());
-            assert!(ask(1, copied, 9 * DURATION_MS).is_err());
+            assert!(prepare(1, copied, 9 * DURATION_MS).is_err());
 
-            let never_written = Claim::Known(Some(ask(2, kept, 0).unwrap().numbers));
-            let kept = write(ask(2, never_written, 0).unwrap()).unwrap();
-            let ordered = write(ask(3, Claim::Forced, 0).unwrap()).unwrap();
-            assert!(ask(2, kept, 0).is_err());
+            let never_written = Claim::Known(Some(prepare(2, kept, 0).unwrap().tokens));
+            let kept = write(prepare(2, never_written, 0).unwrap()).unwrap();
+            let forced = write(prepare(3, Claim::Forced, 0).unwrap()).unwrap();
+            assert!(prepare(2, kept, 0).is_err());
             block_on(storage.remove(FILE)).unwrap();
-            assert!(ask(3, ordered, 0).is_err());
+            assert!(prepare(3, forced, 0).is_err());
         }
     }
 }

@@ -277,11 +277,11 @@ pub(crate) fn time_from_text(text: &str, target: DataType) -> Result<Value, Erro
     let value = match target {
         DataType::Date => parse_date(text).map(Value::Date),
         DataType::Time => parse_time(text)
-            .filter(|time| time.form != TimePrecision::SubMicrosecond)
+            .filter(|time| time.precision != TimePrecision::SubMicrosecond)
             .map(|time| Value::Time(time.micros)),
         _ => {
-            let time =
-                parse_date_time(text).filter(|time| time.form != TimePrecision::SubMicrosecond);
+            let time = parse_date_time(text)
+                .filter(|time| time.precision != TimePrecision::SubMicrosecond);
             match target {
                 DataType::Timestamp => time
                     .filter(|time| matches!(time.offset_seconds, None | Some(0)))

@@ -16,7 +16,7 @@ use crate::primary_key_filter::{KeyPart, equal_key};
 pub(crate) fn restrictions(filter: &TypedNode, table: &TableDef) -> Vec<Restriction> {
     RestrictionExtractor {
         table,
-        effort: ScanBudget::new(ScanBudget::TINY),
+        budget: ScanBudget::new(ScanBudget::TINY),
     }
     .condition(filter)
 }
@@ -25,7 +25,7 @@ pub(crate) fn restrictions(filter: &TypedNode, table: &TableDef) -> Vec<Restrict
 struct RestrictionExtractor<'a> {
     table: &'a TableDef,
     /// The budget shared by all constants in the filter.
-    effort: ScanBudget,
+    budget: ScanBudget,
 }
 
 impl RestrictionExtractor<'_> {
@@ -66,7 +66,7 @@ impl RestrictionExtractor<'_> {
             Node::Like {
                 operands,
                 escape,
-                letters: CaseSensitivity::Sensitive,
+                sensitivity: CaseSensitivity::Sensitive,
             } => self.restrict(&operands[0], |data_type| {
                 match (data_type, self.constant(&operands[1])) {
                     (DataType::Text, Some(Value::Text(pattern))) => {
@@ -136,7 +136,7 @@ impl RestrictionExtractor<'_> {
             return None;
         }
         Some(
-            expr.eval(&RowValues::NONE, Context::without_statement(&self.effort))
+            expr.eval(&RowValues::NONE, Context::without_statement(&self.budget))
                 .ok()?
                 .into_owned(),
         )

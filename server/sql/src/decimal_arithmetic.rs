@@ -85,11 +85,11 @@ impl PrecisionScale {
     #[must_use]
     pub fn result(self, operator: Arithmetic, other: Self) -> Self {
         let (left, right) = (self.integer_digits(), other.integer_digits());
-        let finer = self.scale.max(other.scale);
+        let larger_scale = self.scale.max(other.scale);
         let (whole, scale) = match operator {
-            Arithmetic::Add | Arithmetic::Subtract => (left.max(right) + 1, finer),
+            Arithmetic::Add | Arithmetic::Subtract => (left.max(right) + 1, larger_scale),
             Arithmetic::Multiply => (left + right + 1, self.scale + other.scale),
-            Arithmetic::Remainder => (left.min(right), finer),
+            Arithmetic::Remainder => (left.min(right), larger_scale),
             Arithmetic::Divide if left == HUGE_WHOLE_DIGITS => (left, HUGE_QUOTIENT_SCALE),
             Arithmetic::Divide => {
                 let whole = left + other.scale;
@@ -143,13 +143,14 @@ pub fn compute(
     }
     // The product of two 38-digit numbers, and the sum of two such products, fit into 256 bits.
     let (a, b) = (I256::new(left.unscaled()), I256::new(right.unscaled()));
-    let finer = left.scale().max(right.scale());
-    let aligned =
-        |number: Decimal| I256::new(number.unscaled()) * power_of_ten(finer - number.scale());
+    let larger_scale = left.scale().max(right.scale());
+    let aligned = |number: Decimal| {
+        I256::new(number.unscaled()) * power_of_ten(larger_scale - number.scale())
+    };
     let (exact, exact_scale) = match operator {
-        Arithmetic::Add => (aligned(left) + aligned(right), finer),
-        Arithmetic::Subtract => (aligned(left) - aligned(right), finer),
-        Arithmetic::Remainder => (aligned(left) % aligned(right), finer),
+        Arithmetic::Add => (aligned(left) + aligned(right), larger_scale),
+        Arithmetic::Subtract => (aligned(left) - aligned(right), larger_scale),
+        Arithmetic::Remainder => (aligned(left) % aligned(right), larger_scale),
         Arithmetic::Multiply => (a * b, left.scale() + right.scale()),
         Arithmetic::Divide => {
             return narrowed(quotient(a, b, left.scale(), scale + right.scale()), scale);

@@ -152,8 +152,8 @@ impl TypedNode {
             Node::Like {
                 operands,
                 escape,
-                letters,
-            } => like(operands, *escape, *letters, rows, context)?,
+                sensitivity,
+            } => like(operands, *escape, *sensitivity, rows, context)?,
             _ => match &*self.eval(rows, context)? {
                 Value::Null => None,
                 Value::Boolean(truth) => Some(*truth),
@@ -279,7 +279,7 @@ fn between(
 fn like(
     operands: &[TypedNode; 2],
     escape: char,
-    letters: CaseSensitivity,
+    sensitivity: CaseSensitivity,
     rows: &RowValues<'_>,
     context: Context<'_>,
 ) -> Result<Option<bool>, Error> {
@@ -289,7 +289,13 @@ fn like(
     Ok(match (input, pattern) {
         (Some(input), Some(pattern)) => {
             let budget = context.budget;
-            Some(like::matches(&input, &pattern, escape, letters, budget)?)
+            Some(like::matches(
+                &input,
+                &pattern,
+                escape,
+                sensitivity,
+                budget,
+            )?)
         }
         _ => None,
     })

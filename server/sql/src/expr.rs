@@ -368,7 +368,7 @@ pub(crate) enum Node {
     Like {
         operands: Box<[TypedNode; 2]>,
         escape: char,
-        letters: CaseSensitivity,
+        sensitivity: CaseSensitivity,
     },
     Case {
         operand: Option<Box<TypedNode>>,

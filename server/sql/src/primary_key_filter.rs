@@ -217,7 +217,7 @@ pub(crate) enum KeyPart {
 /// Returns the single value of type `data_type` that equals `constant` under SQL's comparison rules.
 pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
     use DataType as D;
-    let sure = |value: Option<Value>| value.map_or(KeyPart::NeedsScan, KeyPart::Equals);
+    let equals_or_scan = |value: Option<Value>| value.map_or(KeyPart::NeedsScan, KeyPart::Equals);
     match (data_type, constant) {
         (_, Value::Null) => KeyPart::Never,
         (D::Boolean, constant @ Value::Boolean(_))
@@ -239,14 +239,14 @@ pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
             KeyPart::Equals(Value::Double(crate::decimal_arithmetic::to_double(number)))
         }
         (D::Float, Value::Float(number)) => KeyPart::Equals(Value::Float(normalize_f32(number))),
-        (D::Decimal { precision, scale }, constant) => sure(
+        (D::Decimal { precision, scale }, constant) => equals_or_scan(
             decimal(&constant)
                 .and_then(|number| number.rescale(precision, scale).ok().map(Value::Decimal)),
         ),
         (D::Text, Value::Text(text) | Value::Json(text)) => KeyPart::Equals(Value::Text(text)),
         (D::Json, Value::Text(text) | Value::Json(text)) => KeyPart::Equals(Value::Json(text)),
         (D::Uuid, Value::Text(text)) => {
-            sure(kalam_link_core::cell::parse_uuid(&text).map(Value::Uuid))
+            equals_or_scan(kalam_link_core::cell::parse_uuid(&text).map(Value::Uuid))
         }
         (D::Timestamp, Value::Timestamp(micros) | Value::DateTime(micros)) => {
             KeyPart::Equals(Value::Timestamp(micros))
@@ -260,7 +260,7 @@ pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
                 equal_key(Value::Timestamp(micros), data_type)
             }),
         (D::Timestamp | D::DateTime | D::Date | D::Time, Value::Text(text)) => {
-            sure(time_key(&text, data_type))
+            equals_or_scan(time_key(&text, data_type))
         }
         _ => KeyPart::NeedsScan,
     }

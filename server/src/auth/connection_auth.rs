@@ -21,8 +21,8 @@ pub(crate) struct ConnectionAuth {
 }
 
 impl From<Authenticated> for ConnectionAuth {
-    fn from(access: Authenticated) -> Self {
-        let (expires_at, session, sponsor) = match &access.method {
+    fn from(authenticated: Authenticated) -> Self {
+        let (expires_at, session, grantor) = match &authenticated.method {
             AuthMethod::Password => (None, None, None),
             AuthMethod::Token { verified, .. } => {
                 let claims = &verified.claims;
@@ -33,14 +33,14 @@ impl From<Authenticated> for ConnectionAuth {
                     claims.sponsor.clone(),
                 )
             }
-            AuthMethod::Key(key) => (key.expires_at, None, Some(access.as_grantor())),
+            AuthMethod::Key(key) => (key.expires_at, None, Some(authenticated.as_grantor())),
             AuthMethod::Provider { expires_at } => (Some(*expires_at), None, None),
         };
         Self {
-            identity: identity(&access.user, expires_at),
+            identity: identity(&authenticated.user, expires_at),
             session,
-            grantor: sponsor.map(Box::new),
-            key_expires_at: access.key_expiry(),
+            grantor: grantor.map(Box::new),
+            key_expires_at: authenticated.key_expiry(),
         }
     }
 }
@@ -84,11 +84,11 @@ impl Auth {
         session: Option<&str>,
     ) -> Option<Identity> {
         let found = self.engine.users().active(user).and_then(|account| {
-            let ended = match session {
+            let is_revoked = match session {
                 None => false,
                 Some(session) => self.is_session_revoked(session)?,
             };
-            Ok(account.filter(|_| !ended))
+            Ok(account.filter(|_| !is_revoked))
         });
         match found {
             Ok(account) => account.map(|account| identity(&account, None)),

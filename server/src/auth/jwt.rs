@@ -125,13 +125,13 @@ impl TokenSigner {
     /// Issues the only token of a session that another account requested on the user's behalf.
     pub(crate) fn issue_on_behalf(
         &self,
-        sponsor: Grantor,
+        grantor: Grantor,
         user: &UserRecord,
         family: &RefreshFamily,
         now: Timestamp,
     ) -> Result<IssuedToken, RequestError> {
         self.sign(&Claims {
-            sponsor: Some(sponsor),
+            sponsor: Some(grantor),
             ..claims(TokenKind::Access, user, family, now, family.expires_at)
         })
     }

@@ -129,7 +129,7 @@ impl Auth {
         grantor: &Grantor,
         now: Timestamp,
     ) -> Result<Option<Timestamp>, RequestError> {
-        let ended = || {
+        let revoked_error = || {
             RequestError::new(
                 ErrorCode::InvalidCredentials,
                 "the account or API key that requested the token is no longer valid",
@@ -139,13 +139,13 @@ impl Auth {
         let account = users.active(&grantor.user).map_err(auth_failure)?;
         let account = account
             .filter(|account| account.version == grantor.user_version)
-            .ok_or_else(ended)?;
+            .ok_or_else(revoked_error)?;
         let Some(id) = &grantor.key else {
             return Ok(None);
         };
         let key = users.api_key_by_id(id).map_err(auth_failure)?;
         key.filter(|key| key.status(Some(&account), now) == ApiKeyStatus::Active)
             .map(|key| key.expires_at)
-            .ok_or_else(ended)
+            .ok_or_else(revoked_error)
     }
 }

@@ -99,9 +99,9 @@ mod tests {
         for outside in ["127.0.0.2", "11.0.0.1", "2001:db9::1", "::1"] {
             assert!(!contains(outside), "{outside}");
         }
-        let everybody = Proxies::from_text("0.0.0.0/0").unwrap();
-        assert!(everybody.contains(IpAddr::from([203, 0, 113, 7])));
-        assert!(!everybody.contains("::1".parse().unwrap()));
+        let all_addresses = Proxies::from_text("0.0.0.0/0").unwrap();
+        assert!(all_addresses.contains(IpAddr::from([203, 0, 113, 7])));
+        assert!(!all_addresses.contains("::1".parse().unwrap()));
         for wrong in ["proxy", "10.0.0.0/33", "10.0.0.0/", "::/129", "10.0.0.1:80"] {
             assert!(Proxies::from_text(wrong).is_err(), "{wrong}");
         }

@@ -34,7 +34,7 @@ pub(super) const REFRESH_COOKIE: &str = "kalamdb_refresh";
 pub(crate) struct AuthState {
     pub auth: Arc<Auth>,
     pub metrics: Arc<Metrics>,
-    pub bodies: BodyLimits,
+    pub body_limits: BodyLimits,
     pub rate: Option<Arc<RateLimit>>,
     pub origins: Arc<Origins>,
     pub exposure: Exposure,
@@ -60,7 +60,7 @@ pub(crate) async fn login(
         return failure.into_auth_response();
     }
     let session = match state
-        .bodies
+        .body_limits
         .json::<LoginRequest>(&parts.headers, &mut body)
         .await
     {
@@ -124,11 +124,11 @@ pub(crate) async fn refresh(State(state): State<AuthState>, headers: HeaderMap) 
     ),
 )]
 pub(crate) async fn logout(State(state): State<AuthState>, headers: HeaderMap) -> Response {
-    let ended = match token(&headers, &[REFRESH_COOKIE, ACCESS_COOKIE]) {
+    let result = match token(&headers, &[REFRESH_COOKIE, ACCESS_COOKIE]) {
         Ok(token) => state.auth.logout(token).await,
         Err(failure) => Err(failure),
     };
-    match ended {
+    match result {
         Ok(()) => {
             let mut response = json(StatusCode::OK, &object!({"message": "Logged out"}));
             for name in [ACCESS_COOKIE, REFRESH_COOKIE] {
@@ -260,8 +260,14 @@ fn seconds_left(issued: &IssuedToken) -> u64 {
         / 1_000
 }
 
-fn set_cookie(response: &mut Response, name: &str, value: &str, max_age_s: u64, reach: Exposure) {
-    let secure = match reach {
+fn set_cookie(
+    response: &mut Response,
+    name: &str,
+    value: &str,
+    max_age_s: u64,
+    exposure: Exposure,
+) {
+    let secure = match exposure {
         Exposure::Loopback => "",
         Exposure::Network => "; Secure",
     };

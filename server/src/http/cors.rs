@@ -18,11 +18,11 @@ const PREFLIGHT_SECONDS: u64 = 600;
 /// The header in which a browser says whether a request is same-origin. It is reliable even if a proxy rewrites `Host`.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-pub(crate) fn layer(origins: Origins, reach: Exposure) -> CorsLayer {
+pub(crate) fn layer(origins: Origins, exposure: Exposure) -> CorsLayer {
     let allowed = move |origin: &HeaderValue, _: &request::Parts| {
         origin
             .to_str()
-            .is_ok_and(|origin| is_allowed(origin, &origins, reach))
+            .is_ok_and(|origin| is_allowed(origin, &origins, exposure))
     };
     CorsLayer::new()
         .allow_origin(AllowOrigin::predicate(allowed))
@@ -33,8 +33,8 @@ pub(crate) fn layer(origins: Origins, reach: Exposure) -> CorsLayer {
         .max_age(Duration::from_secs(PREFLIGHT_SECONDS))
 }
 
-pub(crate) fn is_allowed(origin: &str, origins: &Origins, reach: Exposure) -> bool {
-    origins.contains(origin) || (reach == Exposure::Loopback && is_loopback_origin(origin))
+pub(crate) fn is_allowed(origin: &str, origins: &Origins, exposure: Exposure) -> bool {
+    origins.contains(origin) || (exposure == Exposure::Loopback && is_loopback_origin(origin))
 }
 
 /// Rejects a browser request from a disallowed origin. CORS alone only hides the response from that origin; it does not
@@ -42,13 +42,13 @@ pub(crate) fn is_allowed(origin: &str, origins: &Origins, reach: Exposure) -> bo
 pub(crate) fn check_browser_origin(
     headers: &HeaderMap,
     origins: &Origins,
-    reach: Exposure,
+    exposure: Exposure,
 ) -> Result<(), RequestError> {
     let is_own = |site: &HeaderValue| site == "same-origin" || site == "none";
     let is_known = |origin: &HeaderValue| {
         origin
             .to_str()
-            .is_ok_and(|origin| is_allowed(origin, origins, reach))
+            .is_ok_and(|origin| is_allowed(origin, origins, exposure))
     };
     if headers.get(FETCH_SITE).is_none_or(is_own) || headers.get(ORIGIN).is_some_and(is_known) {
         Ok(())
@@ -111,9 +111,9 @@ mod tests {
     #[test]
     fn only_configured_and_loopback_origins_are_allowed() {
         let origins = Origins::new(vec!["https://app.example.com".to_owned()]).unwrap();
-        let check = |origin: &str, reach| is_allowed(origin, &origins, reach);
-        for reach in [Exposure::Loopback, Exposure::Network] {
-            assert!(check("https://app.example.com", reach));
+        let check = |origin: &str, exposure| is_allowed(origin, &origins, exposure);
+        for exposure in [Exposure::Loopback, Exposure::Network] {
+            assert!(check("https://app.example.com", exposure));
             for other in [
                 "http://app.example.com",
                 "https://app.example.com.evil.org",
@@ -121,7 +121,7 @@ mod tests {
                 "*",
                 "",
             ] {
-                assert!(!check(other, reach), "{other}");
+                assert!(!check(other, exposure), "{other}");
             }
         }
         for page in [

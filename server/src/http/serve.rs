@@ -47,8 +47,8 @@ pub(crate) struct UpgradeSlot(Arc<Mutex<Option<(OnUpgrade, PendingSocket)>>>);
 
 impl UpgradeSlot {
     /// Stores the pending WebSocket. The handler must then respond with `101 Switching Protocols`.
-    pub(crate) fn put(&self, on_upgrade: OnUpgrade, opening: PendingSocket) {
-        *self.0.lock() = Some((on_upgrade, opening));
+    pub(crate) fn put(&self, on_upgrade: OnUpgrade, pending: PendingSocket) {
+        *self.0.lock() = Some((on_upgrade, pending));
     }
 
     fn take(&self) -> Option<(OnUpgrade, PendingSocket)> {
@@ -85,7 +85,7 @@ impl Server {
             permits: Arc::new(Semaphore::new(connections_max(config.connections_max))),
             connections: connections.clone(),
             protocol: Arc::new(protocol(config)),
-            front: Arc::new(dispatcher),
+            dispatcher: Arc::new(dispatcher),
             lifecycle: lifecycle.clone(),
             metrics,
         };
@@ -136,7 +136,7 @@ struct Acceptor {
     permits: Arc<Semaphore>,
     connections: Connections,
     protocol: Arc<http1::Builder>,
-    front: Arc<Dispatcher>,
+    dispatcher: Arc<Dispatcher>,
     lifecycle: Lifecycle,
     metrics: Arc<Metrics>,
 }
@@ -161,7 +161,7 @@ impl Acceptor {
     fn serve(&self, stream: TcpStream, peer: SocketAddr, permit: OwnedSemaphorePermit) {
         set_tcp_options(&stream);
         let connection = Connection {
-            front: Arc::clone(&self.front),
+            dispatcher: Arc::clone(&self.dispatcher),
             protocol: Arc::clone(&self.protocol),
             lifecycle: self.lifecycle.clone(),
         };
@@ -210,7 +210,7 @@ impl Drop for ConnectionGuard {
 
 /// The state needed to serve HTTP on one connection.
 struct Connection {
-    front: Arc<Dispatcher>,
+    dispatcher: Arc<Dispatcher>,
     protocol: Arc<http1::Builder>,
     lifecycle: Lifecycle,
 }
@@ -218,14 +218,14 @@ struct Connection {
 /// A connection that has been upgraded to a WebSocket.
 struct UpgradedConnection {
     stream: TcpStream,
-    opening: PendingSocket,
+    pending: PendingSocket,
     /// The bytes that were already read after the upgrade request.
     read: bytes::Bytes,
 }
 
 impl UpgradedConnection {
     fn run(self, open: ConnectionGuard) -> impl Future<Output = ()> + Send + 'static {
-        let socket = self.opening.run(self.stream, &self.read);
+        let socket = self.pending.run(self.stream, &self.read);
         async move {
             let _open = open;
             socket.await;
@@ -243,7 +243,8 @@ impl Connection {
         late: bool,
     ) -> Option<UpgradedConnection> {
         let upgrade_slot = UpgradeSlot::default();
-        let service = service_fn(|request| self.front.dispatch(request, Peer(peer), &upgrade_slot));
+        let service =
+            service_fn(|request| self.dispatcher.dispatch(request, Peer(peer), &upgrade_slot));
         let mut connection = pin!(
             self.protocol
                 .serve_connection(TokioIo::new(stream), service)
@@ -270,14 +271,14 @@ impl Connection {
     }
 }
 
-async fn upgraded((on_upgrade, opening): (OnUpgrade, PendingSocket)) -> Option<UpgradedConnection> {
+async fn upgraded((on_upgrade, pending): (OnUpgrade, PendingSocket)) -> Option<UpgradedConnection> {
     // The HTTP connection has finished, so this resolves immediately. If the upgrade failed, the stream is already
     // closed.
     let upgraded = on_upgrade.await.ok()?;
     let Parts { io, read_buf, .. } = upgraded.downcast::<TokioIo<TcpStream>>().ok()?;
     Some(UpgradedConnection {
         stream: io.into_inner(),
-        opening,
+        pending,
         read: read_buf,
     })
 }

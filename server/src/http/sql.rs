@@ -40,7 +40,7 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 pub(crate) struct SqlState {
     pub statements: StatementRunner,
     pub auth: Arc<Auth>,
-    pub bodies: BodyLimits,
+    pub body_limits: BodyLimits,
 }
 
 /// Runs the statements of a request in order, stopping at the first failure.
@@ -150,7 +150,7 @@ async fn admit(
         ));
     }
     let bytes = bytes_encoding(&parts.headers)?;
-    let text = state.bodies.text(&parts.headers, body).await?;
+    let text = state.body_limits.text(&parts.headers, body).await?;
     let sql: SqlRequest = parse(&text)?;
     state.statements.check_rate(&caller, &sql)?;
     let rounded = rounded_params(sql.params.as_deref().unwrap_or_default(), &text);

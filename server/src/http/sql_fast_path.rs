@@ -61,7 +61,7 @@ impl Dispatcher {
                 .await
         };
         if !body.is_end_stream() {
-            drain_body::discard(&mut body, self.middleware.bodies).await;
+            drain_body::discard(&mut body, self.middleware.body_limits).await;
         }
         self.middleware
             .finish_request(in_flight, sql::PATH, response)

@@ -211,7 +211,7 @@ impl TopicsState {
         if !caller.may(Action::Consume) {
             return Err(failure(kalam_engine::Error::MayNotConsume));
         }
-        let params = self.sql.bodies.json(&parts.headers, &mut body).await?;
+        let params = self.sql.body_limits.json(&parts.headers, &mut body).await?;
         Ok((caller, params))
     }
 

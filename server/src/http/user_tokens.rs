@@ -80,7 +80,7 @@ async fn issue(
     if let Some(rate) = &state.rate {
         rate.check(&requester.user.id, 1)?;
     }
-    let TokenRequest { user } = state.bodies.json(&parts.headers, &mut body).await?;
+    let TokenRequest { user } = state.body_limits.json(&parts.headers, &mut body).await?;
     let user = UserId::new(user)
         .ok_or_else(|| RequestError::new(ErrorCode::InvalidInput, "invalid user name"))?;
     let token_request = UserTokenRequest {

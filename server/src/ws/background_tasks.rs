@@ -68,7 +68,7 @@ pub(super) struct BackgroundTasks(Option<Box<RunningTasks>>);
 /// The running tasks of a socket, and their counts by kind.
 #[derive(Default)]
 struct RunningTasks {
-    jobs: JoinSet<TaskOutcome>,
+    tasks: JoinSet<TaskOutcome>,
     logins: usize,
     queries: usize,
     loads: usize,
@@ -84,7 +84,7 @@ impl BackgroundTasks {
         let running = self.running();
         running.logins += 1;
         running
-            .jobs
+            .tasks
             .spawn(async { TaskOutcome::Authenticated(login.await) });
     }
 
@@ -95,7 +95,7 @@ impl BackgroundTasks {
         let running = self.running();
         running.queries += 1;
         running
-            .jobs
+            .tasks
             .spawn(async { TaskOutcome::QueryFinished(response.await) });
     }
 
@@ -103,7 +103,7 @@ impl BackgroundTasks {
         let running = self.running();
         // Drop obsolete loads. Otherwise a client that keeps resubscribing with the same id could fill the memory with
         // them.
-        running.waiting.retain(|(waiting, _)| waiting.is_wanted());
+        running.waiting.retain(|(waiting, _)| waiting.is_needed());
         running.waiting.push_back((job, limiter));
         running.start_loads();
     }
@@ -131,7 +131,7 @@ impl BackgroundTasks {
             return Poll::Pending;
         };
         let done = ready!(running.poll_done(cx));
-        if running.jobs.is_empty() {
+        if running.tasks.is_empty() {
             self.0 = None;
         }
         Poll::Ready(done)
@@ -144,12 +144,12 @@ impl RunningTasks {
             && let Some((job, limiter)) = self.waiting.pop_front()
         {
             self.loads += 1;
-            self.jobs.spawn(load(job, limiter));
+            self.tasks.spawn(load(job, limiter));
         }
     }
 
     fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<TaskOutcome> {
-        let joined = ready!(self.jobs.poll_join_next(cx)).expect("at least one task is running");
+        let joined = ready!(self.tasks.poll_join_next(cx)).expect("at least one task is running");
         let done = joined.unwrap_or_else(|error: JoinError| {
             debug_assert!(
                 error.is_panic(),
@@ -175,12 +175,12 @@ async fn load(job: LoadJob, limiter: Arc<LoadLimiter>) -> TaskOutcome {
     let started_permit = permit(&limiter.started).await;
     let running_permit = permit(&limiter.running).await;
     let load = tokio::task::spawn_blocking(move || {
-        let _begun = started_permit;
+        let _started_permit = started_permit;
         let running_permit = Cell::new(Some(running_permit));
         let runtime = Handle::current();
-        let pause = |meanwhile: &mut dyn FnMut()| {
+        let pause = |while_paused: &mut dyn FnMut()| {
             drop(running_permit.take());
-            meanwhile();
+            while_paused();
             running_permit.set(Some(runtime.block_on(permit(&limiter.running))));
         };
         job.run_with(&pause, &Timestamp::now)

@@ -46,7 +46,7 @@ const ROUNDS_MAX: usize = 64;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The close timeout during shutdown.
-const CLOSE_TIMEOUT_STOPPING: Duration = Duration::from_secs(1);
+const SHUTDOWN_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum bytes read and discarded after a close, so that a peer that is still sending can read the close reason.
 const DISCARD_BYTES_MAX: usize = 16 << 20;
@@ -55,7 +55,7 @@ const DISCARD_BYTES_MAX: usize = 16 << 20;
 const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// The minimum timer duration, used for deadlines that have already passed.
-const ALARM_MIN: Duration = Duration::from_millis(1);
+const TIMER_MIN: Duration = Duration::from_millis(1);
 
 /// The I/O state of one WebSocket, around its protocol state machine `conn`.
 struct Socket {
@@ -63,7 +63,7 @@ struct Socket {
     reader: Reader,
     outbox: Outbox,
     conn: Conn,
-    jobs: BackgroundTasks,
+    tasks: BackgroundTasks,
     sockets: Arc<SocketContext>,
     address: IpAddr,
     /// The protocol requested in the query string. It is applied when the client authenticates.
@@ -84,7 +84,7 @@ struct Socket {
     /// Whether the connection's queue has signalled events that have not been processed yet.
     has_events: bool,
     stopping: bool,
-    ended: Option<SocketEnd>,
+    end_reason: Option<SocketEnd>,
 }
 
 /// The way in which a socket ended.
@@ -104,9 +104,9 @@ struct WakeSources<'a, 's, E, N> {
     /// The notification of the connection's next event. `next_event` creates its replacement.
     event: Pin<&'a mut E>,
     next_event: N,
-    alarm: Pin<&'a mut Sleep>,
+    timer: Pin<&'a mut Sleep>,
     /// The deadline that `timer` is set to.
-    alarm_at: Option<Timestamp>,
+    timer_deadline: Option<Timestamp>,
 }
 
 impl PendingSocket {
@@ -122,14 +122,14 @@ impl PendingSocket {
         // An async block stores its captures once. An `async fn` would store its arguments twice.
         async move {
             let sockets = Arc::clone(&socket.sockets);
-            let ended = socket.run_until_closed(&sockets.lifecycle).await;
+            let end_reason = socket.run_until_closed(&sockets.lifecycle).await;
             let timeout = if socket.stopping {
-                CLOSE_TIMEOUT_STOPPING
+                SHUTDOWN_CLOSE_TIMEOUT
             } else {
                 CLOSE_TIMEOUT
             };
             let (stream, outbox) = socket.into_stream_and_outbox();
-            if ended == SocketEnd::Closed {
+            if end_reason == SocketEnd::Closed {
                 let finished = tokio::time::timeout(timeout, finish(stream, outbox));
                 tokio::select! {
                     _ = Box::pin(finished) => {}
@@ -158,7 +158,7 @@ impl PendingSocket {
             reader: Reader::default(),
             outbox: Outbox::default(),
             conn,
-            jobs: BackgroundTasks::default(),
+            tasks: BackgroundTasks::default(),
             address: self.peer.ip(),
             sockets: self.sockets,
             requested_protocol: self.protocol.map(Box::new),
@@ -170,10 +170,10 @@ impl PendingSocket {
             blocked: false,
             has_events: false,
             stopping: false,
-            ended: None,
+            end_reason: None,
         };
-        if let Some(proof) = self.auth {
-            let identity = socket.bind_credentials(proof);
+        if let Some(connection_auth) = self.auth {
+            let identity = socket.bind_credentials(connection_auth);
             let requested = socket.requested_protocol.take().map(|requested| *requested);
             socket.conn.upgraded(identity, requested);
         }
@@ -227,22 +227,22 @@ impl Socket {
     async fn run_until_closed(&mut self, lifecycle: &Lifecycle) -> SocketEnd {
         let queue = Arc::clone(self.conn.queue());
         let next_event = || queue.notified();
-        let mut waits = WakeSources {
+        let mut sources = WakeSources {
             lifecycle,
             stop: pin!(lifecycle.stopping()),
             event: pin!(next_event()),
             next_event,
-            alarm: pin!(sleep(NEVER)),
-            alarm_at: None,
+            timer: pin!(sleep(NEVER)),
+            timer_deadline: None,
         };
-        std::future::poll_fn(|cx| self.poll(cx, &mut waits)).await
+        std::future::poll_fn(|cx| self.poll(cx, &mut sources)).await
     }
 
     /// Does all available work, then waits for more. The output of several rounds is flushed together.
     fn poll<E, N>(
         &mut self,
         cx: &mut Context<'_>,
-        waits: &mut WakeSources<'_, '_, E, N>,
+        sources: &mut WakeSources<'_, '_, E, N>,
     ) -> Poll<SocketEnd>
     where
         E: Future<Output = ()>,
@@ -250,14 +250,14 @@ impl Socket {
     {
         for _ in 0..ROUNDS_MAX {
             self.drain(CONGESTED_BYTES);
-            if self.ended.is_none() && self.work(cx, waits) {
+            if self.end_reason.is_none() && self.work(cx, sources) {
                 continue;
             }
             let uncongested = self.flush(cx);
-            if let Some(ended) = self.ended {
-                return Poll::Ready(ended);
+            if let Some(end_reason) = self.end_reason {
+                return Poll::Ready(end_reason);
             }
-            if !self.poll_timer(cx, waits) && !uncongested {
+            if !self.poll_timer(cx, sources) && !uncongested {
                 return Poll::Pending;
             }
         }
@@ -267,26 +267,26 @@ impl Socket {
     }
 
     /// Polls each source of work once. Returns false if none had any.
-    fn work<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut WakeSources<'_, '_, E, N>) -> bool
+    fn work<E, N>(&mut self, cx: &mut Context<'_>, sources: &mut WakeSources<'_, '_, E, N>) -> bool
     where
         E: Future<Output = ()>,
         N: Fn() -> E,
     {
-        let mut worked = self.stop(cx, waits);
-        if self.ended.is_none() && waits.event.as_mut().poll(cx).is_ready() {
-            waits.event.set((waits.next_event)());
+        let mut worked = self.stop(cx, sources);
+        if self.end_reason.is_none() && sources.event.as_mut().poll(cx).is_ready() {
+            sources.event.set((sources.next_event)());
             self.notified();
             worked = true;
         }
-        if self.ended.is_some() || self.is_congested() {
+        if self.end_reason.is_some() || self.is_congested() {
             return worked;
         }
-        if let Poll::Ready(done) = self.jobs.poll_done(cx) {
+        if let Poll::Ready(done) = self.tasks.poll_done(cx) {
             self.handle_outcome(done);
             self.drain(CONGESTED_BYTES);
             worked = true;
         }
-        if self.ended.is_none() && std::mem::take(&mut self.has_events) {
+        if self.end_reason.is_none() && std::mem::take(&mut self.has_events) {
             self.conn.take_events(Timestamp::now());
             self.drain(CONGESTED_BYTES);
             worked = true;
@@ -322,18 +322,22 @@ impl Socket {
     }
 
     /// Advances the shutdown: lets running statements finish, then closes the socket. Returns whether it made progress.
-    fn stop<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut WakeSources<'_, '_, E, N>) -> bool {
+    fn stop<E, N>(
+        &mut self,
+        cx: &mut Context<'_>,
+        sources: &mut WakeSources<'_, '_, E, N>,
+    ) -> bool {
         let mut stepped = false;
-        if waits.stop.as_mut().poll(cx).is_ready() {
+        if sources.stop.as_mut().poll(cx).is_ready() {
             if self.stopping {
-                self.ended = Some(SocketEnd::Gone);
+                self.end_reason = Some(SocketEnd::Gone);
                 return true;
             }
             self.stopping = true;
             stepped = true;
-            waits.stop.set(waits.lifecycle.aborted());
+            sources.stop.set(sources.lifecycle.aborted());
         }
-        if self.stopping && !self.jobs.has_queries() && !self.is_congested() {
+        if self.stopping && !self.tasks.has_queries() && !self.is_congested() {
             self.close(close::GOING_AWAY, "the server is shutting down");
             return true;
         }
@@ -345,11 +349,11 @@ impl Socket {
     fn poll_timer<E, N>(
         &mut self,
         cx: &mut Context<'_>,
-        waits: &mut WakeSources<'_, '_, E, N>,
+        sources: &mut WakeSources<'_, '_, E, N>,
     ) -> bool {
-        let fired = waits.alarm_at.is_some() && waits.alarm.as_mut().poll(cx).is_ready();
+        let fired = sources.timer_deadline.is_some() && sources.timer.as_mut().poll(cx).is_ready();
         if fired {
-            waits.alarm_at = None;
+            sources.timer_deadline = None;
             if !self.may_read() {
                 // The server is not reading, so the silence is not the peer's fault. If the peer is dead while data is
                 // waiting for it, TCP detects that.
@@ -364,10 +368,13 @@ impl Socket {
         };
         // Re-arm only for an earlier deadline. Most deadlines move later with every message, and those are picked up
         // when the timer fires.
-        if waits.alarm_at.is_none_or(|at| deadline < at) {
-            waits.alarm.as_mut().reset(Instant::now() + until(deadline));
-            waits.alarm_at = Some(deadline);
-            return fired || waits.alarm.as_mut().poll(cx).is_ready();
+        if sources.timer_deadline.is_none_or(|at| deadline < at) {
+            sources
+                .timer
+                .as_mut()
+                .reset(Instant::now() + until(deadline));
+            sources.timer_deadline = Some(deadline);
+            return fired || sources.timer.as_mut().poll(cx).is_ready();
         }
         fired
     }
@@ -389,13 +396,13 @@ impl Socket {
                     self.blocked = true;
                     match self.stream.poll_write_ready(cx) {
                         Poll::Ready(Ok(())) => {}
-                        Poll::Ready(Err(_)) => self.ended = Some(SocketEnd::Gone),
+                        Poll::Ready(Err(_)) => self.end_reason = Some(SocketEnd::Gone),
                         Poll::Pending => break,
                     }
                 }
-                Err(_) => self.ended = Some(SocketEnd::Gone),
+                Err(_) => self.end_reason = Some(SocketEnd::Gone),
             }
-            if self.ended == Some(SocketEnd::Gone) {
+            if self.end_reason == Some(SocketEnd::Gone) {
                 break;
             }
         }
@@ -403,10 +410,10 @@ impl Socket {
     }
 
     fn may_read(&self) -> bool {
-        self.ended.is_none()
+        self.end_reason.is_none()
             && !self.stopping
             && !self.is_congested()
-            && self.jobs.accepts_messages()
+            && self.tasks.accepts_messages()
     }
 
     /// Reads once and handles the buffered messages. Returns false if there was nothing to read.
@@ -415,7 +422,7 @@ impl Socket {
             match self.poll_read(cx) {
                 Poll::Pending => return false,
                 Poll::Ready(Err(_) | Ok(0)) => {
-                    self.ended = Some(SocketEnd::Gone);
+                    self.end_reason = Some(SocketEnd::Gone);
                     return true;
                 }
                 Poll::Ready(Ok(_)) => {
@@ -462,7 +469,7 @@ impl Socket {
             Incoming::Close(code) => {
                 let payload = code.map_or_else(Vec::new, |code| close_payload(code, ""));
                 self.outbox.push(FrameKind::Close, payload);
-                self.ended = Some(SocketEnd::Closed);
+                self.end_reason = Some(SocketEnd::Closed);
             }
         }
     }
@@ -492,7 +499,7 @@ impl Socket {
             self.conn.handle_oversized();
             self.drain(usize::MAX);
         }
-        if self.ended.is_none() {
+        if self.end_reason.is_none() {
             self.close(violation.close_code(), violation.reason());
         }
     }
@@ -500,7 +507,7 @@ impl Socket {
     fn close(&mut self, code: u16, reason: &str) {
         self.outbox
             .push(FrameKind::Close, close_payload(code, reason));
-        self.ended = Some(SocketEnd::Closed);
+        self.end_reason = Some(SocketEnd::Closed);
     }
 
     fn handle_outcome(&mut self, done: TaskOutcome) {
@@ -523,7 +530,7 @@ impl Socket {
 
     /// Performs the connection's pending outputs until the outbox holds `bytes_max` bytes.
     fn drain(&mut self, bytes_max: usize) {
-        while self.ended.is_none()
+        while self.end_reason.is_none()
             && self.outbox.bytes() < bytes_max
             && let Some(output) = self.conn.poll_output()
         {
@@ -537,7 +544,7 @@ impl Socket {
             Output::SendPlain(frame) => self.send(frame, Compression::None),
             Output::Authenticate(credentials) => self.authenticate(credentials),
             Output::Recheck(user) => self.recheck(&user),
-            Output::Load(job) => self.jobs.load(job, Arc::clone(&self.sockets.loads)),
+            Output::Load(job) => self.tasks.load(job, Arc::clone(&self.sockets.loads)),
             Output::Query(query) => self.query(query),
             Output::RejectQuery { id, error } => {
                 let serialization = self.conn.serialization();
@@ -567,7 +574,7 @@ impl Socket {
         match credentials {
             Credentials::Jwt { token } if self.sockets.auth.is_oidc_token(&token) => {
                 let auth = Arc::clone(&self.sockets.auth);
-                self.jobs
+                self.tasks
                     .login(async move { auth.connect_with_bearer(&token).await });
             }
             Credentials::Jwt { token } => {
@@ -575,17 +582,17 @@ impl Socket {
             }
             Credentials::Basic { username, password } => {
                 let (auth, from) = (Arc::clone(&self.sockets.auth), self.address);
-                self.jobs.login(async move {
+                self.tasks.login(async move {
                     auth.connect_with_password(&username, &password, from).await
                 });
             }
         }
     }
 
-    fn finish_authentication(&mut self, proof: Result<ConnectionAuth, RequestError>) {
-        match proof {
-            Ok(proof) => {
-                let identity = self.bind_credentials(proof);
+    fn finish_authentication(&mut self, connection_auth: Result<ConnectionAuth, RequestError>) {
+        match connection_auth {
+            Ok(connection_auth) => {
+                let identity = self.bind_credentials(connection_auth);
                 self.conn.authenticated(identity);
             }
             // Clients do not retry rejected credentials. These could not be checked, so tell the client to try again.
@@ -597,15 +604,18 @@ impl Socket {
     }
 
     /// Ties the socket to its credentials, so that it closes when they are revoked.
-    fn bind_credentials(&mut self, proof: ConnectionAuth) -> Identity {
-        if self.grantor.is_some() || proof.grantor.is_some() {
-            let account = proof.grantor.as_ref().map(|grantor| grantor.user.clone());
+    fn bind_credentials(&mut self, connection_auth: ConnectionAuth) -> Identity {
+        if self.grantor.is_some() || connection_auth.grantor.is_some() {
+            let account = connection_auth
+                .grantor
+                .as_ref()
+                .map(|grantor| grantor.user.clone());
             self.conn
-                .set_credential_dependencies(account, proof.key_expires_at);
+                .set_credential_dependencies(account, connection_auth.key_expires_at);
         }
-        self.session = proof.session;
-        self.grantor = proof.grantor;
-        proof.identity
+        self.session = connection_auth.session;
+        self.grantor = connection_auth.grantor;
+        connection_auth.identity
     }
 
     fn query(&mut self, query: Query) {
@@ -617,7 +627,7 @@ impl Socket {
         let presence = self.presence.get_or_insert_with(|| {
             Presence::new(Arc::clone(&self.sockets.engine), Handle::current())
         });
-        self.jobs.query(run_query(
+        self.tasks.query(run_query(
             statements,
             caller,
             query,
@@ -663,5 +673,5 @@ fn rounded(message: &mut ClientMessage, frame: &Frame) -> Option<Box<RoundedPara
 /// Returns the time until `deadline`, according to the system clock.
 fn until(deadline: Timestamp) -> Duration {
     let micros = deadline.0.saturating_sub(Timestamp::now().0);
-    Duration::from_micros(u64::try_from(micros).unwrap_or(0)).clamp(ALARM_MIN, NEVER)
+    Duration::from_micros(u64::try_from(micros).unwrap_or(0)).clamp(TIMER_MIN, NEVER)
 }

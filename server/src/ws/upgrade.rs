@@ -69,14 +69,14 @@ pub(crate) async fn open(
     let (parts, _) = request.into_parts();
     match admit(&sockets, &parts.headers, &parts.uri).await {
         Ok((auth, protocol, bytes)) => {
-            let opening = PendingSocket {
+            let pending = PendingSocket {
                 sockets,
                 peer: canonical(peer),
                 auth,
                 protocol,
                 bytes,
             };
-            upgrade_slot.put(on_upgrade, opening);
+            upgrade_slot.put(on_upgrade, pending);
             response
         }
         Err(failure) => failure.into_sql_response(0.0),
@@ -108,7 +108,7 @@ async fn admit(
     check_origin(sockets, headers)?;
     let protocol = protocol(uri)?;
     let bytes = query_string(uri)?.bytes.unwrap_or_default();
-    let proof = match authorization(headers) {
+    let connection_auth = match authorization(headers) {
         Some(Authorization::Bearer(token)) => Some(sockets.auth.connect_with_bearer(token).await?),
         Some(Authorization::Malformed) => {
             return Err(RequestError::new(
@@ -119,7 +119,7 @@ async fn admit(
         // Basic credentials are ignored, because a browser adds them automatically for an authenticating proxy.
         Some(Authorization::Basic { .. }) | None => None,
     };
-    Ok((proof, protocol, bytes))
+    Ok((connection_auth, protocol, bytes))
 }
 
 /// Checks the `Origin` header, if there is one. Non-browser clients do not send it.

@@ -86,13 +86,13 @@ pub fn directories_of(
     scope: &Scope,
 ) -> Result<Vec<SliceDirectory>, Error> {
     let segments = segments(reader, &Slice::new(table, scope), SeqRange::ALL)?;
-    let places = BTreeSet::from_iter(segments.into_iter().map(|segment| segment.place));
-    Ok(places
+    let locations = BTreeSet::from_iter(segments.into_iter().map(|segment| segment.place));
+    Ok(locations
         .into_iter()
-        .map(|place| SliceDirectory {
+        .map(|location| SliceDirectory {
             table,
             scope: scope.clone(),
-            place,
+            place: location,
         })
         .collect())
 }

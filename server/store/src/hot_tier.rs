@@ -359,15 +359,15 @@ pub fn visit_table(
     visit: &mut VisitRow<'_>,
 ) -> Result<(), Error> {
     let mut slots = Slots::new(family, table);
-    let mut ended = false;
+    let mut is_stopped = false;
     while let Some(slot) = slots.next(reader)? {
         let range = key_encoding::prefix_range(&key_encoding::table_prefix(slot, table));
         reader.scan(family, &range.start..&range.end, &mut |key, row| {
             let flow = visit(key_encoding::seq_of(key)?, row)?;
-            ended = flow.is_break();
+            is_stopped = flow.is_break();
             Ok(flow)
         })?;
-        if ended {
+        if is_stopped {
             break;
         }
     }
@@ -499,36 +499,39 @@ impl Scan {
 
 /// A lazy scan over primary key or index entries in key order. It yields their sequence numbers.
 pub(crate) struct KeyScan {
-    walk: RangeScan,
+    scan: RangeScan,
     prefix_bytes: usize,
-    permitted: Option<PolicyCheck>,
+    policy_check: Option<PolicyCheck>,
 }
 
 impl KeyScan {
     pub fn new(snapshot: &Snapshot, prefix: &[u8], range: &KeyRange, direction: Direction) -> Self {
         Self {
-            walk: RangeScan::new(snapshot, Family::Keys, range.under(prefix), direction),
+            scan: RangeScan::new(snapshot, Family::Keys, range.under(prefix), direction),
             prefix_bytes: prefix.len(),
-            permitted: None,
+            policy_check: None,
         }
     }
 
     /// Makes the scan skip the entries that policies hide.
-    pub fn with_policy_check(self, permitted: Option<PolicyCheck>) -> Self {
-        Self { permitted, ..self }
+    pub fn with_policy_check(self, policy_check: Option<PolicyCheck>) -> Self {
+        Self {
+            policy_check,
+            ..self
+        }
     }
 
     fn next_seq(&mut self) -> Result<Option<SeqId>, Error> {
-        while let Some((stored, value)) = self.walk.next()? {
+        while let Some((stored, value)) = self.scan.next()? {
             let (seq, key_bytes) = split_seq(value)?;
-            let Some(permitted) = &self.permitted else {
+            let Some(policy_check) = &self.policy_check else {
                 return Ok(Some(seq));
             };
             let key = match &stored[self.prefix_bytes..] {
                 key if key_bytes.is_empty() => key,
                 entry => index::split_entry(entry, key_bytes)?.1,
             };
-            if permitted.allows_key(&RowKey(key.to_vec()))? {
+            if policy_check.allows_key(&RowKey(key.to_vec()))? {
                 return Ok(Some(seq));
             }
         }

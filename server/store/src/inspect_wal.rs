@@ -178,11 +178,12 @@ impl LogReader {
         const FIRST: u8 = 2;
         const MIDDLE: u8 = 3;
         const LAST: u8 = 4;
-        let part = |room: usize| record.payload[..record.payload.len().min(room)].to_vec();
+        let part =
+            |bytes_max: usize| record.payload[..record.payload.len().min(bytes_max)].to_vec();
         match record.kind {
             WHOLE | FIRST => {
-                if let Some((begun, _)) = self.open.take() {
-                    self.broken.get_or_insert(begun);
+                if let Some((start, _)) = self.open.take() {
+                    self.broken.get_or_insert(start);
                 }
                 self.open = Some((position, part(COMMIT_HEADER_BYTES)));
             }
@@ -238,9 +239,9 @@ fn record(bytes: &[u8]) -> (usize, Option<Record<'_>>) {
         return (bytes.len(), None);
     }
     let checksum = u32::from_le_bytes([*c0, *c1, *c2, *c3]);
-    let is_whole = crc32c::crc32c(checked) == checksum.wrapping_sub(MASK).rotate_left(15);
+    let is_valid = crc32c::crc32c(checked) == checksum.wrapping_sub(MASK).rotate_left(15);
     let kind = *kind;
-    let record = is_whole.then_some(Record { kind, payload });
+    let record = is_valid.then_some(Record { kind, payload });
     (HEADER_BYTES + length, record)
 }
 

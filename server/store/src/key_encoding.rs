@@ -70,8 +70,8 @@ impl Slice {
 
     /// Returns the slice that a directory belongs to.
     #[must_use]
-    pub fn of(folder: &SliceDirectory) -> Self {
-        Self::new(folder.table, &folder.scope)
+    pub fn of(directory: &SliceDirectory) -> Self {
+        Self::new(directory.table, &directory.scope)
     }
 
     #[must_use]

@@ -41,14 +41,14 @@ pub fn encode(layouts: &Layouts, row: &Row) -> Result<Vec<u8>, Error> {
         });
     }
     let var_bytes: usize = layout
-        .cells
+        .columns
         .iter()
         .zip(&row.0)
-        .map(|(cell, value)| length_of(cell, value))
+        .map(|(column_layout, value)| length_of(column_layout, value))
         .sum();
     let wide = var_bytes > usize::from(u16::MAX);
     u32::try_from(var_bytes).map_err(|_| Error::RowTooLarge)?;
-    let ends_bytes = layout.var_cells * end_bytes(wide);
+    let ends_bytes = layout.var_columns * end_bytes(wide);
     let mut bytes =
         Vec::with_capacity(6 + layout.bitmap_bytes + layout.fixed_bytes + ends_bytes + var_bytes);
     bytes.push(VERSION);
@@ -61,17 +61,21 @@ pub fn encode(layouts: &Layouts, row: &Row) -> Result<Vec<u8>, Error> {
     if wide {
         set_bit(&mut bytes[bitmap..], WIDE_BIT);
     }
-    for ((cell, value), column) in layout.cells.iter().zip(&row.0).zip(columns) {
+    for ((column_layout, value), column) in layout.columns.iter().zip(&row.0).zip(columns) {
         if value.is_null() {
-            set_bit(&mut bytes[bitmap..], cell.null_bit);
+            set_bit(&mut bytes[bitmap..], column_layout.null_bit);
         }
-        let written = match cell.place {
+        let written = match column_layout.position {
             ValuePosition::Fixed { offset, length } => {
                 let start = fixed + offset;
-                write_fixed(&mut bytes[start..start + length], cell.data_type, value)
+                write_fixed(
+                    &mut bytes[start..start + length],
+                    column_layout.data_type,
+                    value,
+                )
             }
             ValuePosition::Var { index } => {
-                let written = write_var(&mut bytes, cell.data_type, value);
+                let written = write_var(&mut bytes, column_layout.data_type, value);
                 let end = bytes.len() - data;
                 write_end(&mut bytes[ends..data], index, wide, end);
                 written
@@ -162,7 +166,7 @@ impl<'a> StoredRow<'a> {
         let (bitmap, rest) = split(rest, layout.bitmap_bytes)?;
         let (fixed, rest) = split(rest, layout.fixed_bytes)?;
         let wide = bit(bitmap, WIDE_BIT);
-        let (ends, data) = split(rest, layout.var_cells * end_bytes(wide))?;
+        let (ends, data) = split(rest, layout.var_columns * end_bytes(wide))?;
         let stored = Self {
             layout,
             bitmap,
@@ -171,7 +175,7 @@ impl<'a> StoredRow<'a> {
             data,
             wide,
         };
-        match stored.end(layout.var_cells) == data.len() {
+        match stored.end(layout.var_columns) == data.len() {
             true => Ok(stored),
             false => Err(corrupt("length does not match its values")),
         }
@@ -194,11 +198,11 @@ impl<'a> StoredRow<'a> {
 
     /// Returns the bytes of a value, or `None` if it is NULL.
     #[inline]
-    fn bytes(&self, cell: &ColumnLayout) -> Result<Option<&'a [u8]>, Error> {
-        if bit(self.bitmap, cell.null_bit) {
+    fn bytes(&self, column_layout: &ColumnLayout) -> Result<Option<&'a [u8]>, Error> {
+        if bit(self.bitmap, column_layout.null_bit) {
             return Ok(None);
         }
-        match cell.place {
+        match column_layout.position {
             ValuePosition::Fixed { offset, length } => {
                 Ok(Some(&self.fixed[offset..offset + length]))
             }
@@ -213,15 +217,15 @@ impl<'a> StoredRow<'a> {
 
     /// Decodes the value of a column of the current version.
     fn value(&self, layouts: &Layouts, column: usize) -> Result<Value, Error> {
-        let Some(cell) = &self.layout.sources[column] else {
+        let Some(column_layout) = &self.layout.sources[column] else {
             return Ok(layouts.initial(column).clone());
         };
-        match self.bytes(cell)? {
+        match self.bytes(column_layout)? {
             None => Ok(Value::Null),
             Some(bytes) => {
-                let value = read_value(cell.data_type, bytes)?;
+                let value = read_value(column_layout.data_type, bytes)?;
                 let data_type = layouts.current().columns[column].data_type;
-                if cell.data_type == data_type {
+                if column_layout.data_type == data_type {
                     Ok(value)
                 } else {
                     widen_stored(value, data_type)
@@ -304,8 +308,8 @@ fn split(bytes: &[u8], at: usize) -> Result<(&[u8], &[u8]), Error> {
 }
 
 /// Returns the number of bytes that the value takes in the variable area.
-fn length_of(cell: &ColumnLayout, value: &Value) -> usize {
-    match cell.place {
+fn length_of(column_layout: &ColumnLayout, value: &Value) -> usize {
+    match column_layout.position {
         ValuePosition::Fixed { .. } => 0,
         ValuePosition::Var { .. } => value.heap_bytes(),
     }

@@ -25,12 +25,12 @@ pub struct Layouts {
 pub(crate) struct StoredLayout {
     pub(crate) def: Arc<TableDef>,
     /// The location of each column of this version.
-    pub(crate) cells: Vec<ColumnLayout>,
+    pub(crate) columns: Vec<ColumnLayout>,
     /// The location of each column of the current version, or `None` if this version does not have the column.
     pub(crate) sources: Vec<Option<ColumnLayout>>,
     pub(crate) bitmap_bytes: usize,
     pub(crate) fixed_bytes: usize,
-    pub(crate) var_cells: usize,
+    pub(crate) var_columns: usize,
 }
 
 /// The location and type of one column's value in a stored row.
@@ -38,7 +38,7 @@ pub(crate) struct StoredLayout {
 pub(crate) struct ColumnLayout {
     /// The index of the bitmap bit that is set if the value is NULL.
     pub(crate) null_bit: usize,
-    pub(crate) place: ValuePosition,
+    pub(crate) position: ValuePosition,
     pub(crate) data_type: DataType,
 }
 
@@ -163,13 +163,13 @@ impl Layouts {
 
 impl StoredLayout {
     fn new(def: Arc<TableDef>, current: &TableDef) -> Self {
-        let (mut fixed_bytes, mut var_cells) = (0, 0);
-        let cells: Vec<ColumnLayout> = def
+        let (mut fixed_bytes, mut var_columns) = (0, 0);
+        let layouts: Vec<ColumnLayout> = def
             .columns
             .iter()
             .enumerate()
             .map(|(position, column)| {
-                let place = match fixed_length(column.data_type) {
+                let value_position = match fixed_length(column.data_type) {
                     Some(length) => {
                         fixed_bytes += length;
                         ValuePosition::Fixed {
@@ -178,15 +178,15 @@ impl StoredLayout {
                         }
                     }
                     None => {
-                        var_cells += 1;
+                        var_columns += 1;
                         ValuePosition::Var {
-                            index: var_cells - 1,
+                            index: var_columns - 1,
                         }
                     }
                 };
                 ColumnLayout {
                     null_bit: position + 1,
-                    place,
+                    position: value_position,
                     data_type: column.data_type,
                 }
             })
@@ -194,16 +194,16 @@ impl StoredLayout {
         let sources = current
             .columns
             .iter()
-            .map(|column| Some(cells[def.columns.iter().position(|old| old.id == column.id)?]))
+            .map(|column| Some(layouts[def.columns.iter().position(|old| old.id == column.id)?]))
             .collect();
-        let bitmap_bytes = (cells.len() + 1).div_ceil(8);
+        let bitmap_bytes = (layouts.len() + 1).div_ceil(8);
         Self {
             def,
-            cells,
+            columns: layouts,
             sources,
             bitmap_bytes,
             fixed_bytes,
-            var_cells,
+            var_columns,
         }
     }
 }

@@ -63,7 +63,7 @@ const MULTI_GET_ROWS: usize = 64;
 
 /// The maximum number of candidate rows for a reader with a policy filter, which is 8 MB of sequence numbers. Beyond
 /// that, a table scan costs about the same.
-const PERMITTED_ROWS_LISTED_MAX: usize = 1 << 20;
+const POLICY_LISTED_ROWS_MAX: usize = 1 << 20;
 
 /// A reader for one slice in one snapshot.
 #[derive(Clone)]
@@ -75,7 +75,7 @@ pub struct SliceReader {
     stream_floor: Option<SeqId>,
     /// The columns to decode when rows are read one by one. `None` means all columns.
     columns: Option<Arc<[usize]>>,
-    permitted: Option<PolicyCheck>,
+    policy_check: Option<PolicyCheck>,
 }
 
 impl SliceReader {
@@ -90,7 +90,7 @@ impl SliceReader {
             stream_floor: (table.kind == TableKind::Stream)
                 .then(|| stream_table::floor_of(&table.options, now)),
             columns: None,
-            permitted: None,
+            policy_check: None,
         }
     }
 
@@ -98,7 +98,7 @@ impl SliceReader {
     /// checked, so callers must only pass sequence numbers that this reader returned.
     #[must_use]
     pub fn with_policy_filter(mut self, filter: Option<Arc<PolicyFilter>>) -> Self {
-        self.permitted = filter.map(|filter| PolicyCheck {
+        self.policy_check = filter.map(|filter| PolicyCheck {
             filter,
             layouts: Arc::clone(&self.layouts),
         });
@@ -107,14 +107,16 @@ impl SliceReader {
 
     #[must_use]
     pub fn policy_filter(&self) -> Option<&PolicyFilter> {
-        self.permitted.as_ref().map(|permitted| &*permitted.filter)
+        self.policy_check
+            .as_ref()
+            .map(|policy_check| &*policy_check.filter)
     }
 
     /// Returns the largest number of candidate rows for which listing them is cheaper than a scan.
     #[must_use]
     pub const fn listed_rows_max(&self) -> usize {
-        if self.permitted.is_some() {
-            PERMITTED_ROWS_LISTED_MAX
+        if self.policy_check.is_some() {
+            POLICY_LISTED_ROWS_MAX
         } else {
             LISTED_ROWS_MAX
         }
@@ -145,7 +147,7 @@ impl SliceReader {
     /// Counts the slice's rows if there are at most `rows_max`. Always returns `None` for a STREAM table, which has no
     /// keys to count, and for a reader with a policy filter.
     pub fn count_rows_up_to(&self, rows_max: usize) -> Result<Option<usize>, Error> {
-        if self.permitted.is_some() {
+        if self.policy_check.is_some() {
             return Ok(None);
         }
         let keys = KeyScan::new(
@@ -306,13 +308,13 @@ impl SliceReader {
     }
 
     fn allows_key(&self, key: &RowKey) -> Result<bool, Error> {
-        let permitted = self.permitted.as_ref();
-        permitted.map_or(Ok(true), |permitted| permitted.allows_key(key))
+        let policy_check = self.policy_check.as_ref();
+        policy_check.map_or(Ok(true), |policy_check| policy_check.allows_key(key))
     }
 
     fn allows_stored(&self, bytes: &[u8]) -> Result<bool, Error> {
-        let permitted = self.permitted.as_ref();
-        permitted.map_or(Ok(true), |permitted| permitted.allows_stored(bytes))
+        let policy_check = self.policy_check.as_ref();
+        policy_check.map_or(Ok(true), |policy_check| policy_check.allows_stored(bytes))
     }
 
     /// Returns the scan request for reading rows: the reader's columns, followed by `_seq`.

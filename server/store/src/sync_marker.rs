@@ -49,12 +49,12 @@ impl SyncMarker {
 
     /// Records that an fsync has completed. The commits are durable whether or not this succeeds.
     pub fn raise(&self, sequence: u64) {
-        let mut noted = self.sequence.lock().unwrap_or_else(PoisonError::into_inner);
-        if sequence <= *noted {
+        let mut recorded = self.sequence.lock().unwrap_or_else(PoisonError::into_inner);
+        if sequence <= *recorded {
             return;
         }
         match self.file.write_all_at(&encode(sequence), 0) {
-            Ok(()) => *noted = sequence,
+            Ok(()) => *recorded = sequence,
             Err(error) => tracing::warn!(%error, "cannot write the file {FILE_NAME}"),
         }
     }

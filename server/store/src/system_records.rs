@@ -462,7 +462,9 @@ impl MetaKey for FileTask {
     fn push_to(&self, bytes: &mut Vec<u8>) {
         match self {
             Self::DroppedTable(table) => (0_u32, table).push_to(bytes),
-            Self::Folder(folder) => (FileTasksOf(&Slice::of(folder)), &folder.place).push_to(bytes),
+            Self::Folder(directory) => {
+                (FileTasksOf(&Slice::of(directory)), &directory.place).push_to(bytes)
+            }
             Self::AlteredTable(table) => (1_u32, table).push_to(bytes),
             Self::PurgedUser(user) => (3_u32, user).push_to(bytes),
         }

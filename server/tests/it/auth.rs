@@ -26,7 +26,7 @@ const JWT_SECRET: &str = "a-secret-of-the-tests-with-enough-bytes";
 const INVALID: &str = "INVALID_CREDENTIALS";
 
 /// The close code of a socket whose credentials expired or were revoked.
-const ENDED: CloseStatus = CloseStatus(Some(4401));
+const CREDENTIALS_ENDED: CloseStatus = CloseStatus(Some(4401));
 
 async fn log_in(node: &TestNode, user: &str) -> TestResponse {
     let password = if user == "root" {
@@ -99,8 +99,8 @@ async fn socket(node: &TestNode, token: &str) -> Client {
 }
 
 /// Runs `CREATE API KEY` with these clauses and returns the key.
-async fn api_key(node: &TestNode, words: &str) -> String {
-    let created = rows(node, &format!("CREATE API KEY {words}")).await;
+async fn api_key(node: &TestNode, clauses: &str) -> String {
+    let created = rows(node, &format!("CREATE API KEY {clauses}")).await;
     created[0][2].as_str().unwrap().to_owned()
 }
 

@@ -225,15 +225,15 @@ async fn i10_a_long_update_succeeds_while_its_rows_are_flushed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_file_is_written_to_an_unmounted_disk_or_over_another_database() {
     let dir = tempfile::tempdir().unwrap();
-    let (disk, away) = (dir.path().join("disk"), dir.path().join("away"));
+    let (disk, moved) = (dir.path().join("disk"), dir.path().join("away"));
     let create = format!(
         "CREATE STORAGE disk TYPE 'filesystem' PATH '{}'; {TABLE} WITH (STORAGE_ID='disk')",
         disk.display()
     );
     let node = TestNode::start().await;
     run(&node, &[&create, &insert(1, 5), FLUSH, &insert(6, 6)]).await;
-    let theirs = segments_in(&disk.join("user/root/default.t"));
-    fs::rename(&disk, &away).unwrap();
+    let original_segments = segments_in(&disk.join("user/root/default.t"));
+    fs::rename(&disk, &moved).unwrap();
     assert!(
         error_message(&node, FLUSH, "STORAGE_UNAVAILABLE")
             .await
@@ -241,7 +241,7 @@ async fn no_file_is_written_to_an_unmounted_disk_or_over_another_database() {
     );
     node.stop().await;
     assert!(!disk.exists());
-    fs::rename(&away, &disk).unwrap();
+    fs::rename(&moved, &disk).unwrap();
 
     let other = TestNode::start().await;
     run(
@@ -256,7 +256,10 @@ async fn no_file_is_written_to_an_unmounted_disk_or_over_another_database() {
         ],
     )
     .await;
-    assert_eq!(segments_in(&disk.join("user/root/default.t")), theirs);
+    assert_eq!(
+        segments_in(&disk.join("user/root/default.t")),
+        original_segments
+    );
     assert_eq!(segments_in(&disk.join("user/root/default.t~1")).len(), 2);
     other.stop().await;
 }
@@ -291,7 +294,7 @@ async fn a_damaged_file_is_reported_isolated_and_can_be_discarded() {
     .await;
     let local = node.data().join("storage");
     let files = segments_in(&local.join("user/root/default.t"));
-    let [damaged, sound] =
+    let [damaged, intact] =
         [0, 1].map(|index| files[index].strip_prefix(&local).unwrap().to_str().unwrap());
     let mut bytes = fs::read(&files[0]).unwrap();
     bytes[20] ^= 1;
@@ -313,7 +316,7 @@ async fn a_damaged_file_is_reported_isolated_and_can_be_discarded() {
     );
     error_message(
         &node,
-        &format!("STORAGE DISCARD local FILE '{sound}'"),
+        &format!("STORAGE DISCARD local FILE '{intact}'"),
         "INVALID_INPUT",
     )
     .await;
@@ -373,7 +376,7 @@ async fn an_older_backup_of_the_database_finds_its_files() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flushed_rows_are_recovered_from_the_segments_alone() {
     let mut server = ServerProcess::start(&[]).await;
-    let hers = format!(
+    let user_sql = format!(
         "CREATE USER 'Ann' WITH PASSWORD 'correct horse'; EXECUTE AS USER 'Ann' ({})",
         insert(1, 3)
     );
@@ -383,7 +386,7 @@ async fn flushed_rows_are_recovered_from_the_segments_alone() {
             &[
                 TABLE,
                 &insert(1, 10),
-                &hers,
+                &user_sql,
                 FLUSH,
                 column,
                 "DELETE FROM t WHERE id = 1",

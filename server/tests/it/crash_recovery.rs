@@ -155,13 +155,13 @@ async fn check(server: &ServerProcess, ledgers: &mut [Ledger], last_seq: u64) ->
     }
     for ledger in ledgers.iter_mut() {
         if let Some((id, body)) = ledger.in_doubt.take() {
-            let there = stored.get(&id);
+            let actual = stored.get(&id);
             let before = ledger.rows.get(&id).and_then(Option::as_ref);
             assert!(
-                there == body.as_ref() || there == before,
+                actual == body.as_ref() || actual == before,
                 "row {id} is neither the old nor the new version"
             );
-            ledger.rows.insert(id, there.cloned());
+            ledger.rows.insert(id, actual.cloned());
         }
         for (id, body) in &ledger.rows {
             assert_eq!(stored.remove(id).as_ref(), body.as_ref(), "row {id}");
@@ -210,16 +210,16 @@ async fn i12_a_damaged_log_is_not_silently_truncated() {
         .unwrap();
     let mut bytes = std::fs::read(&log).unwrap();
     let damaged = b"row 60 of it";
-    let place = bytes
+    let offset = bytes
         .windows(damaged.len())
         .position(|part| part == damaged);
-    bytes[place.unwrap()] ^= 1;
+    bytes[offset.unwrap()] ^= 1;
     std::fs::write(&log, bytes).unwrap();
 
-    let said = server.failed_start();
+    let stderr = server.failed_start();
     assert!(
-        said.contains("is corrupt at byte") && said.contains("--recover"),
-        "{said}"
+        stderr.contains("is corrupt at byte") && stderr.contains("--recover"),
+        "{stderr}"
     );
     let server = server.start_again_with(&["--recover"]).await;
     let response = server.sql_ok("SELECT count(*), max(id) FROM app.t").await;

@@ -109,9 +109,9 @@ async fn sql_in_the_documentation_runs() {
             let response = node.post_sql("root", &json!({"sql": block.sql})).await;
             let code = response["error"]["code"].as_str().map(str::to_owned);
             if code != block.error {
-                let wanted = block.error.as_deref().unwrap_or("success");
+                let expected = block.error.as_deref().unwrap_or("success");
                 failures.push(format!(
-                    "{}:{}: wanted {wanted}, got {}",
+                    "{}:{}: wanted {expected}, got {}",
                     path.display(),
                     block.line,
                     response["error"]

@@ -16,7 +16,7 @@ use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-pub use process::{ServerProcess, Session, program};
+pub use process::{ServerProcess, Session, server_command};
 pub use response::TestResponse;
 
 pub const ROOT_PASSWORD: &str = "root-password-of-tests";

@@ -101,7 +101,7 @@ async fn i15_an_index_built_during_writes_and_across_a_kill_is_complete() {
     server.kill();
     let before: u64 = before.join_all().await.iter().sum();
     let server = server.start_again().await;
-    let (after, begun) = (writers(&server, WRITERS), Instant::now());
+    let (after, started) = (writers(&server, WRITERS), Instant::now());
     assert_eq!(
         server.sql_ok(CREATE).await["results"][0]["message"],
         "Index 'default.by_room' already exists"
@@ -110,7 +110,7 @@ async fn i15_an_index_built_during_writes_and_across_a_kill_is_complete() {
     let after: u64 = after.join_all().await.iter().sum();
     println!(
         "{count} rows: {before} writes before the kill, {after} in the {:?} of the second build",
-        begun.elapsed()
+        started.elapsed()
     );
 
     let sums = "count(*), sum(id), sum(_seq % 1000003)";

@@ -134,9 +134,9 @@ async fn malformed_input_gets_typed_errors_and_does_not_harm_the_server() {
     let before = server.memory_kib();
     let long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
     let inputs = if long { INPUTS * 10 } else { INPUTS };
-    let mut numbers = SeededRng::seeded(42);
+    let mut rng = SeededRng::seeded(42);
     for n in 0..inputs {
-        let (body, token) = input(&mut numbers, server.token());
+        let (body, token) = input(&mut rng, server.token());
         let response = server
             .client()
             .post(format!("{}/v1/api/sql", server.url()))
@@ -185,46 +185,43 @@ async fn check_response(response: reqwest::Response, body: &[u8]) {
 }
 
 /// Generates a request body and the value of its Authorization header.
-fn input(numbers: &mut SeededRng, token: &str) -> (Vec<u8>, String) {
+fn input(rng: &mut SeededRng, token: &str) -> (Vec<u8>, String) {
     let bearer = format!("Bearer {token}");
-    match numbers.below(10) {
-        0 => ((0..numbers.below(200)).map(|_| numbers.next().to_le_bytes()[0]).collect(), bearer),
-        1 => (mutated(numbers, br#"{"sql":"SELECT body FROM app.t WHERE id = $1","params":["1"],"namespace_id":"app"}"#), bearer),
-        2 => (json!({"sql": "SELECT 1"}).to_string().into_bytes(), wrong_token(numbers, &bearer)),
-        3 => (json!({"sql": message(numbers), "namespace_id": message(numbers)}).to_string().into_bytes(), bearer),
-        4 | 5 => (with_params(numbers), bearer),
+    match rng.below(10) {
+        0 => ((0..rng.below(200)).map(|_| rng.next().to_le_bytes()[0]).collect(), bearer),
+        1 => (mutated(rng, br#"{"sql":"SELECT body FROM app.t WHERE id = $1","params":["1"],"namespace_id":"app"}"#), bearer),
+        2 => (json!({"sql": "SELECT 1"}).to_string().into_bytes(), wrong_token(rng, &bearer)),
+        3 => (json!({"sql": message(rng), "namespace_id": message(rng)}).to_string().into_bytes(), bearer),
+        4 | 5 => (with_params(rng), bearer),
         _ => {
-            let words: Vec<&str> = (0..1 + numbers.below(25)).map(|_| pick(numbers, WORDS)).collect();
+            let words: Vec<&str> = (0..1 + rng.below(25)).map(|_| pick(rng, WORDS)).collect();
             (json!({"sql": words.join(" "), "namespace_id": "app"}).to_string().into_bytes(), bearer)
         }
     }
 }
 
-fn pick<'a>(numbers: &mut SeededRng, from: &[&'a str]) -> &'a str {
-    from[usize::try_from(numbers.below(from.len() as u64)).unwrap()]
+fn pick<'a>(rng: &mut SeededRng, from: &[&'a str]) -> &'a str {
+    from[usize::try_from(rng.below(from.len() as u64)).unwrap()]
 }
 
-fn mutated(numbers: &mut SeededRng, sound: &[u8]) -> Vec<u8> {
-    let mut bytes = sound.to_vec();
-    for _ in 0..=numbers.below(4) {
-        let at = usize::try_from(numbers.below(bytes.len() as u64)).unwrap();
-        match numbers.below(3) {
-            0 => bytes[at] = numbers.next().to_le_bytes()[0],
+fn mutated(rng: &mut SeededRng, valid: &[u8]) -> Vec<u8> {
+    let mut bytes = valid.to_vec();
+    for _ in 0..=rng.below(4) {
+        let at = usize::try_from(rng.below(bytes.len() as u64)).unwrap();
+        match rng.below(3) {
+            0 => bytes[at] = rng.next().to_le_bytes()[0],
             1 => {
                 bytes.remove(at);
             }
-            _ => bytes.insert(
-                at,
-                b"\"{}[],:0\\'"[usize::try_from(numbers.below(10)).unwrap()],
-            ),
+            _ => bytes.insert(at, b"\"{}[],:0\\'"[usize::try_from(rng.below(10)).unwrap()]),
         }
     }
     bytes
 }
 
 /// Generates a header value that is legal in HTTP but is not a valid token.
-fn wrong_token(numbers: &mut SeededRng, bearer: &str) -> String {
-    match numbers.below(5) {
+fn wrong_token(rng: &mut SeededRng, bearer: &str) -> String {
+    match rng.below(5) {
         0 => "Bearer ".into(),
         1 => "Basic !!!".into(),
         2 => format!("{bearer}x"),
@@ -233,7 +230,7 @@ fn wrong_token(numbers: &mut SeededRng, bearer: &str) -> String {
     }
 }
 
-fn with_params(numbers: &mut SeededRng) -> Vec<u8> {
+fn with_params(rng: &mut SeededRng) -> Vec<u8> {
     const STATEMENTS: &[&str] = &[
         "INSERT INTO t (id, body, n, j, b, d) VALUES ($1, $2, $3, $4, $5, $6)",
         "SELECT * FROM t WHERE id = $1 AND body = $2",
@@ -264,10 +261,10 @@ fn with_params(numbers: &mut SeededRng) -> Vec<u8> {
         json!("AA=="),
         json!("12.345"),
     ];
-    let params: Vec<Value> = (0..numbers.below(8))
-        .map(|_| cells[usize::try_from(numbers.below(cells.len() as u64)).unwrap()].clone())
+    let params: Vec<Value> = (0..rng.below(8))
+        .map(|_| cells[usize::try_from(rng.below(cells.len() as u64)).unwrap()].clone())
         .collect();
-    json!({"sql": pick(numbers, STATEMENTS), "params": params, "namespace_id": "app"})
+    json!({"sql": pick(rng, STATEMENTS), "params": params, "namespace_id": "app"})
         .to_string()
         .into_bytes()
 }
@@ -279,9 +276,9 @@ async fn unbounded_statements_get_typed_errors() {
     server
         .sql_ok("CREATE TABLE app.t (id BIGINT PRIMARY KEY, body TEXT)")
         .await;
-    let places: Vec<String> = (0..1_000).map(|n| format!("({n}, 'row {n}')")).collect();
+    let tuples: Vec<String> = (0..1_000).map(|n| format!("({n}, 'row {n}')")).collect();
     server
-        .sql_ok(&format!("INSERT INTO app.t VALUES {}", places.join(", ")))
+        .sql_ok(&format!("INSERT INTO app.t VALUES {}", tuples.join(", ")))
         .await;
     let chain = |word: &str, terms: usize| {
         let terms: Vec<String> = (0..terms).map(|n| format!("id = {n}")).collect();

@@ -50,12 +50,12 @@ async fn i8_a_thousand_users_read_exactly_their_own_messages() {
 }
 
 async fn write_all(node: &TestNode, user: u64) {
-    let places: Vec<String> = (0..BATCH)
+    let placeholders: Vec<String> = (0..BATCH)
         .map(|n| format!("(${}, ${})", n * 2 + 1, n * 2 + 2))
         .collect();
     let sql = format!(
         "INSERT INTO chat.messages (id, content) VALUES {}",
-        places.join(", ")
+        placeholders.join(", ")
     );
     let rows: Vec<(i64, String)> = messages_of(user).into_iter().collect();
     for batch in rows.chunks(usize::try_from(BATCH).unwrap()) {

@@ -415,9 +415,9 @@ fn every_expected_error_names_its_code() {
 
 #[test]
 fn every_error_code_has_a_test() {
-    let mut given = BTreeSet::new();
+    let mut expected_codes = BTreeSet::new();
     for (_, records) in files() {
-        given.extend(
+        expected_codes.extend(
             records
                 .iter()
                 .filter_map(expectation)
@@ -432,7 +432,7 @@ fn every_error_code_has_a_test() {
     for code in ErrorCode::ALL {
         let spellings = [format!("\"{code}\""), format!("ErrorCode::{code:?}")];
         let named = |text: &String| spellings.iter().any(|spelling| text.contains(spelling));
-        let tested = given.contains(code.as_str()) || tests.iter().any(named);
+        let tested = expected_codes.contains(code.as_str()) || tests.iter().any(named);
         let open = UNUSED_CODES.iter().any(|(not_given, _)| not_given == code);
         if tested == open {
             missing.push(code.as_str());

@@ -122,7 +122,7 @@ async fn run_file(
 ) -> Vec<String> {
     // The runner opens a connection when its name first occurs, but does not pass the name to this callback.
     let user = Arc::new(Mutex::new(ROOT.to_owned()));
-    let make = || {
+    let new_session = || {
         let session = Session {
             node: Arc::clone(node),
             user: user.lock().unwrap().clone(),
@@ -130,7 +130,7 @@ async fn run_file(
         };
         async move { Ok::<_, RecordError>(session) }
     };
-    let mut runner = Runner::new(make);
+    let mut runner = Runner::new(new_session);
     runner.with_column_validator(sqllogictest::strict_column_validator);
     let mut failures = Vec::new();
     let mut inserts = 0;

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 
 use crate::harness::{ROOT_PASSWORD, ServerProcess, TestNode, TestResponse, client};
 
-fn program(dir: &Path) -> Command {
-    let mut command = crate::harness::program(dir);
+fn server_command(dir: &Path) -> Command {
+    let mut command = crate::harness::server_command(dir);
     command
         .current_dir(dir)
         .env("KALAMDB_ROOT_PASSWORD", ROOT_PASSWORD)
@@ -26,7 +26,7 @@ fn temp_dir() -> TempDir {
 
 /// Runs the binary until it exits.
 fn run(dir: &Path, arguments: &[&str]) -> Output {
-    program(dir).args(arguments).output().unwrap()
+    server_command(dir).args(arguments).output().unwrap()
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -35,16 +35,16 @@ fn text(bytes: &[u8]) -> String {
 
 /// Asserts that the binary failed, printed nothing to standard output, and reported these reasons.
 fn check_failure(output: &Output, reasons: &[&str]) {
-    let said = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{said}");
+    let printed = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{printed}");
     assert!(output.stdout.is_empty(), "{}", text(&output.stdout));
-    let last = said
+    let last = printed
         .lines()
         .find(|line| line.starts_with("error: "))
-        .unwrap_or_else(|| panic!("no error: {said}"));
+        .unwrap_or_else(|| panic!("no error: {printed}"));
     assert!(!last.contains("panicked"));
     for reason in reasons {
-        assert!(said.contains(reason), "no `{reason}` in: {said}");
+        assert!(printed.contains(reason), "no `{reason}` in: {printed}");
     }
 }
 
@@ -127,14 +127,14 @@ fn an_invalid_environment_variable_is_reported() {
         ("KALAMDB_DURABILITY", "sometimes"),
         ("KALAMDB_LOG_LEVEL", "loud"),
     ] {
-        let output = program(dir.path())
+        let output = server_command(dir.path())
             .env(name, value)
             .arg("--check-config")
             .output()
             .unwrap();
         check_failure(&output, &[name, value]);
     }
-    let output = program(dir.path())
+    let output = server_command(dir.path())
         .env("KALAMDB_JWT_SECRET", "too-short-a-secret")
         .output()
         .unwrap();
@@ -148,7 +148,7 @@ fn an_invalid_environment_variable_is_reported() {
 #[test]
 fn a_weak_initial_password_is_rejected() {
     let dir = temp_dir();
-    let mut command = program(dir.path());
+    let mut command = server_command(dir.path());
     let output = command
         .env("KALAMDB_ROOT_PASSWORD", "short")
         .args(["--port", "0"])
@@ -180,7 +180,7 @@ fn a_valid_configuration_is_checked_and_printed_without_a_start() {
     std::fs::write(dir.path().join("server.toml"), file).unwrap();
     let secret = "0123456789abcdef0123456789abcdef";
     let run = |arguments: &[&str]| {
-        let mut command = program(dir.path());
+        let mut command = server_command(dir.path());
         command
             .env("KALAMDB_JWT_SECRET", secret)
             .env("KALAMDB_LOG_FORMAT", "json");
@@ -252,15 +252,15 @@ async fn an_unknown_environment_variable_logs_a_warning() {
 #[test]
 fn check_config_lists_unknown_environment_variables() {
     let dir = temp_dir();
-    let output = program(dir.path())
+    let output = server_command(dir.path())
         .env("KALAMDB_LOG_LEVLE", "debug")
         .arg("--check-config")
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
-    let said = text(&output.stdout);
+    let printed = text(&output.stdout);
     for part in ["KALAMDB_LOG_LEVLE", "the configuration is valid"] {
-        assert!(said.contains(part), "{said}");
+        assert!(printed.contains(part), "{printed}");
     }
 }
 
@@ -276,7 +276,7 @@ impl Drop for RunningServer {
 
 /// Starts the binary without a root password in the environment, and returns its output up to the ready line.
 fn start(dir: &Path) -> (RunningServer, Vec<String>) {
-    let mut command = program(dir);
+    let mut command = server_command(dir);
     command
         .env_remove("KALAMDB_ROOT_PASSWORD")
         .args(["--port", "0", "--data-dir", "data"]);
@@ -287,17 +287,17 @@ fn start(dir: &Path) -> (RunningServer, Vec<String>) {
             .spawn()
             .unwrap(),
     );
-    let mut said = Vec::new();
+    let mut printed = Vec::new();
     for line in BufReader::new(running.0.stdout.take().unwrap()).lines() {
-        said.push(line.unwrap());
-        if said
+        printed.push(line.unwrap());
+        if printed
             .last()
             .is_some_and(|line| line.contains(" is ready at "))
         {
             break;
         }
     }
-    (running, said)
+    (running, printed)
 }
 
 #[test]
@@ -315,8 +315,8 @@ fn mode(path: &Path) -> u32 {
     std::fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
-async fn log_in(said: &[String], password: &str) -> TestResponse {
-    let (_, url) = said.last().unwrap().split_once(" is ready at ").unwrap();
+async fn log_in(printed: &[String], password: &str) -> TestResponse {
+    let (_, url) = printed.last().unwrap().split_once(" is ready at ").unwrap();
     let body = json!({"user": "root", "password": password});
     TestResponse::of(
         client()
@@ -334,22 +334,26 @@ async fn the_initial_password_is_shown_once_and_stored_privately() {
         let path = path.clone();
         tokio::task::spawn_blocking(move || start(&path))
     };
-    let (running, said) = starting().await.unwrap();
-    assert_eq!(said.len(), 2, "{said:?}");
+    let (running, printed) = starting().await.unwrap();
+    assert_eq!(printed.len(), 2, "{printed:?}");
     let file = dir.path().join("data/root-credential");
     let password = std::fs::read_to_string(&file).unwrap().trim().to_owned();
     assert!(password.len() >= 16);
     assert!(
-        said[0].contains(&password) && said[0].contains("root-credential"),
-        "{said:?}"
+        printed[0].contains(&password) && printed[0].contains("root-credential"),
+        "{printed:?}"
     );
     assert_eq!(mode(&file), 0o600);
     assert_eq!(mode(&dir.path().join("data/jwt-secret")), 0o600);
     assert_eq!(mode(&dir.path().join("data")), 0o700);
-    assert_eq!(log_in(&said, &password).await.status, 200);
+    assert_eq!(log_in(&printed, &password).await.status, 200);
     drop(running);
 
-    let (_running, said) = starting().await.unwrap();
-    assert_eq!(said.len(), 1, "the password is shown only once: {said:?}");
-    assert_eq!(log_in(&said, &password).await.status, 200);
+    let (_running, printed) = starting().await.unwrap();
+    assert_eq!(
+        printed.len(),
+        1,
+        "the password is shown only once: {printed:?}"
+    );
+    assert_eq!(log_in(&printed, &password).await.status, 200);
 }

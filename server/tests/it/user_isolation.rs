@@ -114,7 +114,7 @@ const FORMS: &[&str] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i8_same_text_gives_each_user_only_their_own_rows() {
+async fn i8_the_same_sql_returns_only_each_users_own_rows() {
     assert!(FORMS.len() >= 80);
     for order in [["alice", "bob"], ["bob", "alice"]] {
         let node = TestNode::start().await;

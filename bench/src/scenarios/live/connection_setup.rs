@@ -245,11 +245,11 @@ async fn check_all_live(
 ) -> Result<(), Failure> {
     subscribers.take().await?;
     subscribers.expect(count as u64);
-    let begun_ns = now_ns();
+    let started_ns = now_ns();
     let ((), last_ns) = tokio::try_join!(fixture.insert(1, 0), subscribers.wait_for_expected())?;
     subscribers.take().await?.check(|_| 1)?;
     let next = Measurement::new("S7", format!("the next row to {count} clients"));
-    plan.record(next.metric("everywhere after [ms]", (last_ns - begun_ns) as f64 / 1e6));
+    plan.record(next.metric("everywhere after [ms]", (last_ns - started_ns) as f64 / 1e6));
     Ok(())
 }
 

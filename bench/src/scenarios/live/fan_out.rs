@@ -200,9 +200,9 @@ async fn measure_baseline(
     turn.swarm.open(&script, count, PENDING_MAX).await?;
     for (path, rounds) in measured {
         if let WritePath::Baseline { threads } = path {
-            let order = BaselineCommand::WriteAll { threads: *threads };
+            let command = BaselineCommand::WriteAll { threads: *threads };
             let control = process.control().await?;
-            let mut trigger = Trigger::Baseline(control, order, sample.to_vec());
+            let mut trigger = Trigger::Baseline(control, command, sample.to_vec());
             turn.run(&mut trigger, &|| process.cpu(), rounds).await?;
         }
     }
@@ -297,9 +297,9 @@ impl Trigger {
                     .run(&format!(r#""sql":"{sql}","params":{params}"#))
                     .await?;
             }
-            Self::Baseline(control, order, frame) => {
+            Self::Baseline(control, command, frame) => {
                 stamp(frame, sent_ns);
-                control.send(*order, frame).await?;
+                control.send(*command, frame).await?;
             }
             Self::Stack(client) => {
                 // The send time in nanoseconds is unique, so it serves as the row id.

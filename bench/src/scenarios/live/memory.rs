@@ -98,7 +98,7 @@ async fn multiplexed(
     message: MakeMessage,
     reached: impl Fn(usize) -> u64,
 ) -> Result<(), Failure> {
-    let further = plan.subscriptions.saturating_sub(1);
+    let additional = plan.subscriptions.saturating_sub(1);
     let mut fixture = LiveFixture::start(plan).await?;
     let script = fixture.script(1, 1, Arc::clone(&message)).await?;
     let subscribers = SubscriberPool::start()?;
@@ -106,14 +106,14 @@ async fn multiplexed(
     fixture.server.wait_until_idle().await?;
     let before = fixture.server.memory()?;
     let script = SubscriberScript {
-        subscriptions: further,
+        subscriptions: additional,
         message: Arc::new(move |socket, number| message(socket, number + 1)),
         ..script
     };
     // The limit is low because each socket sends all of its subscribe messages together.
     const SUBSCRIBING_MAX: usize = 8;
     let opened = subscribers.subscribe(&script, SUBSCRIBING_MAX).await?;
-    let count = sockets * further;
+    let count = sockets * additional;
     fixture.server.wait_until_idle().await?;
     let after = fixture.server.memory()?;
     let name = format!("{name}, {count} further on {sockets} sockets");

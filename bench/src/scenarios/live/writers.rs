@@ -32,7 +32,7 @@ pub struct RowDistribution {
 
 impl RowDistribution {
     /// Returns how many of the first `rows` rows a socket receives.
-    fn of_socket(&self, socket: usize, rows: u64) -> u64 {
+    fn rows_for_socket(&self, socket: usize, rows: u64) -> u64 {
         let step = self.targets / self.targets_per_socket;
         (0..self.targets_per_socket)
             .map(|number| (socket as u64 + number * step) % self.targets)
@@ -150,7 +150,7 @@ pub async fn write_to_server(
         ));
     }
     let (run, received) = run(list, subscribers, rows, duration, &|| fixture.server.cpu()).await?;
-    received.check(|socket| rows.of_socket(socket, run.rows))?;
+    received.check(|socket| rows.rows_for_socket(socket, run.rows))?;
     Ok((run, received.sample))
 }
 
@@ -188,7 +188,7 @@ pub async fn write_to_stack(
         list.push(Writer::Stack(Box::new(client), ids.clone()));
     }
     let (run, received) = run(list, subscribers, rows, duration, cpu).await?;
-    received.check(|socket| rows.of_socket(socket, run.rows))?;
+    received.check(|socket| rows.rows_for_socket(socket, run.rows))?;
     Ok(run)
 }
 
@@ -221,7 +221,7 @@ async fn run(
     }
     let written = counter.load(Ordering::Relaxed);
     let expected = (0..sockets)
-        .map(|socket| rows.of_socket(socket, written))
+        .map(|socket| rows.rows_for_socket(socket, written))
         .sum::<u64>();
     subscribers.expect_until(arrived_before + expected);
     let last_ns = subscribers.wait_for_expected().await?;

@@ -79,14 +79,14 @@ impl DecimalMarkInference {
                 if is_as_usual && !is_integer(self.data_type) && !others_have_comma {
                     return Ok(None);
                 }
-                let mark = conventions.and_then(|conventions| self.by_the_input(conventions));
+                let mark = conventions.and_then(|conventions| self.decide_from_input(conventions));
                 mark.map(Some).ok_or_else(|| ask(value))
             }
         }
     }
 
     /// Decides by the other columns, else by the input format. Returns `None` if neither is conclusive.
-    fn by_the_input(&self, conventions: InputConventions) -> Option<DecimalMark> {
+    fn decide_from_input(&self, conventions: InputConventions) -> Option<DecimalMark> {
         let is_integer = is_integer(self.data_type);
         match (conventions.mark, self.point) {
             (Some(Comma), PointMeaning::Decimal) if self.ambiguous_point.is_some() => None,

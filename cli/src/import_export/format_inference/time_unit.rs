@@ -15,7 +15,7 @@ pub struct TimeUnitInference {
     /// not the whole import.
     pub has_written_times: bool,
     /// The first number of each magnitude.
-    sizes: Vec<(Magnitude, SampleValue)>,
+    magnitudes: Vec<(Magnitude, SampleValue)>,
     /// Whether all numbers so far could come from a KalamDB export.
     may_be_export: bool,
 }
@@ -25,21 +25,21 @@ impl TimeUnitInference {
         Self {
             data_type,
             has_written_times: false,
-            sizes: Vec::new(),
+            magnitudes: Vec::new(),
             may_be_export: true,
         }
     }
 
     pub fn observe(&mut self, count: NumericTime, sample: impl Fn() -> SampleValue) {
-        let size = count.magnitude(self.data_type);
-        if size == Magnitude::Neutral
+        let magnitude = count.magnitude(self.data_type);
+        if magnitude == Magnitude::Neutral
             || (count.as_date.is_some() && self.data_type != DataType::Time)
         {
             return;
         }
         self.may_be_export &= count.origin == Origin::Json;
-        if self.first(size).is_none() {
-            self.sizes.push((size, sample()));
+        if self.first(magnitude).is_none() {
+            self.magnitudes.push((magnitude, sample()));
         }
     }
 
@@ -116,14 +116,16 @@ impl TimeUnitInference {
     }
 
     fn units(&self) -> impl Iterator<Item = (TimeUnit, SampleValue)> {
-        self.sizes.iter().filter_map(|(size, sample)| match size {
-            Magnitude::Of(unit) => Some((*unit, sample.clone())),
-            _ => None,
-        })
+        self.magnitudes
+            .iter()
+            .filter_map(|(magnitude, sample)| match magnitude {
+                Magnitude::Of(unit) => Some((*unit, sample.clone())),
+                _ => None,
+            })
     }
 
-    fn first(&self, size: Magnitude) -> Option<&SampleValue> {
-        let found = self.sizes.iter().find(|(own, _)| *own == size);
+    fn first(&self, magnitude: Magnitude) -> Option<&SampleValue> {
+        let found = self.magnitudes.iter().find(|(own, _)| *own == magnitude);
         found.map(|(_, sample)| sample)
     }
 }

@@ -139,7 +139,7 @@ async fn into_table(
     table.conflict_clause(&[], args.sending.on_conflict)?;
     let mapping = ColumnMapping::new(&table.columns, table.choose(&args.columns)?);
     let step_rows = Some(args.sending.batch_rows as usize);
-    let source = on_own_thread(spinner(&input, &notices), move || {
+    let source = run_detached(spinner(&input, &notices), move || {
         let reader = input.open(ExpectedColumns::Columns(&mapping.fields), &mut notices)?;
         RowSource::open(input, reader, mapping, step_rows, notices)
     });
@@ -169,7 +169,7 @@ async fn into_new_table(
         return Err(Error::TableExists { name });
     }
     let (table, key) = (name.clone(), args.key.clone());
-    let opened = on_own_thread(spinner(&input, &notices), move || {
+    let opened = run_detached(spinner(&input, &notices), move || {
         schema_inference::open(input, &table, &key, notices)
     });
     let (mut source, statement) = opened.await?;
@@ -191,7 +191,7 @@ fn spinner(input: &Input, notices: &Notices) -> ProgressBar {
 
 /// Runs blocking work on a detached thread. After Ctrl-C the thread is abandoned, because it may block forever on an
 /// idle pipe.
-async fn on_own_thread<T: Send + 'static>(
+async fn run_detached<T: Send + 'static>(
     spinner: ProgressBar,
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {

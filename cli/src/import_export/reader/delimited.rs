@@ -45,7 +45,7 @@ pub fn open(
     notices: &mut Notices,
 ) -> Result<DelimitedReader, Error> {
     let mut text = TextStream::open(input)?;
-    let mut look = |rows: usize| {
+    let mut sample_head = |rows: usize| {
         let lines = rows.saturating_add(input.options.skip_lines.unwrap_or(0) as usize);
         let head = text
             .bytes
@@ -54,13 +54,13 @@ pub fn open(
         HeadSample::best(head, input, expected)
     };
     // A pipe can be slow, so wait only for the first row if that is conclusive.
-    let mut sample = look(if input.csv.no_header { 1 } else { 2 })?;
+    let mut sample = sample_head(if input.csv.no_header { 1 } else { 2 })?;
     let is_even = sample
         .rows
         .windows(2)
         .all(|pair| pair[0].fields.len() == pair[1].fields.len());
     if !is_even || !sample.header.is_some_and(|found| found.is_certain) {
-        sample = look(header::ROWS_MAX)?;
+        sample = sample_head(header::ROWS_MAX)?;
     }
     if sample.rows.is_empty() && !input.csv.no_header {
         return Err(empty_input_error(text, sample.layout, input));

@@ -110,11 +110,11 @@ fn by_shape(candidates: &[HeadRow], rows: &[HeadRow]) -> HeaderMatch {
         .filter(|index| !begins_with_number(&rows[*index]))
         .unwrap_or(0);
     let header = &rows[index];
-    let suits =
+    let is_suitable =
         |row: &&HeadRow| row.fields.len() >= header.width() && row.width() <= header.fields.len();
     let score = match header.fields.len() {
         1 => 0,
-        _ => rows[index..].iter().filter(suits).count(),
+        _ => rows[index..].iter().filter(is_suitable).count(),
     };
     HeaderMatch {
         index,

@@ -14,7 +14,7 @@ use super::{Cell, ExpectedColumns, Input, InputMetadata, RawRow, Reader};
 use crate::import_export::convert::PointMeaning;
 use crate::import_export::error::Error;
 use crate::import_export::line_reader::{RECORD_BYTES_MAX, Record};
-use crate::import_export::print_warnings::{Notices, listed};
+use crate::import_export::print_warnings::{Notices, format_list};
 use crate::import_export::row_error::Rejection;
 
 // All strings of a workbook are loaded into memory. A full sheet of ten columns takes about 400 MB.
@@ -105,7 +105,7 @@ fn choose_sheet(
         });
     };
     if sheets.len() > 1 {
-        let (first, sheets) = (&first.name, listed(&sheets));
+        let (first, sheets) = (&first.name, format_list(&sheets));
         notices.note(format_args!(
             "reading `{first}` of the sheets {sheets}; use --sheet to choose another"
         ));

@@ -155,7 +155,7 @@ impl Printer {
     ) -> io::Result<()> {
         let time = chrono::Local::now().format("%H:%M:%S%.3f");
         let word = style
-            .paint
+            .colors
             .apply(kind.style(), &format!("{:<7}", kind.label()));
         write!(out, "{time}  {word}")?;
         for (name, data_type, cell) in self.cells(row) {
@@ -163,7 +163,9 @@ impl Printer {
             write!(
                 out,
                 " {}",
-                style.paint.apply(Ansi::new().dimmed(), &format!("{name}="))
+                style
+                    .colors
+                    .apply(Ansi::new().dimmed(), &format!("{name}="))
             )?;
             if let Some(before) = old
                 .and_then(|old| old.get(name))

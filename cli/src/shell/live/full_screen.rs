@@ -156,13 +156,13 @@ impl View {
             &mut out,
             &self.title(&shown),
             columns,
-            self.style.paint,
+            self.style.colors,
             Some(Ansi::new().reverse()),
         );
         for (index, line) in text.lines().enumerate() {
             let marked = index >= 2 && self.changed.contains(&(shown.start + index - 2));
             let style = marked.then(|| Ansi::new().fg(Color::Black).on(Color::Yellow));
-            push_line(&mut out, line, columns, self.style.paint, style);
+            push_line(&mut out, line, columns, self.style.colors, style);
         }
         out.push_str(CLEAR_BELOW);
         write_out(out.as_bytes())
@@ -240,7 +240,7 @@ fn cells(row: &Row, schema: &[Field]) -> Vec<Json> {
 }
 
 /// Appends a line, truncated to the screen's width.
-fn push_line(out: &mut String, line: &str, columns: usize, paint: ColorMode, style: Option<Ansi>) {
+fn push_line(out: &mut String, line: &str, columns: usize, colors: ColorMode, style: Option<Ansi>) {
     let mut truncated = String::new();
     let mut width = 0;
     for c in line.chars() {
@@ -254,7 +254,7 @@ fn push_line(out: &mut String, line: &str, columns: usize, paint: ColorMode, sty
         // Highlight the full width, which is easier to see than the text alone.
         Some(style) => {
             truncated.push_str(&" ".repeat(columns.saturating_sub(truncated.width())));
-            let plain = if paint == ColorMode::Plain {
+            let plain = if colors == ColorMode::Plain {
                 Ansi::new().reverse()
             } else {
                 style

@@ -69,7 +69,7 @@ fn line(style: &Style, event: &Event) -> String {
         Format::Table | Format::Expanded | Format::Markdown
     ) {
         let position = format!("{partition}:{offset}");
-        let position = style.paint.apply(Ansi::new().dimmed(), &position);
+        let position = style.colors.apply(Ansi::new().dimmed(), &position);
         let rest = format!("{op} {} by {user}  {row}", event.table);
         return format!("{position}  {}\n", escape_for_terminal(&rest));
     }

@@ -5,8 +5,8 @@ use super::{INVOICES, MEMBERS, Outcome, READINGS, RECIPES, Table, without_header
 /// Asserts the column definitions in the printed CREATE statement, ignoring quotes.
 #[track_caller]
 pub fn assert_columns(outcome: Outcome, expected: &str) {
-    let said = outcome.ran.ok().stderr;
-    let lines: Vec<&str> = said
+    let stderr = outcome.ran.ok().stderr;
+    let lines: Vec<&str> = stderr
         .lines()
         .filter_map(|line| line.strip_prefix("  "))
         .collect();

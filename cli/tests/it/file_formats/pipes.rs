@@ -10,7 +10,7 @@ use crate::pseudo_terminal::WAIT_TIMEOUT;
 const COLUMNS: &str = "id INT PRIMARY KEY, day DATE, n DOUBLE, v TEXT";
 
 /// Starts an import whose standard input stays open.
-fn fed_with(table: &Table, text: &str) -> Child {
+fn start_piped_import(table: &Table, text: &str) -> Child {
     let import = [
         "import",
         "-",
@@ -68,10 +68,10 @@ async fn late_contradiction_aborts_a_pipe_and_reports_the_progress() {
 #[tokio::test]
 async fn unambiguous_rows_are_stored_while_the_pipe_is_open() {
     let table = Table::with(COLUMNS);
-    let mut child = fed_with(&table, "id,n\n1,1.234\n");
-    let begun = Instant::now();
+    let mut child = start_piped_import(&table, "id,n\n1,1.234\n");
+    let started = Instant::now();
     while table.rows() != "1,,1.234,\n" {
-        assert!(begun.elapsed() < WAIT_TIMEOUT, "the row is not stored");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "the row is not stored");
     }
     assert!(child.wait().unwrap().success());
 }
@@ -80,7 +80,7 @@ async fn unambiguous_rows_are_stored_while_the_pipe_is_open() {
 async fn ctrl_c_interrupts_the_wait_for_a_deciding_row() {
     let table = Table::with(COLUMNS);
     // This exceeds the pipe's buffer, so the import must be reading by the time it is all written.
-    let mut child = fed_with(
+    let mut child = start_piped_import(
         &table,
         &format!("id,day\n{}", "1,03/04/2024\n".repeat(100_000)),
     );

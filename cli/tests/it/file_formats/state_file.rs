@@ -41,7 +41,7 @@ async fn state_without_reading_options_resumes_with_the_same_statements() {
     state["plan"].as_object_mut().unwrap().remove("reading");
     state["plan"]["csv"] = json!({"no_header": false, "delimiter": ",", "null": ""});
     std::fs::write(path, state.to_string()).unwrap();
-    let on_its_way = SqlRequest {
+    let in_flight = SqlRequest {
         sql: r#"INSERT INTO t ("day", "id") VALUES ($1,$2)"#.to_owned(),
         params: Some(vec![json!(2), json!(2)]),
         request_id: Some(format!("{}-2", state["import_id"].as_str().unwrap())),
@@ -50,7 +50,7 @@ async fn state_without_reading_options_resumes_with_the_same_statements() {
     table
         .node
         .client
-        .request(on_its_way, Transport::Http)
+        .request(in_flight, Transport::Http)
         .await
         .unwrap();
     let ran = table.node.run(&[

@@ -29,7 +29,7 @@ const ACK_OFFSETS_MAX: usize = 10_000;
 enum Outcome {
     Done(MessageId),
     Failed {
-        place: MessageId,
+        id: MessageId,
         attempt: u32,
     },
     /// The message was reassigned to another consumer.
@@ -111,7 +111,7 @@ async fn handle<E: Display>(
             Ok(()) => Outcome::Done(id),
             Err(error) => {
                 tracing::warn!(%error, offset = id.offset, attempt, "handler failed; the message will be redelivered");
-                Outcome::Failed { place: id, attempt }
+                Outcome::Failed { id, attempt }
             }
         }),
     }
@@ -121,7 +121,7 @@ async fn handle<E: Display>(
 #[derive(Default)]
 struct RunningHandlers {
     handlers: BTreeMap<u64, (UserId, AbortHandle)>,
-    begun: u64,
+    last_number: u64,
 }
 
 impl RunningHandlers {
@@ -130,9 +130,9 @@ impl RunningHandlers {
         for (_, earlier) in self.handlers.values().filter(|(other, _)| *other == user) {
             earlier.abort();
         }
-        self.begun += 1;
-        self.handlers.insert(self.begun, (user, abort));
-        self.begun
+        self.last_number += 1;
+        self.handlers.insert(self.last_number, (user, abort));
+        self.last_number
     }
 
     fn forget(&mut self, number: u64) {
@@ -165,12 +165,12 @@ impl<'a> Reports<'a> {
         }
     }
 
-    fn add(&mut self, ended: Outcome) {
-        match ended {
+    fn add(&mut self, outcome: Outcome) {
+        match outcome {
             Outcome::Done(id) => {
                 self.done.insert(id);
             }
-            Outcome::Failed { place: id, attempt } => {
+            Outcome::Failed { id, attempt } => {
                 let delay = 2_u32.saturating_pow(attempt.saturating_sub(1));
                 let nack = self.group.nack(id, delay.min(DELAY_SECONDS_MAX));
                 self.nacks.push(nack.boxed());

@@ -29,7 +29,7 @@ pub(super) struct Socket {
     /// Messages that are not written to the stream yet. The driver bounds this queue by taking no commands while it is
     /// full.
     outbox: VecDeque<Message>,
-    written: FlushState,
+    flush_state: FlushState,
 }
 
 /// Whether the stream has unflushed data.
@@ -52,7 +52,7 @@ impl Socket {
             connection,
             stream,
             outbox: VecDeque::new(),
-            written: FlushState::Flushed,
+            flush_state: FlushState::Flushed,
         }
     }
 
@@ -75,8 +75,8 @@ impl Socket {
     }
 
     /// Sends the queued messages and performs the closing handshake.
-    pub async fn close(mut self, why: Option<(u16, &'static str)>) {
-        let frame = why.map(|(code, reason)| CloseFrame {
+    pub async fn close(mut self, code_and_reason: Option<(u16, &'static str)>) {
+        let frame = code_and_reason.map(|(code, reason)| CloseFrame {
             code: code.into(),
             reason: reason.into(),
         });
@@ -123,13 +123,13 @@ impl Socket {
         while !self.outbox.is_empty() {
             ready!(self.stream.poll_ready_unpin(context))?;
             if let Some(message) = self.outbox.pop_front() {
-                self.written = FlushState::Buffered;
+                self.flush_state = FlushState::Buffered;
                 self.stream.start_send_unpin(message)?;
             }
         }
-        if self.written == FlushState::Buffered {
+        if self.flush_state == FlushState::Buffered {
             ready!(std::pin::Pin::new(&mut self.stream).poll_flush(context))?;
-            self.written = FlushState::Flushed;
+            self.flush_state = FlushState::Flushed;
         }
         Poll::Ready(Ok(()))
     }

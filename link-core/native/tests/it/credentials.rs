@@ -70,20 +70,20 @@ async fn concurrent_requests_sign_in_once() {
 async fn an_expired_token_is_renewed_and_the_statement_retried() {
     let mut server = Server::start().await;
     let client = signing_in(&server);
-    let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
+    let (response, ()) = join!(client.query("SELECT 1", &[]), async {
         log_in(&mut server, "first").await;
         reject_sql(&mut server, "first").await;
         refresh(&mut server, "first", "second").await;
         accept_sql(&mut server, "second").await;
     });
-    answer.unwrap();
+    response.unwrap();
     // The client retries only once, and returns the second rejection.
-    let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
+    let (response, ()) = join!(client.query("SELECT 1", &[]), async {
         reject_sql(&mut server, "second").await;
         refresh(&mut server, "second", "third").await;
         reject_sql(&mut server, "third").await;
     });
-    assert_eq!(answer.unwrap_err().code(), Some("TOKEN_EXPIRED"));
+    assert_eq!(response.unwrap_err().code(), Some("TOKEN_EXPIRED"));
     assert!(server.is_idle());
 }
 
@@ -91,7 +91,7 @@ async fn an_expired_token_is_renewed_and_the_statement_retried() {
 async fn an_expired_refresh_token_falls_back_to_the_password() {
     let mut server = Server::start().await;
     let client = signing_in(&server);
-    let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
+    let (response, ()) = join!(client.query("SELECT 1", &[]), async {
         log_in(&mut server, "first").await;
         reject_sql(&mut server, "first").await;
         let request = server.request().await;
@@ -100,26 +100,29 @@ async fn an_expired_refresh_token_falls_back_to_the_password() {
         log_in(&mut server, "second").await;
         accept_sql(&mut server, "second").await;
     });
-    answer.unwrap();
+    response.unwrap();
 }
 
 #[tokio::test]
 async fn a_wrong_password_is_reported() {
     let mut server = Server::start().await;
     let client = signing_in(&server);
-    let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
+    let (response, ()) = join!(client.query("SELECT 1", &[]), async {
         let request = server.request().await;
         request.reject_sign_in(401, "unauthorized");
     });
-    let error = answer.unwrap_err();
+    let error = response.unwrap_err();
     assert_eq!(error.code(), Some("unauthorized"));
     assert!(matches!(error, Error::SignIn { status: 401, .. }));
     // Every use of the WebSocket reports it too.
-    let (answer, ()) = join!(client.query_over_socket("SELECT 1", &[]), async {
+    let (response, ()) = join!(client.query_over_socket("SELECT 1", &[]), async {
         let request = server.request().await;
         request.reject_sign_in(401, "unauthorized");
     });
-    assert!(matches!(answer, Err(Error::SignIn { .. })), "{answer:?}");
+    assert!(
+        matches!(response, Err(Error::SignIn { .. })),
+        "{response:?}"
+    );
     assert!(matches!(
         &*client.link().borrow(),
         kalam_link::Link::Failed { .. }
@@ -130,7 +133,7 @@ async fn a_wrong_password_is_reported() {
 async fn a_temporarily_locked_login_is_retried() {
     let mut server = Server::start().await;
     let client = signing_in(&server);
-    let (answer, ()) = join!(client.query_over_socket("SELECT 1", &[]), async {
+    let (response, ()) = join!(client.query_over_socket("SELECT 1", &[]), async {
         let request = server.request().await;
         request.reject_sign_in(429, "account_locked");
         log_in(&mut server, "first").await;
@@ -138,27 +141,27 @@ async fn a_temporarily_locked_login_is_retried() {
         assert_eq!(peer.authenticate().await, "first");
         respond_over_socket(&mut peer).await;
     });
-    answer.unwrap();
+    response.unwrap();
 }
 
 async fn respond_over_socket(peer: &mut crate::mock_server::Peer) {
     let query = peer.receive().await;
     assert_eq!(query["type"], "query");
-    let mut answer = crate::mock_server::success(&json!([]));
-    answer["type"] = json!("query_result");
-    answer["id"] = query["id"].clone();
-    peer.send(&answer).await;
+    let mut response = crate::mock_server::success(&json!([]));
+    response["type"] = json!("query_result");
+    response["id"] = query["id"].clone();
+    peer.send(&response).await;
 }
 
 #[tokio::test]
 async fn a_token_that_cannot_be_renewed_fails_permanently() {
     let mut server = Server::start().await;
     let client = builder(&server).build().unwrap();
-    let (answer, ()) = join!(
+    let (response, ()) = join!(
         client.query("SELECT 1", &[]),
         reject_sql(&mut server, "token")
     );
-    assert_eq!(answer.unwrap_err().code(), Some("TOKEN_EXPIRED"));
+    assert_eq!(response.unwrap_err().code(), Some("TOKEN_EXPIRED"));
     let connect = builder(&server).connect();
     let (connected, ()) = join!(connect, async {
         for _ in 0..2 {
@@ -179,8 +182,11 @@ async fn a_token_that_cannot_be_renewed_fails_permanently() {
 async fn a_socket_needs_credentials() {
     let server = Server::start().await;
     let client = Client::builder(&server.url).build().unwrap();
-    let answer = client.query_over_socket("SELECT 1", &[]).await;
-    assert!(matches!(answer, Err(Error::NoCredentials)), "{answer:?}");
+    let response = client.query_over_socket("SELECT 1", &[]).await;
+    assert!(
+        matches!(response, Err(Error::NoCredentials)),
+        "{response:?}"
+    );
     let connected = Client::connect(&server.url, Auth::none()).await;
     assert!(matches!(connected, Err(Error::NoCredentials)));
 }
@@ -188,11 +194,11 @@ async fn a_socket_needs_credentials() {
 /// Returns a provider whose tokens are `1`, `2`, …, and the reasons for which it was called.
 fn counting() -> (Auth, Arc<Mutex<Vec<CredentialsReason>>>) {
     let reasons = Arc::new(Mutex::new(Vec::new()));
-    let asked = Arc::clone(&reasons);
+    let recorded = Arc::clone(&reasons);
     let auth = Auth::provider(move |reason| {
-        let mut asked = asked.lock().unwrap();
-        asked.push(reason);
-        let token = asked.len().to_string();
+        let mut recorded = recorded.lock().unwrap();
+        recorded.push(reason);
+        let token = recorded.len().to_string();
         async move { Ok(token) }
     });
     (auth, reasons)
@@ -219,8 +225,8 @@ async fn a_provider_is_called_before_each_connection_and_after_each_rejection() 
     let mut peer = server.socket().await;
     assert_eq!(peer.authenticate().await, "4");
     // HTTP uses the cached token.
-    let (answer, ()) = join!(client.query("SELECT 1", &[]), accept_sql(&mut server, "4"));
-    answer.unwrap();
+    let (response, ()) = join!(client.query("SELECT 1", &[]), accept_sql(&mut server, "4"));
+    response.unwrap();
     assert_eq!(
         *reasons.lock().unwrap(),
         [
@@ -235,22 +241,22 @@ async fn a_provider_is_called_before_each_connection_and_after_each_rejection() 
 #[tokio::test]
 async fn a_provider_error_determines_whether_it_is_retried() {
     let mut server = Server::start().await;
-    let answers = Mutex::new(vec![
+    let provider_results = Mutex::new(vec![
         Err(ProviderError::Permanent("gone".into())),
         Ok("token".to_owned()),
         Err(ProviderError::Temporary("busy".into())),
     ]);
     let auth = Auth::provider(move |_| {
-        let answer = answers.lock().unwrap().pop().unwrap();
-        async move { answer }
+        let response = provider_results.lock().unwrap().pop().unwrap();
+        async move { response }
     });
     let client = builder(&server).auth(auth).build().unwrap();
-    let (answer, mut peer) = join!(client.query_over_socket("SELECT 1", &[]), async {
+    let (response, mut peer) = join!(client.query_over_socket("SELECT 1", &[]), async {
         let mut peer = server.ready().await;
         respond_over_socket(&mut peer).await;
         peer
     });
-    answer.unwrap();
+    response.unwrap();
     let mut subscription = client
         .subscribe("SELECT * FROM t", &[], SubscribeOptions::default())
         .await
@@ -314,7 +320,7 @@ async fn an_exchanged_token_is_sent_once_and_its_session_is_refreshed() {
     let mut server = Server::start().await;
     let auth = Auth::exchange("id-token");
     let client = builder(&server).auth(auth).build().unwrap();
-    let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
+    let (response, ()) = join!(client.query("SELECT 1", &[]), async {
         let request = server.request().await;
         assert_eq!(request.path, "/v1/api/auth/exchange");
         assert_eq!(request.authorization, "Bearer id-token");
@@ -323,7 +329,7 @@ async fn an_exchanged_token_is_sent_once_and_its_session_is_refreshed() {
         refresh(&mut server, "first", "second").await;
         accept_sql(&mut server, "second").await;
     });
-    answer.unwrap();
+    response.unwrap();
 }
 
 #[tokio::test]

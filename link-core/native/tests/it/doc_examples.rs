@@ -197,8 +197,8 @@ async fn consuming() -> Result<(), Error> {
             .await?;
         Ok(())
     };
-    let ended: Result<(), Error> = consume.await;
-    assert!(matches!(ended, Err(Error::Query(_))), "{ended:?}");
+    let outcome: Result<(), Error> = consume.await;
+    assert!(matches!(outcome, Err(Error::Query(_))), "{outcome:?}");
     Ok(())
 }
 
@@ -224,7 +224,7 @@ fn normalize(code: &str) -> String {
 
 #[test]
 fn every_example_in_the_guide_is_tested() {
-    let here = normalize(include_str!("doc_examples.rs"));
+    let source = normalize(include_str!("doc_examples.rs"));
     let guide = include_str!("../../../../docs/sdk/sdk.md");
     let mut examples = 0;
     for block in guide.split("```rust\n").skip(1) {
@@ -232,7 +232,7 @@ fn every_example_in_the_guide_is_tested() {
         examples += 1;
         // The guide's imports are at the top of this file instead.
         if !example.starts_with("use ") {
-            assert!(here.contains(&normalize(example)), "{example}");
+            assert!(source.contains(&normalize(example)), "{example}");
         }
     }
     assert!(examples > 0);

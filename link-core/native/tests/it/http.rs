@@ -13,7 +13,7 @@ async fn a_statement_is_sent_with_its_parameters_and_returns_rows() {
     let mut server = Server::start().await;
     let client = client(&server);
     let params = [json!(7)];
-    let (answer, ()) = join!(client.query("SELECT $1 AS n", &params), async {
+    let (response, ()) = join!(client.query("SELECT $1 AS n", &params), async {
         let request = server.request().await;
         assert_eq!(request.path, "/v1/api/sql");
         assert_eq!(request.authorization, "Bearer token");
@@ -26,9 +26,9 @@ async fn a_statement_is_sent_with_its_parameters_and_returns_rows() {
             "rows": [["7"]], "row_count": 1, "as_user": "alice", "truncated": false}]),
         );
     });
-    let answer = answer.unwrap();
-    assert_eq!(answer.results[0].rows, Some(vec![vec![json!("7")]]));
-    assert_eq!(answer.results[0].schema[0].name, "n");
+    let response = response.unwrap();
+    assert_eq!(response.results[0].rows, Some(vec![vec![json!("7")]]));
+    assert_eq!(response.results[0].schema[0].name, "n");
 }
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn a_request_sends_all_of_its_fields() {
         namespace_id: Some("chat".to_owned()),
         request_id: Some("once".to_owned()),
     };
-    let (answer, ()) = join!(client.request(request, Transport::Http), async {
+    let (response, ()) = join!(client.request(request, Transport::Http), async {
         let request = server.request().await;
         // The client has no credentials.
         assert_eq!(request.authorization, "");
@@ -51,17 +51,17 @@ async fn a_request_sends_all_of_its_fields() {
         );
         request.succeed(&json!([]));
     });
-    assert!(answer.unwrap().results.is_empty());
+    assert!(response.unwrap().results.is_empty());
 }
 
 #[tokio::test]
 async fn a_server_error_keeps_its_code_hint_and_completed_results() {
     let mut server = Server::start().await;
     let client = client(&server);
-    let (answer, ()) = join!(client.query("SELECT 1; SELECT x", &[]), async {
+    let (response, ()) = join!(client.query("SELECT 1; SELECT x", &[]), async {
         server.request().await.fail(404, "TABLE_NOT_FOUND");
     });
-    let error = answer.unwrap_err();
+    let error = response.unwrap_err();
     assert_eq!(error.code(), Some("TABLE_NOT_FOUND"));
     assert_eq!(error.hint(), Some("try another"));
     assert_eq!(error.to_string(), "it failed");
@@ -78,11 +78,11 @@ async fn a_server_error_keeps_its_code_hint_and_completed_results() {
 async fn an_unexpected_response_is_included_in_the_error() {
     let mut server = Server::start().await;
     let client = client(&server);
-    let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
+    let (response, ()) = join!(client.query("SELECT 1", &[]), async {
         let request = server.request().await;
         request.reply_text(502, "<html>Bad Gateway</html>");
     });
-    match answer.unwrap_err() {
+    match response.unwrap_err() {
         Error::UnexpectedAnswer {
             address,
             status: 502,
@@ -111,10 +111,10 @@ async fn the_next_server_is_tried_if_one_is_unreachable() {
     let mut server = Server::start().await;
     let client = Client::builder(&port.url).url(&server.url).build().unwrap();
     for _ in 0..2 {
-        let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
+        let (response, ()) = join!(client.query("SELECT 1", &[]), async {
             server.request().await.succeed(&json!([]));
         });
-        answer.unwrap();
+        response.unwrap();
     }
 }
 
@@ -126,12 +126,12 @@ async fn a_request_that_may_have_been_executed_is_not_sent_to_another_server() {
         .url(&second.url)
         .build()
         .unwrap();
-    let (answer, ()) = join!(client.query("DELETE FROM t", &[]), async {
+    let (response, ()) = join!(client.query("DELETE FROM t", &[]), async {
         first.request().await.break_off();
     });
     assert!(
-        matches!(answer, Err(Error::Unreachable { .. })),
-        "{answer:?}"
+        matches!(response, Err(Error::Unreachable { .. })),
+        "{response:?}"
     );
     assert!(first.is_idle() && second.is_idle());
 }
@@ -143,10 +143,10 @@ async fn a_slow_response_times_out() {
         .request_timeout(Duration::from_millis(20))
         .build()
         .unwrap();
-    let answer = client.query("SELECT 1", &[]).await;
+    let response = client.query("SELECT 1", &[]).await;
     assert!(
-        matches!(answer, Err(Error::Timeout { timeout_ms: 20 })),
-        "{answer:?}"
+        matches!(response, Err(Error::Timeout { timeout_ms: 20 })),
+        "{response:?}"
     );
 }
 
@@ -154,11 +154,11 @@ async fn a_slow_response_times_out() {
 async fn redirects_are_not_followed() {
     let mut server = Server::start().await;
     let client = client(&server);
-    let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
+    let (response, ()) = join!(client.query("SELECT 1", &[]), async {
         server.request().await.reply_text(307, "elsewhere");
     });
     assert!(matches!(
-        answer,
+        response,
         Err(Error::UnexpectedAnswer { status: 307, .. })
     ));
     assert!(server.is_idle());

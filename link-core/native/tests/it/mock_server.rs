@@ -22,7 +22,7 @@ pub struct Server {
     pub url: String,
     requests: mpsc::UnboundedReceiver<Exchange>,
     sockets: mpsc::UnboundedReceiver<Peer>,
-    refusals: Arc<Mutex<VecDeque<StatusCode>>>,
+    upgrade_rejections: Arc<Mutex<VecDeque<StatusCode>>>,
     task: JoinHandle<()>,
 }
 
@@ -55,7 +55,7 @@ pub enum Arrival {
 struct Channels {
     requests: mpsc::UnboundedSender<Exchange>,
     sockets: mpsc::UnboundedSender<Peer>,
-    refusals: Arc<Mutex<VecDeque<StatusCode>>>,
+    upgrade_rejections: Arc<Mutex<VecDeque<StatusCode>>>,
 }
 
 impl Server {
@@ -64,11 +64,11 @@ impl Server {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let (requests, requests_in) = mpsc::unbounded_channel();
         let (sockets, sockets_in) = mpsc::unbounded_channel();
-        let refusals = Arc::default();
+        let upgrade_rejections = Arc::default();
         let channels = Channels {
             requests,
             sockets,
-            refusals: Arc::clone(&refusals),
+            upgrade_rejections: Arc::clone(&upgrade_rejections),
         };
         let routes = Router::new()
             .route("/v1/ws", any(upgrade))
@@ -79,7 +79,7 @@ impl Server {
             url,
             requests: requests_in,
             sockets: sockets_in,
-            refusals,
+            upgrade_rejections,
             task,
         }
     }
@@ -122,7 +122,7 @@ impl Server {
     /// Fails the next upgrade request with `status`.
     pub fn reject_upgrade(&self, status: u16) {
         let status = StatusCode::from_u16(status).unwrap();
-        self.refusals.lock().unwrap().push_back(status);
+        self.upgrade_rejections.lock().unwrap().push_back(status);
     }
 }
 
@@ -138,7 +138,7 @@ async fn exchange(State(channels): State<Channels>, request: Request) -> Respons
     let accept = request.headers().get(axum::http::header::ACCEPT);
     let accept = accept.map_or_else(String::new, |value| value.to_str().unwrap().to_owned());
     let body = axum::body::to_bytes(request.into_body(), 1 << 20).await;
-    let (reply, answer) = oneshot::channel();
+    let (reply, pending_response) = oneshot::channel();
     let _ = channels.requests.send(Exchange {
         path,
         authorization,
@@ -146,7 +146,7 @@ async fn exchange(State(channels): State<Channels>, request: Request) -> Respons
         body: serde_json::from_slice(&body.unwrap()).unwrap_or(Json::Null),
         reply,
     });
-    match answer.await {
+    match pending_response.await {
         Ok(response) => response,
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
@@ -154,8 +154,8 @@ async fn exchange(State(channels): State<Channels>, request: Request) -> Respons
 
 async fn upgrade(State(channels): State<Channels>, request: Request) -> Response {
     use axum::extract::FromRequest as _;
-    let refusal = channels.refusals.lock().unwrap().pop_front();
-    if let Some(status) = refusal {
+    let rejection = channels.upgrade_rejections.lock().unwrap().pop_front();
+    if let Some(status) = rejection {
         return status.into_response();
     }
     let authorization = header(&request);

@@ -7,7 +7,7 @@ use tokio::join;
 use crate::client;
 use crate::mock_server::{Exchange, Server};
 
-async fn rows_of(format: StreamFormat, answer: impl FnOnce(Exchange)) -> Result<String, Error> {
+async fn rows_of(format: StreamFormat, respond: impl FnOnce(Exchange)) -> Result<String, Error> {
     let mut server = Server::start().await;
     let client = client(&server);
     let request = SqlRequest {
@@ -20,7 +20,7 @@ async fn rows_of(format: StreamFormat, answer: impl FnOnce(Exchange)) -> Result<
         assert_eq!(request.authorization, "Bearer token");
         assert_eq!(request.accept, format.content_type());
         assert_eq!(request.body, json!({"sql": "SELECT 1"}));
-        answer(request);
+        respond(request);
     });
     let mut stream = stream?;
     let mut text = String::new();
@@ -53,10 +53,10 @@ async fn i13_a_truncated_result_is_an_error() {
 
 #[tokio::test]
 async fn an_error_before_the_first_row_keeps_its_code() {
-    let refused = rows_of(StreamFormat::Arrow, |request| {
+    let rejected = rows_of(StreamFormat::Arrow, |request| {
         request.fail(404, "TABLE_NOT_FOUND");
     });
-    let error = refused.await.unwrap_err();
+    let error = rejected.await.unwrap_err();
     assert_eq!(error.code(), Some("TABLE_NOT_FOUND"));
     assert!(matches!(error, Error::Server { .. }), "{error:?}");
 }

@@ -18,7 +18,7 @@ async fn subscribed(server: &Server) -> (Client, Subscription) {
 /// the marker.
 async fn sent_before_marker(client: &Client, peer: &mut Peer) -> Vec<String> {
     let mut sent = Vec::new();
-    let (answer, ()) = tokio::join!(client.query_over_socket("SELECT 1", &[]), async {
+    let (response, ()) = tokio::join!(client.query_over_socket("SELECT 1", &[]), async {
         loop {
             let message = peer.receive().await;
             if message["type"] == "query" {
@@ -33,7 +33,7 @@ async fn sent_before_marker(client: &Client, peer: &mut Peer) -> Vec<String> {
             sent.push(message["type"].as_str().unwrap().to_owned());
         }
     });
-    answer.unwrap();
+    response.unwrap();
     sent
 }
 

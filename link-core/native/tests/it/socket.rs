@@ -62,13 +62,13 @@ async fn responses_are_matched_to_queries_in_any_order() {
 async fn a_query_in_flight_fails_when_the_connection_is_lost() {
     let mut server = Server::start().await;
     let client = client(&server);
-    let (answer, ()) = join!(client.query_over_socket("DELETE FROM t", &[]), async {
+    let (response, ()) = join!(client.query_over_socket("DELETE FROM t", &[]), async {
         let mut peer = server.ready().await;
         query(&mut peer, "DELETE FROM t").await;
     });
     assert!(
-        matches!(answer, Err(Error::Query(QueryError::Interrupted))),
-        "{answer:?}"
+        matches!(response, Err(Error::Query(QueryError::Interrupted))),
+        "{response:?}"
     );
 }
 
@@ -81,7 +81,7 @@ async fn an_idempotent_query_survives_a_reconnect() {
         request_id: Some("once".to_owned()),
         ..SqlRequest::default()
     };
-    let (answer, ()) = join!(client.request(request, Transport::Socket), async {
+    let (response, ()) = join!(client.request(request, Transport::Socket), async {
         let mut peer = server.ready().await;
         query(&mut peer, "DELETE FROM t").await;
         drop(peer);
@@ -90,7 +90,7 @@ async fn an_idempotent_query_survives_a_reconnect() {
         assert_eq!(again["request_id"], "once");
         peer.send(&result(&again["id"], success(&json!([])))).await;
     });
-    answer.unwrap();
+    response.unwrap();
 }
 
 #[tokio::test]
@@ -100,10 +100,10 @@ async fn a_slow_response_times_out() {
         .request_timeout(Duration::from_millis(20))
         .build()
         .unwrap();
-    let answer = client.query_over_socket("SELECT 1", &[]).await;
+    let response = client.query_over_socket("SELECT 1", &[]).await;
     assert!(
-        matches!(answer, Err(Error::Timeout { timeout_ms: 20 })),
-        "{answer:?}"
+        matches!(response, Err(Error::Timeout { timeout_ms: 20 })),
+        "{response:?}"
     );
 }
 
@@ -111,7 +111,7 @@ async fn a_slow_response_times_out() {
 async fn the_response_to_an_abandoned_query_is_ignored() {
     let mut server = Server::start().await;
     let client = client(&server);
-    let asked = async {
+    let received = async {
         let mut peer = server.ready().await;
         let id = query(&mut peer, "SELECT 1").await;
         (peer, id)
@@ -119,7 +119,7 @@ async fn the_response_to_an_abandoned_query_is_ignored() {
     // The query's future is dropped once the server has received it.
     let (mut peer, late) = tokio::select! {
         answer = client.query_over_socket("SELECT 1", &[]) => panic!("{answer:?}"),
-        asked = asked => asked,
+        received = received => received,
     };
     let mut subscription = client
         .subscribe("SELECT * FROM t", &[], SubscribeOptions::default())
@@ -267,8 +267,8 @@ async fn close_is_graceful_and_ends_all_streams() {
     let words = next_summaries(&mut subscription, 3).await;
     assert_eq!(words, ["offline", "error: the client is closed", "end"]);
     assert!(matches!(&*client.link().borrow(), Link::Offline));
-    let answer = client.query_over_socket("SELECT 1", &[]).await;
-    assert!(matches!(answer, Err(Error::Closed)), "{answer:?}");
+    let response = client.query_over_socket("SELECT 1", &[]).await;
+    assert!(matches!(response, Err(Error::Closed)), "{response:?}");
     // Closing is idempotent.
     client.close().await;
 }
@@ -281,7 +281,7 @@ async fn close_fails_pending_queries() {
         .auth(Auth::jwt("token"))
         .build()
         .unwrap();
-    let (answer, ()) = join!(client.query_over_socket("SELECT 1", &[]), async {
+    let (response, ()) = join!(client.query_over_socket("SELECT 1", &[]), async {
         // Submit the query before the client closes.
         let mut link = client.link();
         link.wait_for(|link| matches!(link, Link::Waiting { .. }))
@@ -290,8 +290,8 @@ async fn close_fails_pending_queries() {
         client.close().await;
     });
     assert!(
-        matches!(answer, Err(Error::Query(QueryError::NotSent))),
-        "{answer:?}"
+        matches!(response, Err(Error::Query(QueryError::NotSent))),
+        "{response:?}"
     );
     drop(server);
 }

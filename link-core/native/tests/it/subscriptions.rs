@@ -203,12 +203,12 @@ async fn a_server_error_is_the_last_item() {
     drop(peer);
     // A failed subscription is not restored on the next connection.
     let mut peer = server.ready().await;
-    let (answer, ()) = tokio::join!(client.query_over_socket("SELECT 1", &[]), async {
+    let (response, ()) = tokio::join!(client.query_over_socket("SELECT 1", &[]), async {
         let next = peer.receive().await;
         assert_eq!(next["type"], "query");
         drop(peer);
     });
-    answer.unwrap_err();
+    response.unwrap_err();
 }
 
 #[tokio::test]

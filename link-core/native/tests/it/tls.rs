@@ -136,10 +136,10 @@ async fn no_token_is_sent_to_an_untrusted_certificate() {
         .tls(trusting([]))
         .build()
         .unwrap();
-    let answer = client.query("SELECT 1", &[]).await;
+    let response = client.query("SELECT 1", &[]).await;
     assert!(
-        matches!(answer, Err(Error::Unreachable { .. })),
-        "{answer:?}"
+        matches!(response, Err(Error::Unreachable { .. })),
+        "{response:?}"
     );
     assert!(server.join().unwrap(), "nothing was sent");
 }

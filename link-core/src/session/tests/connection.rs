@@ -6,11 +6,11 @@ use wasm_bindgen_test::wasm_bindgen_test as test;
 
 #[test]
 fn c3_events_from_an_old_socket_are_ignored() {
-    let mut bench = Harness::ready();
-    bench.input(Input::Subscribe(subscribe()));
-    let old = bench.connection();
-    bench.reconnect();
-    bench.take();
+    let mut harness = Harness::ready();
+    harness.input(Input::Subscribe(subscribe()));
+    let old = harness.connection();
+    harness.reconnect();
+    harness.take();
     for input in [
         Input::Frame {
             connection: old,
@@ -28,49 +28,49 @@ fn c3_events_from_an_old_socket_are_ignored() {
             message: "late".into(),
         },
     ] {
-        bench.input(input);
+        harness.input(input);
     }
-    assert_eq!(bench.take(), []);
-    assert_eq!(bench.session.state(), LinkState::Ready);
+    assert_eq!(harness.take(), []);
+    assert_eq!(harness.session.state(), LinkState::Ready);
 }
 
 #[test]
 fn c3_late_frames_of_a_subscription_do_not_reach_its_successor() {
-    let mut bench = Harness::ready();
-    bench.input(Input::Subscribe(subscribe()));
-    bench.input(Input::Unsubscribe {
+    let mut harness = Harness::ready();
+    harness.input(Input::Subscribe(subscribe()));
+    harness.input(Input::Unsubscribe {
         id: SubscriptionId::new("s"),
     });
-    bench.input(Input::Subscribe(subscribe()));
-    let sent = bench.sent();
+    harness.input(Input::Subscribe(subscribe()));
+    let sent = harness.sent();
     assert_eq!(
         sent[1],
         json!({"type": "unsubscribe", "subscription_id": "s"})
     );
     assert_eq!(sent[2]["subscription"]["id"], "s~1");
-    bench.receive(&ack("s"));
-    bench.receive(&batch("s", &[1], false, Some(1)));
-    bench.receive(&error("s", "NOT_FOUND"));
-    assert_eq!(bench.take(), []);
-    bench.receive(&ack("s~1"));
-    assert_eq!(bench.event_summaries(), ["fresh"]);
+    harness.receive(&ack("s"));
+    harness.receive(&batch("s", &[1], false, Some(1)));
+    harness.receive(&error("s", "NOT_FOUND"));
+    assert_eq!(harness.take(), []);
+    harness.receive(&ack("s~1"));
+    assert_eq!(harness.event_summaries(), ["fresh"]);
 }
 
 #[test]
 fn c3_nothing_comes_after_unsubscribe() {
-    let mut bench = Harness::ready();
-    bench.input(Input::Subscribe(subscribe()));
-    bench.receive(&ack("s"));
-    bench.input(Input::Unsubscribe {
+    let mut harness = Harness::ready();
+    harness.input(Input::Subscribe(subscribe()));
+    harness.receive(&ack("s"));
+    harness.input(Input::Unsubscribe {
         id: SubscriptionId::new("s"),
     });
-    bench.take();
-    bench.receive(&batch("s", &[1], true, Some(1)));
-    bench.receive(&insert("s", 2, 2));
-    assert_eq!(bench.take(), []);
-    bench.reconnect();
+    harness.take();
+    harness.receive(&batch("s", &[1], true, Some(1)));
+    harness.receive(&insert("s", 2, 2));
+    assert_eq!(harness.take(), []);
+    harness.reconnect();
     assert!(
-        bench
+        harness
             .sent()
             .iter()
             .all(|sent| sent["type"] == "authenticate")
@@ -79,10 +79,10 @@ fn c3_nothing_comes_after_unsubscribe() {
 
 #[test]
 fn an_id_in_use_is_replaced() {
-    let mut bench = Harness::ready();
-    bench.input(Input::Subscribe(subscribe()));
-    bench.input(Input::Subscribe(subscribe()));
-    let kinds: Vec<_> = bench
+    let mut harness = Harness::ready();
+    harness.input(Input::Subscribe(subscribe()));
+    harness.input(Input::Subscribe(subscribe()));
+    let kinds: Vec<_> = harness
         .sent()
         .iter()
         .map(|sent| sent["type"].clone())
@@ -92,13 +92,13 @@ fn an_id_in_use_is_replaced() {
 
 #[test]
 fn an_error_ends_the_subscription_that_it_names() {
-    let mut bench = Harness::ready();
-    bench.input(Input::Subscribe(subscribe()));
-    bench.take();
-    bench.receive(&error("other", "NOT_FOUND"));
-    assert_eq!(bench.take(), []);
-    bench.receive(&error("s", "SUBSCRIPTION_FAILED"));
-    match &bench.events()[..] {
+    let mut harness = Harness::ready();
+    harness.input(Input::Subscribe(subscribe()));
+    harness.take();
+    harness.receive(&error("other", "NOT_FOUND"));
+    assert_eq!(harness.take(), []);
+    harness.receive(&error("s", "SUBSCRIPTION_FAILED"));
+    match &harness.events()[..] {
         [
             SessionEvent::Subscription {
                 event: SubscriptionEvent::Ended(error),
@@ -109,9 +109,9 @@ fn an_error_ends_the_subscription_that_it_names() {
         }
         other => panic!("{other:?}"),
     }
-    bench.reconnect();
+    harness.reconnect();
     assert!(
-        bench
+        harness
             .sent()
             .iter()
             .all(|sent| sent["type"] == "authenticate")
@@ -120,38 +120,38 @@ fn an_error_ends_the_subscription_that_it_names() {
 
 #[test]
 fn an_error_under_a_reserved_id_ends_no_subscription_of_that_name() {
-    let mut bench = Harness::ready();
-    bench.input(Input::Subscribe(Subscribe::new("protocol", "SELECT 1")));
-    bench.take();
-    bench.receive(&error("protocol", "PROTOCOL"));
+    let mut harness = Harness::ready();
+    harness.input(Input::Subscribe(Subscribe::new("protocol", "SELECT 1")));
+    harness.take();
+    harness.receive(&error("protocol", "PROTOCOL"));
     assert!(matches!(
-        bench.events()[..],
+        harness.events()[..],
         [SessionEvent::ServerRefused { .. }]
     ));
 }
 
 #[test]
 fn c5_a_message_lost_to_the_rate_limit_is_not_waited_for() {
-    let mut bench = Harness::ready();
-    bench.input(Input::Subscribe(subscribe()));
-    bench.receive(&error("rate_limit", "RATE_LIMIT_EXCEEDED"));
-    assert_eq!(bench.session.state(), LinkState::Backoff);
+    let mut harness = Harness::ready();
+    harness.input(Input::Subscribe(subscribe()));
+    harness.receive(&error("rate_limit", "RATE_LIMIT_EXCEEDED"));
+    assert_eq!(harness.session.state(), LinkState::Backoff);
 }
 
 #[test]
 fn oversized_messages_are_not_sent() {
-    let mut bench = Harness::ready();
+    let mut harness = Harness::ready();
     let large = "x".repeat(MESSAGE_BYTES_MAX);
-    bench.input(Input::Subscribe(Subscribe::new("s", large)));
-    let ended = bench.event_summaries();
+    harness.input(Input::Subscribe(Subscribe::new("s", large)));
+    let summaries = harness.event_summaries();
     assert!(
-        ended[0].starts_with("ended: the subscription is longer"),
-        "{ended:?}"
+        summaries[0].starts_with("ended: the subscription is longer"),
+        "{summaries:?}"
     );
     for id in ["", &"x".repeat(NAME_BYTES_MAX + 1)] {
-        bench.input(Input::Subscribe(Subscribe::new(id, "SELECT 1")));
+        harness.input(Input::Subscribe(Subscribe::new(id, "SELECT 1")));
         assert!(matches!(
-            bench.events()[..],
+            harness.events()[..],
             [SessionEvent::Subscription {
                 event: SubscriptionEvent::Ended(SubscriptionError::InvalidId),
                 ..
@@ -162,15 +162,15 @@ fn oversized_messages_are_not_sent() {
 
 #[test]
 fn subscriptions_are_bounded() {
-    let mut bench = Harness::new();
+    let mut harness = Harness::new();
     for number in 0..=SUBSCRIPTIONS_MAX {
-        bench.input(Input::Subscribe(Subscribe::new(
+        harness.input(Input::Subscribe(Subscribe::new(
             number.to_string(),
             "SELECT 1",
         )));
     }
     assert!(matches!(
-        bench.events()[..],
+        harness.events()[..],
         [SessionEvent::Subscription {
             event: SubscriptionEvent::Ended(SubscriptionError::TooMany),
             ..
@@ -180,16 +180,16 @@ fn subscriptions_are_bounded() {
 
 #[test]
 fn a_silent_server_is_pinged_and_then_disconnected() {
-    let mut bench = Harness::new();
-    bench.connect();
-    bench.take();
-    bench.wait();
-    assert_eq!(bench.sent(), [json!({"type": "ping"})]);
-    bench.receive(&json!({"type": "pong"}));
-    bench.wait();
-    assert_eq!(bench.sent(), [json!({"type": "ping"})]);
-    bench.wait();
-    match &bench.take()[..] {
+    let mut harness = Harness::new();
+    harness.connect();
+    harness.take();
+    harness.wait();
+    assert_eq!(harness.sent(), [json!({"type": "ping"})]);
+    harness.receive(&json!({"type": "pong"}));
+    harness.wait();
+    assert_eq!(harness.sent(), [json!({"type": "ping"})]);
+    harness.wait();
+    match &harness.take()[..] {
         [
             Output::Close { code: 4408, .. },
             Output::Event(SessionEvent::Disconnected {
@@ -206,23 +206,23 @@ fn addresses_are_tried_in_turn_until_the_attempts_are_used_up() {
     let mut options = SessionOptions::new("ws://one");
     options.urls.push("ws://two".into());
     options.backoff.attempts_max = Some(4);
-    let mut bench = Harness::with(options);
+    let mut harness = Harness::with(options);
     let mut dialled = Vec::new();
-    bench.input(Input::Connect);
-    while bench.session.state() != LinkState::Closed {
-        bench.input(credentials("token"));
-        for output in bench.take() {
+    harness.input(Input::Connect);
+    while harness.session.state() != LinkState::Closed {
+        harness.input(credentials("token"));
+        for output in harness.take() {
             if let Output::Dial(dial) = output {
                 dialled.push((dial.url, dial.attempt));
             }
         }
-        let connection = bench.connection();
-        bench.input(Input::Failed {
+        let connection = harness.connection();
+        harness.input(Input::Failed {
             connection,
             status: None,
             message: "refused".into(),
         });
-        bench.wait();
+        harness.wait();
     }
     let expected = [
         ("ws://one", 0),
@@ -235,14 +235,14 @@ fn addresses_are_tried_in_turn_until_the_attempts_are_used_up() {
         expected.map(|(url, attempt)| (url.to_owned(), attempt))
     );
     assert!(matches!(
-        bench.events().last(),
+        harness.events().last(),
         Some(SessionEvent::Failed(SessionError::AttemptsExhausted {
             attempts: 4,
             ..
         }))
     ));
-    bench.input(Input::Connect);
-    assert_eq!(bench.session.state(), LinkState::Asking);
+    harness.input(Input::Connect);
+    assert_eq!(harness.session.state(), LinkState::Asking);
 }
 
 #[test]
@@ -250,19 +250,19 @@ fn a_lost_connection_is_retried_up_to_the_attempt_limit() {
     for held_ms in [0, 6_000] {
         let mut options = SessionOptions::new("ws://one");
         options.backoff.attempts_max = Some(1);
-        let mut bench = Harness::with(options);
-        bench.connect();
-        bench.now = bench.now.plus_ms(held_ms);
+        let mut harness = Harness::with(options);
+        harness.connect();
+        harness.now = harness.now.plus_ms(held_ms);
         // The second connection is lost before it becomes stable.
-        bench.reconnect();
-        let connection = bench.connection();
-        bench.input(Input::Closed {
+        harness.reconnect();
+        let connection = harness.connection();
+        harness.input(Input::Closed {
             connection,
             code: None,
             reason: "cut".into(),
         });
         assert!(matches!(
-            bench.events().last(),
+            harness.events().last(),
             Some(SessionEvent::Failed(SessionError::AttemptsExhausted {
                 attempts: 1,
                 ..
@@ -275,25 +275,25 @@ fn a_lost_connection_is_retried_up_to_the_attempt_limit() {
 fn without_an_address_the_session_fails() {
     let mut options = SessionOptions::new("");
     options.urls.clear();
-    let mut bench = Harness::with(options);
-    bench.input(Input::Connect);
+    let mut harness = Harness::with(options);
+    harness.input(Input::Connect);
     assert_eq!(
-        bench.events(),
+        harness.events(),
         [SessionEvent::Failed(SessionError::NoAddress)]
     );
 }
 
 #[test]
 fn subscriptions_resume_after_disconnect_and_connect() {
-    let mut bench = Harness::ready();
-    bench.input(Input::Subscribe(subscribe()));
-    bench.receive(&ack("s"));
-    bench.receive(&batch("s", &[1], false, Some(5)));
-    bench.input(Input::Disconnect);
+    let mut harness = Harness::ready();
+    harness.input(Input::Subscribe(subscribe()));
+    harness.receive(&ack("s"));
+    harness.receive(&batch("s", &[1], false, Some(5)));
+    harness.input(Input::Disconnect);
     assert_eq!(
-        bench.event_summaries(),
+        harness.event_summaries(),
         ["fresh", "batch 1", "live", "offline"]
     );
-    bench.connect();
-    assert_eq!(bench.sent()[1]["subscription"]["options"]["from"], 5);
+    harness.connect();
+    assert_eq!(harness.sent()[1]["subscription"]["options"]["from"], 5);
 }

@@ -18,8 +18,8 @@ fn result(wire: &str) -> serde_json::Value {
     json!({"type": "query_result", "id": wire, "status": "success", "results": [], "took": 1.0})
 }
 
-fn outcomes(bench: &mut Harness) -> Vec<(u64, Result<(), QueryError>)> {
-    bench
+fn outcomes(harness: &mut Harness) -> Vec<(u64, Result<(), QueryError>)> {
+    harness
         .events()
         .into_iter()
         .filter_map(|event| match event {
@@ -31,69 +31,69 @@ fn outcomes(bench: &mut Harness) -> Vec<(u64, Result<(), QueryError>)> {
 
 #[test]
 fn a_query_waits_for_a_connection_and_gets_its_response() {
-    let mut bench = Harness::new();
-    bench.input(query(7, None));
-    bench.connect();
+    let mut harness = Harness::new();
+    harness.input(query(7, None));
+    harness.connect();
     assert_eq!(
-        bench.sent()[1],
+        harness.sent()[1],
         json!({"type": "query", "id": "1", "sql": "SELECT 1", "namespace_id": "chat"})
     );
-    bench.receive(&result("1"));
-    assert_eq!(outcomes(&mut bench), [(7, Ok(()))]);
-    bench.receive(&result("1"));
-    assert_eq!(bench.take(), []);
+    harness.receive(&result("1"));
+    assert_eq!(outcomes(&mut harness), [(7, Ok(()))]);
+    harness.receive(&result("1"));
+    assert_eq!(harness.take(), []);
 }
 
 #[test]
 fn c7_a_query_in_flight_fails_with_its_connection_unless_it_is_idempotent() {
-    let mut bench = Harness::ready();
-    bench.input(query(1, None));
-    bench.input(query(2, Some("once")));
-    bench.take();
-    let connection = bench.connection();
-    bench.input(Input::Closed {
+    let mut harness = Harness::ready();
+    harness.input(query(1, None));
+    harness.input(query(2, Some("once")));
+    harness.take();
+    let connection = harness.connection();
+    harness.input(Input::Closed {
         connection,
         code: None,
         reason: "cut".into(),
     });
-    assert_eq!(outcomes(&mut bench), [(1, Err(QueryError::Interrupted))]);
-    bench.connect();
-    let sent = bench.sent();
+    assert_eq!(outcomes(&mut harness), [(1, Err(QueryError::Interrupted))]);
+    harness.connect();
+    let sent = harness.sent();
     assert_eq!(sent.len(), 2);
     assert_eq!(sent[1]["request_id"], "once");
-    bench.receive(&result("2"));
-    assert_eq!(outcomes(&mut bench), [(2, Ok(()))]);
+    harness.receive(&result("2"));
+    assert_eq!(outcomes(&mut harness), [(2, Ok(()))]);
 }
 
 #[test]
 fn the_response_to_a_cancelled_query_is_ignored() {
-    let mut bench = Harness::ready();
-    bench.input(query(1, None));
-    bench.input(Input::CancelQuery { id: QueryId(1) });
-    bench.input(query(1, None));
-    bench.take();
-    bench.receive(&result("1"));
-    assert_eq!(bench.take(), []);
-    bench.receive(&result("2"));
-    assert_eq!(outcomes(&mut bench), [(1, Ok(()))]);
+    let mut harness = Harness::ready();
+    harness.input(query(1, None));
+    harness.input(Input::CancelQuery { id: QueryId(1) });
+    harness.input(query(1, None));
+    harness.take();
+    harness.receive(&result("1"));
+    assert_eq!(harness.take(), []);
+    harness.receive(&result("2"));
+    assert_eq!(outcomes(&mut harness), [(1, Ok(()))]);
 }
 
 #[test]
 fn every_query_fails_with_the_session() {
-    let mut bench = Harness::new();
-    bench.input(query(1, None));
-    bench.input(Input::Connect);
-    bench.input(Input::CredentialsFailed {
+    let mut harness = Harness::new();
+    harness.input(query(1, None));
+    harness.input(Input::Connect);
+    harness.input(Input::CredentialsFailed {
         failure: CredentialsFailure::Permanent,
         message: "no".into(),
     });
-    assert_eq!(outcomes(&mut bench), [(1, Err(QueryError::NotSent))]);
-    let mut bench = Harness::ready();
-    bench.input(query(1, None));
-    bench.input(query(2, Some("once")));
-    bench.input(Input::Disconnect);
+    assert_eq!(outcomes(&mut harness), [(1, Err(QueryError::NotSent))]);
+    let mut harness = Harness::ready();
+    harness.input(query(1, None));
+    harness.input(query(2, Some("once")));
+    harness.input(Input::Disconnect);
     assert_eq!(
-        outcomes(&mut bench),
+        outcomes(&mut harness),
         [
             (1, Err(QueryError::Interrupted)),
             (2, Err(QueryError::Interrupted))
@@ -103,12 +103,12 @@ fn every_query_fails_with_the_session() {
 
 #[test]
 fn queries_are_bounded() {
-    let mut bench = Harness::new();
+    let mut harness = Harness::new();
     for id in 0..=QUERIES_MAX {
-        bench.input(query(id as u64, None));
+        harness.input(query(id as u64, None));
     }
     assert_eq!(
-        outcomes(&mut bench),
+        outcomes(&mut harness),
         [(QUERIES_MAX as u64, Err(QueryError::TooMany))]
     );
 }

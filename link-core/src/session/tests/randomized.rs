@@ -101,7 +101,7 @@ fn run(seed: u64) {
     }
     let mut follower = (BTreeMap::new(), 0);
     for _ in 0..STEPS {
-        disturb(&mut wire, &mut random, &mut copies);
+        perform_random_action(&mut wire, &mut random, &mut copies);
         wire.poll_peer();
         wire.advance_ms(random.up_to(60));
         take_events(&mut wire, &mut copies);
@@ -124,7 +124,7 @@ fn run(seed: u64) {
 }
 
 /// Performs a random action of the server, the network or the application.
-fn disturb(
+fn perform_random_action(
     wire: &mut Wire<Model>,
     random: &mut Random,
     copies: &mut BTreeMap<SubscriptionId, (View, Replica)>,

@@ -152,13 +152,13 @@ impl Model {
     /// Restarts every subscription, as ALTER TABLE does.
     pub(super) fn resync(&mut self) {
         let last = self.last();
-        let mut begun = Vec::new();
+        let mut restarted = Vec::new();
         for (connection, peer) in &mut self.connections {
             for (wire, subscription) in &mut peer.subscriptions {
-                begun.push((*connection, wire.clone(), subscription.view));
+                restarted.push((*connection, wire.clone(), subscription.view));
             }
         }
-        for (connection, wire, view) in begun {
+        for (connection, wire, view) in restarted {
             let message =
                 json!({"type": "resync", "subscription_id": wire, "reason": "schema_changed"});
             self.push(connection, &message);

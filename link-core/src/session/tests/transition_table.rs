@@ -17,46 +17,46 @@ const STATES: [LinkState; 7] = [
 ];
 
 /// Returns a session in `state` with one subscription. If the state has variants, picks the one that `input` needs.
-fn bench_in(state: LinkState, input: &str) -> Harness {
-    let mut bench = Harness::new();
-    bench.input(Input::Subscribe(subscribe()));
+fn harness_in(state: LinkState, input: &str) -> Harness {
+    let mut harness = Harness::new();
+    harness.input(Input::Subscribe(subscribe()));
     match state {
         LinkState::Offline => {}
-        LinkState::Asking => bench.input(Input::Connect),
+        LinkState::Asking => harness.input(Input::Connect),
         LinkState::Opening => {
-            bench.input(Input::Connect);
-            bench.input(credentials("token"));
+            harness.input(Input::Connect);
+            harness.input(credentials("token"));
         }
         LinkState::Authenticating => {
-            bench.input(Input::Connect);
-            bench.input(credentials("token"));
-            let connection = bench.connection();
-            bench.input(Input::Opened { connection });
+            harness.input(Input::Connect);
+            harness.input(credentials("token"));
+            let connection = harness.connection();
+            harness.input(Input::Opened { connection });
         }
         LinkState::Ready => {
-            bench.connect();
-            bench.now = bench.now.plus_ms(6_000);
+            harness.connect();
+            harness.now = harness.now.plus_ms(6_000);
             if input.starts_with("credentials") {
-                bench.receive(
+                harness.receive(
                     &json!({"type": "auth_expiring", "expires_at": "2026-01-01T00:00:00Z"}),
                 );
             }
             if input == "deadline of an answer" {
-                bench.input(Input::Network(NetworkHint::Online));
+                harness.input(Input::Network(NetworkHint::Online));
             }
         }
         LinkState::Backoff => {
-            bench.input(Input::Connect);
-            bench.input(failed_credentials(CredentialsFailure::Temporary));
+            harness.input(Input::Connect);
+            harness.input(failed_credentials(CredentialsFailure::Temporary));
         }
         LinkState::Closed => {
-            bench.input(Input::Connect);
-            bench.input(failed_credentials(CredentialsFailure::Permanent));
+            harness.input(Input::Connect);
+            harness.input(failed_credentials(CredentialsFailure::Permanent));
         }
     }
-    assert_eq!(bench.session.state(), state);
-    bench.take();
-    bench
+    assert_eq!(harness.session.state(), state);
+    harness.take();
+    harness
 }
 
 fn failed_credentials(failure: CredentialsFailure) -> Input {
@@ -66,8 +66,8 @@ fn failed_credentials(failure: CredentialsFailure) -> Input {
     }
 }
 
-fn feed(bench: &mut Harness, input: &str) {
-    let connection = bench.connection();
+fn feed(harness: &mut Harness, input: &str) {
+    let connection = harness.connection();
     let text = |message: serde_json::Value| Input::Frame {
         connection,
         frame: Frame::Text(message.to_string()),
@@ -106,10 +106,10 @@ fn feed(bench: &mut Harness, input: &str) {
             reason: "late".into(),
         },
         "deadline" | "deadline of an answer" => {
-            let Output::Wait(deadline) = bench.session.poll_output(bench.now) else {
+            let Output::Wait(deadline) = harness.session.poll_output(harness.now) else {
                 panic!("the session was drained");
             };
-            bench.now = deadline.unwrap_or(bench.now.plus_ms(1_000_000));
+            harness.now = deadline.unwrap_or(harness.now.plus_ms(1_000_000));
             Input::Timer
         }
         "network online" => Input::Network(NetworkHint::Online),
@@ -117,7 +117,7 @@ fn feed(bench: &mut Harness, input: &str) {
         "network offline" => Input::Network(NetworkHint::Offline),
         other => panic!("the page has an input that this test does not know: {other}"),
     };
-    bench.input(input);
+    harness.input(input);
 }
 
 /// Describes the outputs with the words that the table uses.
@@ -164,10 +164,10 @@ fn the_documented_transitions_match_the_session() {
     let mut wrong = Vec::new();
     for row in &rows[2..] {
         for (state, expected) in STATES.into_iter().zip(&row[1..]) {
-            let mut bench = bench_in(state, row[0]);
-            feed(&mut bench, row[0]);
-            let done = actions(&bench.take());
-            let found = match (bench.session.state(), done.as_str()) {
+            let mut harness = harness_in(state, row[0]);
+            feed(&mut harness, row[0]);
+            let done = actions(&harness.take());
+            let found = match (harness.session.state(), done.as_str()) {
                 (next, "") if next == state => "–".to_owned(),
                 (next, "") => format!("{next:?}"),
                 (next, done) => format!("{next:?}: {done}"),
@@ -187,8 +187,11 @@ fn the_documented_transitions_match_the_session() {
 #[test]
 fn c5_every_state_has_a_deadline_or_waits_for_the_application() {
     for state in STATES {
-        let mut bench = bench_in(state, "");
-        let has_deadline = matches!(bench.session.poll_output(bench.now), Output::Wait(Some(_)));
+        let mut harness = harness_in(state, "");
+        let has_deadline = matches!(
+            harness.session.poll_output(harness.now),
+            Output::Wait(Some(_))
+        );
         let waits_for_application = matches!(
             state,
             LinkState::Offline | LinkState::Asking | LinkState::Closed

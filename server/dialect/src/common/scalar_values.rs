@@ -24,9 +24,9 @@ pub fn scalar_of(value: &Value, data_type: DataType) -> ScalarValue {
                 DataType::Decimal { precision, scale } => (precision, scale),
                 _ => (Decimal::PRECISION_MAX, number.scale()),
             };
-            let same = number.rescale(precision, scale).ok().map(Decimal::unscaled);
+            let rescaled = number.rescale(precision, scale).ok().map(Decimal::unscaled);
             ScalarValue::Decimal128(
-                Some(same.unwrap_or_else(|| number.unscaled())),
+                Some(rescaled.unwrap_or_else(|| number.unscaled())),
                 precision,
                 i8::try_from(scale).unwrap_or(i8::MAX),
             )

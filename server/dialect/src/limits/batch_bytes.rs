@@ -139,11 +139,11 @@ fn subqueries(node: &Arc<dyn ExecutionPlan>) -> Result<Vec<Arc<dyn PhysicalExpr>
 /// Returns `node` with `limit` applied to each of its inputs.
 fn with_limited_inputs(
     node: Arc<dyn ExecutionPlan>,
-    bound: &BatchLimit,
+    limit: &BatchLimit,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let inputs = node.children().into_iter();
     let inputs = inputs
-        .map(|input| LimitedExec::wrap(Arc::clone(input), bound.clone()))
+        .map(|input| LimitedExec::wrap(Arc::clone(input), limit.clone()))
         .collect();
     node.replace_children(
         inputs,
@@ -177,7 +177,7 @@ enum BatchLimit {
 /// plan can still be displayed, searched and re-executed.
 struct LimitedExec {
     operator: Arc<dyn ExecutionPlan>,
-    bound: BatchLimit,
+    limit: BatchLimit,
     properties: Arc<PlanProperties>,
     lanes: JoinLanes,
     /// The metrics of a window operator's executions.
@@ -185,8 +185,8 @@ struct LimitedExec {
 }
 
 impl LimitedExec {
-    fn wrap(operator: Arc<dyn ExecutionPlan>, bound: BatchLimit) -> Arc<dyn ExecutionPlan> {
-        let properties = match bound {
+    fn wrap(operator: Arc<dyn ExecutionPlan>, limit: BatchLimit) -> Arc<dyn ExecutionPlan> {
+        let properties = match limit {
             BatchLimit::DeclaredUnbounded => {
                 let unbounded = Boundedness::Unbounded {
                     requires_infinite_memory: false,
@@ -198,7 +198,7 @@ impl LimitedExec {
         };
         Arc::new(Self {
             operator,
-            bound,
+            limit,
             properties,
             lanes: JoinLanes::default(),
             metrics: Mutex::default(),
@@ -252,7 +252,7 @@ impl ExecutionPlan for LimitedExec {
         options: ReplaceChildrenOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let operator = Arc::clone(&self.operator).replace_children(children, options)?;
-        Ok(Self::wrap(operator, self.bound.clone()))
+        Ok(Self::wrap(operator, self.limit.clone()))
     }
 
     fn with_new_children(
@@ -267,12 +267,12 @@ impl ExecutionPlan for LimitedExec {
 
     fn reset_state(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
         let operator = Arc::clone(&self.operator).reset_state()?;
-        Ok(Self::wrap(operator, self.bound.clone()))
+        Ok(Self::wrap(operator, self.limit.clone()))
     }
 
     fn with_new_state(&self, state: Arc<dyn Any + Send + Sync>) -> Option<Arc<dyn ExecutionPlan>> {
         let operator = self.operator.with_new_state(state)?;
-        Some(Self::wrap(operator, self.bound.clone()))
+        Some(Self::wrap(operator, self.limit.clone()))
     }
 
     fn execute(
@@ -280,11 +280,11 @@ impl ExecutionPlan for LimitedExec {
         partition: usize,
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
-        if let BatchLimit::Cancellable = &self.bound {
+        if let BatchLimit::Cancellable = &self.limit {
             return cancellation_checkpoints::execute(&self.operator, partition, context);
         }
         let rows = context.session_config().batch_size();
-        if let BatchLimit::Lanes(subqueries) = &self.bound {
+        if let BatchLimit::Lanes(subqueries) = &self.limit {
             let bytes = split::subquery_bytes(subqueries);
             let joined = self
                 .lanes
@@ -293,7 +293,7 @@ impl ExecutionPlan for LimitedExec {
             // down.
             return Ok(coalesce::coalesce_batches(joined, rows));
         }
-        if let BatchLimit::Windows = &self.bound {
+        if let BatchLimit::Windows = &self.limit {
             return window_function_memory::execute(
                 &self.operator,
                 partition,
@@ -302,12 +302,12 @@ impl ExecutionPlan for LimitedExec {
             );
         }
         let batches = self.operator.execute(partition, context)?;
-        Ok(match &self.bound {
+        Ok(match &self.limit {
             BatchLimit::Lanes(_)
             | BatchLimit::DeclaredUnbounded
             | BatchLimit::Windows
             | BatchLimit::Cancellable => batches,
-            BatchLimit::Buffered(kept) => kept.clone().track(batches),
+            BatchLimit::Buffered(buffered) => buffered.clone().track(batches),
             BatchLimit::Coalesced => coalesce::coalesce_batches(batches, rows),
             BatchLimit::SplitForSubqueries(subqueries) => {
                 split::for_added_bytes(split::subquery_bytes(subqueries), batches)
@@ -317,7 +317,7 @@ impl ExecutionPlan for LimitedExec {
     }
 
     fn metrics(&self) -> Option<MetricsSet> {
-        match self.bound {
+        match self.limit {
             BatchLimit::Lanes(_) => self.lanes.metrics(),
             BatchLimit::Windows => Some(self.metrics.lock().clone()),
             _ => self.operator.metrics(),

@@ -44,7 +44,7 @@ enum Growth {
     /// `replace(text, from, to)`
     Replace,
     /// `regexp_replace(text, pattern, replacement)`
-    Rewrite,
+    RegexReplace,
     /// `concat(a, b, …)`, `make_array(a, b, …)`
     Sum,
     /// `upper(text)`, `array_sort(array)`: the result is no larger than the arguments, so it only needs memory
@@ -55,7 +55,7 @@ enum Growth {
     /// `range(start, stop, step)`
     Series,
     /// `levenshtein(a, b)`: the CPU time grows, not the result.
-    Work,
+    Quadratic,
     /// `regexp_count(text, pattern)`: limited in time by [`RegexSearch`].
     Search,
 }
@@ -66,7 +66,7 @@ impl Growth {
             "repeat" | "array_repeat" => Self::Repeat,
             "lpad" | "rpad" | "array_resize" => Self::Pad,
             "replace" => Self::Replace,
-            "regexp_replace" => Self::Rewrite,
+            "regexp_replace" => Self::RegexReplace,
             "concat" | "concat_ws" | "array_append" | "array_concat" | "array_prepend"
             | "make_array" => Self::Sum,
             "btrim" | "decode" | "encode" | "initcap" | "left" | "lower" | "ltrim" | "overlay"
@@ -78,7 +78,7 @@ impl Growth {
             | "array_sort" | "array_union" | "arrays_zip" | "string_to_array" => Self::Copy,
             "array_to_string" => Self::Join,
             "range" | "generate_series" => Self::Series,
-            "levenshtein" => Self::Work,
+            "levenshtein" => Self::Quadratic,
             "regexp_count" | "regexp_instr" => Self::Search,
             _ => return None,
         })
@@ -95,7 +95,7 @@ impl Growth {
                 [text, from, to, ..] => text.replaced(row, from, to),
                 _ => 0,
             },
-            Self::Rewrite => bytes(0)
+            Self::RegexReplace => bytes(0)
                 .saturating_add(1)
                 .saturating_mul(bytes(2).saturating_add(1)),
             Self::Sum => {
@@ -104,7 +104,7 @@ impl Growth {
             Self::Copy | Self::Search => 0,
             Self::Join => bytes(0).saturating_mul(bytes(1).saturating_add(24)),
             Self::Series => series_bytes(args, row),
-            Self::Work => bytes(0).saturating_mul(bytes(1)) / STEPS_PER_BYTE,
+            Self::Quadratic => bytes(0).saturating_mul(bytes(1)) / STEPS_PER_BYTE,
         }
     }
 }
@@ -266,7 +266,7 @@ impl SizeLimitedFunction {
             .iter()
             .all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let rows = if scalars { 1 } else { args.number_rows };
-        let known = args
+        let arguments = args
             .args
             .iter()
             .map(|arg| Argument::new(arg, rows))
@@ -275,15 +275,15 @@ impl SizeLimitedFunction {
         let (mut bytes, mut steps) = (0_u64, 0_u64);
         for row in 0..rows {
             let more_steps = match search {
-                Some(search) => steps_of(search, &known, row)?,
+                Some(search) => steps_of(search, &arguments, row)?,
                 None => 0,
             };
-            let more = self.growth.estimate(&known, row);
+            let more = self.growth.estimate(&arguments, row);
             if more > VALUES_BYTES_MAX as u64 {
                 return self.too_large();
             }
             if bytes + more > VALUES_BYTES_MAX as u64 {
-                if self.growth == Growth::Work {
+                if self.growth == Growth::Quadratic {
                     return self.too_large();
                 }
                 ends.push(row);

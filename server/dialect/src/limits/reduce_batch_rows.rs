@@ -14,7 +14,7 @@ use datafusion::physical_plan::filter::FilterExec;
 use super::VALUES_BYTES_MAX;
 
 /// The approximate minimum size of a value in a column.
-const CELL_BYTES: usize = 8;
+const VALUE_BYTES_MIN: usize = 8;
 
 /// Returns the batch size at which every node of the plan can repeat its constants within the limit. Returns `None` if
 /// `usual` is small enough.
@@ -35,7 +35,7 @@ pub fn reduced_batch_rows(plan: &Arc<dyn ExecutionPlan>, usual: usize) -> Result
         // A filter, including that of a table scan, evaluates its constants one at a time and keeps none of them.
         let is_filter = node.is::<FilterExec>() || node.children().is_empty();
         let constants = if is_filter { largest } else { sum };
-        widest = widest.max(constants + node.schema().fields().len() * CELL_BYTES);
+        widest = widest.max(constants + node.schema().fields().len() * VALUE_BYTES_MIN);
         Ok(TreeNodeRecursion::Continue)
     })?;
     let rows = (VALUES_BYTES_MAX / widest).max(1);

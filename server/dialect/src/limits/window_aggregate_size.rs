@@ -59,7 +59,7 @@ pub(crate) fn track_window_aggregate(mut call: Box<WindowFunction>) -> Transform
     };
     let condition = call.params.filter.take();
     let frame = &call.params.window_frame;
-    let counted = TrackedAggregate {
+    let tracked = TrackedAggregate {
         signature: Signature::user_defined(aggregate.signature().volatility),
         inner: aggregate,
         is_filtered: condition.is_some(),
@@ -68,20 +68,20 @@ pub(crate) fn track_window_aggregate(mut call: Box<WindowFunction>) -> Transform
     call.params
         .args
         .extend(condition.map(|condition| *condition));
-    let counted = Arc::new(AggregateUDF::new_from_impl(counted));
-    call.fun = WindowFunctionDefinition::AggregateUDF(counted);
+    let tracked = Arc::new(AggregateUDF::new_from_impl(tracked));
+    call.fun = WindowFunctionDefinition::AggregateUDF(tracked);
     Transformed::yes(Expr::WindowFunction(call))
 }
 
 /// Returns whether `condition` computes values, instead of only comparing columns with constants.
 fn computes_values(condition: &Expr) -> bool {
-    let makes = condition.exists(|part| {
+    let computes = condition.exists(|part| {
         Ok(matches!(
             part,
             Expr::Case(_) | Expr::ScalarFunction(_) | Expr::ScalarSubquery(_)
         ))
     });
-    makes.unwrap_or(true)
+    computes.unwrap_or(true)
 }
 
 /// A wrapper around an aggregate function that reserves memory for its results and checks for cancellation.
@@ -208,11 +208,11 @@ impl TrackedAccumulator {
             return Ok(Cow::Borrowed(values));
         };
         let condition = as_boolean_array(condition)?;
-        let passing = arguments
+        let filtered = arguments
             .iter()
             .map(|argument| filter(argument, condition))
             .collect::<std::result::Result<Vec<_>, _>>()?;
-        Ok(Cow::Owned(passing))
+        Ok(Cow::Owned(filtered))
     }
 }
 
@@ -222,8 +222,8 @@ impl Accumulator for TrackedAccumulator {
             // With an unbounded frame, all rows of a window partition arrive in one call.
             self.rows = values.first().map_or(0, |argument| argument.len());
         }
-        let passing = self.filtered_arguments(values)?;
-        self.inner.update_batch(&passing)
+        let filtered = self.filtered_arguments(values)?;
+        self.inner.update_batch(&filtered)
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
@@ -253,8 +253,8 @@ impl Accumulator for TrackedAccumulator {
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        let passing = self.filtered_arguments(values)?;
-        self.inner.retract_batch(&passing)
+        let filtered = self.filtered_arguments(values)?;
+        self.inner.retract_batch(&filtered)
     }
 
     fn supports_retract_batch(&self) -> bool {

@@ -89,19 +89,19 @@ pub(super) fn checked_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
 fn rewrite_expr(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match expr {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
-            let kept = |left, right| {
+            let unchanged = |left, right| {
                 let expr = Expr::BinaryExpr(BinaryExpr { left, op, right });
                 rewrite_comparison(expr, schema)
             };
             let Some(operation) = CheckedOperator::of(op) else {
-                return kept(left, right);
+                return unchanged(left, right);
             };
             // The types of outer query columns are not in this schema, so such operations are left unchanged.
             let (Ok(a), Ok(b)) = (left.get_type(schema), right.get_type(schema)) else {
-                return kept(left, right);
+                return unchanged(left, right);
             };
             if a != b || !operation.applies_to(&a) {
-                return kept(left, right);
+                return unchanged(left, right);
             }
             Ok(Transformed::yes(
                 operation.function().call(vec![*left, *right]),

@@ -180,11 +180,11 @@ fn one_of(expr: &Expr, list: Vec<Expr>, negated: bool) -> Expr {
 }
 
 /// Normalizes the literal `expr` to the type of `other`, and returns whether it did.
-fn normalize_literal(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> Result<bool> {
+fn normalize_literal(expr: &mut Expr, other: &Expr, schema: &DFSchema) -> Result<bool> {
     let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = expr else {
         return Ok(false);
     };
-    let fitting = match column_type(beside, schema) {
+    let normalized = match column_type(other, schema) {
         Some(DataType::Uuid) => match parse_uuid(text) {
             Some(bytes) => ScalarValue::Utf8(Some(UuidText(&bytes).to_string())),
             None => return Err(invalid(text, DataType::Uuid)),
@@ -197,7 +197,7 @@ fn normalize_literal(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> Resul
         }
         _ => return Ok(false),
     };
-    *expr = Expr::Literal(fitting, None);
+    *expr = Expr::Literal(normalized, None);
     Ok(true)
 }
 

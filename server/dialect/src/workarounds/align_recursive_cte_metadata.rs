@@ -47,7 +47,7 @@ fn align(query: RecursiveQuery) -> Result<Transformed<LogicalPlan>> {
             all
         })
         .collect();
-    if has(first, &all) && has(next, &all) {
+    if has_metadata(first, &all) && has_metadata(next, &all) {
         return Ok(Transformed::no(LogicalPlan::RecursiveQuery(query)));
     }
     let query = RecursiveQuery::try_new(
@@ -59,14 +59,14 @@ fn align(query: RecursiveQuery) -> Result<Transformed<LogicalPlan>> {
     Ok(Transformed::yes(LogicalPlan::RecursiveQuery(query)))
 }
 
-fn has(schema: &DFSchema, described: &ColumnMetadata) -> bool {
+fn has_metadata(schema: &DFSchema, metadata: &ColumnMetadata) -> bool {
     let fields = schema.fields().iter();
-    fields.map(|field| field.metadata()).eq(described)
+    fields.map(|field| field.metadata()).eq(metadata)
 }
 
 /// Returns `plan` with the given metadata on its columns.
 fn with_metadata(plan: Arc<LogicalPlan>, all: &ColumnMetadata) -> Result<Arc<LogicalPlan>> {
-    if has(plan.schema(), all) {
+    if has_metadata(plan.schema(), all) {
         return Ok(plan);
     }
     let columns = plan.schema().iter().zip(all);

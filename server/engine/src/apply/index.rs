@@ -131,7 +131,7 @@ impl Applier {
 
     /// Adds the given entries whose row versions are still live, and removes the others. This needs no fsync, because
     /// an interrupted build or sweep starts over.
-    pub(super) fn settle_entries(
+    pub(super) fn reconcile_entries(
         &self,
         batch: &mut Batch,
         table: TableNumber,
@@ -163,7 +163,7 @@ impl Applier {
 }
 
 /// Deletes the sweep request of a slice, unless a later write has renewed it.
-pub(super) fn end_sweep(
+pub(super) fn finish_sweep(
     batch: &mut Batch,
     slice: &Slice,
     until: SeqId,
@@ -220,7 +220,7 @@ impl<'a> IndexWriter<'a> {
         seq: SeqId,
         row: &Row,
     ) -> Result<(), ApplyError> {
-        for (place, (index, entries)) in self.indexes.iter().enumerate() {
+        for (position, (index, entries)) in self.indexes.iter().enumerate() {
             let entry = IndexEntry {
                 values: index::values_of(index, self.table, row),
                 key: key.clone(),
@@ -229,7 +229,7 @@ impl<'a> IndexWriter<'a> {
             check_length(index, &entry, seq.0 - self.first.0)?;
             entries.put(batch, &entry);
             if entry.values.is_exclusive {
-                self.exclusive.push((place, entry));
+                self.exclusive.push((position, entry));
             }
         }
         Ok(())
@@ -249,8 +249,8 @@ impl<'a> IndexWriter<'a> {
     /// Checks the unique indexes. Call it after the last mutation, so that rows can swap values. Of two duplicates, the
     /// later row is reported.
     pub fn check(&self, batch: &Batch) -> Result<(), ApplyError> {
-        for (place, entry) in &self.exclusive {
-            let (index, entries) = &self.indexes[*place];
+        for (position, entry) in &self.exclusive {
+            let (index, entries) = &self.indexes[*position];
             check_unique(
                 batch,
                 entries,

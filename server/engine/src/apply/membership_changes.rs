@@ -67,22 +67,24 @@ impl MembershipChange {
     /// does not use, such as a read marker, causes none.
     pub(super) fn from_row_change(change: &Change, query: &Arc<MemberQuery>) -> Vec<Self> {
         let table = &change.table;
-        let cell = |row: &'_ Row, id| Some(row.0[table.position_of(id)?].clone());
+        let value_in = |row: &'_ Row, id| Some(row.0[table.position_of(id)?].clone());
         let rows = match &change.kind {
             ChangeKind::Insert { new: row } | ChangeKind::Delete { old: row, .. } => vec![row],
             ChangeKind::Update { old, new, .. } => {
-                let is_same = query.columns().all(|id| cell(old, id) == cell(new, id));
+                let is_same = query
+                    .columns()
+                    .all(|id| value_in(old, id) == value_in(new, id));
                 if is_same { Vec::new() } else { vec![old, new] }
             }
         };
         let of_row = |row: &Row| {
-            let Value::Text(name) = cell(row, query.user_column)? else {
+            let Value::Text(name) = value_in(row, query.user_column)? else {
                 return None;
             };
             let member = AffectedMembership {
                 user: UserId::new(name)?,
                 query: Arc::clone(query),
-                value: cell(row, query.selected)?,
+                value: value_in(row, query.selected)?,
             };
             Some(Self {
                 table: table.number,

@@ -12,11 +12,11 @@ pub(super) fn check_alter(
     stored: &TableDef,
     new: &TableDef,
 ) -> Result<(), Rejection> {
-    let form = |table: &TableDef, id| {
+    let name_and_type = |table: &TableDef, id| {
         let column = &table.columns[table.position_of(id)?];
         Some((column.name.clone(), column.data_type))
     };
-    let changes = |id: ColumnId| form(stored, id) != form(new, id);
+    let changes = |id: ColumnId| name_and_type(stored, id) != name_and_type(new, id);
     for policy in new.each_policy() {
         if policy
             .conditions()

@@ -19,10 +19,10 @@ impl Applier {
     pub(super) fn begin_segment(
         &mut self,
         batch: &mut Batch,
-        folder: SliceDirectory,
+        directory: SliceDirectory,
         seqs: SeqRange,
     ) -> Result<ApplyResult, ApplyError> {
-        let (table, slice) = (folder.table, Slice::of(&folder));
+        let (table, slice) = (directory.table, Slice::of(&directory));
         let layouts = self
             .schemas
             .get(&table)
@@ -31,53 +31,53 @@ impl Applier {
             return Err(Rejection::Malformed { table }.into());
         }
         let is_taken = system_records::DIRECTORIES
-            .get(batch, &folder.place)?
-            .is_some_and(|owner| owner != folder);
+            .get(batch, &directory.place)?
+            .is_some_and(|owner| owner != directory);
         if is_taken || seqs.last > self.last_seq || !is_valid_segment_range(batch, &slice, seqs)? {
             return Err(Rejection::Stale.into());
         }
         batch.use_cold_tier()?;
         self.abandon_segments(batch, |other| *other == slice)?;
         self.last_seq = SeqId(self.last_seq.0 + 1);
-        let begun = PendingSegment {
+        let pending = PendingSegment {
             name: self.last_seq,
             seqs,
-            folder,
+            folder: directory,
         };
-        system_records::DIRECTORIES.put(batch, &begun.folder.place, &begun.folder);
-        system_records::PENDING_SEGMENTS.put(batch, &slice, &begun);
-        self.pending_segments.insert(slice, begun.clone());
+        system_records::DIRECTORIES.put(batch, &pending.folder.place, &pending.folder);
+        system_records::PENDING_SEGMENTS.put(batch, &slice, &pending);
+        self.pending_segments.insert(slice, pending.clone());
         self.durable = true;
-        Ok(ApplyResult::Begun(begun))
+        Ok(ApplyResult::Begun(pending))
     }
 
     pub(super) fn add_segment(
         &mut self,
         batch: &mut Batch,
-        begun: &PendingSegment,
+        pending: &PendingSegment,
         segment: Option<&Segment>,
     ) -> Result<ApplyResult, ApplyError> {
-        let (folder, slice) = (&begun.folder, Slice::of(&begun.folder));
-        if self.pending_segments.get(&slice) != Some(begun) {
+        let (directory, slice) = (&pending.folder, Slice::of(&pending.folder));
+        if self.pending_segments.get(&slice) != Some(pending) {
             return Err(Rejection::Stale.into());
         }
-        let is_as_begun = |segment: &Segment| {
-            segment.name == begun.name
-                && segment.place == folder.place
-                && begun.seqs.covers(segment.seqs)
+        let matches_pending = |segment: &Segment| {
+            segment.name == pending.name
+                && segment.place == directory.place
+                && pending.seqs.covers(segment.seqs)
         };
-        if !segment.is_none_or(is_as_begun) {
+        if !segment.is_none_or(matches_pending) {
             return Err(Rejection::Malformed {
-                table: folder.table,
+                table: directory.table,
             }
             .into());
         }
-        let old = cold_tier::replace(batch, &slice, begun.seqs, segment)?;
+        let old = cold_tier::replace(batch, &slice, pending.seqs, segment)?;
         if segment.is_none() {
-            self.request_manifest_update(batch, folder.table);
+            self.request_manifest_update(batch, directory.table);
         }
-        self.request_directory_work(batch, folder.table, &folder.scope, old);
-        self.request_file_work(batch, FileTask::Folder(folder.clone()));
+        self.request_directory_work(batch, directory.table, &directory.scope, old);
+        self.request_file_work(batch, FileTask::Folder(directory.clone()));
         system_records::PENDING_SEGMENTS.delete(batch, &slice);
         self.pending_segments.remove(&slice);
         self.durable = true;
@@ -95,18 +95,18 @@ impl Applier {
             .pending_segments
             .iter()
             .filter(|(slice, _)| is_selected(slice));
-        for (slice, begun) in
-            Vec::from_iter(selected.map(|(slice, begun)| (slice.clone(), begun.clone())))
+        for (slice, pending) in
+            Vec::from_iter(selected.map(|(slice, pending)| (slice.clone(), pending.clone())))
         {
-            cold_tier::clear_dead_rows(batch, &slice, begun.name)?;
+            cold_tier::clear_dead_rows(batch, &slice, pending.name)?;
             system_records::PENDING_SEGMENTS.delete(batch, &slice);
-            self.request_file_work(batch, FileTask::Folder(begun.folder));
+            self.request_file_work(batch, FileTask::Folder(pending.folder));
         }
         self.pending_segments.retain(|slice, _| !is_selected(slice));
         Ok(ApplyResult::Done)
     }
 
-    pub(super) fn forget_segments(
+    pub(super) fn delete_segment_records(
         &mut self,
         batch: &mut Batch,
         table: TableNumber,
@@ -117,11 +117,11 @@ impl Applier {
         }
         scopes
             .iter()
-            .try_for_each(|scope| self.forget_slice(batch, table, scope))?;
+            .try_for_each(|scope| self.delete_slice_segments(batch, table, scope))?;
         Ok(ApplyResult::Done)
     }
 
-    pub(super) fn forget_slice(
+    pub(super) fn delete_slice_segments(
         &mut self,
         batch: &mut Batch,
         table: TableNumber,
@@ -154,13 +154,16 @@ impl Applier {
         scope: &Scope,
         segments: Vec<Segment>,
     ) {
-        for Segment { place, .. } in segments {
+        for Segment {
+            place: location, ..
+        } in segments
+        {
             self.request_file_work(
                 batch,
                 FileTask::Folder(SliceDirectory {
                     table,
                     scope: scope.clone(),
-                    place,
+                    place: location,
                 }),
             );
         }
@@ -222,12 +225,12 @@ fn is_valid_segment_range(
 ) -> Result<bool, ApplyError> {
     let so_far = SeqRange::new(SeqId::ZERO, seqs.last);
     let segments = cold_tier::segments(batch, slice, so_far)?;
-    let cuts = segments
+    let splits_segment = segments
         .iter()
         .any(|segment| seqs.overlaps(segment.seqs) && !seqs.covers(segment.seqs));
     let first_hot =
         cold_tier::hot_rows(batch, slice, cold_tier::hot_part(so_far, &segments), |_| {
             true
         })?;
-    Ok(!cuts && first_hot.is_none_or(|hot| seqs.covers(hot.seqs)))
+    Ok(!splits_segment && first_hot.is_none_or(|hot| seqs.covers(hot.seqs)))
 }

@@ -216,12 +216,12 @@ fn payload(payload: Payload, change: &CapturedChange<'_>, row: &Row) -> String {
 
 /// Compares two values as consumers see them, so a NaN that stays NaN is unchanged.
 fn differs(old: &Value, new: &Value) -> bool {
-    let cell = |value| {
+    let encode = |value| {
         let mut text = Vec::new();
         append_cell(value, &mut text);
         text
     };
-    old != new && cell(old) != cell(new)
+    old != new && encode(old) != encode(new)
 }
 
 /// A JSON object that is being written.

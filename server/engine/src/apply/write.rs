@@ -100,8 +100,8 @@ impl Applier {
             change.store(batch);
             self.effects.membership_changes.push(change);
         }
-        for folder in pending.directories {
-            self.request_file_work(batch, FileTask::Folder(folder));
+        for to_directory in pending.directories {
+            self.request_file_work(batch, FileTask::Folder(to_directory));
         }
         Ok(ApplyResult::Written(outcome))
     }
@@ -230,13 +230,15 @@ impl PendingEffects {
             };
             SWEEPS.put(batch, target.slice, &sweep);
         }
-        let folder = |Segment { place, .. }| SliceDirectory {
+        let to_directory = |Segment {
+                                place: location, ..
+                            }| SliceDirectory {
             table,
             scope: scope.clone(),
-            place,
+            place: location,
         };
         self.directories
-            .extend(target.touched.into_values().map(folder));
+            .extend(target.touched.into_values().map(to_directory));
         self.incomplete_slices
             .extend(target.has_incomplete_changes.then(|| target.slice.clone()));
     }
@@ -345,7 +347,7 @@ impl SliceWriter<'_> {
         &mut self,
         batch: &mut Batch,
         old_seq: SeqId,
-        carried: Option<Row>,
+        cold_row: Option<Row>,
         row: Row,
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, ApplyError> {
@@ -355,7 +357,7 @@ impl SliceWriter<'_> {
         let old = if self.needs_old_rows() || batch.may_have_segments() {
             let stored = hot_tier::get(batch, self.slice, old_seq)?;
             self.gained += u64::from(stored.is_none());
-            self.retire_version(batch, &key, old_seq, stored, carried)?
+            self.retire_version(batch, &key, old_seq, stored, cold_row)?
         } else {
             None
         };
@@ -374,7 +376,7 @@ impl SliceWriter<'_> {
         &mut self,
         batch: &mut Batch,
         old_seq: SeqId,
-        carried: Option<Row>,
+        cold_row: Option<Row>,
         key: Option<RowKey>,
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, ApplyError> {
@@ -389,7 +391,7 @@ impl SliceWriter<'_> {
                 key
             }
         };
-        let old = self.retire_version(batch, &key, old_seq, stored, carried)?;
+        let old = self.retire_version(batch, &key, old_seq, stored, cold_row)?;
         hot_tier::remove(batch, self.slice, old_seq, seq, &key);
         Ok(old.map(|old| ChangeKind::Delete { old_seq, old }))
     }
@@ -417,26 +419,26 @@ impl SliceWriter<'_> {
         key: &RowKey,
         seq: SeqId,
         stored: Option<Vec<u8>>,
-        carried: Option<Row>,
+        cold_row: Option<Row>,
     ) -> Result<Option<Row>, ApplyError> {
-        if let Some(begun) = self
+        if let Some(segment) = self
             .pending_segment
-            .filter(|begun| begun.seqs.contains(seq))
+            .filter(|segment| segment.seqs.contains(seq))
         {
-            cold_tier::mark_dead(batch, self.slice, begun.name, seq);
+            cold_tier::mark_dead(batch, self.slice, segment.name, seq);
         }
         let old = match stored {
             Some(stored) => self
                 .needs_old_rows()
                 .then(|| row_codec::decode(self.layouts, &stored))
                 .transpose()?,
-            None if carried.is_none() && !self.omits_old_rows => {
+            None if cold_row.is_none() && !self.omits_old_rows => {
                 return Err(Rejection::Stale.into());
             }
             None => {
                 let name = self.segment_of(batch, seq)?;
                 cold_tier::mark_dead(batch, self.slice, name, seq);
-                carried
+                cold_row
             }
         };
         self.indexes.remove(batch, key, old.as_ref());

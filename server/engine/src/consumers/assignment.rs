@@ -102,10 +102,10 @@ impl Assignment {
 
     /// Returns the lowest deliverable offset at or after `from`. A message is deliverable if its queue has no holder,
     /// or is held by `allowed_holder`.
-    pub(crate) fn next(&self, from: u64, also_of: Option<LeaseHolder>) -> Option<u64> {
+    pub(crate) fn next(&self, from: u64, allowed_holder: Option<LeaseHolder>) -> Option<u64> {
         self.heads.range(from..).copied().find(|&offset| {
             let holder = self.queue_of(offset).and_then(|queue| queue.holder);
-            holder.is_none() || holder == also_of
+            holder.is_none() || holder == allowed_holder
         })
     }
 
@@ -200,8 +200,8 @@ impl Assignment {
 
     /// Releases all queues of a holder.
     pub(crate) fn release_all(&mut self, holder: LeaseHolder) {
-        let taken = Vec::from_iter(self.expiries.iter().map(|(_, offset)| *offset));
-        for offset in self.held_by(holder, &taken) {
+        let leased = Vec::from_iter(self.expiries.iter().map(|(_, offset)| *offset));
+        for offset in self.held_by(holder, &leased) {
             self.release_queue(offset);
         }
     }
@@ -256,14 +256,14 @@ impl Assignment {
     /// Returns all leased messages in this message's queue to the waiting state. Returns the first of them.
     fn release_queue(&mut self, offset: u64) -> Option<u64> {
         let user = self.open.get(&offset)?.user.clone();
-        let taken = self.update_queue(&user, |queue| {
+        let leased = self.update_queue(&user, |queue| {
             queue.waiting.extend(&queue.leased);
             std::mem::take(&mut queue.leased)
         });
-        for &offset in &taken {
+        for &offset in &leased {
             self.set_expiry(offset, None);
         }
-        taken.first().copied()
+        leased.first().copied()
     }
 
     /// Sets or clears a message's lease expiry. No other function modifies `expiries`.

@@ -89,15 +89,15 @@ impl ColdTier {
     /// Starts a job over all slices of `tables`. `parameters` is shown in `system.jobs`.
     pub fn start_job(
         &self,
-        order: JobRequest,
+        request: JobRequest,
         tables: Vec<TableNumber>,
         parameters: serde_json::Value,
     ) -> Result<Job, Error> {
         self.jobs.check_capacity()?;
-        let job = self.jobs.add(order.kind(), parameters)?;
+        let job = self.jobs.add(request.kind(), parameters)?;
         let thread_job = job.clone();
         self.send(Box::new(move |worker| {
-            worker.begin(thread_job, order, &tables)
+            worker.begin(thread_job, request, &tables)
         }))
         .inspect_err(|error| job.fail(error))?;
         Ok(job)

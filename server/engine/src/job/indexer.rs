@@ -75,10 +75,10 @@ impl Indexer {
             jobs,
             closing: AtomicBool::new(false),
         });
-        let own = Arc::clone(&worker);
+        let thread_worker = Arc::clone(&worker);
         let thread = std::thread::Builder::new()
             .name("kalam-index".to_owned())
-            .spawn(move || own.run(&woken))
+            .spawn(move || thread_worker.run(&woken))
             .map_err(Error::Thread)?;
         Ok(Self {
             worker,
@@ -155,12 +155,12 @@ impl Worker {
     /// Runs a sweep unless the pause after the last one is still in effect. Returns the time until the next sweep is
     /// due.
     fn sweep_if_due(&self, next_sweep_at: &mut Instant) -> Result<Duration, Error> {
-        let begun = Instant::now();
-        if begun >= *next_sweep_at {
+        let started = Instant::now();
+        if started >= *next_sweep_at {
             if !self.sweep_some()? {
                 return Ok(Duration::MAX);
             }
-            *next_sweep_at = Instant::now() + begun.elapsed() * PAUSE_PER_SWEEP;
+            *next_sweep_at = Instant::now() + started.elapsed() * PAUSE_PER_SWEEP;
         }
         Ok(next_sweep_at.saturating_duration_since(Instant::now()))
     }

@@ -227,9 +227,9 @@ impl Jobs {
     ) -> Result<Job, Error> {
         let random = getrandom::u64().map_err(|_| Error::Random)?;
         while jobs.len() >= JOBS_MAX
-            && let Some(oldest_ended) = jobs.iter().position(Job::is_finished)
+            && let Some(oldest_finished) = jobs.iter().position(Job::is_finished)
         {
-            jobs.remove(oldest_ended);
+            jobs.remove(oldest_finished);
         }
         let job = Job(watch::Sender::new(JobInfo {
             id: format!("{}-{:012x}", kind.prefix(), random >> 16),

@@ -75,7 +75,7 @@ impl Retention {
             proposer,
             state,
             stop: Arc::clone(&stop),
-            plan: RetentionSchedule::new(options, Timestamp::now().unix_ms(), erased_until),
+            schedule: RetentionSchedule::new(options, Timestamp::now().unix_ms(), erased_until),
         }));
         let (thread_job, thread_stop) = (Arc::clone(&job), Arc::clone(&stop));
         let thread = std::thread::Builder::new()
@@ -97,7 +97,7 @@ impl Retention {
 
     pub(crate) fn run_now(&self) -> Result<(), Error> {
         let mut job = self.job.lock();
-        job.plan.slow_due_ms = 0;
+        job.schedule.slow_due_ms = 0;
         job.run(Timestamp::now().unix_ms())
     }
 
@@ -132,12 +132,12 @@ struct RetentionWorker {
     proposer: Arc<LocalProposer>,
     state: Arc<NodeState>,
     stop: Arc<StopSignal>,
-    plan: RetentionSchedule,
+    schedule: RetentionSchedule,
 }
 
 impl RetentionWorker {
     fn run(&mut self, now_ms: u64) -> Result<(), Error> {
-        for command in self.plan.due(&self.state, &self.store, now_ms)? {
+        for command in self.schedule.due(&self.state, &self.store, now_ms)? {
             if self.stop.is_closing() {
                 return Ok(());
             }
@@ -146,11 +146,11 @@ impl RetentionWorker {
         if self.stop.is_closing() {
             return Ok(());
         }
-        let mut erasure = std::mem::take(&mut self.plan.erasure);
-        let erased = erasure.run(&self.store, self.plan.purges_known_until, |command| {
+        let mut erasure = std::mem::take(&mut self.schedule.erasure);
+        let erased = erasure.run(&self.store, self.schedule.purges_known_until, |command| {
             self.propose(command)
         });
-        self.plan.erasure = erasure;
+        self.schedule.erasure = erasure;
         erased
     }
 
@@ -289,18 +289,18 @@ impl RetentionSchedule {
 
 /// Returns the commands that remove expired refresh token families. The search runs here, so that the writer thread
 /// does not have to read all families.
-fn purge_families(store: &Store, ended_before: Timestamp) -> Result<Vec<Command>, Error> {
-    let mut ended = Vec::new();
+fn purge_families(store: &Store, expired_before: Timestamp) -> Result<Vec<Command>, Error> {
+    let mut expired = Vec::new();
     system_records::REFRESH_FAMILIES.visit(&store.snapshot(), &EmptyKey, |family| {
-        if family.expires_at < ended_before {
-            ended.push(family.id);
+        if family.expires_at < expired_before {
+            expired.push(family.id);
         }
         ControlFlow::Continue(())
     })?;
-    let commands = ended.chunks(hot_tier::PURGE_KEYS_MAX).map(|ids| {
+    let commands = expired.chunks(hot_tier::PURGE_KEYS_MAX).map(|ids| {
         Command::Meta(MetaCommand::PurgeRefreshFamilies {
             ids: ids.to_vec(),
-            ended_before,
+            ended_before: expired_before,
         })
     });
     Ok(commands.collect())

@@ -57,7 +57,7 @@ pub struct ConnOptions {
     /// The default number of rows per batch.
     pub batch_rows: u32,
     /// The limits on queued changes. They apply to the connection, and to each subscription that is not live yet.
-    pub waiting: QueueLimits,
+    pub queue_limits: QueueLimits,
 }
 
 impl Default for ConnOptions {
@@ -70,7 +70,7 @@ impl Default for ConnOptions {
             ping_timeout_ms: 10_000,
             load_timeout_ms: 30_000,
             batch_rows: 1_000,
-            waiting: QueueLimits::default(),
+            queue_limits: QueueLimits::default(),
         }
     }
 }
@@ -104,9 +104,9 @@ pub struct Conn {
     number: u64,
     queue: Arc<ConnQueue>,
     options: Arc<ConnOptions>,
-    access: AuthState,
+    auth: AuthState,
     /// The time at which the connection is closed, even if the client does not support token renewal.
-    cut_off_at: Option<Timestamp>,
+    close_at: Option<Timestamp>,
     protocol: Protocol,
     bytes: BytesEncoding,
     /// Whether the client requested a protocol explicitly.
@@ -133,13 +133,13 @@ impl Conn {
         now: Timestamp,
     ) -> Self {
         let number = live.registry.next_connection();
-        let queue = Arc::new(ConnQueue::new(number, options.waiting, now));
+        let queue = Arc::new(ConnQueue::new(number, options.queue_limits, now));
         live.registry.connect(&queue, peer, now);
         Self {
-            access: AuthState::AwaitingCredentials {
+            auth: AuthState::AwaitingCredentials {
                 until: now.plus_ms(options.auth_timeout_ms),
             },
-            cut_off_at: None,
+            close_at: None,
             live,
             number,
             queue,
@@ -164,7 +164,7 @@ impl Conn {
     /// Returns the authenticated caller.
     #[must_use]
     pub fn caller(&self) -> Option<&Caller> {
-        self.access.caller()
+        self.auth.caller()
     }
 
     #[must_use]
@@ -215,7 +215,7 @@ impl Conn {
 
     /// Handles a client message.
     pub fn handle_message(&mut self, message: ClientMessage, now: Timestamp) {
-        if self.access.is_closed() {
+        if self.auth.is_closed() {
             return;
         }
         if !self.is_authenticated() && !matches!(message, ClientMessage::Authenticate(_)) {
@@ -237,7 +237,7 @@ impl Conn {
     /// other queries and subscriptions are unaffected.
     fn reject_message(&mut self, message: ClientMessage) {
         const TOO_MANY: &str = "too many messages per second";
-        let about = match message {
+        let subscription_id = match message {
             ClientMessage::Query(query) => {
                 let error = ServerError::new(ErrorCode::RateLimitExceeded, TOO_MANY);
                 let id = query.id;
@@ -250,7 +250,11 @@ impl Conn {
             }
             _ => SubscriptionId::new(ABOUT_RATE),
         };
-        self.error(about.as_str(), LiveErrorCode::RateLimitExceeded, TOO_MANY);
+        self.error(
+            subscription_id.as_str(),
+            LiveErrorCode::RateLimitExceeded,
+            TOO_MANY,
+        );
     }
 
     fn dispatch(&mut self, message: ClientMessage, now: Timestamp) {
@@ -287,7 +291,7 @@ impl Conn {
 
     /// Handles a frame that could not be decoded.
     pub fn handle_bad_message(&mut self, error: &CodecError) {
-        if self.access.is_closed() {
+        if self.auth.is_closed() {
             return;
         }
         match error {
@@ -308,7 +312,7 @@ impl Conn {
 
     /// Handles a message that exceeds the size limit.
     pub fn handle_oversized(&mut self) {
-        if self.access.is_closed() {
+        if self.auth.is_closed() {
             return;
         }
         self.error(
@@ -321,20 +325,20 @@ impl Conn {
 
     /// Queues a frame from the driver, such as the response to a query.
     pub fn send(&mut self, frame: Frame) {
-        if !self.access.is_closed() {
+        if !self.auth.is_closed() {
             self.output.push_back(Output::Send(frame));
         }
     }
 
     /// Processes the events in the connection's queue.
     pub fn take_events(&mut self, now: Timestamp) {
-        if self.access.is_closed() {
+        if self.auth.is_closed() {
             return;
         }
         for event in self.queue.take() {
             match event {
                 Event::UserChanged => {
-                    if let Some(caller) = self.access.caller() {
+                    if let Some(caller) = self.auth.caller() {
                         self.output.push_back(Output::Recheck(caller.user.clone()));
                     }
                 }
@@ -356,7 +360,7 @@ impl Conn {
 
     /// Handles the timeouts that have elapsed.
     pub fn timer(&mut self, now: Timestamp) {
-        if self.access.is_closed() {
+        if self.auth.is_closed() {
             return;
         }
         self.auth_timer(now);
@@ -383,17 +387,17 @@ impl Conn {
     /// Returns when to call [`timer`](Self::timer) next, unless another input arrives first.
     #[must_use]
     pub fn deadline(&self) -> Option<Timestamp> {
-        if self.access.is_closed() {
+        if self.auth.is_closed() {
             return None;
         }
-        let silence = match self.pinged_at {
+        let idle_deadline = match self.pinged_at {
             Some(pinged_at) => pinged_at.plus_ms(self.options.ping_timeout_ms),
             None => self.received_at.plus_ms(self.options.ping_after_ms),
         };
         [
-            Some(silence),
-            self.access.deadline(&self.protocol),
-            self.cut_off_at,
+            Some(idle_deadline),
+            self.auth.deadline(&self.protocol),
+            self.close_at,
             self.subscriptions.deadline(),
         ]
         .into_iter()
@@ -406,9 +410,9 @@ impl Conn {
         self.output.push_back(Output::Send(frame));
     }
 
-    fn error(&mut self, about: &str, code: LiveErrorCode, message: &str) {
+    fn error(&mut self, subscription_id: &str, code: LiveErrorCode, message: &str) {
         self.message(&ServerMessage::Error {
-            subscription_id: SubscriptionId::new(about),
+            subscription_id: SubscriptionId::new(subscription_id),
             code,
             message: message.to_owned(),
         });
@@ -416,7 +420,7 @@ impl Conn {
 
     /// Closes the connection. This is the last output.
     fn close(&mut self, code: u16, reason: &str) {
-        self.access = AuthState::Closed;
+        self.auth = AuthState::Closed;
         self.subscriptions = Subscriptions::default();
         self.output.push_back(Output::Close {
             code,
@@ -437,22 +441,24 @@ impl Conn {
 
     /// Handles the result of a load job.
     pub fn loaded(&mut self, loaded: LoadResult, now: Timestamp) {
-        if !self.access.is_closed() {
+        if !self.auth.is_closed() {
             self.handle_load_result(loaded, now);
         }
     }
 
-    fn load(&mut self, slot: Slot, work: super::load_job::LoadTask, now: Timestamp) {
-        let (Some(caller), Some(wanted)) = (self.access.caller(), self.subscriptions.wanted(slot))
-        else {
+    fn load(&mut self, slot: Slot, task: super::load_job::LoadTask, now: Timestamp) {
+        let (Some(caller), Some(cancellation)) = (
+            self.auth.caller(),
+            self.subscriptions.cancellation_token(slot),
+        ) else {
             return;
         };
         let job = LoadJob {
             live: Arc::clone(&self.live),
             client: self.client(caller),
             slot,
-            wanted,
-            work,
+            cancellation,
+            task,
             now,
         };
         self.output.push_back(Output::Load(job));

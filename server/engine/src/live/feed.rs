@@ -54,7 +54,7 @@ impl QueryShape {
         }
     }
 
-    pub(crate) fn is_of(&self, query: &LiveQuery) -> bool {
+    pub(crate) fn matches_query(&self, query: &LiveQuery) -> bool {
         self.query.selected == query.selected && self.query.order_by == query.order_by
     }
 
@@ -66,8 +66,8 @@ impl QueryShape {
         seq: SeqId,
         out: &mut Vec<u8>,
     ) {
-        let cells = self.query.carried.iter().map(|index| &row.0[*index]);
-        self.append(&self.row, (serialization, bytes), cells, seq, out);
+        let values = self.query.carried.iter().map(|index| &row.0[*index]);
+        self.append(&self.row, (serialization, bytes), values, seq, out);
     }
 
     /// Encodes the old values of a delete of which only the primary key is known.
@@ -86,15 +86,15 @@ impl QueryShape {
         &self,
         encoder: &RowEncoder,
         (serialization, bytes): (Serialization, BytesEncoding),
-        cells: impl Iterator<Item = &'v Value>,
+        values: impl Iterator<Item = &'v Value>,
         seq: SeqId,
         out: &mut Vec<u8>,
     ) {
         if self.converts(bytes) {
-            let cells: Vec<_> = cells.map(|cell| bytes.apply(cell)).collect();
-            encoder.append(serialization, cells.iter().map(|cell| &**cell), seq, out);
+            let values: Vec<_> = values.map(|cell| bytes.apply(cell)).collect();
+            encoder.append(serialization, values.iter().map(|cell| &**cell), seq, out);
         } else {
-            encoder.append(serialization, cells, seq, out);
+            encoder.append(serialization, values, seq, out);
         }
     }
 
@@ -150,10 +150,10 @@ impl Subscribers {
 
     /// Removes a subscriber, which must have been added. Returns true if it was the last one.
     pub(crate) fn remove(&mut self, subscriber: &Subscriber) -> bool {
-        let place = subscriber.position.load(Ordering::Relaxed);
-        self.0.swap_remove(place);
-        if let Some(moved) = self.0.get(place) {
-            moved.position.store(place, Ordering::Relaxed);
+        let position = subscriber.position.load(Ordering::Relaxed);
+        self.0.swap_remove(position);
+        if let Some(moved) = self.0.get(position) {
+            moved.position.store(position, Ordering::Relaxed);
         }
         // Shrinking is worthwhile only when much capacity is unused.
         if self.0.capacity() > 4 * self.0.len().max(16) {
@@ -414,7 +414,12 @@ impl RoutedChange {
     }
 
     /// Returns whether a feed with these properties would send the change as the same bytes.
-    pub(crate) fn fits(&self, shape: &Arc<QueryShape>, effect: ResultChange, more: bool) -> bool {
+    pub(crate) fn has_same_encoding(
+        &self,
+        shape: &Arc<QueryShape>,
+        effect: ResultChange,
+        more: bool,
+    ) -> bool {
         Arc::ptr_eq(&self.shape, shape) && self.effect == effect && self.more == more
     }
 

@@ -159,70 +159,77 @@ impl FeedsByValue {
 
 impl FeedIndex {
     pub(crate) fn get(&self, key: &FeedKey) -> Option<&Arc<Feed>> {
-        let routes = self.slices.get(&key.slice)?;
-        routes.feeds.get(key).map(|found| &found.0)
+        let slice_feeds = self.slices.get(&key.slice)?;
+        slice_feeds.feeds.get(key).map(|found| &found.0)
     }
 
     pub(crate) fn insert(&mut self, feed: &Arc<Feed>) {
-        let place = self.indexed_by(feed);
+        let indexed_by = self.indexed_by(feed);
         let slice = Arc::clone(&feed.key.slice);
-        let routes = self.slices.entry(slice).or_default();
-        routes.feeds.insert(ByKey(Arc::clone(feed)));
+        let slice_feeds = self.slices.entry(slice).or_default();
+        slice_feeds.feeds.insert(ByKey(Arc::clone(feed)));
         if let Some(policy) = &feed.policy {
             let feeds = self.by_user.entry(policy.user.clone()).or_default();
             feeds.push(Arc::clone(feed));
         }
-        let (column, value) = match place {
+        let (column, value) = match indexed_by {
             IndexedBy::Equal(column, value) => (column, value),
             IndexedBy::Memberships(policy_filter) => {
                 let allowed = || {
                     self.hasher
                         .allowed_values(feed.key.schema_version, policy_filter)
                 };
-                let by_membership = routes.by_membership.get_or_insert_default();
+                let by_membership = slice_feeds.by_membership.get_or_insert_default();
                 return by_membership.insert(feed, policy_filter, allowed);
             }
-            IndexedBy::Unindexed => return routes.unindexed.push(Arc::clone(feed)),
+            IndexedBy::Unindexed => return slice_feeds.unindexed.push(Arc::clone(feed)),
         };
-        let found = routes.equal.iter().position(|(known, _)| *known == column);
+        let found = slice_feeds
+            .equal
+            .iter()
+            .position(|(known, _)| *known == column);
         let at = found.unwrap_or_else(|| {
-            routes.equal.push((column, FeedsByValue::default()));
-            routes.equal.len() - 1
+            slice_feeds.equal.push((column, FeedsByValue::default()));
+            slice_feeds.equal.len() - 1
         });
-        routes.equal[at].1.insert(value, feed);
+        slice_feeds.equal[at].1.insert(value, feed);
     }
 
     pub(crate) fn remove(&mut self, feed: &Arc<Feed>) {
-        let place = self.indexed_by(feed);
-        let Some(routes) = self.slices.get_mut(&feed.key.slice) else {
+        let indexed_by = self.indexed_by(feed);
+        let Some(slice_feeds) = self.slices.get_mut(&feed.key.slice) else {
             return;
         };
-        routes.feeds.remove(&feed.key);
+        slice_feeds.feeds.remove(&feed.key);
         if let Some(policy) = &feed.policy {
             let user = policy.user.clone();
             remove_from_list(&mut self.by_user, user, |other| Arc::ptr_eq(other, feed));
         }
-        match place {
-            IndexedBy::Unindexed => routes.unindexed.retain(|other| !Arc::ptr_eq(other, feed)),
+        match indexed_by {
+            IndexedBy::Unindexed => slice_feeds
+                .unindexed
+                .retain(|other| !Arc::ptr_eq(other, feed)),
             IndexedBy::Memberships(policy_filter) => {
                 let allowed = || {
                     self.hasher
                         .allowed_values(feed.key.schema_version, policy_filter)
                 };
-                if let Some(by_membership) = &mut routes.by_membership {
+                if let Some(by_membership) = &mut slice_feeds.by_membership {
                     by_membership.remove(feed, policy_filter, allowed);
                 }
             }
             IndexedBy::Equal(column, value) => {
-                for (known, feeds) in &mut routes.equal {
+                for (known, feeds) in &mut slice_feeds.equal {
                     if *known == column {
                         feeds.remove(value, feed);
                     }
                 }
-                routes.equal.retain(|(_, feeds)| !feeds.first.is_empty());
+                slice_feeds
+                    .equal
+                    .retain(|(_, feeds)| !feeds.first.is_empty());
             }
         }
-        if routes.feeds.is_empty() {
+        if slice_feeds.feeds.is_empty() {
             self.slices.remove(&feed.key.slice);
         }
     }
@@ -260,14 +267,14 @@ impl FeedIndex {
             return IndexedBy::Memberships(policy_filter);
         }
         let equality = pinned.or_else(|| feed.predicate.as_ref()?.equality(&feed.table().def));
-        let place = equality.and_then(|(index, value)| {
+        let indexed_by = equality.and_then(|(index, value)| {
             let column = EqualColumn {
                 schema_version: feed.key.schema_version,
                 index,
             };
             Some(IndexedBy::Equal(column, self.hasher.hash(&value)?))
         });
-        place.unwrap_or(IndexedBy::Unindexed)
+        indexed_by.unwrap_or(IndexedBy::Unindexed)
     }
 
     /// Returns the shared instance of an equal slice, if the index has one.
@@ -284,7 +291,7 @@ impl FeedIndex {
         if let Some(shape) = known
             .iter()
             .filter_map(Weak::upgrade)
-            .find(|shape| shape.is_of(query))
+            .find(|shape| shape.matches_query(query))
         {
             return shape;
         }
@@ -302,30 +309,33 @@ impl FeedIndex {
     }
 
     pub(crate) fn feeds(&self) -> impl Iterator<Item = &Arc<Feed>> {
-        let feeds = self.slices.values().flat_map(|routes| &routes.feeds);
+        let feeds = self
+            .slices
+            .values()
+            .flat_map(|slice_feeds| &slice_feeds.feeds);
         feeds.map(|found| &found.0)
     }
 
     /// Calls `visit` once for each feed that the change may affect.
     pub(crate) fn candidates(&self, change: &Change, mut visit: impl FnMut(&Arc<Feed>)) {
         let slice = Slice::new(change.table.number, &change.scope);
-        let Some(routes) = self.slices.get(&slice) else {
+        let Some(slice_feeds) = self.slices.get(&slice) else {
             return;
         };
         let version = change.table.schema_version;
-        for feed in &routes.unindexed {
+        for feed in &slice_feeds.unindexed {
             if feed.key.schema_version == version {
                 visit(feed);
             }
         }
-        for (column, feeds) in &routes.equal {
+        for (column, feeds) in &slice_feeds.equal {
             if column.schema_version == version {
                 for value in self.values_of(change, column.index) {
                     feeds.get(value).for_each(&mut visit);
                 }
             }
         }
-        if let Some(by_membership) = &routes.by_membership {
+        if let Some(by_membership) = &slice_feeds.by_membership {
             // The indexed columns belong to the primary key, which an update never changes.
             let value_in = |column: EqualColumn| {
                 let is_current = column.schema_version == version;

@@ -68,7 +68,7 @@ impl Window {
     pub(crate) fn load(
         load: &RowLoader,
         feed: &Feed,
-        pace: &ScanControl<'_>,
+        scan_control: &ScanControl<'_>,
     ) -> Result<Self, LoadError> {
         let limit = usize::from(feed.limit.unwrap_or(WINDOW_ROWS_MAX));
         let empty = || Self {
@@ -79,11 +79,13 @@ impl Window {
         };
         let mut window = empty();
         // Reading one row more than the capacity shows whether the window is complete.
-        if !load.visit_first(feed, capacity(limit) + 1, pace, |seq, row| {
+        if !load.visit_first(feed, capacity(limit) + 1, scan_control, |seq, row| {
             window.gather(feed, (seq, row))
         })? {
             window = empty();
-            load.visit(feed, pace, |seq, row| window.gather(feed, (seq, row)))?;
+            load.visit(feed, scan_control, |seq, row| {
+                window.gather(feed, (seq, row))
+            })?;
         }
         window.sort(feed)?;
         Ok(window)
@@ -151,7 +153,7 @@ impl Window {
         let Some(floor) = feed.expired_below(now) else {
             return Vec::new();
         };
-        let shown = self.visible().len();
+        let visible_count = self.visible().len();
         let mut changes = Vec::new();
         for (at, row) in std::mem::take(&mut self.rows).into_iter().enumerate() {
             if row.0 >= floor {
@@ -159,7 +161,7 @@ impl Window {
                 continue;
             }
             self.bytes -= row.1.memory_bytes();
-            if at < shown {
+            if at < visible_count {
                 changes.push(WindowChange::Delete {
                     row,
                     reason: Some(ChangeReason::LeftWindow),
@@ -167,7 +169,7 @@ impl Window {
             }
         }
         // The visible rows that remain come before all others.
-        let entered = &self.visible()[shown - changes.len()..];
+        let entered = &self.visible()[visible_count - changes.len()..];
         changes.extend(entered.iter().map(|row| WindowChange::Insert {
             row: row.clone(),
             reason: Some(ChangeReason::EnteredWindow),
@@ -229,7 +231,7 @@ impl Window {
         seq: SeqId,
         (enter_reason, leave_reason): (Option<ChangeReason>, Option<ChangeReason>),
     ) -> Vec<WindowChange> {
-        let was_shown = removed.filter(|(seq, _)| before.contains(seq));
+        let was_visible = removed.filter(|(seq, _)| before.contains(seq));
         let mut changes = Vec::new();
         let entered: Vec<&SeqRow> = self
             .visible()
@@ -245,7 +247,7 @@ impl Window {
             });
         }
         let own = entered.iter().find(|row| row.0 == seq);
-        match (was_shown, own) {
+        match (was_visible, own) {
             (Some(old), Some(new)) => changes.push(WindowChange::Update {
                 old,
                 new: (*new).clone(),

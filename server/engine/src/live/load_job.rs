@@ -94,8 +94,8 @@ pub struct LoadJob {
     pub(crate) client: ClientInfo,
     pub(crate) slot: Slot,
     /// A cancellation token, which is dropped with the subscription.
-    pub(crate) wanted: Weak<()>,
-    pub(crate) work: LoadTask,
+    pub(crate) cancellation: Weak<()>,
+    pub(crate) task: LoadTask,
     pub(crate) now: Timestamp,
 }
 
@@ -188,8 +188,8 @@ impl From<kalam_sql::Error> for SubscriptionFailure {
 impl LoadJob {
     /// Returns whether the subscription still exists. If not, the job does not need to run.
     #[must_use]
-    pub fn is_wanted(&self) -> bool {
-        self.wanted.strong_count() > 0
+    pub fn is_needed(&self) -> bool {
+        self.cancellation.strong_count() > 0
     }
 
     /// Runs the job. Blocks.
@@ -222,24 +222,24 @@ impl LoadJob {
             live,
             client,
             slot,
-            wanted,
-            work,
+            cancellation,
+            task,
             now,
         } = self;
         let context = JobContext {
             live: &live,
             client: &client,
-            pace: ScanControl {
+            scan_control: ScanControl {
                 now,
-                wanted: &wanted,
+                cancellation: &cancellation,
                 pause,
                 rows: Cell::new(0),
             },
             clock,
         };
         // The subscription may have been removed while the job was queued.
-        context.pace.check_wanted()?;
-        let (frames, next) = match work {
+        context.scan_control.check_cancelled()?;
+        let (frames, next) = match task {
             LoadTask::Subscribe { request, resync } => {
                 return context.subscribe(slot, *request, resync);
             }
@@ -274,7 +274,7 @@ impl LoadJob {
 struct JobContext<'a> {
     live: &'a Arc<Live>,
     client: &'a ClientInfo,
-    pace: ScanControl<'a>,
+    scan_control: ScanControl<'a>,
     clock: &'a dyn Fn() -> Timestamp,
 }
 
@@ -285,9 +285,9 @@ impl JobContext<'_> {
     fn with_permissions<T>(
         &self,
         snapshot: &Snapshot,
-        ask: impl FnOnce(Permissions<'_>) -> Result<T, Error>,
+        read: impl FnOnce(Permissions<'_>) -> Result<T, Error>,
     ) -> Result<T, LoadError> {
-        Ok(ask(Permissions {
+        Ok(read(Permissions {
             policy_cache: &self.live.state.policy_cache,
             caller: &self.client.caller,
             catalog: &self.live.catalog(),
@@ -303,7 +303,7 @@ impl JobContext<'_> {
     ) -> Result<Option<(Arc<PolicyFilter>, SeqId)>, LoadError> {
         self.with_permissions(snapshot, |permissions| {
             let policy_filter = self
-                .pace
+                .scan_control
                 .wait(permissions.policy_filter(table, PolicyPurpose::Read))?;
             Ok(policy_filter.zip(Some(permissions.changed_at(table, PolicyPurpose::Read)?)))
         })
@@ -324,7 +324,7 @@ impl JobContext<'_> {
         let table = feed.table();
         match self.live.system_tables.get() {
             Some(poller) if is_system_table(table.def.number) => poller
-                .current_rows(table, self.pace.now)
+                .current_rows(table, self.scan_control.now)
                 .map(TableSnapshot::System)
                 .map_err(|error| LoadError::SystemTable(error).into()),
             _ => Ok(TableSnapshot::Stored(self.live.store.snapshot())),

@@ -72,8 +72,8 @@ struct QueuedEvents {
 /// The queue from the router to one connection's task.
 pub struct ConnQueue {
     connection: u64,
-    bounds: QueueLimits,
-    waiting: Mutex<QueuedEvents>,
+    limits: QueueLimits,
+    queued: Mutex<QueuedEvents>,
     notify: Notify,
     /// The time of the last frame from the client, in Unix milliseconds.
     received_ms: AtomicU64,
@@ -82,11 +82,11 @@ pub struct ConnQueue {
 }
 
 impl ConnQueue {
-    pub(crate) fn new(connection: u64, bounds: QueueLimits, now: Timestamp) -> Self {
+    pub(crate) fn new(connection: u64, limits: QueueLimits, now: Timestamp) -> Self {
         Self {
             connection,
-            bounds,
-            waiting: Mutex::default(),
+            limits,
+            queued: Mutex::default(),
             notify: Notify::new(),
             received_ms: AtomicU64::new(now.unix_ms()),
             has_user_changed: AtomicBool::new(false),
@@ -113,38 +113,38 @@ impl ConnQueue {
 
     /// Returns the number of queued events.
     pub(crate) fn len(&self) -> usize {
-        self.waiting.lock().events.len()
+        self.queued.lock().events.len()
     }
 
     /// Queues a change, or records an overflow. It never waits for the receiver (I7).
     pub(crate) fn push_change(&self, slot: Slot, change: &Arc<RoutedChange>) {
-        let mut waiting = self.waiting.lock();
-        if waiting.overflowed.contains(&slot) {
+        let mut queued = self.queued.lock();
+        if queued.overflowed.contains(&slot) {
             return;
         }
-        let bytes = waiting.bytes + change.bytes();
-        if waiting.events.len() >= self.bounds.changes || bytes > self.bounds.bytes {
-            waiting.overflow(slot);
+        let bytes = queued.bytes + change.bytes();
+        if queued.events.len() >= self.limits.changes || bytes > self.limits.bytes {
+            queued.overflow(slot);
         } else {
-            waiting.bytes = bytes;
-            waiting.events.push_back(Event::Change {
+            queued.bytes = bytes;
+            queued.events.push_back(Event::Change {
                 slot,
                 change: Arc::clone(change),
             });
         }
-        drop(waiting);
+        drop(queued);
         self.notify.notify_one();
     }
 
     /// Drops a subscription's changes until the connection takes its overflow event.
     pub(crate) fn overflow(&self, slot: Slot) {
-        self.waiting.lock().overflow(slot);
+        self.queued.lock().overflow(slot);
         self.notify.notify_one();
     }
 
     /// Queues a rare event that must not be lost, regardless of the limits.
     pub(crate) fn push(&self, event: Event) {
-        self.waiting.lock().events.push_back(event);
+        self.queued.lock().events.push_back(event);
         self.notify.notify_one();
     }
 
@@ -160,12 +160,12 @@ impl ConnQueue {
 
     /// Takes all queued events, in order. Subscriptions that had overflowed receive changes again from now on.
     pub(crate) fn take(&self) -> VecDeque<Event> {
-        let mut waiting = self.waiting.lock();
-        waiting.bytes = 0;
-        waiting.overflowed.clear();
-        let events = std::mem::take(&mut waiting.events);
+        let mut queued = self.queued.lock();
+        queued.bytes = 0;
+        queued.overflowed.clear();
+        let events = std::mem::take(&mut queued.events);
         if events.capacity() <= KEPT_CAPACITY && events.is_empty() {
-            waiting.events = events;
+            queued.events = events;
             return VecDeque::new();
         }
         events

@@ -32,7 +32,7 @@ const WAITING_BYTES_MAX: usize = 32 << 20;
 
 /// The number of encodings of one change that are kept for reuse by other feeds. Each is compared with every feed that
 /// receives the change.
-const SHARED_FORMS_MAX: usize = 8;
+const SHARED_ENCODINGS_MAX: usize = 8;
 
 /// The registration of a subscription with its feed. Dropping it leaves the feed.
 pub(crate) struct FeedRegistration {
@@ -196,8 +196,8 @@ impl SubscriptionRegistry {
 
     pub(crate) fn record_last_seen(&self, connected: &ConnectionEntry) {
         if let Some(user) = &connected.user {
-            let heard_at = Timestamp::from_unix_ms(connected.queue.received_ms());
-            self.state.last_seen.record(user, heard_at);
+            let received_at = Timestamp::from_unix_ms(connected.queue.received_ms());
+            self.state.last_seen.record(user, received_at);
         }
     }
 
@@ -253,11 +253,11 @@ impl SubscriptionRegistry {
         }
         let mut index = self.index.lock();
         // Another subscriber may have joined meanwhile, and the feed of an altered table has already been removed.
-        let is_over = feed.subscribers.lock().is_empty()
+        let is_unused = feed.subscribers.lock().is_empty()
             && index
                 .get(&feed.key)
                 .is_some_and(|known| Arc::ptr_eq(known, feed));
-        if is_over {
+        if is_unused {
             index.remove(feed);
             drop(index);
             self.unwatch(feed.key.slice.table());
@@ -293,11 +293,11 @@ impl SubscriptionRegistry {
     /// Routes one commit to its subscribers. Call it in commit order.
     pub(crate) fn route(&self, mut committed: CommitChanges) {
         let dropped = std::mem::take(&mut *self.dropped.lock());
-        let of_anybody =
+        let for_all_users =
             |table: &TableNumber| MembershipChange::for_all_users(*table, SeqId(u64::MAX));
         committed
             .membership_changes
-            .extend(dropped.member_tables.iter().map(of_anybody));
+            .extend(dropped.member_tables.iter().map(for_all_users));
         // Membership changes come first, so that a user who left a chat room receives nothing that was written there
         // afterwards (I16).
         if !committed.membership_changes.is_empty() {
@@ -336,11 +336,11 @@ impl SubscriptionRegistry {
     fn route_changes(&self, changes: Vec<Change>) {
         let changes: Vec<_> = changes.into_iter().map(Arc::new).collect();
         let mut feeds = Vec::new();
-        let mut forms = Vec::new();
+        let mut encodings = Vec::new();
         if let [change] = &changes[..] {
             return self
                 .candidates(change, &mut feeds)
-                .for_each(|feed| deliver(&feed, change, change.seq, &mut forms));
+                .for_each(|feed| deliver(&feed, change, change.seq, &mut encodings));
         }
         // Scan backwards to find the last change that affects each feed. The map keeps the feed alive, so that its
         // address is not reused.
@@ -355,12 +355,12 @@ impl SubscriptionRegistry {
             }
         }
         for change in &changes {
-            forms.clear();
+            encodings.clear();
             for feed in self.candidates(change, &mut feeds) {
                 if let Some(&(last, _)) = lasts.get(&Arc::as_ptr(&feed))
                     && change.seq <= last
                 {
-                    deliver(&feed, change, last, &mut forms);
+                    deliver(&feed, change, last, &mut encodings);
                 }
             }
         }
@@ -428,23 +428,23 @@ impl SubscriptionRegistry {
 
     /// Closes the feeds of dropped and altered tables, so that their subscribers resync.
     fn close_outdated_feeds(&self) {
-        let older = {
+        let outdated = {
             let mut index = self.index.lock();
             // The catalog is read under the lock, so that no feed in the index is newer than it.
             let catalog = self.state.catalog();
-            let older: Vec<Arc<Feed>> = index
+            let outdated: Vec<Arc<Feed>> = index
                 .feeds()
                 .filter(|feed| !feed.is_current(&catalog))
                 .map(Arc::clone)
                 .collect();
-            for feed in &older {
+            for feed in &outdated {
                 index.remove(feed);
             }
             // The shapes of these feeds are still in use, and are removed next time.
             index.remove_unused_shapes();
-            older
+            outdated
         };
-        self.close_feeds(&older, |slot| Event::TableChanged { slot });
+        self.close_feeds(&outdated, |slot| Event::TableChanged { slot });
     }
 
     /// Notifies the subscribers of feeds that were removed from the index.
@@ -460,7 +460,10 @@ impl SubscriptionRegistry {
     /// Terminates a subscription. Returns false if there is none with this id.
     pub(crate) fn kill(&self, live_id: &str) -> bool {
         let all = self.all_subscribers();
-        let Some((_, found)) = all.iter().find(|(_, member)| member.live_id() == live_id) else {
+        let Some((_, found)) = all
+            .iter()
+            .find(|(_, subscriber)| subscriber.live_id() == live_id)
+        else {
             return false;
         };
         found.queue.push(Event::Killed { slot: found.slot });
@@ -496,20 +499,24 @@ impl SubscriptionRegistry {
 ///
 /// `encodings` holds the encodings that other feeds received. Each member of a chat room has a separate feed, and they
 /// all share the encoded bytes.
-fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, forms: &mut Vec<Arc<RoutedChange>>) {
+fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, encodings: &mut Vec<Arc<RoutedChange>>) {
     match feed.evaluate(change) {
         Ok(None) => {}
         Ok(Some(effect)) => {
             let (shape, more) = (&feed.shape, change.seq < last);
-            let known = forms.iter().position(|form| form.fits(shape, effect, more));
+            let known = encodings
+                .iter()
+                .position(|encoding| encoding.has_same_encoding(shape, effect, more));
             let at = known.unwrap_or_else(|| {
-                forms.truncate(SHARED_FORMS_MAX - 1);
+                encodings.truncate(SHARED_ENCODINGS_MAX - 1);
                 let routed = RoutedChange::new(Arc::clone(change), Arc::clone(shape), effect, more);
-                forms.push(Arc::new(routed));
-                forms.len() - 1
+                encodings.push(Arc::new(routed));
+                encodings.len() - 1
             });
             for subscriber in feed.subscribers.lock().iter() {
-                subscriber.queue.push_change(subscriber.slot, &forms[at]);
+                subscriber
+                    .queue
+                    .push_change(subscriber.slot, &encodings[at]);
             }
         }
         // The query's filter failed on this row. Reading from storage reproduces the error and fails the subscription.

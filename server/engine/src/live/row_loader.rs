@@ -82,7 +82,7 @@ pub type YieldFn<'a> = dyn Fn(&mut dyn FnMut()) + 'a;
 pub(crate) struct ScanControl<'a> {
     pub(crate) now: Timestamp,
     /// The cancellation token, which the subscription keeps alive.
-    pub(crate) wanted: &'a Weak<()>,
+    pub(crate) cancellation: &'a Weak<()>,
     pub(crate) pause: &'a YieldFn<'a>,
     pub(crate) rows: Cell<usize>,
 }
@@ -94,7 +94,7 @@ impl ScanControl<'_> {
         self.rows.set(rows);
         if rows.is_multiple_of(ROWS_PER_YIELD) {
             (self.pause)(&mut || ());
-            self.check_wanted()?;
+            self.check_cancelled()?;
         }
         Ok(())
     }
@@ -114,8 +114,8 @@ impl ScanControl<'_> {
         read.expect("the yield function calls its argument")
     }
 
-    pub(crate) fn check_wanted(&self) -> Result<(), LoadError> {
-        if self.wanted.strong_count() == 0 {
+    pub(crate) fn check_cancelled(&self) -> Result<(), LoadError> {
+        if self.cancellation.strong_count() == 0 {
             return Err(LoadError::Cancelled);
         }
         Ok(())
@@ -176,14 +176,14 @@ fn reader(snapshot: &Snapshot, feed: &Feed, now: Timestamp) -> SliceReader {
 fn find<T>(
     reader: &SliceReader,
     feed: &Feed,
-    ask: impl FnOnce(IndexSelector<'_>) -> Result<T, kalam_store::Error>,
+    search: impl FnOnce(IndexSelector<'_>) -> Result<T, kalam_store::Error>,
 ) -> Result<T, LoadError> {
     let restrictions = feed
         .predicate
         .as_ref()
         .map(|predicate| predicate.restrictions(&feed.table().def))
         .unwrap_or_default();
-    Ok(ask(IndexSelector {
+    Ok(search(IndexSelector {
         reader,
         indexes: &reader.indexes()?,
         restrictions: &restrictions,
@@ -245,7 +245,7 @@ pub(crate) enum Interleaving {
 /// An iterator over the rows of a slice in seq order.
 struct Rows<'a> {
     source: Source<'a>,
-    pace: &'a ScanControl<'a>,
+    scan_control: &'a ScanControl<'a>,
 }
 
 /// The scan behind [`Rows`]: stored rows, or the polled rows of a system table.
@@ -260,7 +260,7 @@ impl<'a> Rows<'a> {
         feed: &'a Feed,
         load: &'a RowLoader,
         direction: Direction,
-        pace: &'a ScanControl<'a>,
+        scan_control: &'a ScanControl<'a>,
     ) -> Result<Self, LoadError> {
         let after = load.progress.rows_after;
         let range = (Bound::Excluded(after), Bound::Unbounded);
@@ -273,7 +273,7 @@ impl<'a> Rows<'a> {
                 }
             }
             TableSnapshot::Stored(snapshot) => {
-                let reader = reader(snapshot, feed, pace.now);
+                let reader = reader(snapshot, feed, scan_control.now);
                 Source::Stored(reader.rows_among(
                     load.listed(&reader, feed)?,
                     SeqRange::ALL.after(after),
@@ -281,13 +281,16 @@ impl<'a> Rows<'a> {
                 )?)
             }
         };
-        Ok(Self { source, pace })
+        Ok(Self {
+            source,
+            scan_control,
+        })
     }
 
     fn next(&mut self) -> Result<Option<(SeqId, Row)>, LoadError> {
-        self.pace.count_row()?;
+        self.scan_control.count_row()?;
         Ok(match &mut self.source {
-            Source::Stored(rows) => self.pace.wait(rows.next())?,
+            Source::Stored(rows) => self.scan_control.wait(rows.next())?,
             Source::System(rows) => rows.next().map(owned),
             Source::SystemReverse(rows) => rows.next().map(owned),
         })
@@ -349,9 +352,9 @@ impl RowLoader {
         &mut self,
         feed: &Feed,
         count: u64,
-        pace: &ScanControl<'_>,
+        scan_control: &ScanControl<'_>,
     ) -> Result<(), LoadError> {
-        let mut rows = Rows::open(feed, self, Direction::Reverse, pace)?;
+        let mut rows = Rows::open(feed, self, Direction::Reverse, scan_control)?;
         let mut left = count;
         let mut first = None;
         while left > 0
@@ -370,11 +373,15 @@ impl RowLoader {
     }
 
     /// Sorts the rows in query order.
-    pub(crate) fn order(&mut self, feed: &Feed, pace: &ScanControl<'_>) -> Result<(), LoadError> {
+    pub(crate) fn order(
+        &mut self,
+        feed: &Feed,
+        scan_control: &ScanControl<'_>,
+    ) -> Result<(), LoadError> {
         let ordering = ordering_columns(feed);
         let mut found = Vec::new();
         let mut bytes = 0;
-        self.visit(feed, pace, |seq, mut row| {
+        self.visit(feed, scan_control, |seq, mut row| {
             for (index, value) in row.0.iter_mut().enumerate() {
                 if !ordering.contains(&index) {
                     *value = Value::Null;
@@ -395,8 +402,12 @@ impl RowLoader {
     }
 
     /// Loads the LIMIT window, and restricts the load to its visible rows.
-    pub(crate) fn window(&mut self, feed: &Feed, pace: &ScanControl<'_>) -> Result<(), LoadError> {
-        let window = Window::load(self, feed, pace)?;
+    pub(crate) fn window(
+        &mut self,
+        feed: &Feed,
+        scan_control: &ScanControl<'_>,
+    ) -> Result<(), LoadError> {
+        let window = Window::load(self, feed, scan_control)?;
         self.progress.ordered = Some(window.visible().iter().map(|(seq, _)| *seq).collect());
         self.progress.window = Some(window);
         Ok(())
@@ -406,10 +417,10 @@ impl RowLoader {
     pub(crate) fn visit(
         &self,
         feed: &Feed,
-        pace: &ScanControl<'_>,
+        scan_control: &ScanControl<'_>,
         mut visit: impl FnMut(SeqId, Row) -> Result<(), LoadError>,
     ) -> Result<(), LoadError> {
-        let mut rows = Rows::open(feed, self, Direction::Forward, pace)?;
+        let mut rows = Rows::open(feed, self, Direction::Forward, scan_control)?;
         while let Some((seq, row)) = rows.next()? {
             if feed.matches(&row, seq)? {
                 visit(seq, row)?;
@@ -425,23 +436,23 @@ impl RowLoader {
         &self,
         feed: &Feed,
         count: usize,
-        pace: &ScanControl<'_>,
+        scan_control: &ScanControl<'_>,
         mut visit: impl FnMut(SeqId, Row) -> Result<(), LoadError>,
     ) -> Result<bool, LoadError> {
         let TableSnapshot::Stored(snapshot) = &self.view else {
             return Ok(false);
         };
         let (reader, order) = (
-            reader(snapshot, feed, pace.now),
+            reader(snapshot, feed, scan_control.now),
             feed.shape.query.order(&feed.table().def),
         );
-        let mut first = match find(&reader, feed, |finder| {
-            finder.first(&order, count, reader.listed_rows_max())
+        let mut first = match find(&reader, feed, |selector| {
+            selector.first(&order, count, reader.listed_rows_max())
         })? {
             TopNStrategy::Sorted(first) => first,
-            route => {
+            strategy => {
                 self.listed.get_or_init(|| {
-                    if let TopNStrategy::Listed(listed) = route {
+                    if let TopNStrategy::Listed(listed) = strategy {
                         Some(listed)
                     } else {
                         None
@@ -458,8 +469,8 @@ impl RowLoader {
             }
             read += seqs.len();
             for (at, &seq) in seqs.iter().enumerate() {
-                pace.count_row()?;
-                let Some(row) = pace.wait(lookup.by_seq(seq, &seqs[at + 1..]))? else {
+                scan_control.count_row()?;
+                let Some(row) = scan_control.wait(lookup.by_seq(seq, &seqs[at + 1..]))? else {
                     continue;
                 };
                 if !first.reaches(&row) {
@@ -494,7 +505,9 @@ impl RowLoader {
         if let Some(listed) = self.listed.get() {
             return Ok(listed.as_ref());
         }
-        let listed = find(reader, feed, |finder| finder.list(reader.listed_rows_max()))?;
+        let listed = find(reader, feed, |selector| {
+            selector.list(reader.listed_rows_max())
+        })?;
         Ok(self.listed.get_or_init(|| listed).as_ref())
     }
 
@@ -504,14 +517,14 @@ impl RowLoader {
         feed: &Feed,
         rows_max: usize,
         interleaving: Interleaving,
-        pace: &ScanControl<'_>,
+        scan_control: &ScanControl<'_>,
     ) -> Result<LoadBatch, LoadError> {
         if let Some(ordered) = self.progress.ordered.take() {
-            return self.next_ordered_batch(ordered, feed, rows_max, pace);
+            return self.next_ordered_batch(ordered, feed, rows_max, scan_control);
         }
         let mut batch = BatchBuilder {
             feed,
-            now: pace.now,
+            now: scan_control.now,
             interleaving,
             rows_max,
             bytes: 0,
@@ -522,11 +535,11 @@ impl RowLoader {
                 more: false,
             },
         };
-        let ended = batch.fill(self, pace)?;
+        let is_last = batch.fill(self, scan_control)?;
         let mut batch = batch.batch;
         let progress = &mut self.progress;
-        batch.more = !ended;
-        let last = if ended {
+        batch.more = !is_last;
+        let last = if is_last {
             progress.snapshot_seq.max(progress.rows_after)
         } else {
             batch.last.unwrap_or(progress.rows_after)
@@ -542,7 +555,7 @@ impl RowLoader {
         mut ordered: VecDeque<SeqId>,
         feed: &Feed,
         rows_max: usize,
-        pace: &ScanControl<'_>,
+        scan_control: &ScanControl<'_>,
     ) -> Result<LoadBatch, LoadError> {
         let mut bytes = 0;
         let mut rows = Vec::new();
@@ -551,14 +564,15 @@ impl RowLoader {
             && bytes < BATCH_BYTES
             && let Some(seq) = ordered.pop_front()
         {
-            pace.count_row()?;
+            scan_control.count_row()?;
             let row = match &self.view {
                 TableSnapshot::System(reading) => reading.rows.get(&seq).cloned(),
                 TableSnapshot::Stored(snapshot) => {
-                    let lookup =
-                        lookup.get_or_insert_with(|| Lookup::new(reader(snapshot, feed, pace.now)));
+                    let lookup = lookup.get_or_insert_with(|| {
+                        Lookup::new(reader(snapshot, feed, scan_control.now))
+                    });
                     let upcoming = ordered.len().min(rows_max - rows.len() - 1);
-                    pace.wait(lookup.by_seq(seq, &ordered.make_contiguous()[..upcoming]))?
+                    scan_control.wait(lookup.by_seq(seq, &ordered.make_contiguous()[..upcoming]))?
                 }
             };
             if let Some(row) = row {
@@ -599,7 +613,11 @@ struct BatchBuilder<'a> {
 
 impl BatchBuilder<'_> {
     /// Fills the batch. Returns true if it is the last one.
-    fn fill(&mut self, load: &RowLoader, pace: &ScanControl<'_>) -> Result<bool, LoadError> {
+    fn fill(
+        &mut self,
+        load: &RowLoader,
+        scan_control: &ScanControl<'_>,
+    ) -> Result<bool, LoadError> {
         let after = load.progress.deletes_after.max(load.progress.rows_after);
         let tombstones = load.view.tombstones(self.feed, after, self.now)?;
         // Tombstones that did not fit belong to the next batch, and so do the rows after them.
@@ -609,7 +627,7 @@ impl BatchBuilder<'_> {
             None
         };
         let mut tombstones = self.last_of_each_key(tombstones).into_iter().peekable();
-        let mut rows = Rows::open(self.feed, load, Direction::Forward, pace)?;
+        let mut rows = Rows::open(self.feed, load, Direction::Forward, scan_control)?;
         let mut scanned = 0;
         while let Some((seq, row)) = rows.next()? {
             while let Some(tombstone) = tombstones.next_if(|tombstone| tombstone.seq < seq) {

@@ -114,7 +114,7 @@ pub(crate) struct SystemTablePoller {
     registry: Arc<SubscriptionRegistry>,
     tables: BTreeMap<&'static str, Arc<Table>>,
     read: ReadRows,
-    watched: Mutex<PollerState>,
+    state: Mutex<PollerState>,
     /// The signal that wakes the thread early, to stop it.
     stop: Condvar,
 }
@@ -145,7 +145,7 @@ impl SystemTablePoller {
             registry: Arc::clone(registry),
             tables,
             read,
-            watched: Mutex::default(),
+            state: Mutex::default(),
             stop: Condvar::new(),
         }))
     }
@@ -161,11 +161,11 @@ impl SystemTablePoller {
         table: &Table,
         now: Timestamp,
     ) -> Result<PolledRows, ServerError> {
-        let mut watched = self.watched.lock();
-        let known = watched.tables.entry(table.def.number).or_default();
+        let mut state = self.state.lock();
+        let known = state.tables.entry(table.def.number).or_default();
         self.poll(table, known, now)?;
         let reading = known.current.clone();
-        self.ensure_thread(&mut watched);
+        self.ensure_thread(&mut state);
         Ok(reading)
     }
 
@@ -181,8 +181,8 @@ impl SystemTablePoller {
         Ok(())
     }
 
-    fn ensure_thread(self: &Arc<Self>, watched: &mut PollerState) {
-        if watched.is_closed || watched.thread.is_some() {
+    fn ensure_thread(self: &Arc<Self>, state: &mut PollerState) {
+        if state.is_closed || state.thread.is_some() {
             return;
         }
         let poller = Arc::clone(self);
@@ -190,7 +190,7 @@ impl SystemTablePoller {
             .name("kalam-served".to_owned())
             .spawn(move || poller.run());
         match started {
-            Ok(thread) => watched.thread = Some(thread),
+            Ok(thread) => state.thread = Some(thread),
             Err(error) => {
                 tracing::error!(%error, "could not start the thread that polls system tables")
             }
@@ -198,16 +198,16 @@ impl SystemTablePoller {
     }
 
     fn run(&self) {
-        let mut watched = self.watched.lock();
+        let mut state = self.state.lock();
         let mut delay = INTERVAL;
-        while !watched.is_closed {
-            self.stop.wait_for(&mut watched, delay);
-            let began = Instant::now();
-            let tables = &mut watched.tables;
+        while !state.is_closed {
+            self.stop.wait_for(&mut state, delay);
+            let started = Instant::now();
+            let tables = &mut state.tables;
             tables.retain(|number, _| self.registry.has_feeds(*number));
             if tables.is_empty() {
                 // The next subscription starts a new thread.
-                watched.thread = None;
+                state.thread = None;
                 return;
             }
             for table in self.tables.values() {
@@ -220,16 +220,16 @@ impl SystemTablePoller {
                         .overflow_tables(&BTreeSet::from([table.def.number]));
                 }
             }
-            delay = INTERVAL.max(began.elapsed() * PAUSE_PER_POLL);
+            delay = INTERVAL.max(started.elapsed() * PAUSE_PER_POLL);
         }
     }
 
     /// Stops the thread.
     pub(crate) fn close(&self) {
         let thread = {
-            let mut watched = self.watched.lock();
-            watched.is_closed = true;
-            watched.thread.take()
+            let mut state = self.state.lock();
+            state.is_closed = true;
+            state.thread.take()
         };
         self.stop.notify_all();
         if let Some(thread) = thread

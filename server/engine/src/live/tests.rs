@@ -362,7 +362,7 @@ fn closing_a_feed_does_not_affect_a_subscription_that_left_it() {
 fn i6_a_window_that_is_refreshed_after_alter_resyncs() {
     let mut fixture = Fixture::new();
     let mut client = fixture.client_with(ConnOptions {
-        waiting: QueueLimits {
+        queue_limits: QueueLimits {
             changes: 1,
             ..QueueLimits::default()
         },
@@ -385,7 +385,7 @@ fn i6_a_window_that_is_refreshed_after_alter_resyncs() {
 
 /// Honouring `last_rows` would shrink the window to one row.
 #[test]
-fn a_window_is_as_large_as_its_limit_whatever_last_rows_says() {
+fn a_window_ignores_last_rows() {
     let mut fixture = Fixture::new();
     fixture.insert(1..=5);
     let mut client = fixture.client();
@@ -428,9 +428,9 @@ fn a_window_of_events_is_read_again_when_too_few_are_left() {
     client.settle();
     client.assert_sent(&["ack", "1", "2"]);
     for id in 1..=33 {
-        let ended = second(id + TTL_SECONDS).plus_ms(1);
-        client.conn.frame_received(ended);
-        client.conn.timer(ended);
+        let expired_at = second(id + TTL_SECONDS).plus_ms(1);
+        client.conn.frame_received(expired_at);
+        client.conn.timer(expired_at);
         client.drain();
         assert_eq!(client.jobs.len(), usize::from(id == 33));
         client.settle();

@@ -118,7 +118,7 @@ impl<'a> BoundSubquery<'a> {
         let (slice, layouts) = (Slice::new(def.number, &Scope::Shared), &self.table.layouts);
         let reader = SliceReader::new(permissions.snapshot, layouts, slice, Timestamp::default())
             .of_columns(columns.into());
-        let finder = IndexSelector {
+        let selector = IndexSelector {
             reader: &reader,
             indexes: &self.table.indexes,
             restrictions: &[Restriction {
@@ -126,8 +126,8 @@ impl<'a> BoundSubquery<'a> {
                 allowed: AllowedValues::only(self.user.clone()),
             }],
         };
-        let listed = finder.list(LISTED_ROWS_MAX)?;
-        if listed.is_none() && finder.serving(self.user_column)?.is_some() {
+        let listed = selector.list(LISTED_ROWS_MAX)?;
+        if listed.is_none() && selector.serving(self.user_column)?.is_some() {
             return Err(Error::TooManyMemberships);
         }
         Ok(reader.rows_among(listed.as_ref(), SeqRange::ALL, Direction::Forward)?)

@@ -59,16 +59,16 @@ impl Engine {
                 delay_seconds,
             } => {
                 let until = after(delay_seconds);
-                let held = consumers.update_assignment(target, |assignment| {
+                let leased = consumers.update_assignment(target, |assignment| {
                     assignment.nack(holder, offsets, until)
                 });
-                ReportOutcome::Nacked(held.unwrap_or(0))
+                ReportOutcome::Nacked(leased.unwrap_or(0))
             }
             Report::Keep { offsets, seconds } => {
-                let held = consumers.update_assignment(target, |assignment| {
+                let leased = consumers.update_assignment(target, |assignment| {
                     assignment.extend_leases(holder, offsets, after(seconds))
                 });
-                ReportOutcome::Extended(held.unwrap_or(0))
+                ReportOutcome::Extended(leased.unwrap_or(0))
             }
         })
     }

@@ -61,7 +61,7 @@ struct PollAttempt<'a> {
     access: ConsumerPermissions<'a>,
     snapshot: Snapshot,
     /// The retention cutoff. Older messages have expired, even if they have not been removed yet.
-    kept_from: Timestamp,
+    retention_cutoff: Timestamp,
     now: Instant,
     consumed: ConsumeResult,
     bytes: usize,
@@ -156,7 +156,7 @@ impl Engine {
             consume,
             access: ConsumerPermissions::of(self, caller)?,
             snapshot: self.snapshot(),
-            kept_from: current.retention_cutoff(Timestamp::now()),
+            retention_cutoff: current.retention_cutoff(Timestamp::now()),
             now: Instant::now(),
             consumed: ConsumeResult::default(),
             bytes: 0,
@@ -224,8 +224,8 @@ fn partitions(
         return Ok(vec![partition_of(def, index)?]);
     }
     let mut all = Vec::from_iter(def.all_partitions());
-    let turn = consumers.consume_count.fetch_add(1, Ordering::Relaxed) % all.len();
-    all.rotate_left(turn);
+    let rotation = consumers.consume_count.fetch_add(1, Ordering::Relaxed) % all.len();
+    all.rotate_left(rotation);
     Ok(all)
 }
 
@@ -252,7 +252,7 @@ impl PollAttempt<'_> {
                 *cursor = page.last().map_or(extent.end, |last| last.offset + 1);
                 let before = self.consumed.deliveries.len();
                 for message in page {
-                    if message.at < self.kept_from {
+                    if message.at < self.retention_cutoff {
                         continue;
                     }
                     if self.access.is_shared(message.is_shared, &message.table)
@@ -326,11 +326,11 @@ impl PollAttempt<'_> {
     ) -> Result<(), Error> {
         let partition = position.partition;
         let end = topic::extent(&self.snapshot, partition)?.end;
-        let also_of = (!self.consume.is_one_per_user).then_some(holder);
+        let allowed_holder = (!self.consume.is_one_per_user).then_some(holder);
         let until = self.now + Duration::from_secs(u64::from(KEEP_SECONDS_DEFAULT));
         let mut from = 0;
         loop {
-            let next = assignment.next(from, also_of);
+            let next = assignment.next(from, allowed_holder);
             if next.is_none() && (assignment.unread >= end || assignment.remaining_capacity() == 0)
             {
                 break;
@@ -376,14 +376,14 @@ impl PollAttempt<'_> {
         if page.is_empty() {
             assignment.unread = end;
         }
-        for head in page {
-            if head.at >= self.kept_from
-                && !position.has_acknowledged(&self.snapshot, head.offset)?
+        for header in page {
+            if header.at >= self.retention_cutoff
+                && !position.has_acknowledged(&self.snapshot, header.offset)?
             {
-                let is_shared = self.access.is_shared(head.is_shared, &head.table);
-                assignment.open(head.offset, head.user, is_shared);
+                let is_shared = self.access.is_shared(header.is_shared, &header.table);
+                assignment.open(header.offset, header.user, is_shared);
             }
-            assignment.unread = head.offset + 1;
+            assignment.unread = header.offset + 1;
         }
         self.steps += 1;
         Ok(())
@@ -399,7 +399,7 @@ impl PollAttempt<'_> {
             return Ok(None);
         }
         let message = topic::message(&self.snapshot, position.partition, offset)?;
-        Ok(message.filter(|message| message.at >= self.kept_from))
+        Ok(message.filter(|message| message.at >= self.retention_cutoff))
     }
 
     fn is_full(&self) -> bool {

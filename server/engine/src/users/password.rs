@@ -75,7 +75,7 @@ pub(super) const fn is_too_long(password: &str) -> bool {
 pub(super) fn generate() -> Result<String, Error> {
     const ALPHABET: &[u8] = b"ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz23456789";
     // Bytes at or above this value are discarded to avoid modulo bias.
-    let fair = 256 - 256 % ALPHABET.len();
+    let unbiased_limit = 256 - 256 % ALPHABET.len();
     let mut password = String::with_capacity(GENERATED_CHARS);
     while password.len() < GENERATED_CHARS {
         let mut random = [0_u8; 32];
@@ -83,7 +83,7 @@ pub(super) fn generate() -> Result<String, Error> {
         let letters = random
             .iter()
             .map(|byte| usize::from(*byte))
-            .filter(|byte| *byte < fair);
+            .filter(|byte| *byte < unbiased_limit);
         password.extend(
             letters
                 .take(GENERATED_CHARS - password.len())

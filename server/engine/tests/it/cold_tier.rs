@@ -163,7 +163,7 @@ async fn until_reconciled(engine: &Engine, data: &Path) {
 
 #[test]
 fn i14_a_segment_or_a_write_that_does_not_fit_is_stale() {
-    let play = || {
+    let run = || {
         let (mut fixture, table) = Fixture::with_table(TableKind::User);
         let change = |mutations| {
             Command::Write(write(
@@ -174,13 +174,14 @@ fn i14_a_segment_or_a_write_that_does_not_fit_is_stale() {
         let first =
             written(&fixture.commit([change((0..6).map(|id| insert(id, "a")).collect())])[0])
                 .first_seq;
-        let folder = directories::choose(&fixture.store.snapshot(), &table.def, &alice()).unwrap();
+        let directory =
+            directories::choose(&fixture.store.snapshot(), &table.def, &alice()).unwrap();
         let begin = |from, to| Command::BeginSegment {
-            folder: folder.clone(),
+            folder: directory.clone(),
             seqs: SeqRange::new(SeqId(first.0 + from), SeqId(first.0 + to)),
         };
         let [overtaken, added] = [(); 2].map(|()| match fixture.commit([begin(0, 2)]).remove(0) {
-            ApplyResult::Begun(begun) => add_segment(&fixture.store.snapshot(), begun),
+            ApplyResult::Begun(pending) => add_segment(&fixture.store.snapshot(), pending),
             other => panic!("{other:?}"),
         });
         let stale = ApplyResult::Rejected(Rejection::Stale);
@@ -206,21 +207,21 @@ fn i14_a_segment_or_a_write_that_does_not_fit_is_stale() {
         assert_eq!(dump(&fixture.store), before);
         before
     };
-    assert_eq!(play(), play(), "the same commands give the same bytes (I2)");
+    assert_eq!(run(), run(), "the same commands give the same bytes (I2)");
 }
 
 /// Writes one row and moves it into a segment in the given directory.
-fn flush_one_row(fixture: &mut Fixture, folder: &SliceDirectory) {
-    let rows = table_write(folder.table, &folder.scope, vec![insert(1, "a")]);
+fn flush_one_row(fixture: &mut Fixture, directory: &SliceDirectory) {
+    let rows = table_write(directory.table, &directory.scope, vec![insert(1, "a")]);
     let seq = written(&fixture.write(write(at(1), vec![rows]))).first_seq;
     let begin = Command::BeginSegment {
-        folder: folder.clone(),
+        folder: directory.clone(),
         seqs: SeqRange::new(seq, seq),
     };
-    let ApplyResult::Begun(begun) = fixture.commit([begin]).remove(0) else {
+    let ApplyResult::Begun(pending) = fixture.commit([begin]).remove(0) else {
         panic!("the segment was not started")
     };
-    let add = add_segment(&fixture.store.snapshot(), begun);
+    let add = add_segment(&fixture.store.snapshot(), pending);
     assert_eq!(fixture.commit([add]), [ApplyResult::Done]);
 }
 
@@ -230,11 +231,11 @@ fn i11_a_slice_keeps_its_directory_with_a_trailing_dot() {
     let scope = Scope::User(user("ann."));
     let choose =
         |fixture: &Fixture| directories::choose(&fixture.store.snapshot(), &table.def, &scope);
-    let mut folder = choose(&fixture).unwrap();
-    assert_eq!(folder.place.folder, "user/ann%2E/default.t");
-    "user/ann./default.t".clone_into(&mut folder.place.folder);
-    flush_one_row(&mut fixture, &folder);
-    assert_eq!(choose(&fixture).unwrap(), folder);
+    let mut directory = choose(&fixture).unwrap();
+    assert_eq!(directory.place.folder, "user/ann%2E/default.t");
+    "user/ann./default.t".clone_into(&mut directory.place.folder);
+    flush_one_row(&mut fixture, &directory);
+    assert_eq!(choose(&fixture).unwrap(), directory);
 }
 
 /// The cold tier thread reads a record, works on the files and then deletes the record. A request that arrives
@@ -242,8 +243,8 @@ fn i11_a_slice_keeps_its_directory_with_a_trailing_dot() {
 #[test]
 fn file_work_that_is_requested_again_gets_a_new_key() {
     let (mut fixture, table) = Fixture::with_table(TableKind::User);
-    let folder = directories::choose(&fixture.store.snapshot(), &table.def, &alice()).unwrap();
-    flush_one_row(&mut fixture, &folder);
+    let directory = directories::choose(&fixture.store.snapshot(), &table.def, &alice()).unwrap();
+    flush_one_row(&mut fixture, &directory);
     let in_progress = FILE_TASKS.all(&fixture.store.snapshot()).unwrap();
 
     fixture.commit([Command::PurgeUser {
@@ -251,7 +252,7 @@ fn file_work_that_is_requested_again_gets_a_new_key() {
     }]);
     let mut left = FILE_TASKS.all(&fixture.store.snapshot()).unwrap();
     left.retain(|record| !in_progress.contains(record));
-    let work = FileTask::Folder(folder);
+    let work = FileTask::Folder(directory);
     assert!(left.iter().any(|(left, _)| *left == work), "{left:?}");
 }
 
@@ -265,8 +266,8 @@ async fn i14_a_crash_at_any_file_operation_loses_and_revives_nothing() {
         return flush_until_crash(operations.parse().unwrap()).await;
     }
     for operations in 0.. {
-        let folder = tempfile::tempdir().unwrap();
-        let data = folder.path();
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path();
         let mut child = std::process::Command::new(std::env::current_exe().unwrap());
         child
             .args([NAME, "--exact"])
@@ -281,12 +282,9 @@ async fn i14_a_crash_at_any_file_operation_loses_and_revives_nothing() {
 
         let engine = open(data);
         let found = content(&engine);
-        let is_as_at_first =
+        let is_initial =
             found == [1, 2, 3].map(|id| row(id, "a")) && !data.join("acknowledged").exists();
-        assert!(
-            is_as_at_first || found == filled(),
-            "{operations}: {found:?}"
-        );
+        assert!(is_initial || found == filled(), "{operations}: {found:?}");
         flush(&engine).await;
         until_reconciled(&engine, data).await;
         assert_eq!(content(&engine), found);

@@ -78,14 +78,14 @@ async fn i6_the_resume_floor_rises_after_an_unclean_relaxed_run() {
         let dead = dir.path().join(format!("dead before {next:?}"));
         copy(&live, &dead);
         let again = open(&dead, next);
-        let risen = floor(&again);
-        assert!(risen > first.last_seq, "{next:?}: {risen}");
+        let raised = floor(&again);
+        assert!(raised > first.last_seq, "{next:?}: {raised}");
         let second = written(&write_rows(&again, &table, vec![insert(2, "b")]).await);
-        assert!(second.first_seq > risen, "{next:?}");
+        assert!(second.first_seq > raised, "{next:?}");
         again.close();
         drop(again);
         let third = open(&dead, relaxed);
-        assert_eq!(floor(&third), risen, "{next:?}: after a clean shutdown");
+        assert_eq!(floor(&third), raised, "{next:?}: after a clean shutdown");
     }
 
     engine.close();
@@ -124,21 +124,21 @@ async fn i6_the_floors_of_streams_rise_after_an_unclean_run_that_synced() {
     copy(&live, &dead);
 
     let again = open(&dead, Durability::Sync);
-    let risen = table_floor(&again, &events);
-    assert!(risen > event.last_seq, "{risen}");
+    let raised = table_floor(&again, &events);
+    assert!(raised > event.last_seq, "{raised}");
     assert_eq!(
         [floor(&again), table_floor(&again, &table)],
         [SeqId::ZERO; 2],
         "other table types lose nothing"
     );
     let next = written(&write_rows(&again, &events, vec![insert(2, "b")]).await);
-    assert!(next.first_seq > risen);
+    assert!(next.first_seq > raised);
     again.close();
     drop(again);
     let third = open(&dead, Durability::Sync);
     assert_eq!(
         table_floor(&third, &events),
-        risen,
+        raised,
         "after a clean shutdown"
     );
 }
@@ -153,7 +153,7 @@ fn table_floor(engine: &Engine, table: &Table) -> SeqId {
 
 /// The clock may have been set back across the restart.
 #[tokio::test]
-async fn ids_of_a_restart_come_after_those_of_the_rows_that_are_there() {
+async fn ids_after_a_restart_are_greater_than_those_of_existing_rows() {
     let store = Store::open_in_memory().unwrap();
     let later = Timestamp::now().plus_ms(3_600_000);
     let mut batch = store.batch();
@@ -200,11 +200,11 @@ async fn i3_a_truncated_log_recovers_a_whole_number_of_commands() {
     let live = dir.path().join("live");
     let engine = open(&live, Durability::Relaxed { window_ms: 60_000 });
     let mut states = vec![dump(engine.store())];
-    let mut note = |engine: &Engine| states.push(dump(engine.store()));
+    let mut record_state = |engine: &Engine| states.push(dump(engine.store()));
     let users = create(&engine, "t", TableKind::User).await;
-    note(&engine);
+    record_state(&engine);
     let shared = create(&engine, "s", TableKind::Shared).await;
-    note(&engine);
+    record_state(&engine);
     for turn in 0..12 {
         let old = written(
             &write_rows(
@@ -214,21 +214,21 @@ async fn i3_a_truncated_log_recovers_a_whole_number_of_commands() {
             )
             .await,
         );
-        note(&engine);
+        record_state(&engine);
         write_rows(
             &engine,
             &users,
             vec![update(old.first_seq, turn, "c"), delete(old.last_seq)],
         )
         .await;
-        note(&engine);
+        record_state(&engine);
         write_rows(&engine, &shared, vec![insert(turn, "d")]).await;
-        note(&engine);
+        record_state(&engine);
     }
     engine.audit(audit_record()).await.unwrap();
-    note(&engine);
+    record_state(&engine);
     engine.drop_table(&shared).await.unwrap();
-    note(&engine);
+    record_state(&engine);
 
     let log_bytes = fs::metadata(log_of(&live)).unwrap().len();
     let mut random = Random(3);
@@ -305,14 +305,14 @@ async fn i12_a_clean_shutdown_with_relaxed_durability_leaves_nothing_at_risk() {
     let log = log_of(dir.path());
     let mut bytes = fs::read(&log).unwrap();
     let damaged = b"row 5 of it";
-    let place = bytes
+    let offset = bytes
         .windows(damaged.len())
         .position(|part| part == damaged);
-    bytes[place.unwrap()] ^= 1;
+    bytes[offset.unwrap()] ^= 1;
     fs::write(&log, bytes).unwrap();
     let error = Store::open(dir.path(), &StoreOptions::default()).err();
-    let is_missed = matches!(error, Some(kalam_store::Error::CorruptLog { .. }));
-    assert!(is_missed, "{error:?}");
+    let is_detected = matches!(error, Some(kalam_store::Error::CorruptLog { .. }));
+    assert!(is_detected, "{error:?}");
 }
 
 /// Returns whether each commit in a short log was fsynced. A synced commit starts with a marker.

@@ -184,9 +184,9 @@ async fn a_dropped_table_leaves_nothing_but_its_number() {
     let store = Store::open_in_memory().unwrap();
     let engine = engine_on(store.clone());
     // The counters, and the marker for unsynced STREAM rows.
-    const OF_THE_RUN: [&str; 3] = ["meta 0a", "meta 0c", "meta 0d"];
+    const CHANGING_KEYS: [&str; 3] = ["meta 0a", "meta 0c", "meta 0d"];
     let without_counters = |store: &Store| {
-        let changing = |line: &&str| !OF_THE_RUN.iter().any(|space| line.starts_with(space));
+        let changing = |line: &&str| !CHANGING_KEYS.iter().any(|space| line.starts_with(space));
         dump(store)
             .lines()
             .filter(changing)

@@ -275,32 +275,32 @@ impl LogGenerator {
 }
 
 /// Applies the log to an empty database, with up to `per_commit` commands per commit.
-fn replayed(log: &[Command], together: usize) -> (Store, Vec<ApplyResult>) {
+fn replayed(log: &[Command], per_commit: usize) -> (Store, Vec<ApplyResult>) {
     let mut fixture = Fixture::new();
     let mut applied = Vec::new();
-    for commands in log.chunks(together) {
+    for commands in log.chunks(per_commit) {
         applied.extend(fixture.commit(commands.iter().cloned()));
     }
     (fixture.store, applied)
 }
 
 #[test]
-fn i2_replay_gives_the_same_bytes() {
+fn i2_replay_produces_the_same_bytes() {
     for seed in 0..8 {
         let log = LogGenerator::seeded(seed, 500);
         let (once, results) = replayed(&log, 1);
         let expected = dump(&once);
         assert!(expected.lines().count() > 40, "{expected}");
-        for together in [7, 500] {
-            let (again, same_results) = replayed(&log, together);
+        for per_commit in [7, 500] {
+            let (again, same_results) = replayed(&log, per_commit);
             assert_eq!(
                 dump(&again),
                 expected,
-                "seed {seed}, {together} commands in a commit"
+                "seed {seed}, {per_commit} commands in a commit"
             );
             assert_eq!(
                 same_results, results,
-                "seed {seed}, {together} commands in a commit"
+                "seed {seed}, {per_commit} commands in a commit"
             );
         }
     }

@@ -43,7 +43,7 @@ fn check_simulation(simulation: &mut Simulation, share: u64) {
 }
 
 #[test]
-fn i6_every_quiet_point_shows_the_result_of_the_query() {
+fn i6_live_queries_match_their_query_at_every_quiescent_point() {
     check(0, 2);
 }
 
@@ -63,7 +63,7 @@ fn i14_flushes_and_compactions_change_no_row_and_no_live_query() {
 }
 
 #[track_caller]
-fn check_found(bug: Bug) {
+fn assert_detected(bug: Bug) {
     let mut simulation = Simulation::new(1 << 40, Some(bug), Tiers::Hot);
     let failure = simulation
         .run(SCHEDULES_PER_BUG)
@@ -72,26 +72,26 @@ fn check_found(bug: Bug) {
 }
 
 #[test]
-fn i6_publishing_before_the_commit_is_found() {
-    check_found(Bug::PublishBeforeCommit);
+fn i6_publishing_before_the_commit_is_detected() {
+    assert_detected(Bug::PublishBeforeCommit);
 }
 
 #[test]
-fn i6_a_delete_that_a_resume_forgets_is_found() {
-    check_found(Bug::LostDeleteOnResume);
+fn i6_a_delete_that_is_lost_on_resume_is_detected() {
+    assert_detected(Bug::LostDeleteOnResume);
 }
 
 #[test]
-fn i6_a_snapshot_that_is_off_by_one_is_found() {
-    check_found(Bug::SnapshotOffByOne);
+fn i6_a_snapshot_that_is_off_by_one_is_detected() {
+    assert_detected(Bug::SnapshotOffByOne);
 }
 
 #[test]
-fn i7_changes_that_an_overflow_drops_are_found() {
-    check_found(Bug::DropOnOverflow);
+fn i7_changes_that_are_lost_on_overflow_are_detected() {
+    assert_detected(Bug::DropOnOverflow);
 }
 
 #[test]
-fn i6_a_filter_on_the_new_row_only_is_found() {
-    check_found(Bug::NewRowOnly);
+fn i6_filtering_only_the_new_row_is_detected() {
+    assert_detected(Bug::NewRowOnly);
 }

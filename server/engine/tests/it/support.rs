@@ -210,18 +210,21 @@ pub fn rows_at(store: &Store, table: &Table, scope: &Scope, now: Timestamp) -> V
 }
 
 /// Writes a segment's file from the snapshot at its start, and returns the command that adds it.
-pub fn add_segment(snapshot: &Snapshot, begun: PendingSegment) -> Command {
-    let layouts = cold_tier::layouts(snapshot, begun.folder.table)
+pub fn add_segment(snapshot: &Snapshot, pending: PendingSegment) -> Command {
+    let layouts = cold_tier::layouts(snapshot, pending.folder.table)
         .unwrap()
         .unwrap();
-    let storage = cold_tier::storage(snapshot, &begun.folder.place.storage).unwrap();
-    let mut maker = SegmentBuilder::new(snapshot, &layouts, begun.clone()).unwrap();
-    while block_on(maker.step()).unwrap() {}
-    let segment = maker
+    let storage = cold_tier::storage(snapshot, &pending.folder.place.storage).unwrap();
+    let mut builder = SegmentBuilder::new(snapshot, &layouts, pending.clone()).unwrap();
+    while block_on(builder.step()).unwrap() {}
+    let segment = builder
         .finish(at(0))
         .unwrap()
-        .map(|made| Box::new(block_on(made.store(&storage)).unwrap()));
-    Command::AddSegment { begun, segment }
+        .map(|built| Box::new(block_on(built.store(&storage)).unwrap()));
+    Command::AddSegment {
+        begun: pending,
+        segment,
+    }
 }
 
 /// Returns the entire database as text.

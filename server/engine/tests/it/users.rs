@@ -56,14 +56,14 @@ async fn sign_in_from(
 async fn the_first_start_creates_root_once() {
     let store = Store::open_in_memory().unwrap();
     let engine = engine_on(store.clone());
-    let drawn = engine
+    let generated = engine
         .users()
         .first_start(None, at(0))
         .await
         .unwrap()
         .unwrap();
     assert_eq!(
-        sign_in(&engine, "root", &drawn).await.unwrap(),
+        sign_in(&engine, "root", &generated).await.unwrap(),
         Role::System
     );
     assert_eq!(engine.users().first_start(None, at(0)).await.unwrap(), None);
@@ -241,10 +241,10 @@ async fn repeated_failures_lock_an_address_out_of_a_name_whether_that_exists_or_
 async fn an_overlong_password_causes_no_lockout() {
     let engine = engine();
     create_user(&engine, "alice", PASSWORD).await.unwrap();
-    let endless = "x".repeat(2_000);
+    let overlong = "x".repeat(2_000);
     for _ in 0..9 {
         assert!(matches!(
-            sign_in(&engine, "alice", &endless).await,
+            sign_in(&engine, "alice", &overlong).await,
             Err(Error::InvalidCredentials)
         ));
     }

@@ -138,7 +138,7 @@ async fn i10_a_write_on_another_schema_is_rejected() {
     let engine = engine();
     let table = create(&engine, "t", TableKind::User).await;
     let part = table_write(table.def.number, &alice(), vec![insert(1, "a")]);
-    let answer = async |part| {
+    let result = async |part| {
         engine
             .write(write(Timestamp::now(), vec![part]))
             .await
@@ -149,16 +149,16 @@ async fn i10_a_write_on_another_schema_is_rejected() {
     let changed = Rejection::SchemaChanged {
         table: table.def.number,
     };
-    assert_eq!(answer(other).await, ApplyResult::Rejected(changed));
+    assert_eq!(result(other).await, ApplyResult::Rejected(changed));
     let mut other = part.clone();
     other.table = TableNumber(77);
     assert_eq!(
-        answer(other).await,
+        result(other).await,
         ApplyResult::Rejected(Rejection::NoSuchTable {
             table: TableNumber(77)
         })
     );
-    written(&answer(part).await);
+    written(&result(part).await);
 }
 
 #[test]
@@ -436,7 +436,7 @@ async fn a_stream_takes_the_same_key_twice_and_loses_expired_rows() {
 }
 
 #[tokio::test]
-async fn locked_keys_let_read_modify_write_go_through_without_conflicts() {
+async fn locked_keys_prevent_read_modify_write_conflicts() {
     let engine = engine();
     let table = create(&engine, "t", TableKind::Shared).await;
     write_rows(&engine, &table, vec![insert(1, "0")]).await;
@@ -505,11 +505,11 @@ fn i12_only_expiring_data_is_committed_without_an_fsync() {
         "a duplicate writes nothing"
     );
     assert!(!needs_sync(Command::Write(row_of(events.def.number))));
-    let repeatable = WriteCommand {
+    let idempotent = WriteCommand {
         request: Some(request("r1", 1)),
         ..row_of(events.def.number)
     };
-    assert!(needs_sync(Command::Write(repeatable)));
+    assert!(needs_sync(Command::Write(idempotent)));
     let mut both = row_of(events.def.number);
     both.writes.push(table_write(
         table.def.number,
@@ -545,10 +545,10 @@ async fn closing_does_not_wait_for_blocked_writers() {
     }
     tokio::task::yield_now().await;
     engine.close();
-    let answers = tasks.join_all().await;
-    let accepted = answers.iter().filter(|answer| answer.is_ok()).count();
-    assert!(answers.iter().all(|answer| matches!(
-        answer,
+    let results = tasks.join_all().await;
+    let accepted = results.iter().filter(|result| result.is_ok()).count();
+    assert!(results.iter().all(|result| matches!(
+        result,
         Ok(ApplyResult::Written(_)) | Err(Error::ShuttingDown)
     )));
     assert_eq!(rows(engine.store(), &table, &alice()).len(), accepted);

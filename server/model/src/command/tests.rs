@@ -22,14 +22,14 @@ fn write(mutations: Vec<Mutation>) -> WriteCommand {
     }
 }
 
-fn request(answer: Vec<u8>) -> RequestRecord {
+fn request(response: Vec<u8>) -> RequestRecord {
     RequestRecord {
         on_behalf_of: Vec::new(),
         slot: Slot(5),
         user: UserId::new("alice").unwrap(),
         id: "r1".to_owned(),
         hash: 9,
-        answer,
+        answer: response,
     }
 }
 

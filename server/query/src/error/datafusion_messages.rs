@@ -215,7 +215,7 @@ pub(super) fn invalid_query(message: &str) -> Error {
 pub(super) fn unsupported(message: &str) -> Error {
     static PATTERNS: LazyLock<[Regex; UNSUPPORTED.len()]> =
         LazyLock::new(|| UNSUPPORTED.map(|(pattern, ..)| compiled(pattern)));
-    static VERDICT: LazyLock<Regex> = LazyLock::new(|| {
+    static NOT_SUPPORTED: LazyLock<Regex> = LazyLock::new(|| {
         compiled(
             r"^[Uu]nsupported:? | (?:is |are )?not (?:yet )?(?:supported|implemented)(?: yet)?$",
         )
@@ -227,7 +227,7 @@ pub(super) fn unsupported(message: &str) -> Error {
         };
     }
     let message = normalize_message(message);
-    match VERDICT.replace(&message, "") {
+    match NOT_SUPPORTED.replace(&message, "") {
         what if what != message => Error::unsupported(what),
         // The message is a complete sentence, such as "the delimiter must be a string literal".
         _ => Error::Unsupported {

@@ -40,9 +40,9 @@ pub(crate) fn row_bytes(row: &[Value]) -> usize {
 type ColumnReader = Box<dyn Fn(usize) -> Result<Value, Error>>;
 
 fn reader(data_type: DataType, column: &ArrayRef) -> Result<ColumnReader, Error> {
-    let own = arrow_type(data_type);
+    let expected = arrow_type(data_type);
     let text_like = matches!(data_type, DataType::Text | DataType::Json | DataType::Uuid);
-    let read = if *column.data_type() == own {
+    let read = if *column.data_type() == expected {
         typed_reader(data_type, column)
     } else if text_like && !is_text(column.data_type()) {
         encoded_reader(data_type, column)?
@@ -51,9 +51,10 @@ fn reader(data_type: DataType, column: &ArrayRef) -> Result<ColumnReader, Error>
             safe: false,
             ..CastOptions::default()
         };
-        let cast = cast_with_options(column, &own, &exact).map_err(|error| Error::Execution {
-            message: error.to_string(),
-        })?;
+        let cast =
+            cast_with_options(column, &expected, &exact).map_err(|error| Error::Execution {
+                message: error.to_string(),
+            })?;
         typed_reader(data_type, &cast)
     };
     let nulls = column.logical_nulls();
@@ -127,9 +128,9 @@ pub(crate) fn batch_of(
     ));
     let mut columns = Vec::with_capacity(fields.len());
     for (index, field) in fields.iter().enumerate() {
-        let own = arrow_type(field.data_type);
+        let expected = arrow_type(field.data_type);
         let column = if rows.is_empty() {
-            arrow::array::new_empty_array(&own)
+            arrow::array::new_empty_array(&expected)
         } else {
             let scalars = rows
                 .iter()
@@ -153,7 +154,7 @@ pub(crate) fn kalam_type(field: &ArrowField) -> Option<DataType> {
             TimeUnit::Second | TimeUnit::Millisecond | TimeUnit::Nanosecond,
             _,
         ) => None,
-        _ => Some(wire_type(field)).filter(|own| arrow_type(*own) == *field.data_type()),
+        _ => Some(wire_type(field)).filter(|expected| arrow_type(*expected) == *field.data_type()),
     }
 }
 

@@ -139,11 +139,11 @@ impl<'a> NameScope<'a> {
     pub fn finish(
         &self,
         plan: LogicalPlan,
-        receiver: ResultConsumer,
+        consumer: ResultConsumer,
     ) -> Result<LogicalPlan, Error> {
         self.functions
             .bind_plan(plan)
-            .and_then(|plan| resolve_types(plan, receiver))
+            .and_then(|plan| resolve_types(plan, consumer))
             .and_then(align_recursive_cte_metadata)
             .map_err(|error| self.convert_error(error))
     }

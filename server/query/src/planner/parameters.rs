@@ -36,9 +36,9 @@ pub(crate) fn plan(
         return bind(scope, unbound, query, context);
     }
     // Some functions cannot be planned with an argument of unknown type.
-    let partly = with_literals(query, context, &(&compared(query) | &vectors(query)));
-    match scope.plan_uncached(&partly, &context.namespace) {
-        Ok(unbound) => bind(scope, unbound, &partly, context),
+    let partly_inlined = with_literals(query, context, &(&compared(query) | &vectors(query)));
+    match scope.plan_uncached(&partly_inlined, &context.namespace) {
+        Ok(unbound) => bind(scope, unbound, &partly_inlined, context),
         Err(_) => scope.plan_uncached(
             &with_literals(query, context, &HashSet::new()),
             &context.namespace,
@@ -53,26 +53,26 @@ fn bind(
     query: &ast::Query,
     context: &StatementContext,
 ) -> Result<LogicalPlan, Error> {
-    let (unbound, query, given, inferred) = match unbound.get_parameter_fields() {
+    let (unbound, query, original_indexes, inferred) = match unbound.get_parameter_fields() {
         Ok(inferred) => {
-            let given = (0..context.params.len()).collect::<Vec<_>>();
-            (unbound, Cow::Borrowed(query), given, inferred)
+            let original_indexes = (0..context.params.len()).collect::<Vec<_>>();
+            (unbound, Cow::Borrowed(query), original_indexes, inferred)
         }
         // One parameter is used with columns of different types, so give each use its own parameter.
         Err(_) => {
-            let (query, given) = split_parameter_uses(query);
+            let (query, original_indexes) = split_parameter_uses(query);
             let unbound = scope.plan_uncached(&query, &context.namespace)?;
             let inferred = unbound
                 .get_parameter_fields()
                 .map_err(|error| scope.convert_error(error))?;
-            (unbound, Cow::Owned(query), given, inferred)
+            (unbound, Cow::Owned(query), original_indexes, inferred)
         }
     };
     let (patterns, vectors) = (patterns(&query), vectors(&query));
     let times = time_inference::find(&unbound).map_err(|error| scope.convert_error(error))?;
-    let mut values = Vec::with_capacity(given.len());
-    for (place, index) in given.into_iter().enumerate() {
-        let name = format!("${}", place + 1);
+    let mut values = Vec::with_capacity(original_indexes.len());
+    for (position, index) in original_indexes.into_iter().enumerate() {
+        let name = format!("${}", position + 1);
         let json = &context.params[index];
         let field = inferred.get(&name).and_then(Option::as_deref);
         let data_type = if patterns.contains(&name) {
@@ -146,9 +146,9 @@ fn split_parameter_uses(query: &ast::Query) -> (ast::Query, Vec<usize>) {
         }
     }
     let mut query = query.clone();
-    let mut places = ParameterUses(Vec::new());
-    let _ = query.visit(&mut places);
-    (query, places.0)
+    let mut uses = ParameterUses(Vec::new());
+    let _ = query.visit(&mut uses);
+    (query, uses.0)
 }
 
 /// Returns the parameters that are LIKE patterns. They are always strings, even when matched against a UUID or JSON.

@@ -69,7 +69,7 @@ impl Scan {
             .iter()
             .flat_map(|filter| filter_pushdown::restrictions(filter, &table.def))
             .collect();
-        let finder = IndexSelector {
+        let selector = IndexSelector {
             reader: &reader,
             indexes: &table.indexes,
             restrictions: &restrictions,
@@ -77,7 +77,7 @@ impl Scan {
         Ok(Self {
             schema: Arc::new(whole.project(&projection)?),
             range: Restriction::seqs(&restrictions, &table.def),
-            candidates: finder.list(reader.listed_rows_max()).map_err(external)?,
+            candidates: selector.list(reader.listed_rows_max()).map_err(external)?,
             restrictions,
             join_lookup: None,
             request: Arc::new(ScanRequest {
@@ -93,7 +93,7 @@ impl Scan {
 
     async fn open(&self, range: SeqRange, direction: Direction) -> Result<BatchScan> {
         let joined = match &self.join_lookup {
-            Some(partner) => partner.candidates(self).await?,
+            Some(lookup) => lookup.candidates(self).await?,
             None => None,
         };
         self.reader
@@ -223,8 +223,8 @@ impl DisplayAs for TableScan {
         if let Some(condition) = &scan.condition {
             write!(f, ", filter={condition}")?;
         }
-        if let Some(partner) = &scan.join_lookup {
-            write!(f, ", {partner}")?;
+        if let Some(lookup) = &scan.join_lookup {
+            write!(f, ", {lookup}")?;
         } else if let Some(listed) = &scan.candidates {
             write!(f, ", {}", listed.via)?;
         } else if scan.range != SeqRange::ALL {

@@ -14,7 +14,7 @@ async fn next(delivered_at: Option<Instant>) -> Result<usize, Error> {
         deadline: Box::pin(tokio::time::sleep_until(over.into())),
         delivered_at,
         limit_ms: 1,
-        ended: false,
+        is_finished: false,
     };
     let batch = running.next().await.unwrap();
     batch.map(|batch| batch.num_rows())

@@ -114,11 +114,13 @@ impl<'a> ConflictDetector<'a> {
                     .pending_row(self.id, key)
                     .is_some_and(|row| values_of(index, def, row) == values)
             };
-            if let Some(holder) = pending.get(&values).filter(has_values) {
-                return Ok(Some(holder.clone()));
+            if let Some(conflicting_key) = pending.get(&values).filter(has_values) {
+                return Ok(Some(conflicting_key.clone()));
             }
-            if let Some(holder) = write_set.stored_holder(self.id, index, &values)? {
-                return Ok(Some(holder));
+            if let Some(conflicting_key) =
+                write_set.stored_key_with_values(self.id, index, &values)?
+            {
+                return Ok(Some(conflicting_key));
             }
         }
         match write_set.has(self.id, key)? {

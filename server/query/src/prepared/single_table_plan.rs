@@ -231,7 +231,7 @@ fn on_conflict(conflict: &OnConflict, table: &Arc<Table>) -> Result<Conflict, Er
             }
             let filter = filter
                 .as_ref()
-                .map(|filter| simple(filter, &scope, "ON CONFLICT … WHERE"))
+                .map(|filter| compile_without_planner(filter, &scope, "ON CONFLICT … WHERE"))
                 .transpose()?;
             Ok(Conflict::Update {
                 assignments,
@@ -262,9 +262,13 @@ fn conflict_values(action: &ConflictAction) -> Vec<String> {
     }
 }
 
-fn simple(expr: &ast::Expr, scope: &ColumnScope<'_>, place: &str) -> Result<Expr, Error> {
+fn compile_without_planner(
+    expr: &ast::Expr,
+    scope: &ColumnScope<'_>,
+    clause: &str,
+) -> Result<Expr, Error> {
     kalam_sql::compile(expr, scope).map_err(|error| match error {
-        kalam_sql::Error::NeedsPlanner(what) => Error::unsupported(format!("`{what}` in {place}")),
+        kalam_sql::Error::NeedsPlanner(what) => Error::unsupported(format!("`{what}` in {clause}")),
         other => other.into(),
     })
 }

@@ -535,10 +535,10 @@ struct Locks {
 impl Locks {
     fn cover(&self, dependencies: &[KeyDependency]) -> bool {
         self.held.is_some()
-            && dependencies.iter().all(|guard| {
+            && dependencies.iter().all(|dependency| {
                 self.keys
-                    .get(&guard.slice)
-                    .is_some_and(|keys| keys.binary_search(&guard.key).is_ok())
+                    .get(&dependency.slice)
+                    .is_some_and(|keys| keys.binary_search(&dependency.key).is_ok())
             })
     }
 
@@ -550,11 +550,11 @@ impl Locks {
         dependencies: &[KeyDependency],
     ) -> Result<(), Error> {
         self.held = None;
-        for guard in dependencies {
+        for dependency in dependencies {
             self.keys
-                .entry(guard.slice.clone())
+                .entry(dependency.slice.clone())
                 .or_default()
-                .push(guard.key.clone());
+                .push(dependency.key.clone());
         }
         for keys in self.keys.values_mut() {
             keys.sort_unstable();

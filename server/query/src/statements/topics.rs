@@ -231,10 +231,10 @@ async fn audited(
     env: &StatementEnv<'_>,
     action: &str,
     def: &TopicDef,
-    done: &str,
+    verb: &str,
 ) -> Result<StatementResult, Error> {
     env.audit(action, &def.id.to_string(), "success").await?;
-    Ok(env.message(format!("Topic '{}' {done} successfully", def.id)))
+    Ok(env.message(format!("Topic '{}' {verb} successfully", def.id)))
 }
 
 async fn consume_messages(

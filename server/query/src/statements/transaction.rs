@@ -53,13 +53,13 @@ pub(crate) async fn run(
     let key = env.request_key(request, Some(begin), text)?;
     let mut namespace = env.namespace.clone();
     let mut steps = Vec::with_capacity(inside.len());
-    for (offset, (prepared, acting)) in inside.iter().zip(&callers).enumerate() {
+    for (offset, (prepared, impersonated)) in inside.iter().zip(&callers).enumerate() {
         let statement = match &prepared.parsed.statement {
             Statement::ExecuteAs { statement, .. } => statement.as_ref(),
             plain => plain,
         };
         let mut step = StatementEnv {
-            caller: acting.as_ref().unwrap_or(env.caller),
+            caller: impersonated.as_ref().unwrap_or(env.caller),
             sql: &request.sql[prepared.parsed.range.clone()],
             ..env.clone()
         };
@@ -81,10 +81,10 @@ pub(crate) async fn run(
         TransactionEnd::Commit => dml::run(&steps, WriteUnit::Transaction, key.as_ref()).await,
         TransactionEnd::Rollback => dml::dry_run(&steps).await,
     };
-    let answers = ran.map_err(|error| shifted(error, begin + 1))?;
+    let step_results = ran.map_err(|error| shifted(error, begin + 1))?;
     results.truncate(first);
     results.push(env.message("Transaction started"));
-    results.extend(answers);
+    results.extend(step_results);
     results.push(env.message(match kind {
         TransactionEnd::Commit => "Transaction committed",
         TransactionEnd::Rollback => "Transaction rolled back",

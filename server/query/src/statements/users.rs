@@ -104,9 +104,9 @@ pub(crate) async fn unwrap_execute_as<'s>(
     let Statement::ExecuteAs { user, statement } = statement else {
         return Ok((None, statement));
     };
-    let (acting, pending_audit) = impersonate(env, user).await?;
+    let (impersonated, pending_audit) = impersonate(env, user).await?;
     pending_audit.write(&env.state.engine).await?;
-    Ok((Some(acting), statement))
+    Ok((Some(impersonated), statement))
 }
 
 /// Returns a caller that impersonates `user`, and the audit record that must be written. A caller who may not
@@ -133,13 +133,13 @@ pub(crate) async fn impersonate(
         env.audit("EXECUTE_AS", user, "denied").await?;
         return Err(denied());
     };
-    let acting = env.caller.acting_as(account.id.clone(), account.role);
+    let impersonated = env.caller.acting_as(account.id.clone(), account.role);
     let inside = StatementEnv {
-        caller: &acting,
+        caller: &impersonated,
         ..env.clone()
     };
     let record = inside.audit_record("EXECUTE_AS", user, "allowed");
-    Ok((acting, PendingAudit::new(record)))
+    Ok((impersonated, PendingAudit::new(record)))
 }
 
 pub(crate) fn require_admin(env: &StatementEnv<'_>, action: &str) -> Result<(), Error> {

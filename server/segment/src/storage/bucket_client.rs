@@ -82,9 +82,9 @@ fn s3(def: &StorageDef, credentials: Option<&Credentials>) -> AmazonS3Builder {
         }
         _ => AmazonS3Builder::from_env(),
     };
-    let is_in_host = def.config.path_style == Some(false);
+    let is_virtual_hosted = def.config.path_style == Some(false);
     if let Some(endpoint) = &def.config.endpoint {
-        let before_host = if is_in_host {
+        let before_host = if is_virtual_hosted {
             format!("://{}.", def.base)
         } else {
             "://".to_owned()
@@ -95,7 +95,7 @@ fn s3(def: &StorageDef, credentials: Option<&Credentials>) -> AmazonS3Builder {
         builder = builder.with_region(region);
     }
     builder
-        .with_virtual_hosted_style_request(is_in_host)
+        .with_virtual_hosted_style_request(is_virtual_hosted)
         .with_bucket_name(&def.base)
 }
 

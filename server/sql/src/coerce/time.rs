@@ -14,7 +14,7 @@ const FRACTION_DIGITS: usize = 6;
 pub(crate) struct TimeOfDay {
     /// Microseconds since midnight.
     pub micros: i64,
-    pub form: TimePrecision,
+    pub precision: TimePrecision,
 }
 
 /// A parsed date and time, with an optional UTC offset.
@@ -24,7 +24,7 @@ pub(crate) struct DateTime {
     pub local_micros: i64,
     /// The offset east of UTC, if the string has one.
     pub offset_seconds: Option<i32>,
-    pub form: TimePrecision,
+    pub precision: TimePrecision,
 }
 
 /// The precision with which a time was written. Casts and assignments accept different precisions.
@@ -66,7 +66,7 @@ pub(crate) fn parse_date_time(text: &str) -> Option<DateTime> {
         return Some(DateTime {
             local_micros: midnight,
             offset_seconds: None,
-            form: TimePrecision::Standard,
+            precision: TimePrecision::Standard,
         });
     }
     scanner.one_of(b"Tt ")?;
@@ -79,7 +79,7 @@ pub(crate) fn parse_date_time(text: &str) -> Option<DateTime> {
     scanner.at_end().then_some(DateTime {
         local_micros: midnight + time.micros,
         offset_seconds,
-        form: time.form,
+        precision: time.precision,
     })
 }
 
@@ -130,19 +130,19 @@ impl Scanner<'_> {
         if self.one_of(b":").is_none() {
             return Some(TimeOfDay {
                 micros: minutes * 60 * SECOND_MICROS,
-                form: TimePrecision::NoSeconds,
+                precision: TimePrecision::NoSeconds,
             });
         }
         let seconds = self.number(2).filter(|seconds| *seconds < 60)?;
         let seconds = minutes * 60 + i64::from(seconds);
-        let (fraction, form) = if self.one_of(b".").is_some() {
+        let (fraction, precision) = if self.one_of(b".").is_some() {
             self.fraction()?
         } else {
             (0, TimePrecision::Standard)
         };
         Some(TimeOfDay {
             micros: seconds * SECOND_MICROS + fraction,
-            form,
+            precision,
         })
     }
 
@@ -161,12 +161,12 @@ impl Scanner<'_> {
         let micros = (0..FRACTION_DIGITS).fold(0, |micros, place| {
             micros * 10 + i64::from(kept.get(place).map_or(0, |digit| digit - b'0'))
         });
-        let form = if finer.iter().all(|digit| *digit == b'0') {
+        let precision = if finer.iter().all(|digit| *digit == b'0') {
             TimePrecision::Standard
         } else {
             TimePrecision::SubMicrosecond
         };
-        Some((micros, form))
+        Some((micros, precision))
     }
 
     /// Parses `Z`, or `+HH:MM`, `+HHMM` or `+HH` after an optional space.
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn times_keep_microseconds() {
-        let micros = |text| parse_time(text).map(|time| (time.micros, time.form));
+        let micros = |text| parse_time(text).map(|time| (time.micros, time.precision));
         assert_eq!(micros("00:00:00"), Some((0, TimePrecision::Standard)));
         assert_eq!(
             micros("23:59:59.999999"),

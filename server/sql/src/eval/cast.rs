@@ -47,10 +47,10 @@ pub(crate) fn is_nonstandard_time(text: &str, target: DataType) -> bool {
     match target {
         DataType::Date => parse_date(text).is_none(),
         DataType::Time => {
-            parse_time(text).is_none_or(|time| time.form == TimePrecision::SubMicrosecond)
+            parse_time(text).is_none_or(|time| time.precision == TimePrecision::SubMicrosecond)
         }
         DataType::Timestamp | DataType::DateTime => {
-            parse_date_time(text).is_none_or(|time| time.form != TimePrecision::Standard)
+            parse_date_time(text).is_none_or(|time| time.precision != TimePrecision::Standard)
         }
         _ => false,
     }
@@ -237,7 +237,7 @@ fn to_micros(value: &Value, target: DataType) -> Result<i64, Error> {
             .checked_mul(DAY_MICROS)
             .ok_or(Error::OutOfRange { data_type: target }),
         Value::Text(text) | Value::Json(text) => parse_date_time(text)
-            .filter(|time| time.form != TimePrecision::NoSeconds)
+            .filter(|time| time.precision != TimePrecision::NoSeconds)
             .map(|time| time.utc_micros())
             .ok_or_else(|| invalid(text, target)),
         other => Err(wrong_type("a time", other)),

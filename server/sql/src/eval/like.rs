@@ -15,14 +15,14 @@ pub(crate) fn matches(
     text: &str,
     pattern: &str,
     escape: char,
-    letters: CaseSensitivity,
+    sensitivity: CaseSensitivity,
     budget: &ScanBudget,
 ) -> Result<bool, Error> {
-    let text = match letters {
+    let text = match sensitivity {
         CaseSensitivity::Sensitive => Cow::Borrowed(text),
         CaseSensitivity::Insensitive => Cow::Owned(text.chars().map(fold).collect()),
     };
-    let (first, rest) = PatternPart::read(pattern, escape, letters);
+    let (first, rest) = PatternPart::read(pattern, escape, sensitivity);
     let Some(mut text) = first.match_prefix(&text) else {
         return Ok(false);
     };
@@ -30,11 +30,11 @@ pub(crate) fn matches(
         return Ok(text.is_empty());
     };
     loop {
-        let (run, rest) = PatternPart::read(wanted, escape, letters);
+        let (part, rest) = PatternPart::read(wanted, escape, sensitivity);
         let Some(after) = rest else {
-            return Ok(run.is_end_of(text));
+            return Ok(part.is_end_of(text));
         };
-        let Some(left) = run.find(text, budget)? else {
+        let Some(left) = part.find(text, budget)? else {
             return Ok(false);
         };
         (text, wanted) = (left, after);
@@ -51,8 +51,8 @@ struct PatternPart {
 
 impl PatternPart {
     /// Parses up to the next `%`. Also returns the pattern after that `%`, if there is one.
-    fn read(pattern: &str, escape: char, letters: CaseSensitivity) -> (Self, Option<&str>) {
-        let mut run = Self {
+    fn read(pattern: &str, escape: char, sensitivity: CaseSensitivity) -> (Self, Option<&str>) {
+        let mut part = Self {
             parts: Vec::new(),
             bytes: 0,
             characters: 0,
@@ -69,25 +69,25 @@ impl PatternPart {
                 }
                 '_' => {
                     if !text.is_empty() {
-                        run.push(skipped, std::mem::take(&mut text));
+                        part.push(skipped, std::mem::take(&mut text));
                         skipped = 0;
                     }
                     skipped += 1;
-                    run.characters += 1;
+                    part.characters += 1;
                     continue;
                 }
                 _ => character,
             };
-            text.push(match letters {
+            text.push(match sensitivity {
                 CaseSensitivity::Sensitive => literal,
                 CaseSensitivity::Insensitive => fold(literal),
             });
-            run.characters += 1;
+            part.characters += 1;
         }
         if skipped > 0 || !text.is_empty() {
-            run.push(skipped, text);
+            part.push(skipped, text);
         }
-        (run, rest)
+        (part, rest)
     }
 
     fn push(&mut self, skipped: usize, text: String) {

@@ -372,12 +372,12 @@ fn columns_and_constants_are_not_copied() {
         "CASE WHEN flag THEN name ELSE 'x' END",
     ] {
         let compiled = compile(&crate::parse_expr(expression).unwrap(), &scope).unwrap();
-        let effort = ScanBudget::new(ScanBudget::SMALL);
+        let budget = ScanBudget::new(ScanBudget::SMALL);
         let value = compiled
             .root
             .eval(
                 &RowValues::new(&row, SeqId(1)),
-                Context::without_statement(&effort),
+                Context::without_statement(&budget),
             )
             .unwrap();
         assert!(matches!(value, Cow::Borrowed(_)), "{expression}");

@@ -131,14 +131,14 @@ impl Binder<'_> {
             Node::Like {
                 operands,
                 escape,
-                letters,
+                sensitivity,
             } => {
                 let operands = self.pair(*operands)?;
                 self.check(operands.iter().all(|operand| operand.ty.may_be_text()))?;
                 Node::Like {
                     operands,
                     escape,
-                    letters,
+                    sensitivity,
                 }
             }
             other => other,

@@ -520,7 +520,7 @@ impl Compiler<'_> {
         input: &ast::Expr,
         pattern: &ast::Expr,
         escape: Option<&ast::ValueWithSpan>,
-        letters: CaseSensitivity,
+        sensitivity: CaseSensitivity,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         const ESCAPE_DEFAULT: char = '\\';
@@ -542,7 +542,7 @@ impl Compiler<'_> {
         Ok(boolean(Node::Like {
             operands: Box::new(operands),
             escape,
-            letters,
+            sensitivity,
         }))
     }
 
@@ -569,18 +569,18 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         let declared_before = self.uses.declared_decimals;
-        let asked: Vec<_> = operand
+        let when_exprs: Vec<_> = operand
             .into_iter()
             .chain(conditions.iter().map(|when| &when.condition))
             .collect();
-        let mut whens = self.operands(&asked, Purpose::Comparison)?;
+        let mut whens = self.operands(&when_exprs, Purpose::Comparison)?;
         self.uses.declared_decimals = declared_before;
-        let given: Vec<_> = conditions
+        let result_exprs: Vec<_> = conditions
             .iter()
             .map(|when| &when.result)
             .chain(otherwise)
             .collect();
-        let mut results = self.operands(&given, Purpose::ExactResult)?;
+        let mut results = self.operands(&result_exprs, Purpose::ExactResult)?;
         results.resize_with(conditions.len() + 1, || constant(Value::Null));
         let operand = match operand {
             None if whens.iter().all(|when| when.ty.may_be_boolean()) => None,

@@ -43,11 +43,11 @@ impl Compiler<'_> {
         }
         let is_declared = self.uses.declared_decimals > declared_before;
         // In `f IN (0.5, $1)`, the parameter takes the type of the FLOAT column `f`, as it does in `f = $1`.
-        let meets_float =
+        let is_compared_with_float =
             purpose == Purpose::Comparison && operands[0].ty == Ty::Known(DataType::Float);
         for (operand, ast) in operands.iter_mut().zip(written) {
             match &operand.node {
-                Node::Parameter { index, .. } if !is_declared && !meets_float => {
+                Node::Parameter { index, .. } if !is_declared && !is_compared_with_float => {
                     operand.node = Node::NumberParameter(*index)
                 }
                 Node::Constant(Value::Text(text)) if purpose == Purpose::Comparison => {

@@ -151,10 +151,10 @@ fn convert_source(mut source: Box<ast::Query>, columns: usize) -> Result<InsertS
     };
     let mut rows = Vec::with_capacity(values.rows.len());
     for (index, row) in values.rows.into_iter().enumerate() {
-        let given = row.content.len();
-        if given != width {
+        let found = row.content.len();
+        if found != width {
             return Err(Error::invalid(format!(
-                "row {} of VALUES has {given} value(s), expected {width}",
+                "row {} of VALUES has {found} value(s), expected {width}",
                 index + 1
             )));
         }

@@ -81,7 +81,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreatePolicy, Error> {
     }
     let (using, check) = (clause(input, "USING")?, clause(input, "WITH CHECK")?);
     input.expect_end()?;
-    let mistake = match (command, &using, &check) {
+    let problem = match (command, &using, &check) {
         (PolicyCommand::Insert, Some(_), _) | (PolicyCommand::Insert, _, None) => {
             Some("a policy FOR INSERT needs WITH CHECK (…) and cannot have USING")
         }
@@ -94,7 +94,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreatePolicy, Error> {
         }
         _ => None,
     };
-    mistake.map_or(Ok(()), |mistake| Err(Error::invalid(mistake)))?;
+    problem.map_or(Ok(()), |problem| Err(Error::invalid(problem)))?;
     Ok(CreatePolicy {
         name,
         if_exists,

@@ -338,8 +338,8 @@ fn clause<N: Integer>(
     word: &str,
     allowed: RangeInclusive<N>,
 ) -> Result<Option<N>, Error> {
-    let is_there = input.eat(word);
-    is_there.then(|| number(input, word, allowed)).transpose()
+    let is_present = input.eat(word);
+    is_present.then(|| number(input, word, allowed)).transpose()
 }
 
 fn number<N: Integer>(

@@ -51,7 +51,7 @@ fn only_true_conditions_match() {
     ] {
         assert!(passes_with(passing, &[]), "{passing}");
     }
-    for stopped in [
+    for failing in [
         "int = 101",
         "absent = 1",
         "NOT (absent = 1)",
@@ -61,7 +61,7 @@ fn only_true_conditions_match() {
         "NULL",
         "_seq > 42",
     ] {
-        assert!(!passes_with(stopped, &[]), "{stopped}");
+        assert!(!passes_with(failing, &[]), "{failing}");
     }
 }
 
@@ -136,7 +136,7 @@ fn a_filter_that_fails_for_every_row_is_rejected() {
 
 #[test]
 fn a_decimal_is_compared_with_numbers_as_written_or_with_columns() {
-    for taken in [
+    for accepted in [
         "price = 12.5",
         "price = CAST(int AS DOUBLE)",
         "price = NULLIF(12.5, 1.5)",
@@ -144,7 +144,7 @@ fn a_decimal_is_compared_with_numbers_as_written_or_with_columns() {
         "flag OR price IS DISTINCT FROM COALESCE(NULL, 12.5)",
         "price BETWEEN 1 AND ABS(12.5)",
     ] {
-        bound(taken, &[]).unwrap_or_else(|error| panic!("{taken}: {error}"));
+        bound(accepted, &[]).unwrap_or_else(|error| panic!("{accepted}: {error}"));
     }
 }
 
@@ -203,10 +203,10 @@ fn a_filter_that_compares_too_much_text_fails() {
     row[name.unwrap()] = Value::Text("a".repeat(100_000));
     let pattern = format!("%{}b%", "a_".repeat(600));
     let terms = vec!["name LIKE $1"; 20].join(" OR ");
-    let judged = bound(&terms, &[json!(pattern)])
+    let result = bound(&terms, &[json!(pattern)])
         .unwrap()
         .matches(&row, SeqId(42));
-    assert_eq!(judged, Err(Error::TooMuchText));
-    let judged = bound("name LIKE '%b%' OR name LIKE '%a_a%'", &[]).unwrap();
-    assert_eq!(judged.matches(&row, SeqId(42)), Ok(true));
+    assert_eq!(result, Err(Error::TooMuchText));
+    let result = bound("name LIKE '%b%' OR name LIKE '%a_a%'", &[]).unwrap();
+    assert_eq!(result.matches(&row, SeqId(42)), Ok(true));
 }

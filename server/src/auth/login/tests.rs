@@ -67,8 +67,11 @@ fn is_revoked(auth: &Auth, token: &str) -> bool {
 async fn logout_revokes_the_session_even_if_the_client_disconnects() {
     let (_dir, auth, session) = logged_in().await;
     let token = &session.access.token;
-    let begun = auth.logout(token).now_or_never();
-    assert!(begun.is_none(), "the client does not wait for the disk");
+    let first_poll = auth.logout(token).now_or_never();
+    assert!(
+        first_poll.is_none(),
+        "the client does not wait for the disk"
+    );
     assert!(auth.authenticate_local_token(token).is_err());
     while !is_revoked(&auth, token) {
         tokio::task::yield_now().await;
@@ -80,8 +83,11 @@ async fn refresh_token_reuse_revokes_the_session_even_if_the_client_disconnects(
     let (_dir, auth, first) = logged_in().await;
     let second = auth.refresh(&first.refresh.token).await.unwrap();
     assert!(auth.authenticate_local_token(&second.access.token).is_ok());
-    let begun = auth.refresh(&first.refresh.token).now_or_never();
-    assert!(begun.is_none(), "the client does not wait for the disk");
+    let first_poll = auth.refresh(&first.refresh.token).now_or_never();
+    assert!(
+        first_poll.is_none(),
+        "the client does not wait for the disk"
+    );
     while auth.authenticate_local_token(&second.access.token).is_ok() {
         tokio::task::yield_now().await;
     }
@@ -106,23 +112,23 @@ async fn remove_record(auth: &Auth, session: &str) {
 async fn a_socket_outlives_its_session_unless_the_session_was_revoked() {
     let (_dir, auth, first) = logged_in().await;
     let second = auth.login("root", PASSWORD, HOME).await.unwrap();
-    for (session, is_ended) in [(first, false), (second, true)] {
+    for (session, was_revoked) in [(first, false), (second, true)] {
         let token = &session.access.token;
-        let proved = auth
+        let session_id = auth
             .connect_with_local_token(token)
             .unwrap()
             .session
             .unwrap();
         let is_open = || {
-            auth.current_identity(&session.user.id, Some(&proved))
+            auth.current_identity(&session.user.id, Some(&session_id))
                 .is_some()
         };
         assert!(is_open());
-        if is_ended {
+        if was_revoked {
             auth.logout(token).await.unwrap();
             assert!(!is_open());
         }
-        remove_record(&auth, &proved).await;
-        assert_eq!(is_open(), !is_ended);
+        remove_record(&auth, &session_id).await;
+        assert_eq!(is_open(), !was_revoked);
     }
 }

@@ -54,7 +54,7 @@ impl State {
 
 /// The cached signing keys of one provider.
 pub(super) struct KeyCache {
-    source: KeyFetcher,
+    fetcher: KeyFetcher,
     state: watch::Sender<State>,
     cooldown: Duration,
     refresh_interval: Duration,
@@ -66,7 +66,7 @@ impl KeyCache {
         config: &OidcConfig,
     ) -> reqwest_of_object_store::Result<Self> {
         Ok(Self {
-            source: KeyFetcher::new(setting, Duration::from_millis(config.timeout_ms))?,
+            fetcher: KeyFetcher::new(setting, Duration::from_millis(config.timeout_ms))?,
             state: watch::Sender::new(State {
                 phase: Phase::Fetching,
                 version: KeySetVersion(0),
@@ -129,16 +129,22 @@ impl KeyCache {
     pub(super) async fn refresh_forever(&self) {
         let mut states = self.state.subscribe();
         loop {
-            let fetched = self.source.fetch().await;
+            let fetched = self.fetcher.fetch().await;
             let has_failed = fetched.is_err();
             self.state
                 .send_modify(|state| self.record_fetch(fetched, state));
             sleep(self.cooldown).await;
             if !has_failed {
                 self.state.send_modify(|state| state.phase = Phase::Ready);
-                let asked = states.wait_for(|state| state.phase == Phase::Fetching);
+                let triggered = states.wait_for(|state| state.phase == Phase::Fetching);
                 // Fetch again when a request triggers it or when the refresh interval has passed.
-                drop(timeout(self.refresh_interval.saturating_sub(self.cooldown), asked).await);
+                drop(
+                    timeout(
+                        self.refresh_interval.saturating_sub(self.cooldown),
+                        triggered,
+                    )
+                    .await,
+                );
             }
             self.state
                 .send_modify(|state| state.phase = Phase::Fetching);
@@ -147,7 +153,7 @@ impl KeyCache {
 
     /// Stores the result of a fetch. Logs the start and end of an outage rather than every failed attempt.
     fn record_fetch(&self, fetched: Result<Vec<Key>, FetchError>, state: &mut State) {
-        let issuer = self.source.setting.issuer.as_str();
+        let issuer = self.fetcher.setting.issuer.as_str();
         state.phase = Phase::Cooldown;
         state.version.0 += 1;
         match (fetched, state.failing_since) {

@@ -48,7 +48,7 @@ async fn body(
 #[tokio::test]
 async fn complete_results_end_normally() {
     for batches in [vec![], vec![vec![1, 2]], vec![vec![], vec![1], vec![2]]] {
-        let given = || {
+        let input = || {
             batches
                 .iter()
                 .cloned()
@@ -56,7 +56,7 @@ async fn complete_results_end_normally() {
                 .collect()
         };
         let expected: Vec<i64> = batches.iter().flatten().copied().collect();
-        let bytes = body(given(), Format::Arrow).await.unwrap();
+        let bytes = body(input(), Format::Arrow).await.unwrap();
         let read: Vec<i64> = StreamReader::try_new(bytes.as_ref(), None)
             .unwrap()
             .flat_map(|batch| {
@@ -75,7 +75,7 @@ async fn complete_results_end_normally() {
             bytes.ends_with(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0]),
             "the Arrow IPC end-of-stream marker"
         );
-        let lines = body(given(), Format::Ndjson).await.unwrap();
+        let lines = body(input(), Format::Ndjson).await.unwrap();
         assert_eq!(
             lines.iter().filter(|byte| **byte == b'\n').count(),
             expected.len()

@@ -10,11 +10,11 @@ use kalam_store::Store;
 
 use super::*;
 
-async fn next(jobs: &mut BackgroundTasks) -> TaskOutcome {
-    poll_fn(|cx| jobs.poll_done(cx)).await
+async fn next(tasks: &mut BackgroundTasks) -> TaskOutcome {
+    poll_fn(|cx| tasks.poll_done(cx)).await
 }
 
-fn answer() -> QueryResultFrame {
+fn result_frame() -> QueryResultFrame {
     QueryResultFrame {
         frame: Frame::Text(String::new()),
         unsent: Vec::new(),
@@ -23,53 +23,53 @@ fn answer() -> QueryResultFrame {
 
 #[tokio::test]
 async fn memory_is_released_when_all_tasks_have_finished() {
-    let mut jobs = BackgroundTasks::default();
+    let mut tasks = BackgroundTasks::default();
     for _ in 0..QUERIES_MAX {
-        assert!(jobs.accepts_messages());
-        jobs.query(async { answer() });
+        assert!(tasks.accepts_messages());
+        tasks.query(async { result_frame() });
     }
-    assert!(!jobs.accepts_messages());
+    assert!(!tasks.accepts_messages());
     for _ in 0..QUERIES_MAX {
-        assert!(jobs.has_queries());
+        assert!(tasks.has_queries());
         assert!(matches!(
-            next(&mut jobs).await,
+            next(&mut tasks).await,
             TaskOutcome::QueryFinished(_)
         ));
-        assert!(jobs.accepts_messages());
+        assert!(tasks.accepts_messages());
     }
-    assert!(!jobs.has_queries());
-    assert!(jobs.0.is_none());
+    assert!(!tasks.has_queries());
+    assert!(tasks.0.is_none());
 }
 
 #[tokio::test]
 async fn no_message_is_read_during_a_login() {
-    let mut jobs = BackgroundTasks::default();
-    jobs.login(std::future::pending());
-    jobs.query(async { answer() });
+    let mut tasks = BackgroundTasks::default();
+    tasks.login(std::future::pending());
+    tasks.query(async { result_frame() });
     assert!(matches!(
-        next(&mut jobs).await,
+        next(&mut tasks).await,
         TaskOutcome::QueryFinished(_)
     ));
-    assert!(!jobs.accepts_messages());
+    assert!(!tasks.accepts_messages());
 }
 
 #[tokio::test]
 async fn a_panic_in_a_task_is_reported() {
-    let mut jobs = BackgroundTasks::default();
-    jobs.query(async { panic!("deliberate panic") });
-    assert!(matches!(next(&mut jobs).await, TaskOutcome::Panicked));
+    let mut tasks = BackgroundTasks::default();
+    tasks.query(async { panic!("deliberate panic") });
+    assert!(matches!(next(&mut tasks).await, TaskOutcome::Panicked));
 }
 
 #[tokio::test]
 async fn tasks_are_aborted_when_their_socket_closes() {
-    let (alive, gone) = tokio::sync::oneshot::channel::<()>();
-    let mut jobs = BackgroundTasks::default();
-    jobs.query(async {
+    let (alive, dropped) = tokio::sync::oneshot::channel::<()>();
+    let mut tasks = BackgroundTasks::default();
+    tasks.query(async {
         let _alive = alive;
         std::future::pending().await
     });
-    drop(jobs);
-    assert!(gone.await.is_err());
+    drop(tasks);
+    assert!(dropped.await.is_err());
 }
 
 /// Subscribes repeatedly with the same id, so that each subscription replaces the previous one.
@@ -93,7 +93,7 @@ async fn obsolete_loads_are_removed_from_the_queue() {
         started: Arc::new(Semaphore::new(0)),
         running: Arc::new(Semaphore::new(0)),
     });
-    let mut jobs = BackgroundTasks::default();
+    let mut tasks = BackgroundTasks::default();
     for _ in 0..100 {
         let subscription = SubscriptionRequest {
             id: SubscriptionId::new("s"),
@@ -104,10 +104,10 @@ async fn obsolete_loads_are_removed_from_the_queue() {
         conn.handle_message(ClientMessage::Subscribe { subscription }, now);
         while let Some(output) = conn.poll_output() {
             if let Output::Load(job) = output {
-                jobs.load(job, Arc::clone(&nobody_loads));
+                tasks.load(job, Arc::clone(&nobody_loads));
             }
         }
     }
-    let running = jobs.0.unwrap();
+    let running = tasks.0.unwrap();
     assert_eq!((running.loads, running.waiting.len()), (LOADS_MAX, 1));
 }

@@ -45,9 +45,9 @@ fn json_and_msgpack_carry_the_same_rows() {
         r#"[[[1, 2, [3]], {"b": {"x": null}, "a": ["NaN"]}]]"#,
         "[[ 18446744073709551615 , -9223372036854775808 ]]",
     ] {
-        let wanted: Json = serde_json::from_str(rows).unwrap();
+        let expected: Json = serde_json::from_str(rows).unwrap();
         for serialization in [Serialization::Json, Serialization::Msgpack] {
-            assert_eq!(read(rows, serialization), wanted, "{rows}");
+            assert_eq!(read(rows, serialization), expected, "{rows}");
         }
     }
 }

@@ -62,19 +62,19 @@ async fn a_response_is_counted_only_until_its_own_frame_is_sent() {
         sql: "SELECT repeat('x', 70000)".to_owned(),
         ..SqlRequest::default()
     };
-    let ask = async || {
+    let run_query = async || {
         let meta = RequestMeta::default();
         let mut outcome = executor.execute(&caller, &request, meta).await;
         outcome.results.pop()?.rows?.take_unsent()
     };
     let mut outbox = Outbox::default();
     outbox.push(FrameKind::Binary, vec![0; 100]);
-    outbox.attach_guards(vec![ask().await.unwrap()]);
-    let answer_bytes = outbox.bytes();
+    outbox.attach_guards(vec![run_query().await.unwrap()]);
+    let response_bytes = outbox.bytes();
     outbox.push(FrameKind::Binary, vec![0; 100]);
-    outbox.advance(answer_bytes - 1);
-    assert!(ask().await.is_none());
+    outbox.advance(response_bytes - 1);
+    assert!(run_query().await.is_none());
     outbox.advance(1);
-    assert!(ask().await.is_some());
+    assert!(run_query().await.is_some());
     assert!(!outbox.is_empty());
 }

@@ -26,7 +26,7 @@ const BOUND_BYTES_MAX: usize = 64;
 
 /// A builder that encodes a segment's file in memory, one batch at a time.
 pub struct SegmentBuilder {
-    begun: PendingSegment,
+    pending: PendingSegment,
     table: Arc<TableDef>,
     batches: BatchScan,
     writer: Writer,
@@ -63,7 +63,7 @@ impl SegmentBuilder {
                 Direction::Forward,
             )?,
             writer: Writer::new(schema_of(&table))?,
-            begun: pending,
+            pending,
             table,
             seqs: None,
         })
@@ -95,8 +95,8 @@ impl SegmentBuilder {
             .zip(written.nulls)
             .zip(written.bounds);
         let segment = Segment {
-            name: self.begun.name,
-            place: self.begun.folder.place,
+            name: self.pending.name,
+            place: self.pending.folder.place,
             seqs,
             rows: written.rows,
             bytes: written.bytes.len() as u64,

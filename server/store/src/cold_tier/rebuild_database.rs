@@ -185,9 +185,9 @@ impl Recovery<'_> {
             recovered.rows += self.put_keys(&Arc::new(Layouts::new(versions.clone())))?;
         }
         let mut batch = self.store.batch();
-        for (place, name) in replaced {
+        for (location, name) in replaced {
             let user = match system_records::DIRECTORIES
-                .get(&batch, &place)?
+                .get(&batch, &location)?
                 .map(|directory| directory.scope)
             {
                 Some(Scope::User(user)) => Some(user),
@@ -195,7 +195,7 @@ impl Recovery<'_> {
             };
             let file = ReplacedFile {
                 name,
-                place,
+                place: location,
                 user,
                 at: self.now,
                 sequence: 0,
@@ -269,12 +269,12 @@ impl Recovery<'_> {
             scope,
             segments,
         } = read(path)?;
-        let place = location_of(path, self.local)
+        let location = location_of(path, self.local)
             .ok_or_else(|| unrecoverable(path, &"it must be in its own directory"))?;
         let directory = SliceDirectory {
             table: versions[0].number,
             scope,
-            place,
+            place: location,
         };
         let mut batch = self.store.batch();
         system_records::DIRECTORIES.put(&mut batch, &directory.place, &directory);

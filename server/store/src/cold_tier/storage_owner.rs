@@ -77,7 +77,7 @@ pub fn take_unowned(store: &Store) -> Result<(), Error> {
 }
 
 /// Deletes the owner record of a storage that is being dropped.
-pub fn forget(batch: &mut Batch, storage: &str) {
+pub fn remove(batch: &mut Batch, storage: &str) {
     STORAGE_OWNERS.delete(batch, storage);
 }
 

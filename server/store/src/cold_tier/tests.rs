@@ -81,8 +81,8 @@ impl Sample {
         )
         .unwrap();
         while block_on(builder.step()).unwrap() {}
-        let made = builder.finish(Timestamp(0)).unwrap().unwrap();
-        let segment = block_on(made.store(&self.store.files().unwrap().local())).unwrap();
+        let built = builder.finish(Timestamp(0)).unwrap().unwrap();
+        let segment = block_on(built.store(&self.store.files().unwrap().local())).unwrap();
         commit(&self.store, |batch| {
             batch.use_cold_tier().unwrap();
             replace(batch, &self.slice, seqs, Some(&segment)).unwrap();
@@ -302,11 +302,11 @@ fn no_flipped_bit_produces_a_wrong_row() {
         let directory = tempfile::tempdir().unwrap();
         let sample = Sample::numbered(on_disk(&directory), rows, 0);
         let path = path_of(&directory, &sample.flush(1, 40_000));
-        let sound = fs::read(&path).unwrap();
-        assert_eq!(sound.len() > 256 << 10, rows > 200, "{}", sound.len());
+        let intact = fs::read(&path).unwrap();
+        assert_eq!(intact.len() > 256 << 10, rows > 200, "{}", intact.len());
         for flip in 0..flips {
-            let mut bytes = sound.clone();
-            bytes[flip * (sound.len() - 1) / (flips - 1)] ^= 1 << (flip % 8);
+            let mut bytes = intact.clone();
+            bytes[flip * (intact.len() - 1) / (flips - 1)] ^= 1 << (flip % 8);
             fs::write(&path, bytes).unwrap();
             assert_eq!(
                 sample.rows().err().map(|error| error.code()),
@@ -314,7 +314,7 @@ fn no_flipped_bit_produces_a_wrong_row() {
                 "{flip}"
             );
         }
-        fs::write(&path, &sound[..sound.len() / 2]).unwrap();
+        fs::write(&path, &intact[..intact.len() / 2]).unwrap();
         assert!(
             sample
                 .rows()

@@ -334,11 +334,11 @@ fn i12_losing_the_older_of_two_logs_is_detected() {
     let home = tempfile::tempdir().unwrap();
     let killed = killed_in_first_flush(home.path());
     let copy = home.path().join("copy");
-    for is_there in [false, true] {
+    for is_truncated in [false, true] {
         copy_directory(&killed, &copy);
         let older = logs(&copy).remove(0);
         fs::remove_file(&older).unwrap();
-        if is_there {
+        if is_truncated {
             fs::write(&older, "").unwrap();
         }
         let error = Store::open(&copy, &small()).err();
@@ -363,9 +363,9 @@ fn i12_the_older_of_two_logs_is_replayed_up_to_its_corruption() {
     let older = logs(&copy).remove(0);
     let mut bytes = fs::read(&older).unwrap();
     // Corrupt the second-to-last row. Each row consists of its number, repeated.
-    let place = bytes.len() - 15_000;
-    let damaged = bytes[place];
-    bytes[place] ^= 1;
+    let offset = bytes.len() - 15_000;
+    let damaged = bytes[offset];
+    bytes[offset] ^= 1;
     fs::write(&older, bytes).unwrap();
     for _ in 0..2 {
         let error = Store::open(&copy, &options).err();

@@ -65,9 +65,9 @@ fn put_at_risk(store: &Store, at_risk: AtRisk) {
 }
 
 /// Zeroes a range of the log, as if it had never reached the disk.
-fn lose(directory: &TempDir, place: &Range<u64>) {
+fn lose(directory: &TempDir, range: &Range<u64>) {
     change(&log(directory), |bytes| {
-        bytes[place.start as usize..place.end as usize].fill(0);
+        bytes[range.start as usize..range.end as usize].fill(0);
     });
 }
 
@@ -90,22 +90,22 @@ fn numbers(store: &Store) -> Vec<u32> {
 #[test]
 fn i12_a_corrupt_commit_followed_by_others_is_detected() {
     let directory = TempDir::new().unwrap();
-    let places = write(&directory, 0..20);
+    let ranges = write(&directory, 0..20);
     let path = log(&directory);
     assert_eq!(damage(directory.path()).unwrap(), None);
     let whole = fs::read(&path).unwrap();
-    for (number, place) in places.iter().enumerate() {
-        let middle = (place.start + place.end) / 2;
+    for (number, range) in ranges.iter().enumerate() {
+        let middle = (range.start + range.end) / 2;
         change(&path, |bytes| bytes[middle as usize] ^= 1);
         let found = damage(directory.path()).unwrap();
-        if number + 1 == places.len() {
+        if number + 1 == ranges.len() {
             // This is indistinguishable from a commit that was being written during a crash.
             assert_eq!(found, None);
         } else {
             let found =
                 found.unwrap_or_else(|| panic!("commit {number} is not reported as corrupt"));
             assert_eq!(found.path, path);
-            assert!(place.start <= found.offset && found.offset <= middle);
+            assert!(range.start <= found.offset && found.offset <= middle);
         }
         fs::write(&path, &whole).unwrap();
     }
@@ -141,10 +141,10 @@ fn i12_the_next_run_continues_after_a_torn_write() {
 #[test]
 fn i12_a_truncated_log_opens_only_with_recover() {
     let directory = TempDir::new().unwrap();
-    let places = write(&directory, 0..40);
+    let ranges = write(&directory, 0..40);
     let path = log(&directory);
     let whole = fs::read(&path).unwrap();
-    for length in [0, places[39].end - 1, places[38].end, places[22].start + 9] {
+    for length in [0, ranges[39].end - 1, ranges[38].end, ranges[22].start + 9] {
         fs::write(&path, &whole[..length as usize]).unwrap();
         let error = open(&directory).err();
         assert!(
@@ -175,9 +175,9 @@ fn i12_a_log_may_lose_only_what_follows_its_last_fsync() {
 #[test]
 fn i12_a_corrupt_log_opens_only_with_recover() {
     let directory = TempDir::new().unwrap();
-    let places = write(&directory, 0..8);
+    let ranges = write(&directory, 0..8);
     change(&log(&directory), |bytes| {
-        bytes[places[3].end as usize - 1] ^= 1
+        bytes[ranges[3].end as usize - 1] ^= 1
     });
     for _ in 0..2 {
         assert!(matches!(open(&directory), Err(Error::CorruptLog { .. })));
@@ -198,11 +198,11 @@ fn unsynced_commits_may_reach_the_disk_with_holes() {
     let directory = TempDir::new().unwrap();
     let store = open(&directory).unwrap();
     put_at_risk(&store, AtRisk::Everything);
-    let places: Vec<Range<u64>> = (0..12)
+    let ranges: Vec<Range<u64>> = (0..12)
         .map(|number| commit(&directory, &store, number, (Family::Rows, Sync::No)))
         .collect();
     drop(store);
-    lose(&directory, &places[5]);
+    lose(&directory, &ranges[5]);
     assert!(damage(directory.path()).unwrap().is_some());
     assert_eq!(numbers(&open(&directory).unwrap()), [0, 1, 2, 3, 4]);
 }
@@ -213,12 +213,12 @@ fn opens_with_a_hole(at_risk: AtRisk, last: &[(Family, Sync)]) -> bool {
     let store = open(&directory).unwrap();
     put_at_risk(&store, at_risk);
     let streams = [(Family::Stream, Sync::No); 12];
-    let places: Vec<Range<u64>> = (0..)
+    let ranges: Vec<Range<u64>> = (0..)
         .zip(streams.iter().chain(last))
         .map(|(number, written)| commit(&directory, &store, number, *written))
         .collect();
     drop(store);
-    lose(&directory, &places[5]);
+    lose(&directory, &ranges[5]);
     assert!(damage(directory.path()).unwrap().is_some());
     lose_synced_mark(&directory);
     match open(&directory) {

@@ -103,11 +103,13 @@ impl ColumnBuilders {
             };
             match &stored.layout.sources[index] {
                 None => builder.append_value(self.layouts.initial(index))?,
-                Some(cell) => match stored.bytes(cell)? {
+                Some(column_layout) => match stored.bytes(column_layout)? {
                     None => builder.append_null(),
-                    Some(bytes) if cell.data_type == data_type => builder.append_bytes(bytes)?,
+                    Some(bytes) if column_layout.data_type == data_type => {
+                        builder.append_bytes(bytes)?
+                    }
                     Some(bytes) => {
-                        let value = read_value(cell.data_type, bytes)?;
+                        let value = read_value(column_layout.data_type, bytes)?;
                         builder.append_value(&widen_stored(value, data_type)?)?;
                     }
                 },

@@ -164,10 +164,10 @@ impl<'a> AccessPath<'a> {
                 Direction::Reverse
             };
             let is_bounded = sorted.columns.is_empty() && self.narrowing > fixed.len();
-            let places_nulls =
+            let orders_nulls =
                 term.nulls_first == term.is_descending || !part.is_nullable || is_bounded;
             let reverses_direction = !sorted.columns.is_empty() && direction != sorted.direction;
-            if part.column != term.column || !places_nulls || reverses_direction {
+            if part.column != term.column || !orders_nulls || reverses_direction {
                 sorted.is_complete = false;
                 break;
             }

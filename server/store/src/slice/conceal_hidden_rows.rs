@@ -42,14 +42,14 @@ impl Rebatcher {
     pub fn take(&mut self, rows_max: usize) -> Option<ColumnBatch> {
         let width = self.pieces.front()?.arrays.len();
         let pieces = self.pieces.iter().enumerate();
-        let places = pieces.flat_map(|(at, piece)| (0..piece.rows).map(move |row| (at, row)));
-        let places = Vec::from_iter(places.skip(self.returned).take(rows_max));
+        let positions = pieces.flat_map(|(at, piece)| (0..piece.rows).map(move |row| (at, row)));
+        let positions = Vec::from_iter(positions.skip(self.returned).take(rows_max));
         let column = |column: usize| {
             let arrays = self.pieces.iter().map(|piece| &*piece.arrays[column]);
-            interleave(&Vec::<&dyn Array>::from_iter(arrays), &places)
+            interleave(&Vec::<&dyn Array>::from_iter(arrays), &positions)
                 .expect("the pieces of a scan have the same types, and total only a few megabytes")
         };
-        let (arrays, rows) = ((0..width).map(column).collect(), places.len());
+        let (arrays, rows) = ((0..width).map(column).collect(), positions.len());
         self.rows -= rows;
         self.returned += rows;
         while let Some(first) = self

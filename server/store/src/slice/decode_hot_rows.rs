@@ -12,9 +12,9 @@ use crate::row_layout::Layouts;
 /// A builder that turns stored rows into one batch.
 pub(super) struct Decoder<'a> {
     layouts: &'a Arc<Layouts>,
-    wanted: &'a ScanRequest,
+    request: &'a ScanRequest,
     rows: usize,
-    work: DecodeMode<'a>,
+    mode: DecodeMode<'a>,
 }
 
 /// The processing that each incoming row gets.
@@ -30,21 +30,21 @@ enum DecodeMode<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    pub fn new(layouts: &'a Arc<Layouts>, wanted: &'a ScanRequest, rows_max: usize) -> Self {
-        let mode = match &wanted.filter {
+    pub fn new(layouts: &'a Arc<Layouts>, request: &'a ScanRequest, rows_max: usize) -> Self {
+        let mode = match &request.filter {
             Some(filter) => DecodeMode::Filter {
                 filter,
                 columns: ColumnBuilders::new(layouts, &filter.columns, rows_max),
                 kept: BufferedRows::default(),
             },
-            None if wanted.columns.is_empty() => DecodeMode::Count,
-            None => DecodeMode::Decode(ColumnBuilders::new(layouts, &wanted.columns, rows_max)),
+            None if request.columns.is_empty() => DecodeMode::Count,
+            None => DecodeMode::Decode(ColumnBuilders::new(layouts, &request.columns, rows_max)),
         };
         Self {
             layouts,
-            wanted,
+            request,
             rows: 0,
-            work: mode,
+            mode,
         }
     }
 
@@ -54,11 +54,11 @@ impl<'a> Decoder<'a> {
 
     pub fn push(&mut self, seq: SeqId, row: &[u8]) -> Result<(), Error> {
         self.rows += 1;
-        match &mut self.work {
+        match &mut self.mode {
             DecodeMode::Count => Ok(()),
             DecodeMode::Decode(columns) => columns.append(seq, row),
             DecodeMode::Filter { columns, kept, .. } => {
-                if !self.wanted.columns.is_empty() {
+                if !self.request.columns.is_empty() {
                     kept.push(seq, row);
                 }
                 columns.append(seq, row)
@@ -68,7 +68,7 @@ impl<'a> Decoder<'a> {
 
     /// Returns up to `rows_max` rows that match the filter.
     pub fn finish(self, rows_max: usize) -> Result<ColumnBatch, Error> {
-        match self.work {
+        match self.mode {
             DecodeMode::Count => Ok(ColumnBatch::counted(self.rows)),
             DecodeMode::Decode(columns) => decoded(columns),
             DecodeMode::Filter {
@@ -78,10 +78,10 @@ impl<'a> Decoder<'a> {
             } => {
                 let passed = filter.passing(decoded(columns)?)?;
                 let rows = passed.true_count().min(rows_max);
-                if self.wanted.columns.is_empty() {
+                if self.request.columns.is_empty() {
                     return Ok(ColumnBatch::counted(rows));
                 }
-                let mut wanted = ColumnBuilders::new(self.layouts, &self.wanted.columns, rows);
+                let mut wanted = ColumnBuilders::new(self.layouts, &self.request.columns, rows);
                 for row in passed.values().set_indices().take(rows) {
                     let (seq, bytes) = kept.row(row);
                     wanted.append(seq, bytes)?;

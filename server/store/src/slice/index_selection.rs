@@ -86,8 +86,8 @@ impl<'a> IndexSelector<'a> {
         };
         match &filter.narrow(self.restrictions)[..] {
             [part] => {
-                let may_walk = |path: &AccessPath<'_>| is_confined(path, part);
-                self.of(part).first_along(may_walk, order, rows, rows_max)
+                let may_follow = |path: &AccessPath<'_>| is_confined(path, part);
+                self.of(part).first_along(may_follow, order, rows, rows_max)
             }
             parts => Ok(self
                 .list_parts(parts, rows_max)?
@@ -104,13 +104,14 @@ impl<'a> IndexSelector<'a> {
             .map(|filter| filter.narrow(self.restrictions));
         for part in parts.iter().flatten() {
             let paths = self.of(part).paths(AccessPath::narrows)?;
-            let (near, far): (Vec<_>, Vec<_>) =
+            let (confined, unconfined): (Vec<_>, Vec<_>) =
                 paths.iter().partition(|path| is_confined(path, part));
-            let loses = |far: &&AccessPath<'_>| {
-                near.iter()
-                    .any(|near| near.is_as_narrow_as(far) && !far.is_as_narrow_as(near))
+            let loses = |unconfined: &&AccessPath<'_>| {
+                confined.iter().any(|confined| {
+                    confined.is_as_narrow_as(unconfined) && !unconfined.is_as_narrow_as(confined)
+                })
             };
-            if near.is_empty() || !far.iter().all(loses) {
+            if confined.is_empty() || !unconfined.iter().all(loses) {
                 return Ok(false);
             }
         }
@@ -151,17 +152,17 @@ impl<'a> IndexSelector<'a> {
     /// Chooses the strategy. `may_follow` selects the paths that may be followed for their order.
     fn first_along(
         self,
-        may_walk: impl Fn(&AccessPath<'_>) -> bool,
+        may_follow: impl Fn(&AccessPath<'_>) -> bool,
         order: &[OrderColumn],
         rows: usize,
         rows_max: usize,
     ) -> Result<TopNStrategy, Error> {
         let mut paths = self.paths(|path| path.narrows() || path.sorted(order).is_some())?;
-        paths.retain(|path| path.narrows() || may_walk(path));
+        paths.retain(|path| path.narrows() || may_follow(path));
         let sorted = paths
             .iter()
             .enumerate()
-            .filter(|(_, path)| may_walk(path))
+            .filter(|(_, path)| may_follow(path))
             .filter_map(|(at, path)| Some((at, path.sorted(order)?)));
         let best = sorted.rev().max_by_key(|(at, sorted)| {
             (
@@ -293,7 +294,7 @@ impl<'a> IndexSelector<'a> {
             ),
             None => KeyScan::new(snapshot, slice.prefix(), range, direction),
         };
-        scan.with_policy_check(self.reader.permitted.clone())
+        scan.with_policy_check(self.reader.policy_check.clone())
     }
 }
 

@@ -77,11 +77,11 @@ impl Lookup {
         if !snapshot.may_have_segments() {
             return Ok(Vec::new());
         }
-        let versions = SeqSelection::named(versions.collect());
+        let versions = SeqSelection::listed(versions.collect());
         let segments = crate::cold_tier::segments(snapshot, slice, versions.span())?;
         Ok(segments
             .iter()
-            .filter_map(|segment| versions.named_in(segment.seqs))
+            .filter_map(|segment| versions.listed_in(segment.seqs))
             .flatten()
             .copied()
             .collect())

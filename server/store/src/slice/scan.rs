@@ -38,7 +38,7 @@ enum Part {
 /// A scan that returns rows in columnar batches.
 pub struct BatchScan {
     reader: SliceReader,
-    wanted: Arc<ScanRequest>,
+    request: Arc<ScanRequest>,
     /// The remaining parts. The last one is being read.
     parts: Vec<Part>,
     /// The buffer for rebatching, used only with a policy filter.
@@ -48,13 +48,13 @@ pub struct BatchScan {
 impl BatchScan {
     pub(super) fn new(
         reader: &SliceReader,
-        wanted: Arc<ScanRequest>,
+        request: Arc<ScanRequest>,
         listed: Option<&CandidateRows>,
         range: SeqRange,
         direction: Direction,
     ) -> Result<Self, Error> {
         let seqs = match listed {
-            Some(listed) => SeqSelection::named(
+            Some(listed) => SeqSelection::listed(
                 listed
                     .seqs
                     .iter()
@@ -66,10 +66,10 @@ impl BatchScan {
         };
         let segments = cold_tier::segments(&reader.snapshot, &reader.slice, seqs.span())?;
         let mut hot = cold_tier::hot_part(seqs.span(), &segments);
-        if let Some([first, ..]) = seqs.named_in(hot) {
+        if let Some([first, ..]) = seqs.listed_in(hot) {
             hot.first = *first;
         }
-        let mut parts = vec![Part::Hot(match seqs.named_in(hot) {
+        let mut parts = vec![Part::Hot(match seqs.listed_in(hot) {
             Some(named) if !are_dense(reader, named)? => {
                 HotRows::of_seqs(reader, named.to_vec(), direction)
             }
@@ -78,7 +78,7 @@ impl BatchScan {
         if !segments.is_empty() {
             parts.push(Part::Cold(Box::new(ColdRows::new(
                 reader,
-                Arc::clone(&wanted),
+                Arc::clone(&request),
                 segments,
                 seqs,
                 direction,
@@ -89,7 +89,7 @@ impl BatchScan {
         }
         Ok(Self {
             reader: reader.clone(),
-            wanted,
+            request,
             parts,
             rebatcher: Rebatcher::default(),
         })
@@ -104,7 +104,7 @@ impl BatchScan {
         batch_rows: usize,
         limit: usize,
     ) -> Result<Option<ColumnBatch>, Error> {
-        if self.reader.permitted.is_none() {
+        if self.reader.policy_check.is_none() {
             return self.next_piece(batch_rows, limit).await;
         }
         let rows_max = batch_rows.min(limit);
@@ -128,7 +128,7 @@ impl BatchScan {
         while let Some(part) = self.parts.last_mut() {
             let columns = match part {
                 Part::Cold(rows) => Box::pin(rows.next(batch_rows, limit)).await?,
-                Part::Hot(rows) => hot_batch(rows, &self.reader, &self.wanted, batch_rows, limit)?,
+                Part::Hot(rows) => hot_batch(rows, &self.reader, &self.request, batch_rows, limit)?,
             };
             if columns.is_some() {
                 return Ok(columns);
@@ -157,11 +157,11 @@ fn are_dense(reader: &SliceReader, seqs: &[SeqId]) -> Result<bool, Error> {
 fn hot_batch(
     rows: &mut HotRows,
     reader: &SliceReader,
-    wanted: &ScanRequest,
+    request: &ScanRequest,
     batch_rows: usize,
     limit: usize,
 ) -> Result<Option<ColumnBatch>, Error> {
-    let rows_max = if wanted.filter.is_none() {
+    let rows_max = if request.filter.is_none() {
         limit.min(batch_rows)
     } else {
         batch_rows
@@ -175,7 +175,7 @@ fn hot_batch(
             continue;
         }
         let decoder =
-            decoder.get_or_insert_with(|| Decoder::new(&reader.layouts, wanted, rows_max));
+            decoder.get_or_insert_with(|| Decoder::new(&reader.layouts, request, rows_max));
         bytes += row.len();
         decoder.push(seq, row)?;
         if decoder.rows() >= rows_max || bytes >= BATCH_BYTES {
@@ -205,7 +205,7 @@ impl RowScan {
     pub async fn next(&mut self) -> Result<Option<(SeqId, Row)>, Error> {
         let BatchScan {
             reader,
-            wanted,
+            request,
             parts,
             ..
         } = &mut self.batches;
@@ -229,7 +229,7 @@ impl RowScan {
                 {
                     Some(columns) => {
                         self.decoded = columns
-                            .into_rows(reader.layouts.current(), wanted)?
+                            .into_rows(reader.layouts.current(), request)?
                             .into_iter()
                     }
                     None => drop(parts.pop()),

@@ -33,20 +33,20 @@ const SEARCHED_ROWS: usize = 16_384;
 pub(super) enum SeqSelection {
     Range(SeqRange),
     /// Distinct sequence numbers in ascending order.
-    Named(Vec<SeqId>),
+    Listed(Vec<SeqId>),
 }
 
 impl SeqSelection {
-    pub fn named(mut seqs: Vec<SeqId>) -> Self {
+    pub fn listed(mut seqs: Vec<SeqId>) -> Self {
         seqs.sort_unstable();
         seqs.dedup();
-        Self::Named(seqs)
+        Self::Listed(seqs)
     }
 
     pub fn span(&self) -> SeqRange {
         match self {
             Self::Range(range) => *range,
-            Self::Named(seqs) => SeqRange::new(
+            Self::Listed(seqs) => SeqRange::new(
                 seqs.first().copied().unwrap_or(SeqId(1)),
                 seqs.last().copied().unwrap_or_default(),
             ),
@@ -54,15 +54,17 @@ impl SeqSelection {
     }
 
     /// Returns the listed sequence numbers within `range`, or `None` if the selection is not a list.
-    pub fn named_in(&self, range: SeqRange) -> Option<&[SeqId]> {
-        let Self::Named(seqs) = self else { return None };
+    pub fn listed_in(&self, range: SeqRange) -> Option<&[SeqId]> {
+        let Self::Listed(seqs) = self else {
+            return None;
+        };
         let rest = &seqs[seqs.partition_point(|seq| *seq < range.first)..];
         Some(&rest[..rest.partition_point(|seq| *seq <= range.last)])
     }
 
     fn has_some_of(&self, range: SeqRange) -> bool {
-        self.named_in(range)
-            .map_or_else(|| self.span().overlaps(range), |named| !named.is_empty())
+        self.listed_in(range)
+            .map_or_else(|| self.span().overlaps(range), |listed| !listed.is_empty())
     }
 
     fn has_all_of(&self, other: SeqRange) -> bool {
@@ -79,7 +81,7 @@ pub(super) async fn rows_at(
     let (table, count, seqs) = (
         reader.layouts.current(),
         seqs.len(),
-        SeqSelection::named(seqs),
+        SeqSelection::listed(seqs),
     );
     let segments = cold_tier::segments(&reader.snapshot, &reader.slice, seqs.span())?;
     let mut rows = ColdRows::new(
@@ -91,7 +93,7 @@ pub(super) async fn rows_at(
     );
     let (mut found, mut bytes) = (BTreeMap::new(), 0);
     while let Some(columns) = rows.next(SEARCHED_ROWS, usize::MAX).await? {
-        for (seq, row) in columns.into_rows(table, &rows.request.wanted)? {
+        for (seq, row) in columns.into_rows(table, &rows.params.scan_request)? {
             bytes += row.encoded_bytes();
             found.insert(seq, row);
         }
@@ -105,7 +107,7 @@ pub(super) async fn rows_at(
 
 /// An ordered scan over the live rows of several segments.
 pub(super) struct ColdRows {
-    request: ColdScanParams,
+    params: ColdScanParams,
     segments: VecDeque<Segment>,
     current: CurrentSegment,
 }
@@ -113,7 +115,7 @@ pub(super) struct ColdRows {
 /// The parameters of a scan, which stay constant while it runs.
 struct ColdScanParams {
     reader: SliceReader,
-    wanted: Arc<ScanRequest>,
+    scan_request: Arc<ScanRequest>,
     seqs: SeqSelection,
     direction: Direction,
 }
@@ -137,15 +139,15 @@ struct OpenFile {
 impl ColdRows {
     pub fn new(
         reader: &SliceReader,
-        wanted: Arc<ScanRequest>,
+        scan_request: Arc<ScanRequest>,
         segments: Vec<Segment>,
         seqs: SeqSelection,
         direction: Direction,
     ) -> Self {
         Self {
-            request: ColdScanParams {
+            params: ColdScanParams {
                 reader: reader.clone(),
-                wanted,
+                scan_request,
                 seqs,
                 direction,
             },
@@ -160,16 +162,16 @@ impl ColdRows {
         batch_rows: usize,
         limit: usize,
     ) -> Result<Option<ColumnBatch>, Error> {
-        let request = &self.request;
-        let rows_max = if request.wanted.filter.is_none() {
+        let params = &self.params;
+        let rows_max = if params.scan_request.filter.is_none() {
             batch_rows.min(limit.max(SELECTED_ROWS_MIN))
         } else {
             batch_rows
         };
         loop {
             match &mut self.current {
-                CurrentSegment::Counted(0) => match request.take(&mut self.segments) {
-                    Some(segment) => self.current = request.open(segment).await?,
+                CurrentSegment::Counted(0) => match params.take(&mut self.segments) {
+                    Some(segment) => self.current = params.open(segment).await?,
                     None => return Ok(None),
                 },
                 CurrentSegment::Counted(left) => {
@@ -178,17 +180,16 @@ impl ColdRows {
                     return Ok(Some(ColumnBatch::counted(rows)));
                 }
                 CurrentSegment::File(open) if open.runs.is_empty() => {
-                    match request.take(&mut open.groups) {
+                    match params.take(&mut open.groups) {
                         Some(group) => {
-                            (open.group, open.runs) = (group, request.runs(&open.file, group)?)
+                            (open.group, open.runs) = (group, params.runs(&open.file, group)?)
                         }
                         None => self.current = CurrentSegment::Counted(0),
                     }
                 }
                 CurrentSegment::File(open) => {
-                    let runs =
-                        request.take_rows(&mut open.runs, rows_max.min(open.file.rows_max()));
-                    return request.read(open, &runs, limit).await.map(Some);
+                    let runs = params.take_rows(&mut open.runs, rows_max.min(open.file.rows_max()));
+                    return params.read(open, &runs, limit).await.map(Some);
                 }
             }
         }
@@ -213,8 +214,8 @@ impl ColdScanParams {
         if !self.seqs.has_some_of(segment.seqs) || !self.may_pass(&segment)? {
             return Ok(CurrentSegment::Counted(0));
         }
-        if self.wanted.only_counts()
-            && self.reader.permitted.is_none()
+        if self.scan_request.only_counts()
+            && self.reader.policy_check.is_none()
             && self.seqs.has_all_of(segment.seqs)
         {
             let live = segment
@@ -238,8 +239,8 @@ impl ColdScanParams {
     /// Returns the filter if statistics may be used for pruning. They may not with a policy filter: the statistics
     /// cover hidden rows too, so whether the filter fails on a neighbouring row could reveal their values (I16).
     fn filter_for_bounds(&self) -> Option<&ScanFilter> {
-        let filter = self.wanted.filter.as_ref();
-        filter.filter(|_| self.reader.permitted.is_none())
+        let filter = self.scan_request.filter.as_ref();
+        filter.filter(|_| self.reader.policy_check.is_none())
     }
 
     fn may_pass(&self, segment: &Segment) -> Result<bool, Error> {
@@ -326,13 +327,13 @@ impl ColdScanParams {
         let file = &open.file;
         let mut selected = file.reader.select(open.group, runs);
         self.keep_live(file, &mut selected, span_of(runs)).await?;
-        if let Some(permitted) = &self.reader.permitted
+        if let Some(policy_check) = &self.reader.policy_check
             && selected.rows() > 0
         {
-            let arrays = file.read(&selected, permitted.filter.columns()).await?;
-            selected.narrow(permitted.allowed_mask(&arrays, selected.rows())?);
+            let arrays = file.read(&selected, policy_check.filter.columns()).await?;
+            selected.narrow(policy_check.allowed_mask(&arrays, selected.rows())?);
         }
-        if let Some(filter) = &self.wanted.filter
+        if let Some(filter) = &self.scan_request.filter
             && selected.rows() > 0
         {
             let arrays = file.read(&selected, &filter.columns).await?;
@@ -354,7 +355,7 @@ impl ColdScanParams {
         if rows == 0 {
             return Ok(ColumnBatch::default());
         }
-        let arrays = file.read(&selected, &self.wanted.columns).await?;
+        let arrays = file.read(&selected, &self.scan_request.columns).await?;
         Ok(ColumnBatch {
             arrays: if is_forward {
                 arrays
@@ -379,9 +380,9 @@ impl ColdScanParams {
             },
             name,
         ) = (&self.reader, file.reader.segment().name);
-        if let Some(named) = self.seqs.named_in(span) {
-            let mut live = Vec::with_capacity(named.len());
-            for &seq in named {
+        if let Some(listed) = self.seqs.listed_in(span) {
+            let mut live = Vec::with_capacity(listed.len());
+            for &seq in listed {
                 live.extend((!cold_tier::is_dead(snapshot, slice, name, seq)?).then_some(seq));
             }
             selected.narrow(mask(&file.seqs(selected).await?, &live, |_, is_live| {

@@ -15,7 +15,7 @@ pub(super) enum HotRows {
         last: SeqId,
         direction: Direction,
     },
-    Named {
+    Listed {
         reader: SliceReader,
         seqs: std::vec::IntoIter<SeqId>,
         row: Vec<u8>,
@@ -55,7 +55,7 @@ impl HotRows {
         if direction == Direction::Reverse {
             seqs.reverse();
         }
-        Self::Named {
+        Self::Listed {
             reader: reader.clone(),
             seqs: seqs.into_iter(),
             row: Vec::new(),
@@ -74,7 +74,7 @@ impl HotRows {
             } => Ok(scan
                 .next()?
                 .filter(|(seq, _)| seq <= last || *direction == Direction::Reverse)),
-            Self::Named { reader, seqs, row } => {
+            Self::Listed { reader, seqs, row } => {
                 for seq in seqs {
                     if let Some(found) = hot_tier::get(&reader.snapshot, &reader.slice, seq)? {
                         *row = found;

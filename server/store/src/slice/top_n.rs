@@ -23,7 +23,7 @@ pub struct TopNScan {
     sorted: PathOrder,
     state: State,
     /// The number of fetched rows that did not count towards the limit. The next fetch expects as many again.
-    passed_over: usize,
+    skipped: usize,
 }
 
 /// The progress towards the limit.
@@ -51,7 +51,7 @@ impl TopNScan {
             scan,
             sorted,
             state,
-            passed_over: 0,
+            skipped: 0,
         }
     }
 
@@ -63,9 +63,9 @@ impl TopNScan {
             State::Done => return Ok(Vec::new()),
         };
         let count = missing
-            .saturating_add(self.passed_over + usize::from(!self.sorted.is_complete))
+            .saturating_add(self.skipped + usize::from(!self.sorted.is_complete))
             .min(FETCH_ROWS_MAX);
-        self.passed_over += count;
+        self.skipped += count;
         (&mut self.scan).take(count).collect()
     }
 
@@ -88,7 +88,7 @@ impl TopNScan {
         let State::Missing(missing) = self.state else {
             return;
         };
-        self.passed_over -= 1;
+        self.skipped -= 1;
         self.state = match missing {
             1 if self.sorted.is_complete => State::Done,
             1 => State::Ties(

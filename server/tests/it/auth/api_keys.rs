@@ -8,7 +8,8 @@ use serde_json::json;
 
 use super::user_tokens::token_for;
 use super::{
-    ENDED, INVALID, api_key, field, log_out, me, refresh, rows, socket, user_or_error_code,
+    CREDENTIALS_ENDED, INVALID, api_key, field, log_out, me, refresh, rows, socket,
+    user_or_error_code,
 };
 use crate::harness::{ServerProcess, TestNode, TestResponse};
 use crate::ws::test_client::Client;
@@ -61,7 +62,7 @@ async fn dropping_a_key_permanently_revokes_only_that_key() {
     let other = api_key(&node, "'other' FOR 'bot'").await;
     let (mut ending, mut staying) = (socket(&node, &key).await, socket(&node, &other).await);
     node.sql_ok("root", "DROP API KEY 'k'").await;
-    assert_eq!(ending.read_until_closed().await.1, ENDED);
+    assert_eq!(ending.read_until_closed().await.1, CREDENTIALS_ENDED);
     assert_eq!(staying.query("SELECT 1").await["status"], "success");
     api_key(&node, "'k' FOR 'bot'").await;
     assert_eq!(user_or_error_code(&node, &key).await, INVALID);
@@ -81,7 +82,11 @@ async fn changing_an_account_revokes_its_keys() {
         let key = api_key(&node, &format!("'{user}' FOR '{user}'")).await;
         let mut client = socket(&node, &key).await;
         node.sql_ok("root", change).await;
-        assert_eq!(client.read_until_closed().await.1, ENDED, "{change}");
+        assert_eq!(
+            client.read_until_closed().await.1,
+            CREDENTIALS_ENDED,
+            "{change}"
+        );
         assert_eq!(user_or_error_code(&node, &key).await, INVALID, "{change}");
     }
     node.stop().await;
@@ -96,10 +101,10 @@ async fn key_expiry_also_expires_its_tokens_and_sockets() {
     let key = api_key(&node, &format!("'k' FOR 'root' EXPIRES '{end}'")).await;
     let token = field(&token_for(&node, &key, "ann").await, "access_token");
     for mut client in [socket(&node, &key).await, socket(&node, &token).await] {
-        assert_eq!(client.read_until_closed().await.1, ENDED);
+        assert_eq!(client.read_until_closed().await.1, CREDENTIALS_ENDED);
     }
-    for ended in [key, token] {
-        assert_eq!(user_or_error_code(&node, &ended).await, "TOKEN_EXPIRED");
+    for expired in [key, token] {
+        assert_eq!(user_or_error_code(&node, &expired).await, "TOKEN_EXPIRED");
     }
     let status = rows(&node, "SELECT status FROM system.api_keys").await;
     assert_eq!(status, json!([["expired"]]));
@@ -135,7 +140,7 @@ async fn a_key_is_shown_once_and_written_nowhere() {
     let token = field(&issued, "access_token");
     let repeated = post("/v1/api/sql", key, create).await;
     assert_eq!(repeated.code(), "ALREADY_EXISTS");
-    let mut said = repeated.text().to_owned();
+    let mut output = repeated.text().to_owned();
     for sql in [
         &format!("DROP API KEY '{key}'"),
         "SHOW API KEYS",
@@ -143,13 +148,13 @@ async fn a_key_is_shown_once_and_written_nowhere() {
         "SELECT * FROM system.audit_log",
         "SELECT * FROM system.server_logs",
     ] {
-        said += &server.sql(sql).await.to_string();
+        output += &server.sql(sql).await.to_string();
     }
-    said += &server.log();
+    output += &server.log();
     let id = known.trim_start_matches("kalam_");
-    assert!(said.contains(id) && is_in_files(&server.data(), id));
+    assert!(output.contains(id) && is_in_files(&server.data(), id));
     for hidden in [secret, &token] {
-        assert!(!said.contains(hidden), "{said}");
+        assert!(!output.contains(hidden), "{output}");
         assert!(!is_in_files(&server.data(), hidden));
     }
     server.stop().await;

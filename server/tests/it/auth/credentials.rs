@@ -132,7 +132,7 @@ async fn requests_without_valid_credentials_are_rejected() {
     let node = TestNode::start_with(&[("KALAMDB_JWT_SECRET", JWT_SECRET)]).await;
     node.create_user("alice", "user").await;
     let (access, refresh) = session(&node, "alice").await;
-    for (what, header, code) in rejected_headers(&access, &refresh) {
+    for (description, header, code) in rejected_headers(&access, &refresh) {
         let with_header = |request: reqwest::RequestBuilder| match &header {
             Some(header) => request.header("authorization", header),
             None => request,
@@ -144,20 +144,20 @@ async fn requests_without_valid_credentials_are_rejected() {
         assert_eq!(
             response.status_and_code(),
             (401, code.to_owned()),
-            "{what}: {}",
+            "{description}: {}",
             response.text()
         );
         assert_eq!(
             response.header("www-authenticate"),
             Some("Bearer"),
-            "{what}"
+            "{description}"
         );
         assert_eq!(response.json()["results"], json!([]));
         let response = TestResponse::of(with_header(node.get("/v1/api/auth/me"))).await;
         assert_eq!(
             (response.status, &response.json()["error"]),
             (401, &json!("unauthorized")),
-            "{what}"
+            "{description}"
         );
     }
     assert_eq!(sql_with(&node, &access).await.status, 200);
@@ -201,7 +201,7 @@ async fn basic_credentials_run_statements() {
     let node = TestNode::start().await;
     node.create_user("alice", "user").await;
     let sql = json!({"sql": "SELECT CURRENT_USER()"});
-    let ask = async |user: &str, password: &str| {
+    let send = async |user: &str, password: &str| {
         TestResponse::of(
             node.post("/v1/api/sql")
                 .basic_auth(user, Some(password))
@@ -211,11 +211,11 @@ async fn basic_credentials_run_statements() {
     };
     for (user, password) in [("root", ROOT_PASSWORD), ("alice", USER_PASSWORD)] {
         assert_eq!(
-            ask(user, password).await.json()["results"][0]["rows"],
+            send(user, password).await.json()["results"][0]["rows"],
             json!([[user]])
         );
     }
-    let wrong = ask("alice", ROOT_PASSWORD).await;
+    let wrong = send("alice", ROOT_PASSWORD).await;
     assert_eq!(
         wrong.status_and_code(),
         (401, "INVALID_CREDENTIALS".to_owned())
@@ -226,7 +226,7 @@ async fn basic_credentials_run_statements() {
         ("alice", ""),
         ("Alice", USER_PASSWORD),
     ] {
-        let response = ask(user, password).await;
+        let response = send(user, password).await;
         assert_eq!(
             response.status_and_code(),
             (401, "INVALID_CREDENTIALS".to_owned()),

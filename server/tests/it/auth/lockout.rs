@@ -97,8 +97,8 @@ async fn log_in_through(node: &TestNode, forwarded_for: &str, password: &str) ->
 async fn a_lockout_does_not_affect_other_addresses() {
     let node = TestNode::start_with(&[("KALAMDB_SERVER_TRUSTED_PROXIES", "127.0.0.1")]).await;
     node.create_user("alice", "user").await;
-    for made_up in 0..FAILURES_MAX {
-        let forwarded_for = format!("198.51.100.{made_up}, 203.0.113.7");
+    for forged in 0..FAILURES_MAX {
+        let forwarded_for = format!("198.51.100.{forged}, 203.0.113.7");
         let response = log_in_through(&node, &forwarded_for, "wrong-password").await;
         assert_eq!(response.status, 401, "{}", response.text());
     }

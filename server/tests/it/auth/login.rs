@@ -66,18 +66,18 @@ async fn login_returns_the_account_and_tokens() {
         ("access_token", "expires_at", 3_600),
         ("refresh_token", "refresh_expires_at", 604_800),
     ] {
-        let said = claims(&field(&response, token));
+        let token_claims = claims(&field(&response, token));
         assert_eq!(
-            said["exp"].as_i64().unwrap(),
+            token_claims["exp"].as_i64().unwrap(),
             time(&body[expiry]).timestamp(),
             "{token}"
         );
         assert_eq!(
-            said["exp"].as_i64().unwrap() - said["iat"].as_i64().unwrap(),
+            token_claims["exp"].as_i64().unwrap() - token_claims["iat"].as_i64().unwrap(),
             seconds,
             "{token}"
         );
-        assert!(!said.to_string().contains(ROOT_PASSWORD));
+        assert!(!token_claims.to_string().contains(ROOT_PASSWORD));
     }
     let again = TestResponse::of(
         node.post("/v1/api/auth/login")

@@ -89,7 +89,7 @@ struct MockState {
 /// A running mock provider. It stops when it is dropped.
 pub struct Issuer {
     pub url: String,
-    site: Arc<Mutex<MockState>>,
+    state: Arc<Mutex<MockState>>,
     task: JoinHandle<()>,
 }
 
@@ -104,12 +104,12 @@ impl Issuer {
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let site = Arc::default();
+        let state = Arc::default();
         let router = Router::new()
             .fallback(respond)
-            .with_state(Arc::clone(&site));
+            .with_state(Arc::clone(&state));
         let task = tokio::spawn(async { axum::serve(listener, router).await.unwrap() });
-        let issuer = Self { url, site, task };
+        let issuer = Self { url, state, task };
         issuer.describe(&issuer.url, &issuer.at(KEYS));
         issuer.publish(&[Key::numbered(0).public()]);
         issuer
@@ -120,7 +120,7 @@ impl Issuer {
     }
 
     pub fn reply(&self, path: &'static str, reply: Reply) {
-        self.site.lock().unwrap().replies.insert(0, (path, reply));
+        self.state.lock().unwrap().replies.insert(0, (path, reply));
     }
 
     pub fn describe(&self, issuer: &str, keys: &str) {
@@ -134,10 +134,10 @@ impl Issuer {
 
     /// Returns how often the path was requested.
     pub fn request_count(&self, path: &str) -> usize {
-        let site = self.site.lock().unwrap();
+        let site = self.state.lock().unwrap();
         site.requested_paths
             .iter()
-            .filter(|asked| *asked == path)
+            .filter(|requested| *requested == path)
             .count()
     }
 

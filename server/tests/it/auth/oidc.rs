@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::mock_oidc_provider::{AUDIENCE, DISCOVERY, Issuer, KEYS, Key, start_with_providers};
 use super::{
-    ENDED, INVALID, field, log_in_with, log_out, me, refresh, rows, signed, socket, sql_with,
-    user_or_error_code,
+    CREDENTIALS_ENDED, INVALID, field, log_in_with, log_out, me, refresh, rows, signed, socket,
+    sql_with, user_or_error_code,
 };
 use crate::harness::USER_PASSWORD;
 use crate::ws::test_client::{Client, all_features};
@@ -102,7 +102,7 @@ async fn only_asymmetric_algorithms_are_accepted() {
 async fn every_claim_is_checked() {
     let issuer = Issuer::start().await;
     let (node, now) = (issuer.node(&[]).await, get_current_timestamp());
-    for (fields, wanted) in [
+    for (fields, expected) in [
         (json!({"aud": ["other", AUDIENCE]}), "ann"),
         (json!({"nbf": now + 30, "iat": null, "exp": 1e300}), "ann"),
         (json!({"aud": "other"}), INVALID),
@@ -122,7 +122,11 @@ async fn every_claim_is_checked() {
         let token = Key::numbered(0).sign(&with(issuer.claims("42"), &fields));
         // The second attempt hits the cache.
         for _ in 0..2 {
-            assert_eq!(user_or_error_code(&node, &token).await, wanted, "{fields}");
+            assert_eq!(
+                user_or_error_code(&node, &token).await,
+                expected,
+                "{fields}"
+            );
         }
     }
     let mut critical = Key::numbered(0);
@@ -134,23 +138,23 @@ async fn every_claim_is_checked() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn urls_and_keys_in_a_token_are_ignored() {
-    let (issuer, stranger) = (Issuer::start().await, Issuer::start().await);
+    let (issuer, untrusted) = (Issuer::start().await, Issuer::start().await);
     let node = issuer.node(&[]).await;
     let mut key = Key::numbered(7);
-    stranger.publish(&[key.public()]);
+    untrusted.publish(&[key.public()]);
     key.header.jwk = Some(serde_json::from_value(key.public()).unwrap());
-    key.header.jku = Some(stranger.at(KEYS));
-    key.header.x5u = Some(stranger.at(KEYS));
+    key.header.jku = Some(untrusted.at(KEYS));
+    key.header.x5u = Some(untrusted.at(KEYS));
     assert_eq!(
         user_or_error_code(&node, &key.sign(&issuer.claims("42"))).await,
         UNSIGNED
     );
     assert_eq!(
-        user_or_error_code(&node, &key.sign(&stranger.claims("42"))).await,
+        user_or_error_code(&node, &key.sign(&untrusted.claims("42"))).await,
         INVALID
     );
     assert_eq!(
-        stranger.request_count(KEYS) + stranger.request_count(DISCOVERY),
+        untrusted.request_count(KEYS) + untrusted.request_count(DISCOVERY),
         0
     );
     node.stop().await;
@@ -205,7 +209,7 @@ async fn an_account_changes_between_password_and_provider() {
     let mut client = socket(&node, &of_provider).await;
     let password = format!("ALTER USER 'ben' SET PASSWORD '{USER_PASSWORD}'");
     node.sql_ok("root", &password).await;
-    assert_eq!(client.read_until_closed().await.1, ENDED);
+    assert_eq!(client.read_until_closed().await.1, CREDENTIALS_ENDED);
     assert_eq!(user_or_error_code(&node, &issuer.token("7")).await, INVALID);
     node.stop().await;
 }
@@ -234,7 +238,11 @@ async fn changing_an_account_revokes_its_oidc_tokens() {
         node.sql_ok("root", &email).await;
         assert_eq!(user_or_error_code(&node, &old).await, user);
         node.sql_ok("root", &change).await;
-        assert_eq!(client.read_until_closed().await.1, ENDED, "{change}");
+        assert_eq!(
+            client.read_until_closed().await.1,
+            CREDENTIALS_ENDED,
+            "{change}"
+        );
         assert_eq!(user_or_error_code(&node, &old).await, INVALID, "{change}");
         assert_eq!(
             user_or_error_code(&node, &issuer.token(user)).await,

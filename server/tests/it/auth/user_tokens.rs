@@ -2,13 +2,15 @@
 
 use serde_json::json;
 
-use super::{ENDED, INVALID, api_key, field, log_out, refresh, rows, socket, user_or_error_code};
+use super::{
+    CREDENTIALS_ENDED, INVALID, api_key, field, log_out, refresh, rows, socket, user_or_error_code,
+};
 use crate::harness::{TestNode, TestResponse, USER_PASSWORD};
 
 const PATH: &str = "/v1/api/auth/token";
 
-pub async fn token_for(node: &TestNode, asking: &str, user: &str) -> TestResponse {
-    let request = node.post(PATH).bearer_auth(asking);
+pub async fn token_for(node: &TestNode, requester: &str, user: &str) -> TestResponse {
+    let request = node.post(PATH).bearer_auth(requester);
     TestResponse::of(request.json(&json!({"user": user}))).await
 }
 
@@ -43,7 +45,7 @@ async fn a_service_gets_an_access_token_and_nothing_else() {
 
     let mut client = socket(&node, &token).await;
     assert_eq!(log_out(&node, &token).await.status, 200);
-    assert_eq!(client.read_until_closed().await.1, ENDED);
+    assert_eq!(client.read_until_closed().await.1, CREDENTIALS_ENDED);
     assert_eq!(user_or_error_code(&node, &token).await, INVALID);
     node.stop().await;
 }
@@ -55,7 +57,7 @@ async fn only_privileged_roles_can_request_tokens_and_only_for_users() {
     node.sql_ok("root", gone).await;
     let (bot, root) = (node.token("bot").await, node.token("root").await);
     let ann = field(&token_for(&node, &root, "ann").await, "access_token");
-    for (asking, user, status) in [
+    for (requester, user, status) in [
         (ann.as_str(), "ann", 403),
         (&ann, "nobody", 403),
         (&bot, "root", 404),
@@ -65,7 +67,7 @@ async fn only_privileged_roles_can_request_tokens_and_only_for_users() {
         (&bot, "a/b", 400),
         ("no token", "ann", 401),
     ] {
-        let response = token_for(&node, asking, user).await;
+        let response = token_for(&node, requester, user).await;
         assert_eq!(response.status, status, "{user}: {}", response.text());
     }
     let denied =
@@ -86,8 +88,8 @@ async fn only_privileged_roles_can_request_tokens_and_only_for_users() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_is_revoked_with_its_user_or_its_requester() {
     let node = node().await;
-    let staying = token_for(&node, &node.token("bot").await, "ann").await;
-    let mut staying = socket(&node, &field(&staying, "access_token")).await;
+    let unaffected = token_for(&node, &node.token("bot").await, "ann").await;
+    let mut unaffected = socket(&node, &field(&unaffected, "access_token")).await;
     for (number, change) in [
         "DROP API KEY 'key#'",
         "ALTER USER 'bot#' SET PASSWORD 'another long one'",
@@ -103,22 +105,26 @@ async fn a_token_is_revoked_with_its_user_or_its_requester() {
         let (bot, user) = (named("bot#"), named("user#"));
         node.create_user(&bot, "service").await;
         node.create_user(&user, "user").await;
-        let mut asking = vec![api_key(&node, &named("'key#' FOR 'bot#'")).await];
+        let mut requester = vec![api_key(&node, &named("'key#' FOR 'bot#'")).await];
         if !change.contains("API KEY") {
-            asking.push(node.token(&bot).await);
+            requester.push(node.token(&bot).await);
         }
-        let mut given = Vec::new();
-        for asking in asking {
-            let token = field(&token_for(&node, &asking, &user).await, "access_token");
-            given.push((socket(&node, &token).await, token));
+        let mut issued = Vec::new();
+        for requester in requester {
+            let token = field(&token_for(&node, &requester, &user).await, "access_token");
+            issued.push((socket(&node, &token).await, token));
         }
         node.sql_ok("root", &named(change)).await;
-        for (mut client, token) in given {
-            assert_eq!(client.read_until_closed().await.1, ENDED, "{change}");
+        for (mut client, token) in issued {
+            assert_eq!(
+                client.read_until_closed().await.1,
+                CREDENTIALS_ENDED,
+                "{change}"
+            );
             assert_eq!(user_or_error_code(&node, &token).await, INVALID, "{change}");
         }
     }
-    assert_eq!(staying.query("SELECT 1").await["status"], "success");
+    assert_eq!(unaffected.query("SELECT 1").await["status"], "success");
     node.stop().await;
 }
 
@@ -135,6 +141,6 @@ async fn a_renewed_socket_depends_on_its_newest_token() {
     node.sql_ok("root", "DROP USER 'bot'").await;
     assert_eq!(client.query("SELECT 1").await["status"], "success");
     node.sql_ok("root", "DROP API KEY 'new'").await;
-    assert_eq!(client.read_until_closed().await.1, ENDED);
+    assert_eq!(client.read_until_closed().await.1, CREDENTIALS_ENDED);
     node.stop().await;
 }

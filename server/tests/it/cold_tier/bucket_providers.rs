@@ -167,7 +167,7 @@ async fn storage_check_warns_when_a_bucket_keeps_versions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn storage_check_says_which_operation_fails() {
+async fn storage_check_names_the_failing_operation() {
     let (bucket, node) = start("s3").await;
     for (denied, expected) in [
         (None, [true, true, true, true]),

@@ -35,7 +35,7 @@ struct Bucket {
     /// The CREATE STORAGE statement for this bucket.
     create: String,
     credentials: String,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl Bucket {
@@ -68,7 +68,7 @@ impl Bucket {
             proxy,
             create,
             credentials,
-            _folder: dir,
+            _dir: dir,
         }
     }
 
@@ -234,10 +234,10 @@ async fn a_second_server_is_read_only_until_it_takes_the_lease() {
             .await
             .contains("TAKE LEASE")
     );
-    let stranger = TestNode::start().await;
-    run(&stranger, &[&bucket.create]).await;
-    check_status(&stranger, "read_only").await;
-    run(&stranger, &["DROP STORAGE far"]).await;
+    let other_node = TestNode::start().await;
+    run(&other_node, &[&bucket.create]).await;
+    check_status(&other_node, "read_only").await;
+    run(&other_node, &["DROP STORAGE far"]).await;
     check_status(&original, "healthy").await;
     assert_eq!(run(&original, &[TOTALS]).await, json!([[5, 5]]));
 
@@ -245,7 +245,7 @@ async fn a_second_server_is_read_only_until_it_takes_the_lease() {
     until(&copy, UNFINISHED, json!([])).await;
     assert_eq!(run(&copy, &[TIERS]).await, json!([[0, 30, 0]]));
     check_status(&original, "read_only").await;
-    for node in [original, copy, stranger] {
+    for node in [original, copy, other_node] {
         node.stop().await;
     }
 }

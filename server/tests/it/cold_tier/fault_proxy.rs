@@ -33,10 +33,10 @@ impl Proxy {
             address: listener.local_addr().unwrap(),
             fault: Arc::new(Mutex::new(Fault::None)),
         };
-        let theirs = proxy.clone();
+        let task_proxy = proxy.clone();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(theirs.clone().relay(client, bucket));
+                tokio::spawn(task_proxy.clone().relay(client, bucket));
             }
         });
         proxy

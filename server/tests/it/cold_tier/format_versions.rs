@@ -147,7 +147,7 @@ async fn i11_the_first_index_upgrades_to_format_3_whose_entries_stay_readable() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_the_first_policy_topic_key_or_provider_upgrades_to_format_4() {
-    let firsts = [
+    let first_uses = [
         (1, "CREATE POLICY all_rows ON rooms USING (true)"),
         (2, "CREATE TOPIC default.news"),
         (3, "CREATE API KEY 'first' FOR 'ann'"),
@@ -156,7 +156,7 @@ async fn i11_the_first_policy_topic_key_or_provider_upgrades_to_format_4() {
             r#"ALTER USER 'ann' SET OAUTH '{"issuer": "https://id.example.com", "subject": "1"}'"#,
         ),
     ];
-    for (version, first) in firsts {
+    for (version, first) in first_uses {
         let node = TestNode::start()
             .await
             .restart_after(|data| unpack(version, data))

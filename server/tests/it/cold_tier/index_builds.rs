@@ -55,13 +55,13 @@ async fn i15_a_build_resumes_after_an_outage_of_its_bucket() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_build_that_waits_for_its_disk_can_be_killed_dropped_or_finished() {
     let dir = tempfile::tempdir().unwrap();
-    let (disk, away) = (dir.path().join("disk"), dir.path().join("away"));
+    let (disk, moved) = (dir.path().join("disk"), dir.path().join("away"));
     let path = disk.display();
     let node = start(&format!(
         "CREATE STORAGE far TYPE 'filesystem' PATH '{path}'"
     ))
     .await;
-    fs::rename(&disk, &away).unwrap();
+    fs::rename(&disk, &moved).unwrap();
 
     error_message(&node, CREATE, "STORAGE_UNAVAILABLE").await;
     let waiting = "SELECT job_id FROM system.jobs WHERE job_type = 'index'";
@@ -83,7 +83,7 @@ async fn a_build_that_waits_for_its_disk_can_be_killed_dropped_or_finished() {
     until(&node, JOBS, json!([["cancelled"], ["cancelled"]])).await;
 
     error_message(&node, CREATE, "STORAGE_UNAVAILABLE").await;
-    fs::rename(&away, &disk).unwrap();
+    fs::rename(&moved, &disk).unwrap();
     let statuses = json!([["cancelled"], ["cancelled"], ["completed"]]);
     until(&node, JOBS, statuses).await;
     node.stop().await;

@@ -80,7 +80,7 @@ async fn a_copy_that_starts_first_leaves_the_files_of_the_original_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_made_before_the_first_flush_needs_take_lease_too() {
+async fn a_copy_created_before_the_first_flush_needs_take_lease_too() {
     let dir = tempfile::tempdir().unwrap();
     let (disk, kept) = (dir.path().join("disk"), dir.path().join("original"));
     let copy = switch_to_copy(node_with_storage(&disk).await, &kept).await;
@@ -112,7 +112,7 @@ async fn i11_a_lease_without_an_owner_keeps_working_and_gets_one() {
     let remove_owners = |data: &Path| {
         let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
         let mut batch = store.batch();
-        storage_owner::forget(&mut batch, "disk");
+        storage_owner::remove(&mut batch, "disk");
         batch.commit(Sync::Yes).unwrap();
     };
     let upgraded = node.restart_after(remove_owners).await;

@@ -206,7 +206,7 @@ impl ServerProcess {
 
 /// Returns a command for the binary, isolated from the developer's environment. It inherits no `KALAMDB_*` variables,
 /// and its discovery file is written under `dir`.
-pub fn program(dir: &Path) -> Command {
+pub fn server_command(dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kalamdb-server"));
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("KALAMDB_") {
@@ -221,7 +221,7 @@ pub fn program(dir: &Path) -> Command {
 
 fn command(dir: &TempDir, settings: &[(String, String)]) -> Command {
     let data: PathBuf = dir.path().join("data");
-    let mut command = program(dir.path());
+    let mut command = server_command(dir.path());
     command
         .args(["--port", "0", "--data-dir"])
         .arg(data)

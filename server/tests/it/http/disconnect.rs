@@ -41,10 +41,10 @@ async fn a_disconnect_cancels_the_statement() {
     let node = prepared().await;
     let sql = "SELECT count(*) FROM app.t a, app.t b WHERE length(concat(repeat('x', 1000), a.id, b.id)) < 0";
     let request = node.sql_request("root", &json!({"sql": sql})).await;
-    let asking = tokio::spawn(request.send());
+    let in_flight = tokio::spawn(request.send());
     wait_for_metric(&node, RUNNING, |running| running == 1.0).await;
     wait_for_metric(&node, SNAPSHOTS, |snapshots| snapshots > 0.0).await;
-    asking.abort();
+    in_flight.abort();
     wait_until_gone(&node).await;
     node.stop().await;
 }

@@ -326,15 +326,18 @@ async fn a_user_of_a_network_listener_has_a_rate_limit() {
     );
     // Send the requests concurrently, because sequential ones might stay below the limit.
     let single = json!({"sql": "SELECT 1"});
-    let refused = loop {
-        let answers =
+    let rejected = loop {
+        let responses =
             futures::future::join_all((0..32).map(|_| node.sql_response("root", &single))).await;
-        if let Some(refused) = answers.into_iter().find(|response| response.status != 200) {
-            break refused;
+        if let Some(rejected) = responses
+            .into_iter()
+            .find(|response| response.status != 200)
+        {
+            break rejected;
         }
     };
-    check(&refused);
-    let seconds: u64 = refused.header("retry-after").unwrap().parse().unwrap();
+    check(&rejected);
+    let seconds: u64 = rejected.header("retry-after").unwrap().parse().unwrap();
     assert!(seconds >= 1);
     node.stop().await;
 }

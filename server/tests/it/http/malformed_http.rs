@@ -11,15 +11,15 @@ async fn exchange(node: &TestNode, bytes: Vec<u8>, enough: fn(&str) -> bool) -> 
     let exchange = tokio::task::spawn_blocking(move || {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.write_all(&bytes).unwrap();
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         let mut chunk = [0; 1_024];
         loop {
-            let text = String::from_utf8_lossy(&answer).into_owned();
+            let text = String::from_utf8_lossy(&response).into_owned();
             if enough(&text) {
                 return text;
             }
             match stream.read(&mut chunk) {
-                Ok(read) if read > 0 => answer.extend_from_slice(&chunk[..read]),
+                Ok(read) if read > 0 => response.extend_from_slice(&chunk[..read]),
                 Ok(_) | Err(_) => return text,
             }
         }
@@ -27,8 +27,8 @@ async fn exchange(node: &TestNode, bytes: Vec<u8>, enough: fn(&str) -> bool) -> 
     exchange.await.unwrap()
 }
 
-fn has_head(answer: &str) -> bool {
-    answer.contains("\r\n\r\n")
+fn has_head(response: &str) -> bool {
+    response.contains("\r\n\r\n")
 }
 
 fn never(_: &str) -> bool {
@@ -47,8 +47,8 @@ async fn oversized_headers_are_rejected() {
         "a: b\r\n".repeat(1_000)
     );
     for request in [long, many] {
-        let answer = exchange(&node, request.into_bytes(), has_head).await;
-        assert!(answer.starts_with("HTTP/1.1 431 "), "{answer}");
+        let response = exchange(&node, request.into_bytes(), has_head).await;
+        assert!(response.starts_with("HTTP/1.1 431 "), "{response}");
     }
     node.stop().await;
 }
@@ -61,8 +61,11 @@ async fn invalid_http_is_rejected() {
         "GET / HTTP/9.9\r\n\r\n",
         "\u{0}\u{1}\u{2}\r\n\r\n",
     ] {
-        let answer = exchange(&node, request.into(), has_head).await;
-        assert!(answer.starts_with("HTTP/1.1 400 "), "{request:?}: {answer}");
+        let response = exchange(&node, request.into(), has_head).await;
+        assert!(
+            response.starts_with("HTTP/1.1 400 "),
+            "{request:?}: {response}"
+        );
     }
     node.stop().await;
 }
@@ -71,18 +74,18 @@ async fn invalid_http_is_rejected() {
 async fn a_response_does_not_wait_for_the_next_pipelined_request() {
     let node = TestNode::start().await;
     let pipelined = "GET /livez HTTP/1.1\r\nHost: x\r\n\r\nGET /readyz HTTP/1.1\r\nHo";
-    let answer = exchange(&node, pipelined.into(), has_head).await;
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+    let response = exchange(&node, pipelined.into(), has_head).await;
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn incomplete_headers_time_out() {
     let node = TestNode::start_with(&[("KALAMDB_SERVER_HEADER_TIMEOUT_MS", "1")]).await;
-    for begun in ["", "GET /livez HTTP/1.1\r\nHost:"] {
+    for prefix in ["", "GET /livez HTTP/1.1\r\nHost:"] {
         // The exchange ends because the server closes the connection.
-        let answer = exchange(&node, begun.into(), never).await;
-        assert!(!answer.contains(" 200 "), "{answer}");
+        let response = exchange(&node, prefix.into(), never).await;
+        assert!(!response.contains(" 200 "), "{response}");
     }
     node.stop().await;
 }
@@ -105,10 +108,10 @@ async fn an_error_response_reaches_a_client_that_is_still_sending() {
             format!("{request} HTTP/1.1\r\nHost: x\r\nContent-Length: {LARGE_BODY_BYTES}\r\n\r\n");
         let mut bytes = head.into_bytes();
         bytes.resize(bytes.len() + LARGE_BODY_BYTES, b' ');
-        let answer = exchange(&node, bytes, has_head).await;
+        let response = exchange(&node, bytes, has_head).await;
         assert!(
-            answer.starts_with(&format!("HTTP/1.1 {status} ")),
-            "{request}: {answer}"
+            response.starts_with(&format!("HTTP/1.1 {status} ")),
+            "{request}: {response}"
         );
     }
     node.stop().await;
@@ -117,14 +120,14 @@ async fn an_error_response_reaches_a_client_that_is_still_sending() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_oversized_content_length_is_rejected_without_waiting_for_the_body() {
     let node = TestNode::start_with(&[("KALAMDB_SERVER_BODY_TIMEOUT_MS", "1")]).await;
-    for (header, begun) in [("", "{"), ("Expect: 100-continue\r\n", "")] {
+    for (header, prefix) in [("", "{"), ("Expect: 100-continue\r\n", "")] {
         let request = format!(
-            "POST /v1/api/auth/login HTTP/1.1\r\nHost: x\r\n{header}Content-Length: 100000000\r\n\r\n{begun}"
+            "POST /v1/api/auth/login HTTP/1.1\r\nHost: x\r\n{header}Content-Length: 100000000\r\n\r\n{prefix}"
         );
-        let answer = exchange(&node, request.into_bytes(), has_head).await;
+        let response = exchange(&node, request.into_bytes(), has_head).await;
         assert!(
-            answer.starts_with("HTTP/1.1 413 "),
-            "the server neither waits for the body nor requests it: {answer}"
+            response.starts_with("HTTP/1.1 413 "),
+            "the server neither waits for the body nor requests it: {response}"
         );
     }
     node.stop().await;
@@ -144,12 +147,16 @@ async fn i13_http_1_0_has_no_streams() {
             "POST /v1/api/sql HTTP/1.0\r\nAuthorization: Bearer {token}\r\nAccept: {accept}\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
-        let answer = exchange(&node, request.into_bytes(), never).await;
+        let response = exchange(&node, request.into_bytes(), never).await;
         assert!(
-            answer.starts_with(&format!("HTTP/1.0 {status} ")),
-            "{accept}: {answer}"
+            response.starts_with(&format!("HTTP/1.0 {status} ")),
+            "{accept}: {response}"
         );
-        assert_eq!(answer.contains("UNSUPPORTED"), status == 501, "{answer}");
+        assert_eq!(
+            response.contains("UNSUPPORTED"),
+            status == 501,
+            "{response}"
+        );
     }
     node.stop().await;
 }

@@ -22,7 +22,7 @@ async fn the_request_id_is_echoed() {
         let response = TestResponse::of(request.header("X-Request-ID", "my-id/1")).await;
         assert_eq!(response.header("x-request-id"), Some("my-id/1"));
     }
-    let mut made = Vec::new();
+    let mut generated = Vec::new();
     for request in [
         node.get("/health"),
         node.get("/health"),
@@ -30,7 +30,7 @@ async fn the_request_id_is_echoed() {
         node.get("/health").header("X-Request-ID", "two words"),
         node.get("/health").header("X-Request-ID", "x".repeat(129)),
     ] {
-        made.push(
+        generated.push(
             TestResponse::of(request)
                 .await
                 .header("x-request-id")
@@ -39,12 +39,13 @@ async fn the_request_id_is_echoed() {
         );
     }
     assert!(
-        made.iter()
+        generated
+            .iter()
             .all(|id| !id.is_empty() && !id.contains(' ') && id.len() < 129),
-        "{made:?}"
+        "{generated:?}"
     );
-    let different: std::collections::BTreeSet<_> = made.iter().collect();
-    assert_eq!(different.len(), made.len(), "{made:?}");
+    let different: std::collections::BTreeSet<_> = generated.iter().collect();
+    assert_eq!(different.len(), generated.len(), "{generated:?}");
     node.stop().await;
 }
 

@@ -384,29 +384,29 @@ async fn a_decimal_rejects_a_number_that_json_has_rounded() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn namespace_id_and_use_apply_to_one_request() {
     let node = prepared().await;
-    let ask = async |body: Value| node.sql_response("root", &body).await;
-    ask(json!({"sql": "INSERT INTO t VALUES (1, 'x')", "namespace_id": "app"})).await;
-    let found = ask(json!({"sql": "SELECT id FROM t", "namespace_id": "app"}))
+    let send = async |body: Value| node.sql_response("root", &body).await;
+    send(json!({"sql": "INSERT INTO t VALUES (1, 'x')", "namespace_id": "app"})).await;
+    let found = send(json!({"sql": "SELECT id FROM t", "namespace_id": "app"}))
         .await
         .json();
     assert_eq!(found["results"][0]["rows"], json!([["1"]]));
-    let without = ask(json!({"sql": "SELECT id FROM t"})).await;
+    let without = send(json!({"sql": "SELECT id FROM t"})).await;
     assert_eq!(
         without.status_and_code(),
         (404, "TABLE_NOT_FOUND".to_owned()),
         "the namespace applies to one request only"
     );
-    let used = ask(json!({"sql": "USE app; SELECT id FROM t"}))
+    let used = send(json!({"sql": "USE app; SELECT id FROM t"}))
         .await
         .json();
     assert_eq!(used["results"][0]["message"], "Namespace switched to 'app'");
     assert_eq!(used["results"][1]["rows"], json!([["1"]]));
     assert_eq!(
-        ask(json!({"sql": "SELECT id FROM t"})).await.code(),
+        send(json!({"sql": "SELECT id FROM t"})).await.code(),
         "TABLE_NOT_FOUND",
         "USE applies to one request only"
     );
-    let missing = ask(json!({"sql": "SELECT id FROM t", "namespace_id": "nowhere"})).await;
+    let missing = send(json!({"sql": "SELECT id FROM t", "namespace_id": "nowhere"})).await;
     assert_eq!(missing.status, 404, "{}", missing.text());
     node.stop().await;
 }

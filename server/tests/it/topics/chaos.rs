@@ -76,12 +76,12 @@ impl Worker {
     fn start(server: &ServerProcess, ledger: &Arc<Ledger>, seed: u64) -> Self {
         let builder = Client::builder(server.url()).auth(Auth::jwt(server.token()));
         let client = builder.build().unwrap();
-        let (ledger, mut numbers) = (Arc::clone(ledger), SeededRng::seeded(seed));
+        let (ledger, mut rng) = (Arc::clone(ledger), SeededRng::seeded(seed));
         let handler = move |event| {
             let ledger = Arc::clone(&ledger);
-            let (turns, fails) = (numbers.below(4), numbers.below(FAILING) == 0);
+            let (yields, fails) = (rng.below(4), rng.below(FAILING) == 0);
             async move {
-                for _ in 0..turns {
+                for _ in 0..yields {
                     tokio::task::yield_now().await;
                 }
                 if fails {
@@ -98,10 +98,10 @@ impl Worker {
     /// Aborts the worker at an arbitrary point, without notifying the server.
     async fn kill(self) {
         self.task.abort();
-        let ended = self.task.await;
+        let outcome = self.task.await;
         assert!(
-            ended.as_ref().is_err_and(|error| error.is_cancelled()),
-            "{ended:?}"
+            outcome.as_ref().is_err_and(|error| error.is_cancelled()),
+            "{outcome:?}"
         );
         self.client.break_connection();
         self.client.close().await;
@@ -141,15 +141,15 @@ async fn i17_no_message_is_lost_or_reordered_when_workers_and_server_are_killed(
     let (sessions, session) = watch::channel(server.session());
     let writers = JoinSet::from_iter((0..WRITERS).map(|n| write(session.clone(), n, size)));
 
-    let (ledger, mut numbers) = (Arc::new(Ledger::default()), SeededRng::seeded(17));
+    let (ledger, mut rng) = (Arc::new(Ledger::default()), SeededRng::seeded(17));
     let (mut workers, mut worker_kills, mut server_kills) = (Vec::new(), 0, 0);
     let mut handled = 0;
     while handled < total {
         while (workers.len() as u64) < WORKERS {
-            workers.push(Worker::start(&server, &ledger, numbers.next()));
+            workers.push(Worker::start(&server, &ledger, rng.next()));
         }
-        let goal = total.min(handled + 1 + numbers.below(size.worker_life));
-        while handled < goal && !workers.iter().all(|worker| worker.task.is_finished()) {
+        let target = total.min(handled + 1 + rng.below(size.worker_life));
+        while handled < target && !workers.iter().all(|worker| worker.task.is_finished()) {
             tokio::time::sleep(POLL).await;
             assert_eq!(*ledger.out_of_order.lock().unwrap(), []);
             handled = ledger.handled.load(Ordering::Relaxed);
@@ -168,13 +168,13 @@ async fn i17_no_message_is_lost_or_reordered_when_workers_and_server_are_killed(
             server = server.start_again().await;
             sessions.send_replace(server.session());
         } else {
-            let victim = numbers.below(WORKERS) as usize;
+            let victim = rng.below(WORKERS) as usize;
             workers.swap_remove(victim).kill().await;
             worker_kills += 1;
         }
     }
     writers.join_all().await;
-    workers.push(Worker::start(&server, &ledger, numbers.next()));
+    workers.push(Worker::start(&server, &ledger, rng.next()));
     let state = "SELECT messages, lag, missed FROM system.topics";
     while server.sql_ok(state).await["results"][0]["rows"][0][1] != "0" {
         tokio::time::sleep(POLL).await;

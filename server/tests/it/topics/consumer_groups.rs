@@ -141,8 +141,8 @@ async fn waits_are_limited_and_end_with_their_topic() {
     assert_eq!(rejected.code(), Some("RATE_LIMIT_EXCEEDED"));
     worker.query_over_socket("SELECT 1", &[]).await.unwrap();
     node.sql_ok("root", "DROP TOPIC ai.news").await;
-    while let Some(ended) = waits.next().await {
-        assert_eq!(ended.unwrap_err().code(), Some("NOT_FOUND"));
+    while let Some(outcome) = waits.next().await {
+        assert_eq!(outcome.unwrap_err().code(), Some("NOT_FOUND"));
     }
     node.stop().await;
 }

@@ -163,7 +163,7 @@ async fn errors_have_a_message_and_a_code() {
         assert_eq!((found, &response["code"]), (status, &json!(code)), "{body}");
         assert!(response["error"].is_string());
     }
-    let nobody = TestResponse::of(node.post("/v1/api/topics/ack").json(&ack(0))).await;
-    assert_eq!(nobody.status, 401);
+    let anonymous = TestResponse::of(node.post("/v1/api/topics/ack").json(&ack(0))).await;
+    assert_eq!(anonymous.status, 401);
     node.stop().await;
 }

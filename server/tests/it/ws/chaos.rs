@@ -24,12 +24,12 @@ fn client(proxy: &Proxy, token: &str) -> Client {
             delay_max_ms: 500,
             attempts_max: None,
         })
-        .heartbeat(patient())
+        .heartbeat(lenient_heartbeat())
         .build()
         .unwrap()
 }
 
-fn patient() -> HeartbeatOptions {
+fn lenient_heartbeat() -> HeartbeatOptions {
     let guard_ms = u64::try_from(HANG_TIMEOUT.as_millis()).unwrap();
     HeartbeatOptions {
         idle_ms: guard_ms,
@@ -57,8 +57,8 @@ async fn converges_to(live: &mut Live, columns: &[&str], selected: &Value, name:
         }
         match tokio::time::timeout(HANG_TIMEOUT, live.next()).await {
             Ok(Some(Ok(_))) => {}
-            ended => panic!(
-                "{name}: {ended:?} in {:?} with\n{:?}\ninstead of\n{selected:?}",
+            other => panic!(
+                "{name}: {other:?} in {:?} with\n{:?}\ninstead of\n{selected:?}",
                 live.status(),
                 cells(&live.rows(), columns)
             ),

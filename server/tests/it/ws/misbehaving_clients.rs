@@ -76,7 +76,7 @@ async fn run(server: &ServerProcess, seeds: std::ops::Range<u64>) {
         .for_each_concurrent(PARALLEL, |seed| async move {
             let mut sequence = Sequence {
                 seed,
-                numbers: SeededRng::seeded(seed + 1),
+                rng: SeededRng::seeded(seed + 1),
                 url: server.url(),
                 token: server.token(),
             };
@@ -88,7 +88,7 @@ async fn run(server: &ServerProcess, seeds: std::ops::Range<u64>) {
 /// The randomized behaviour of one client.
 struct Sequence<'a> {
     seed: u64,
-    numbers: SeededRng,
+    rng: SeededRng,
     url: &'a str,
     token: &'a str,
 }
@@ -113,7 +113,7 @@ impl Outcome {
 
 impl Sequence<'_> {
     async fn run(&mut self) {
-        match self.numbers.below(24) {
+        match self.rng.below(24) {
             0 => self.unauthenticated_sends_a_request().await,
             1 => self.unauthenticated_sends_garbage().await,
             2 => self.unauthenticated_sends_bad_credentials().await,
@@ -178,13 +178,13 @@ impl Sequence<'_> {
     }
 
     /// Asserts that the server closes the socket with this code.
-    async fn assert_closed(&self, socket: &mut RawSocket, wanted: u16) {
+    async fn assert_closed(&self, socket: &mut RawSocket, expected: u16) {
         let outcome = self.outcome(socket).await;
-        assert_eq!(outcome.closed, Some(wanted), "{}: {outcome:?}", self.seed);
+        assert_eq!(outcome.closed, Some(expected), "{}: {outcome:?}", self.seed);
     }
 
     /// Asserts that the server sends one of these error codes. It may or may not close the socket.
-    async fn assert_rejected(&self, socket: &mut RawSocket, wanted: &[&str]) {
+    async fn assert_rejected(&self, socket: &mut RawSocket, expected: &[&str]) {
         let outcome = self.outcome(socket).await;
         let codes = outcome.codes();
         assert!(
@@ -193,7 +193,7 @@ impl Sequence<'_> {
             self.seed
         );
         for code in codes {
-            assert!(wanted.contains(&code), "{}: {outcome:?}", self.seed);
+            assert!(expected.contains(&code), "{}: {outcome:?}", self.seed);
         }
     }
 
@@ -210,12 +210,12 @@ impl Sequence<'_> {
 
     /// Returns a number in `0..end`.
     fn size(&mut self, end: usize) -> usize {
-        usize::try_from(self.numbers.below(end as u64)).unwrap()
+        usize::try_from(self.rng.below(end as u64)).unwrap()
     }
 
     fn bytes(&mut self, max: usize) -> Vec<u8> {
         (0..self.size(max))
-            .map(|_| self.numbers.next().to_le_bytes()[0])
+            .map(|_| self.rng.next().to_le_bytes()[0])
             .collect()
     }
 
@@ -235,8 +235,8 @@ impl Sequence<'_> {
     fn mutated(&mut self, mut bytes: Vec<u8>) -> Vec<u8> {
         for _ in 0..=self.size(4) {
             let at = self.size(bytes.len());
-            match self.numbers.below(4) {
-                0 => bytes[at] = self.numbers.next().to_le_bytes()[0],
+            match self.rng.below(4) {
+                0 => bytes[at] = self.rng.next().to_le_bytes()[0],
                 1 if bytes.len() > 1 => {
                     bytes.remove(at);
                 }
@@ -256,7 +256,7 @@ impl Sequence<'_> {
     }
 
     /// Waits for the error or close directly, because an unauthenticated client cannot use a ping.
-    async fn assert_unauthenticated_is_rejected(&self, socket: &mut RawSocket, wanted: &[&str]) {
+    async fn assert_unauthenticated_is_rejected(&self, socket: &mut RawSocket, expected: &[&str]) {
         let received = socket.next().await;
         match received {
             Received::Close(Some(code)) => assert!(CLOSES.contains(&code), "{}: {code}", self.seed),
@@ -267,7 +267,7 @@ impl Sequence<'_> {
                 assert_known(&message);
                 let code = message["code"].as_str().unwrap_or_default();
                 assert!(
-                    wanted.contains(&code) || message["type"] == "auth_error",
+                    expected.contains(&code) || message["type"] == "auth_error",
                     "{}: {message}",
                     self.seed
                 );
@@ -277,8 +277,8 @@ impl Sequence<'_> {
 
     async fn unauthenticated_sends_garbage(&mut self) {
         let mut socket = self.unauthenticated().await;
-        let text = match self.numbers.below(4) {
-            0 => message(&mut self.numbers),
+        let text = match self.rng.below(4) {
+            0 => message(&mut self.rng),
             1 => r#"{"type":"authenticate","method":"jwt","tok"#.to_owned(),
             2 => "[".repeat(5_000),
             _ => String::new(),
@@ -365,7 +365,7 @@ impl Sequence<'_> {
     async fn known_peer_names_unknown_ids(&mut self) {
         let mut socket = self.authenticated("json").await;
         for _ in 0..=self.size(10) {
-            let id = message(&mut self.numbers);
+            let id = message(&mut self.rng);
             let kind = self.pick(&["next_batch", "unsubscribe"]);
             socket
                 .send_message(&json!({"type": kind, "subscription_id": id}))
@@ -472,15 +472,15 @@ impl Sequence<'_> {
         }
         let outcome = self.assert_open(&mut socket).await;
         for code in outcome.codes() {
-            let wanted = ["INVALID_SQL", "UNSUPPORTED", "NOT_FOUND"];
-            assert!(wanted.contains(&code), "{}: {outcome:?}", self.seed);
+            let expected = ["INVALID_SQL", "UNSUPPORTED", "NOT_FOUND"];
+            assert!(expected.contains(&code), "{}: {outcome:?}", self.seed);
         }
     }
 
     async fn known_peer_floods(&mut self) {
         let mut socket = self.authenticated("json").await;
         let mut bytes = Vec::new();
-        let frame = match self.numbers.below(3) {
+        let frame = match self.rng.below(3) {
             0 => Frame::new(PING, "x"),
             1 => Frame::new(PONG, "x"),
             _ => Frame::new(TEXT, r#"{"type":"next_batch","subscription_id":"none"}"#),
@@ -527,7 +527,7 @@ impl Sequence<'_> {
 
     async fn known_peer_sends_too_much(&mut self) {
         let mut socket = self.authenticated("json").await;
-        if self.numbers.below(2) == 0 {
+        if self.rng.below(2) == 0 {
             let bytes = self.pick(&[1_048_577, 1 << 30, 1 << 62]);
             socket
                 .send_frame(&Frame::new(TEXT, "").declared(bytes))
@@ -549,7 +549,7 @@ impl Sequence<'_> {
         let whole = Frame::new(TEXT, self.valid_message().to_string()).bytes();
         let end = self.size(whole.len());
         socket.send(&whole[..end]).await;
-        if self.numbers.below(2) == 0 {
+        if self.rng.below(2) == 0 {
             socket
                 .send_frame(&Frame::new(TEXT, vec![b' '; 1_000_000]).more())
                 .await;
@@ -566,14 +566,14 @@ impl Sequence<'_> {
                 .send_message(&json!({"type": "subscribe", "subscription": subscription}))
                 .await;
         }
-        if self.numbers.below(2) == 0 {
+        if self.rng.below(2) == 0 {
             socket.next().await;
         }
     }
 
     async fn known_peer_sends_bad_messagepack(&mut self) {
         let mut socket = self.authenticated("msgpack").await;
-        let bytes = match self.numbers.below(3) {
+        let bytes = match self.rng.below(3) {
             0 => self.bytes(200),
             1 => {
                 let bomb = [0xdf_u8, 0xff, 0xff, 0xff, 0xff];
@@ -590,7 +590,7 @@ impl Sequence<'_> {
 
     async fn known_peer_queries_garbage(&mut self) {
         let mut socket = self.authenticated("json").await;
-        let sql = message(&mut self.numbers);
+        let sql = message(&mut self.rng);
         let params = self.pick(&[json!(null), json!([]), json!([1, "x", null, {"a": 1}])]);
         let query = json!({"type": "query", "id": sql, "sql": sql, "params": params, "namespace_id": "no\u{0}such"});
         socket.send_message(&query).await;

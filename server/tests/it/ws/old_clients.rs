@@ -35,8 +35,8 @@ async fn a_client_that_turns_compression_off_works_unchanged() {
 struct Player {
     node: TestNode,
     client: Option<Client>,
-    form: Serialization,
-    remembered: BTreeMap<String, u64>,
+    serialization: Serialization,
+    captured: BTreeMap<String, u64>,
 }
 
 impl Player {
@@ -47,8 +47,8 @@ impl Player {
         Self {
             node,
             client: None,
-            form: Serialization::Json,
-            remembered: BTreeMap::new(),
+            serialization: Serialization::Json,
+            captured: BTreeMap::new(),
         }
     }
 
@@ -62,23 +62,23 @@ impl Player {
         self.node.stop().await;
     }
 
-    async fn step(&mut self, step: &Value, place: &str) {
+    async fn step(&mut self, step: &Value, location: &str) {
         if let Some(connect) = step.get("connect") {
             self.connect(connect).await;
         } else if let Some(message) = step.get("send") {
             self.send(message).await;
         } else if let Some(expected) = step.get("receive") {
             let delivery = self.receive().await;
-            self.check_carrier(&delivery, step.get("as"), place);
+            self.check_encoding(&delivery, step.get("as"), location);
             let received = &delivery.message;
             assert!(
-                matches(expected, received, &mut self.remembered),
-                "{place}: expected {expected}\nreceived {received}"
+                matches(expected, received, &mut self.captured),
+                "{location}: expected {expected}\nreceived {received}"
             );
         } else if let Some(sql) = step.get("sql") {
             self.node.sql_ok("root", sql.as_str().unwrap()).await;
         } else {
-            assert_eq!(step["disconnect"], true, "{place}: {step}");
+            assert_eq!(step["disconnect"], true, "{location}: {step}");
             self.client = None;
         }
     }
@@ -90,7 +90,7 @@ impl Player {
             None => None,
         };
         self.client = Some(Client::connect(&self.node.url(), query, token.as_deref()).await);
-        self.form = if query.contains("msgpack") {
+        self.serialization = if query.contains("msgpack") {
             Serialization::Msgpack
         } else {
             Serialization::Json
@@ -108,27 +108,31 @@ impl Player {
                 .send_frame(Message::text(filled.to_string()))
                 .await;
         } else {
-            let form = self.form;
+            let form = self.serialization;
             self.client().set_serialization(form);
             self.client().send_unchecked(filled).await;
         }
     }
 
     async fn receive(&mut self) -> Delivery {
-        let form = self.form;
+        let form = self.serialization;
         self.client().set_serialization(form);
         let received = self.client().receive().await;
         received.unwrap_or_else(|ending| panic!("{ending:?}"))
     }
 
-    fn check_carrier(&self, delivery: &Delivery, wanted: Option<&Value>, place: &str) {
-        let carrier = match (wanted.and_then(Value::as_str), self.form) {
+    fn check_encoding(&self, delivery: &Delivery, wanted: Option<&Value>, location: &str) {
+        let encoding = match (wanted.and_then(Value::as_str), self.serialization) {
             (Some("text"), _) | (None, Serialization::Json) => FrameEncoding::Text,
             (Some("gzip"), _) => FrameEncoding::Gzip,
             (None, Serialization::Msgpack) => FrameEncoding::Binary,
-            (other, _) => panic!("{place}: {other:?}"),
+            (other, _) => panic!("{location}: {other:?}"),
         };
-        assert_eq!(delivery.carrier, carrier, "{place}: {}", delivery.message);
+        assert_eq!(
+            delivery.encoding, encoding,
+            "{location}: {}",
+            delivery.message
+        );
     }
 
     /// Returns a message to send, with the captured values substituted.
@@ -136,7 +140,7 @@ impl Player {
         match message {
             Value::String(text) if text == "<password>" => USER_PASSWORD.into(),
             Value::String(text) => match text.strip_prefix("<number:") {
-                Some(name) => self.remembered[name.trim_end_matches('>')].into(),
+                Some(name) => self.captured[name.trim_end_matches('>')].into(),
                 None => text.as_str().into(),
             },
             Value::Array(items) => items.iter().map(|item| self.filled(item)).collect(),
@@ -150,7 +154,7 @@ impl Player {
 }
 
 /// Returns whether a message has exactly the expected fields, types and values.
-fn matches(expected: &Value, received: &Value, remembered: &mut BTreeMap<String, u64>) -> bool {
+fn matches(expected: &Value, received: &Value, captured: &mut BTreeMap<String, u64>) -> bool {
     match (expected, received) {
         (Value::String(text), _) if text.starts_with('<') && text.ends_with('>') => {
             let (kind, name) = match text[1..text.len() - 1].split_once(':') {
@@ -167,7 +171,7 @@ fn matches(expected: &Value, received: &Value, remembered: &mut BTreeMap<String,
                 return false;
             };
             match name {
-                Some(name) => *remembered.entry(name.to_owned()).or_insert(number) == number,
+                Some(name) => *captured.entry(name.to_owned()).or_insert(number) == number,
                 None => true,
             }
         }
@@ -176,14 +180,14 @@ fn matches(expected: &Value, received: &Value, remembered: &mut BTreeMap<String,
                 && expected
                     .iter()
                     .zip(received)
-                    .all(|(expected, received)| matches(expected, received, remembered))
+                    .all(|(expected, received)| matches(expected, received, captured))
         }
         (Value::Object(expected), Value::Object(received)) => {
             expected.len() == received.len()
                 && expected.iter().all(|(name, expected)| {
                     received
                         .get(name)
-                        .is_some_and(|received| matches(expected, received, remembered))
+                        .is_some_and(|received| matches(expected, received, captured))
                 })
         }
         (expected, received) => expected == received,

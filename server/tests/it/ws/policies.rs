@@ -27,9 +27,9 @@ async fn chat() -> TestNode {
 }
 
 /// Returns the number of cases for randomized tests. `KALAM_PROPERTY_CASES` overrides the default.
-fn cases(usually: u64) -> u64 {
-    let asked = std::env::var("KALAM_PROPERTY_CASES").ok();
-    asked.and_then(|n| n.parse().ok()).unwrap_or(usually)
+fn cases(default: u64) -> u64 {
+    let configured = std::env::var("KALAM_PROPERTY_CASES").ok();
+    configured.and_then(|n| n.parse().ok()).unwrap_or(default)
 }
 
 async fn post(node: &TestNode, room: u32, id: u32) {
@@ -189,7 +189,7 @@ async fn i16_bulk_deletes_of_cold_memberships_resync_too() {
 }
 
 #[tokio::test]
-async fn a_client_without_resync_is_told_to_subscribe_again() {
+async fn a_client_without_resync_gets_an_error_and_must_subscribe_again() {
     let node = chat().await;
     let mut alice = Client::open_with(&node, "alice", Value::Null).await;
     alice.subscribe("all", ALL).await;

@@ -151,7 +151,7 @@ pub struct RawSocket {
     stream: TcpStream,
     received: Vec<u8>,
     /// The opcode and payload of a partly received message.
-    begun: Option<(u8, Vec<u8>)>,
+    partial_message: Option<(u8, Vec<u8>)>,
     /// The status line and headers of the upgrade response.
     pub head: String,
 }
@@ -201,7 +201,7 @@ impl RawSocket {
         let mut socket = Self {
             stream,
             received: Vec::new(),
-            begun: None,
+            partial_message: None,
             head: String::new(),
         };
         socket.send(request).await;
@@ -250,7 +250,7 @@ impl RawSocket {
     }
 
     /// Sends the bytes in separate writes of `size` bytes.
-    pub async fn send_in_chops(&mut self, bytes: &[u8], size: usize) {
+    pub async fn send_in_chunks(&mut self, bytes: &[u8], size: usize) {
         for chop in bytes.chunks(size) {
             self.send(chop).await;
             tokio::task::yield_now().await;
@@ -289,23 +289,25 @@ impl RawSocket {
                 Some(control(opcode, payload))
             }
             TEXT | BINARY => {
-                assert!(self.begun.is_none(), "a message inside another");
+                assert!(self.partial_message.is_none(), "a message inside another");
                 if fin {
                     return Some(data(opcode, payload));
                 }
-                self.begun = Some((opcode, payload));
+                self.partial_message = Some((opcode, payload));
                 None
             }
             CONTINUATION => {
-                let (_, begun) = self
-                    .begun
+                let (_, buffered) = self
+                    .partial_message
                     .as_mut()
                     .expect("a continuation frame follows a fragment");
-                begun.extend_from_slice(&payload);
+                buffered.extend_from_slice(&payload);
                 if !fin {
                     return None;
                 }
-                self.begun.take().map(|(opcode, all)| data(opcode, all))
+                self.partial_message
+                    .take()
+                    .map(|(opcode, all)| data(opcode, all))
             }
             opcode => panic!("the server sent opcode {opcode}"),
         }

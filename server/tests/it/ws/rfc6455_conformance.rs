@@ -81,7 +81,7 @@ enum ExpectedClose {
 }
 
 const PROTOCOL_ERROR: ExpectedClose = ExpectedClose::Failed(&[1002]);
-const NO_UTF8: ExpectedClose = ExpectedClose::Failed(&[1007]);
+const INVALID_UTF8: ExpectedClose = ExpectedClose::Failed(&[1007]);
 
 /// A test case: the frames to send and the expected response.
 #[derive(Clone, Debug)]
@@ -90,7 +90,7 @@ struct Case {
     form: MessageFormat,
     sent: Vec<Sent>,
     /// The number of `ping` messages that get a response.
-    answers: usize,
+    responses: usize,
     /// The expected payloads of the pong frames, in order.
     pongs: Vec<Vec<u8>>,
     end: ExpectedClose,
@@ -100,7 +100,7 @@ struct Case {
 struct Sent {
     bytes: Vec<u8>,
     /// The number of bytes per write.
-    chop: usize,
+    chunk_bytes: usize,
 }
 
 impl Case {
@@ -109,7 +109,7 @@ impl Case {
             number: number.into(),
             form,
             sent: Vec::new(),
-            answers: 0,
+            responses: 0,
             pongs: Vec::new(),
             end: ExpectedClose::Normal,
         }
@@ -122,8 +122,8 @@ impl Case {
     /// Sends a frame in a separate write.
     fn frame(mut self, frame: &Frame) -> Self {
         let bytes = frame.bytes();
-        let chop = bytes.len();
-        self.sent.push(Sent { bytes, chop });
+        let chunk_bytes = bytes.len();
+        self.sent.push(Sent { bytes, chunk_bytes });
         self
     }
 
@@ -134,7 +134,7 @@ impl Case {
     /// Sends a `ping` message in one frame, and expects a response.
     fn ping(mut self, size: usize) -> Self {
         let frame = Frame::new(self.form.opcode(), self.form.ping(size));
-        self.answers += 1;
+        self.responses += 1;
         self.frame(&frame)
     }
 
@@ -142,21 +142,21 @@ impl Case {
     fn in_one_write(mut self) -> Self {
         let bytes: Vec<u8> = self.sent.drain(..).flat_map(|sent| sent.bytes).collect();
         self.sent = vec![Sent {
-            chop: bytes.len(),
+            chunk_bytes: bytes.len(),
             bytes,
         }];
         self
     }
 
     /// Sends all frames in writes of `size` bytes.
-    fn in_chops(mut self, size: usize) -> Self {
+    fn in_chunks(mut self, size: usize) -> Self {
         self = self.in_one_write();
-        self.sent[0].chop = size;
+        self.sent[0].chunk_bytes = size;
         self
     }
 
-    fn answers(mut self, count: usize) -> Self {
-        self.answers = count;
+    fn responses(mut self, count: usize) -> Self {
+        self.responses = count;
         self
     }
 
@@ -179,7 +179,7 @@ impl Case {
         vec![
             way(self.clone(), "frame by frame"),
             way(self.clone().in_one_write(), "in one write"),
-            way(self.clone().in_chops(1), "byte by byte"),
+            way(self.clone().in_chunks(1), "byte by byte"),
         ]
     }
 
@@ -193,7 +193,7 @@ impl Case {
             json!({"serialization": serialization, "compression": "none", "features": ["pong"]});
         socket.authenticate(token, &protocol).await;
         for sent in &self.sent {
-            socket.send_in_chops(&sent.bytes, sent.chop).await;
+            socket.send_in_chunks(&sent.bytes, sent.chunk_bytes).await;
         }
         if self.end == ExpectedClose::Normal {
             socket.send_frame(&Frame::close(1000, "")).await;
@@ -208,7 +208,7 @@ impl Case {
     fn check(&self, actual: &ReceivedFrames) {
         let number = &self.number;
         assert_eq!(
-            actual.answers, self.answers,
+            actual.responses, self.responses,
             "{number}: responses: {actual:?}"
         );
         assert_eq!(actual.pongs, self.pongs, "{number}: pongs");
@@ -228,7 +228,7 @@ impl Case {
 /// The received frames, grouped by kind because control frames may overtake messages.
 #[derive(Debug, Default)]
 struct ReceivedFrames {
-    answers: usize,
+    responses: usize,
     pongs: Vec<Vec<u8>>,
     errors: Vec<Value>,
     /// The codes of the close frames.
@@ -244,7 +244,7 @@ impl ReceivedFrames {
                 "{number}: {message} after the close"
             );
             match message["type"].as_str() {
-                Some("pong") => self.answers += 1,
+                Some("pong") => self.responses += 1,
                 Some("error") => self.errors.push(message),
                 _ => panic!("{number}: {message}"),
             }

@@ -29,7 +29,7 @@ pub enum FrameEncoding {
 #[derive(Clone, Debug)]
 pub struct Delivery {
     pub message: Value,
-    pub carrier: FrameEncoding,
+    pub encoding: FrameEncoding,
     /// The size before decompression. `message_bytes` is the size after it.
     pub frame_bytes: usize,
     pub message_bytes: usize,
@@ -132,12 +132,12 @@ impl Client {
             message["protocol"] = protocol;
         }
         self.send(message).await;
-        let answer = self
+        let response = self
             .next_where(|message| {
                 is_type(message, "auth_success") || is_type(message, "auth_error")
             })
             .await;
-        assert_eq!(answer["type"], "auth_success", "{answer}");
+        assert_eq!(response["type"], "auth_success", "{response}");
         if msgpack {
             self.set_serialization(Serialization::Msgpack);
         }
@@ -149,8 +149,8 @@ impl Client {
     }
 
     pub async fn send(&mut self, message: Value) {
-        let sound = serde_json::from_value::<ClientMessage>(message.clone());
-        assert!(sound.is_ok(), "{sound:?}: {message}");
+        let parsed = serde_json::from_value::<ClientMessage>(message.clone());
+        assert!(parsed.is_ok(), "{parsed:?}: {message}");
         self.send_unchecked(message).await;
     }
 
@@ -411,14 +411,14 @@ pub fn is_type(message: &Value, wanted: &str) -> bool {
 
 fn delivery(
     message: Value,
-    carrier: FrameEncoding,
+    encoding: FrameEncoding,
     frame_bytes: usize,
     message_bytes: usize,
 ) -> Delivery {
     assert_known(&message);
     Delivery {
         message,
-        carrier,
+        encoding,
         frame_bytes,
         message_bytes,
     }

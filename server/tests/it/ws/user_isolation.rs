@@ -273,8 +273,8 @@ async fn i8_subscriptions_of_every_form_send_each_user_only_their_own_rows() {
     let mut all_seqs = [seqs(&node, "alice").await, seqs(&node, "bob").await];
     let mut listeners = Vec::new();
     for me in USERS {
-        let theirs = &all_seqs[usize::from(me == "alice")];
-        let seq = *theirs.first().unwrap();
+        let other_seqs = &all_seqs[usize::from(me == "alice")];
+        let seq = *other_seqs.first().unwrap();
         for form in [Serialization::Json, Serialization::Msgpack] {
             listeners.push(Listener::open(&node, me, form, seq).await);
         }

@@ -152,7 +152,7 @@ impl RunningJoin {
             emits_build_rows_last: emits_build_rows_last(&self.join),
             context,
             join: self.join,
-            ended: finished_metrics,
+            finished_metrics,
         };
         let schema = joined.join.schema();
         let batches = stream::try_unfold(joined, |mut joined: LaneStream| async move {
@@ -190,7 +190,7 @@ struct LaneStream {
     emits_build_rows_last: bool,
     context: Arc<TaskContext>,
     join: Arc<dyn ExecutionPlan>,
-    ended: Option<Arc<Mutex<MetricsSet>>>,
+    finished_metrics: Option<Arc<Mutex<MetricsSet>>>,
 }
 
 impl LaneStream {
@@ -232,7 +232,9 @@ impl Drop for LaneStream {
         let mut probe = self.probe.lock();
         (probe.input, probe.pending) = (None, None);
         drop(probe);
-        if let (Some(finished_metrics), Some(metrics)) = (&self.ended, self.join.metrics()) {
+        if let (Some(finished_metrics), Some(metrics)) =
+            (&self.finished_metrics, self.join.metrics())
+        {
             finished_metrics.lock().extend(metrics);
         }
     }
@@ -275,7 +277,7 @@ impl ProbePartition {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<RecordBatch>>> {
         let (batch, bytes) = match self.pending.take() {
-            Some(waiting) => waiting,
+            Some(pending) => pending,
             None => {
                 let Some(input) = &mut self.input else {
                     return Poll::Ready(None);

@@ -13,7 +13,7 @@ use datafusion::common::{Result, ScalarValue};
 
 /// The assumed size of a value whose type has no fixed width and is not measured. Views and dictionary keys are copied
 /// without the data that they refer to.
-const CELL_BYTES: usize = 16;
+const DEFAULT_VALUE_BYTES: usize = 16;
 
 /// Returns whether any column has a variable size, so that rows can be large.
 pub(super) fn has_variable_size_rows(schema: &Schema) -> bool {
@@ -75,7 +75,7 @@ pub(super) fn largest_value_bytes(array: &dyn Array) -> usize {
             Some((longest, items)) => longest
                 .saturating_mul(largest_value_bytes(items.as_ref()))
                 .min(total_bytes(items.as_ref())),
-            None => cell_bytes(other),
+            None => fixed_value_bytes(other),
         },
     }
 }
@@ -93,13 +93,13 @@ pub(super) fn total_bytes(array: &dyn Array) -> usize {
         }
         other => match lists(array) {
             Some((_, items)) => total_bytes(items.as_ref()),
-            None => array.len() * cell_bytes(other),
+            None => array.len() * fixed_value_bytes(other),
         },
     }
 }
 
-fn cell_bytes(data_type: &DataType) -> usize {
-    data_type.primitive_width().unwrap_or(CELL_BYTES)
+fn fixed_value_bytes(data_type: &DataType) -> usize {
+    data_type.primitive_width().unwrap_or(DEFAULT_VALUE_BYTES)
 }
 
 /// Returns the length of the longest list and the elements of all lists, or `None` if the values are not lists.

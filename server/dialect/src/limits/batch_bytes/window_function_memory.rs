@@ -112,14 +112,14 @@ fn constant_bytes(operator: &Arc<dyn ExecutionPlan>) -> Result<usize> {
     let mut add = |expr: &Arc<dyn PhysicalExpr>| -> Result<TreeNodeRecursion> {
         // A row receives only one of several alternative constants, such as the branches of a CASE, so only the largest
         // counts.
-        let mut most = 0_usize;
+        let mut largest = 0_usize;
         expr.apply(|part| {
             if let Some(literal) = part.downcast_ref::<Literal>() {
-                most = most.max(value_bytes(literal.value())?);
+                largest = largest.max(value_bytes(literal.value())?);
             }
             Ok(TreeNodeRecursion::Continue)
         })?;
-        bytes += most;
+        bytes += largest;
         Ok(TreeNodeRecursion::Continue)
     };
     operator.apply_expressions(&mut add)?;

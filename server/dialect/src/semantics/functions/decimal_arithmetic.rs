@@ -40,9 +40,9 @@ pub(crate) fn decimal_of(unscaled: i128, scale: i8) -> Result<Decimal, kalam_sql
 
 fn exact_digits(data_type: &ArrowType) -> Result<PrecisionScale> {
     // The optimizer probes predicates with all-NULL columns of type `Null`.
-    let of_null = data_type.is_null().then(|| PrecisionScale::of(0.into()));
+    let null_digits = data_type.is_null().then(|| PrecisionScale::of(0.into()));
     digits_of(data_type)
-        .or(of_null)
+        .or(null_digits)
         .ok_or_else(|| plan_datafusion_err!("expected a DECIMAL, got {data_type}"))
 }
 
@@ -82,11 +82,11 @@ impl Kernel for DecimalOperator {
     fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
         let (left, right) = (as_decimals(&columns[0])?, as_decimals(&columns[1])?);
         // If the result type can hold every result, Arrow's kernels are exact, return the same type, and are faster.
-        let has_room = exact_digits(result)?.precision < Decimal::PRECISION_MAX;
+        let fits = exact_digits(result)?.precision < Decimal::PRECISION_MAX;
         match self.0 {
-            Arithmetic::Add if has_room => return Ok(numeric::add(&left, &right)?),
-            Arithmetic::Subtract if has_room => return Ok(numeric::sub(&left, &right)?),
-            Arithmetic::Multiply if has_room => return Ok(numeric::mul(&left, &right)?),
+            Arithmetic::Add if fits => return Ok(numeric::add(&left, &right)?),
+            Arithmetic::Subtract if fits => return Ok(numeric::sub(&left, &right)?),
+            Arithmetic::Multiply if fits => return Ok(numeric::mul(&left, &right)?),
             _ => {}
         }
         let (left_scale, right_scale, scale) =

@@ -77,9 +77,9 @@ impl Kernel for SeriesValues {
 }
 
 fn item_type(types: &[ArrowType]) -> Result<ArrowType> {
-    let is_whole = |own: &ArrowType| own.is_integer() || own.is_null();
+    let is_integer = |own: &ArrowType| own.is_integer() || own.is_null();
     match types {
-        [_, _] | [_, _, _] if types.iter().all(is_whole) => Ok(ArrowType::Int64),
+        [_, _] | [_, _, _] if types.iter().all(is_integer) => Ok(ArrowType::Int64),
         [start, _, _] if !types.iter().any(ArrowType::is_numeric) => Ok(time_type(start)),
         _ => plan_err!(
             "generate_series takes two or three integers, or two timestamps and an interval"

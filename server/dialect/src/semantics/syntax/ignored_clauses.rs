@@ -45,7 +45,7 @@ impl<F: Fn(&str) -> FunctionKind> VisitorMut for ClauseChecker<F> {
     type Break = Error;
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
-        let settled = match expr {
+        let checked = match expr {
             Expr::Function(function) => self.check(function),
             Expr::Like {
                 pattern,
@@ -59,7 +59,7 @@ impl<F: Fn(&str) -> FunctionKind> VisitorMut for ClauseChecker<F> {
             } => unescape(pattern, escape_char),
             _ => Ok(()),
         };
-        match settled {
+        match checked {
             Ok(()) => ControlFlow::Continue(()),
             Err(error) => ControlFlow::Break(error),
         }

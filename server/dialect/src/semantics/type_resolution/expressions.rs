@@ -140,7 +140,7 @@ impl<'a> ExprScope<'a> {
             return TypeInfo::new(ArrowType::Boolean, Origin::Plain);
         }
         // `None` stands for [`Origin::Declared`].
-        let made_of = match expr {
+        let operand_origin = match expr {
             Expr::Column(column) | Expr::OuterReferenceColumn(_, column) => {
                 self.find(column).map(|(input, at)| input.origins[at])
             }
@@ -157,7 +157,7 @@ impl<'a> ExprScope<'a> {
         };
         TypeInfo::new(
             expr.get_type(&self.schema).unwrap_or(ArrowType::Null),
-            made_of.unwrap_or_default(),
+            operand_origin.unwrap_or_default(),
         )
     }
 
@@ -259,8 +259,8 @@ fn arithmetic(operator: Arithmetic, sides: &mut [Operand<'_>]) -> Result<Option<
     )?;
     let is_exact =
         |side: &Operand<'_>| digits_of(side.data_type()).is_some() || side.data_type().is_null();
-    let of_decimals = sides.iter().any(Operand::is_decimal) && sides.iter().all(is_exact);
-    Ok(of_decimals.then(|| function_calls::call(DecimalOperator(operator), sides)))
+    let is_decimal_arithmetic = sides.iter().any(Operand::is_decimal) && sides.iter().all(is_exact);
+    Ok(is_decimal_arithmetic.then(|| function_calls::call(DecimalOperator(operator), sides)))
 }
 
 /// Resolves a CASE expression and returns the types of its results.

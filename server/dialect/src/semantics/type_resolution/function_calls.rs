@@ -165,10 +165,10 @@ fn from_epoch_seconds(seconds: &mut Operand<'_>) -> Expr {
 
 /// Moves the operands out of their expression into a call of `function`.
 pub(super) fn call(function: impl Kernel, args: &mut [Operand<'_>]) -> Expr {
-    function.call(taken(args))
+    function.call(take_arguments(args))
 }
 
-fn taken(args: &mut [Operand<'_>]) -> Vec<Expr> {
+fn take_arguments(args: &mut [Operand<'_>]) -> Vec<Expr> {
     args.iter_mut().map(|arg| take(arg.expr)).collect()
 }
 
@@ -214,7 +214,7 @@ fn truncated(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Option<Expr> {
     };
     let precision = (own.integer_digits() + scale).max(1);
     Some(cast(
-        function.call(taken(args)),
+        function.call(take_arguments(args)),
         decimal_type(PrecisionScale { precision, scale }),
     ))
 }

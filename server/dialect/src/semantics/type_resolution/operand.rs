@@ -36,8 +36,8 @@ pub(super) struct TypeInfo {
 
 impl TypeInfo {
     /// Creates the type information of an expression whose operands have the origin `operand_origin`.
-    pub fn new(data_type: ArrowType, made_of: Origin) -> Self {
-        let origin = match (&data_type, made_of) {
+    pub fn new(data_type: ArrowType, operand_origin: Origin) -> Self {
+        let origin = match (&data_type, operand_origin) {
             (ArrowType::Decimal128(..), Origin::Literal) => Origin::Literal,
             (ArrowType::Decimal128(..), _) => Origin::Declared,
             (own, Origin::Extracted) if own.is_integer() => Origin::Extracted,

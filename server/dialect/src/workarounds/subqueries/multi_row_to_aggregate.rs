@@ -42,12 +42,12 @@ pub(super) fn aggregate_to_one_row(subquery: &Arc<LogicalPlan>) -> Result<Expr> 
         calls.push(count(lit(1_i64)));
     }
     let group = Aggregate::try_new(Arc::new(rows), Vec::new(), calls)?;
-    let given = group.schema.columns().into_iter().map(Expr::Column);
-    let mut given = given.collect::<Vec<_>>();
+    let outputs = group.schema.columns().into_iter().map(Expr::Column);
+    let mut outputs = outputs.collect::<Vec<_>>();
     let value = if takes_first {
-        given.swap_remove(0)
+        outputs.swap_remove(0)
     } else {
-        WITH_ROW_COUNT.call(given)
+        WITH_ROW_COUNT.call(outputs)
     };
     let group = Arc::new(LogicalPlan::Aggregate(group));
     let row = Projection::try_new(vec![value.alias("_value")], group)?;
@@ -64,21 +64,21 @@ pub(super) fn aggregate_to_one_row(subquery: &Arc<LogicalPlan>) -> Result<Expr> 
 
 /// Removes the sort from `plan`, and returns the sort keys separately if `needs_order` is set. The columns of the
 /// returned plan are the value and the sort keys. They get unique names, because the join confuses equal names.
-fn ordered(mut plan: &Arc<LogicalPlan>, is_asked: bool) -> Result<(LogicalPlan, Vec<SortExpr>)> {
+fn ordered(mut plan: &Arc<LogicalPlan>, needs_order: bool) -> Result<(LogicalPlan, Vec<SortExpr>)> {
     let value = Column::from(plan.schema().qualified_field(0));
     let mut columns = vec![Expr::Column(value)];
     let mut order = Vec::new();
     loop {
         plan = match &**plan {
             LogicalPlan::Projection(projection) => {
-                let columns_beneath = columns
+                let input_columns = columns
                     .into_iter()
                     .map(|column| through_projection(column, projection));
-                columns = columns_beneath.collect::<Result<_>>()?;
+                columns = input_columns.collect::<Result<_>>()?;
                 &projection.input
             }
             LogicalPlan::Sort(sort) if sort.fetch.is_none() && order.is_empty() => {
-                if is_asked {
+                if needs_order {
                     order.clone_from(&sort.expr);
                     columns.extend(sort.expr.iter().map(|key| key.expr.clone()));
                 }
@@ -110,14 +110,14 @@ fn name(at: usize) -> String {
 
 /// Rewrites an expression over the output of a projection into one over its input.
 pub(super) fn through_projection(expr: Expr, projection: &Projection) -> Result<Expr> {
-    let seen = expr.transform(|part| match part {
+    let rewritten = expr.transform(|part| match part {
         Expr::Column(column) => {
             let at = projection.schema.index_of_column(&column)?;
             Ok(Transformed::yes(projection.expr[at].clone().unalias()))
         }
         part => Ok(Transformed::no(part)),
     })?;
-    Ok(seen.data)
+    Ok(rewritten.data)
 }
 
 /// Returns the aggregate that keeps the value of the first row in `order`.

@@ -188,9 +188,9 @@ fn rewrite_in(
     let has_nulls = subquery.subquery.schema().field(0).is_nullable();
     let is_known = !may_be_null && !has_nulls;
     // The join needs a column on each side, and derives the nullability of a side from its columns alone.
-    let suits_join = matches!(*expr, Expr::Column(_)) || (!may_be_null && expr.any_column_refs());
+    let is_joinable = matches!(*expr, Expr::Column(_)) || (!may_be_null && expr.any_column_refs());
     let is_join_correct = match position {
-        PredicatePosition::Filter => !negated || (!reads_outer && (is_known || suits_join)),
+        PredicatePosition::Filter => !negated || (!reads_outer && (is_known || is_joinable)),
         PredicatePosition::Disjunct => !negated || is_known,
         PredicatePosition::Value => is_known && !reads_outer,
     };
@@ -263,14 +263,14 @@ fn rewrite_quantified(
 
 /// Rewrites an expression of the outer query for use inside the subquery.
 fn as_outer_references(expr: Expr, schema: &DFSchema) -> Result<Expr> {
-    let seen = expr.transform(|part| match part {
+    let rewritten = expr.transform(|part| match part {
         Expr::Column(column) => {
             let field = Arc::clone(schema.field(schema.index_of_column(&column)?));
             Ok(Transformed::yes(Expr::OuterReferenceColumn(field, column)))
         }
         part => Ok(Transformed::no(part)),
     })?;
-    Ok(seen.data)
+    Ok(rewritten.data)
 }
 
 fn rewrite_exists(

@@ -165,7 +165,7 @@ fn check(plan: &LogicalPlan) -> Result<()> {
             let what = "a reference to an outer column outside the WHERE clause of a subquery";
             return Err(rejected(Error::unsupported(what)));
         }
-        match obstacle(node) {
+        match blocking_operation(node) {
             None => Ok(TreeNodeRecursion::Continue),
             Some(step) => Err(unsupported_step(step)),
         }
@@ -179,7 +179,7 @@ fn unsupported_step(step: &str) -> DataFusionError {
 }
 
 /// Returns the SQL name of the node's operation if conditions cannot be pulled up through it.
-fn obstacle(node: &LogicalPlan) -> Option<&'static str> {
+fn blocking_operation(node: &LogicalPlan) -> Option<&'static str> {
     let (passes, step) = match node {
         LogicalPlan::Filter(_) | LogicalPlan::Projection(_) | LogicalPlan::Distinct(_) => {
             return None;

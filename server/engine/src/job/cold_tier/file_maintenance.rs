@@ -40,7 +40,7 @@ pub(super) enum Buckets {
 pub(super) struct MaintenancePass {
     buckets: Buckets,
     /// The cutoff time. Files that were replaced at or before it are deleted.
-    kept_after: Timestamp,
+    cutoff: Timestamp,
     stage: Stage,
     cursor: Vec<u8>,
     /// The first storage error.
@@ -61,7 +61,7 @@ impl MaintenancePass {
     pub fn new(buckets: Buckets) -> Self {
         Self {
             buckets,
-            kept_after: Timestamp::default(),
+            cutoff: Timestamp::default(),
             stage: Stage::RecordedWork,
             cursor: Vec::new(),
             failure: None,
@@ -86,7 +86,7 @@ impl MaintenancePass {
         let page =
             FILE_TASKS.next_page(&handles.store.snapshot(), &mut self.cursor, CONCURRENCY)?;
         if page.is_empty() {
-            (self.stage, self.cursor, self.kept_after) = (
+            (self.stage, self.cursor, self.cutoff) = (
                 Stage::ReplacedFiles,
                 Vec::new(),
                 Timestamp::now().minus_ms(keep_ms),
@@ -103,7 +103,9 @@ impl MaintenancePass {
                     continue;
                 }
                 // Each page records more directory work, which triggers the next pass.
-                FileTask::DroppedTable(table) if !clear_some(handles, *table)? => continue,
+                FileTask::DroppedTable(table) if !clear_dropped_slices(handles, *table)? => {
+                    continue;
+                }
                 FileTask::DroppedTable(_) => {}
                 FileTask::AlteredTable(table) => {
                     request_one_manifest(handles, *table, requested.1)?
@@ -118,8 +120,12 @@ impl MaintenancePass {
         let recorded =
             purged_user_files::expire_recorded(handles, &purged.keys().cloned().collect())?;
         for (user, requested) in purged {
-            let places = recorded.iter().filter(|(owner, _)| *owner == user);
-            if self.expire_listed(handles, &user, places.map(|(_, place)| place.clone()))? {
+            let locations = recorded.iter().filter(|(owner, _)| *owner == user);
+            if self.expire_listed(
+                handles,
+                &user,
+                locations.map(|(_, location)| location.clone()),
+            )? {
                 done.push(requested);
             }
         }
@@ -137,13 +143,13 @@ impl MaintenancePass {
         user: &UserId,
         recorded: impl Iterator<Item = StorageLocation>,
     ) -> Result<bool, Error> {
-        let mut places = purged_user_files::current_places(handles, user)?;
-        places.extend(recorded);
+        let mut locations = purged_user_files::current_locations(handles, user)?;
+        locations.extend(recorded);
         let mut is_complete = true;
-        for place in places {
-            if !self.includes_storage(handles, &place.storage) {
+        for location in locations {
+            if !self.includes_storage(handles, &location.storage) {
                 is_complete = false;
-            } else if let Err(error) = purged_user_files::expire_listed(handles, user, &place) {
+            } else if let Err(error) = purged_user_files::expire_listed(handles, user, &location) {
                 self.failure.get_or_insert(error);
                 is_complete = false;
             }
@@ -161,17 +167,17 @@ impl MaintenancePass {
     fn remove_replaced(&mut self, handles: &mut ColdTierHandles) -> Result<(), Error> {
         let mut page =
             REPLACED.next_page(&handles.store.snapshot(), &mut self.cursor, CONCURRENCY)?;
-        page.retain(|file| file.at <= self.kept_after);
+        page.retain(|file| file.at <= self.cutoff);
         let is_last = page.len() < CONCURRENCY;
-        let mut unread = Vec::new();
+        let mut unused = Vec::new();
         for file in page {
             if file.is_in_use(&handles.store)? {
                 self.has_files_in_use = true;
             } else if self.includes_storage(handles, &file.place.storage) {
-                unread.push(file);
+                unused.push(file);
             }
         }
-        self.failure = self.failure.take().or(remove_files(handles, &unread)?);
+        self.failure = self.failure.take().or(remove_files(handles, &unused)?);
         if is_last {
             self.stage = Stage::Done;
             if let Some(error) = &self.failure {
@@ -191,15 +197,15 @@ pub(super) fn reconcile_slices(
     handles: &mut ColdTierHandles,
     slices: &BTreeSet<SliceName>,
 ) -> Result<BTreeMap<Slice, Error>, Error> {
-    let (mut requested, mut folders) = (Vec::new(), BTreeSet::new());
+    let (mut requested, mut directories) = (Vec::new(), BTreeSet::new());
     for (table, scope) in slices {
         let snapshot = handles.store.snapshot();
         requested.extend(FILE_TASKS.under(&snapshot, &FileTasksOf(&Slice::new(*table, scope)))?);
-        folders.extend(cold_tier::directories_of(&snapshot, *table, scope)?);
+        directories.extend(cold_tier::directories_of(&snapshot, *table, scope)?);
     }
-    folders.extend(requested.iter().filter_map(directory_of).cloned());
-    let folders = Vec::from_iter(folders);
-    let failures = reconcile_directories(handles, &folders)?;
+    directories.extend(requested.iter().filter_map(directory_of).cloned());
+    let directories = Vec::from_iter(directories);
+    let failures = reconcile_directories(handles, &directories)?;
     requested.retain(|requested| {
         failures
             .iter()
@@ -226,10 +232,10 @@ pub(super) fn reconcile_directories<'a>(
     all: &'a [SliceDirectory],
 ) -> Result<Vec<(&'a SliceDirectory, Error)>, Error> {
     let mut failures = Vec::new();
-    for some in all.chunks(CONCURRENCY) {
+    for chunk in all.chunks(CONCURRENCY) {
         let (store, snapshot) = (&handles.store.clone(), &handles.durable_snapshot()?);
         let mut working = Vec::new();
-        for directory in some {
+        for directory in chunk {
             if DIRECTORIES.get(snapshot, &directory.place)?.as_ref() == Some(directory) {
                 let storage = handles.writable(&directory.place.storage);
                 let work = async move {
@@ -257,14 +263,14 @@ pub(super) fn remove_files(
     files: &[ReplacedFile],
 ) -> Result<Option<Error>, Error> {
     let mut failure = None;
-    for some in files.chunks(CONCURRENCY) {
-        let removing = some.iter().map(|file| {
+    for chunk in files.chunks(CONCURRENCY) {
+        let removing = chunk.iter().map(|file| {
             let storage = handles.writable(&file.place.storage);
             async move { Ok::<_, Error>(file.remove(&*storage?).await?) }
         });
         let removed = block_on_all(removing);
         let mut batch = handles.store.batch();
-        for (file, removed) in some.iter().zip(removed) {
+        for (file, removed) in chunk.iter().zip(removed) {
             match removed {
                 Ok(()) => REPLACED.delete(&mut batch, &(file.at, file.name)),
                 Err(error) => failure = failure.or(Some(error)),
@@ -295,7 +301,7 @@ pub(super) fn clear_dropped_tables(handles: &mut ColdTierHandles) -> Result<bool
     let [(FileTask::DroppedTable(table), _)] = first[..] else {
         return Ok(true);
     };
-    if clear_some(handles, table)? {
+    if clear_dropped_slices(handles, table)? {
         delete_work_records(handles, &first)?;
     }
     Ok(false)
@@ -303,13 +309,13 @@ pub(super) fn clear_dropped_tables(handles: &mut ColdTierHandles) -> Result<bool
 
 /// Removes the segments of some slices of a dropped table, and empties their directories. Returns true if none were
 /// left. A directory whose storage fails keeps its record for a later pass.
-fn clear_some(handles: &mut ColdTierHandles, table: TableNumber) -> Result<bool, Error> {
-    let (mut census, began) = (
+fn clear_dropped_slices(handles: &mut ColdTierHandles, table: TableNumber) -> Result<bool, Error> {
+    let (mut lister, started) = (
         SliceLister::new(table, SlicesWith::Segments),
         Instant::now(),
     );
     loop {
-        let page = census.next_page(&handles.store.snapshot())?;
+        let page = lister.next_page(&handles.store.snapshot())?;
         if page.is_empty() {
             return Ok(true);
         }
@@ -319,7 +325,7 @@ fn clear_some(handles: &mut ColdTierHandles, table: TableNumber) -> Result<bool,
             .proposer
             .propose_blocking(Command::ForgetSegments { table, scopes })?;
         reconcile_slices(handles, &slices)?;
-        if began.elapsed() > CLEARING_TIME {
+        if started.elapsed() > CLEARING_TIME {
             return handles.check_open().map(|()| false);
         }
     }

@@ -20,7 +20,7 @@ use crate::node_state::SLICES_MAX;
 const AGED_ROWS_MIN: u64 = 1_000;
 
 /// The minimum row count that is cached. Smaller slices are counted again when they grow.
-const REMEMBERED_ROWS_MIN: u64 = 32;
+const CACHED_ROWS_MIN: u64 = 32;
 
 /// Returns when a slice with these hot rows is due, in Unix milliseconds. Returns `None` if only more rows can make it
 /// due.
@@ -131,10 +131,10 @@ impl FlushScheduler {
 
     pub fn record_growth(&mut self, slice: SliceName, rows: u64) {
         match self.estimates.get_mut(&slice) {
-            Some(known) => {
-                known.rows += rows;
-                let known = *known;
-                self.set_timer(slice, known);
+            Some(estimate) => {
+                estimate.rows += rows;
+                let estimate = *estimate;
+                self.set_timer(slice, estimate);
             }
             None => self.check_at(0, slice),
         }
@@ -190,14 +190,14 @@ impl FlushScheduler {
         let Some(hot) = first(rows_that_matter(policy).max(SEGMENT_ROWS_MAX))? else {
             return Ok(None);
         };
-        let known = HotRowEstimate {
+        let estimate = HotRowEstimate {
             rows: hot.rows,
             oldest: hot.seqs.first,
         };
-        if due_ms(policy, &name.1, known.rows, known.oldest)
+        if due_ms(policy, &name.1, estimate.rows, estimate.oldest)
             .is_none_or(|at_ms| at_ms > now.unix_ms())
         {
-            self.remember(name, known);
+            self.cache_estimate(name, estimate);
             return Ok(None);
         }
         // In a SHARED table, old rows among the newest tenth would immediately make the slice due again.
@@ -210,21 +210,21 @@ impl FlushScheduler {
             .max(aged))
     }
 
-    fn remember(&mut self, slice: &SliceName, known: HotRowEstimate) {
+    fn cache_estimate(&mut self, slice: &SliceName, estimate: HotRowEstimate) {
         if self.estimates.len() >= SLICES_MAX {
             self.clear_estimates();
         }
-        if known.rows >= REMEMBERED_ROWS_MIN {
-            self.estimates.insert(slice.clone(), known);
+        if estimate.rows >= CACHED_ROWS_MIN {
+            self.estimates.insert(slice.clone(), estimate);
         }
-        self.set_timer(slice.clone(), known);
+        self.set_timer(slice.clone(), estimate);
     }
 
-    fn set_timer(&mut self, slice: SliceName, known: HotRowEstimate) {
+    fn set_timer(&mut self, slice: SliceName, estimate: HotRowEstimate) {
         if let Some(at_ms) = self
             .policies
             .get(&slice.0)
-            .and_then(|policy| due_ms(*policy, &slice.1, known.rows, known.oldest))
+            .and_then(|policy| due_ms(*policy, &slice.1, estimate.rows, estimate.oldest))
         {
             self.check_at(at_ms, slice);
         }

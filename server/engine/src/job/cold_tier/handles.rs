@@ -122,7 +122,7 @@ impl ColdTierHandles {
     }
 
     /// Drops the cached lease state, so that the next use queries the storage again.
-    pub fn forget_lease(&mut self, id: &str) {
+    pub fn invalidate_lease(&mut self, id: &str) {
         self.leases.remove(id);
     }
 
@@ -164,15 +164,15 @@ impl ColdTierHandles {
         ))
     }
 
-    fn renew(&mut self, id: &str, claim: Claim, life_ms: u64) -> Result<(), Error> {
+    fn renew(&mut self, id: &str, claim: Claim, duration_ms: u64) -> Result<(), Error> {
         let (storage, now) = (self.storage(id)?, Timestamp::now());
         let renewal = block_on(Renewal::prepare(&storage, self.holder, claim, now))
             .inspect_err(|error| self.record_failure(id, now, error))?;
-        let numbers = renewal.numbers;
-        self.store_lease_numbers(id, numbers)?;
-        block_on(renewal.write(&storage, now.plus_ms(life_ms)))
+        let numbers = renewal.tokens;
+        self.store_lease_tokens(id, numbers)?;
+        block_on(renewal.write(&storage, now.plus_ms(duration_ms)))
             .inspect_err(|error| self.record_failure(id, now, error))?;
-        self.store_lease_numbers(
+        self.store_lease_tokens(
             id,
             storage_lease::LeaseTokens {
                 seen: Some(numbers.next),
@@ -194,7 +194,7 @@ impl ColdTierHandles {
         self.leases.insert(id.to_owned(), (now, lease));
     }
 
-    fn store_lease_numbers(
+    fn store_lease_tokens(
         &self,
         id: &str,
         numbers: storage_lease::LeaseTokens,

@@ -56,7 +56,7 @@ pub(super) enum TaskKind {
 pub(super) struct Task {
     pub table: TableNumber,
     pub scope: Scope,
-    pub aim: TaskKind,
+    pub kind: TaskKind,
     /// The number of rows moved out of RocksDB.
     pub flushed_rows: u64,
     /// The number of rejected commands.
@@ -64,11 +64,11 @@ pub(super) struct Task {
 }
 
 impl Task {
-    pub fn new(table: TableNumber, scope: Scope, aim: TaskKind) -> Self {
+    pub fn new(table: TableNumber, scope: Scope, kind: TaskKind) -> Self {
         Self {
             table,
             scope,
-            aim,
+            kind,
             flushed_rows: 0,
             rejections: 0,
         }
@@ -80,8 +80,8 @@ enum TaskSource {
     /// All slices of the tables that a statement named.
     Requested {
         aim: TaskKind,
-        walks: VecDeque<SliceLister>,
-        walks_at_first: usize,
+        listers: VecDeque<SliceLister>,
+        lister_count: usize,
     },
     /// The slices of one table that became due automatically. `scopes` holds the unfinished ones.
     Due {
@@ -102,8 +102,8 @@ pub(super) struct RunningJob {
 }
 
 impl RunningJob {
-    pub fn requested(job: Job, order: JobRequest, tables: &[TableNumber], until: SeqId) -> Self {
-        let (aim, having): (_, &[SlicesWith]) = match order {
+    pub fn requested(job: Job, request: JobRequest, tables: &[TableNumber], until: SeqId) -> Self {
+        let (kind, having): (_, &[SlicesWith]) = match request {
             JobRequest::Flush => (
                 TaskKind::WriteSegments(SliceGoal::Export { until }),
                 &[SlicesWith::HotRows, SlicesWith::Segments],
@@ -120,7 +120,7 @@ impl RunningJob {
                 &[SlicesWith::Segments],
             ),
         };
-        let walks: VecDeque<_> = tables
+        let listers: VecDeque<_> = tables
             .iter()
             .flat_map(|table| {
                 having
@@ -131,9 +131,9 @@ impl RunningJob {
         Self::new(
             job,
             TaskSource::Requested {
-                aim,
-                walks_at_first: walks.len(),
-                walks,
+                aim: kind,
+                lister_count: listers.len(),
+                listers,
             },
         )
     }
@@ -215,17 +215,20 @@ impl RunningJob {
         if self.has_only_postponed() || !self.is_requested() {
             self.take_postponed();
         }
-        if let TaskSource::Requested { aim, walks, .. } = &mut self.source {
+        if let TaskSource::Requested {
+            aim: kind, listers, ..
+        } = &mut self.source
+        {
             while self.queue.is_empty()
-                && let Some(walk) = walks.front_mut()
+                && let Some(lister) = listers.front_mut()
             {
-                let (page, table) = (walk.next_page(snapshot)?, walk.table());
+                let (page, table) = (lister.next_page(snapshot)?, lister.table());
                 if page.is_empty() {
-                    walks.pop_front();
+                    listers.pop_front();
                 }
                 self.queue.extend(
                     page.into_iter()
-                        .map(|found| Task::new(table, found.scope, aim.clone())),
+                        .map(|found| Task::new(table, found.scope, kind.clone())),
                 );
             }
         }
@@ -314,18 +317,18 @@ impl RunningJob {
 
     fn has_only_postponed(&self) -> bool {
         self.queue.is_empty()
-            && !matches!(&self.source, TaskSource::Requested { walks, .. } if !walks.is_empty())
+            && !matches!(&self.source, TaskSource::Requested { listers: walks, .. } if !walks.is_empty())
     }
 
     fn progress(&self) -> f64 {
         let (left, all) = match &self.source {
             TaskSource::Requested {
-                walks,
-                walks_at_first,
+                listers,
+                lister_count,
                 ..
             } => (
-                walks.len() as f64 - walks.front().map_or(0.0, SliceLister::progress),
-                *walks_at_first,
+                listers.len() as f64 - listers.front().map_or(0.0, SliceLister::progress),
+                *lister_count,
             ),
             TaskSource::Due { scopes, added, .. } => (scopes.len() as f64, *added),
         };

@@ -17,15 +17,15 @@ pub(super) fn expire_recorded(
     handles: &ColdTierHandles,
     users: &BTreeSet<UserId>,
 ) -> Result<BTreeSet<(UserId, StorageLocation)>, Error> {
-    let mut places = BTreeSet::new();
+    let mut locations = BTreeSet::new();
     if users.is_empty() {
-        return Ok(places);
+        return Ok(locations);
     }
     let is_purged =
         |file: &ReplacedFile| file.user.as_ref().is_some_and(|user| users.contains(user));
     let mut batch = handles.store.batch();
     for file in replaced_files(handles, is_purged)? {
-        places.extend(file.user.clone().map(|user| (user, file.place.clone())));
+        locations.extend(file.user.clone().map(|user| (user, file.place.clone())));
         REPLACED.delete(&mut batch, &(file.at, file.name));
         let file = ReplacedFile {
             at: Timestamp::default(),
@@ -34,11 +34,11 @@ pub(super) fn expire_recorded(
         REPLACED.put(&mut batch, &(file.at, file.name), &file);
     }
     batch.commit(Sync::Yes)?;
-    Ok(places)
+    Ok(locations)
 }
 
 /// Returns the directories that the user's segments would be written to.
-pub(super) fn current_places(
+pub(super) fn current_locations(
     handles: &ColdTierHandles,
     user: &UserId,
 ) -> Result<BTreeSet<StorageLocation>, Error> {
@@ -57,15 +57,15 @@ pub(super) fn current_places(
 pub(super) fn expire_listed(
     handles: &ColdTierHandles,
     user: &UserId,
-    place: &StorageLocation,
+    location: &StorageLocation,
 ) -> Result<(), Error> {
-    let storage = handles.storage(&place.storage)?;
-    let files = block_on(storage.list(&file_names::replaced(&place.folder)))?;
+    let storage = handles.storage(&location.storage)?;
+    let files = block_on(storage.list(&file_names::replaced(&location.folder)))?;
     let mut batch = handles.store.batch();
     for name in files.iter().filter_map(|file| file_names::segment_of(file)) {
         let file = ReplacedFile {
             name,
-            place: place.clone(),
+            place: location.clone(),
             user: Some(user.clone()),
             at: Timestamp::default(),
             sequence: handles.store.sequence(),

@@ -131,9 +131,9 @@ impl SegmentPlanner<'_> {
         };
         for segment in segments.iter().rev() {
             // Another storage may be unavailable, and must not block a flush to this one.
-            let is_near = segment.place.storage == self.directory.place.storage
+            let is_mergeable = segment.place.storage == self.directory.place.storage
                 && !(self.is_damaged)(segment);
-            if !is_near || segment.rows >= 2 * plan.rows() || !plan.merge(segment) {
+            if !is_mergeable || segment.rows >= 2 * plan.rows() || !plan.merge(segment) {
                 break;
             }
         }
@@ -164,12 +164,12 @@ impl SegmentPlanner<'_> {
             SliceGoal::Clean { until, now } => {
                 let kept_ms =
                     u64::from(self.layouts.current().options.deleted_retention_hours) * HOUR_MS;
-                let too_many = if segment.written_at.plus_ms(kept_ms) < now {
+                let dead_threshold = if segment.written_at.plus_ms(kept_ms) < now {
                     1
                 } else {
                     segment.rows.div_ceil(4)
                 };
-                segment.name <= until && dead()? >= too_many
+                segment.name <= until && dead()? >= dead_threshold
             }
         })
     }

@@ -31,7 +31,7 @@ pub(super) fn probe(handles: &mut ColdTierHandles, id: &str) -> Result<Probe, Er
         }
     };
     storage.reset_circuit_breakers();
-    handles.forget_lease(id);
+    handles.invalidate_lease(id);
     Ok(match handles.writable(id) {
         Ok(_) => block_on(storage.probe()),
         Err(error) => block_on(storage.probe_reads(storage_error(error)?)),
@@ -49,8 +49,8 @@ fn storage_error(error: Error) -> Result<kalam_segment::Error, Error> {
 /// Drops a storage. This also works if the storage is permanently unreachable, in which case the result says why its
 /// files were left behind.
 pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<Error>, Error> {
-    let folders = DIRECTORIES.under(&handles.store.snapshot(), &id)?;
-    if let Some(by) = find_reference(handles, id, &folders)? {
+    let directories = DIRECTORIES.under(&handles.store.snapshot(), &id)?;
+    if let Some(by) = find_reference(handles, id, &directories)? {
         return Err(Error::StorageInUse {
             id: id.to_owned(),
             by,
@@ -60,20 +60,20 @@ pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<E
         .get(&handles.store.snapshot(), id)?
         .is_some();
     let failure = was_written
-        .then(|| clear(handles, id, &folders).err())
+        .then(|| clear(handles, id, &directories).err())
         .flatten();
 
     let mut batch = handles.store.batch();
-    folders
+    directories
         .iter()
-        .for_each(|folder| DIRECTORIES.delete(&mut batch, &folder.place));
+        .for_each(|directory| DIRECTORIES.delete(&mut batch, &directory.place));
     for file in file_maintenance::replaced_files(handles, |file| file.place.storage == id)? {
         system_records::REPLACED.delete(&mut batch, &(file.at, file.name));
     }
     system_records::LEASES.delete(&mut batch, id);
-    cold_tier::storage_owner::forget(&mut batch, id);
+    cold_tier::storage_owner::remove(&mut batch, id);
     batch.commit(Sync::Yes)?;
-    handles.forget_lease(id);
+    handles.invalidate_lease(id);
     match handles
         .proposer
         .propose_blocking(Command::Meta(MetaCommand::DropStorage {
@@ -88,7 +88,7 @@ pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<E
 fn find_reference(
     handles: &ColdTierHandles,
     id: &str,
-    folders: &[SliceDirectory],
+    directories: &[SliceDirectory],
 ) -> Result<Option<String>, Error> {
     let (snapshot, catalog) = (handles.store.snapshot(), handles.state.catalog());
     if let Some(table) = catalog
@@ -105,11 +105,11 @@ fn find_reference(
         found = Some(format!("it is assigned to user '{}'", user.id));
         ControlFlow::Break(())
     })?;
-    for folder in folders.iter().filter(|_| found.is_none()) {
-        if let Some(table) = catalog.table_by_number(folder.table)
-            && cold_tier::segments(&snapshot, &Slice::of(folder), SeqRange::ALL)?
+    for directory in directories.iter().filter(|_| found.is_none()) {
+        if let Some(table) = catalog.table_by_number(directory.table)
+            && cold_tier::segments(&snapshot, &Slice::of(directory), SeqRange::ALL)?
                 .iter()
-                .any(|segment| segment.place == folder.place)
+                .any(|segment| segment.place == directory.place)
         {
             return Ok(Some(format!(
                 "table `{0}` has files in it, which STORAGE COMPACT TABLE {0} can move",
@@ -120,10 +120,14 @@ fn find_reference(
     Ok(found)
 }
 
-fn clear(handles: &mut ColdTierHandles, id: &str, folders: &[SliceDirectory]) -> Result<(), Error> {
-    handles.forget_lease(id);
+fn clear(
+    handles: &mut ColdTierHandles,
+    id: &str,
+    directories: &[SliceDirectory],
+) -> Result<(), Error> {
+    handles.invalidate_lease(id);
     let storage = handles.writable(id)?;
-    if let Some((_, error)) = file_maintenance::reconcile_directories(handles, folders)?.pop() {
+    if let Some((_, error)) = file_maintenance::reconcile_directories(handles, directories)?.pop() {
         return Err(error);
     }
     let replaced = file_maintenance::replaced_files(handles, |file| file.place.storage == id)?;
@@ -139,40 +143,42 @@ pub(super) fn discard(
     path: &str,
 ) -> Result<u64, Error> {
     let not_found = || Error::SegmentNotFound(path.to_owned());
-    let place = StorageLocation {
+    let location = StorageLocation {
         storage,
         folder: path.rsplit_once('/').ok_or_else(not_found)?.0.to_owned(),
     };
-    let folder = DIRECTORIES
-        .get(&handles.store.snapshot(), &place)?
+    let directory = DIRECTORIES
+        .get(&handles.store.snapshot(), &location)?
         .ok_or_else(not_found)?;
     let segments = cold_tier::segments(
         &handles.store.snapshot(),
-        &Slice::of(&folder),
+        &Slice::of(&directory),
         SeqRange::ALL,
     )?;
     let segment = segments
         .iter()
-        .find(|segment| segment.place == place && file_names::path(&place, segment.name) == path)
+        .find(|segment| {
+            segment.place == location && file_names::path(&location, segment.name) == path
+        })
         .ok_or_else(not_found)?;
     // On an unmounted disk, every file is missing, including the lease. Checking the lease again detects that case.
-    handles.forget_lease(&place.storage);
+    handles.invalidate_lease(&location.storage);
     match block_on(kalam_segment::verify(
-        &*handles.writable(&place.storage)?,
+        &*handles.writable(&location.storage)?,
         segment,
     )) {
         Ok(()) => return Err(Error::NotDamaged(path.to_owned())),
         Err(error) if error.lost_file().is_none() => return Err(error.into()),
         Err(_) => {}
     }
-    let deleted = delete_rows(handles, &folder, segment.seqs)?;
+    let deleted = delete_rows(handles, &directory, segment.seqs)?;
     match handles.proposer.propose_blocking(Command::BeginSegment {
-        folder,
+        folder: directory,
         seqs: segment.seqs,
     })? {
-        ApplyResult::Begun(begun) => {
+        ApplyResult::Begun(pending) => {
             expect_done(handles.proposer.propose_blocking(Command::AddSegment {
-                begun,
+                begun: pending,
                 segment: None,
             })?)?
         }
@@ -183,7 +189,7 @@ pub(super) fn discard(
 
 fn delete_rows(
     handles: &ColdTierHandles,
-    folder: &SliceDirectory,
+    directory: &SliceDirectory,
     seqs: SeqRange,
 ) -> Result<u64, Error> {
     let (mut left, mut deleted) = (KeyRange::default(), 0);
@@ -191,7 +197,7 @@ fn delete_rows(
         handles.check_open()?;
         let keys = hot_tier::keys_of_seqs(
             &handles.store.snapshot(),
-            &Slice::of(folder),
+            &Slice::of(directory),
             &left,
             seqs,
             DELETES_PER_COMMAND,
@@ -201,15 +207,15 @@ fn delete_rows(
         };
         left.at_least(last);
         let write = TableWrite {
-            table: folder.table,
+            table: directory.table,
             schema_version: handles
                 .state
                 .catalog()
-                .table_by_number(folder.table)
+                .table_by_number(directory.table)
                 .ok_or(Error::Conflict)?
                 .def
                 .schema_version,
-            scope: folder.scope.clone(),
+            scope: directory.scope.clone(),
             omits_old_rows: true,
             authors: Author::only(None),
             mutations: keys

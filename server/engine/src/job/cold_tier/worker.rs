@@ -43,7 +43,7 @@ const CANDIDATES_PER_STEP: usize = 256;
 const QUEUED_MAX: usize = 4_096;
 
 /// The time allowed for writing pending manifests at shutdown.
-const CLOSING_TIME: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIME: Duration = Duration::from_secs(1);
 
 /// A closure that runs on the cold tier thread.
 pub(super) type Request = Box<dyn FnOnce(&mut ColdTierWorker) + Send>;
@@ -129,11 +129,11 @@ impl ColdTierWorker {
         self.handles.release_leases();
     }
 
-    pub fn begin(&mut self, job: Job, order: JobRequest, tables: &[TableNumber]) {
+    pub fn begin(&mut self, job: Job, request: JobRequest, tables: &[TableNumber]) {
         match self.last_seq() {
             Ok(until) => self
                 .runs
-                .push_back(RunningJob::requested(job, order, tables, until)),
+                .push_back(RunningJob::requested(job, request, tables, until)),
             Err(error) => job.fail(&error),
         }
     }
@@ -196,7 +196,7 @@ impl ColdTierWorker {
             Ok(Some(finished)) => {
                 // A flushed slice may have become due again meanwhile, and needs a new timer.
                 let moved = finished.into_iter().filter(|task| {
-                    matches!(task.aim, TaskKind::WriteSegments(SliceGoal::Flush { .. }))
+                    matches!(task.kind, TaskKind::WriteSegments(SliceGoal::Flush { .. }))
                 });
                 let moved: Vec<_> = moved.map(|task| ((task.table, task.scope), 0)).collect();
                 if !moved.is_empty() {
@@ -242,7 +242,7 @@ impl ColdTierWorker {
             self.sweep()?;
             self.start_due()?;
         }
-        self.work_on_files()
+        self.maintain_files()
     }
 
     fn each_minute(&mut self) -> Result<(), Error> {
@@ -294,23 +294,23 @@ impl ColdTierWorker {
 
     /// Scans the next page of slices for flush or cleanup candidates. Uses at most half of one CPU core.
     fn sweep(&mut self) -> Result<(), Error> {
-        let began = Instant::now();
-        if began < self.not_before.sweep {
+        let started = Instant::now();
+        if started < self.not_before.sweep {
             return Ok(());
         }
         if self.flush_scheduler.is_sweeping() {
             self.flush_scheduler
                 .continue_sweep(&self.handles.store.snapshot())?;
-        } else if let Some(mut census) = self.cleaning.pop() {
+        } else if let Some(mut lister) = self.cleaning.pop() {
             let (page, table) = (
-                census.next_page(&self.handles.store.snapshot())?,
-                census.table(),
+                lister.next_page(&self.handles.store.snapshot())?,
+                lister.table(),
             );
-            self.cleaning.extend((!page.is_empty()).then_some(census));
+            self.cleaning.extend((!page.is_empty()).then_some(lister));
             page.into_iter()
                 .try_for_each(|found| self.clean((table, found.scope)))?;
         }
-        self.not_before.sweep = Instant::now() + began.elapsed();
+        self.not_before.sweep = Instant::now() + started.elapsed();
         Ok(())
     }
 
@@ -324,10 +324,10 @@ impl ColdTierWorker {
             else {
                 break;
             };
-            let is_under_way = self.runs.iter().any(|run| {
+            let is_in_progress = self.runs.iter().any(|run| {
                 run.accepts_due_slices(JobKind::Flush, slice.0) && run.has_due(&slice.1)
             });
-            if !is_under_way
+            if !is_in_progress
                 && let Some(until) =
                     self.flush_scheduler
                         .flush_limit(&self.handles.store.snapshot(), &slice, now)?
@@ -348,13 +348,13 @@ impl ColdTierWorker {
         let Some(table) = catalog.table_by_number(slice.0) else {
             return Ok(());
         };
-        let folder = directories::choose(&snapshot, &table.def, &slice.1)?;
+        let directory = directories::choose(&snapshot, &table.def, &slice.1)?;
         // Damaged segments are skipped. Each failed attempt records directory work, which would lead back here.
         let is_damaged = |segment: &Segment| self.damaged.contains(&segment.name);
         if (SegmentPlanner {
             snapshot: &snapshot,
             layouts: &table.layouts,
-            directory: &folder,
+            directory: &directory,
             is_damaged: &is_damaged,
         })
         .plan(goal)?
@@ -390,26 +390,26 @@ impl ColdTierWorker {
         Ok(())
     }
 
-    fn work_on_files(&mut self) -> Result<(), Error> {
-        let began = Instant::now();
+    fn maintain_files(&mut self) -> Result<(), Error> {
+        let started = Instant::now();
         let wanted = &mut self.next_pass;
         let begin = || {
             wanted
-                .take_if(|_| self.not_before.pass <= began)
+                .take_if(|_| self.not_before.pass <= started)
                 .map(|buckets| (MaintenancePass::new(buckets), Duration::ZERO))
         };
-        let Some((mut pass, taken)) = self.pass.take().or_else(begin) else {
+        let Some((mut pass, elapsed)) = self.pass.take().or_else(begin) else {
             return Ok(());
         };
         pass.step(&mut self.handles, self.keep_replaced_ms)?
             .into_iter()
             .try_for_each(|slice| self.clean(slice))?;
-        let taken = taken + began.elapsed();
+        let elapsed = elapsed + started.elapsed();
         if !pass.is_done() {
-            self.pass = Some((pass, taken));
+            self.pass = Some((pass, elapsed));
             return Ok(());
         }
-        self.not_before.pass = Instant::now() + (taken * PAUSE_PER_PASS).clamp(TICK, MINUTE);
+        self.not_before.pass = Instant::now() + (elapsed * PAUSE_PER_PASS).clamp(TICK, MINUTE);
         if pass.has_files_in_use {
             self.next_pass.get_or_insert(Buckets::Skipped);
         }
@@ -420,7 +420,7 @@ impl ColdTierWorker {
     fn write_last_manifests(&mut self) {
         let (mut pass, deadline) = (
             MaintenancePass::new(Buckets::Included),
-            Instant::now() + CLOSING_TIME,
+            Instant::now() + SHUTDOWN_TIME,
         );
         while !pass.is_done()
             && Instant::now() < deadline

@@ -68,10 +68,10 @@ pub(super) fn run(handles: &mut ColdTierHandles, run: &mut RunningJob) -> Result
         else {
             break;
         };
-        match next(handles, &run.job, &mut task) {
-            Ok(NextStep::Write(one)) => {
-                bytes += one.plan.bytes();
-                planned.push((task, one));
+        match next_step(handles, &run.job, &mut task) {
+            Ok(NextStep::Write(planned_segment)) => {
+                bytes += planned_segment.plan.bytes();
+                planned.push((task, planned_segment));
             }
             Ok(NextStep::Continue) => run.queue.push_back(task),
             Ok(NextStep::Done) => reached.push(task),
@@ -79,43 +79,45 @@ pub(super) fn run(handles: &mut ColdTierHandles, run: &mut RunningJob) -> Result
         }
     }
     if !planned.is_empty() {
-        let made = write_planned(handles, run, planned);
+        let built = write_planned(handles, run, planned);
         abandon_all(handles)?;
-        made?;
+        built?;
     }
     finish(handles, run, reached)
 }
 
 /// Abandons every segment that was started but not added.
 pub(super) fn abandon_all(handles: &ColdTierHandles) -> Result<(), Error> {
-    let abandon = |PendingSegment { folder, .. }| Command::AbandonSegment {
-        table: folder.table,
-        scope: folder.scope,
+    let abandon = |PendingSegment {
+                       folder: directory, ..
+                   }| Command::AbandonSegment {
+        table: directory.table,
+        scope: directory.scope,
     };
-    let begun = system_records::PENDING_SEGMENTS.all(&handles.store.snapshot())?;
+    let pending = system_records::PENDING_SEGMENTS.all(&handles.store.snapshot())?;
     handles
         .proposer
-        .propose_all(begun.into_iter().map(abandon).collect())
+        .propose_all(pending.into_iter().map(abandon).collect())
         .map(drop)
 }
 
-fn next(handles: &mut ColdTierHandles, job: &Job, task: &mut Task) -> Result<NextStep, Error> {
+fn next_step(handles: &mut ColdTierHandles, job: &Job, task: &mut Task) -> Result<NextStep, Error> {
     let snapshot = handles.store.snapshot();
     let catalog = handles.state.catalog();
     let Some(table) = catalog.table_by_number(task.table) else {
         return Ok(NextStep::Done);
     };
     let is_damaged = |segment: &Segment| job.read(|info| info.damaged.contains_key(&segment.name));
-    match &mut task.aim {
+    match &mut task.kind {
         TaskKind::WriteSegments(goal) => {
             let directory = directories::choose(&snapshot, &table.def, &task.scope)?;
-            let subject = SegmentPlanner {
+            let planner = SegmentPlanner {
                 snapshot: &snapshot,
                 layouts: &table.layouts,
                 directory: &directory,
                 is_damaged: &is_damaged,
             };
-            let Some(plan) = subject.plan(*goal)? else {
+            let Some(plan) = planner.plan(*goal)? else {
                 return Ok(NextStep::Done);
             };
             let storage = handles.writable(&directory.place.storage)?;
@@ -151,9 +153,9 @@ fn write_planned(
     run: &mut RunningJob,
     planned: Vec<(Task, PlannedSegment)>,
 ) -> Result<(), Error> {
-    let begin = |(_, one): &(Task, PlannedSegment)| Command::BeginSegment {
-        folder: one.directory.clone(),
-        seqs: one.plan.seqs,
+    let begin = |(_, planned_segment): &(Task, PlannedSegment)| Command::BeginSegment {
+        folder: planned_segment.directory.clone(),
+        seqs: planned_segment.plan.seqs,
     };
     let results = handles
         .proposer
@@ -162,30 +164,30 @@ fn write_planned(
     handles.proposer.sync(&handles.store)?;
 
     let mut storing = Vec::new();
-    for ((task, one), (result, snapshot)) in planned.into_iter().zip(results) {
-        let ApplyResult::Begun(begun) = result else {
+    for ((task, planned_segment), (result, snapshot)) in planned.into_iter().zip(results) {
+        let ApplyResult::Begun(pending) = result else {
             try_again(run, task, result)?;
             continue;
         };
-        match encode_segment(handles, &run.job, &snapshot, &begun) {
-            Ok(made) => storing.push(async move {
-                let stored = match made {
-                    Some(made) => made.store(&one.storage).await.map(Some),
+        match encode_segment(handles, &run.job, &snapshot, &pending) {
+            Ok(built) => storing.push(async move {
+                let stored = match built {
+                    Some(built) => built.store(&planned_segment.storage).await.map(Some),
                     None => Ok(None),
                 };
-                (task, one.plan, begun, stored)
+                (task, planned_segment.plan, pending, stored)
             }),
             Err(error) => run.handle_task_error(task, error)?,
         }
     }
 
     let (mut adding, mut commands) = (Vec::new(), Vec::new());
-    for (task, plan, begun, stored) in block_on_all(storing) {
+    for (task, plan, pending, stored) in block_on_all(storing) {
         match stored {
             Ok(segment) => {
                 adding.push((task, plan, segment.as_ref().map(|segment| segment.bytes)));
                 commands.push(Command::AddSegment {
-                    begun,
+                    begun: pending,
                     segment: segment.map(Box::new),
                 });
             }
@@ -211,18 +213,18 @@ fn encode_segment(
     handles: &ColdTierHandles,
     job: &Job,
     snapshot: &Snapshot,
-    begun: &PendingSegment,
+    pending: &PendingSegment,
 ) -> Result<Option<BuiltSegment>, Error> {
-    let layouts = cold_tier::layouts(snapshot, begun.folder.table)?
+    let layouts = cold_tier::layouts(snapshot, pending.folder.table)?
         .expect("a pending segment belongs to an existing table");
-    let mut maker = SegmentBuilder::new(snapshot, &layouts, begun.clone())?;
-    while block_on(maker.step())? {
+    let mut builder = SegmentBuilder::new(snapshot, &layouts, pending.clone())?;
+    while block_on(builder.step())? {
         handles.check_open()?;
         if job.is_finished() {
             return Err(Error::JobFinished(job.info().id));
         }
     }
-    Ok(maker.finish(Timestamp::now())?)
+    Ok(builder.finish(Timestamp::now())?)
 }
 
 fn try_again(run: &mut RunningJob, mut task: Task, result: ApplyResult) -> Result<(), Error> {
@@ -250,12 +252,12 @@ fn finish(
     reached: Vec<Task>,
 ) -> Result<Vec<Task>, Error> {
     let slice_of = |task: &Task| Slice::new(task.table, &task.scope);
-    let ordered = reached
+    let requested = reached
         .iter()
         .filter(|task| requested_until(task).is_some());
     let mut failures = file_maintenance::reconcile_slices(
         handles,
-        &ordered
+        &requested
             .map(|task| (task.table, task.scope.clone()))
             .collect(),
     )?;
@@ -277,7 +279,7 @@ fn finish(
 }
 
 fn requested_until(task: &Task) -> Option<SeqId> {
-    match task.aim {
+    match task.kind {
         TaskKind::WriteSegments(SliceGoal::Export { until } | SliceGoal::Compact { until }) => {
             Some(until)
         }

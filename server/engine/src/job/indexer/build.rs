@@ -20,7 +20,7 @@ use crate::job::{Job, JobStatus};
 /// The position of an index build, from which it resumes after a storage was unavailable.
 pub(super) struct Build {
     pub job: Job,
-    census: SliceLister,
+    lister: SliceLister,
     /// The remaining slices of the current page.
     scopes: VecDeque<Scope>,
     /// The last row that was read from the first of those slices.
@@ -36,7 +36,7 @@ impl Worker {
         mark_running(&job);
         Ok(Build {
             job,
-            census: SliceLister::new(def.table, SlicesWith::Keys),
+            lister: SliceLister::new(def.table, SlicesWith::Keys),
             scopes: VecDeque::new(),
             last_read: SeqId::ZERO,
             pending: Vec::new(),
@@ -103,7 +103,7 @@ impl Worker {
         loop {
             let snapshot = self.store.snapshot();
             if build.scopes.is_empty() {
-                let page = build.census.next_page(&snapshot)?;
+                let page = build.lister.next_page(&snapshot)?;
                 build.scopes = page.into_iter().map(|found| found.scope).collect();
             }
             let is_done = build.scopes.is_empty();
@@ -111,7 +111,7 @@ impl Worker {
             if is_done {
                 return Ok(());
             }
-            let progress = build.census.progress();
+            let progress = build.lister.progress();
             build.job.update(|info| info.progress = progress);
         }
     }

@@ -11,7 +11,7 @@ use kalam_store::{Slice, Sync};
 
 const NOW_MS: u64 = 1_767_225_600_000;
 
-fn plan() -> RetentionSchedule {
+fn new_schedule() -> RetentionSchedule {
     RetentionSchedule::new(
         &EngineOptions::default(),
         NOW_MS,
@@ -46,7 +46,7 @@ fn removals(ttls: &[u32], newest: u64, seconds: u64) -> Vec<u64> {
         .iter()
         .map(|ttl| Arc::new(stream_table(*ttl)))
         .collect();
-    let mut plan = plan();
+    let mut plan = new_schedule();
     let newest = SeqId::at_time(NOW_MS + newest * SECOND_MS);
     (0..seconds)
         .filter(|second| {
@@ -93,17 +93,17 @@ fn node_state() -> NodeState {
 
 #[test]
 fn tombstones_and_responses_are_removed_soon_after_startup_and_then_hourly() {
-    let (published, store) = (node_state(), Store::open_in_memory().unwrap());
-    let mut plan = plan();
-    let mut due = |now_ms| plan.due(&published, &store, now_ms).unwrap();
+    let (state, store) = (node_state(), Store::open_in_memory().unwrap());
+    let mut plan = new_schedule();
+    let mut due = |now_ms| plan.due(&state, &store, now_ms).unwrap();
     assert_eq!(due(NOW_MS), []);
     let first = NOW_MS + SLOW_FIRST_MS;
     for now_ms in [first, first + SLOW_INTERVAL_MS] {
-        let answers = Command::PurgeRequests {
+        let purge = Command::PurgeRequests {
             before: Timestamp::from_unix_ms(now_ms - DAY_MS),
         };
         let commands = due(now_ms);
-        assert!(commands.contains(&answers), "{commands:?}");
+        assert!(commands.contains(&purge), "{commands:?}");
         assert_eq!(due(now_ms + SECOND_MS), []);
     }
 }
@@ -152,7 +152,7 @@ fn users_are_purged_when_they_were_dropped_thirty_days_ago() {
         purged("purged", DAY_MS),
         purged("purged long ago", 8 * DAY_MS),
     ]);
-    let mut plan = plan();
+    let mut plan = new_schedule();
     let due = plan.due(&node_state(), &store, now_ms).unwrap();
     let named = due.iter().filter_map(|command| match command {
         Command::Meta(MetaCommand::PurgeUser { id, revision, .. }) => {
@@ -180,17 +180,17 @@ fn due_work_is_left_for_the_next_start_when_the_engine_closes() {
         proposer: Arc::new(proposer),
         state: Arc::new(node_state()),
         stop: Arc::default(),
-        plan: plan(),
+        schedule: new_schedule(),
     };
     for is_closing in [true, false] {
         *job.stop.closing.lock() = is_closing;
-        job.plan = plan();
+        job.schedule = new_schedule();
         job.run(NOW_MS + SLOW_FIRST_MS).unwrap();
         let stored = system_records::USERS
             .get(&store.snapshot(), &old.id)
             .unwrap();
         assert_eq!(stored.unwrap().purged_at.is_none(), is_closing);
-        assert_eq!(job.plan.erasure.users.is_empty(), !is_closing);
+        assert_eq!(job.schedule.erasure.users.is_empty(), !is_closing);
     }
 }
 
@@ -234,8 +234,8 @@ fn expired_refresh_families_are_named_in_commands_of_bounded_size() {
         system_records::REFRESH_FAMILIES.put(&mut batch, &family.id, &family);
     }
     batch.commit(Sync::No).unwrap();
-    let sizes = |ended_before| {
-        let commands = purge_families(&store, Timestamp(ended_before)).unwrap();
+    let sizes = |expired_before| {
+        let commands = purge_families(&store, Timestamp(expired_before)).unwrap();
         let sizes = commands.into_iter().map(|command| match command {
             Command::Meta(MetaCommand::PurgeRefreshFamilies { ids, .. }) => ids.len(),
             other => panic!("{other:?}"),

@@ -58,11 +58,11 @@ impl AuthState {
                 expiring_ms,
                 was_warned,
             } if protocol.has(Feature::AuthExpiring) => {
-                let end = identity.expires_at?;
+                let expiry = identity.expires_at?;
                 Some(if *was_warned {
-                    end
+                    expiry
                 } else {
-                    end.minus_ms(*expiring_ms)
+                    expiry.minus_ms(*expiring_ms)
                 })
             }
             _ => None,
@@ -80,13 +80,13 @@ impl Conn {
     }
 
     pub(super) fn authenticate(&mut self, authenticate: Authenticate) {
-        match &self.access {
+        match &self.auth {
             AuthState::AwaitingCredentials { .. } => {
                 if let Some(protocol) = authenticate.protocol {
                     self.negotiated = true;
                     self.protocol = without_unknown_features(protocol);
                 }
-                self.access = AuthState::Checking;
+                self.auth = AuthState::Checking;
             }
             // A token renewal, which keeps the protocol.
             AuthState::Granted { .. } => {}
@@ -101,7 +101,7 @@ impl Conn {
 
     /// Reports that the credentials were verified as `identity`.
     pub fn authenticated(&mut self, identity: Identity) {
-        match &self.access {
+        match &self.auth {
             AuthState::Checking => self.grant(identity),
             AuthState::Granted {
                 identity: known, ..
@@ -116,10 +116,10 @@ impl Conn {
     pub fn set_credential_dependencies(
         &mut self,
         sponsor: Option<UserId>,
-        cut_off_at: Option<Timestamp>,
+        close_at: Option<Timestamp>,
     ) {
         self.live.registry.set_sponsor(self.number, sponsor);
-        self.cut_off_at = cut_off_at;
+        self.close_at = close_at;
     }
 
     /// Returns whether an account that the connection depends on has changed since the last call. This is for a driver
@@ -131,7 +131,7 @@ impl Conn {
 
     /// Reports that the credentials are invalid, or that the attempt is not allowed.
     pub fn auth_failed(&mut self, message: &str) {
-        if !self.access.is_closed() {
+        if !self.auth.is_closed() {
             self.reject_auth(message);
         }
     }
@@ -149,16 +149,16 @@ impl Conn {
         self.output.push_back(Output::Recheck(user));
         self.output
             .push_back(Output::SendPlain(Frame::json(&success)));
-        let expiring_ms = match (&self.access, identity.expires_at) {
+        let expiring_ms = match (&self.auth, identity.expires_at) {
             // After a renewal, warn no earlier than halfway to the expiry. With short-lived tokens, the client would
             // otherwise renew in an endless loop.
-            (AuthState::Granted { .. }, Some(end)) => {
-                let left_ms = end.unix_ms().saturating_sub(self.received_at.unix_ms());
+            (AuthState::Granted { .. }, Some(expiry)) => {
+                let left_ms = expiry.unix_ms().saturating_sub(self.received_at.unix_ms());
                 EXPIRING_MS.min(left_ms / 2)
             }
             _ => EXPIRING_MS,
         };
-        self.access = AuthState::Granted {
+        self.auth = AuthState::Granted {
             expiring_ms,
             identity: Box::new(identity),
             was_warned: false,
@@ -177,29 +177,29 @@ impl Conn {
     /// Reports the current state of the account. `None` means that it no longer exists or that its credentials have
     /// changed.
     pub fn rechecked(&mut self, account: Option<Identity>) {
-        let AuthState::Granted { identity, .. } = &mut self.access else {
+        let AuthState::Granted { identity, .. } = &mut self.auth else {
             return;
         };
         match account {
             Some(account) if account.user_version == identity.user_version => {
                 identity.caller = account.caller;
             }
-            _ => self.cut_off("the account has changed"),
+            _ => self.close_revoked("the account has changed"),
         }
     }
 
     /// Closes the connection and discards pending output, which may have been committed after access was revoked.
-    fn cut_off(&mut self, reason: &str) {
+    fn close_revoked(&mut self, reason: &str) {
         self.output.clear();
         self.close(close::UNAUTHENTICATED, reason);
     }
 
     pub(super) fn auth_timer(&mut self, now: Timestamp) {
-        if self.cut_off_at.is_some_and(|end| now >= end) {
-            return self.cut_off("the API key has expired");
+        if self.close_at.is_some_and(|expiry| now >= expiry) {
+            return self.close_revoked("the API key has expired");
         }
         let expires = self.protocol.has(Feature::AuthExpiring);
-        match &mut self.access {
+        match &mut self.auth {
             AuthState::AwaitingCredentials { until } if now >= *until => {
                 self.reject_auth("Authentication timeout");
             }
@@ -208,15 +208,15 @@ impl Conn {
                 expiring_ms,
                 was_warned,
             } if expires => {
-                let Some(end) = identity.expires_at else {
+                let Some(expiry) = identity.expires_at else {
                     return;
                 };
-                if now >= end {
+                if now >= expiry {
                     self.close(close::UNAUTHENTICATED, "the token has expired");
-                } else if !*was_warned && now >= end.minus_ms(*expiring_ms) {
+                } else if !*was_warned && now >= expiry.minus_ms(*expiring_ms) {
                     *was_warned = true;
                     self.message(&ServerMessage::AuthExpiring {
-                        expires_at: rfc3339(end),
+                        expires_at: rfc3339(expiry),
                     });
                 }
             }

@@ -34,7 +34,7 @@ struct ActiveSubscription {
     slot: Slot,
     id: SubscriptionId,
     /// A cancellation token that exists while a job reads rows for the subscription. The job stops when it is dropped.
-    wanted: Option<Arc<()>>,
+    cancellation: Option<Arc<()>>,
     /// The registration with the feed, or `None` until the first rows have been read.
     registration: Option<FeedRegistration>,
     /// Whether the client may be buffering changes, and must be told when its rows are a consistent snapshot again.
@@ -46,7 +46,7 @@ struct ActiveSubscription {
 enum State {
     /// A job is reading the first rows.
     Starting {
-        kept: ChangeBuffer,
+        buffered: ChangeBuffer,
         /// The reason for telling the client to discard its rows, if it had any.
         resync: Option<Resync>,
     },
@@ -55,7 +55,7 @@ enum State {
         load: Box<RowLoader>,
         batch_num: u32,
         until: Timestamp,
-        kept: ChangeBuffer,
+        buffered: ChangeBuffer,
     },
     /// The client took too long, so the database snapshot was released. The remaining rows are read from a newer one.
     Stalled {
@@ -101,13 +101,13 @@ struct BufferedChanges {
 }
 
 impl ChangeBuffer {
-    fn push(&mut self, change: Arc<RoutedChange>, bounds: QueueLimits) {
+    fn push(&mut self, change: Arc<RoutedChange>, limits: QueueLimits) {
         let buffered = self.0.get_or_insert_default();
         if buffered.overflowed {
             return;
         }
         buffered.bytes += change.bytes();
-        if buffered.changes.len() >= bounds.changes || buffered.bytes > bounds.bytes {
+        if buffered.changes.len() >= limits.changes || buffered.bytes > limits.bytes {
             buffered.overflow();
         } else {
             buffered.changes.push_back(change);
@@ -145,9 +145,9 @@ impl Subscriptions {
     }
 
     /// Returns the cancellation token for a job that reads rows for the subscription.
-    pub(super) fn wanted(&mut self, slot: Slot) -> Option<Weak<()>> {
-        let wanted = self.get(slot)?.wanted.get_or_insert_default();
-        Some(Arc::downgrade(wanted))
+    pub(super) fn cancellation_token(&mut self, slot: Slot) -> Option<Weak<()>> {
+        let cancellation = self.get(slot)?.cancellation.get_or_insert_default();
+        Some(Arc::downgrade(cancellation))
     }
 
     fn by_id(&mut self, id: &SubscriptionId) -> Option<&mut ActiveSubscription> {
@@ -160,11 +160,11 @@ impl Subscriptions {
         self.subs.push(ActiveSubscription {
             slot,
             id,
-            wanted: None,
+            cancellation: None,
             registration: None,
             owes_commit: false,
             state: State::Starting {
-                kept: ChangeBuffer::default(),
+                buffered: ChangeBuffer::default(),
                 resync,
             },
         });
@@ -263,7 +263,7 @@ impl Conn {
             State::Waiting {
                 load,
                 batch_num,
-                kept: buffered,
+                buffered,
                 ..
             } => {
                 sub.state = State::Reading(buffered);
@@ -325,7 +325,7 @@ impl Conn {
         };
         match self
             .live
-            .access_error(&registration.feed, self.access.caller())
+            .access_error(&registration.feed, self.auth.caller())
         {
             Some((code, message)) => self.error(request.id.as_str(), code, &message),
             None => self.begin(request, resync, now),
@@ -358,7 +358,7 @@ impl Conn {
         let Some(sub) = self.subscriptions.get(slot) else {
             return;
         };
-        sub.wanted = None;
+        sub.cancellation = None;
         let (frames, next) = match loaded.outcome {
             LoadOutcome::Failed { code, message } => {
                 return self.fail_subscription(slot, code, &message);
@@ -383,7 +383,7 @@ impl Conn {
             return self.restart(slot, resync, now);
         }
         let state = std::mem::replace(&mut sub.state, State::Reading(ChangeBuffer::default()));
-        let (State::Starting { kept: buffered, .. } | State::Reading(buffered)) = state else {
+        let (State::Starting { buffered, .. } | State::Reading(buffered)) = state else {
             sub.state = state;
             return;
         };
@@ -418,7 +418,7 @@ impl Conn {
                 load,
                 batch_num,
                 until,
-                kept: buffered,
+                buffered,
             };
         }
     }
@@ -476,10 +476,10 @@ impl Conn {
             return;
         };
         match &mut sub.state {
-            State::Starting { kept: buffered, .. }
+            State::Starting { buffered, .. }
             | State::Reading(buffered)
-            | State::Waiting { kept: buffered, .. } => {
-                buffered.push(change, self.options.waiting);
+            | State::Waiting { buffered, .. } => {
+                buffered.push(change, self.options.queue_limits);
             }
             // The change is read from storage when the client continues.
             State::Stalled { .. } => {}
@@ -527,7 +527,7 @@ impl Conn {
         slot: Slot,
         now: Timestamp,
         more: bool,
-        shifts: impl FnOnce(&mut Window, &Feed) -> Vec<WindowChange>,
+        changes: impl FnOnce(&mut Window, &Feed) -> Vec<WindowChange>,
     ) {
         let Some(sub) = self.subscriptions.get(slot) else {
             return;
@@ -550,10 +550,10 @@ impl Conn {
             protocol: &self.protocol,
             bytes: self.bytes,
         };
-        let mut shifts = shifts(window, feed).into_iter().peekable();
-        while let Some(shift) = shifts.next() {
-            sub.owes_commit = more || shifts.peek().is_some() || window.needs_refill();
-            let frame = encoder.frame(&shift, *after, sub.owes_commit);
+        let mut changes = changes(window, feed).into_iter().peekable();
+        while let Some(change) = changes.next() {
+            sub.owes_commit = more || changes.peek().is_some() || window.needs_refill();
+            let frame = encoder.frame(&change, *after, sub.owes_commit);
             self.output.push_back(Output::Send(frame));
         }
         *until = window.expires_ms(feed).map(Timestamp::from_unix_ms);
@@ -589,9 +589,9 @@ impl Conn {
             return;
         };
         match &mut sub.state {
-            State::Starting { kept: buffered, .. }
+            State::Starting { buffered, .. }
             | State::Reading(buffered)
-            | State::Waiting { kept: buffered, .. } => {
+            | State::Waiting { buffered, .. } => {
                 buffered.overflow();
             }
             State::Stalled { .. } => {}
@@ -653,7 +653,7 @@ impl Conn {
             .and_then(|sub| sub.registration.as_ref())
             .and_then(|registration| {
                 self.live
-                    .access_error(&registration.feed, self.access.caller())
+                    .access_error(&registration.feed, self.auth.caller())
             });
         match denied {
             Some((code, message)) => self.fail_subscription(slot, code, &message),

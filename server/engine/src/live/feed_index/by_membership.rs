@@ -92,12 +92,12 @@ impl MembershipIndex {
 pub(super) fn remove_from_list<K: Eq + std::hash::Hash, T>(
     lists: &mut HashMap<K, Vec<T>>,
     key: K,
-    is_it: impl Fn(&T) -> bool,
+    is_match: impl Fn(&T) -> bool,
 ) -> bool {
     let Entry::Occupied(mut list) = lists.entry(key) else {
         return false;
     };
-    if let Some(at) = list.get().iter().position(is_it) {
+    if let Some(at) = list.get().iter().position(is_match) {
         list.get_mut().swap_remove(at);
     }
     let is_empty = list.get().is_empty();

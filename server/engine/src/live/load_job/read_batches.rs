@@ -43,7 +43,12 @@ impl JobContext<'_> {
             .batch_size
             .unwrap_or(self.client.batch_rows)
             .clamp(1, BATCH_ROWS_MAX);
-        let step = load.next_batch(feed, rows_max as usize, self.interleaving(), &self.pace)?;
+        let step = load.next_batch(
+            feed,
+            rows_max as usize,
+            self.interleaving(),
+            &self.scan_control,
+        )?;
         let mut frames = Vec::with_capacity(step.removed.len() + 1);
         for removed in &step.removed {
             frames.push(self.delete_frame(feed, subscriber, removed));
@@ -100,7 +105,7 @@ impl JobContext<'_> {
         }
         let mut load = RowLoader::since(view, after)?;
         let rows_max = self.client.batch_rows as usize;
-        let step = load.next_batch(feed, rows_max, Interleaving::Strict, &self.pace)?;
+        let step = load.next_batch(feed, rows_max, Interleaving::Strict, &self.scan_control)?;
         let mut frames = Vec::with_capacity(step.removed.len() + step.rows.len());
         for removed in &step.removed {
             frames.push(self.delete_frame(feed, subscriber, removed));
@@ -148,7 +153,7 @@ impl JobContext<'_> {
         }
         let load = RowLoader::all(view)?;
         let seq = load.progress.snapshot_seq;
-        let window = Window::load(&load, feed, &self.pace)?;
+        let window = Window::load(&load, feed, &self.scan_control)?;
         let changes = Window::difference(feed, shown, window.visible());
         let encoder = WindowChangeEncoder {
             feed,

@@ -30,11 +30,11 @@ impl JobContext<'_> {
         request: SubscribeRequest,
         resync: Option<Resync>,
     ) -> Result<LoadOutcome, SubscriptionFailure> {
-        let spread = kalam_sql::expand_array_params(&request.sql, &request.params)?;
-        let (sql, params) = spread
+        let expanded = kalam_sql::expand_array_params(&request.sql, &request.params)?;
+        let (sql, params) = expanded
             .as_ref()
-            .map_or((&*request.sql, &request.params), |spread| {
-                (&spread.sql, &spread.params)
+            .map_or((&*request.sql, &request.params), |expanded| {
+                (&expanded.sql, &expanded.params)
             });
         let parsed = kalam_sql::parse_subscription(sql)?;
         let options = self.options(&request, &parsed);
@@ -43,7 +43,7 @@ impl JobContext<'_> {
             slot,
             request.id.clone(),
             options,
-            self.pace.now,
+            self.scan_control.now,
         ));
         loop {
             let registration = self.join(&request, &parsed, params, &subscriber)?;
@@ -61,7 +61,7 @@ impl JobContext<'_> {
                     next,
                 });
             }
-            self.pace.check_wanted()?;
+            self.scan_control.check_cancelled()?;
         }
     }
 
@@ -139,18 +139,18 @@ impl JobContext<'_> {
 
     /// Merges the subscription options. Those in the message take precedence over those in the SQL, field by field.
     fn options(&self, request: &SubscribeRequest, parsed: &Subscription) -> SubscribeOptions {
-        let written = parsed.options;
+        let in_sql = parsed.options;
         let mut options = match request.options {
             Some(sent) => SubscribeOptions {
-                batch_size: sent.batch_size.or(written.batch_size),
-                last_rows: sent.last_rows.or(written.last_rows),
-                from: sent.from.or(written.from),
+                batch_size: sent.batch_size.or(in_sql.batch_size),
+                last_rows: sent.last_rows.or(in_sql.last_rows),
+                from: sent.from.or(in_sql.from),
             },
-            None => written,
+            None => in_sql,
         };
-        let asked = request.options.is_some() || written != SubscribeOptions::default();
+        let has_options = request.options.is_some() || in_sql != SubscribeOptions::default();
         // A client that negotiates a protocol but no features expects no initial rows unless it sends options.
-        if !asked && self.client.negotiated && self.client.protocol.features.is_empty() {
+        if !has_options && self.client.negotiated && self.client.protocol.features.is_empty() {
             options.last_rows = Some(0);
         }
         options
@@ -220,7 +220,7 @@ impl JobContext<'_> {
             if !feed.is_window() {
                 return Ok((frames, NextAction::Live(seq)));
             }
-            load.window(feed, &self.pace)?;
+            load.window(feed, &self.scan_control)?;
             return Ok((frames, live_after(load)));
         }
         let mut load = match from {
@@ -232,15 +232,15 @@ impl JobContext<'_> {
             if let Some(count) = options.last_rows
                 && !feed.is_window()
             {
-                load.keep_last(feed, count, &self.pace)?;
+                load.keep_last(feed, count, &self.scan_control)?;
                 // Rows that the client has not received yet are always included (I6).
                 let rows_after = &mut load.progress.rows_after;
                 *rows_after = sent.map_or(*rows_after, |sent| sent.min(*rows_after));
             }
             if feed.is_window() {
-                load.window(feed, &self.pace)?;
+                load.window(feed, &self.scan_control)?;
             } else if !feed.shape.query.order_by.is_empty() {
-                load.order(feed, &self.pace)?;
+                load.order(feed, &self.scan_control)?;
             }
         }
         // The acknowledgement carries the server time, so it is built after the rows are read.

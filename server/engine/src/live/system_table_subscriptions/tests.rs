@@ -53,9 +53,9 @@ fn differences_between_two_polls_become_changes() {
         ["insert BigInt(4)", "update BigInt(2)", "delete BigInt(1)"]
     );
     assert_eq!(known.current.seq, changes[2].seq);
-    let now_there: Vec<&Row> = known.current.rows.values().collect();
+    let current_rows: Vec<&Row> = known.current.rows.values().collect();
     assert_eq!(
-        now_there,
+        current_rows,
         rows([(3, 30), (4, 40), (2, 21)]).iter().collect::<Vec<_>>()
     );
     // A reader keeps the rows of its earlier poll.

@@ -72,8 +72,8 @@ impl Query {
 
 /// Compares by `n` as SQL does, with NULL greater than every value.
 fn by_n(a: &Item, b: &Item) -> Ordering {
-    let place = |item: &Item| (item.n.is_none(), item.n);
-    place(a).cmp(&place(b))
+    let sort_key = |item: &Item| (item.n.is_none(), item.n);
+    sort_key(a).cmp(&sort_key(b))
 }
 
 fn by_n_descending(a: &Item, b: &Item) -> Ordering {

@@ -112,7 +112,7 @@ struct ScheduleRun<'a> {
     wire: Wire<SimulatedServer>,
     random: Random,
     queries: Vec<Query>,
-    shown: Vec<TrackedSubscription>,
+    subscriptions: Vec<TrackedSubscription>,
     paused: Vec<SubscriptionId>,
     subscribed: u64,
     statistics: &'a mut Statistics,
@@ -136,7 +136,7 @@ impl<'a> ScheduleRun<'a> {
             wire,
             random,
             queries: queries(),
-            shown: Vec::new(),
+            subscriptions: Vec::new(),
             paused: Vec::new(),
             subscribed: 0,
             statistics,
@@ -197,7 +197,7 @@ impl<'a> ScheduleRun<'a> {
             ..SubscribeOptions::default()
         };
         let id = subscribe.id.clone();
-        self.shown.push(if self.random.below(2) == 0 {
+        self.subscriptions.push(if self.random.below(2) == 0 {
             subscribe.delivery = Delivery::Rows;
             TrackedSubscription::BySession { id, query }
         } else {
@@ -207,9 +207,9 @@ impl<'a> ScheduleRun<'a> {
     }
 
     fn unsubscribe(&mut self) {
-        if self.shown.len() > 1 {
-            let at = usize::try_from(self.random.below(self.shown.len() as u64)).unwrap();
-            let id = match self.shown.remove(at) {
+        if self.subscriptions.len() > 1 {
+            let at = usize::try_from(self.random.below(self.subscriptions.len() as u64)).unwrap();
+            let id = match self.subscriptions.remove(at) {
                 TrackedSubscription::BySession { id, .. } => id,
                 TrackedSubscription::ByTest(observer) => observer.id,
             };
@@ -219,8 +219,8 @@ impl<'a> ScheduleRun<'a> {
     }
 
     fn pause(&mut self) {
-        let at = usize::try_from(self.random.below(self.shown.len() as u64)).unwrap();
-        let id = match &self.shown[at] {
+        let at = usize::try_from(self.random.below(self.subscriptions.len() as u64)).unwrap();
+        let id = match &self.subscriptions[at] {
             TrackedSubscription::BySession { id, .. } => id.clone(),
             TrackedSubscription::ByTest(observer) => observer.id.clone(),
         };
@@ -283,7 +283,7 @@ impl<'a> ScheduleRun<'a> {
                 }
                 continue;
             };
-            for shown in &mut self.shown {
+            for shown in &mut self.subscriptions {
                 if let TrackedSubscription::ByTest(observer) = shown
                     && observer.id == id
                 {
@@ -310,7 +310,7 @@ impl<'a> ScheduleRun<'a> {
                 return Err("does not connect".to_owned());
             }
             self.process_events()?;
-            let loaded = self.shown.iter().all(|shown| {
+            let loaded = self.subscriptions.iter().all(|shown| {
                 self.rows(shown)
                     .is_some_and(|rows| rows.status() == LiveStatus::Live)
             });
@@ -333,13 +333,13 @@ impl<'a> ScheduleRun<'a> {
 
     fn compare(&mut self) -> Result<(), String> {
         let now = self.wire.now();
-        for shown in &mut self.shown {
+        for shown in &mut self.subscriptions {
             if let TrackedSubscription::ByTest(observer) = shown {
                 observer.rows.expire(now);
             }
         }
         let mut rows_compared = 0;
-        for shown in &self.shown {
+        for shown in &self.subscriptions {
             let (id, query) = match shown {
                 TrackedSubscription::BySession { id, query } => (id, *query),
                 TrackedSubscription::ByTest(observer) => (&observer.id, observer.query),
@@ -364,7 +364,7 @@ impl<'a> ScheduleRun<'a> {
 
     /// Checks that the reason for each resync actually occurred.
     fn check_resyncs(&mut self) -> Result<(), String> {
-        for shown in &mut self.shown {
+        for shown in &mut self.subscriptions {
             let TrackedSubscription::ByTest(observer) = shown else {
                 continue;
             };
@@ -396,7 +396,7 @@ impl<'a> ScheduleRun<'a> {
     }
 
     fn count_resyncs(&mut self) {
-        for shown in &self.shown {
+        for shown in &self.subscriptions {
             if let TrackedSubscription::ByTest(observer) = shown {
                 for reason in &observer.resyncs {
                     let counted = self.statistics.resyncs.entry(format!("{reason:?}"));

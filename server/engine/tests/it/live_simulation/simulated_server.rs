@@ -41,7 +41,7 @@ const OPTIONS: ConnOptions = ConnOptions {
     ping_timeout_ms: 10_000,
     load_timeout_ms: 2_000,
     batch_rows: 3,
-    waiting: QueueLimits {
+    queue_limits: QueueLimits {
         changes: 8,
         bytes: 1 << 20,
     },
@@ -74,7 +74,7 @@ pub struct SimulatedServer {
     /// The expected contents of the USER table and the SHARED table.
     model: BTreeMap<SimulatedTable, BTreeMap<SeqId, Row>>,
     /// The segments that are being written, each with the snapshot from its start.
-    begun: BTreeMap<SimulatedTable, (PendingSegment, Snapshot)>,
+    pending_segments: BTreeMap<SimulatedTable, (PendingSegment, Snapshot)>,
     pub store: Store,
     applier: Applier,
     live: Arc<Live>,
@@ -151,7 +151,7 @@ impl SimulatedServer {
             model: [SimulatedTable::Notes, SimulatedTable::Board]
                 .map(|name| (name, BTreeMap::new()))
                 .into(),
-            begun: BTreeMap::new(),
+            pending_segments: BTreeMap::new(),
             live,
             options: Arc::new(OPTIONS),
             connections: BTreeMap::new(),

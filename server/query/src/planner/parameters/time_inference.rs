@@ -27,10 +27,10 @@ pub(super) fn find(plan: &LogicalPlan) -> Result<HashMap<String, DataType>> {
         };
         node.apply_expressions(|expr| {
             expr.apply(|part| {
-                let alike = same_type_operands(part);
-                let names: Vec<_> = alike.iter().filter_map(|expr| name(expr)).collect();
+                let operands = same_type_operands(part);
+                let names: Vec<_> = operands.iter().filter_map(|expr| name(expr)).collect();
                 if !names.is_empty()
-                    && let Some(time) = alike.iter().find_map(time_of)
+                    && let Some(time) = operands.iter().find_map(time_of)
                 {
                     found.extend(names.into_iter().map(|name| (name.to_owned(), time)));
                 }

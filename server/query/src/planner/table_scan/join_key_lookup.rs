@@ -54,16 +54,16 @@ impl Scan {
         let column = self.request.columns[column];
         let restrictions = self.restricted(column, vec![Value::Null]);
         let via = self
-            .finder(&restrictions)
+            .index_selector(&restrictions)
             .serving(column)
             .map_err(external)?;
         let Some(via) = via.filter(|_| self.join_lookup.is_none()) else {
             return Ok(None);
         };
-        let Some(rows) = source.few_rows(ROWS_MAX)? else {
+        let Some(rows) = source.row_count_up_to(ROWS_MAX)? else {
             return Ok(None);
         };
-        if self.few_rows(rows * ROWS_PER_LOOKUP)?.is_some() {
+        if self.row_count_up_to(rows * ROWS_PER_LOOKUP)?.is_some() {
             return Ok(None);
         }
         let lookup = JoinKeyLookup {
@@ -80,7 +80,7 @@ impl Scan {
         }))
     }
 
-    fn few_rows(&self, rows_max: usize) -> Result<Option<usize>> {
+    fn row_count_up_to(&self, rows_max: usize) -> Result<Option<usize>> {
         let rows = match (&self.join_lookup, &self.candidates) {
             (Some(lookup), _) => Some(lookup.rows),
             (None, Some(listed)) => Some(listed.seqs.len()),
@@ -100,7 +100,7 @@ impl Scan {
             .collect()
     }
 
-    fn finder<'a>(&'a self, restrictions: &'a [Restriction]) -> IndexSelector<'a> {
+    fn index_selector<'a>(&'a self, restrictions: &'a [Restriction]) -> IndexSelector<'a> {
         IndexSelector {
             reader: &self.reader,
             indexes: &self.table.indexes,
@@ -119,7 +119,7 @@ impl JoinKeyLookup {
             let Some(values) = self.values(scan).await? else {
                 return Ok(None);
             };
-            scan.finder(&scan.restricted(self.column, values))
+            scan.index_selector(&scan.restricted(self.column, values))
                 .list(LISTED_ROWS_MAX)
                 .map_err(external)
         };

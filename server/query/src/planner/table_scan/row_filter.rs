@@ -94,12 +94,12 @@ struct Pruning {
 
 impl Pruning {
     fn may_pass(&self, bounds: &PruningBounds) -> Result<Vec<bool>> {
-        let make = || {
+        let build = || {
             PruningPredicateBuilder::new()
                 .with_file_schema(Arc::clone(&self.schema))
                 .build(Arc::clone(&self.condition))
         };
-        match self.predicate.get_or_init(make) {
+        match self.predicate.get_or_init(build) {
             Some(predicate) => predicate.prune(&Statistics {
                 bounds,
                 schema: &self.schema,

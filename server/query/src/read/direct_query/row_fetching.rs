@@ -20,7 +20,7 @@ use crate::error::Error;
 const BYTES_MAX: usize = 16 << 20;
 
 /// The number of scanned rows that are joined and filtered together.
-const SCANNED_AT_ONCE: usize = 256;
+const SCAN_BATCH_ROWS: usize = 256;
 
 /// The reason why a direct read stopped without a result.
 pub(super) enum FetchError {
@@ -96,26 +96,26 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
             order,
             rows,
         } = self.query.required_rows(&table.def);
-        let finder = IndexSelector {
+        let selector = IndexSelector {
             reader: &self.readers[0],
             indexes: &table.indexes,
             restrictions: &restrictions,
         };
         // Other access paths may visit any number of hidden rows, and falling back after a limit would reveal how many
         // there are (I16).
-        if !finder.is_confined_by_policies()? {
+        if !selector.is_confined_by_policies()? {
             return Err(FetchError::NeedsPlanner);
         }
         let seqs = Restriction::seqs(&restrictions, &table.def);
         let route = match &order {
             RowOrder::Columns(order) if rows <= self.rows_max => {
-                finder.first(order, rows, self.rows_max)?
+                selector.first(order, rows, self.rows_max)?
             }
-            _ => finder
+            _ => selector
                 .list(self.rows_max)?
                 .map_or(TopNStrategy::Scan, TopNStrategy::Listed),
         };
-        let (direction, enough) = match order {
+        let (direction, rows_needed) = match order {
             RowOrder::OldestFirst => (Direction::Forward, rows),
             RowOrder::NewestFirst => (Direction::Reverse, rows),
             RowOrder::Columns(_) => (Direction::Forward, usize::MAX),
@@ -133,16 +133,16 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
                     listed_seqs.reverse();
                 }
                 self.trace.via = Some(listed.via);
-                self.read_listed(&listed_seqs, enough).await?;
+                self.read_listed(&listed_seqs, rows_needed).await?;
             }
             TopNStrategy::Scan if self.readers[0].policy_filter().is_some() => {
                 return Err(FetchError::NeedsPlanner);
             }
             TopNStrategy::Scan => {
                 self.scan(
-                    self.scan_range(seqs, columns, direction, enough)?,
+                    self.scan_range(seqs, columns, direction, rows_needed)?,
                     direction,
-                    enough,
+                    rows_needed,
                 )
                 .await?
             }
@@ -167,9 +167,13 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
         }
     }
 
-    async fn read_listed(&mut self, mut seqs: &[SeqId], enough: usize) -> Result<(), FetchError> {
-        while !seqs.is_empty() && self.matching.len() < enough {
-            let (next, rest) = seqs.split_at(self.next_count(enough).min(seqs.len()));
+    async fn read_listed(
+        &mut self,
+        mut seqs: &[SeqId],
+        rows_needed: usize,
+    ) -> Result<(), FetchError> {
+        while !seqs.is_empty() && self.matching.len() < rows_needed {
+            let (next, rest) = seqs.split_at(self.next_count(rows_needed).min(seqs.len()));
             let rows = self.live_rows(next).await?;
             self.keep_matching(rows).await?;
             seqs = rest;
@@ -185,12 +189,12 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
         seqs: SeqRange,
         columns: &[usize],
         direction: Direction,
-        enough: usize,
+        rows_needed: usize,
     ) -> Result<ScanRange, FetchError> {
         let Some(cold) = self.readers[0].cold_part(seqs)? else {
             return Ok(ScanRange::All(seqs));
         };
-        let may_end_early = enough <= self.rows_max;
+        let may_end_early = rows_needed <= self.rows_max;
         let is_cheap = cold.is_local && cold.rows <= self.rows_max as u64;
         if !columns.is_empty() && (is_cheap || (may_end_early && !self.query.has_conditions())) {
             Ok(ScanRange::All(seqs))
@@ -205,13 +209,13 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
         &mut self,
         range: ScanRange,
         direction: Direction,
-        enough: usize,
+        rows_needed: usize,
     ) -> Result<(), FetchError> {
         let (ScanRange::All(seqs) | ScanRange::Newest(seqs)) = range;
         let mut scan = self.readers[0].rows(seqs, direction)?;
-        let mut may_be_too_large = enough > self.rows_max;
-        while self.matching.len() < enough {
-            let count = self.next_count(enough).min(SCANNED_AT_ONCE);
+        let mut may_be_too_large = rows_needed > self.rows_max;
+        while self.matching.len() < rows_needed {
+            let count = self.next_count(rows_needed).min(SCAN_BATCH_ROWS);
             let mut rows = Vec::with_capacity(count);
             while rows.len() < count
                 && let Some((seq, row)) = scan.next().await.map_err(unreadable)?
@@ -220,7 +224,7 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
                 rows.push((seq, row));
             }
             // Counting rows is much cheaper than reading them and then falling back. Small tables skip the count.
-            if rows.len() == SCANNED_AT_ONCE
+            if rows.len() == SCAN_BATCH_ROWS
                 && std::mem::take(&mut may_be_too_large)
                 && self.readers[0].has_more_hot_rows(seqs, self.rows_max)?
             {
@@ -239,8 +243,9 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
     }
 
     /// Returns how many rows to read next: the number still missing, plus the number discarded so far.
-    const fn next_count(&self, enough: usize) -> usize {
-        (enough - self.matching.len()).saturating_add(self.trace.rows_read - self.matching.len())
+    const fn next_count(&self, rows_needed: usize) -> usize {
+        (rows_needed - self.matching.len())
+            .saturating_add(self.trace.rows_read - self.matching.len())
     }
 
     async fn keep_matching(&mut self, rows: Rows) -> Result<(), FetchError> {
@@ -256,11 +261,14 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
     /// Extends the rows with the columns of the joined tables, and drops the rows that a join eliminates.
     async fn joined(&mut self, mut rows: Rows) -> Result<Rows, FetchError> {
         for join in 0..self.readers.len() - 1 {
-            let (places, seqs) = self.find_matches(join, &rows)?;
-            let partners = self.read(join + 1, &seqs).await?;
-            for ((seq, mut row), place) in std::mem::take(&mut rows).into_iter().zip(places) {
-                let partner = place.and_then(|place| partners[place].as_ref());
-                if self.query.join(join, seq, &mut row, partner)? {
+            let (match_indexes, seqs) = self.find_matches(join, &rows)?;
+            let matched_rows = self.read(join + 1, &seqs).await?;
+            for ((seq, mut row), match_index) in
+                std::mem::take(&mut rows).into_iter().zip(match_indexes)
+            {
+                let matched =
+                    match_index.and_then(|match_index| matched_rows[match_index].as_ref());
+                if self.query.join(join, seq, &mut row, matched)? {
                     self.spend(0, row.memory_bytes())?;
                     rows.push((seq, row));
                 }
@@ -276,7 +284,7 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
         join: usize,
         rows: &Rows,
     ) -> Result<(Vec<Option<usize>>, Vec<SeqId>), FetchError> {
-        let (mut places, mut seqs, mut known) = (
+        let (mut match_indexes, mut seqs, mut known) = (
             Vec::with_capacity(rows.len()),
             Vec::new(),
             HashMap::<RowKey, _>::new(),
@@ -286,17 +294,17 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
                 .query
                 .join_key(join, *seq, row)?
                 .and_then(|values| key_encoding::encode_key(&Vec::from_iter(&values)));
-            places.push(match key.map(|key| known.entry(key)) {
+            match_indexes.push(match key.map(|key| known.entry(key)) {
                 None => None,
                 Some(Entry::Occupied(entry)) => *entry.get(),
                 Some(Entry::Vacant(entry)) => {
-                    let partner = self.readers[join + 1].seq_of(entry.key())?;
-                    seqs.extend(partner);
-                    *entry.insert(partner.map(|_| seqs.len() - 1))
+                    let matched = self.readers[join + 1].seq_of(entry.key())?;
+                    seqs.extend(matched);
+                    *entry.insert(matched.map(|_| seqs.len() - 1))
                 }
             });
         }
-        Ok((places, seqs))
+        Ok((match_indexes, seqs))
     }
 
     /// Reads the live rows among `seqs` from the first table.

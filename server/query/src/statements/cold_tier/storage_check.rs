@@ -59,7 +59,7 @@ pub(super) async fn check_files(
 
 async fn probe(env: &StatementEnv<'_>, id: &str) -> Result<Vec<Vec<Value>>, Error> {
     storages::require(env, id)?;
-    let began = Instant::now();
+    let started = Instant::now();
     let probing = env.state.engine.cold().probe(id.to_owned());
     let probe = env.with_deadline(probing).await??;
     let status = match probe.error {
@@ -77,7 +77,7 @@ async fn probe(env: &StatementEnv<'_>, id: &str) -> Result<Vec<Vec<Value>>, Erro
         Value::Boolean(probe.writable),
         Value::Boolean(probe.listable),
         Value::Boolean(probe.deletable),
-        unsigned(began.elapsed().as_millis() as u64),
+        unsigned(started.elapsed().as_millis() as u64),
         optional_text(error),
     ]);
     let mut rows = vec![first];

@@ -259,14 +259,14 @@ fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Erro
             column: name.to_owned(),
         });
     }
-    if let Some(holder) = table
+    if let Some(dependent) = table
         .indexes
         .iter()
         .find(|other| other.has_column(def.columns[index].id))
     {
         return Err(Error::IndexedColumn {
             column: name.to_owned(),
-            index: format!("{}.{}", def.id.namespace, holder.name),
+            index: format!("{}.{}", def.id.namespace, dependent.name),
         });
     }
     if def.columns.len() == 1 {

@@ -112,7 +112,7 @@ pub(crate) async fn describe(
     }
     let rows: Vec<_> = (1..)
         .zip(&table.def.columns)
-        .map(|(place, column)| column_row(&table.def, place, column))
+        .map(|(position, column)| column_row(&table.def, position, column))
         .collect();
     Ok(columns_result(env, &rows))
 }
@@ -136,14 +136,14 @@ fn columns_result(env: &StatementEnv<'_>, rows: &[Vec<Value>]) -> StatementResul
     result::rows(&env.caller.user, fields, rows)
 }
 
-fn column_row(def: &TableDef, place: i32, column: &ColumnDef) -> Vec<Value> {
+fn column_row(def: &TableDef, position: i32, column: &ColumnDef) -> Vec<Value> {
     vec![
         text(&column.name),
         text(shown_type(column)),
         Value::Boolean(column.nullable),
         Value::Boolean(def.is_key(column.id)),
         column.default.clone().map_or(Value::Null, Value::Text),
-        Value::Int(place),
+        Value::Int(position),
     ]
 }
 

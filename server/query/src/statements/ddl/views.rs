@@ -93,7 +93,7 @@ async fn put(
 ) -> Result<StatementResult, Error> {
     let engine = &env.state.engine;
     let id = view.id.clone();
-    let changes = engine.catalog().view(&id).is_some();
+    let is_replacement = engine.catalog().view(&id).is_some();
     match engine.put_view(view, statement.replace).await {
         Ok(()) => {}
         Err(kalam_engine::Error::Exists { .. }) => {
@@ -104,7 +104,7 @@ async fn put(
         }
         Err(error) => return Err(error.into()),
     }
-    if changes {
+    if is_replacement {
         env.audit("ALTER_VIEW", &id.to_string(), "success").await?;
     }
     let message = format!("View '{id}' created successfully");

@@ -261,8 +261,8 @@ fn row_of_values(
     let named = |source: kalam_sql::Error| value_error(source, index);
     let mut values = Vec::with_capacity(plan.positions.len());
     let mut bytes = 0;
-    for (place, column) in table.def.columns.iter().enumerate() {
-        let position = plan.positions[place].filter(|position| *position < sources.len());
+    for (column_index, column) in table.def.columns.iter().enumerate() {
+        let position = plan.positions[column_index].filter(|position| *position < sources.len());
         let expr = match position.map(|position| &sources[position]) {
             Some(ValueSource::Expr(expr)) => Some(expr),
             Some(ValueSource::Planned) => {
@@ -273,7 +273,7 @@ fn row_of_values(
                 values.push(Value::Null);
                 continue;
             }
-            Some(ValueSource::Default) | None => plan.defaults[place].as_ref(),
+            Some(ValueSource::Default) | None => plan.defaults[column_index].as_ref(),
         };
         let value = match expr {
             None => Value::Null,
@@ -324,11 +324,11 @@ async fn evaluate_deferred(
             .pop()
             .ok_or_else(|| Error::internal("a query without FROM returned no row"))?;
         for (cell, value) in chunk.iter().zip(values) {
-            let place = plan.targets[cell.position];
-            let value = coerce_computed(value, &table.def.columns[place])
+            let column_index = plan.targets[cell.position];
+            let value = coerce_computed(value, &table.def.columns[column_index])
                 .map_err(|source| value_error(source, cell.row))?;
             budget.add(value.heap_bytes())?;
-            rows[cell.row].0[place] = value;
+            rows[cell.row].0[column_index] = value;
         }
     }
     Ok(())
@@ -376,8 +376,8 @@ async fn from_query(
     let mut rows = Vec::with_capacity(found.len());
     for (index, mut source) in found.into_iter().enumerate() {
         let mut values = Vec::with_capacity(plan.positions.len());
-        for (place, column) in table.def.columns.iter().enumerate() {
-            let value = match (plan.positions[place], &plan.defaults[place]) {
+        for (column_index, column) in table.def.columns.iter().enumerate() {
+            let value = match (plan.positions[column_index], &plan.defaults[column_index]) {
                 (Some(position), _) => {
                     let value = std::mem::replace(&mut source[position], Value::Null);
                     check_rounded(&value, column, &rounded)
@@ -440,8 +440,8 @@ fn value_error(source: kalam_sql::Error, index: usize) -> Error {
 }
 
 fn check_nulls(table: &Table, rows: &[Row]) -> Result<(), Error> {
-    for (place, column) in table.def.columns.iter().enumerate() {
-        if !column.nullable && rows.iter().any(|row| row.0[place].is_null()) {
+    for (column_index, column) in table.def.columns.iter().enumerate() {
+        if !column.nullable && rows.iter().any(|row| row.0[column_index].is_null()) {
             return Err(Error::NullColumn {
                 column: column.name.clone(),
             });

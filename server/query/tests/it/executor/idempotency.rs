@@ -170,14 +170,14 @@ async fn i10_concurrent_retries_write_once() {
             let db = Arc::clone(&db);
             tasks.spawn(async move { send_with_id(&db, &root(), id, sql).await });
         }
-        let mut answers: Vec<String> = tasks
+        let mut responses: Vec<String> = tasks
             .join_all()
             .await
             .into_iter()
             .map(Result::unwrap)
             .collect();
-        answers.dedup();
-        assert_eq!(answers.len(), 1, "{sql}: {answers:?}");
+        responses.dedup();
+        assert_eq!(responses.len(), 1, "{sql}: {responses:?}");
     }
     let root = root();
     assert_eq!(db.rows(&root, "SELECT count(*) FROM t").await, r#"[["1"]]"#);

@@ -334,7 +334,7 @@ async fn i13_responses_count_as_memory_until_they_are_sent() {
 }
 
 #[tokio::test]
-async fn functions_that_copy_take_batches_of_any_size() {
+async fn copying_functions_accept_batches_of_any_size() {
     let db = limited(Limits::default()).await;
     let root = root();
     db.run(

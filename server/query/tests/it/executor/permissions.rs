@@ -190,7 +190,7 @@ async fn statements_by_role() {
 }
 
 #[tokio::test]
-async fn nobody_manages_accounts_above_their_role() {
+async fn a_caller_cannot_manage_accounts_with_a_higher_role() {
     let db = setup().await;
     let dora = caller_with_role(Role::Dba);
     for sql in [
@@ -213,7 +213,7 @@ async fn nobody_manages_accounts_above_their_role() {
 
 /// Every statement that names a table fails with the same error for a hidden table and for a missing table.
 #[tokio::test]
-async fn hidden_and_missing_are_the_same() {
+async fn hidden_and_missing_tables_return_the_same_error() {
     let db = setup().await;
     let root = root();
     db.run(&root, "CREATE NAMESPACE secret").await;
@@ -378,8 +378,8 @@ async fn execute_as_depends_on_the_roles_of_caller_and_target() {
                 .await;
         }
         let sql = format!("EXECUTE AS USER '{target}' (SELECT CURRENT_USER())");
-        let answer = db.try_run(&caller_with_role(me), &sql, &[]).await;
-        match answer {
+        let result = db.try_run(&caller_with_role(me), &sql, &[]).await;
+        match result {
             Ok(reply) if allowed => assert_eq!(reply.rows, format!(r#"[["{target}"]]"#)),
             Err(error) if !allowed => assert_eq!(error.code, ErrorCode::PermissionDenied),
             other => panic!("{me:?} as {target}: {other:?}"),

@@ -38,18 +38,18 @@ impl IdSource for NoIds {
 }
 
 /// A small pseudo-random number generator, so that a seed identifies a test case.
-struct Dice(u64);
+struct SeededRng(u64);
 
-impl Dice {
-    fn roll(&mut self, sides: usize) -> usize {
+impl SeededRng {
+    fn below(&mut self, end: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
-        usize::try_from(self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33).unwrap() % sides
+        usize::try_from(self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33).unwrap() % end
     }
 
     fn pick<'a>(&mut self, from: &[&'a str]) -> &'a str {
-        from[self.roll(from.len())]
+        from[self.below(from.len())]
     }
 }
 
@@ -77,18 +77,18 @@ const KINDS: [Kind; 8] = [
     Kind::Bytes,
 ];
 
-fn expression(dice: &mut Dice, kind: Kind, depth: usize) -> String {
-    if depth == 0 || dice.roll(5) == 0 {
-        return leaf(dice, kind);
+fn expression(rng: &mut SeededRng, kind: Kind, depth: usize) -> String {
+    if depth == 0 || rng.below(5) == 0 {
+        return leaf(rng, kind);
     }
     let depth = depth - 1;
-    if dice.roll(8) == 0 {
+    if rng.below(8) == 0 {
         let (condition, a, b) = (
-            expression(dice, Kind::Bool, depth),
-            expression(dice, kind, depth),
-            expression(dice, kind, depth),
+            expression(rng, Kind::Bool, depth),
+            expression(rng, kind, depth),
+            expression(rng, kind, depth),
         );
-        return match dice.roll(4) {
+        return match rng.below(4) {
             0 => format!("CASE WHEN {condition} THEN {a} ELSE {b} END"),
             1 => format!("CASE WHEN {condition} THEN {a} END"),
             2 => format!("coalesce({a}, {b})"),
@@ -96,84 +96,81 @@ fn expression(dice: &mut Dice, kind: Kind, depth: usize) -> String {
         };
     }
     match kind {
-        Kind::Bool => condition(dice, depth),
+        Kind::Bool => condition(rng, depth),
         Kind::Number => {
             let (a, b) = (
-                expression(dice, Kind::Number, depth),
-                expression(dice, Kind::Number, depth),
+                expression(rng, Kind::Number, depth),
+                expression(rng, Kind::Number, depth),
             );
-            match dice.roll(8) {
+            match rng.below(8) {
                 0 => format!("-({a})"),
                 1 => format!("abs({a})"),
-                2 => format!("length({})", expression(dice, Kind::Text, depth)),
+                2 => format!("length({})", expression(rng, Kind::Text, depth)),
                 3 => format!(
                     "CAST({a} AS {})",
-                    dice.pick(&["BIGINT", "DOUBLE", "INT", "SMALLINT", "DECIMAL(20,4)"])
+                    rng.pick(&["BIGINT", "DOUBLE", "INT", "SMALLINT", "DECIMAL(20,4)"])
                 ),
-                _ => format!("({a} {} {b})", dice.pick(&["+", "-", "*", "/", "%"])),
+                _ => format!("({a} {} {b})", rng.pick(&["+", "-", "*", "/", "%"])),
             }
         }
         Kind::Text => {
             let (a, b) = (
-                expression(dice, Kind::Text, depth),
-                expression(dice, Kind::Text, depth),
+                expression(rng, Kind::Text, depth),
+                expression(rng, Kind::Text, depth),
             );
-            match dice.roll(5) {
+            match rng.below(5) {
                 0 => format!("lower({a})"),
                 1 => format!("upper({a})"),
                 2 => format!("concat({a}, {b})"),
                 3 => format!(
                     "CAST({} AS TEXT)",
-                    dice.pick(&["i", "l", "b", "s", "da", "n", "5"])
+                    rng.pick(&["i", "l", "b", "s", "da", "n", "5"])
                 ),
                 _ => format!("({a} || {b})"),
             }
         }
-        Kind::Time | Kind::Day | Kind::Clock | Kind::Id | Kind::Bytes => leaf(dice, kind),
+        Kind::Time | Kind::Day | Kind::Clock | Kind::Id | Kind::Bytes => leaf(rng, kind),
     }
 }
 
-fn condition(dice: &mut Dice, depth: usize) -> String {
-    let kind = KINDS[dice.roll(KINDS.len())];
-    let operand = |dice: &mut Dice| expression(dice, kind, depth);
-    let (a, b, c) = (operand(dice), operand(dice), operand(dice));
-    match dice.roll(11) {
-        0 => format!("({a} IS {}NULL)", dice.pick(&["", "NOT "])),
-        1 => format!("({a} {}IN ({b}, {c}))", dice.pick(&["", "NOT "])),
-        2 => format!("({a} {}BETWEEN {b} AND {c})", dice.pick(&["", "NOT "])),
+fn condition(rng: &mut SeededRng, depth: usize) -> String {
+    let kind = KINDS[rng.below(KINDS.len())];
+    let operand = |rng: &mut SeededRng| expression(rng, kind, depth);
+    let (a, b, c) = (operand(rng), operand(rng), operand(rng));
+    match rng.below(11) {
+        0 => format!("({a} IS {}NULL)", rng.pick(&["", "NOT "])),
+        1 => format!("({a} {}IN ({b}, {c}))", rng.pick(&["", "NOT "])),
+        2 => format!("({a} {}BETWEEN {b} AND {c})", rng.pick(&["", "NOT "])),
         3 => {
-            let text = expression(dice, Kind::Text, depth);
-            let pattern = dice.pick(&[
+            let text = expression(rng, Kind::Text, depth);
+            let pattern = rng.pick(&[
                 "'%a%'", "'_b'", "''", "'é%'", "'A%'", "'100\\%'", "NULL", "'%%'",
             ]);
             format!(
                 "({text} {} {pattern})",
-                dice.pick(&["LIKE", "NOT LIKE", "ILIKE"])
+                rng.pick(&["LIKE", "NOT LIKE", "ILIKE"])
             )
         }
-        4 => format!("(NOT {})", expression(dice, Kind::Bool, depth)),
+        4 => format!("(NOT {})", expression(rng, Kind::Bool, depth)),
         5 | 6 => {
             let (p, q) = (
-                expression(dice, Kind::Bool, depth),
-                expression(dice, Kind::Bool, depth),
+                expression(rng, Kind::Bool, depth),
+                expression(rng, Kind::Bool, depth),
             );
-            format!("({p} {} {q})", dice.pick(&["AND", "OR"]))
+            format!("({p} {} {q})", rng.pick(&["AND", "OR"]))
         }
-        7 => format!("({a} IS {}DISTINCT FROM {b})", dice.pick(&["", "NOT "])),
+        7 => format!("({a} IS {}DISTINCT FROM {b})", rng.pick(&["", "NOT "])),
         8 => format!(
             "({} IS {})",
-            expression(dice, Kind::Bool, depth),
-            dice.pick(&["TRUE", "NOT FALSE", "UNKNOWN"])
+            expression(rng, Kind::Bool, depth),
+            rng.pick(&["TRUE", "NOT FALSE", "UNKNOWN"])
         ),
-        _ => format!(
-            "({a} {} {b})",
-            dice.pick(&["=", "<>", "<", "<=", ">", ">="])
-        ),
+        _ => format!("({a} {} {b})", rng.pick(&["=", "<>", "<", "<=", ">", ">="])),
     }
 }
 
-fn leaf(dice: &mut Dice, kind: Kind) -> String {
-    dice.pick(match kind {
+fn leaf(rng: &mut SeededRng, kind: Kind) -> String {
+    rng.pick(match kind {
         Kind::Bool => &[
             "b",
             "true",
@@ -322,13 +319,13 @@ fn rows() -> Vec<Vec<Value>> {
             Value::Bytes(b"a".to_vec()),
         ],
     ];
-    let mut dice = Dice(0x9E37_79B9_7F4A_7C15);
+    let mut rng = SeededRng(0x9E37_79B9_7F4A_7C15);
     let row = |id: i32| {
         let cells = pools.iter().map(|pool| {
-            if dice.roll(6) == 0 {
+            if rng.below(6) == 0 {
                 Value::Null
             } else {
-                pool[dice.roll(pool.len())].clone()
+                pool[rng.below(pool.len())].clone()
             }
         });
         [Value::Int(id)].into_iter().chain(cells).collect()
@@ -403,7 +400,7 @@ async fn fixture() -> Fixture {
     )
     .await;
     let rows = rows();
-    let places = (1..=rows[0].len())
+    let placeholders = (1..=rows[0].len())
         .map(|n| format!("${n}"))
         .collect::<Vec<_>>()
         .join(", ");
@@ -411,7 +408,7 @@ async fn fixture() -> Fixture {
         let params = row.iter().map(cell).collect::<Vec<_>>();
         db.rows_with(
             &root,
-            &format!("INSERT INTO p.t VALUES ({places})"),
+            &format!("INSERT INTO p.t VALUES ({placeholders})"),
             &params,
         )
         .await;
@@ -443,7 +440,7 @@ fn assert_no_mismatches(mismatches: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expressions_match_datafusion_or_are_not_simple() {
+async fn expressions_match_datafusion_or_need_the_planner() {
     let Fixture {
         db,
         root,
@@ -453,9 +450,9 @@ async fn expressions_match_datafusion_or_are_not_simple() {
     let cases = cases(CASES);
     let (mut simple, mut mismatches) = (0, Vec::new());
     for seed in 1..=cases {
-        let mut dice = Dice(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
-        let kind = KINDS[dice.roll(KINDS.len()).min(2)];
-        let sql = expression(&mut dice, kind, 3);
+        let mut rng = SeededRng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
+        let kind = KINDS[rng.below(KINDS.len()).min(2)];
+        let sql = expression(&mut rng, kind, 3);
         let Some(own) = evaluated(&sql, &table, &rows) else {
             continue;
         };
@@ -517,13 +514,13 @@ fn subscribed(query: &LiveQuery, rows: &[Vec<Value>]) -> Result<Vec<Json>, Strin
 }
 
 /// Returns a random ORDER BY list. It ends with the primary key, which makes the order total.
-fn order(dice: &mut Dice) -> String {
+fn order(rng: &mut SeededRng) -> String {
     let mut terms = String::new();
-    for _ in 0..dice.roll(3) {
-        let column = dice.pick(&[
+    for _ in 0..rng.below(3) {
+        let column = rng.pick(&[
             "b", "s", "i", "l", "f", "d", "n", "x", "y", "ts", "da", "u", "dt", "ti", "j", "r",
         ]);
-        let direction = dice.pick(&["", " DESC", " NULLS FIRST", " DESC NULLS LAST"]);
+        let direction = rng.pick(&["", " DESC", " NULLS FIRST", " DESC NULLS LAST"]);
         terms.push_str(&format!("{column}{direction}, "));
     }
     format!("{terms}id")
@@ -540,9 +537,9 @@ async fn live_queries_match_datafusion_or_are_rejected() {
     let cases = cases(FILTERS);
     let (mut accepted, mut mismatches) = (0, Vec::new());
     for seed in 1..=cases {
-        let mut dice = Dice(seed.wrapping_mul(0xD1B5_4A32_D192_ED03) | 1);
-        let filter = expression(&mut dice, Kind::Bool, 3);
-        let order = order(&mut dice);
+        let mut rng = SeededRng(seed.wrapping_mul(0xD1B5_4A32_D192_ED03) | 1);
+        let filter = expression(&mut rng, Kind::Bool, 3);
+        let order = order(&mut rng);
         let live = format!("SELECT * FROM p.t WHERE {filter} ORDER BY {order}");
         let bound = kalam_sql::parse_subscription(&live)
             .and_then(|parsed| parsed.bind(&table, &[], &root.user));

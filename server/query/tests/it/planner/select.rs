@@ -33,7 +33,7 @@ async fn chat() -> Db {
 }
 
 #[tokio::test]
-async fn i8_the_same_text_gives_each_user_their_own_rows() {
+async fn i8_the_same_text_returns_each_users_own_rows() {
     let db = chat().await;
     let (alice, bob) = (caller("alice", Role::User), caller("bob", Role::User));
     for sql in [

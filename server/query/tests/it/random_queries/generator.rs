@@ -464,8 +464,8 @@ impl Generator {
 
     fn finish(&mut self, mut sql: String, has_order: bool) -> Query {
         let mut params = Vec::new();
-        for (place, value) in std::mem::take(&mut self.params).into_iter().enumerate() {
-            let mark = format!("<${place}>");
+        for (index, value) in std::mem::take(&mut self.params).into_iter().enumerate() {
+            let mark = format!("<${index}>");
             if sql.contains(&mark) {
                 params.push(value);
                 sql = sql.replace(&mark, &format!("${}", params.len()));

@@ -221,15 +221,15 @@ impl<'a> AliasedTable<'a> {
 
 /// Returns the operands of an AND chain in source order.
 fn conjuncts(condition: &Expr) -> Vec<&Expr> {
-    let (mut parts, mut left_over) = (Vec::new(), vec![condition]);
-    while let Some(expr) = left_over.pop() {
+    let (mut parts, mut pending) = (Vec::new(), vec![condition]);
+    while let Some(expr) = pending.pop() {
         match expr {
-            Expr::Nested(inner) => left_over.push(inner),
+            Expr::Nested(inner) => pending.push(inner),
             Expr::BinaryOp {
                 left,
                 op: BinaryOperator::And,
                 right,
-            } => left_over.extend([&**right, &**left]),
+            } => pending.extend([&**right, &**left]),
             part => parts.push(part),
         }
     }

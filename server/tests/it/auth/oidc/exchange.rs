@@ -7,8 +7,8 @@ use serde_json::json;
 use super::with;
 use crate::auth::mock_oidc_provider::{Issuer, Key, start_with_providers};
 use crate::auth::{
-    ENDED, INVALID, api_key, assert_revoked, claims, field, log_out, refresh, socket, tokens,
-    user_or_error_code,
+    CREDENTIALS_ENDED, INVALID, api_key, assert_revoked, claims, field, log_out, refresh, socket,
+    tokens, user_or_error_code,
 };
 use crate::harness::{TestNode, TestResponse};
 
@@ -52,7 +52,11 @@ async fn a_change_of_the_account_revokes_the_session() {
         let (access, renewal) = tokens(&exchange(&node, &token).await);
         let mut client = socket(&node, &access).await;
         node.sql_ok("root", change).await;
-        assert_eq!(client.read_until_closed().await.1, ENDED, "{change}");
+        assert_eq!(
+            client.read_until_closed().await.1,
+            CREDENTIALS_ENDED,
+            "{change}"
+        );
         assert_eq!(
             user_or_error_code(&node, &access).await,
             INVALID,
@@ -84,8 +88,8 @@ async fn only_a_valid_provider_token_is_exchanged() {
         .post(PATH)
         .header("origin", "https://other.example")
         .header("sec-fetch-site", "cross-site");
-    let answer = TestResponse::of(foreign.bearer_auth(issuer.token("42"))).await;
-    assert_eq!(answer.status, 403);
+    let response = TestResponse::of(foreign.bearer_auth(issuer.token("42"))).await;
+    assert_eq!(response.status, 403);
     node.stop().await;
 }
 
@@ -93,9 +97,9 @@ async fn only_a_valid_provider_token_is_exchanged() {
 async fn the_exchange_is_off_by_default() {
     let issuer = Issuer::start().await;
     let node = issuer.node(&[]).await;
-    let answer = exchange(&node, &issuer.token("42")).await;
-    assert_eq!(answer.status, 403);
-    assert!(field(&answer, "message").contains("`allow_exchange`"));
+    let response = exchange(&node, &issuer.token("42")).await;
+    assert_eq!(response.status, 403);
+    assert!(field(&response, "message").contains("`allow_exchange`"));
     node.stop().await;
 }
 

@@ -28,8 +28,8 @@ async fn a_new_key_is_fetched_when_a_token_names_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_periodic_fetch_revokes_the_tokens_of_a_withdrawn_key() {
     let issuer = Issuer::start().await;
-    let often = ("KALAMDB_OIDC_KEYS_SECONDS", "1");
-    let node = issuer.node(&[SHORT_COOLDOWN, often]).await;
+    let frequent_refresh = ("KALAMDB_OIDC_KEYS_SECONDS", "1");
+    let node = issuer.node(&[SHORT_COOLDOWN, frequent_refresh]).await;
     let token = issuer.token("42");
     assert_eq!(user_or_error_code(&node, &token).await, "ann");
     issuer.publish(&[]);

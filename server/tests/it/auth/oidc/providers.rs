@@ -50,7 +50,7 @@ async fn only_the_configured_claim_names_the_application() {
         let fields = json!({"audience_claim": configured, "sign_up_prefix": "id:"});
         let node = start_with_providers(&json!([with(issuer.setting(), &fields)]), &[]).await;
         for claim in CLAIMS {
-            let wanted = if claim == configured {
+            let expected = if claim == configured {
                 "id:42"
             } else {
                 INVALID
@@ -59,7 +59,7 @@ async fn only_the_configured_claim_names_the_application() {
                 let mut fields = json!({"aud": other, "azp": other, "client_id": other});
                 fields[claim] = json!(AUDIENCE);
                 let found = user_or_error_code(&node, &token(&issuer, "42", &fields)).await;
-                assert_eq!(found, wanted, "{configured}: {fields}");
+                assert_eq!(found, expected, "{configured}: {fields}");
             }
         }
         node.stop().await;
@@ -117,7 +117,7 @@ async fn logout_tokens_are_rejected() {
         user_or_error_code(&node, &token(&issuer, "42", &custom)).await,
         "ann"
     );
-    for (typ, wanted) in [
+    for (typ, expected) in [
         ("logout+jwt", INVALID),
         ("application/Logout+JWT", INVALID),
         ("secevent+jwt", INVALID),
@@ -126,7 +126,7 @@ async fn logout_tokens_are_rejected() {
         let mut key = Key::numbered(0);
         key.header.typ = Some(typ.to_owned());
         let token = key.sign(&issuer.claims("42"));
-        assert_eq!(user_or_error_code(&node, &token).await, wanted, "{typ}");
+        assert_eq!(user_or_error_code(&node, &token).await, expected, "{typ}");
     }
     node.stop().await;
 }

@@ -72,8 +72,8 @@ fn errors_name_the_invalid_provider_field() {
         (json!({"sign_up_prefix": "id:2"}), "`sign_up_prefix`"),
         (json!({"secret": "s"}), "`secret`"),
     ] {
-        let refusal = of_environment(&json!([first, with(second.clone(), &fields)])).unwrap_err();
-        assert!(refusal.contains("KALAMDB_OIDC_PROVIDERS"), "{refusal}");
-        assert!(refusal.contains(named), "{fields}: {refusal}");
+        let error = of_environment(&json!([first, with(second.clone(), &fields)])).unwrap_err();
+        assert!(error.contains("KALAMDB_OIDC_PROVIDERS"), "{error}");
+        assert!(error.contains(named), "{fields}: {error}");
     }
 }

@@ -40,11 +40,11 @@ async fn i7_a_slow_subscriber_gets_correct_rows_and_uses_little_memory() {
         )
         .await;
     write(&server, 0, WARM_UP, None).await;
-    let (proxy, valve) = Proxy::slow(server.url()).await;
+    let (proxy, throttle) = Proxy::slow(server.url()).await;
     let client = client(&proxy, server.token());
     let mut live = client.live(SELECT, &[]).await.unwrap();
     until(|| {
-        valve.pass(1);
+        throttle.pass(1);
         live.status() == LiveStatus::Live
     })
     .await;
@@ -53,14 +53,14 @@ async fn i7_a_slow_subscriber_gets_correct_rows_and_uses_little_memory() {
     let mut most = before;
     for part in 0..10 {
         let begin = WARM_UP + part * (WRITES / 10);
-        write(&server, begin, WRITES / 10, Some(&valve)).await;
+        write(&server, begin, WRITES / 10, Some(&throttle)).await;
         most = most.max(server.memory_kib());
         shown.check_pending(&mut live);
     }
     let grown = most.saturating_sub(before);
     println!("memory grew by {grown} KiB");
     assert!(grown <= GROWTH_KIB_MAX, "memory grew by {grown} KiB");
-    valve.open();
+    throttle.open();
     let response = server.sql_ok(SELECT).await;
     converges_to(&mut live, COLUMNS, &response["results"][0]["rows"], SELECT).await;
     shown.check_pending(&mut live);
@@ -93,15 +93,15 @@ impl SeenVersions {
 }
 
 /// Writes versions starting at `begin`. Each row has a single writer, so its versions only increase.
-async fn write(server: &ServerProcess, begin: u64, count: u64, valve: Option<&Throttle>) {
+async fn write(server: &ServerProcess, begin: u64, count: u64, throttle: Option<&Throttle>) {
     let writers = (0..WRITERS).map(|writer| {
-        let valve = valve.cloned();
+        let throttle = throttle.cloned();
         tokio::spawn(write_share(
             server.session(),
             writer,
             begin,
             count / WRITERS,
-            valve,
+            throttle,
         ))
     });
     let writers: Vec<_> = writers.collect();
@@ -115,7 +115,7 @@ async fn write_share(
     writer: u64,
     begin: u64,
     count: u64,
-    valve: Option<Throttle>,
+    throttle: Option<Throttle>,
 ) {
     let sql = "INSERT INTO app.board (id, version, body) VALUES ($1, $2, $3)
                ON CONFLICT (id) DO UPDATE SET version = $2, body = $3";
@@ -127,10 +127,10 @@ async fn write_share(
         let params = json!([id.to_string(), version.to_string(), body]);
         let response = session.try_sql(sql, params).await.unwrap();
         assert_eq!(response["status"], "success", "{response}");
-        if let Some(valve) = &valve
+        if let Some(throttle) = &throttle
             && n % WRITES_PER_CHUNK == 0
         {
-            valve.pass(1);
+            throttle.pass(1);
         }
     }
 }

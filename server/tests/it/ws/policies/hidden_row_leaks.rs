@@ -87,7 +87,7 @@ struct Twin<'a> {
     /// The number of hidden writes per visible write.
     hidden_writes: u64,
     /// Each query with its response.
-    told: Vec<(String, String)>,
+    responses: Vec<(String, String)>,
 }
 
 async fn collect_responses(
@@ -102,7 +102,7 @@ async fn collect_responses(
         visible: SeededRng::seeded(seed),
         hidden: SeededRng::seeded(seed + 1_000 * (hidden_writes + 1)),
         hidden_writes,
-        told: Vec::new(),
+        responses: Vec::new(),
     };
     // With the second policy, no key range covers all of her rows.
     let scanned = "CREATE POLICY even ON t.messages USING (room_id % 2 = 0)";
@@ -132,7 +132,7 @@ async fn collect_responses(
     twin.as_root("STORAGE FLUSH TABLE t.messages").await;
     twin.watch().await;
     twin.run_all_queries().await;
-    twin.told
+    twin.responses
 }
 
 impl Twin<'_> {
@@ -195,7 +195,7 @@ impl Twin<'_> {
         } else {
             text
         };
-        self.told.push((
+        self.responses.push((
             format!("{sql} as {accept}"),
             format!("{} {text}", response.status),
         ));
@@ -233,7 +233,7 @@ impl Twin<'_> {
                 "{load:?} {changes:?} {last:?} {:?}",
                 alice.load("back").await
             );
-            self.told.push((query.to_owned(), without_seqs(&all)));
+            self.responses.push((query.to_owned(), without_seqs(&all)));
         }
     }
 }

@@ -40,14 +40,14 @@ async fn i16_live_rows_and_queries_match_a_naive_model() {
             .await;
     }
     println!("{seen:?}");
-    for happened in [
+    for event in [
         "denied",
         "written",
         "passed over",
         "quiet with rows",
         "back",
     ] {
-        assert!(seen.contains_key(happened), "{seen:?}");
+        assert!(seen.contains_key(event), "{seen:?}");
     }
     node.stop().await;
 }
@@ -183,7 +183,7 @@ impl Watcher {
 struct Case<'a> {
     node: &'a TestNode,
     namespace: String,
-    numbers: SeededRng,
+    rng: SeededRng,
     model: Model,
     watchers: Vec<Watcher>,
     /// The counter that numbers policies and beats.
@@ -197,7 +197,7 @@ impl<'a> Case<'a> {
         let mut case = Self {
             node,
             namespace: format!("case{seed}"),
-            numbers: SeededRng::seeded(seed),
+            rng: SeededRng::seeded(seed),
             model: Model::default(),
             watchers: Vec::new(),
             counter: 0,
@@ -222,7 +222,7 @@ impl<'a> Case<'a> {
         for user in USERS {
             let queries = [
                 Query::All,
-                Query::Room(case.numbers.below(ROOMS)),
+                Query::Room(case.rng.below(ROOMS)),
                 Query::SmallN,
                 Query::FirstThree,
             ];
@@ -245,8 +245,8 @@ impl<'a> Case<'a> {
 
     /// Performs one random step and returns its description.
     async fn step(&mut self) -> &'static str {
-        let who = self.numbers.below(USERS.len() as u64) as usize;
-        match self.numbers.below(40) {
+        let who = self.rng.below(USERS.len() as u64) as usize;
+        match self.rng.below(40) {
             0..=15 => return self.write_as(USERS[who]).await,
             16..=21 => self.write_as_root().await,
             22..=27 => self.change_membership().await,
@@ -271,14 +271,14 @@ impl<'a> Case<'a> {
     }
 
     fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[self.numbers.below(from.len() as u64) as usize]
+        from[self.rng.below(from.len() as u64) as usize]
     }
 
     fn message(&mut self) -> Message {
         Message {
-            key: (self.numbers.below(ROOMS), self.numbers.below(IDS)),
+            key: (self.rng.below(ROOMS), self.rng.below(IDS)),
             author: self.pick(&USERS),
-            n: self.numbers.below(10),
+            n: self.rng.below(10),
         }
     }
 
@@ -296,7 +296,7 @@ impl<'a> Case<'a> {
     }
 
     async fn add_policy(&mut self, command: Command) {
-        let policy = Policy::random(&mut self.numbers, command);
+        let policy = Policy::random(&mut self.rng, command);
         self.counter += 1;
         self.as_root(&policy.sql(self.counter)).await;
         self.model.policies.insert(self.counter, policy);
@@ -311,7 +311,7 @@ impl<'a> Case<'a> {
     }
 
     async fn change_membership(&mut self) {
-        let (user, room) = (self.pick(&USERS), self.numbers.below(ROOMS));
+        let (user, room) = (self.pick(&USERS), self.rng.below(ROOMS));
         let sql = if let Some(is_admin) = self.pick(&[None, Some(false), Some(true)]) {
             self.model.members.insert((user, room), is_admin);
             format!(
@@ -338,14 +338,14 @@ impl<'a> Case<'a> {
         let mut message = self.message();
         message.author = self.pick(&[user, user, message.author]);
         let ((room, id), n) = (message.key, message.n);
-        let (filter, is_meant): (_, &dyn Fn(&Message) -> bool) = match self.numbers.below(2) {
+        let (filter, is_meant): (_, &dyn Fn(&Message) -> bool) = match self.rng.below(2) {
             0 => (format!("room_id = {room} AND id = {id}"), &|row| {
                 row.key == (room, id)
             }),
             _ => (format!("n % 4 = {}", n % 4), &|row| row.n % 4 == n % 4),
         };
         let mut after = self.model.clone();
-        let (sql, expected) = match self.numbers.below(5) {
+        let (sql, expected) = match self.rng.below(5) {
             0 | 1 => (insert(&message), inserted(&mut after, user, message, None)),
             2 => (
                 format!(

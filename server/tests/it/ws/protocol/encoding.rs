@@ -18,7 +18,7 @@ fn protocol(serialization: &str, compression: &str) -> Value {
 async fn all_encodings_carry_the_same_messages() {
     let node = board().await;
     post(&node, 1..=300).await;
-    let mut said = Vec::new();
+    let mut received = Vec::new();
     for (serialization, compression) in [
         ("json", "none"),
         ("msgpack", "none"),
@@ -37,10 +37,10 @@ async fn all_encodings_carry_the_same_messages() {
             .query("SELECT * FROM app.board ORDER BY id LIMIT 50")
             .await;
         response["took"] = json!(0);
-        said.push(json!([load.ack, load.rows, load.batches, error, response]));
+        received.push(json!([load.ack, load.rows, load.batches, error, response]));
     }
-    for other in &said[1..] {
-        assert_eq!(*other, said[0]);
+    for other in &received[1..] {
+        assert_eq!(*other, received[0]);
     }
     node.stop().await;
 }
@@ -70,12 +70,12 @@ async fn changes_are_the_same_in_all_encodings() {
     root(&node, "UPDATE app.board SET body = 'x' WHERE id > 0").await;
     root(&node, "UPDATE app.board SET n = 100 WHERE id = 1").await;
     root(&node, "DELETE FROM app.board WHERE id > 0").await;
-    let mut said = Vec::new();
+    let mut received = Vec::new();
     for client in &mut clients {
-        said.push(client.changes("s", 3 + 3 + 1 + 2).await);
+        received.push(client.changes("s", 3 + 3 + 1 + 2).await);
     }
-    for other in &said[1..] {
-        assert_eq!(*other, said[0]);
+    for other in &received[1..] {
+        assert_eq!(*other, received[0]);
     }
     node.stop().await;
 }
@@ -105,7 +105,7 @@ async fn large_frames_are_compressed_on_request() {
             let mut compressed = 0;
             for _ in 0..4 {
                 let delivery = client.receive().await.unwrap();
-                if delivery.carrier == FrameEncoding::Gzip {
+                if delivery.encoding == FrameEncoding::Gzip {
                     assert_eq!(compression, "gzip");
                     assert!(delivery.message_bytes >= GZIP_BYTES_MIN, "{delivery:?}");
                     assert!(
@@ -114,7 +114,7 @@ async fn large_frames_are_compressed_on_request() {
                     );
                     compressed += 1;
                 } else {
-                    assert_eq!(delivery.carrier, plain);
+                    assert_eq!(delivery.encoding, plain);
                     assert!(
                         compression == "none" || delivery.message_bytes < 5_000,
                         "{delivery:?}"
@@ -135,7 +135,7 @@ async fn text_is_json_whatever_was_negotiated() {
     client.send_frame(Message::text(r#"{"type":"ping"}"#)).await;
     let delivery = client.receive().await.unwrap();
     assert_eq!(
-        (&delivery.message["type"], delivery.carrier),
+        (&delivery.message["type"], delivery.encoding),
         (&json!("pong"), FrameEncoding::Binary)
     );
     node.stop().await;

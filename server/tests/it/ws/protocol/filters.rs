@@ -31,7 +31,7 @@ async fn rows_that_enter_or_leave_come_as_inserts_and_deletes() {
         root(&node, sql).await;
     }
     let changes = client.changes("s", 6).await;
-    let said: Vec<Value> = changes
+    let summaries: Vec<Value> = changes
         .iter()
         .map(|change| {
             let row = change.get("rows").unwrap_or(&change["old_values"]);
@@ -46,7 +46,7 @@ async fn rows_that_enter_or_leave_come_as_inserts_and_deletes() {
         json!(["insert", "3", "entered_filter"]),
         json!(["delete", "3", null]),
     ];
-    assert_eq!(said, expected);
+    assert_eq!(summaries, expected);
     client.assert_quiet().await;
     node.stop().await;
 }

@@ -422,8 +422,8 @@ async fn i7_a_stalled_load_becomes_a_resume() {
     client.request("s", ALL, json!({"batch_size": 1})).await;
     let ack = client.next_typed("s", "subscription_ack").await;
     let first = client.next_typed("s", "initial_data_batch").await;
-    let begun = Instant::now();
-    while begun.elapsed() < 5 * TIMEOUT {
+    let started = Instant::now();
+    while started.elapsed() < 5 * TIMEOUT {
         client.assert_quiet().await;
     }
     root(&node, "UPDATE app.board SET body = 'new' WHERE id = 1").await;
@@ -431,13 +431,13 @@ async fn i7_a_stalled_load_becomes_a_resume() {
     root(&node, "DELETE FROM app.board WHERE id = 3").await;
     post(&node, [6]).await;
     let rows = first["rows"].as_array().unwrap().clone();
-    let begun = InitialSnapshot {
+    let started = InitialSnapshot {
         ack,
         rows,
         batches: Vec::new(),
         changes: Vec::new(),
     };
-    let mut view = ClientRows::new("s", &begun);
+    let mut view = ClientRows::new("s", &started);
     client.next_batch("s").await;
     loop {
         let message = client.next_of("s").await;

@@ -54,7 +54,7 @@ async fn a_token_authenticates_in_band_and_the_protocol_is_confirmed() {
             json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": protocol});
         client.send(message).await;
         let response = client.receive().await.unwrap();
-        assert_eq!(response.carrier, FrameEncoding::Text);
+        assert_eq!(response.encoding, FrameEncoding::Text);
         assert_eq!(response.message["type"], "auth_success");
         assert_eq!(response.message["protocol"], protocol);
     }
@@ -106,7 +106,7 @@ async fn a_token_on_the_upgrade_gets_auth_success_without_a_message() {
     ] {
         let mut client = Client::connect(&node.url(), query, Some(&token)).await;
         let response = client.receive().await.unwrap();
-        assert_eq!(response.carrier, FrameEncoding::Text, "{query}");
+        assert_eq!(response.encoding, FrameEncoding::Text, "{query}");
         assert_eq!(response.message["type"], "auth_success", "{query}");
         assert_eq!(response.message["user"], "root", "{query}");
         assert_eq!(response.message["protocol"], protocol, "{query}");
@@ -119,7 +119,7 @@ async fn a_token_on_the_upgrade_gets_auth_success_without_a_message() {
 async fn wrong_credentials_close_the_socket() {
     let node = TestNode::start().await;
     node.create_user("alice", "user").await;
-    let mut said = Vec::new();
+    let mut responses = Vec::new();
     for (user, password) in [
         ("alice", "wrong-password"),
         ("nobody", "wrong-password"),
@@ -129,13 +129,13 @@ async fn wrong_credentials_close_the_socket() {
         let (mut client, response) = basic(&node, user, password).await;
         assert_eq!(keys(&response), ["message", "type"], "{user}");
         assert_eq!(response["type"], "auth_error", "{user}");
-        said.push(response.to_string());
+        responses.push(response.to_string());
         let (messages, ending) = client.read_until_closed().await;
         assert_eq!(messages, Vec::<Value>::new());
         assert!(ending.0.is_some(), "with a close frame");
     }
-    said.dedup();
-    assert_eq!(said.len(), 1, "{said:?}");
+    responses.dedup();
+    assert_eq!(responses.len(), 1, "{responses:?}");
     let (_, refresh) = refresh_token(&node).await;
     for token in ["", "abc", "a.b.c", refresh.as_str()] {
         let mut client = Client::connect(&node.url(), "", None).await;
@@ -216,8 +216,8 @@ async fn an_authenticated_socket_has_no_authentication_timeout() {
     let token = node.token("root").await;
     let mut client = Client::connect(&node.url(), "?features=pong", Some(&token)).await;
     assert_eq!(client.next().await["type"], "auth_success");
-    let begun = Instant::now();
-    while begun.elapsed() < 3 * TIMEOUT {
+    let started = Instant::now();
+    while started.elapsed() < 3 * TIMEOUT {
         client.assert_quiet().await;
     }
     node.stop().await;

@@ -112,24 +112,24 @@ async fn a_rate_limited_message_is_rejected_under_its_own_id() {
             .await;
         client.request(&id, ALL, json!({"last_rows": 0})).await;
     }
-    let (mut responses, mut refused) = (0, Vec::new());
+    let (mut responses, mut rejected) = (0, Vec::new());
     while responses < 200 {
         let message = client.next().await;
         match message["type"].as_str().unwrap() {
             "query_result" if message["status"] == "error" => {
-                refused.push(message["error"]["code"].clone());
+                rejected.push(message["error"]["code"].clone());
             }
             "error" => {
                 assert_ne!(message["subscription_id"], "rate_limit");
-                refused.push(message["code"].clone());
+                rejected.push(message["code"].clone());
             }
             "query_result" | "subscription_ack" => {}
             _ => panic!("{message}"),
         }
         responses += 1;
     }
-    assert!(!refused.is_empty());
-    assert!(refused.iter().all(|code| code == "RATE_LIMIT_EXCEEDED"));
+    assert!(!rejected.is_empty());
+    assert!(rejected.iter().all(|code| code == "RATE_LIMIT_EXCEEDED"));
     post(&node, [1]).await;
     let change = client.next_typed("s", "change").await;
     assert_eq!(change["rows"][0]["id"], "1");
@@ -181,8 +181,8 @@ async fn sockets_take_up_connections() {
     let token = node.token("root").await;
     let first = authenticated_by(&node, &token).await;
     // The count includes the connection that requests the metric.
-    for (name, wanted) in [("kalamdb_connections", 2.0), ("kalamdb_sockets", 1.0)] {
-        wait_for_metric(&node, name, |value| value == wanted).await;
+    for (name, expected) in [("kalamdb_connections", 2.0), ("kalamdb_sockets", 1.0)] {
+        wait_for_metric(&node, name, |value| value == expected).await;
     }
     let mut second = authenticated_by(&node, &token).await;
     let url = node.url();
@@ -197,8 +197,8 @@ async fn sockets_take_up_connections() {
     let third = third.await.unwrap();
     assert!(third.is_ok(), "{:?}", third.err());
     drop((second, third));
-    for (name, wanted) in [("kalamdb_connections", 1.0), ("kalamdb_sockets", 0.0)] {
-        wait_for_metric(&node, name, |value| value == wanted).await;
+    for (name, expected) in [("kalamdb_connections", 1.0), ("kalamdb_sockets", 0.0)] {
+        wait_for_metric(&node, name, |value| value == expected).await;
     }
     node.stop().await;
 }
@@ -227,10 +227,10 @@ async fn an_unresponsive_peer_is_closed() {
     let mut socket = authenticated(&node).await;
     let all = socket.rest().await;
     assert!(matches!(all[0], Received::Ping(_)), "{all:?}");
-    let said: Vec<Value> = all.iter().filter_map(Received::message).collect();
+    let messages: Vec<Value> = all.iter().filter_map(Received::message).collect();
     assert!(
-        said.iter().all(|message| message["type"] == "error"),
-        "{said:?}"
+        messages.iter().all(|message| message["type"] == "error"),
+        "{messages:?}"
     );
     node.stop().await;
 }
@@ -240,7 +240,7 @@ async fn an_unresponsive_peer_is_closed() {
 async fn i7_a_peer_that_does_not_read_for_a_while_is_not_closed() {
     use std::time::{Duration, Instant};
     // 20 MB, which is more than the OS socket buffers hold.
-    const ANSWERS: usize = 400;
+    const RESPONSES: usize = 400;
     // Longer than the ping timeout, which in turn is long enough for a slow machine to respond to the later pings.
     const SILENCE: Duration = Duration::from_secs(4);
     let settings = [
@@ -250,15 +250,15 @@ async fn i7_a_peer_that_does_not_read_for_a_while_is_not_closed() {
     let node = TestNode::start_with(&settings).await;
     let mut socket = authenticated(&node).await;
     let query = json!({"type": "query", "id": "q", "sql": "SELECT repeat('x', 50000)"});
-    for _ in 0..ANSWERS {
+    for _ in 0..RESPONSES {
         socket.send_message(&query).await;
     }
-    let begun = Instant::now();
-    while begun.elapsed() < SILENCE {
+    let started = Instant::now();
+    while started.elapsed() < SILENCE {
         node.sql_ok("root", "SELECT 1").await;
     }
     let mut responses = 0;
-    while responses < ANSWERS {
+    while responses < RESPONSES {
         let received = socket.next().await;
         if let Some(message) = received.message() {
             assert_eq!(message["type"], "query_result", "{message}");
@@ -282,11 +282,11 @@ async fn any_frame_counts_as_activity() {
     let node = TestNode::start_with(&settings).await;
     let mut socket = authenticated(&node).await;
     let part = Frame::new(CONTINUATION, " ").more();
-    let begun = Frame::new(TEXT, r#"{"type":"#).more();
+    let started = Frame::new(TEXT, r#"{"type":"#).more();
     let signs = [
         vec![Frame::new(PONG, ""); 5],
         vec![Frame::new(PING, ""); 5],
-        vec![begun],
+        vec![started],
         vec![part; 5],
     ];
     for sign in signs.concat() {
@@ -340,7 +340,7 @@ async fn unread_responses_are_bounded() {
     const QUERIES: usize = 60;
     let settings = [("KALAMDB_LIMITS_UNSENT_ANSWERS_BYTES", "8000000")];
     let node = prepared_with(&settings, &[]).await;
-    let is_large_answered = async || {
+    let large_query_succeeds = async || {
         let response = node.sql("root", LARGE).await;
         let code = &response["error"]["code"];
         assert!(code.is_null() || code == "RESULT_TOO_LARGE", "{code}");
@@ -351,17 +351,17 @@ async fn unread_responses_are_bounded() {
         lazy.send(json!({"type": "query", "id": id.to_string(), "sql": LARGE}))
             .await;
     }
-    while is_large_answered().await {}
+    while large_query_succeeds().await {}
     node.sql_ok("root", "SELECT repeat('x', 10000)").await;
-    let mut answered = 0;
+    let mut responded = 0;
     for _ in 0..QUERIES {
         let response = lazy.next_where(|it| it["type"] == "query_result").await;
         match response["error"]["code"].as_str() {
-            None => answered += 1,
+            None => responded += 1,
             Some(code) => assert_eq!(code, "RESULT_TOO_LARGE"),
         }
     }
-    assert!((6..QUERIES).contains(&answered), "{answered}");
-    while !is_large_answered().await {}
+    assert!((6..QUERIES).contains(&responded), "{responded}");
+    while !large_query_succeeds().await {}
     node.stop().await;
 }

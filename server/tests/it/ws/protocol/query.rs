@@ -8,10 +8,10 @@ use crate::ws::test_client::{Client, is_type};
 use crate::ws::wait_for_metric;
 
 /// Zeroes `took`, which differs on every request.
-fn without_took(mut answer: Value) -> Value {
-    assert!(answer["took"].is_number(), "{answer}");
-    answer["took"] = json!(0);
-    answer
+fn without_took(mut response: Value) -> Value {
+    assert!(response["took"].is_number(), "{response}");
+    response["took"] = json!(0);
+    response
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,14 +43,14 @@ async fn results_match_those_of_http_plus_an_id() {
             message["type"] = json!("query");
             message["id"] = json!("the id");
             client.send(message).await;
-            let answer = client.next().await;
-            assert!(is_type(&answer, "query_result"), "{body}: {answer}");
-            let mut answer = without_took(answer);
-            assert_eq!(answer["id"], "the id", "{body}");
-            let object = answer.as_object_mut().unwrap();
+            let response = client.next().await;
+            assert!(is_type(&response, "query_result"), "{body}: {response}");
+            let mut response = without_took(response);
+            assert_eq!(response["id"], "the id", "{body}");
+            let object = response.as_object_mut().unwrap();
             object.remove("type");
             object.remove("id");
-            assert_eq!(answer, http, "{body}");
+            assert_eq!(response, http, "{body}");
         }
     }
     node.stop().await;
@@ -60,14 +60,14 @@ async fn results_match_those_of_http_plus_an_id() {
 async fn a_result_has_the_fields_of_the_envelope() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
-    let answer = client.query("SELECT 1").await;
-    assert_eq!(keys(&answer), ["id", "results", "status", "took", "type"]);
-    let answer = client.query("SELECT * FROM app.absent").await;
+    let response = client.query("SELECT 1").await;
+    assert_eq!(keys(&response), ["id", "results", "status", "took", "type"]);
+    let response = client.query("SELECT * FROM app.absent").await;
     assert_eq!(
-        keys(&answer),
+        keys(&response),
         ["error", "id", "results", "status", "took", "type"]
     );
-    assert_eq!(answer["error"]["code"], "TABLE_NOT_FOUND");
+    assert_eq!(response["error"]["code"], "TABLE_NOT_FOUND");
     client.assert_quiet().await;
     node.stop().await;
 }
@@ -86,8 +86,8 @@ async fn a_decimal_rejects_a_number_that_json_has_rounded() {
         let sql = "INSERT INTO app.sums VALUES (1, $1)";
         let text = format!(r#"{{"type":"query","id":"q","sql":"{sql}","params":[{param}]}}"#);
         client.send_frame(Message::text(text)).await;
-        let answer = client.next().await;
-        assert_eq!(answer["error"]["code"], code, "{answer}");
+        let response = client.next().await;
+        assert_eq!(response["error"]["code"], code, "{response}");
     }
     let sql = "INSERT INTO app.sums VALUES (2, 99999999999999.999)";
     node.sql_ok("root", sql).await;
@@ -110,14 +110,14 @@ async fn each_of_many_statements_gets_one_result() {
             .send(json!({"type": "query", "id": n.to_string(), "sql": sql}))
             .await;
     }
-    let mut answered = Vec::new();
+    let mut response_ids = Vec::new();
     for _ in 0..100 {
-        let answer = client.next().await;
-        assert_eq!(answer["status"], "success", "{answer}");
-        answered.push(answer["id"].as_str().unwrap().parse::<u32>().unwrap());
+        let response = client.next().await;
+        assert_eq!(response["status"], "success", "{response}");
+        response_ids.push(response["id"].as_str().unwrap().parse::<u32>().unwrap());
     }
-    answered.sort_unstable();
-    assert_eq!(answered, (0..100).collect::<Vec<u32>>());
+    response_ids.sort_unstable();
+    assert_eq!(response_ids, (0..100).collect::<Vec<u32>>());
     assert_eq!(
         selected(&node, "SELECT count(*) FROM app.board").await,
         json!([["100"]])
@@ -142,8 +142,8 @@ async fn a_long_statement_blocks_nothing_else() {
     let change = client.next_typed("s", "change").await;
     assert_eq!(change["rows"][0]["id"], "1");
     client.ping().await;
-    let answer = client.query("SELECT count(*) FROM app.board").await;
-    assert_eq!(answer["results"][0]["rows"], json!([["1"]]));
+    let response = client.query("SELECT count(*) FROM app.board").await;
+    assert_eq!(response["results"][0]["rows"], json!([["1"]]));
     // The disconnect must cancel the statement, or the server would not shut down.
     drop(client);
     wait_for_metric(&node, "kalamdb_sql_running", |running| running == 0.0).await;
@@ -174,11 +174,11 @@ async fn statements_have_the_permissions_of_the_socket() {
     client
         .query("INSERT INTO app.notes (id, body) VALUES (1, 'mine')")
         .await;
-    let answer = client.query("CREATE NAMESPACE mine").await;
-    assert_eq!(answer["error"]["code"], "PERMISSION_DENIED");
-    let answer = client.query("SELECT body FROM app.notes").await;
-    assert_eq!(answer["results"][0]["rows"], json!([["mine"]]));
-    assert_eq!(answer["results"][0]["as_user"], "alice");
+    let response = client.query("CREATE NAMESPACE mine").await;
+    assert_eq!(response["error"]["code"], "PERMISSION_DENIED");
+    let response = client.query("SELECT body FROM app.notes").await;
+    assert_eq!(response["results"][0]["rows"], json!([["mine"]]));
+    assert_eq!(response["results"][0]["as_user"], "alice");
     assert_eq!(
         selected(&node, "SELECT body FROM app.notes").await,
         json!([])
@@ -191,8 +191,8 @@ async fn statements_have_the_permissions_of_the_socket() {
 async fn large_results_arrive_complete() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
-    let answer = client.query("SELECT repeat('x', 3000000)").await;
-    let text = answer["results"][0]["rows"][0][0].as_str().unwrap();
+    let response = client.query("SELECT repeat('x', 3000000)").await;
+    let text = response["results"][0]["rows"][0][0].as_str().unwrap();
     assert_eq!(text.len(), 3_000_000);
     node.stop().await;
 }

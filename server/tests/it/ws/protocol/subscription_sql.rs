@@ -40,7 +40,7 @@ const NOT_LIVE: &[&str] = &[
 ];
 
 /// Strings that are not statements.
-const NO_SQL: &[&str] = &[
+const NOT_SQL: &[&str] = &[
     "",
     " ",
     ";",
@@ -67,7 +67,7 @@ const NO_SQL: &[&str] = &[
 async fn unsupported_sql_is_rejected_and_the_socket_stays_open() {
     let node = prepared(&[BOARD, NOTES]).await;
     let mut client = Client::open(&node, "root").await;
-    for sql in NOT_LIVE.iter().chain(NO_SQL) {
+    for sql in NOT_LIVE.iter().chain(NOT_SQL) {
         client.request("s", sql, json!({})).await;
         let error = client.error_of("s").await;
         assert_eq!(

@@ -239,12 +239,12 @@ async fn changing_an_account_closes_its_sockets() {
     ] {
         node.create_user(name, "user").await;
         let mut plain = Client::open_with(&node, name, Value::Null).await;
-        let mut featured = Client::open(&node, name).await;
-        for client in [&mut plain, &mut featured] {
+        let mut with_features = Client::open(&node, name).await;
+        for client in [&mut plain, &mut with_features] {
             client.subscribe("s", ALL).await;
         }
         root(&node, change).await;
-        for client in [&mut plain, &mut featured] {
+        for client in [&mut plain, &mut with_features] {
             let (messages, CloseStatus(code)) = client.read_until_closed().await;
             assert!(code.is_some(), "{name}: {messages:?}");
             let changes = messages
@@ -269,12 +269,12 @@ async fn revoking_a_token_closes_its_sockets() {
     };
     let (revoked, other) = (login().await, login().await);
     let mut ends = Client::open_by_token(&node, &revoked, all_features()).await;
-    let mut stays = Client::open_by_token(&node, &other, all_features()).await;
+    let mut unaffected = Client::open_by_token(&node, &other, all_features()).await;
     let response = TestResponse::of(node.post("/v1/api/auth/logout").bearer_auth(&revoked)).await;
     assert_eq!(response.status, 200);
     let (_, CloseStatus(code)) = ends.read_until_closed().await;
     assert!(code.is_some());
-    stays.assert_quiet().await;
+    unaffected.assert_quiet().await;
     node.stop().await;
 }
 
@@ -283,10 +283,10 @@ async fn shutdown_sends_a_close_frame() {
     let node = board().await;
     let mut client = Client::open(&node, "root").await;
     client.subscribe("s", ALL).await;
-    let mut stranger = Client::connect(&node.url(), "", None).await;
+    let mut unauthenticated = Client::connect(&node.url(), "", None).await;
     let stopping = tokio::spawn(node.stop());
     let (_, CloseStatus(code)) = client.read_until_closed().await;
     assert!(matches!(code, Some(1001 | 1012)), "{code:?}");
-    stranger.read_until_closed().await;
+    unauthenticated.read_until_closed().await;
     stopping.await.unwrap();
 }

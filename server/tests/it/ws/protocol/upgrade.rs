@@ -47,8 +47,8 @@ async fn loopback_origins_may_upgrade_on_a_loopback_address() {
     for origin in DISALLOWED_ORIGINS {
         assert_rejected(&node, origin).await;
     }
-    let programs = RawSocket::open(&node.url(), "/v1/ws", &[]).await;
-    assert!(programs.is_ok(), "non-browser clients send no origin");
+    let non_browser = RawSocket::open(&node.url(), "/v1/ws", &[]).await;
+    assert!(non_browser.is_ok(), "non-browser clients send no origin");
     node.stop().await;
 }
 

@@ -21,7 +21,7 @@ fn close() -> Frame {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autobahn_7_closing() {
     let ping = Frame::new(TEXT, PING_JSON);
-    let (begun, ended) = (
+    let (first_fragment, last_fragment) = (
         Frame::new(TEXT, "fragment1").more(),
         Frame::new(CONTINUATION, "fragment2"),
     );
@@ -40,7 +40,7 @@ async fn autobahn_7_closing() {
             .in_one_write()
             .ends(NORMAL),
         Case::json("7.1.5")
-            .frames([&begun, &close(), &ended])
+            .frames([&first_fragment, &close(), &last_fragment])
             .in_one_write()
             .ends(NORMAL),
         Case::json("7.1.6")
@@ -67,7 +67,7 @@ async fn autobahn_7_closing() {
             .ends(PROTOCOL_ERROR),
         Case::json("a close byte by byte")
             .frame(&Frame::close(1000, "Hello World!"))
-            .in_chops(1)
+            .in_chunks(1)
             .ends(NORMAL),
         Case::new(
             "a close of a socket that speaks MessagePack",

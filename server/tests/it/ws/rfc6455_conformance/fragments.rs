@@ -38,7 +38,7 @@ async fn autobahn_5_fragmentation() {
     let with_ping_between = Case::json("5.6 to 5.8")
         .frames([&first, &control(PING), &second])
         .pong("control")
-        .answers(1);
+        .responses(1);
     let continues_nothing = |number: &str, stray: &Frame| {
         Case::json(number)
             .frames([stray, &whole()])
@@ -55,20 +55,20 @@ async fn autobahn_5_fragmentation() {
             .frame(&frames[4])
             .pong("pongme 1!")
             .pong("pongme 2!")
-            .answers(1)
+            .responses(1)
     };
     let groups = [
         fragmented_control("5.1", PING),
         fragmented_control("5.2", PONG),
         Case::json("5.3 to 5.5")
             .frames(&[first.clone(), second.clone()])
-            .answers(1),
+            .responses(1),
         with_ping_between,
         continues_nothing("5.9 to 5.11", &stray()),
         continues_nothing("5.12 to 5.14", &stray().more()),
         Case::json("5.15")
             .frames([&first, &second, &stray().more(), &whole()])
-            .answers(1)
+            .responses(1)
             .ends(PROTOCOL_ERROR),
         Case::json("5.16")
             .frames([
@@ -100,7 +100,7 @@ fn more_fragmentation() -> Vec<Case> {
         Case::json("a message that never ends").frame(&first),
         Case::json("pongs between fragments")
             .frames([&first, &control(PONG), &control(PONG), &second])
-            .answers(1),
+            .responses(1),
         Case::json("a whole message inside another")
             .frames([&first, &whole(), &second])
             .ends(PROTOCOL_ERROR),
@@ -112,7 +112,7 @@ fn more_fragmentation() -> Vec<Case> {
             .ends(PROTOCOL_ERROR),
         Case::json("a ping after every byte")
             .frames(&interleaved(&fragments(TEXT, PING_JSON.as_bytes(), 1)))
-            .answers(1),
+            .responses(1),
     ];
     let pongs = PING_JSON.len() - 1;
     let last = cases.last_mut().unwrap();
@@ -123,7 +123,7 @@ fn more_fragmentation() -> Vec<Case> {
             let case = Case::new(format!("{form:?} in frames of {size}"), form);
             cases.push(
                 case.frames(&fragments(form.opcode(), &payload, size))
-                    .answers(1),
+                    .responses(1),
             );
         }
     }
@@ -147,7 +147,7 @@ async fn autobahn_10_automatic_fragmentation() {
         for size in [1_300, 4_096, 65_535] {
             let frames = fragments(form.opcode(), &form.ping(65_536), size);
             let case = Case::new(format!("10.1.1 {form:?} in frames of {size}"), form);
-            cases.push(case.frames(&frames).answers(1));
+            cases.push(case.frames(&frames).responses(1));
         }
     }
     println!("{} cases", run(cases).await);

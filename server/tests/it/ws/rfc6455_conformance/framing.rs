@@ -26,12 +26,12 @@ async fn autobahn_1_framing() {
         }
         for chop in [997, 1_000, 32_768] {
             let case = Case::new(format!("{section}.8 in chops of {chop}"), form);
-            cases.push(case.ping(65_536).in_chops(chop));
+            cases.push(case.ping(65_536).in_chunks(chop));
         }
         cases.push(
             Case::new(format!("{section} byte by byte"), form)
                 .ping(300)
-                .in_chops(1),
+                .in_chunks(1),
         );
     }
     println!("{} cases", run(cases).await);
@@ -41,17 +41,17 @@ async fn autobahn_1_framing() {
 async fn autobahn_2_pings_and_pongs() {
     let binary = [0x00, 0xff, 0xfe, 0xfd, 0xfc, 0xfb, 0x00, 0xff];
     let ping = |payload: &[u8]| Frame::new(PING, payload);
-    let answered =
+    let ping_case =
         |number: &str, payload: &[u8]| Case::json(number).frame(&ping(payload)).pong(payload);
     let mut cases = vec![
-        answered("2.1", b""),
-        answered("2.2", b"Hello, world!"),
-        answered("2.3", &binary),
-        answered("2.4", &[0xfe; 125]),
+        ping_case("2.1", b""),
+        ping_case("2.2", b"Hello, world!"),
+        ping_case("2.3", &binary),
+        ping_case("2.4", &[0xfe; 125]),
         Case::json("2.5")
             .frame(&ping(&[0xfe; 126]))
             .ends(PROTOCOL_ERROR),
-        answered("2.6", &[0xfe; 125]).in_chops(1),
+        ping_case("2.6", &[0xfe; 125]).in_chunks(1),
         Case::json("2.7").frame(&Frame::new(PONG, "")),
         Case::json("2.8").frame(&Frame::new(PONG, "unsolicited pong payload")),
         Case::json("2.9")
@@ -86,7 +86,7 @@ async fn autobahn_3_reserved_bits() {
             failing("3.1").frame(&wrong(TEXT, bits)),
             then_ping(failing("3.2"), bits).in_one_write(),
             then_ping(failing("3.3"), bits),
-            then_ping(failing("3.4"), bits).in_chops(1),
+            then_ping(failing("3.4"), bits).in_chunks(1),
             failing("3.5").frame(&wrong(BINARY, bits)),
             failing("3.6").frame(&wrong(PING, bits)),
             failing("3.7").frame(&Frame::close(1000, "").reserved(bits)),
@@ -118,7 +118,7 @@ async fn autobahn_4_reserved_opcodes() {
                 case(2, &full),
                 after_a_ping(3, &empty),
                 after_a_ping(4, &full).in_one_write(),
-                after_a_ping(5, &full).in_chops(1),
+                after_a_ping(5, &full).in_chunks(1),
             ]);
         }
     }

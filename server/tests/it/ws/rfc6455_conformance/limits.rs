@@ -19,11 +19,11 @@ async fn autobahn_9_large_messages() {
         for size in [64, 256, 1_024, 4_096, 16_384, 65_536, 262_144] {
             let frames = fragments(form.opcode(), &whole, size);
             let case = Case::new(format!("9.{} in frames of {size}", number + 2), form);
-            cases.push(case.frames(&frames).in_one_write().answers(1));
+            cases.push(case.frames(&frames).in_one_write().responses(1));
         }
         for size in [64, 128, 256, 512, 1_024, 2_048] {
             let case = Case::new(format!("9.{} in chops of {size}", number + 4), form);
-            cases.push(case.ping(MESSAGE_BYTES_MAX).in_chops(size));
+            cases.push(case.ping(MESSAGE_BYTES_MAX).in_chunks(size));
         }
         for size in [16, 64, 256, 1_024, 4_096, 16_384] {
             let case = Case::new(format!("9.{} 1,000 messages of {size}", number + 6), form);

@@ -1,6 +1,6 @@
 //! Autobahn section 6: valid and invalid UTF-8 in text frames.
 
-use super::{Case, NO_UTF8, PING_JSON, PROTOCOL_ERROR, run};
+use super::{Case, INVALID_UTF8, PING_JSON, PROTOCOL_ERROR, run};
 use crate::ws::raw_client::{CONTINUATION, Frame, TEXT, fragments};
 
 const GREEK: &[u8] = "κόσμε".as_bytes();
@@ -132,13 +132,13 @@ fn invalid() -> Vec<(String, Vec<u8>)> {
         0xf8..=0xfb,
         0xfc..=0xfd,
     ];
-    let lonely = (1..).zip(starts).map(|(number, starts)| {
+    let lone_lead_bytes = (1..).zip(starts).map(|(number, starts)| {
         let bytes = starts.flat_map(|start: u8| [start, b' ']).collect();
         (format!("6.13.{number}"), bytes)
     });
     listed(INVALID)
         .chain([continuations])
-        .chain(lonely)
+        .chain(lone_lead_bytes)
         .collect()
 }
 
@@ -159,13 +159,13 @@ async fn autobahn_6_text_is_utf8() {
     for (number, bytes) in valid() {
         let message = ping_containing(&bytes);
         assert!(std::str::from_utf8(&message).is_ok(), "{number}");
-        let case = |how: &str| Case::json(format!("{number} {how}")).answers(1);
+        let case = |how: &str| Case::json(format!("{number} {how}")).responses(1);
         cases.extend([
             case("whole").frame(&Frame::new(TEXT, message.as_slice())),
             case("in frames of a byte").frames(&fragments(TEXT, &message, 1)),
             case("in bytes")
                 .frame(&Frame::new(TEXT, message.as_slice()))
-                .in_chops(1),
+                .in_chunks(1),
         ]);
     }
     println!("{} cases", run(cases).await);
@@ -177,14 +177,14 @@ async fn autobahn_6_invalid_utf8_closes_with_1007() {
     for (number, bytes) in invalid() {
         let message = ping_containing(&bytes);
         assert!(std::str::from_utf8(&message).is_err(), "{number}");
-        let case = |how: &str| Case::json(format!("{number} {how}")).ends(NO_UTF8);
+        let case = |how: &str| Case::json(format!("{number} {how}")).ends(INVALID_UTF8);
         cases.extend([
             case("whole").frame(&Frame::new(TEXT, message.as_slice())),
             case("alone").frame(&Frame::new(TEXT, bytes.as_slice())),
             case("in frames of a byte").frames(&fragments(TEXT, &message, 1)),
             case("in bytes")
                 .frame(&Frame::new(TEXT, message.as_slice()))
-                .in_chops(1),
+                .in_chunks(1),
         ]);
     }
     println!("{} cases", run(cases).await);
@@ -204,7 +204,7 @@ async fn autobahn_6_truncated_text() {
             .ends(PROTOCOL_ERROR),
         Case::json("6.1.3")
             .frames([&nothing, &middle, &end])
-            .answers(1),
+            .responses(1),
         // NUL is valid UTF-8 but not valid in JSON.
         Case::json("6.7.1")
             .frame(&Frame::new(TEXT, ping_containing(b"\0")))
@@ -215,7 +215,7 @@ async fn autobahn_6_truncated_text() {
         let end = if std::str::from_utf8(bytes).is_ok() {
             PROTOCOL_ERROR
         } else {
-            NO_UTF8
+            INVALID_UTF8
         };
         let case = Case::json(format!("6.6.{length}")).ends(end);
         cases.push(case.frame(&Frame::new(TEXT, bytes)));

@@ -110,7 +110,7 @@ impl NumberPattern {
         let mut before_digits = sign(' ').filter(|_| !has_sign);
         let places = " ".repeat(self.whole.len() - whole.len()) + &whole + &fraction;
         let mut places = places.chars();
-        let (mut text, mut has_begun) = (String::new(), false);
+        let (mut text, mut has_started) = (String::new(), false);
         for item in &self.items {
             match item {
                 Item::Digit | Item::Point => match if *item == Item::Point {
@@ -121,12 +121,12 @@ impl NumberPattern {
                     Some(' ') => text.extend(padding),
                     shown => {
                         text.extend(before_digits.take().into_iter().chain(shown));
-                        has_begun = true;
+                        has_started = true;
                     }
                 },
-                Item::Group if has_begun => text.push(','),
+                Item::Group if has_started => text.push(','),
                 Item::Group => text.extend(padding),
-                Item::AnchoredSign if has_begun => text.extend(sign('+')),
+                Item::AnchoredSign if has_started => text.extend(sign('+')),
                 Item::AnchoredSign => before_digits = sign('+'),
                 Item::Sign(positive) => text.extend(sign(*positive)),
                 Item::Ordinal(_)

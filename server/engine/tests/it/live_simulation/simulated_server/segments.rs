@@ -57,8 +57,8 @@ impl SimulatedServer {
         let name = [SimulatedTable::Notes, SimulatedTable::Board][self.random.below(2) as usize];
         let (table, scope) = (self.table(name), Self::scope(name));
         let slice = Slice::new(table.def.number, &scope);
-        let command = match (self.begun.remove(&name), self.random.below(10)) {
-            (Some((begun, snapshot)), 2..) => add_segment(&snapshot, begun),
+        let command = match (self.pending_segments.remove(&name), self.random.below(10)) {
+            (Some((pending, snapshot)), 2..) => add_segment(&snapshot, pending),
             (Some(_), 1) => Command::AbandonSegment {
                 table: table.def.number,
                 scope: scope.clone(),
@@ -81,11 +81,11 @@ impl SimulatedServer {
             ColdSummary::of(&snapshot, &slice).unwrap().live_rows + hot,
             expected.len() as u64
         );
-        self.begun.extend(
+        self.pending_segments.extend(
             system_records::PENDING_SEGMENTS
                 .get(&snapshot, &slice)
                 .unwrap()
-                .map(|begun| (name, (begun, snapshot))),
+                .map(|pending| (name, (pending, snapshot))),
         );
         added
     }
