@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use crate::api_key::ApiKey;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::object_name::{Namespace, TableId};
-use crate::record_encoding::{self, RecordError};
 use crate::replication_group::Slot;
 use crate::row::{Row, RowKey};
 use crate::saved_query::{QueryList, SavedQuery};
@@ -22,6 +21,7 @@ use crate::table::{TableDef, TableNumber};
 use crate::timestamp::Timestamp;
 use crate::topic::{Author, TopicCommand, TopicDef, TopicNumber, TopicRejection};
 use crate::user::{AuditRecord, RefreshFamily, UserRecord};
+use crate::versioned_msgpack::{self, RecordError};
 use crate::view::ViewDef;
 
 /// An operation that one group orders and applies atomically. `Meta` goes to the meta group, and every other variant
@@ -105,12 +105,12 @@ impl Command {
     /// Encodes the command in the versioned form that a log stores (I11).
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        record_encoding::encode(self)
+        versioned_msgpack::encode(self)
     }
 
     /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        record_encoding::decode(bytes)
+        versioned_msgpack::decode(bytes)
     }
 }
 

@@ -8,7 +8,6 @@ pub mod index;
 pub mod object_name;
 pub mod policy;
 pub mod policy_filter;
-pub mod record_encoding;
 pub mod replication_group;
 pub mod row;
 pub mod row_change;
@@ -21,6 +20,7 @@ pub mod table;
 pub mod timestamp;
 pub mod topic;
 pub mod user;
+pub mod versioned_msgpack;
 mod view;
 
 pub use api_key::{ApiKey, ApiKeyStatus};
@@ -37,7 +37,6 @@ pub use policy::{
     Condition, MemberQuery, Membership, Policy, PolicyCommand, PolicyPurpose, RowFilter,
 };
 pub use policy_filter::{PolicyFilter, PolicyRule, RuleRestrictions, ValueSet};
-pub use record_encoding::RecordError;
 pub use replication_group::{GroupId, SLOTS, Slot, slot_of};
 pub use row::{Row, RowKey};
 pub use row_change::{Change, ChangeKind};
@@ -56,4 +55,5 @@ pub use timestamp::{SnowflakeGenerator, Timestamp};
 pub use user::{
     AuditRecord, Authentication, Impersonation, ProviderLink, RefreshFamily, UserRecord,
 };
+pub use versioned_msgpack::RecordError;
 pub use view::{TableBinding, ViewDef};

@@ -3,7 +3,7 @@
 use kalam_link_core::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::record_encoding;
+use crate::versioned_msgpack;
 
 /// The values of a row in column order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ impl Row {
             + self
                 .0
                 .iter()
-                .map(record_encoding::value_bytes)
+                .map(versioned_msgpack::value_bytes)
                 .sum::<usize>()
     }
 }

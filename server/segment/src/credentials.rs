@@ -3,7 +3,7 @@
 //! The storage's id and endpoint are the associated data. Changing the endpoint therefore makes decryption fail,
 //! instead of sending the credentials to the new endpoint.
 
-use kalam_model::{StorageDef, StorageKind, record_encoding};
+use kalam_model::{StorageDef, StorageKind, versioned_msgpack};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -121,5 +121,5 @@ fn key(secret: &[u8]) -> LessSafeKey {
 }
 
 fn associated_data(def: &StorageDef) -> Aad<Vec<u8>> {
-    Aad::from(record_encoding::encode(&(&def.id, &def.config.endpoint)))
+    Aad::from(versioned_msgpack::encode(&(&def.id, &def.config.endpoint)))
 }

@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use kalam_model::{Scope, Segment, SeqId, TableDef, UserId, record_encoding};
+use kalam_model::{Scope, Segment, SeqId, TableDef, UserId, versioned_msgpack};
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -54,7 +54,7 @@ impl Manifest {
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
         let (segments, dead): (Vec<_>, Vec<_>) = self.segments.into_iter().unzip();
-        let records = record_encoding::encode(&(&self.versions, &segments));
+        let records = versioned_msgpack::encode(&(&self.versions, &segments));
         let table = self.versions.last().expect("a table has a current version");
         let listed = |(segment, dead_seqs): (Segment, _)| FileEntry {
             file: file_names::file(segment.name),
@@ -95,7 +95,7 @@ impl Manifest {
             .ok()
             .filter(|records| crc32c::crc32c(records) == document.records_crc32c)
             .and_then(|records| {
-                record_encoding::decode::<(Vec<TableDef>, Vec<Segment>)>(&records).ok()
+                versioned_msgpack::decode::<(Vec<TableDef>, Vec<Segment>)>(&records).ok()
             })
             .filter(|(versions, segments)| {
                 let files = document

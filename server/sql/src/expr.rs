@@ -15,7 +15,7 @@ use crate::eval::scan_budget::ScanBudget;
 use crate::params::bind_indexed;
 use crate::rounded_params::RoundedParams;
 
-pub(crate) mod bind;
+pub(crate) mod bind_parameters;
 pub(crate) mod compile;
 pub(crate) mod concat;
 mod interval;

@@ -20,8 +20,8 @@ use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitMut, VisitorM
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::dialect::KalamDialect;
 use crate::error::Error;
+use crate::parser_dialect::KalamDialect;
 use crate::query_allowlist::check_query;
 use crate::statement::Statement;
 use crate::subscribe;

@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::compare::compare;
 use crate::eval::scan_budget::ScanBudget;
-use crate::expr::bind::Binder;
+use crate::expr::bind_parameters::Binder;
 use crate::expr::{ColumnScope, Comparison, Node, RowValues, TypedNode, compile};
 use crate::primary_key_filter::{KeyPart, equal_key};
 use crate::scalar_functions::Function;

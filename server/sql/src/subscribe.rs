@@ -11,20 +11,20 @@ use sqlparser::ast::{
 };
 use sqlparser::keywords::ALL_KEYWORDS;
 
-use crate::dialect::KalamDialect;
 use crate::error::Error;
 use crate::expr::compile::shorten;
 use crate::limit_clause::Limit;
 use crate::params::highest_parameter;
 use crate::parse::option_list::subscribe_options;
 use crate::parse::{CODE_BYTES_MAX, canonical, dml, offset_position, reject_inline_user};
+use crate::parser_dialect::KalamDialect;
 use crate::query_allowlist;
 use crate::query_allowlist::{check_column, check_expr, check_query};
 use crate::statement::TableRef;
 use crate::token_reader::{TokenReader, fold};
 use crate::tokenize::Tokens;
 
-pub(crate) mod bind;
+pub(crate) mod compile;
 
 /// A parsed subscription whose names are not resolved yet.
 #[derive(Clone, Debug, PartialEq)]

@@ -8,8 +8,8 @@ use sqlparser::ast::{Expr, Ident, Query};
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::dialect::{KalamDialect, NESTING_MAX};
 use crate::error::Error;
+use crate::parser_dialect::{KalamDialect, NESTING_MAX};
 use crate::statement::{IfExists, TableRef};
 use crate::tokenize::lower_first;
 

@@ -5,8 +5,8 @@
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Word};
 
-use crate::dialect::KalamDialect;
 use crate::error::Error;
+use crate::parser_dialect::KalamDialect;
 
 /// The maximum depth of an operand below chained operators, including parentheses and CASE. Long AND and OR chains are
 /// exempt, because they become balanced trees.
@@ -148,7 +148,9 @@ impl Level {
     fn end_element(&mut self) {
         self.end_chain();
         // A short AND or OR chain is left-deep, and a longer one is balanced.
-        let conjunctions = self.conjunctions.min(crate::dialect::LEFT_DEEP_MAX + 16);
+        let conjunctions = self
+            .conjunctions
+            .min(crate::parser_dialect::LEFT_DEEP_MAX + 16);
         self.element_max = self
             .element_max
             .max(self.chain_max + conjunctions + self.child_max);

@@ -11,7 +11,7 @@ use kalam_link_core::{DataType, Role, SeqId, UserId, Value};
 use kalam_model::{
     AuditRecord, Authentication, FlushPolicy, GroupId, Namespace, NamespaceDef, RefreshFamily,
     RequestRecord, Row, RowKey, Scope, Slot, TableDef, TableId, TableNumber, Timestamp, UserRecord,
-    ViewDef, WriteOutcome, record_encoding,
+    ViewDef, WriteOutcome, versioned_msgpack,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -346,18 +346,18 @@ fn i11_records_of_the_first_release_are_readable() {
         ..audit.clone()
     };
     let written: Lines = [
-        ("namespace", record_encoding::encode(&namespace)),
-        ("table", record_encoding::encode(&table)),
-        ("view", record_encoding::encode(&view)),
-        ("user_password", record_encoding::encode(&password)),
-        ("user_oauth", record_encoding::encode(&oauth)),
-        ("user_internal", record_encoding::encode(&internal)),
-        ("user_seen", record_encoding::encode(&seen)),
-        ("refresh_family", record_encoding::encode(&family)),
-        ("audit_record", record_encoding::encode(&audit)),
+        ("namespace", versioned_msgpack::encode(&namespace)),
+        ("table", versioned_msgpack::encode(&table)),
+        ("view", versioned_msgpack::encode(&view)),
+        ("user_password", versioned_msgpack::encode(&password)),
+        ("user_oauth", versioned_msgpack::encode(&oauth)),
+        ("user_internal", versioned_msgpack::encode(&internal)),
+        ("user_seen", versioned_msgpack::encode(&seen)),
+        ("refresh_family", versioned_msgpack::encode(&family)),
+        ("audit_record", versioned_msgpack::encode(&audit)),
         (
             "audit_record_with_address",
-            record_encoding::encode(&addressed),
+            versioned_msgpack::encode(&addressed),
         ),
     ]
     .map(|(name, bytes)| (name.to_owned(), bytes))

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use kalam_link_core::UserId;
-use kalam_model::{RequestRecord, SLOTS, Slot, Timestamp, WriteOutcome, record_encoding};
+use kalam_model::{RequestRecord, SLOTS, Slot, Timestamp, WriteOutcome, versioned_msgpack};
 use serde::{Deserialize, Serialize};
 
 use crate::db::{Family, Reader};
@@ -54,7 +54,7 @@ pub fn put(batch: &mut Batch, request: &RequestRecord, time: Timestamp, outcome:
     batch.put(
         Family::Requests,
         key_encoding::request_key(slot, user, id),
-        record_encoding::encode(&stored),
+        versioned_msgpack::encode(&stored),
     );
     batch.put(
         Family::Requests,

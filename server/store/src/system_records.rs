@@ -1,6 +1,6 @@
 //! Typed system records: the catalog, users, settings, counters and each group's own state.
 //!
-//! A [`Space`] holds one kind of record, encoded with [`record_encoding`]. Spaces 30 to 36 are defined in
+//! A [`Space`] holds one kind of record, encoded with [`versioned_msgpack`]. Spaces 30 to 36 are defined in
 //! [`topic`](crate::topic).
 
 use std::marker::PhantomData;
@@ -11,7 +11,7 @@ use kalam_model::{
     ApiKey, AuditRecord, FileTask, GroupId, IndexDef, IndexNumber, Namespace, NamespaceDef,
     PendingSegment, QueryList, RecordError, RefreshFamily, SavedQuery, Scope, Segment,
     SliceDirectory, StorageDef, StorageLocation, TableDef, TableId, TableNumber, Timestamp,
-    UserRecord, ViewDef, record_encoding,
+    UserRecord, ViewDef, versioned_msgpack,
 };
 use kalam_segment::storage_lease;
 use serde::de::DeserializeOwned;
@@ -183,7 +183,11 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
     }
 
     pub fn put(&self, batch: &mut Batch, key: &K, value: &V) {
-        batch.put(Family::Meta, self.key(key), record_encoding::encode(value));
+        batch.put(
+            Family::Meta,
+            self.key(key),
+            versioned_msgpack::encode(value),
+        );
     }
 
     pub fn delete(&self, batch: &mut Batch, key: &K) {
@@ -320,7 +324,7 @@ pub(crate) fn put_format_version(batch: &mut Batch, version: u32) {
 }
 
 pub(crate) fn decode<V: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<V, Error> {
-    record_encoding::decode(bytes).map_err(|error| match error {
+    versioned_msgpack::decode(bytes).map_err(|error| match error {
         RecordError::Version => Error::corrupt(what, "unknown version"),
         RecordError::Content(_) => Error::corrupt(what, "unexpected record contents"),
     })

@@ -10,10 +10,10 @@ use kalam_model::{AccessLevel, DataType, Namespace, TableKind};
 use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
 
-use crate::dialect::call;
 use crate::error::Error;
 use crate::parse::option_list;
 use crate::parse::{check_query_round_trip, check_round_trip};
+use crate::parser_dialect::call;
 use crate::query_allowlist::{check_constant, check_query, check_stored};
 use crate::statement::{
     AlterTable, CreateTable, CreateView, IfExists, NewColumn, NewOptions, Statement, TableRef,

@@ -13,7 +13,7 @@ use crate::column_restrictions::restrictions;
 use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::scan_budget::ScanBudget;
-use crate::expr::bind::Binder;
+use crate::expr::bind_parameters::Binder;
 use crate::expr::{EvalContext, Node, RowValues, TypedNode};
 use crate::limit_clause::Limit;
 use crate::primary_key_filter::{KeyPart, equal_key};

@@ -205,7 +205,7 @@ fn only_listed_refresh_families_that_expired_are_purged() {
 
 #[test]
 fn corrupt_records_are_errors() {
-    let good = record_encoding::encode(&namespace("a"));
+    let good = versioned_msgpack::encode(&namespace("a"));
     assert_eq!(
         decode::<NamespaceDef>("namespace", &good).unwrap(),
         namespace("a")
@@ -225,6 +225,6 @@ proptest! {
     ) {
         let mut def = table(&[DataType::Int]);
         def.columns.push(ColumnDef { initial, ..column(9, "added", data_type) });
-        prop_assert_eq!(decode::<TableDef>("table", &record_encoding::encode(&def)).unwrap(), def);
+        prop_assert_eq!(decode::<TableDef>("table", &versioned_msgpack::encode(&def)).unwrap(), def);
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use kalam_model::{Namespace, TableId, Timestamp, UserId, ViewDef, record_encoding};
+use kalam_model::{Namespace, TableId, Timestamp, UserId, ViewDef, versioned_msgpack};
 use kalam_store::{Family, Reader as _, Store, StoreOptions, Sync, system_records};
 use serde_json::json;
 
@@ -35,7 +35,7 @@ fn format_of(data: &Path) -> (u32, bool) {
         .unwrap()
         .snapshot();
     let version =
-        record_encoding::decode(&snapshot.get(Family::Meta, &[1]).unwrap().unwrap()).unwrap();
+        versioned_msgpack::decode(&snapshot.get(Family::Meta, &[1]).unwrap().unwrap()).unwrap();
     (
         version,
         snapshot

@@ -8,11 +8,11 @@ use kalam_model::{
 };
 use sqlparser::ast::{self, BinaryOperator, Expr, SelectItem, SetExpr};
 
-use crate::dialect::balanced;
 use crate::error::Error;
 use crate::expr::compile::SEQ;
 use crate::expr::{ColumnScope, Node, compile};
 use crate::parse::{canonical, parse_expr};
+use crate::parser_dialect::balanced;
 use crate::plain_query::QueryShape;
 use crate::predicate::Predicate;
 use crate::scalar_functions::Function;
