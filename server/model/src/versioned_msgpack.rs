@@ -1,5 +1,8 @@
-//! The encoding of stored records: a version byte, followed by MessagePack with named fields. Named fields allow adding
-//! a field with a default without a new version. Byte strings use MessagePack's `bin` type, not arrays of numbers.
+//! The encoding of stored records such as table definitions and commands: a version byte, followed by MessagePack with
+//! named fields. Table rows have their own encoding, in `kalam-store`.
+//!
+//! Named fields allow adding a field with a default without a new version. Byte strings use MessagePack's `bin` type,
+//! not arrays of numbers.
 
 use kalam_link_core::Value;
 use rmp_serde::Serializer;
