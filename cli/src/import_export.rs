@@ -20,7 +20,7 @@ mod input_options;
 mod insert_batches;
 mod line_reader;
 mod print_warnings;
-mod progress;
+mod progress_tracker;
 mod reader;
 mod row_error;
 mod row_source;

@@ -6,14 +6,14 @@
 //! This crate makes no protocol decisions, and the host provides sockets, timers, `fetch` and credentials. For Rust web
 //! apps, the `browser` feature and module provide those too.
 
-mod auth;
 #[cfg(all(feature = "browser", target_arch = "wasm32"))]
 pub mod browser;
 mod driver;
 mod events;
 mod row_positions;
 mod statements;
+mod token_expiry_and_urls;
 
-pub use auth::{refresh_at_ms, websocket_url};
 pub use driver::{Host, Link};
 pub use statements::{enclosable, renumbered, with_namespace};
+pub use token_expiry_and_urls::{refresh_at_ms, websocket_url};

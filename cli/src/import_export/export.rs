@@ -14,7 +14,7 @@ use kalam_link::{Client, SqlRequest, StreamFormat};
 use super::error::Error;
 use super::file_format::{CsvOptions, Format, Location};
 use super::file_writer::{ExportTarget, FileWriter};
-use super::progress::bar;
+use super::progress_tracker::bar;
 use super::target_table::table_name;
 use super::{Completion, Direction, Report};
 

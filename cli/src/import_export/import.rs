@@ -23,7 +23,7 @@ use super::file_format::{CsvOptions, Format, Location};
 use super::input_options::ReadOptions;
 use super::insert_batches::{Batch, BatchWriter, split_into_batches};
 use super::print_warnings::Notices;
-use super::progress::{Progress, bar, style};
+use super::progress_tracker::{Progress, bar, style};
 use super::reader::{Input, ReadMonitor};
 use super::row_source::RowSource;
 use super::state_file::ImportState;
@@ -392,7 +392,7 @@ impl ImportRun {
     fn record_batch(
         &self,
         number: u64,
-        written: super::progress::BatchOutcome,
+        written: super::progress_tracker::BatchOutcome,
     ) -> Result<(), Error> {
         let mut progress = lock(&self.writer.progress);
         progress.finished(number, written)?;

@@ -10,7 +10,7 @@ use kalam_link::{Client, Error as LinkError, ErrorCode, Field, SqlRequest, Trans
 use tokio::sync::mpsc;
 
 use super::error::Error;
-use super::progress::{BatchOutcome, Progress, RejectedRow};
+use super::progress_tracker::{BatchOutcome, Progress, RejectedRow};
 use super::row_source::{Params, Row, RowSource};
 use super::state_file::ImportState;
 use super::target_table::{OnConflict, TargetTable, quoted};

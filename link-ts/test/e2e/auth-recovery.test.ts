@@ -9,6 +9,7 @@ import {
   type KalamClient,
 } from "../../dist/node.js";
 import { kalamCollectionOptions } from "../../dist/tanstack-db.js";
+import { clientFactories } from "../support/clients.js";
 import { TestServer, until } from "../support/server.js";
 
 const SOON = { delayFirstMs: 5, delayMaxMs: 20 };
@@ -23,6 +24,7 @@ const clientWith = (options: Partial<ClientOptions>) =>
 
 beforeAll(async () => {
   server = await TestServer.start();
+  server.shell("-c", "CREATE NAMESPACE app");
   root = clientWith({ auth: Auth.basic(server.user, server.password) });
   await root.query(`
     CREATE USER 'ann' WITH INTERNAL ROLE service;
@@ -31,11 +33,32 @@ beforeAll(async () => {
 
 afterAll(() => server.dispose());
 
+const { connect } = clientFactories(() => server);
+
 async function newKey(): Promise<AuthKind> {
   keys += 1;
   const row = await root.queryOne(`CREATE API KEY 'k${keys}' FOR 'ann'`);
   return Auth.jwt(String(row?.api_key));
 }
+
+test("a live query fails while `auth` throws, and resumes afterwards", async () => {
+  await connect().query("CREATE TABLE waited (id INT PRIMARY KEY)");
+  let isSignedIn = false;
+  const live = connect({
+    auth: () => {
+      if (!isSignedIn) throw new Error("please sign in");
+      return Auth.basic(server.user, server.password);
+    },
+  }).live("SELECT * FROM app.waited");
+  const statuses: string[] = [];
+  live.onRows((_, status) => statuses.push(status));
+  await expect(live.ready(AbortSignal.timeout(30_000))).rejects.toThrow(
+    "please sign in",
+  );
+  isSignedIn = true;
+  await until(() => statuses.at(-1) === "live", "the rows");
+  expect(statuses[0]).toBe("failed");
+});
 
 test("a live query and a collection resume when the function returns a valid token", async () => {
   let auth = await newKey();

@@ -54,7 +54,7 @@ beforeAll(async () => {
   pages = new Pages(here, {
     "/index.html": html("/page.js"),
     "/page.js": await bundle(`${begin}
-      import { show } from "./page.tsx";
+      import { show } from "./hooks-page.tsx";
       show(client, place);`),
     "/rendered.html": html("/rendered.js").replace(
       "</div>",

@@ -1,4 +1,4 @@
-// Tests subscription bookkeeping, authentication and failover against a real server.
+// Tests subscription bookkeeping against a real server.
 import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -9,7 +9,6 @@ import {
   type KalamClient,
   type SubscriptionEvent,
 } from "../../dist/node.js";
-import { FaultyProxy } from "../support/proxy.js";
 import { TestServer, until } from "../support/server.js";
 
 let server: TestServer;
@@ -133,64 +132,4 @@ test("a process exits after disconnect, even with rows that have yet to expire",
     { signal },
   );
   expect(stdout).toBe("1\n");
-});
-
-test("the auth function is called for each connection, and again after a rejection", async () => {
-  const response = await fetch(`${server.url}/v1/api/auth/login`, {
-    method: "POST",
-    headers: { "content-type": "application/json" },
-    body: JSON.stringify({ user: server.user, password: server.password }),
-  });
-  const { access_token } = (await response.json()) as { access_token: string };
-  const proxy = new FaultyProxy(server.url);
-  await proxy.start();
-  const tokens = ["stale"];
-  let authCalls = 0;
-  const guest = createClient({
-    url: proxy.url,
-    auth: async () => {
-      authCalls += 1;
-      return Auth.jwt(tokens.shift() ?? access_token);
-    },
-    reconnect: { delayFirstMs: 1, delayMaxMs: 10 },
-  });
-  await guest.connect();
-  expect(authCalls).toBe(2);
-  proxy.cut();
-  await until(
-    () => authCalls === 3 && guest.isConnected(),
-    "another connection",
-  );
-  await guest.disconnect();
-  await proxy.stop();
-});
-
-test("a malformed token is rejected with its error code", async () => {
-  const stranger = createClient({ url: server.url, auth: Auth.jwt("none") });
-  const errors: string[] = [];
-  stranger.onError(({ code }) => errors.push(code));
-  await expect(stranger.connect()).rejects.toMatchObject({
-    code: "INVALID_CREDENTIALS",
-  });
-  expect(errors).toEqual(["INVALID_CREDENTIALS"]);
-});
-
-test("a client fails over to the next server", async () => {
-  const proxies = [new FaultyProxy(server.url), new FaultyProxy(server.url)];
-  for (const proxy of proxies) await proxy.start();
-  const both = createClient({
-    url: proxies.map(({ url }) => url),
-    auth: Auth.basic(server.user, server.password),
-    reconnect: { delayFirstMs: 1, delayMaxMs: 10 },
-  });
-  const live = both.live("SELECT * FROM n.t");
-  await live.ready();
-  const count = live.rows.length;
-  const [first] = proxies;
-  if (first) first.isRefusing = true;
-  first?.cut();
-  await client.insert("n.t", { id: 30, body: "through the second" });
-  await until(() => live.rows.length === count + 1, "the row");
-  await both.disconnect();
-  for (const proxy of proxies) await proxy.stop();
 });

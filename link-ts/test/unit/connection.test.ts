@@ -9,8 +9,8 @@ import { type ClientOptions, KalamClient } from "../../src/client.js";
 import { loadCore } from "../../src/core.js";
 import { Host } from "../../src/core-host.js";
 import { KalamError } from "../../src/errors.js";
+import { FakeSockets } from "../support/fake-sockets.js";
 import { until } from "../support/server.js";
-import { FakeSockets } from "../support/sockets.js";
 
 const core = readFileSync(
   join(import.meta.dirname, "../../wasm/kalam_link_wasm_bg.wasm"),

@@ -25,7 +25,7 @@ use crate::node_state::NodeState;
 use crate::options::EngineOptions;
 use crate::policies::PolicyCache;
 use crate::propose::{LocalOptions, LocalProposer, Proposer};
-use crate::recovery::{seq_gaps, unclean_shutdown};
+use crate::resume_safety::{seq_gaps, unclean_shutdown};
 use crate::users::Users;
 use key_locks::KeyLocks;
 use snowflake_watermark::SnowflakeWatermark;

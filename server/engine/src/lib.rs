@@ -17,7 +17,7 @@
 //! | `consumers` | The in-memory state of topic consumers: message assignment and leases. |
 //! | `policies` | Row-level security: evaluates a table's policies for one caller. |
 //! | `apply` | The deterministic state machine, which turns commands into storage writes. |
-//! | `recovery` | Startup checks that keep clients from resuming after changes that were lost. |
+//! | `resume_safety` | Startup checks that keep clients from resuming after changes that were lost. |
 //! | `catalog` | Immutable snapshots of all namespace, table, view and topic definitions. |
 //! | `options` | The settings that an engine is opened with. |
 //! | `error` | The error type of this crate. |
@@ -34,7 +34,7 @@ mod options;
 mod policies;
 mod presence;
 mod propose;
-mod recovery;
+mod resume_safety;
 pub mod topics;
 pub mod users;
 

@@ -12,7 +12,7 @@
 //! crate drives one [`Conn`] per WebSocket.
 
 mod connection;
-mod encode;
+mod encode_ack_and_window;
 mod feed;
 mod feed_index;
 mod limit_window;

@@ -9,11 +9,11 @@
 
 mod access_path;
 mod alter_table_check;
-mod conceal_hidden_rows;
 mod decode_hot_rows;
 mod index_selection;
 mod lookup;
 mod policy_check;
+mod rebatch_to_conceal_hidden_rows;
 mod scan;
 mod scan_cold_tier;
 mod scan_hot_tier;

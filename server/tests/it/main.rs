@@ -12,7 +12,7 @@ mod http;
 mod index_build_crash;
 mod malformed_input;
 mod many_users;
-mod schema_changes;
+mod schema_change_warnings;
 mod sql_coverage;
 mod sql_logic;
 mod startup_and_config;

@@ -15,7 +15,7 @@ import {
   ROLES,
   type Role,
   session,
-} from "~/lib/connection";
+} from "~/lib/session-context";
 import { Layout } from "./layout";
 
 export function App(): ReactNode {

@@ -13,7 +13,7 @@ import {
   Users,
 } from "lucide-react";
 import { type ComponentType, lazy } from "react";
-import { type Role, useConnection } from "~/lib/connection";
+import { type Role, useConnection } from "~/lib/session-context";
 
 /** A top-level screen, with its route and the lowest role that may open it. */
 export interface Screen {

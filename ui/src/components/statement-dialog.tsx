@@ -1,6 +1,6 @@
 import type { ReactNode, SubmitEvent } from "react";
-import { attempt } from "~/lib/attempt";
 import { useSqlMutation } from "~/lib/query-hooks";
+import { attempt } from "~/lib/result-or-error";
 import { Button } from "./button";
 import { Code } from "./code";
 import { Dialog } from "./dialog";

@@ -1,7 +1,7 @@
 // Loads the namespaces, tables and columns that are visible to the user.
 import { type UseQueryResult, useQuery } from "@tanstack/react-query";
 import type { KalamClient } from "kalam-link";
-import { useConnection } from "./connection";
+import { useConnection } from "./session-context";
 import { identifier, tableName } from "./sql-text";
 
 export interface Table {

@@ -1,6 +1,6 @@
 // The queries that are open in SQL Studio and Live. Other screens use these hooks to open a query there.
 import { useLocation } from "wouter";
-import { type Form, useDraft, useForm } from "./drafts";
+import { type Form, useDraft, useForm } from "./input-drafts";
 import type { QueryText } from "./parameters";
 
 export interface QueryTab extends QueryText {

@@ -8,8 +8,8 @@ import {
   useQueryClient,
 } from "@tanstack/react-query";
 import type { QueryAnswer } from "kalam-link";
-import { useConnection } from "./connection";
 import { type RowSet, rowSetOf } from "./format-cells";
+import { useConnection } from "./session-context";
 import { notify } from "./toasts";
 
 export interface Statement {

@@ -8,7 +8,7 @@ import { Messages } from "./messages";
 import { NameForm } from "./name-form";
 import { Online } from "./online";
 import { useOutbox } from "./outbox";
-import { People } from "./people";
+import { People } from "./room-members";
 import type { Rooms } from "./schema";
 import { Typing } from "./typing";
 

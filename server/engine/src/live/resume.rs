@@ -8,7 +8,7 @@ use super::feed::Feed;
 use super::row_loader::{LoadError, TableSnapshot};
 use crate::error::Error;
 use crate::policies::Permissions;
-use crate::recovery::seq_gaps;
+use crate::resume_safety::seq_gaps;
 
 /// Returns the reason why the changes since `from` cannot be determined, if there is one (I6).
 pub(crate) fn cannot_resume(

@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::outbound_queue::Event;
 use super::*;
-use crate::recovery::seq_gaps;
+use crate::resume_safety::seq_gaps;
 
 const START: Timestamp = Timestamp::from_unix_ms(1_767_225_600_000);
 

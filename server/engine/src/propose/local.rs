@@ -17,7 +17,7 @@ use crate::apply::{Applier, Effects};
 use crate::error::Error;
 use crate::live::Live;
 use crate::options::Durability;
-use crate::recovery::unclean_shutdown;
+use crate::resume_safety::unclean_shutdown;
 
 /// The capacity of the command queue. When it is full, callers wait.
 const QUEUE_COMMANDS_MAX: usize = 1_024;

@@ -17,7 +17,7 @@ use quick_cache::sync::Cache;
 use serde_json::Value as Json;
 
 use super::direct_plan::{DirectPlan, tables_of};
-use super::single_table_plan::TablePlan;
+use super::dml_plan::TablePlan;
 use crate::error::Error;
 use crate::limits::CACHED_SQL_BYTES_MAX;
 use crate::names::table_lookup;

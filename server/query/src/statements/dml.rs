@@ -32,8 +32,8 @@ use crate::error::Error;
 use crate::names::table_lookup;
 use crate::output::arrow_conversion::coerce_computed;
 use crate::output::result::StatementResult;
+use crate::prepared::dml_plan::{self, PlanKind, TablePlan, ValueSource};
 use crate::prepared::row_projection::{RowProjection, RowSeq};
-use crate::prepared::single_table_plan::{self, PlanKind, TablePlan, ValueSource};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::idempotency::{RequestKey, WriteResult};
 use crate::request::statement_env::StatementEnv;
@@ -456,9 +456,9 @@ async fn evaluate_step(step: &Step<'_>, write_set: &mut WriteSet) -> Result<Pend
 
 fn compile(statement: &Statement, table: &Arc<Table>) -> Result<TablePlan, Error> {
     match statement {
-        Statement::Insert(insert) => single_table_plan::insert(insert, table),
-        Statement::Update(update) => single_table_plan::update(update, table),
-        Statement::Delete(delete) => single_table_plan::delete(delete, table),
+        Statement::Insert(insert) => dml_plan::insert(insert, table),
+        Statement::Update(update) => dml_plan::update(update, table),
+        Statement::Delete(delete) => dml_plan::delete(delete, table),
         _ => Err(Error::internal("expected a write statement")),
     }
 }

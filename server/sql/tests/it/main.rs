@@ -1,10 +1,10 @@
 //! Integration tests for the parser: every statement form, every rejection, and hostile input.
 
-mod ddl;
 mod fuzz;
 mod limits;
 mod rejections;
 mod statements;
+mod table_ddl;
 
 use kalam_sql::Error;
 use kalam_sql::statement::Statement;

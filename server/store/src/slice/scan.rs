@@ -5,8 +5,8 @@ use std::sync::Arc;
 use kalam_model::{Row, SeqId, SeqRange};
 use kalam_segment::yield_now;
 
-use super::conceal_hidden_rows::Rebatcher;
 use super::decode_hot_rows::Decoder;
+use super::rebatch_to_conceal_hidden_rows::Rebatcher;
 use super::scan_cold_tier::{ColdRows, SeqSelection};
 use super::scan_hot_tier::HotRows;
 use super::scan_request::{ColumnBatch, ScanRequest};

@@ -2,7 +2,7 @@ import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { Code } from "~/components/code";
 import { List } from "~/components/list";
-import { Badge, PageHeader, Section } from "~/components/page";
+import { Badge, PageHeader, Section } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
 import {
   bodyType,

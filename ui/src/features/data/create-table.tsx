@@ -9,8 +9,8 @@ import {
   StatementDialog,
 } from "~/components/statement-dialog";
 import { tablePath, useCatalog } from "~/lib/catalog";
-import { useConnection } from "~/lib/connection";
-import { useForm } from "~/lib/drafts";
+import { useForm } from "~/lib/input-drafts";
+import { useConnection } from "~/lib/session-context";
 import { identifier, tableName } from "~/lib/sql-text";
 import {
   ColumnFields,

@@ -2,8 +2,8 @@ import { ListFilter, X } from "lucide-react";
 import type { ReactNode, SubmitEvent } from "react";
 import { Button } from "~/components/button";
 import { SelectField, TextField } from "~/components/fields";
-import { attempt } from "~/lib/attempt";
-import { useForm } from "~/lib/drafts";
+import { useForm } from "~/lib/input-drafts";
+import { attempt } from "~/lib/result-or-error";
 import { notify } from "~/lib/toasts";
 import {
   type Column,

@@ -1,7 +1,7 @@
 import type { ReactNode } from "react";
 import { MultilineField, SelectField } from "~/components/fields";
 import { type Closable, StatementDialog } from "~/components/statement-dialog";
-import { useForm } from "~/lib/drafts";
+import { useForm } from "~/lib/input-drafts";
 import { canBeEmpty } from "~/lib/sql-text";
 import { type Column, insert, type Target, valueFor } from "./row-statements";
 

@@ -5,9 +5,9 @@ import { CheckField, MultilineField } from "~/components/fields";
 import type { Editing } from "~/components/grid/grid";
 import { StatementDialog } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
-import { useDraft } from "~/lib/drafts";
 import { plural } from "~/lib/format";
 import { type Cells, cellText, type RowSet } from "~/lib/format-cells";
+import { useDraft } from "~/lib/input-drafts";
 import { canBeEmpty } from "~/lib/sql-text";
 import { InsertDialog } from "./insert-dialog";
 import {

@@ -1,6 +1,6 @@
 import type { ReactNode } from "react";
 import { SelectField, TextField } from "~/components/fields";
-import type { Form } from "~/lib/drafts";
+import type { Form } from "~/lib/input-drafts";
 import { literal, quoted } from "~/lib/sql-text";
 
 /** Table options, keyed by their SQL names. */

@@ -4,7 +4,7 @@ import { useLocation } from "wouter";
 import { Button } from "~/components/button";
 import { TextField } from "~/components/fields";
 import { List } from "~/components/list";
-import { Badge, Section } from "~/components/page";
+import { Badge, Section } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
 import {
   type Closable,
@@ -13,9 +13,9 @@ import {
 } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
 import type { Table } from "~/lib/catalog";
-import { useConnection } from "~/lib/connection";
-import { useForm } from "~/lib/drafts";
+import { useForm } from "~/lib/input-drafts";
 import { useRows } from "~/lib/query-hooks";
+import { useConnection } from "~/lib/session-context";
 import { identifier } from "~/lib/sql-text";
 import {
   ColumnFields,

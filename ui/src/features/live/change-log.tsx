@@ -1,6 +1,6 @@
 import { memo, type ReactNode } from "react";
 import { ScrollArea } from "~/components/code";
-import { Badge } from "~/components/page";
+import { Badge } from "~/components/page-elements";
 import { timeOfDay } from "~/lib/format";
 import { type Cells, cellText } from "~/lib/format-cells";
 import type { Change } from "./query-watcher";

@@ -3,10 +3,10 @@ import type { ReactNode } from "react";
 import { ExportButtons } from "~/components/export-buttons";
 import { CheckField, SearchField, Switcher } from "~/components/fields";
 import { Grid } from "~/components/grid/grid";
-import { PageHeader } from "~/components/page";
+import { PageHeader } from "~/components/page-elements";
 import { Empty, QueryContent } from "~/components/placeholders";
-import { useForm } from "~/lib/drafts";
 import { plural } from "~/lib/format";
+import { useForm } from "~/lib/input-drafts";
 import { searchCondition, useRowSet } from "~/lib/query-hooks";
 
 const LINES_MAX = 1_000;

@@ -1,6 +1,6 @@
 import { type ReactNode, useEffect, useRef, useState } from "react";
 import Plot from "uplot";
-import { Section } from "~/components/page";
+import { Section } from "~/components/page-elements";
 import { useStore } from "~/lib/observable-store";
 import { theme } from "~/lib/theme";
 import "uplot/dist/uPlot.min.css";

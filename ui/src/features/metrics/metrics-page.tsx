@@ -1,11 +1,11 @@
 import { KalamProvider, useLiveQuery } from "kalam-link/react";
 import type { ReactNode } from "react";
 import { Switcher } from "~/components/fields";
-import { PageHeader } from "~/components/page";
+import { PageHeader } from "~/components/page-elements";
 import { ErrorBox, Loading } from "~/components/placeholders";
-import { useConnection } from "~/lib/connection";
-import { useDraft } from "~/lib/drafts";
 import { bytes, count, duration } from "~/lib/format";
+import { useDraft } from "~/lib/input-drafts";
+import { useConnection } from "~/lib/session-context";
 import { Chart, type Metric, type Sample } from "./chart";
 
 const METRICS: Metric[] = [

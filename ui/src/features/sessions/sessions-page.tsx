@@ -2,14 +2,14 @@ import type { ReactNode } from "react";
 import { Button } from "~/components/button";
 import { SearchField } from "~/components/fields";
 import { LIST_ROWS_MAX, List } from "~/components/list";
-import { Badge, PageHeader, Section } from "~/components/page";
+import { Badge, PageHeader, Section } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
 import { StatementDialog } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
-import { useConnection } from "~/lib/connection";
-import { useDraft } from "~/lib/drafts";
 import { count, formatDateTime } from "~/lib/format";
+import { useDraft } from "~/lib/input-drafts";
 import { searchCondition, useRows } from "~/lib/query-hooks";
+import { useConnection } from "~/lib/session-context";
 import { quoted } from "~/lib/sql-text";
 
 type LiveQuery = Record<

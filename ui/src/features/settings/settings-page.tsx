@@ -1,10 +1,10 @@
 import type { ReactNode } from "react";
 import { CheckField, SearchField } from "~/components/fields";
 import { List } from "~/components/list";
-import { Badge, PageHeader, Section } from "~/components/page";
+import { Badge, PageHeader, Section } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
-import { useForm } from "~/lib/drafts";
 import { matches } from "~/lib/format";
+import { useForm } from "~/lib/input-drafts";
 import { useRows } from "~/lib/query-hooks";
 import "./settings.css";
 

@@ -4,7 +4,7 @@ import { Dialog } from "~/components/dialog";
 import { TextField } from "~/components/fields";
 import logo from "~/components/logo.svg";
 import { ErrorBox } from "~/components/placeholders";
-import { session } from "~/lib/connection";
+import { session } from "~/lib/session-context";
 
 export function SignInPage(): ReactNode {
   return (

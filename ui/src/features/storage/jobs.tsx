@@ -2,7 +2,7 @@ import type { KalamError } from "kalam-link";
 import type { ReactNode } from "react";
 import { Button } from "~/components/button";
 import { List } from "~/components/list";
-import { Badge, Section, type Tone } from "~/components/page";
+import { Badge, Section, type Tone } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
 import { formatDateTime } from "~/lib/format";
 import { useRows, useSqlMutation } from "~/lib/query-hooks";

@@ -1,7 +1,7 @@
 import type { ReactNode } from "react";
 import { Button } from "~/components/button";
 import { List } from "~/components/list";
-import { Badge, Section, type Tone } from "~/components/page";
+import { Badge, Section, type Tone } from "~/components/page-elements";
 import { ErrorBox, QueryContent } from "~/components/placeholders";
 import { useRows, useSqlMutation } from "~/lib/query-hooks";
 import { identifier } from "~/lib/sql-text";

@@ -2,7 +2,7 @@
 import { Compartment, StateEffect } from "@codemirror/state";
 import { Decoration, EditorView } from "@codemirror/view";
 import type { KalamClient } from "kalam-link";
-import { attempt } from "~/lib/attempt";
+import { attempt } from "~/lib/result-or-error";
 import type { Excerpt, Range } from "./error-location";
 
 export function selectionOrAll({ state }: EditorView): Excerpt {

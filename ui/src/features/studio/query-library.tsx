@@ -11,8 +11,8 @@ import {
 } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
 import { shortcutText, useCommands } from "~/lib/commands";
-import { useDraft } from "~/lib/drafts";
 import { formatDateTime, matches } from "~/lib/format";
+import { useDraft } from "~/lib/input-drafts";
 import { type QueryTab, useQueryTabs } from "~/lib/open-queries";
 import {
   parameterText,

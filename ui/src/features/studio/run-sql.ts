@@ -6,10 +6,10 @@ import {
   useQueryClient,
 } from "@tanstack/react-query";
 import { type KalamClient, KalamError } from "kalam-link";
-import { useConnection } from "~/lib/connection";
 import { type RowSet, rowSetOf } from "~/lib/format-cells";
 import type { QueryTab } from "~/lib/open-queries";
 import { parameterValues } from "~/lib/parameters";
+import { useConnection } from "~/lib/session-context";
 import { notify } from "~/lib/toasts";
 import {
   type ErrorLocation,

@@ -3,11 +3,11 @@ import { Plus, X } from "lucide-react";
 import type { ReactNode } from "react";
 import { Button } from "~/components/button";
 import { useCommands } from "~/lib/commands";
-import { useDraft } from "~/lib/drafts";
+import { useDraft } from "~/lib/input-drafts";
 import { type QueryTab, useQueryTabs } from "~/lib/open-queries";
 import { Library } from "./query-library";
+import { QueryTabPanel } from "./query-tab-panel";
 import { discardRun } from "./run-sql";
-import { Workbench } from "./workbench";
 import "./studio.css";
 
 const CLOSED_TABS_KEPT = 5;
@@ -66,7 +66,7 @@ export function Page(): ReactNode {
             onClick={() => open()}
           />
         </nav>
-        <Workbench
+        <QueryTabPanel
           key={active.id}
           tab={active}
           onChange={(changes) => change(active.id, changes)}

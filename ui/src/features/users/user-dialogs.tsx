@@ -6,8 +6,8 @@ import {
   required,
   StatementDialog,
 } from "~/components/statement-dialog";
-import { ROLES, type Role, useConnection } from "~/lib/connection";
-import { useForm } from "~/lib/drafts";
+import { useForm } from "~/lib/input-drafts";
+import { ROLES, type Role, useConnection } from "~/lib/session-context";
 import { quoted } from "~/lib/sql-text";
 
 const ROLE_DESCRIPTIONS: Record<Role, string> = {

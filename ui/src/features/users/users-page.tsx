@@ -3,15 +3,15 @@ import type { ReactNode } from "react";
 import { Button } from "~/components/button";
 import { SearchField } from "~/components/fields";
 import { LIST_ROWS_MAX, List } from "~/components/list";
-import { Badge, PageHeader } from "~/components/page";
+import { Badge, PageHeader } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
 import { StatementDialog } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
 import { useCommands } from "~/lib/commands";
-import { type Role, useConnection } from "~/lib/connection";
-import { useDraft } from "~/lib/drafts";
 import { formatDateTime } from "~/lib/format";
+import { useDraft } from "~/lib/input-drafts";
 import { searchCondition, useRows } from "~/lib/query-hooks";
+import { type Role, useConnection } from "~/lib/session-context";
 import { quoted } from "~/lib/sql-text";
 import { CreateUserDialog, PasswordDialog, RoleDialog } from "./user-dialogs";
 

@@ -18,7 +18,7 @@ use kalam_link_core::message::{
 use kalam_model::{SeqId, Timestamp};
 
 use super::{ABOUT_SUBSCRIBE, Conn, Output};
-use crate::live::encode::{WindowChangeEncoder, change_frame};
+use crate::live::encode_ack_and_window::{WindowChangeEncoder, change_frame};
 use crate::live::feed::{Feed, RoutedChange, Status};
 use crate::live::limit_window::{Window, WindowChange};
 use crate::live::load_job::{

@@ -4,7 +4,7 @@ use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame};
 use kalam_link_core::message::{BatchControl, ChangeType, Feature, ServerMessage};
 
 use super::JobContext;
-use crate::live::encode::{acknowledgement, change_frame, remove_key};
+use crate::live::encode_ack_and_window::{acknowledgement, change_frame, remove_key};
 use crate::live::feed::{Feed, Subscriber};
 use crate::live::row_loader::{LoadBatch, RemovedRow};
 

@@ -5,7 +5,7 @@ use kalam_link_core::message::{BatchControl, ChangeType, Feature, ResyncReason};
 use kalam_model::SeqId;
 
 use super::{JobContext, NextAction, Progress, SubscriptionFailure};
-use crate::live::encode::WindowChangeEncoder;
+use crate::live::encode_ack_and_window::WindowChangeEncoder;
 use crate::live::feed::{Feed, Subscriber};
 use crate::live::limit_window::{SeqRow, Window};
 use crate::live::resume::cannot_resume;

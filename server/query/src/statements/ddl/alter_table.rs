@@ -16,7 +16,7 @@ use super::views::dependents;
 use super::{column_definition, require_permission, show_tables, tables};
 use crate::error::Error;
 use crate::output::result::StatementResult;
-use crate::prepared::single_table_plan;
+use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
 
 /// The maximum number of attempts when the table is altered concurrently.
@@ -189,7 +189,7 @@ fn plan_change(
         }
         AlterTable::RenameColumn { from, to } => {
             check_new_identifier(to)?;
-            let index = single_table_plan::column(from, table)?;
+            let index = dml_plan::column(from, table)?;
             if def.column_index(to).is_some() {
                 return Err(Error::AlreadyExists {
                     kind: "column",
@@ -203,7 +203,7 @@ fn plan_change(
             set_nullable(table, &mut def, name, *nullable)?
         }
         AlterTable::SetDefault { name, default } => {
-            let index = single_table_plan::column(name, table)?;
+            let index = dml_plan::column(name, table)?;
             match default {
                 Some(default) => {
                     column_definition::set_default(env, &mut def.columns[index], default)?
@@ -253,7 +253,7 @@ fn add_column(
 }
 
 fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Error> {
-    let index = single_table_plan::column(name, table)?;
+    let index = dml_plan::column(name, table)?;
     if def.is_key(def.columns[index].id) {
         return Err(Error::KeyColumn {
             column: name.to_owned(),
@@ -287,7 +287,7 @@ fn modify_column(
     data_type: DataType,
     max_chars: Option<u32>,
 ) -> Result<(), Error> {
-    let index = single_table_plan::column(name, table)?;
+    let index = dml_plan::column(name, table)?;
     let is_key = def.is_key(def.columns[index].id);
     let column = &mut def.columns[index];
     let same = column.data_type == data_type && column.max_chars == max_chars;
@@ -324,7 +324,7 @@ fn set_nullable(
     name: &str,
     nullable: bool,
 ) -> Result<RowCheck, Error> {
-    let index = single_table_plan::column(name, table)?;
+    let index = dml_plan::column(name, table)?;
     let id = def.columns[index].id;
     if nullable && def.is_key(id) {
         return Err(Error::KeyColumn {

@@ -15,7 +15,7 @@ use super::{require_permission, tables};
 use crate::error::Error;
 use crate::names::table_lookup;
 use crate::output::result::{self, StatementResult};
-use crate::prepared::single_table_plan;
+use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
 use crate::system::indexes;
 
@@ -140,7 +140,7 @@ fn definition(table: &Table, statement: &CreateIndex, now: Timestamp) -> Result<
         created_at: now,
     };
     for named in &statement.columns {
-        let column = &def.columns[single_table_plan::column(&named.name, table)?];
+        let column = &def.columns[dml_plan::column(&named.name, table)?];
         if matches!(column.data_type, DataType::Json | DataType::Embedding(_)) {
             return Err(Error::definition(
                 index.name,

@@ -13,9 +13,9 @@ use kalam_sql::{RowValues, ScanBudget};
 
 use super::{ComputedValues, PendingResult, apply_assignments};
 use crate::error::Error;
+use crate::prepared::dml_plan::{Delete, Update, ValueSource};
 use crate::prepared::primary_key_filter::KeyFilter;
 use crate::prepared::row_projection::SEQ;
-use crate::prepared::single_table_plan::{Delete, Update, ValueSource};
 use crate::read;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::policy_checks::{RequiredPolicies, UpdatePolicies};

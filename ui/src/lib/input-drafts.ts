@@ -1,6 +1,7 @@
 // Saves unsubmitted input to `localStorage` on every change. Drafts are stored per user and shared between windows.
-import { useConnection } from "./connection";
+
 import { Store, useStore } from "./observable-store";
+import { useConnection } from "./session-context";
 import { notify } from "./toasts";
 
 const drafts = new Map<string, Store<unknown>>();

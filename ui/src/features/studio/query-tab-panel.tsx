@@ -12,10 +12,10 @@ import { Button } from "~/components/button";
 import { SqlEditor } from "~/components/editor/sql-editor";
 import { useDialog } from "~/components/use-dialog";
 import { shortcutText, useCommands } from "~/lib/commands";
-import { useConnection } from "~/lib/connection";
 import { type QueryTab, useWatchLive } from "~/lib/open-queries";
+import { useConnection } from "~/lib/session-context";
 import { notify } from "~/lib/toasts";
-import { ConfirmDialog } from "./confirm-dialog";
+import { ConfirmDialog } from "./confirm-destructive-dialog";
 import {
   currentStatement,
   format,
@@ -29,7 +29,7 @@ import { Results } from "./results";
 import { useRun } from "./run-sql";
 
 /** The editor, toolbar and results of one tab. */
-export function Workbench({
+export function QueryTabPanel({
   tab,
   onChange,
 }: {

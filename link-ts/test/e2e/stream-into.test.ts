@@ -1,0 +1,107 @@
+// Tests streaming text into a row with `streamInto`.
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { Auth, createClient, type KalamClient } from "../../dist/node.js";
+import { TestServer, until } from "../support/server.js";
+
+const PASSWORD = "Secret-123!";
+
+let server: TestServer;
+let root: KalamClient;
+let service: KalamClient;
+/** The bodies of the service's requests. */
+const sent: { sql?: string; request_id?: string }[] = [];
+
+const options = () => ({
+  url: server.url,
+  namespace: "app",
+  auth: Auth.basic("agent", PASSWORD),
+  fetch: ((url, init) => {
+    sent.push(JSON.parse(String(init?.body ?? "{}")));
+    return fetch(url, init);
+  }) as typeof fetch,
+});
+
+beforeAll(async () => {
+  server = await TestServer.start();
+  root = createClient({
+    url: server.url,
+    auth: Auth.basic(server.user, server.password),
+  });
+  await root.query(`CREATE NAMESPACE app;
+    CREATE TABLE app.notes (id BIGINT PRIMARY KEY, body TEXT, author TEXT DEFAULT CURRENT_USER());
+    CREATE USER agent WITH PASSWORD '${PASSWORD}' ROLE service;
+    CREATE USER ada WITH PASSWORD '${PASSWORD}'`);
+  service = createClient(options());
+});
+
+afterAll(() => server.dispose());
+
+const bodyOf = async (id: bigint) =>
+  (
+    await service
+      .as("ada")
+      .queryOne("SELECT body FROM notes WHERE id = $1", [id])
+  )?.body;
+
+test("chunks that arrive during a write or pause are batched, and the last write is not delayed", async () => {
+  await service.as("ada").insert("notes", { id: 20n });
+  async function* tokens() {
+    yield "first";
+    await until(async () => (await bodyOf(20n)) === "first", "the first piece");
+    for (let count = 0; count < 1_000; count += 1) yield ".";
+  }
+  sent.length = 0;
+  const text = await service
+    .as("ada")
+    .streamInto("notes", { id: 20n }, "body", tokens(), { pauseMs: 3_600_000 });
+  expect(text).toBe(`first${".".repeat(1_000)}`);
+  expect(await bodyOf(20n)).toBe(text);
+  expect(sent.filter(({ sql }) => sql?.includes("UPDATE"))).toHaveLength(2);
+});
+
+test("a chunk is written without waiting for the next, and no chunks write an empty string", async () => {
+  await service.as("ada").insert("notes", { id: 21n });
+  async function* tokens() {
+    for (const text of ["a", "ab", "abc"]) {
+      yield text.slice(-1);
+      await until(async () => (await bodyOf(21n)) === text, text);
+    }
+  }
+  await service.as("ada").streamInto("notes", { id: 21n }, "body", tokens());
+  await service.as("ada").streamInto("notes", { id: 21n }, "body", []);
+  expect(await bodyOf(21n)).toBe("");
+});
+
+test("a failed write or an abort closes the iterable, and its own errors are rethrown", async () => {
+  const ada = service.as("ada");
+  await ada.insert("notes", { id: 22n });
+  let closed = 0;
+  async function* endless(each = () => {}) {
+    try {
+      for (;;) {
+        yield ".";
+        await new Promise(setImmediate);
+        each();
+      }
+    } finally {
+      closed += 1;
+    }
+  }
+  await expect(
+    ada.streamInto("notes", { id: 404n }, "body", endless()),
+  ).rejects.toMatchObject({ code: "NOT_FOUND" });
+  const stopping = new AbortController();
+  const stopped = endless(() => stopping.abort());
+  await expect(
+    ada.streamInto("notes", { id: 22n }, "body", stopped, {
+      signal: stopping.signal,
+    }),
+  ).rejects.toMatchObject({ name: "AbortError" });
+  const failing = endless(() => {
+    throw new Error("no model");
+  });
+  await expect(
+    ada.streamInto("notes", { id: 22n }, "body", failing),
+  ).rejects.toThrow("no model");
+  expect(closed).toBe(3);
+});
