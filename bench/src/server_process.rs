@@ -6,6 +6,8 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use tokio::net::TcpSocket;
+
 use crate::Failure;
 
 /// Root's password on the servers that the benchmark starts.
@@ -70,7 +72,7 @@ impl ServerProcess {
         durability: &str,
         settings: &[(&str, &str)],
     ) -> Result<Self, Failure> {
-        let port = free_port()?;
+        let (port, _reservation) = reserve_port()?;
         let started = Instant::now();
         let mut command = Command::new(server);
         command
@@ -195,9 +197,13 @@ pub const fn duration_of(ticks: u64) -> Duration {
     Duration::from_millis(ticks * 10)
 }
 
-/// Returns a port that is currently unused.
-pub fn free_port() -> Result<u16, Failure> {
-    Ok(std::net::TcpListener::bind("127.0.0.1:0")?
-        .local_addr()?
-        .port())
+/// Returns an unused port for a child process, and a socket that reserves the port until the socket is dropped.
+///
+/// The kernel does not assign a bound port to another process. The child can still bind it, because both sockets set
+/// `SO_REUSEADDR` and this one never listens.
+pub fn reserve_port() -> Result<(u16, TcpSocket), Failure> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(([127, 0, 0, 1], 0).into())?;
+    Ok((socket.local_addr()?.port(), socket))
 }

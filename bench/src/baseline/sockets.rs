@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::Failure;
 use crate::epoll::widen_backlog;
-use crate::server_process::{Process, free_port};
+use crate::server_process::{Process, reserve_port};
 use crate::websocket_client::{ID_DIGITS, REQUEST_PREFIX, RESPONSE_PREFIX};
 use crate::websocket_frame;
 
@@ -78,7 +78,8 @@ pub struct SocketBaseline {
 impl SocketBaseline {
     /// Starts the process and configures its responses.
     pub async fn start(responses: &[(BaselineCommand, &[u8])]) -> Result<Self, Failure> {
-        let (port, control_port) = (free_port()?, free_port()?);
+        let (port, _reservation) = reserve_port()?;
+        let (control_port, _control_reservation) = reserve_port()?;
         let mut command = Command::new(std::env::current_exe()?);
         command
             .args([SUBCOMMAND, &port.to_string(), &control_port.to_string()])

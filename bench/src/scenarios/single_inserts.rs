@@ -16,7 +16,7 @@ use crate::http_client::{Client, body};
 use crate::load_generator::{ExpectedResponse, LoadResult, MakeBody, SqlLoadClient, generate_load};
 use crate::peer::{Durability, Workload};
 use crate::run_plan::RunPlan;
-use crate::server_process::{Process, ServerProcess, free_port};
+use crate::server_process::{Process, ServerProcess, reserve_port};
 use crate::table_setup::{create_tables, message};
 use kalam_cli_common::text::pluralize;
 
@@ -45,7 +45,7 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
 }
 
 async fn bare_endpoint(plan: &RunPlan) -> Result<(), Failure> {
-    let port = free_port()?;
+    let (port, _reservation) = reserve_port()?;
     let mut command = Command::new(std::env::current_exe()?);
     command
         .args([baseline::SUBCOMMAND, &port.to_string()])
