@@ -1,4 +1,5 @@
-//! Baselines that show the best this machine can do: a bare HTTP endpoint, bare sockets and a durable append.
+//! Baselines that do the I/O of a scenario without database work: a bare HTTP endpoint, bare sockets and a durable
+//! append.
 //!
 //! Reports and the hidden subcommands call a baseline a "floor".
 

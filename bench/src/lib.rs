@@ -1,8 +1,8 @@
 //! The benchmark behind `kalam bench`. It starts its own KalamDB servers and measures them.
 //!
-//! The same run also measures baselines that show the best this machine can do: a bare axum endpoint that returns the
-//! same bytes, a bare process that writes the same bytes to the same sockets, and `fdatasync` of a small append. All
-//! traffic stays on loopback, and every loop has a time limit.
+//! The same run also measures baselines, which do the same I/O without any database work: a bare axum endpoint that
+//! returns the same bytes, a bare process that writes the same bytes to the same sockets, and `fdatasync` of a small
+//! append. All traffic stays on loopback, and every loop has a time limit.
 #![cfg(target_os = "linux")]
 
 mod app_queries;

@@ -312,7 +312,7 @@ export class KalamClient extends Queries {
   }
 
   /**
-   * RowWriteQueue automatic reconnection on (the default) or off.
+   * Turns automatic reconnection on (the default) or off.
    *
    * While it is off, live queries fail when the connection is lost or no server responds. Live queries and
    * subscriptions resume after the next `connect()`.

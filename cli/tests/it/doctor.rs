@@ -45,7 +45,7 @@ async fn healthy_server_fails_no_check() {
         "{ran:?}"
     );
     assert!(
-        ran.stdout.contains("hint: ALTER USER 'root' SET PASSWORD"),
+        ran.stdout.contains("hint: run ALTER USER 'root' SET PASSWORD"),
         "{ran:?}"
     );
 }

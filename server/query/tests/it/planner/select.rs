@@ -598,7 +598,7 @@ async fn copies_of_subqueries_are_limited() {
         format!("SELECT y FROM a WHERE y NOT IN ({inner}) OR id = 1")
     });
     let error = db.error(&root, &nested).await;
-    let is_about_copies = error.message.contains("in the subqueries of IN");
+    let is_about_copies = error.message.contains("in IN subqueries");
     assert!(
         error.code == ErrorCode::InvalidSql && is_about_copies,
         "{error:?}"
