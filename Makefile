@@ -6,6 +6,9 @@ export PATH := $(HOME)/.cache/kalamdb/node/node_modules/.bin:$(or $(CARGO_HOME),
 # Use this clone's snapshot files, even if the target directory holds tests that were compiled in another clone.
 export INSTA_WORKSPACE_ROOT := $(CURDIR)
 
+# One test more than there are cores, because many tests mostly wait for a timer or a child process.
+export NEXTEST_TEST_THREADS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
+
 CARGO_TEST := $(shell PATH="$(PATH)" sh -c 'command -v cargo-nextest' >/dev/null 2>&1 && echo 'nextest run' || echo test)
 WASM := wasm32-unknown-unknown
 
