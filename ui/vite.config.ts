@@ -33,6 +33,8 @@ export default defineConfig({
   test: {
     testTimeout: 300_000,
     hookTimeout: 120_000,
+    // The default leaves one core free, which runs the files one by one on a machine with two cores.
+    maxWorkers: "100%",
     expect: { poll: { timeout: 60_000 } },
   },
 });
