@@ -45,7 +45,8 @@ async fn healthy_server_fails_no_check() {
         "{ran:?}"
     );
     assert!(
-        ran.stdout.contains("hint: run ALTER USER 'root' SET PASSWORD"),
+        ran.stdout
+            .contains("hint: run ALTER USER 'root' SET PASSWORD"),
         "{ran:?}"
     );
 }

@@ -129,7 +129,10 @@ async fn kill_and_resume(file: &str) {
     );
     let import = ["import", file, "--into", "io.t", "--resume"];
     let other = node.run(&[&import[..], &["--batch-rows", "7"]].concat());
-    assert!(other.stderr.contains("a different --batch-rows"), "{other:?}");
+    assert!(
+        other.stderr.contains("a different --batch-rows"),
+        "{other:?}"
+    );
 
     let resumed = resume(&node, file, &[]).ok();
     let all = format!("imported {} rows into io.t in ", row_count());

@@ -15,11 +15,11 @@ pub(crate) mod membership_changes;
 mod meta_group;
 mod policy_dependencies;
 mod reconcile_schemas;
-mod saved_query;
-mod segment;
+mod saved_queries_and_history;
+mod segments_and_storages;
 mod topic;
 mod topic_sources;
-mod user;
+mod users_and_refresh_tokens;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};

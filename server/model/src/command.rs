@@ -8,8 +8,10 @@ use kalam_link_core::{SeqId, UserId};
 use serde::{Deserialize, Serialize};
 
 use crate::api_key::ApiKey;
+use crate::audit_log::AuditRecord;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::object_name::{Namespace, TableId};
+use crate::refresh_token::RefreshFamily;
 use crate::replication_group::Slot;
 use crate::row::{Row, RowKey};
 use crate::saved_query::{QueryList, SavedQuery};
@@ -20,7 +22,7 @@ use crate::storage_definition::StorageDef;
 use crate::table::{TableDef, TableNumber};
 use crate::timestamp::Timestamp;
 use crate::topic::{Author, TopicCommand, TopicDef, TopicNumber, TopicRejection};
-use crate::user::{AuditRecord, RefreshFamily, UserRecord};
+use crate::user::UserRecord;
 use crate::versioned_msgpack::{self, RecordError};
 use crate::view::ViewDef;
 

@@ -1,6 +1,7 @@
 //! The server's domain types: tables, rows, scopes, callers and replicated commands. This crate does no I/O.
 
 pub mod api_key;
+pub mod audit_log;
 pub mod caller;
 pub mod column_restriction;
 pub mod command;
@@ -8,6 +9,7 @@ pub mod index;
 pub mod object_name;
 pub mod policy;
 pub mod policy_filter;
+pub mod refresh_token;
 pub mod replication_group;
 pub mod row;
 pub mod row_change;
@@ -15,6 +17,7 @@ pub mod saved_query;
 pub mod segment;
 pub mod seq_range;
 pub mod slice_scope;
+pub mod snowflake_id;
 pub mod storage_definition;
 pub mod table;
 pub mod timestamp;
@@ -24,6 +27,7 @@ pub mod versioned_msgpack;
 mod view;
 
 pub use api_key::{ApiKey, ApiKeyStatus};
+pub use audit_log::AuditRecord;
 pub use caller::{AccessDenied, Action, Caller};
 pub use column_restriction::{AllowedValues, OrderColumn, Restriction};
 pub use command::{
@@ -37,6 +41,7 @@ pub use policy::{
     Condition, MemberQuery, Membership, Policy, PolicyCommand, PolicyPurpose, RowFilter,
 };
 pub use policy_filter::{PolicyFilter, PolicyRule, RuleRestrictions, ValueSet};
+pub use refresh_token::RefreshFamily;
 pub use replication_group::{GroupId, SLOTS, Slot, slot_of};
 pub use row::{Row, RowKey};
 pub use row_change::{Change, ChangeKind};
@@ -46,14 +51,13 @@ pub use segment::{
 };
 pub use seq_range::SeqRange;
 pub use slice_scope::Scope;
+pub use snowflake_id::SnowflakeGenerator;
 pub use storage_definition::{BucketConfig, PathTemplates, StorageDef, StorageKind};
 pub use table::{
     AccessLevel, ColumnDef, ColumnId, FlushPolicy, NamespaceDef, TableDef, TableKind, TableNumber,
     TableOptions, WriteLevel,
 };
-pub use timestamp::{SnowflakeGenerator, Timestamp};
-pub use user::{
-    AuditRecord, Authentication, Impersonation, ProviderLink, RefreshFamily, UserRecord,
-};
+pub use timestamp::Timestamp;
+pub use user::{Authentication, Impersonation, ProviderLink, UserRecord};
 pub use versioned_msgpack::RecordError;
 pub use view::{TableBinding, ViewDef};

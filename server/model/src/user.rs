@@ -1,4 +1,4 @@
-//! User accounts, their refresh tokens and the audit log.
+//! User accounts and their authentication methods.
 
 use kalam_link_core::{Role, UserId};
 use serde::{Deserialize, Serialize};
@@ -109,37 +109,4 @@ impl ProviderLink {
     pub fn key(&self) -> (String, String) {
         (self.issuer.clone(), self.subject.clone())
     }
-}
-
-/// The refresh tokens that descend from one login. Only the newest is valid, and reusing an older one revokes them all.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RefreshFamily {
-    /// 128 random bits in hexadecimal.
-    pub id: String,
-    pub user: UserId,
-    /// The account's version at login. Changing the account's password or role, or deleting the account, revokes the
-    /// family.
-    pub user_version: u32,
-    /// The number of rotations so far. Only the token of this generation is valid.
-    pub generation: u32,
-    pub expires_at: Timestamp,
-    pub revoked: bool,
-}
-
-/// An entry in the audit log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuditRecord {
-    pub at: Timestamp,
-    pub actor: UserId,
-    pub as_user: Option<UserId>,
-    /// The action, such as `EXECUTE_AS` or `CREATE_USER`.
-    pub action: String,
-    /// The name of the affected object. It never contains a literal from a statement.
-    pub target: String,
-    pub result: String,
-    pub details: Option<String>,
-    pub request_id: Option<String>,
-    /// The client's IP address. Records from the first release do not have it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub address: Option<String>,
 }

@@ -1,6 +1,5 @@
 //! The parser's entry points. Splits a request into statements and dispatches each one on its leading keywords.
 
-pub(crate) mod admin;
 pub mod api_key;
 pub mod cold_tier;
 pub(crate) mod ddl;
@@ -9,7 +8,11 @@ pub mod index;
 pub(crate) mod option_list;
 pub mod policy;
 pub mod saved_query;
+pub(crate) mod show_and_describe;
+mod text_params;
 pub mod topic;
+mod unsupported;
+mod user;
 
 use std::ops::{ControlFlow, Range};
 
@@ -131,7 +134,7 @@ pub(crate) fn offset_position(error: Error, (start_line, start_column): (u64, u6
 fn parse_piece(text: &str, params: &[Json]) -> Result<(Statement, usize), Error> {
     let dialect = KalamDialect::default();
     let mut tokens = Tokens::read(&dialect, text)?;
-    admin::bind_text_params(&mut tokens.list, params)?;
+    text_params::bind_text_params(&mut tokens.list, params)?;
     reject_inline_user(&tokens.list)?;
     let mut input = TokenReader::new(&dialect, tokens.list);
     let statement = statement(&mut input)?;
@@ -245,8 +248,8 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if *input.token() == Token::LParen {
         return checked_query(input).map(Statement::Select);
     }
-    admin::reject_obsolete(input)?;
-    if let Some(unimplemented) = admin::unimplemented_statement(input) {
+    unsupported::reject_obsolete(input)?;
+    if let Some(unimplemented) = unsupported::unimplemented_statement(input) {
         return unimplemented;
     }
     if let Some(statement) = statement_by_subject(input)? {
@@ -264,13 +267,13 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         "DROP" => drop(input),
         "SHOW" => {
             input.expect("SHOW")?;
-            admin::show(input)
+            show_and_describe::show(input)
         }
         "SUBSCRIBE" => {
             let subscription = subscribe::subscribe(input)?;
             Ok(Statement::Subscribe(Box::new(subscription)))
         }
-        "KILL" if input.eat("KILL LIVE QUERY") => admin::kill_live_query(input),
+        "KILL" if input.eat("KILL LIVE QUERY") => kill_live_query(input),
         "KILL" if input.eat("KILL QUERY") => Ok(Statement::KillQuery {
             id: input.string("the id of a query")?,
         }),
@@ -279,12 +282,12 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         }),
         "DESCRIBE" | "DESC" => {
             input.parser.advance_token();
-            admin::describe(input)
+            show_and_describe::describe(input)
         }
         "USE" => {
             input.expect("USE")?;
             Ok(Statement::UseNamespace {
-                name: admin::namespace_name(input)?,
+                name: show_and_describe::namespace_name(input)?,
             })
         }
         "BEGIN" | "START" | "COMMIT" | "ROLLBACK" => transaction(input),
@@ -302,11 +305,18 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
             clause: "REPLACE".to_owned(),
             hint: Some("use INSERT … ON CONFLICT (key) DO UPDATE SET …"),
         }),
-        keyword if admin::UNSUPPORTED_KEYWORDS.contains(&keyword) => {
+        keyword if unsupported::UNSUPPORTED_KEYWORDS.contains(&keyword) => {
             Err(Error::unsupported(keyword))
         }
         _ => Err(input.expected("a statement")),
     }
+}
+
+/// Parses the rest of `KILL LIVE QUERY`.
+fn kill_live_query(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    Ok(Statement::KillLiveQuery {
+        id: input.string("the id of a live query")?,
+    })
 }
 
 /// Tries the modules that recognize their own statements.
@@ -374,7 +384,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if input.eat("NAMESPACE") {
         ddl::create_namespace(input)
     } else if input.eat("USER") {
-        admin::create_user(input)
+        user::create_user(input)
     } else if input.eat("VIEW") {
         ddl::create_view(input, false)
     } else if input.eat("OR REPLACE VIEW") {
@@ -391,7 +401,7 @@ fn alter(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     } else if input.eat("NAMESPACE") {
         ddl::alter_namespace(input)
     } else if input.eat("USER") {
-        admin::alter_user(input)
+        user::alter_user(input)
     } else {
         Err(unknown_object(input, "ALTER"))
     }
@@ -405,7 +415,7 @@ fn drop(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if input.eat("NAMESPACE") {
         ddl::drop_namespace(input)
     } else if input.eat("USER") {
-        admin::drop_user(input)
+        user::drop_user(input)
     } else if input.eat("VIEW") {
         ddl::drop_view(input)
     } else {

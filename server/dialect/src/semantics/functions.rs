@@ -5,9 +5,10 @@
 mod checked_sum;
 pub(crate) mod date_time;
 pub(crate) mod decimal_arithmetic;
-pub(crate) mod floats;
+pub(crate) mod decimal_to_float;
 pub(crate) mod generate_series;
 mod json_operators;
+pub(crate) mod round_to_even;
 pub(crate) mod scalar_function;
 pub(crate) mod strings;
 mod time_zones;
@@ -30,8 +31,8 @@ const EXCLUDED: [&str; 3] = ["version", "input_file_name", "file_row_index"];
 /// Returns the scalar functions that are the same for every statement, with their size limits applied.
 pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
     let own = [
-        floats::Float8.function(),
-        floats::ListArgument.function(),
+        decimal_to_float::Float8.function(),
+        decimal_to_float::ListArgument.function(),
         generate_series::SeriesValues.function(),
         strings::SimilarToEscape.function(),
         time_zones::AtTimeZone.function(),

@@ -24,7 +24,7 @@ use kalam_sql::decimal_arithmetic::{self, PrecisionScale};
 
 use super::checked_arithmetic::is_float;
 use super::functions::decimal_arithmetic::{decimal_of, decimal_type, digits_of};
-use super::functions::floats::RoundToEven;
+use super::functions::round_to_even::RoundToEven;
 use super::functions::scalar_function::{Kernel, sql_error, strict_cast};
 
 /// Replaces a cast that may round with a function call. Returns any other expression unchanged.

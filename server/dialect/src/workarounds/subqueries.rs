@@ -1,11 +1,11 @@
 //! Workarounds for DataFusion's decorrelation, which turns subqueries into joins.
 //!
 //! A subquery is correlated if it refers to columns of an outer query. The analyzer rule in [`null_aware_predicates`]
-//! visits every subquery and rewrites it with the help of `single_row_to_scalar`, `multi_row_to_aggregate` and
+//! visits every subquery and rewrites it with the help of `single_row_to_scalar`, `correlated_scalar_to_aggregate` and
 //! `pull_up_correlated_filters`. [`predicate_value_to_join`] and [`non_equi_scalar_to_join`] run later, as extensions
 //! of DataFusion's optimizer rules.
 
-mod multi_row_to_aggregate;
+mod correlated_scalar_to_aggregate;
 pub(crate) mod non_equi_scalar_to_join;
 pub(crate) mod null_aware_predicates;
 pub(crate) mod predicate_value_to_join;

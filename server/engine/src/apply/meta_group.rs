@@ -3,9 +3,9 @@
 use kalam_model::{ApplyResult, MetaCommand};
 use kalam_store::{Batch, system_records};
 
-use super::segment::put_storage;
-use super::user::put_last_seen;
-use super::{Applier, ApplyError, api_key, saved_query};
+use super::segments_and_storages::put_storage;
+use super::users_and_refresh_tokens::put_last_seen;
+use super::{Applier, ApplyError, api_key, saved_queries_and_history};
 
 impl Applier {
     pub(super) fn apply_meta(
@@ -60,8 +60,12 @@ impl Applier {
                 system_records::append_audit(batch, &record)?;
                 Ok(ApplyResult::Done)
             }
-            M::SaveQuery { user, list, query } => saved_query::save(batch, &user, list, &query),
-            M::ForgetQueries { user, list, name } => saved_query::delete(batch, user, list, name),
+            M::SaveQuery { user, list, query } => {
+                saved_queries_and_history::save(batch, &user, list, &query)
+            }
+            M::ForgetQueries { user, list, name } => {
+                saved_queries_and_history::delete(batch, user, list, name)
+            }
             M::RaiseSnowflakeWatermark { until } => {
                 let stored =
                     system_records::COUNTERS.get(batch, system_records::SNOWFLAKE_COUNTER)?;

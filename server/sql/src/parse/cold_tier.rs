@@ -7,7 +7,7 @@ use kalam_model::check_identifier;
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
-use crate::parse::admin::namespace_name;
+use crate::parse::show_and_describe::namespace_name;
 use crate::statement::{IfExists, TableRef};
 use crate::token_reader::TokenReader;
 

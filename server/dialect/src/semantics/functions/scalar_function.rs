@@ -7,7 +7,7 @@ use std::hash::Hash;
 use arrow::array::{ArrayRef, AsArray as _, StringArray, StringBuilder, new_null_array};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};
-use datafusion::common::{DataFusionError, Result, ScalarValue, exec_err};
+use datafusion::common::{DataFusionError, Result, ScalarValue, exec_err, plan_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
@@ -158,5 +158,16 @@ impl<K: Kernel> ScalarUDFImpl for KernelFunction<K> {
             return Ok(result);
         }
         memory::track_result(result, args.number_rows)
+    }
+}
+
+/// Returns the type of the only argument, or fails if there is not exactly one.
+pub(super) fn single_argument<'a>(
+    types: &'a [ArrowType],
+    function: &impl Kernel,
+) -> Result<&'a ArrowType> {
+    match types {
+        [only] => Ok(only),
+        _ => plan_err!("{} takes one argument", function.name()),
     }
 }

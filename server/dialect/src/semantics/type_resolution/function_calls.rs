@@ -21,8 +21,8 @@ use crate::semantics::functions::date_time::{DateBin, DateTrunc, MicrosOfMinute,
 use crate::semantics::functions::decimal_arithmetic::{
     DecimalOperator, DecimalRounding, decimal_type, digits_of,
 };
-use crate::semantics::functions::floats::RoundToEven;
 use crate::semantics::functions::generate_series::SeriesValues;
+use crate::semantics::functions::round_to_even::RoundToEven;
 use crate::semantics::functions::scalar_function::Kernel;
 use crate::semantics::functions::strings::{TimestampInText, Upper};
 use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;

@@ -17,7 +17,7 @@ use super::expressions::is_implicit_cast;
 use super::operand::{Operand, Origin, TypeInfo};
 use super::{ResolvedPlan, TypeResolver};
 use crate::common::preserve_column_names::rewrite_expressions;
-use crate::semantics::functions::floats::without_decimals;
+use crate::semantics::functions::decimal_to_float::without_decimals;
 
 /// The output columns of a plan, in a form in which their types can be changed.
 pub(super) struct OutputColumns {

@@ -19,7 +19,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::scalar_subquery_to_join::ScalarSubqueryToJoin;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
-use super::multi_row_to_aggregate::through_projection;
+use super::correlated_scalar_to_aggregate::through_projection;
 use super::predicate_value_to_join::{any_expr, is_subquery, with_joins};
 use super::pull_up_correlated_filters::is_correlated;
 use crate::workarounds::except_intersect_all::with_row_number;

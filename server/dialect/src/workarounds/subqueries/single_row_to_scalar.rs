@@ -22,7 +22,7 @@ use datafusion::logical_expr::{
     ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Subquery, Volatility, binary_expr,
 };
 
-use super::multi_row_to_aggregate::aggregate_to_one_row;
+use super::correlated_scalar_to_aggregate::aggregate_to_one_row;
 use super::null_aware_predicates::{count_copy, keeps_one, unsorted};
 use super::pull_up_correlated_filters::{is_correlated, scalar};
 

@@ -1,12 +1,12 @@
-//! Float functions, and helper functions that make DataFusion's SQL planner treat a number as a float.
+//! Helper functions that make DataFusion's SQL planner treat a decimal as a float.
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray as _};
-use arrow::datatypes::{DataType as ArrowType, FieldRef, Float64Type};
-use datafusion::common::{Result, plan_err};
+use arrow::array::ArrayRef;
+use arrow::datatypes::{DataType as ArrowType, FieldRef};
+use datafusion::common::Result;
 
-use super::scalar_function::{Kernel, strict_cast};
+use super::scalar_function::{Kernel, single_argument, strict_cast};
 
 /// `float8(x)`, which wraps a literal with an exponent. DataFusion would otherwise parse the literal as a decimal.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -62,35 +62,5 @@ pub(crate) fn without_decimals(data_type: &ArrowType) -> ArrowType {
         ArrowType::List(item) => ArrowType::List(part(item)),
         ArrowType::Struct(fields) => ArrowType::Struct(fields.iter().map(part).collect()),
         other => other.clone(),
-    }
-}
-
-/// `round` for floats, which rounds ties to the even number, as in PostgreSQL.
-#[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct RoundToEven;
-
-impl Kernel for RoundToEven {
-    fn name(&self) -> &'static str {
-        "round_to_even"
-    }
-
-    fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        single_argument(types, self).cloned()
-    }
-
-    fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
-        let doubles = strict_cast(&columns[0], &ArrowType::Float64)?;
-        let whole = doubles
-            .as_primitive::<Float64Type>()
-            .unary::<_, Float64Type>(f64::round_ties_even);
-        strict_cast(&(Arc::new(whole) as ArrayRef), result)
-    }
-}
-
-/// Returns the type of the only argument, or fails if there is not exactly one.
-fn single_argument<'a>(types: &'a [ArrowType], function: &impl Kernel) -> Result<&'a ArrowType> {
-    match types {
-        [only] => Ok(only),
-        _ => plan_err!("{} takes one argument", function.name()),
     }
 }

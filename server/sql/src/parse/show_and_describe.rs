@@ -1,0 +1,55 @@
+//! Parses SHOW NAMESPACES, SHOW TABLES, SHOW STATS and DESCRIBE.
+
+use sqlparser::tokenizer::Token;
+
+use crate::error::Error;
+use crate::parse::unsupported::unsupported;
+use crate::statement::Statement;
+use crate::token_reader::TokenReader;
+
+/// Parses the rest of `SHOW`.
+pub(crate) fn show(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    if input.eat("NAMESPACES") {
+        Ok(Statement::ShowNamespaces)
+    } else if input.eat("TABLES") {
+        let mut namespace = None;
+        if input.eat("IN") {
+            namespace = Some(namespace_name(input)?);
+        }
+        Ok(Statement::ShowTables { namespace })
+    } else if input.eat("STATS") {
+        input.expect("FOR TABLE")?;
+        Ok(Statement::ShowStats {
+            table: input.table("the name of a table")?,
+        })
+    } else {
+        let known = ["BACKUPS"];
+        match known.into_iter().find(|words| input.eat(words)) {
+            Some(what) => unsupported(input, &format!("SHOW {what}")),
+            None => Err(input
+                .expected("NAMESPACES, TABLES, INDEXES, STORAGES, MANIFEST or STATS FOR TABLE")),
+        }
+    }
+}
+
+/// Parses `[NAMESPACE] ns`.
+pub(crate) fn namespace_name(input: &mut TokenReader<'_>) -> Result<String, Error> {
+    if matches!(input.parser.peek_nth_token_ref(1).token, Token::Word(_)) {
+        input.eat("NAMESPACE");
+    }
+    input.name("the name of a namespace")
+}
+
+/// Parses the rest of `DESCRIBE` or `DESC`.
+pub(crate) fn describe(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    if matches!(input.parser.peek_nth_token_ref(1).token, Token::Word(_))
+        && !input.is("TABLE HISTORY")
+    {
+        input.eat("TABLE");
+    }
+    let table = input.table("the name of a table")?;
+    Ok(Statement::Describe {
+        table,
+        history: input.eat("HISTORY"),
+    })
+}

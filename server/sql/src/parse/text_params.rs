@@ -1,0 +1,45 @@
+//! Substitutes parameters before parsing, in the statements that accept a parameter in place of a string literal.
+
+use kalam_link_core::statements::parameter_number;
+use serde_json::Value as Json;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use crate::error::Error;
+
+/// Replaces each parameter with a string literal in statements about users, API keys, saved queries and topic messages.
+pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) -> Result<(), Error> {
+    let is = |at: usize, expected: &str| matches!(tokens.get(at).map(|token| &token.token), Some(Token::Word(word)) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected));
+    let begins = |words: &str| words.split(' ').enumerate().all(|(at, word)| is(at, word));
+    let forms = [
+        "CREATE USER",
+        "ALTER USER",
+        "DROP USER",
+        "RESTORE USER",
+        "CREATE API KEY",
+        "DROP API KEY",
+        "SAVE QUERY",
+        "DROP SAVED QUERY",
+        "CONSUME",
+        "ACK",
+        "NACK",
+        "KEEP",
+    ];
+    if is(2, "TABLE") || !forms.into_iter().any(begins) {
+        return Ok(());
+    }
+    for token in tokens {
+        if let Token::Placeholder(name) = &token.token
+            && let Some(index) = parameter_number(name)
+        {
+            let given = params
+                .get(index - 1)
+                .ok_or(Error::MissingParameter { index })?;
+            let text = given.as_str().ok_or_else(|| Error::Parameter {
+                index,
+                source: Box::new(Error::invalid("expected a string")),
+            })?;
+            token.token = Token::SingleQuotedString(text.to_owned());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,114 @@
+//! Recognizes the statements that the server rejects as unsupported or obsolete.
+
+use crate::error::Error;
+use crate::statement::Statement;
+use crate::token_reader::TokenReader;
+
+/// Skips the rest of a statement that this server does not implement, and returns [`Statement::Unsupported`].
+pub(crate) fn unsupported(input: &mut TokenReader<'_>, what: &str) -> Result<Statement, Error> {
+    while !input.is_at_end() {
+        input.parser.advance_token();
+    }
+    Ok(Statement::Unsupported {
+        what: what.to_owned(),
+    })
+}
+
+/// Recognizes KalamDB statements that are not implemented yet. Returns `None` for any other statement.
+pub(crate) fn unimplemented_statement(
+    input: &mut TokenReader<'_>,
+) -> Option<Result<Statement, Error>> {
+    const FORMS: [&str; 13] = [
+        "BACKUP DATABASE",
+        "RESTORE DATABASE",
+        "EXPORT USER DATA",
+        "CLUSTER STATUS",
+        "CLUSTER LIST",
+        "CLUSTER JOIN",
+        "CLUSTER LEAVE",
+        "CLUSTER SNAPSHOT",
+        "CLUSTER TRANSFER LEADER",
+        "CLUSTER STEPDOWN",
+        "CLUSTER TRIGGER ELECTION",
+        "CLUSTER REBALANCE",
+        "SHOW BACKUPS",
+    ];
+    let form = FORMS.into_iter().find(|form| input.is(form))?;
+    Some(unsupported(input, form))
+}
+
+/// Rejects statements from earlier KalamDB versions, with a hint that names the replacement.
+pub(crate) fn reject_obsolete(input: &TokenReader<'_>) -> Result<(), Error> {
+    let replaced = |what, hint| Err(Error::Replaced { what, hint });
+    if input.is("CLUSTER PURGE") {
+        return replaced(
+            "CLUSTER PURGE",
+            "logs are purged after each snapshot: use CLUSTER SNAPSHOT to create one",
+        );
+    }
+    if input.is("CLUSTER CLEAR") {
+        return replaced(
+            "CLUSTER CLEAR",
+            "old snapshots are deleted automatically: use CLUSTER SNAPSHOT to create a new one",
+        );
+    }
+    if input.is("FLUSH TABLE") {
+        return replaced("FLUSH TABLE", "use STORAGE FLUSH TABLE ns.t");
+    }
+    if input.is("FLUSH ALL") {
+        return replaced("FLUSH ALL TABLES", "use STORAGE FLUSH ALL [IN ns]");
+    }
+    Ok(())
+}
+
+/// The first keywords of other databases' statements. They fail with UNSUPPORTED instead of a syntax error.
+pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 48] = [
+    "ANALYZE",
+    "ATTACH",
+    "CALL",
+    "CHECKPOINT",
+    "CLOSE",
+    "COMMENT",
+    "COPY",
+    "DEALLOCATE",
+    "DECLARE",
+    "DENY",
+    "DETACH",
+    "DISCARD",
+    "DO",
+    "END",
+    "EXEC",
+    "EXECUTE",
+    "EXPORT",
+    "FETCH",
+    "FLUSH",
+    "GRANT",
+    "IMPORT",
+    "INSTALL",
+    "KILL",
+    "LISTEN",
+    "LOAD",
+    "LOCK",
+    "MERGE",
+    "MOVE",
+    "MSCK",
+    "NOTIFY",
+    "OPTIMIZE",
+    "PRAGMA",
+    "PREPARE",
+    "REFRESH",
+    "REINDEX",
+    "RELEASE",
+    "RENAME",
+    "REPLACE",
+    "RESET",
+    "REVOKE",
+    "SAVEPOINT",
+    "SET",
+    "TABLE",
+    "TRUNCATE",
+    "UNCACHE",
+    "UNLISTEN",
+    "UNLOAD",
+    "VACUUM",
+];

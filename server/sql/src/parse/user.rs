@@ -1,0 +1,146 @@
+//! Parses CREATE USER, ALTER USER and DROP USER.
+
+use kalam_link_core::Role;
+use kalam_model::Impersonation;
+use serde_json::Value as Json;
+use sqlparser::tokenizer::Token;
+
+use crate::error::Error;
+use crate::statement::{AlterUser, CreateUser, NewAuthentication, Statement};
+use crate::token_reader::TokenReader;
+
+/// Parses the rest of `CREATE USER`.
+pub(crate) fn create_user(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    input.redact_errors();
+    if input.is("IF NOT EXISTS") {
+        return Err(Error::unsupported("IF NOT EXISTS in CREATE USER"));
+    }
+    if input.is("WITH") {
+        return Err(input.expected("a user name"));
+    }
+    let user = input.user()?;
+    input.eat("WITH");
+    let authentication = authentication(input)?;
+    let (mut role, mut email, mut impersonation) = (None, None, None);
+    loop {
+        if role.is_none() && input.eat("ROLE") {
+            role = Some(read_role(input)?);
+        } else if email.is_none() && input.eat("EMAIL") {
+            email = Some(read_email(input)?);
+        } else if impersonation.is_none()
+            && let Some(setting) = read_impersonation(input)
+        {
+            impersonation = Some(setting);
+        } else {
+            break;
+        }
+    }
+    let role = role.unwrap_or(Role::User);
+    Ok(Statement::CreateUser(CreateUser {
+        user,
+        authentication,
+        role,
+        email,
+        impersonation,
+    }))
+}
+
+fn authentication(input: &mut TokenReader<'_>) -> Result<NewAuthentication, Error> {
+    if input.eat("PASSWORD") {
+        Ok(NewAuthentication::Password(input.string("a password")?))
+    } else if input.eat("OAUTH") {
+        if !matches!(input.token(), Token::SingleQuotedString(_)) {
+            return Ok(NewAuthentication::OAuth(None));
+        }
+        Ok(NewAuthentication::OAuth(Some(read_identity(input)?)))
+    } else if input.eat("INTERNAL") {
+        Ok(NewAuthentication::Internal)
+    } else {
+        Err(input.expected("PASSWORD, OAUTH or INTERNAL"))
+    }
+}
+
+fn read_identity(input: &mut TokenReader<'_>) -> Result<String, Error> {
+    let identity = input.string("an identity")?;
+    match serde_json::from_str(&identity) {
+        Ok(Json::Object(_)) => Ok(identity),
+        _ => Err(Error::invalid(
+            "the identity after OAUTH is not a JSON object",
+        )),
+    }
+}
+
+fn read_role(input: &mut TokenReader<'_>) -> Result<Role, Error> {
+    let expected = "a role: user, service, dba or system";
+    let name = match input.token() {
+        Token::SingleQuotedString(name) => name,
+        Token::Word(word) if word.quote_style.is_none() => &word.value,
+        _ => return Err(input.expected(expected)),
+    };
+    // The error omits the string, because it could be a misplaced password.
+    let role = name.parse().map_err(|_| input.expected(expected))?;
+    input.parser.advance_token();
+    Ok(role)
+}
+
+fn read_impersonation(input: &mut TokenReader<'_>) -> Option<Impersonation> {
+    if input.eat("ALLOW IMPERSONATION") {
+        Some(Impersonation::Allowed)
+    } else {
+        input
+            .eat("DENY IMPERSONATION")
+            .then_some(Impersonation::Denied)
+    }
+}
+
+fn read_email(input: &mut TokenReader<'_>) -> Result<String, Error> {
+    // RFC 5321.
+    const EMAIL_BYTES_MAX: usize = 254;
+    let email = input.string("an e-mail address")?;
+    let has_parts = email
+        .split_once('@')
+        .is_some_and(|(name, host)| !name.is_empty() && !host.is_empty());
+    let is_valid = has_parts && !email.chars().any(|c| c.is_control() || c.is_whitespace());
+    if is_valid && email.len() <= EMAIL_BYTES_MAX {
+        Ok(email)
+    } else {
+        Err(Error::invalid("invalid e-mail address"))
+    }
+}
+
+/// Parses the rest of `ALTER USER`.
+pub(crate) fn alter_user(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    input.redact_errors();
+    let user = input.user()?;
+    if let Some(setting) = read_impersonation(input) {
+        let change = AlterUser::Impersonation(setting);
+        return Ok(Statement::AlterUser { user, change });
+    }
+    // PostgreSQL's syntax is `[WITH] PASSWORD`, without SET.
+    if !input.eat("WITH") && !input.is("PASSWORD") {
+        input.expect("SET")?;
+    }
+    let change = if input.eat("PASSWORD") {
+        AlterUser::Password(input.string("a password")?)
+    } else if input.eat("OAUTH") {
+        AlterUser::OAuth(read_identity(input)?)
+    } else if input.eat("ROLE") {
+        AlterUser::Role(read_role(input)?)
+    } else if input.eat("EMAIL") {
+        AlterUser::Email(read_email(input)?)
+    } else if input.eat("STORAGE") {
+        AlterUser::Storage(crate::parse::cold_tier::id(input)?)
+    } else {
+        return Err(input.expected("PASSWORD, OAUTH, ROLE, EMAIL or STORAGE"));
+    };
+    Ok(Statement::AlterUser { user, change })
+}
+
+/// Parses the rest of `DROP USER`.
+pub(crate) fn drop_user(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    let if_exists = input.if_exists();
+    Ok(Statement::DropUser {
+        user: input.user()?,
+        if_exists,
+    })
+}
