@@ -3,11 +3,11 @@
 //! Clients use it instead of serde so that rows stay unparsed text and the WebAssembly build stays small. The reader
 //! validates everything, including the values that it skips.
 
-mod object;
+mod object_builder;
 
 use std::borrow::Cow;
 
-pub use object::Object;
+pub use object_builder::Object;
 
 // The same limit as `serde_json`'s.
 const DEPTH_MAX: usize = 128;

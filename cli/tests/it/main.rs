@@ -4,9 +4,9 @@
 mod codegen;
 mod doc_examples;
 mod doctor;
-mod file_formats;
 mod import_export;
 mod import_export_harness;
+mod import_inputs;
 mod import_resume;
 mod install;
 mod messages;

@@ -15,7 +15,7 @@ use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
 use crate::limits::cancellation;
 use crate::workarounds::hide_outer_join_constants::HideOuterJoinConstants;
-use crate::workarounds::subqueries::{non_equi_scalar_to_join, predicate_value_to_join};
+use crate::workarounds::subqueries::{exists_and_in_as_values, non_equi_scalar_to_join};
 use crate::workarounds::{keep_filter_above_aggregate, keep_nulls_in_simplifier};
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
@@ -36,7 +36,7 @@ pub fn optimizer_rules() -> Vec<Rule> {
     wrap_rule(
         &mut rules,
         DecorrelatePredicateSubquery::new(),
-        predicate_value_to_join::join_predicate_subqueries,
+        exists_and_in_as_values::join_predicate_subqueries,
     );
     wrap_rule(
         &mut rules,

@@ -1,8 +1,8 @@
 //! The in-memory state that a node's components share, and that each commit updates. It lets readers get the catalog
 //! and accounts without reading the database, and wakes the consumers and jobs that a commit concerns.
 
+mod account_last_seen;
 mod cold_tier_inbox;
-mod last_seen;
 mod user_cache;
 
 use std::collections::BTreeMap;
@@ -13,15 +13,15 @@ use arc_swap::ArcSwap;
 use kalam_model::{SeqId, TableNumber};
 use parking_lot::Mutex;
 
+pub use account_last_seen::LAST_SEEN_RESOLUTION_MS;
 pub(crate) use cold_tier_inbox::SLICES_MAX;
-pub use last_seen::LAST_SEEN_RESOLUTION_MS;
 
 use crate::apply::Effects;
 use crate::catalog::Catalog;
 use crate::consumers::ConsumerRegistry;
 use crate::policies::PolicyCache;
+use account_last_seen::LastSeenTimes;
 use cold_tier_inbox::ColdTierInbox;
-use last_seen::LastSeenTimes;
 use user_cache::UserCache;
 
 /// The shared in-memory state of a node. [`publish`](Self::publish) applies the effects of a commit to it.

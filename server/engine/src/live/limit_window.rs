@@ -10,7 +10,7 @@ use kalam_model::{ChangeKind, Row, RowKey, SeqId, Timestamp};
 use kalam_sql::LiveQuery;
 
 use super::feed::{Feed, ResultChange, RoutedChange};
-use super::row_loader::{LoadError, ORDERED_BYTES_MAX, RowLoader, ScanControl};
+use super::read_snapshot_or_changes::{LoadError, ORDERED_BYTES_MAX, RowLoader, ScanControl};
 
 /// The largest LIMIT that a subscription may have.
 const WINDOW_ROWS_MAX: u16 = 10_000;

@@ -18,8 +18,10 @@ use super::Live;
 use super::feed::{Feed, Subscriber};
 use super::limit_window::{SeqRow, Window};
 use super::outbound_queue::{ConnQueue, Slot};
+use super::read_snapshot_or_changes::{
+    LoadError, LoadProgress, RowLoader, ScanControl, TableSnapshot, YieldFn,
+};
 use super::routing::FeedRegistration;
-use super::row_loader::{LoadError, LoadProgress, RowLoader, ScanControl, TableSnapshot, YieldFn};
 use super::system_table_subscriptions::is_system_table;
 use crate::error::Error;
 use crate::policies::Permissions;

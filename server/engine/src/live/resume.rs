@@ -5,7 +5,7 @@ use kalam_model::{GroupId, PolicyPurpose, SeqId, TableDef};
 use kalam_store::system_records;
 
 use super::feed::Feed;
-use super::row_loader::{LoadError, TableSnapshot};
+use super::read_snapshot_or_changes::{LoadError, TableSnapshot};
 use crate::error::Error;
 use crate::policies::Permissions;
 use crate::resume_safety::seq_gaps;

@@ -20,7 +20,7 @@ use datafusion::optimizer::scalar_subquery_to_join::ScalarSubqueryToJoin;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
 use super::correlated_scalar_to_aggregate::through_projection;
-use super::predicate_value_to_join::{any_expr, is_subquery, with_joins};
+use super::exists_and_in_as_values::{any_expr, is_subquery, with_joins};
 use super::pull_up_correlated_filters::is_correlated;
 use crate::workarounds::except_intersect_all::with_row_number;
 

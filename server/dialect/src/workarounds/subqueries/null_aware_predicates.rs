@@ -31,7 +31,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 use kalam_sql::RELATIONS_MAX;
 
-use super::predicate_value_to_join::{any_expr, is_subquery, needs_join};
+use super::exists_and_in_as_values::{any_expr, is_subquery, needs_join};
 use super::pull_up_correlated_filters::{exists, is_correlated, joinable, rejected, scalar};
 use super::single_row_to_scalar::{OneRow, rewrite_scalar_subquery};
 use crate::error::Error;

@@ -27,7 +27,7 @@ use datafusion::logical_expr::{
     Subquery, SubqueryAlias, lit,
 };
 
-use super::predicate_value_to_join::is_subquery;
+use super::exists_and_in_as_values::is_subquery;
 use crate::error::Error;
 
 const AFTER_FROM: &str = "WITH or a subquery in FROM";

@@ -25,9 +25,9 @@ use crate::live::load_job::{
     LoadOutcome, LoadResult, LoadTask, NextAction, Resync, SubscribeRequest,
 };
 use crate::live::outbound_queue::{QueueLimits, Slot};
+use crate::live::read_snapshot_or_changes::{LoadProgress, RowLoader};
 use crate::live::resume::resync_message;
 use crate::live::routing::FeedRegistration;
-use crate::live::row_loader::{LoadProgress, RowLoader};
 
 /// One subscription of a connection.
 struct ActiveSubscription {

@@ -6,7 +6,7 @@ use kalam_link_core::message::{BatchControl, ChangeType, Feature, ServerMessage}
 use super::JobContext;
 use crate::live::encode_ack_and_window::{acknowledgement, change_frame, remove_key};
 use crate::live::feed::{Feed, Subscriber};
-use crate::live::row_loader::{LoadBatch, RemovedRow};
+use crate::live::read_snapshot_or_changes::{LoadBatch, RemovedRow};
 
 impl JobContext<'_> {
     pub(super) fn encode(&self, message: &ServerMessage) -> Frame {

@@ -8,8 +8,8 @@ use super::{JobContext, NextAction, Progress, SubscriptionFailure};
 use crate::live::encode_ack_and_window::WindowChangeEncoder;
 use crate::live::feed::{Feed, Subscriber};
 use crate::live::limit_window::{SeqRow, Window};
+use crate::live::read_snapshot_or_changes::{Interleaving, LoadProgress, RowLoader};
 use crate::live::resume::cannot_resume;
-use crate::live::row_loader::{Interleaving, LoadProgress, RowLoader};
 
 /// The largest batch size that a client may request.
 const BATCH_ROWS_MAX: u32 = 10_000;

@@ -18,9 +18,9 @@ use crate::live::feed::{Feed, FeedKey, Subscriber};
 use crate::live::feed_index::FeedIndex;
 use crate::live::limit_window::check_limit;
 use crate::live::outbound_queue::Slot;
+use crate::live::read_snapshot_or_changes::{RowLoader, TableSnapshot};
 use crate::live::resume::{cannot_resume, permissions_changed_since, resync_message};
 use crate::live::routing::FeedRegistration;
-use crate::live::row_loader::{RowLoader, TableSnapshot};
 use crate::live::row_security::FeedPolicy;
 
 impl JobContext<'_> {
