@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::sandbox::{BENCH_BINARY, Sandbox, shell_binary};
+use crate::harness::{BENCH_BINARY, Sandbox, shell_binary};
 
 #[test]
 fn kalam_bench_is_found_on_the_path_or_reported_as_missing() {

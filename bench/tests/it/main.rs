@@ -2,8 +2,8 @@
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod harness;
 mod launcher;
-mod sandbox;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
@@ -11,7 +11,7 @@ use std::process::Stdio;
 
 use serde_json::Value as Json;
 
-use crate::sandbox::{Sandbox, server_binary};
+use crate::harness::{Sandbox, server_binary};
 
 /// Options for a run that is small enough for any machine and stores its data on a disk.
 const SMALL: [&str; 12] = [
