@@ -3,6 +3,7 @@
 //! Every setting is declared once, in `settings!` below. The reference page, `--print-config`, the environment
 //! variables and `system.settings` are derived from that declaration.
 
+mod cluster_addresses;
 mod display_setting;
 mod generate_reference;
 mod load;
@@ -10,6 +11,7 @@ mod oidc_providers;
 mod trusted_proxies;
 mod value_types;
 
+pub use cluster_addresses::PeerList;
 pub use display_setting::{Entry, Origin};
 pub use generate_reference::reference;
 pub use load::{ConfigError, Overrides};
@@ -17,6 +19,7 @@ pub use oidc_providers::ProviderList;
 pub use trusted_proxies::Proxies;
 pub use value_types::{DurabilitySetting, LogFormat, LogLevel, Origins, Secret};
 
+pub(crate) use cluster_addresses::parse_address;
 pub(crate) use oidc_providers::{AudienceClaim, KeySource, ProviderSetting};
 use value_types::Setting;
 pub(crate) use value_types::without_port;
@@ -160,6 +163,28 @@ settings! {
     node: NodeConfig {
         /// A number from 0 to 1023. Give each server a different one to make `SNOWFLAKE_ID()` unique across servers.
         number: u16 = 0,
+    }
+    /// Membership in a cluster. Without `peers`, the server is a single node.
+    cluster: ClusterConfig {
+        /// The `host:port` of each node that forms the cluster, or of the nodes through which this node joins it. In
+        /// the environment variable, separate them with commas.
+        peers: PeerList = PeerList::default(),
+        /// The `host:port` at which the other nodes reach this node. It cannot change after the node has joined.
+        address: String = String::new(),
+        /// The `host:port` on which this node listens for other nodes. If empty, it is the same as `cluster.address`.
+        listen: String = String::new(),
+        /// The URL at which clients reach this node, as `system.cluster` shows it. If empty, it consists of the host of
+        /// `cluster.address` and `server.port`.
+        api_address: String = String::new(),
+        /// Secret from which all nodes derive their TLS key; at least 32 bytes. Anyone who knows it can join the
+        /// cluster and read all data.
+        secret: Option<Secret> = None,
+        /// Interval of the leader's heartbeats. An election starts after 6 to 7 intervals without one. Keep it above
+        /// the round-trip time between nodes, and use the same value on all nodes.
+        heartbeat_ms: u64 = kalam_raft::ClusterOptions::default().heartbeat_ms,
+        /// Maximum size of the applied Raft log that is kept for nodes that have fallen behind. A node that needs older
+        /// entries gets a snapshot of the whole hot tier.
+        log_bytes_max: u64 = kalam_raft::ClusterOptions::default().log_bytes_max,
     }
     /// The hot tier (RocksDB) and the cold tier.
     storage: StorageConfig {
@@ -347,6 +372,7 @@ impl Config {
         )?;
         self.check_secrets()?;
         self.check_tokens()?;
+        self.check_cluster()?;
         reject_if(
             self.limits.body_bytes_max == 0,
             "limits.body_bytes_max",
@@ -367,6 +393,7 @@ impl Config {
             (&self.root.password, "root.password"),
             (&self.jwt.secret, "jwt.secret"),
             (&self.storage.key, "storage.key"),
+            (&self.cluster.secret, "cluster.secret"),
             (&self.metrics.token, "metrics.token"),
         ] {
             reject_if(
@@ -379,6 +406,7 @@ impl Config {
         for (secret, path) in [
             (&self.jwt.secret, "jwt.secret"),
             (&self.storage.key, "storage.key"),
+            (&self.cluster.secret, "cluster.secret"),
         ] {
             reject_if(
                 secret.as_ref().is_some_and(short),

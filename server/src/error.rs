@@ -29,6 +29,22 @@ pub enum Error {
     },
     #[error("the engine failed to start: {0}")]
     Engine(#[source] kalam_engine::Error),
+    #[error(transparent)]
+    Cluster(#[from] kalam_raft::Error),
+    #[error(
+        "{setting}, or the file `{file}` in the data directory, differs from that of the other nodes: all nodes need the same value"
+    )]
+    SecretDiffers {
+        setting: &'static str,
+        file: &'static str,
+    },
+    #[error(
+        "the file `{file}` is missing from the data directory: start another node first, or set {setting}"
+    )]
+    SecretMissing {
+        setting: &'static str,
+        file: &'static str,
+    },
     #[error("the initial root password was rejected: {0}")]
     RootPassword(#[source] kalam_engine::Error),
     #[error("cannot use the file {}: {source}", path.display())]

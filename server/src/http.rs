@@ -14,6 +14,7 @@ mod read_body;
 pub(crate) mod serve;
 mod sql;
 mod sql_fast_path;
+pub(crate) mod starting;
 mod stream_result;
 mod topics;
 mod user_tokens;

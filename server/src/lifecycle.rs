@@ -1,26 +1,29 @@
 //! Starts and stops a server. This is the only module that knows every component and wires them together.
 
+mod database;
+mod member;
+
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use kalam_engine::{Durability, Engine, EngineOptions};
+use kalam_engine::Engine;
 use kalam_model::Timestamp;
 use kalam_query::{Executor, Limits, RingBuffer, ServerFacts, SettingRow};
-use kalam_segment::FileOptions;
-use kalam_store::cold_tier::rebuild_database as segments;
-use kalam_store::{Store, StoreOptions};
+use kalam_raft::Host;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
+
+pub use database::recover;
 
 use crate::auth::Auth;
 use crate::auth::jwt::TokenSigner;
 use crate::auth::oidc::Providers;
 use crate::auth::rate_limit::RateLimit;
-use crate::config::{Config, DurabilitySetting};
+use crate::config::Config;
 use crate::error::Error;
 use crate::http::serve::Server;
 use crate::http::{self, Exposure};
@@ -28,23 +31,22 @@ use crate::metrics::{Metrics, Sampler};
 use crate::secret_files;
 use crate::shutdown::Lifecycle;
 
-/// The subdirectory of the data directory that holds RocksDB.
-const DATABASE_DIR: &str = "db";
-
-/// The subdirectory of the data directory that holds the `local` storage.
-const STORAGE_DIR: &str = "storage";
-
 /// How often caches and histograms are cleaned up and the load is sampled.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the accounts' `last_seen` times are persisted. A crash can lose the updates of one interval.
 const LAST_SEEN_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
+/// How long a stopping cluster member waits for the `last_seen` times to be stored. It may be the last node that is up.
+const LAST_SEEN_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// A running server. Call [`stop`](Self::stop) to shut it down; dropping it leaves its tasks running.
 pub struct Node {
     address: SocketAddr,
     first_password: Option<FirstPassword>,
     engine: Arc<Engine>,
+    /// The replication of a cluster member.
+    host: Option<Arc<Host>>,
     server: Server,
     housekeeping: JoinHandle<()>,
     key_refresh: JoinHandle<()>,
@@ -58,7 +60,8 @@ pub struct FirstPassword {
 }
 
 impl Node {
-    /// Opens the data directory and starts listening. The server is serving requests when this returns.
+    /// Opens the data directory and starts listening. The server is serving requests when this returns. A
+    /// cluster member first waits until it has caught up with its cluster.
     pub async fn start(config: Config) -> Result<Self, Error> {
         Self::start_with(config, Router::new()).await
     }
@@ -82,7 +85,12 @@ impl Node {
             Exposure::Network
         };
 
-        let engine = open_engine(&config).await?;
+        let (engine, host, first_password) = if config.is_cluster_member() {
+            let member = Box::pin(member::open(&config, &listener, local)).await?;
+            (member.engine, Some(member.host), member.first_password)
+        } else {
+            (open_single_node(&config).await?, None, None)
+        };
         match Self::serve(
             &config,
             extra,
@@ -93,7 +101,11 @@ impl Node {
         )
         .await
         {
-            Ok(node) => Ok(node),
+            Ok(node) => Ok(Self {
+                host,
+                first_password: first_password.or(node.first_password),
+                ..node
+            }),
             Err(error) => {
                 close(engine).await;
                 Err(error)
@@ -110,7 +122,9 @@ impl Node {
         started_at: Timestamp,
     ) -> Result<Self, Error> {
         let first_password = first_start(&engine, config).await?;
-        engine.expire_presence_rows().await.map_err(Error::Engine)?;
+        if engine.cluster().is_none() {
+            engine.expire_presence_rows().await.map_err(Error::Engine)?;
+        }
         let providers = Providers::new(&config.oidc)?;
         let auth = Arc::new(Auth::new(Arc::clone(&engine), tokens(config)?, providers));
         let rate = match exposure {
@@ -123,7 +137,10 @@ impl Node {
         let lifecycle = Lifecycle::default();
         let facts = server_facts(config, started_at);
         let housekeeping = tokio::spawn(run_housekeeping(
-            Sampler::new(facts.metrics.clone(), config.data.dir.join(DATABASE_DIR)),
+            Sampler::new(
+                facts.metrics.clone(),
+                config.data.dir.join(database::DATABASE_DIR),
+            ),
             Arc::clone(&engine),
             Arc::clone(&auth),
             rate.clone(),
@@ -146,6 +163,7 @@ impl Node {
             address,
             first_password,
             engine,
+            host: None,
             server,
             housekeeping,
             key_refresh,
@@ -163,117 +181,52 @@ impl Node {
         self.first_password.take()
     }
 
+    /// Waits until a cluster member must stop, because its storage has failed or it was removed from the cluster. On a
+    /// single node it never returns.
+    pub async fn failure(&self) -> Error {
+        match &self.host {
+            Some(host) => host.failure().await.into(),
+            None => std::future::pending().await,
+        }
+    }
+
     /// Shuts down gracefully: lets requests in flight finish, then syncs and closes the database.
     pub async fn stop(self) {
+        hand_over_leadership(&self.engine).await;
         self.engine.stop_waiting_for_messages();
         self.server.stop().await;
         self.housekeeping.abort();
         let _ = self.housekeeping.await;
         self.key_refresh.abort();
         let _ = self.key_refresh.await;
-        store_last_seen(&self.engine).await;
+        if self.host.is_some() {
+            let _ = tokio::time::timeout(LAST_SEEN_WAIT_MAX, store_last_seen(&self.engine)).await;
+        } else {
+            store_last_seen(&self.engine).await;
+        }
         close(self.engine).await;
     }
 }
 
-async fn open_engine(config: &Config) -> Result<Arc<Engine>, Error> {
-    let engine_options = EngineOptions {
-        durability: match config.durability {
-            DurabilitySetting::Sync => Durability::Sync,
-            DurabilitySetting::Relaxed { window_ms } => Durability::Relaxed { window_ms },
-        },
-        node: config.node.number,
-        request_retention_hours: config.retention.request_hours,
-        audit_retention_days: config.retention.audit_days,
-        user_retention_days: config.retention.user_days,
-        keep_replaced_hours: config.storage.keep_replaced_hours,
-    };
+async fn open_single_node(config: &Config) -> Result<Arc<Engine>, Error> {
     let config = config.clone();
-    blocking(move || Engine::open(open_store(&config)?, engine_options).map_err(Error::Engine))
-        .await
-}
-
-fn open_store(config: &Config) -> Result<Store, Error> {
-    let (database, local) = prepare_data_dir(config)?;
-    if segments::is_database_lost(&database, &local)? {
-        return Err(kalam_store::Error::DatabaseLost { path: local }.into());
-    }
-    let store = Store::open(&database, &store_options(config))?;
-    Ok(store.with_files(FileOptions {
-        local: Some(local),
-        cache_bytes: config.storage.segment_cache_bytes,
-        runtime: Some(tokio::runtime::Handle::current()),
-        bucket_timeout_ms: config.storage.bucket_timeout_ms,
-        secret: secret_files::secret(
-            config.storage.key.as_ref(),
-            &config.data.dir,
-            secret_files::STORAGE_KEY,
-        )?,
-        machine_credentials: config.storage.machine_credentials,
-        ..FileOptions::default()
-    }))
-}
-
-/// Creates the data directory, and returns the paths of the database and of the `local` storage.
-fn prepare_data_dir(config: &Config) -> Result<(PathBuf, PathBuf), Error> {
-    let data = &config.data.dir;
-    create_private_dir(data)?;
-    let absolute = std::path::absolute(data).map_err(|source| Error::DataDirectory {
-        path: data.clone(),
-        source,
-    })?;
-    Ok((data.join(DATABASE_DIR), absolute.join(STORAGE_DIR)))
-}
-
-fn store_options(config: &Config) -> StoreOptions {
-    StoreOptions {
-        block_cache_bytes: config.storage.block_cache_bytes,
-        write_buffer_bytes: config.storage.write_buffer_bytes,
-        ..StoreOptions::default()
-    }
-}
-
-/// Repairs the data directory so that the server can start.
-///
-/// If the write-ahead log is damaged, the writes after the damage are discarded. If the database is missing, it is
-/// rebuilt from its segments. Live queries resync afterwards.
-///
-/// # Errors
-///
-/// Returns the same data directory errors as [`Node::start`].
-pub fn recover(config: &Config) -> Result<(), Error> {
-    let (database, local) = prepare_data_dir(config)?;
-    if segments::is_database_lost(&database, &local)? {
-        let segments::RecoveryReport { tables, rows } = segments::rebuild(
-            &database,
-            &local,
-            kalam_engine::users::ROOT,
-            Timestamp::now(),
-        )?;
-        tracing::warn!(
-            tables,
-            rows,
-            "--recover: the database was rebuilt from segments; rows that were not flushed are lost, and accounts are locked"
-        );
-    } else {
-        drop(Store::recover(&database, &store_options(config))?);
-        tracing::warn!(
-            "--recover: if the write-ahead log was damaged, the writes after the damage were discarded"
-        );
-    }
-    Ok(())
-}
-
-/// Creates a directory that only its owner can access, because it holds every user's rows.
-fn create_private_dir(path: &Path) -> Result<(), Error> {
-    let mut builder = std::fs::DirBuilder::new();
-    builder.recursive(true);
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(path).map_err(|source| Error::DataDirectory {
-        path: path.to_owned(),
-        source,
+    blocking(move || {
+        let store = database::with_storages(&config, database::open_database(&config)?)?;
+        Engine::open(store, database::engine_options(&config)).map_err(Error::Engine)
     })
+    .await
+}
+
+/// Transfers the leadership if this node has it, so that the cluster need not wait for an election.
+async fn hand_over_leadership(engine: &Engine) {
+    if let Some(cluster) = engine.cluster()
+        && cluster
+            .leader()
+            .is_some_and(|leader| leader.member == cluster.member())
+        && let Err(error) = cluster.transfer_leadership(None).await
+    {
+        tracing::info!(%error, "stopping as the leader");
+    }
 }
 
 /// Creates the root account if it does not exist. A generated password is written to its file before the account is

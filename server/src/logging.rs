@@ -30,8 +30,15 @@ pub fn start(config: &LogConfig) {
         LogLevel::Trace => LevelFilter::TRACE,
     };
     // Dependencies are limited to warnings, because their lower levels may log the text of statements.
+    // openraft warns of every failed message, which is many lines per second while a node is down.
+    let raft_level = if level >= LevelFilter::DEBUG {
+        LevelFilter::INFO
+    } else {
+        LevelFilter::OFF
+    };
     let targets = Targets::new()
         .with_default(level.min(LevelFilter::WARN))
+        .with_target("openraft", raft_level)
         .with_targets(WORKSPACE_TARGETS.map(|target| (target, level)));
     let layer = match config.format {
         LogFormat::Text => fmt::layer()
@@ -76,12 +83,13 @@ impl<S: Subscriber> Layer<S> for RecentLogLayer {
 }
 
 /// The log targets of this workspace's crates.
-const WORKSPACE_TARGETS: [&str; 8] = [
+const WORKSPACE_TARGETS: [&str; 9] = [
     "kalam_link_core",
     "kalam_model",
     "kalam_sql",
     "kalam_store",
     "kalam_engine",
+    "kalam_raft",
     "kalam_dialect",
     "kalam_query",
     "kalam_server",

@@ -119,9 +119,12 @@ fn run(args: &Args) -> Result<(), Error> {
 
 async fn serve(config: Config) -> Result<(), Error> {
     let data_dir = config.data.dir.clone();
-    let mut node = Node::start(config).await?;
-    // Install the handlers before announcing readiness, because a supervisor may send a signal right away.
+    // A cluster member can wait for other nodes indefinitely, so its start must be interruptible.
     let mut signals = Signals::catch().map_err(Error::Thread)?;
+    let mut node = tokio::select! {
+        node = Node::start(config) => node?,
+        () = signals.wait() => return Ok(()),
+    };
     let _announcement = DiscoveryFile::publish(node.address(), &data_dir);
     if let Some(first) = node.take_first_password() {
         print_line(&format!(
@@ -139,14 +142,17 @@ async fn serve(config: Config) -> Result<(), Error> {
     // Release the 19 MiB that hashing root's password used.
     return_memory(true);
     tokio::spawn(keep_returning_memory());
-    signals.wait().await;
+    let outcome = tokio::select! {
+        () = signals.wait() => Ok(()),
+        error = node.failure() => Err(error),
+    };
     tracing::info!("stopping");
     tokio::select! {
         () = node.stop() => tracing::info!("stopped"),
         // A second signal skips the graceful shutdown. Acknowledged writes are already durable.
         () = signals.wait() => tracing::warn!("stopped without waiting"),
     }
-    Ok(())
+    outcome
 }
 
 /// Prints a line to standard output, ignoring errors such as a closed pipe.

@@ -28,20 +28,42 @@ pub(crate) fn secret(
     dir: &Path,
     file: &str,
 ) -> Result<Vec<u8>, Error> {
+    if let Some(secret) = existing(configured, dir, file)? {
+        return Ok(secret);
+    }
+    let secret = random_hexadecimal::<SECRET_BYTES>()?;
+    write_private(&dir.join(file), &secret)?;
+    Ok(secret.into_bytes())
+}
+
+/// Returns the configured secret, or else the one in `file` if that file exists.
+pub(crate) fn existing(
+    configured: Option<&Secret>,
+    dir: &Path,
+    file: &str,
+) -> Result<Option<Vec<u8>>, Error> {
     if let Some(secret) = configured {
-        return Ok(secret.expose().as_bytes().to_vec());
+        return Ok(Some(secret.expose().as_bytes().to_vec()));
     }
     let path = dir.join(file);
     match std::fs::read_to_string(&path) {
-        Ok(text) if text.trim().len() >= SECRET_BYTES => Ok(text.trim().as_bytes().to_vec()),
+        Ok(text) if text.trim().len() >= SECRET_BYTES => Ok(Some(text.trim().as_bytes().to_vec())),
         Ok(_) => Err(Error::SecretTooShort { path }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let secret = random_hexadecimal::<SECRET_BYTES>()?;
-            write_private(&path, &secret)?;
-            Ok(secret.into_bytes())
-        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(Error::SecretFile { path, source }),
     }
+}
+
+/// Stores a secret that another node has handed over.
+pub(crate) fn store(dir: &Path, file: &str, secret: &[u8]) -> Result<(), Error> {
+    let (path, text) = (dir.join(file), String::from_utf8_lossy(secret));
+    if text.trim() != text {
+        let source = io::Error::other(
+            "it cannot hold the cluster's secret, which starts or ends with white space: use the setting",
+        );
+        return Err(Error::SecretFile { path, source });
+    }
+    write_private(&path, &text)
 }
 
 /// Generates the initial root password and stores it in `dir`.

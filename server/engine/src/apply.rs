@@ -10,7 +10,9 @@
 mod api_key;
 mod commit_effects;
 mod ddl;
+mod follow_up;
 mod index;
+mod members;
 pub(crate) mod membership_changes;
 mod meta_group;
 mod policy_dependencies;
@@ -31,10 +33,13 @@ use kalam_model::{
 };
 use kalam_store::index::IndexEntries;
 use kalam_store::system_records::{self as store_meta, TableFloors};
-use kalam_store::{Batch, Layouts, Slice, Store, hot_tier, idempotent_requests, stream_table};
+use kalam_store::{
+    Batch, Layouts, Slice, Snapshot, Store, hot_tier, idempotent_requests, stream_table,
+};
 
 pub use commit_effects::Effects;
 pub(crate) use commit_effects::SliceName;
+pub use follow_up::ApplyFailure;
 use membership_changes::{MemberQueries, member_queries};
 pub(crate) use reconcile_schemas::reconcile;
 pub(crate) use topic::partition_of;
@@ -91,32 +96,35 @@ pub struct Applier {
 impl Applier {
     /// Loads the state from the database.
     pub fn load(store: &Store) -> Result<Self, Error> {
-        let snapshot = store.snapshot();
+        Self::load_from(&store.snapshot())
+    }
+
+    fn load_from(snapshot: &Snapshot) -> Result<Self, Error> {
         let mut versions = BTreeMap::<TableNumber, Vec<TableDef>>::new();
-        for def in store_meta::SCHEMAS.under(&snapshot, &GroupId::LOCAL)? {
+        for def in store_meta::SCHEMAS.under(snapshot, &GroupId::LOCAL)? {
             versions.entry(def.number).or_default().push(def);
         }
         let mut indexes = BTreeMap::<TableNumber, Vec<IndexDef>>::new();
-        for index in store_meta::INDEX_COPIES.under(&snapshot, &GroupId::LOCAL)? {
+        for index in store_meta::INDEX_COPIES.under(snapshot, &GroupId::LOCAL)? {
             indexes.entry(index.table).or_default().push(index);
         }
         let last_seq = store_meta::LAST_SEQ
-            .get(&snapshot, &GroupId::LOCAL)?
+            .get(snapshot, &GroupId::LOCAL)?
             .unwrap_or_default();
         let schemas = versions
             .into_iter()
             .map(|(number, defs)| (number, Arc::new(Layouts::new(defs))))
             .collect();
-        let topics = kalam_store::topic::COPIES.under(&snapshot, &GroupId::LOCAL)?;
+        let topics = kalam_store::topic::COPIES.under(snapshot, &GroupId::LOCAL)?;
         Ok(Self {
-            catalog: Arc::new(Catalog::load(&snapshot)?),
+            catalog: Arc::new(Catalog::load(snapshot)?),
             catalog_changed: false,
             topic_sources: TopicSources::new(topics, &schemas),
             member_queries: member_queries(&schemas),
             schemas,
             indexes,
             pending_segments: store_meta::PENDING_SEGMENTS
-                .all(&snapshot)?
+                .all(snapshot)?
                 .into_iter()
                 .map(|pending| (Slice::of(&pending.folder), pending))
                 .collect(),
@@ -127,6 +135,30 @@ impl Applier {
             effects: Effects::default(),
             watched: Arc::default(),
         })
+    }
+
+    /// Reloads the state after a Raft snapshot has replaced the database's contents. Returns effects that report
+    /// everything as changed.
+    pub fn reload(&mut self, snapshot: &Snapshot) -> Result<Effects, Error> {
+        let previous = std::mem::replace(self, Self::load_from(snapshot)?);
+        Arc::make_mut(&mut self.catalog).succeed(&previous.catalog);
+        let streams = self
+            .catalog
+            .tables()
+            .filter(|table| table.def.kind == TableKind::Stream);
+        Ok(Effects {
+            catalog: Some(self.catalog()),
+            streams: streams
+                .map(|table| (table.def.number, self.last_seq))
+                .collect(),
+            ..Effects::default()
+        })
+    }
+
+    /// Returns whether a command in the uncommitted batch has changed the catalog.
+    #[must_use]
+    pub fn has_changed_catalog(&self) -> bool {
+        self.catalog_changed
     }
 
     /// Collects the row changes of `tables` in the effects, starting with the next command.

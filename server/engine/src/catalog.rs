@@ -243,6 +243,11 @@ impl Catalog {
         self.version += 1;
     }
 
+    /// Gives a reloaded catalog the version after `previous`, because caches are keyed by version.
+    pub(crate) fn succeed(&mut self, previous: &Self) {
+        self.version = previous.version + 1;
+    }
+
     pub(crate) fn put_namespace(&mut self, namespace: NamespaceDef) {
         self.namespaces
             .insert(namespace.name.clone(), Arc::new(namespace));

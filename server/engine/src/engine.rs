@@ -6,11 +6,13 @@ mod snowflake_watermark;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use kalam_link_core::SeqId;
 use kalam_model::{
     ApplyResult, Command, GroupId, RowKey, SnowflakeGenerator, Timestamp, WriteCommand,
 };
+use kalam_store::cluster_records::Identity;
 use kalam_store::{Slice, Snapshot, Store, system_records};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
 
@@ -18,13 +20,14 @@ pub use key_locks::KeyGuard;
 
 use crate::apply::{self, Applier};
 use crate::catalog::{Catalog, Table};
+use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::job::{ColdTier, Indexer, Retention};
 use crate::live::Live;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
 use crate::policies::PolicyCache;
-use crate::propose::{LocalOptions, LocalProposer, Proposer};
+use crate::propose::{JobProposer, LocalOptions, LocalProposer, Proposer};
 use crate::resume_safety::{seq_gaps, unclean_shutdown};
 use crate::users::Users;
 use key_locks::KeyLocks;
@@ -37,7 +40,7 @@ pub const COMMAND_BYTES_MAX: usize = 16 << 20;
 pub struct Engine {
     store: Store,
     pub(crate) state: Arc<NodeState>,
-    proposer: Arc<LocalProposer>,
+    proposer: Arc<dyn Proposer>,
     live: Arc<Live>,
     retention: Retention,
     cold: ColdTier,
@@ -50,42 +53,54 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Loads the stored state, reconciles the data group's schemas with the catalog and starts the threads. Blocks.
+    /// Opens the engine of a single node: loads the stored state, reconciles the data group's schemas with the catalog
+    /// and starts the threads. Blocks.
     pub fn open(store: Store, options: EngineOptions) -> Result<Arc<Self>, Error> {
+        if let Some(identity) = Identity::read(&store.snapshot())? {
+            return Err(Error::MemberDirectory(identity.member));
+        }
         unclean_shutdown::check_at_startup(&store, options.durability, Timestamp::now())?;
         seq_gaps::record_gap(&store, Timestamp::now())?;
         let mut applier = Applier::load(&store)?;
         apply::reconcile(&mut applier, &store)?;
+        let local = LocalOptions {
+            durability: options.durability,
+        };
+        Self::start(store.clone(), applier, &options, |applier, live| {
+            Ok(Arc::new(LocalProposer::start(store, applier, live, local)?))
+        })
+    }
+
+    /// Opens the engine of a cluster member, which changes replicated state only through the log. `start_proposer`
+    /// receives the state machine and the service to which it must publish each commit. Blocks.
+    pub fn open_member<E: From<Error>>(
+        store: Store,
+        options: &EngineOptions,
+        start_proposer: impl FnOnce(Applier, Arc<Live>) -> Result<Arc<dyn Proposer>, E>,
+    ) -> Result<Arc<Self>, E> {
+        let applier = Applier::load(&store)?;
+        Self::start(store, applier, options, start_proposer)
+    }
+
+    fn start<E: From<Error>>(
+        store: Store,
+        applier: Applier,
+        options: &EngineOptions,
+        start_proposer: impl FnOnce(Applier, Arc<Live>) -> Result<Arc<dyn Proposer>, E>,
+    ) -> Result<Arc<Self>, E> {
         // An id is written soon after it is generated, so the last commit usually bounds the ids that are in use.
         let last_change = Timestamp::from_unix_ms(applier.last_seq().unix_ms());
         let snowflake_watermark = SnowflakeWatermark::load(&store)?;
         let used_until = snowflake_watermark.get().max(last_change);
         let state = Arc::new(NodeState::new(applier.catalog(), applier.last_seq()));
         let live = Live::start(store.clone(), Arc::clone(&state))?;
-        let local = LocalOptions {
-            durability: options.durability,
-        };
-        let proposer = Arc::new(LocalProposer::start(
-            store.clone(),
-            applier,
-            Arc::clone(&live),
-            local,
-        )?);
-        let retention = Retention::start(
-            store.clone(),
-            Arc::clone(&proposer),
-            Arc::clone(&state),
-            &options,
-        )?;
-        let cold = ColdTier::start(
-            store.clone(),
-            Arc::clone(&proposer),
-            Arc::clone(&state),
-            &options,
-        )?;
+        let proposer = start_proposer(applier, Arc::clone(&live))?;
+        let for_job = || JobProposer::new(Arc::clone(&proposer));
+        let retention = Retention::start(store.clone(), for_job(), Arc::clone(&state), options)?;
+        let cold = ColdTier::start(store.clone(), for_job(), Arc::clone(&state), options)?;
         let indexer = Indexer::start(
             store.clone(),
-            Arc::clone(&proposer),
+            for_job(),
             Arc::clone(&state),
             Arc::clone(cold.jobs()),
         )?;
@@ -121,6 +136,21 @@ impl Engine {
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         self.store.snapshot()
+    }
+
+    /// Returns the cluster that this node belongs to, or `None` on a single node.
+    #[must_use]
+    pub fn cluster(&self) -> Option<&dyn Cluster> {
+        self.proposer.cluster()
+    }
+
+    /// Waits until this node has every write that was acknowledged more than `age_max` ago, on any node. Returns the
+    /// actual age. A single node never waits.
+    pub async fn catch_up(&self, age_max: Duration) -> Result<Duration, Error> {
+        match self.cluster() {
+            Some(cluster) => cluster.catch_up(age_max).await,
+            None => Ok(Duration::ZERO),
+        }
     }
 
     /// Returns the cache of policy filters for recently active users.
@@ -250,6 +280,10 @@ impl Engine {
     /// Stops the jobs, completes all queued commands, fsyncs and joins the threads. Blocks, and is idempotent. Later
     /// writes fail with `ShuttingDown`.
     pub fn close(&self) {
+        if self.cluster().is_some() {
+            // Without a majority, a job would wait many seconds for the result of its command.
+            self.proposer.close();
+        }
         self.indexer.close(|| self.cold.close());
         self.retention.close();
         self.proposer.close();

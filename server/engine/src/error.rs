@@ -2,7 +2,8 @@
 
 use kalam_model::topic::TopicRejection;
 use kalam_model::{
-    ApiKey, ApplyResult, ErrorCode, Namespace, ProviderLink, QueryList, Role, TableId, UserId,
+    ApiKey, ApplyResult, ErrorCode, MemberId, Namespace, ProviderLink, QueryList, Role, TableId,
+    UserId,
 };
 
 /// An error from an engine operation.
@@ -31,6 +32,30 @@ pub enum Error {
     /// A bug: this command cannot have this result.
     #[error("unexpected command result: {0:?}")]
     UnexpectedResult(Box<ApplyResult>),
+
+    /// Nothing was sent, so the operation had no effect. Clients match the words "unknown leader".
+    #[error("unknown leader: this node cannot reach a majority of the cluster")]
+    NoLeader,
+    /// A command or call was sent, and may or may not take effect.
+    #[error("the cluster did not respond, so the outcome is unknown")]
+    OutcomeUnknown,
+    #[error("this node is still catching up with the cluster")]
+    Lagging,
+    /// Work that only the leader may do was started on another node, or outlasted the leader's term.
+    #[error("the leader of the cluster has changed: repeat the statement")]
+    NotLeader,
+    /// Nothing was sent, so the call had no effect.
+    #[error("node {member} cannot be reached: {reason}")]
+    MemberUnreachable { member: MemberId, reason: String },
+    #[error("a request to another node failed: {reason}")]
+    CallFailed { reason: String },
+    #[error("the leadership was not transferred: {reason}")]
+    TransferFailed { reason: String },
+    #[error(
+        "the data directory belongs to node {0} of a cluster: start it with its `cluster` settings, or use \
+         --recover-single if the majority of the cluster is lost"
+    )]
+    MemberDirectory(MemberId),
 
     #[error("{kind} '{name}' already exists")]
     Exists { kind: &'static str, name: String },
@@ -177,6 +202,13 @@ impl Error {
             Self::Store(error) => error.code(),
             Self::StorageUnavailable { .. } => ErrorCode::StorageUnavailable,
             Self::DiskFull => ErrorCode::DiskFull,
+            Self::NoLeader => ErrorCode::LeaderNotAvailable,
+            Self::OutcomeUnknown
+            | Self::Lagging
+            | Self::NotLeader
+            | Self::MemberUnreachable { .. }
+            | Self::CallFailed { .. }
+            | Self::TransferFailed { .. } => ErrorCode::ClusterUnavailable,
             Self::ShuttingDown => ErrorCode::ShuttingDown,
             Self::StatementTooLarge { .. } => ErrorCode::StatementTooLarge,
             Self::Topic(TopicRejection::MessagesTooLarge) => ErrorCode::StatementTooLarge,
@@ -219,6 +251,7 @@ impl Error {
             }
             Self::Thread(_)
             | Self::WrongGroup(_)
+            | Self::MemberDirectory(_)
             | Self::UnexpectedResult(_)
             | Self::Random
             | Self::JobPanicked

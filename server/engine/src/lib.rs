@@ -19,11 +19,13 @@
 //! | `apply` | The deterministic state machine, which turns commands into storage writes. |
 //! | `resume_safety` | Startup checks that keep clients from resuming after changes that were lost. |
 //! | `catalog` | Immutable snapshots of all namespace, table, view and topic definitions. |
+//! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
 //! | `options` | The settings that an engine is opened with. |
 //! | `error` | The error type of this crate. |
 
 mod apply;
 mod catalog;
+pub mod cluster;
 mod consumers;
 mod engine;
 mod error;
@@ -38,7 +40,7 @@ mod resume_safety;
 pub mod topics;
 pub mod users;
 
-pub use apply::{Applier, Effects};
+pub use apply::{Applier, ApplyFailure, Effects};
 pub use catalog::{Catalog, Table, TopicCatalog};
 pub use engine::{COMMAND_BYTES_MAX, Engine, KeyGuard};
 pub use error::Error;
@@ -47,5 +49,5 @@ pub use node_state::LAST_SEEN_RESOLUTION_MS;
 pub use options::{Durability, EngineOptions};
 pub use policies::{PendingRows, Permissions, PolicyCache};
 pub use presence::Presence;
-pub use propose::{LocalProposer, Proposer};
+pub use propose::{JobResult, LocalProposer, PinSnapshots, Proposer, Proposing};
 pub use users::{Credential, NewUser, UserChange, Users};

@@ -136,6 +136,28 @@ impl Live {
         }
     }
 
+    /// Publishes that a Raft snapshot has replaced the database's contents. Subscribers have missed the changes that
+    /// the snapshot covers, so their connections are closed. They resume from storage when they reconnect.
+    pub fn snapshot_installed(&self) {
+        self.state.users.clear();
+        self.state.wake_jobs();
+        self.ask_to_reconnect("this node had fallen behind its cluster");
+    }
+
+    /// Publishes that this node has started or stopped leading its cluster.
+    pub fn leadership_changed(&self) {
+        self.state.wake_jobs();
+    }
+
+    /// Closes every connection with the code 1013 (try again later).
+    pub fn ask_to_reconnect(&self, reason: &'static str) {
+        self.registry.visit_connections(|_, connected| {
+            connected
+                .queue
+                .push(outbound_queue::Event::Reconnect { reason });
+        });
+    }
+
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         self.state.catalog()
     }

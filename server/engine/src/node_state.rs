@@ -67,6 +67,12 @@ impl NodeState {
         }
     }
 
+    /// Wakes the background jobs, so that they look for work in the database.
+    pub(crate) fn wake_jobs(&self) {
+        self.wake_indexer();
+        self.cold_tier_inbox.notify(Vec::new(), true);
+    }
+
     /// Returns an upper bound on the seqs of a STREAM table's rows.
     pub(crate) fn newest_in_stream(&self, table: TableNumber) -> SeqId {
         self.streams

@@ -2,28 +2,69 @@
 //!
 //! The single-node implementation, [`LocalProposer`], uses group commit. One thread takes all queued commands, applies
 //! each in its own savepoint of one batch, commits the batch with a single fsync and then returns all results.
+//! `kalam-raft` has the implementation for a cluster.
 
+mod job_proposer;
 mod local;
 mod sync_timer;
 
-use std::pin::Pin;
 use std::sync::Arc;
 
 use kalam_model::{ApplyResult, Command, GroupId, Rejection};
+use kalam_store::Snapshot;
 use parking_lot::RwLock;
 
+use crate::cluster::{BoxFuture, Cluster, Term};
 use crate::error::Error;
 
+pub(crate) use job_proposer::JobProposer;
 pub(crate) use local::LocalOptions;
 pub use local::LocalProposer;
 
 /// The future result of a proposed command.
-pub type Proposing<'a> = Pin<Box<dyn Future<Output = Result<ApplyResult, Error>> + Send + 'a>>;
+pub type Proposing<'a> = BoxFuture<'a, Result<ApplyResult, Error>>;
 
-/// The interface for submitting a command to a group. `propose` returns once the command is applied and durable.
-/// Dropping the future does not cancel the command.
+/// The result of a background job's command, and the snapshot that [`PinSnapshots::Yes`] requests.
+pub type JobResult = (ApplyResult, Option<Snapshot>);
+
+/// The choice of whether each result comes with a snapshot of the rows as of its command. Only commands that change no
+/// rows may request one, because several commands share a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PinSnapshots {
+    Yes,
+    No,
+}
+
+/// The component that orders commands and applies them.
 pub trait Proposer: Send + Sync {
+    /// Submits a command to a group. Returns once the command is durable, and applied and published on this node. The
+    /// command is applied at most once. Dropping the future does not cancel it.
     fn propose(&self, group: GroupId, command: Command) -> Proposing<'_>;
+
+    /// Returns the term in which this node leads, once the node has applied all commands of earlier terms. A single
+    /// node always leads.
+    fn leading_term(&self) -> Option<Term>;
+
+    /// Submits the commands of a background job, in order. They have no effect unless this node still leads in `term`.
+    /// The future needs no async runtime.
+    fn propose_as_leader(
+        &self,
+        term: Term,
+        commands: Vec<Command>,
+        pin: PinSnapshots,
+    ) -> BoxFuture<'_, Result<Vec<JobResult>, Error>>;
+
+    /// Returns the cluster, or `None` on a single node.
+    fn cluster(&self) -> Option<&dyn Cluster>;
+
+    /// Fsyncs all commits so far, regardless of the durability setting. Blocks.
+    fn sync(&self) -> Result<(), Error>;
+
+    /// Returns false once the storage has failed or the proposer is closing.
+    fn is_accepting(&self) -> bool;
+
+    /// Stops accepting commands, fsyncs and joins the threads. Blocks, and is idempotent.
+    fn close(&self);
 }
 
 /// Converts any result other than `Done` into an error.

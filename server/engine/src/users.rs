@@ -25,7 +25,7 @@ pub use lockout::LoginState;
 
 use crate::error::Error;
 use crate::node_state::NodeState;
-use crate::propose::{LocalProposer, Proposer, expect_done, unexpected};
+use crate::propose::{Proposer, expect_done, unexpected};
 use client_network::ClientNetwork;
 use lockout::Lockout;
 use password::Passwords;
@@ -95,7 +95,7 @@ impl std::fmt::Debug for UserChange {
 /// The service that manages and authenticates user accounts.
 pub struct Users {
     store: Store,
-    proposer: Arc<LocalProposer>,
+    proposer: Arc<dyn Proposer>,
     state: Arc<NodeState>,
     passwords: Passwords,
     lockout: Lockout,
@@ -104,7 +104,7 @@ pub struct Users {
 impl Users {
     pub(crate) fn new(
         store: Store,
-        proposer: Arc<LocalProposer>,
+        proposer: Arc<dyn Proposer>,
         state: Arc<NodeState>,
     ) -> Result<Self, Error> {
         Ok(Self {

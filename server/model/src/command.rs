@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::api_key::ApiKey;
 use crate::audit_log::AuditRecord;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
+use crate::member::MemberCommand;
 use crate::object_name::{Namespace, TableId};
 use crate::refresh_token::RefreshFamily;
 use crate::replication_group::Slot;
@@ -396,6 +397,8 @@ pub enum MetaCommand {
         list: QueryList,
         name: Option<String>,
     },
+    /// Changes the members of a cluster.
+    Member(MemberCommand),
 }
 
 /// The result of applying a command.

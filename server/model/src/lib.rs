@@ -6,6 +6,7 @@ pub mod caller;
 pub mod column_restriction;
 pub mod command;
 pub mod index;
+pub mod member;
 pub mod object_name;
 pub mod policy;
 pub mod policy_filter;
@@ -36,6 +37,7 @@ pub use command::{
 };
 pub use index::{IndexColumn, IndexDef, IndexEntry, IndexNumber, IndexState, IndexValues};
 pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError, UserId, Value};
+pub use member::{ClusterDef, ClusterId, Member, MemberCommand, MemberId, MemberState};
 pub use object_name::{NameError, Namespace, TableId, check_identifier};
 pub use policy::{
     Condition, MemberQuery, Membership, Policy, PolicyCommand, PolicyPurpose, RowFilter,

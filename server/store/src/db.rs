@@ -1,20 +1,23 @@
-//! Opens and configures RocksDB. All column families and their options are defined here.
+//! Opens RocksDB, and defines its column families.
 
 mod erasure;
+mod rocksdb_options;
 
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use kalam_model::SeqId;
 use kalam_segment::{FileOptions, StorageRegistry};
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DBCompressionType,
-    DBWithThreadMode, Env, FlushOptions, InfoLogger, LogLevel, Options, SingleThreaded, properties,
+    Cache, ColumnFamily, DBWithThreadMode, Env, FlushOptions, Options, SingleThreaded, properties,
 };
 
+use self::rocksdb_options::{
+    MANIFEST_BYTES_MAX, cache, database_options, families, has_raft_family,
+};
 use crate::error::Error;
 use crate::inspect_wal::{self, LogCorruption};
 use crate::key_encoding::Slice;
@@ -27,7 +30,10 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 5;
+pub(crate) const FORMAT_VERSION: u32 = 6;
+
+/// A directory with records of version 5 has this version until it becomes part of a cluster.
+pub(crate) const FORMAT_WITHOUT_CLUSTER: u32 = 5;
 
 /// A directory with policies, topics, API keys or OIDC accounts has this version until it stores a record of version 5.
 pub(crate) const FORMAT_WITH_POLICIES: u32 = 4;
@@ -56,9 +62,15 @@ pub enum Family {
     Requests,
     /// Catalog, users, settings and counters.
     Meta,
+    /// The Raft log and its state. Only cluster members have this family.
+    Raft,
 }
 
 impl Family {
+    /// The number of families, including [`Raft`](Self::Raft).
+    pub(crate) const COUNT: usize = Self::ALL.len() + 1;
+
+    /// The families that every database has.
     pub const ALL: [Self; 6] = [
         Self::Rows,
         Self::Keys,
@@ -67,6 +79,11 @@ impl Family {
         Self::Requests,
         Self::Meta,
     ];
+
+    /// Returns the families of a database with or without a Raft log.
+    pub(crate) fn all(has_raft: bool) -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().chain(has_raft.then_some(Self::Raft))
+    }
 
     /// Returns the family's name on disk.
     #[must_use]
@@ -78,6 +95,7 @@ impl Family {
             Self::Stream => "stream",
             Self::Requests => "requests",
             Self::Meta => "meta",
+            Self::Raft => "raft",
         }
     }
 }
@@ -94,6 +112,8 @@ pub struct StoreOptions {
     pub open_files_max: i32,
     /// The number of threads for RocksDB's flushes and compactions.
     pub background_jobs: i32,
+    /// Whether to create the column family for a Raft log. An existing one is always opened.
+    pub has_raft_log: bool,
 }
 
 impl Default for StoreOptions {
@@ -104,6 +124,7 @@ impl Default for StoreOptions {
             wal_bytes_max: 64 << 20,
             open_files_max: 512,
             background_jobs: 2,
+            has_raft_log: false,
         }
     }
 }
@@ -125,9 +146,6 @@ pub struct StoreStatistics {
     /// The number of open snapshots.
     pub snapshots: u64,
 }
-
-/// An entry size of 0 lets the cache's hash table grow as needed, because entries vary widely in size.
-const ENTRY_BYTES_UNKNOWN: usize = 0;
 
 /// A callback that receives each key and value of a scan.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'a;
@@ -172,6 +190,9 @@ pub trait Reader {
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<StoreState>,
+    /// The snapshot that readers get while the database is [frozen](Self::freeze). Only a database with a Raft log can
+    /// be frozen.
+    frozen: Option<Arc<RwLock<Option<Snapshot>>>>,
 }
 
 /// The state that a store shares with its batches and snapshots.
@@ -233,7 +254,7 @@ impl Store {
             // When the machine crashes, unsynced writes can reach the disk out of order and leave holes in the log.
             let was_at_risk = match at_risk.unwrap_or_default() {
                 AtRisk::Nothing => false,
-                AtRisk::Streams | AtRisk::Everything => !damage.was_synced,
+                AtRisk::Streams | AtRisk::Everything | AtRisk::Applied => !damage.was_synced,
             };
             let LogCorruption { path, offset, .. } = damage;
             if was_at_risk && !is_short {
@@ -275,7 +296,7 @@ impl Store {
         let database = Database::open_cf_descriptors_read_only(
             &settings,
             dir,
-            families(options, &cache),
+            families(options, &cache, has_raft_family(&settings, dir)),
             false,
         )
         .map_err(|source| open_error(dir, source))?;
@@ -284,6 +305,9 @@ impl Store {
 
     fn new(database: Database, cache: Cache, synced: Option<SyncMarker>) -> Self {
         Self {
+            frozen: database
+                .cf_handle(Family::Raft.name())
+                .map(|_| Arc::default()),
             inner: Arc::new(StoreState {
                 database,
                 cache,
@@ -317,15 +341,19 @@ impl Store {
 
     /// Opens an in-memory database for tests.
     pub fn open_in_memory() -> Result<Self, Error> {
+        Self::open_in_memory_with(&StoreOptions::default())
+    }
+
+    /// Opens an in-memory database with the given options.
+    pub fn open_in_memory_with(options: &StoreOptions) -> Result<Self, Error> {
         let dir = Path::new("/kalam");
         let env = Env::mem_env().map_err(|source| Error::Open {
             path: dir.to_owned(),
             source,
         })?;
-        let options = StoreOptions::default();
-        let mut settings = database_options(&options);
+        let mut settings = database_options(options);
         settings.set_env(&env);
-        let (database, cache) = open_database(dir, &options, &settings)?;
+        let (database, cache) = open_database(dir, options, &settings)?;
         let store = Self::new(database, cache, None).with_files(FileOptions::default());
         store.check_format(dir)?;
         Ok(store)
@@ -366,10 +394,52 @@ impl Store {
         Batch::new(Arc::clone(&self.inner))
     }
 
-    /// Returns a snapshot of the current state of the database.
+    /// Returns a snapshot of the current state of the database, or of the state in which it was
+    /// [frozen](Self::freeze).
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
+        let Some(frozen) = &self.frozen else {
+            return self.latest_snapshot();
+        };
+        let frozen = frozen.read().unwrap_or_else(PoisonError::into_inner);
+        frozen.clone().unwrap_or_else(|| self.latest_snapshot())
+    }
+
+    /// Returns a snapshot of the current state of the database, even if the database is frozen.
+    #[must_use]
+    pub fn latest_snapshot(&self) -> Snapshot {
         Snapshot::new(Arc::clone(&self.inner))
+    }
+
+    /// Hides all further commits from [`snapshot`](Self::snapshot) until [`unfreeze`](Self::unfreeze) is called.
+    /// Installing a Raft snapshot takes many commits, and no reader may see only some of them.
+    pub fn freeze(&self) {
+        self.set_frozen(Some(self.latest_snapshot()));
+    }
+
+    /// Makes the commits since [`freeze`](Self::freeze) visible atomically.
+    pub fn unfreeze(&self) {
+        self.set_frozen(None);
+    }
+
+    fn set_frozen(&self, snapshot: Option<Snapshot>) {
+        let frozen = self
+            .frozen
+            .as_ref()
+            .expect("only a database with a Raft log is frozen");
+        *frozen.write().unwrap_or_else(PoisonError::into_inner) = snapshot;
+    }
+
+    fn families(&self) -> impl Iterator<Item = Family> {
+        Family::all(self.frozen.is_some())
+    }
+
+    /// Reclaims the disk space of deleted Raft log entries, which also erases their contents. Blocks.
+    pub fn compact_raft_log(&self, range: Range<&[u8]>) {
+        let family = self.inner.family(Family::Raft);
+        self.inner
+            .database
+            .compact_range_cf(family, Some(range.start), Some(range.end));
     }
 
     /// Makes every commit so far durable.
@@ -383,7 +453,7 @@ impl Store {
 
     /// Flushes the memtables to SST files, so that the next start has no log to replay.
     pub fn flush(&self) -> Result<(), Error> {
-        let families = Family::ALL.map(|family| self.inner.family(family));
+        let families = Vec::from_iter(self.families().map(|family| self.inner.family(family)));
         let mut options = FlushOptions::new();
         options.set_wait(true);
         self.inner
@@ -426,7 +496,7 @@ impl Store {
                 .property_int_value_cf(self.inner.family(family), property);
             value.ok().flatten().unwrap_or(0)
         };
-        let sum = |property| Family::ALL.iter().map(|family| of(*family, property)).sum();
+        let sum = |property| self.families().map(|family| of(family, property)).sum();
         StoreStatistics {
             memtable_bytes: sum(properties::CUR_SIZE_ALL_MEM_TABLES),
             block_cache_bytes: self.inner.cache.get_usage() as u64,
@@ -449,8 +519,10 @@ fn open_database(
     settings: &Options,
 ) -> Result<(Database, Cache), Error> {
     let cache = cache(options);
-    let database = Database::open_cf_descriptors(settings, dir, families(options, &cache))
-        .map_err(|source| open_error(dir, source))?;
+    let has_raft = options.has_raft_log || has_raft_family(settings, dir);
+    let database =
+        Database::open_cf_descriptors(settings, dir, families(options, &cache, has_raft))
+            .map_err(|source| open_error(dir, source))?;
     Ok((database, cache))
 }
 
@@ -477,100 +549,6 @@ fn check_files(dir: &Path) -> Result<(), Error> {
         Err(_) if has_logs || has_tables => Err(Error::Incomplete { path }),
         _ => Ok(()),
     }
-}
-
-/// Creates the block cache. Unlike the LRU cache, the HyperClockCache takes no lock on a hit.
-fn cache(options: &StoreOptions) -> Cache {
-    Cache::new_hyper_clock_cache(options.block_cache_bytes, ENTRY_BYTES_UNKNOWN)
-}
-
-fn families(options: &StoreOptions, cache: &Cache) -> [ColumnFamilyDescriptor; Family::ALL.len()] {
-    Family::ALL.map(|family| {
-        ColumnFamilyDescriptor::new(family.name(), family_options(family, options, cache))
-    })
-}
-
-/// RocksDB starts a new MANIFEST when the current one exceeds this size.
-const MANIFEST_BYTES_MAX: usize = 4 << 20;
-
-fn database_options(options: &StoreOptions) -> Options {
-    let mut settings = Options::default();
-    settings.create_if_missing(true);
-    settings.create_missing_column_families(true);
-    settings.set_db_write_buffer_size(options.write_buffer_bytes);
-    settings.set_max_total_wal_size(options.wal_bytes_max);
-    settings.set_max_open_files(options.open_files_max);
-    settings.set_max_background_jobs(options.background_jobs);
-    settings.set_max_subcompactions(1);
-    settings.set_bytes_per_sync(1 << 20);
-    settings.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
-    // Flush all column families together. Otherwise a row could be in an SST file while its key is only in an old log,
-    // and corruption of that log would separate them.
-    settings.set_atomic_flush(true);
-    // Detect when a closed log that is still needed is missing or truncated.
-    settings.set_track_and_verify_wals_in_manifest(true);
-    // Turn off periodic statistics, so that an idle server does no work.
-    settings.set_stats_dump_period_sec(0);
-    settings.set_stats_persist_period_sec(0);
-    settings.set_skip_stats_update_on_db_open(true);
-    // There is only one writer, so yielding and concurrent memtables would be pure overhead.
-    settings.set_allow_concurrent_memtable_write(false);
-    settings.set_enable_write_thread_adaptive_yield(false);
-    settings.set_info_logger(InfoLogger::new_callback_logger(
-        LogLevel::Warn,
-        |level, message| match level {
-            LogLevel::Error | LogLevel::Fatal => tracing::error!(target: "rocksdb", "{message}"),
-            LogLevel::Warn => tracing::warn!(target: "rocksdb", "{message}"),
-            // The header level logs every option, which is thousands of lines.
-            _ => tracing::trace!(target: "rocksdb", "{message}"),
-        },
-    ));
-    settings
-}
-
-/// The number of keys between restart points in a block. A point read steps through half this many keys on average, so
-/// RocksDB's default of 16 costs more time than the little disk space it saves.
-const RESTART_INTERVAL: i32 = 8;
-
-fn family_options(family: Family, options: &StoreOptions, cache: &Cache) -> Options {
-    let mut blocks = BlockBasedOptions::default();
-    blocks.set_block_cache(cache);
-    blocks.set_cache_index_and_filter_blocks(true);
-    blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
-    blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // Index and filter blocks are not partitioned, and take about 2 bytes per row. Partitioning saves memory only once
-    // they outgrow the cache, at tens of millions of rows, and adds a tenth to the instructions of every point read.
-    blocks.set_format_version(6);
-    blocks.set_block_restart_interval(RESTART_INTERVAL);
-    let mut settings = Options::default();
-    settings.set_compression_type(DBCompressionType::Lz4);
-    settings.set_write_buffer_size(options.write_buffer_bytes / 2);
-    settings.set_max_write_buffer_number(3);
-    settings.set_target_file_size_base(32 << 20);
-    match family {
-        Family::Keys => {
-            // Every INSERT looks up a key that does not exist yet.
-            blocks.set_bloom_filter(10.0, false);
-            blocks.set_whole_key_filtering(true);
-            settings.set_memtable_whole_key_filtering(true);
-            settings.set_memtable_prefix_bloom_ratio(0.02);
-        }
-        // A new user name or request id is looked up before it is stored.
-        Family::Requests | Family::Meta => {
-            blocks.set_bloom_filter(10.0, false);
-            blocks.set_whole_key_filtering(true);
-        }
-        Family::Rows => {
-            blocks.set_block_size(8 << 10);
-            // The memtable filter lets a point read of a row in an SST file skip searching the memtable.
-            settings.set_memtable_whole_key_filtering(true);
-            settings.set_memtable_prefix_bloom_ratio(0.02);
-        }
-        Family::Stream => blocks.set_block_size(8 << 10),
-        Family::Tombstones => {}
-    }
-    settings.set_block_based_table_factory(&blocks);
-    settings
 }
 
 pub(crate) fn directory_error(dir: &Path, source: io::Error) -> Error {

@@ -7,6 +7,7 @@
 
 pub mod arrow_types;
 pub mod arrow_values;
+pub mod cluster_records;
 pub mod cold_tier;
 mod db;
 mod error;
@@ -16,6 +17,8 @@ pub mod index;
 mod inspect_wal;
 pub mod key_encoding;
 pub mod list_slices;
+pub mod raft_records;
+pub mod replicated_keys;
 pub mod row_codec;
 mod row_layout;
 mod slice;

@@ -1,7 +1,8 @@
 //! Typed system records: the catalog, users, settings, counters and each group's own state.
 //!
 //! A [`Space`] holds one kind of record, encoded with [`versioned_msgpack`]. Spaces 30 to 36 are defined in
-//! [`topic`](crate::topic).
+//! [`topic`](crate::topic), and spaces 50 to 54 in [`cluster_records`](crate::cluster_records). A space is replicated
+//! in a cluster unless [`replicated_keys`](crate::replicated_keys) lists it as belonging to the node.
 
 use std::marker::PhantomData;
 use std::ops::ControlFlow;
@@ -23,7 +24,7 @@ use crate::error::Error;
 use crate::key_encoding::{self, Slice};
 use crate::write_batch::Batch;
 
-const FORMAT: Space<EmptyKey, u32> = Space::new(1, "format version");
+pub(crate) const FORMAT: Space<EmptyKey, u32> = Space::new(1, "format version");
 
 /// Namespaces by name.
 pub const NAMESPACES: Space<Namespace, NamespaceDef> = Space::new(2, "namespace");
@@ -115,6 +116,8 @@ pub enum AtRisk {
     /// Rows of STREAM tables.
     Streams,
     Everything,
+    /// The results of applying Raft log entries. A cluster member applies the lost entries again, so nothing is lost.
+    Applied,
 }
 
 /// A range of sequence numbers that were never assigned. Both bounds are exclusive.

@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering;
 use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
 use crate::db::{
-    FORMAT_VERSION, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES, FORMAT_WITHOUT_INDEXES, Family,
-    Reader, StoreState, Visit,
+    FORMAT_VERSION, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES, FORMAT_WITHOUT_CLUSTER,
+    FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState, Visit,
 };
 use crate::error::Error;
 use crate::{inspect_wal, system_records};
@@ -34,7 +34,7 @@ pub enum Sync {
 /// keys it writes.
 pub struct Batch {
     inner: Arc<StoreState>,
-    overlays: [Overlay; Family::ALL.len()],
+    overlays: [Overlay; Family::COUNT],
     /// The undo log since the savepoint, oldest change first. `None` if the batch was empty at the savepoint.
     undo: Option<Vec<Undo>>,
 }
@@ -120,7 +120,7 @@ impl Batch {
 
     /// Returns the column families that have writes.
     pub fn touched(&self) -> impl Iterator<Item = Family> + '_ {
-        Family::ALL.into_iter().filter(|family| {
+        Family::all(true).filter(|family| {
             let overlay = &self.overlays[*family as usize];
             !overlay.entries.is_empty() || !overlay.deleted.is_empty()
         })
@@ -200,6 +200,12 @@ impl Batch {
     /// Raises the storage format to 5, so that servers that know only formats 1 to 4 reject the directory. Call it
     /// before storing a record that they would misread.
     pub fn use_format_5(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITHOUT_CLUSTER)
+    }
+
+    /// Raises the storage format to 6, so that servers without cluster support reject the directory. A cluster member
+    /// has this format from the start, so that `apply` never depends on the format of its own node (I2).
+    pub fn use_format_6(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }
 

@@ -1,6 +1,7 @@
 //! Starts a private server for a test, with a temporary data directory and a free port. It runs either in-process
 //! ([`TestNode`]) or as the real binary, which can be killed ([`ServerProcess`]).
 
+mod cluster;
 mod process;
 mod response;
 
@@ -16,6 +17,7 @@ use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+pub use cluster::{CLUSTER_SECRET, ClusterProcess, TestCluster, eventually, unused_address};
 pub use process::{ServerProcess, Session, server_command};
 pub use response::TestResponse;
 

@@ -5,7 +5,7 @@ use kalam_store::{Batch, system_records};
 
 use super::segments_and_storages::put_storage;
 use super::users_and_refresh_tokens::put_last_seen;
-use super::{Applier, ApplyError, api_key, saved_queries_and_history};
+use super::{Applier, ApplyError, api_key, members, saved_queries_and_history};
 
 impl Applier {
     pub(super) fn apply_meta(
@@ -73,6 +73,7 @@ impl Applier {
                 system_records::COUNTERS.put(batch, system_records::SNOWFLAKE_COUNTER, &raised);
                 Ok(ApplyResult::Done)
             }
+            M::Member(command) => members::apply(batch, command),
             M::PutSetting { name, value } => {
                 system_records::SETTINGS.put(batch, &name, &(name.clone(), value));
                 Ok(ApplyResult::Done)

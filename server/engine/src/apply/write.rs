@@ -494,8 +494,9 @@ impl SliceWriter<'_> {
         self.layouts.key_of(row).ok_or_else(|| self.malformed())
     }
 
+    /// Encodes a row. A row that does not fit its table is rejected, because a failure would stop every cluster member.
     fn encode(&self, row: &Row) -> Result<Vec<u8>, ApplyError> {
-        Ok(row_codec::encode(self.layouts, row)?)
+        row_codec::encode(self.layouts, row).map_err(|_| self.malformed())
     }
 
     fn malformed(&self) -> ApplyError {

@@ -41,7 +41,7 @@ use super::registry::{Job, Jobs};
 use crate::error::Error;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
-use crate::propose::LocalProposer;
+use crate::propose::JobProposer;
 
 /// The capacity of the thread's request queue.
 const REQUESTS_MAX: usize = 256;
@@ -58,7 +58,7 @@ pub struct ColdTier {
 impl ColdTier {
     pub(crate) fn start(
         store: Store,
-        proposer: Arc<LocalProposer>,
+        proposer: JobProposer,
         state: Arc<NodeState>,
         options: &EngineOptions,
     ) -> Result<Self, Error> {

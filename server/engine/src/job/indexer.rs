@@ -26,7 +26,7 @@ use super::registry::{Job, JobKind, JobStatus, Jobs, table_job_parameters};
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::node_state::NodeState;
-use crate::propose::LocalProposer;
+use crate::propose::JobProposer;
 
 /// The number of index entries per command. Other writers wait for such a command, which takes a millisecond or two.
 const COMMAND_ENTRIES: usize = 512;
@@ -53,7 +53,7 @@ pub(crate) struct Indexer {
 /// The state that the index thread shares with its handle.
 struct Worker {
     store: Store,
-    proposer: Arc<LocalProposer>,
+    proposer: JobProposer,
     state: Arc<NodeState>,
     jobs: Arc<Jobs>,
     closing: AtomicBool,
@@ -62,7 +62,7 @@ struct Worker {
 impl Indexer {
     pub fn start(
         store: Store,
-        proposer: Arc<LocalProposer>,
+        proposer: JobProposer,
         state: Arc<NodeState>,
         jobs: Arc<Jobs>,
     ) -> Result<Self, Error> {
@@ -110,6 +110,10 @@ impl Worker {
     fn run(&self, woken: &Receiver<()>) {
         let (mut next_sweep_at, mut suspended) = (Instant::now(), Suspended::new());
         while self.check_open().is_ok() {
+            if self.proposer.adopt_term().is_none() {
+                let _ = woken.recv();
+                continue;
+            }
             let worked = self
                 .build_all(&mut suspended)
                 .and_then(|()| self.sweep_if_due(&mut next_sweep_at));

@@ -23,7 +23,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::error::Error;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
-use crate::propose::LocalProposer;
+use crate::propose::JobProposer;
 
 /// How often the job checks for due work. Expired STREAM rows are hidden even before they are removed.
 const TICK_MS: u64 = 10 * SECOND_MS;
@@ -62,7 +62,7 @@ pub(crate) struct Retention {
 impl Retention {
     pub(crate) fn start(
         store: Store,
-        proposer: Arc<LocalProposer>,
+        proposer: JobProposer,
         state: Arc<NodeState>,
         options: &EngineOptions,
     ) -> Result<Self, Error> {
@@ -129,7 +129,7 @@ impl StopSignal {
 /// The state of the retention thread.
 struct RetentionWorker {
     store: Store,
-    proposer: Arc<LocalProposer>,
+    proposer: JobProposer,
     state: Arc<NodeState>,
     stop: Arc<StopSignal>,
     schedule: RetentionSchedule,
@@ -137,6 +137,9 @@ struct RetentionWorker {
 
 impl RetentionWorker {
     fn run(&mut self, now_ms: u64) -> Result<(), Error> {
+        if self.proposer.adopt_term().is_none() {
+            return Ok(());
+        }
         for command in self.schedule.due(&self.state, &self.store, now_ms)? {
             if self.stop.is_closing() {
                 return Ok(());

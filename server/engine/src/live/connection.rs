@@ -35,6 +35,7 @@ mod close {
     pub(super) const PROTOCOL: u16 = 1_002;
     pub(super) const POLICY: u16 = 1_008;
     pub(super) const TOO_LARGE: u16 = 1_009;
+    pub(super) const TRY_AGAIN_LATER: u16 = 1_013;
     /// The token has expired or its account has changed. The client must authenticate again.
     pub(super) const UNAUTHENTICATED: u16 = 4_401;
 }
@@ -345,6 +346,7 @@ impl Conn {
                 Event::SessionKilled => {
                     return self.close(close::POLICY, "terminated by KILL SESSION");
                 }
+                Event::Reconnect { reason } => return self.close(close::TRY_AGAIN_LATER, reason),
                 Event::Change { slot, change } => self.changed(slot, change, now),
                 Event::Overflow { slot } => self.overflowed(slot, now),
                 Event::TableChanged { slot } => self.table_changed(slot, now),

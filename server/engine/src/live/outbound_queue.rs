@@ -56,6 +56,10 @@ pub(crate) enum Event {
         slot: Slot,
     },
     SessionKilled,
+    /// This node cannot serve the connection without a gap, but another node or a later connection can.
+    Reconnect {
+        reason: &'static str,
+    },
     /// The account may have changed.
     UserChanged,
 }

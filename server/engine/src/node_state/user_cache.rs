@@ -43,6 +43,12 @@ impl UserCache {
         Ok(loaded)
     }
 
+    pub(crate) fn clear(&self) {
+        let mut changes = self.changes.lock();
+        *changes += 1;
+        self.users.clear();
+    }
+
     pub(super) fn invalidate(&self, id: &UserId) {
         let mut changes = self.changes.lock();
         *changes += 1;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use kalam_model::topic::TopicCommand;
-use kalam_model::{ApplyResult, Command, GroupId, MetaCommand};
+use kalam_model::{ApplyResult, Command, GroupId};
 use kalam_store::{Batch, Snapshot, Store, Sync};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::sync_timer::SyncTimer;
-use super::{Health, Proposer, Proposing};
+use super::{Health, JobResult, PinSnapshots, Proposer, Proposing};
 use crate::apply::{Applier, Effects};
+use crate::cluster::{BoxFuture, Cluster, Term};
 use crate::error::Error;
 use crate::live::Live;
 use crate::options::Durability;
@@ -60,6 +60,7 @@ struct Proposal {
 
 /// A proposer that orders the commands of all groups of this node on one thread.
 pub struct LocalProposer {
+    store: Store,
     /// The command queue. `None` wakes the writer thread so that it sees `closing`.
     queue: mpsc::Sender<Option<Proposal>>,
     closing: Arc<AtomicBool>,
@@ -84,7 +85,7 @@ impl LocalProposer {
             }
         };
         let writer = Writer {
-            store,
+            store: store.clone(),
             applier,
             live,
             health: health.clone(),
@@ -99,6 +100,7 @@ impl LocalProposer {
             .spawn(move || writer.run())
             .map_err(Error::Thread)?;
         Ok(Self {
+            store,
             queue,
             closing,
             large: Arc::new(Semaphore::new(LARGE_WAITING_BYTES_MAX)),
@@ -107,93 +109,45 @@ impl LocalProposer {
         })
     }
 
-    pub(crate) fn is_accepting(&self) -> bool {
-        self.health.check().is_ok()
-    }
-
-    /// Proposes a command from a thread that has no async runtime, and blocks until it is applied.
-    pub(crate) fn propose_blocking(&self, command: Command) -> Result<ApplyResult, Error> {
-        self.enqueue(command, None)?
-            .blocking_recv()
-            .map_err(|_| self.writer_stopped_error())?
-    }
-
-    /// Proposes several commands, which may share a commit, and blocks until they are applied.
-    pub(crate) fn propose_all(&self, commands: Vec<Command>) -> Result<Vec<ApplyResult>, Error> {
-        let replies = commands
-            .into_iter()
-            .map(|command| self.enqueue(command, None))
-            .collect::<Result<Vec<_>, _>>()?;
-        replies
-            .into_iter()
-            .map(|reply| {
-                reply
-                    .blocking_recv()
-                    .map_err(|_| self.writer_stopped_error())?
-            })
-            .collect()
-    }
-
-    /// Proposes several commands that change no rows, and blocks. Each result comes with a snapshot of the rows as of
-    /// its command.
-    pub(crate) fn propose_pinned(
+    /// Queues all commands before it waits for their results, so that they can share a commit.
+    async fn send_all(
         &self,
         commands: Vec<Command>,
-    ) -> Result<Vec<(ApplyResult, Snapshot)>, Error> {
+        pin: PinSnapshots,
+    ) -> Result<Vec<JobResult>, Error> {
         let mut waiting = Vec::with_capacity(commands.len());
         for command in commands {
-            let (pin, pinned) = oneshot::channel();
-            waiting.push((self.enqueue(command, Some(pin))?, pinned));
+            let (reply, result) = oneshot::channel();
+            let (pin, snapshot) = (pin == PinSnapshots::Yes).then(oneshot::channel).unzip();
+            self.enqueue(Proposal {
+                bytes: bytes_of(&command),
+                command,
+                reply,
+                pin,
+                _budget: None,
+            })
+            .await?;
+            waiting.push((result, snapshot));
         }
-        let gone = |_| self.writer_stopped_error();
-        let replies = waiting.into_iter().map(|(reply, pinned)| {
-            Ok((
-                reply.blocking_recv().map_err(gone)??,
-                pinned.blocking_recv().map_err(gone)?,
-            ))
-        });
-        replies.collect()
+        let stopped = |_| self.writer_stopped_error();
+        let mut results = Vec::with_capacity(waiting.len());
+        for (result, snapshot) in waiting {
+            let result = result.await.map_err(stopped)??;
+            let snapshot = match snapshot {
+                Some(snapshot) => Some(snapshot.await.map_err(stopped)?),
+                None => None,
+            };
+            results.push((result, snapshot));
+        }
+        Ok(results)
     }
 
-    /// Fsyncs all commits so far, regardless of the durability setting.
-    pub(crate) fn sync(&self, store: &Store) -> Result<(), Error> {
-        self.health.check_failure()?;
-        Ok(store
-            .sync_wal()
-            .inspect_err(|error| self.health.fail(error))?)
-    }
-
-    fn enqueue(
-        &self,
-        command: Command,
-        pin: Option<oneshot::Sender<Snapshot>>,
-    ) -> Result<oneshot::Receiver<Result<ApplyResult, Error>>, Error> {
-        let (reply, reply_receiver) = oneshot::channel();
-        let proposal = Proposal {
-            bytes: bytes_of(&command),
-            command,
-            reply,
-            pin,
-            _budget: None,
-        };
+    async fn enqueue(&self, proposal: Proposal) -> Result<(), Error> {
         self.health.check()?;
         self.queue
-            .blocking_send(Some(proposal))
-            .map_err(|_| self.writer_stopped_error())?;
-        Ok(reply_receiver)
-    }
-
-    /// Stops accepting commands, completes the queued ones, fsyncs and joins the threads.
-    pub(crate) fn close(&self) {
-        self.health.close();
-        self.closing.store(true, Ordering::Release);
-        // A full queue means that the writer thread is already awake.
-        let _ = self.queue.try_send(None);
-        if let Some(thread) = self.thread.lock().take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the writer thread panicked");
-        }
+            .send(Some(proposal))
+            .await
+            .map_err(|_| self.writer_stopped_error())
     }
 
     /// Returns the error that explains why the writer thread is no longer responding.
@@ -231,11 +185,7 @@ impl LocalProposer {
             pin: None,
             _budget: budget,
         };
-        self.health.check()?;
-        self.queue
-            .send(Some(proposal))
-            .await
-            .map_err(|_| self.writer_stopped_error())?;
+        self.enqueue(proposal).await?;
         reply_receiver
             .await
             .map_err(|_| self.writer_stopped_error())?
@@ -245,6 +195,48 @@ impl LocalProposer {
 impl Proposer for LocalProposer {
     fn propose(&self, group: GroupId, command: Command) -> Proposing<'_> {
         Box::pin(self.send(group, command))
+    }
+
+    fn leading_term(&self) -> Option<Term> {
+        Some(Term::default())
+    }
+
+    fn propose_as_leader(
+        &self,
+        _: Term,
+        commands: Vec<Command>,
+        pin: PinSnapshots,
+    ) -> BoxFuture<'_, Result<Vec<JobResult>, Error>> {
+        Box::pin(self.send_all(commands, pin))
+    }
+
+    fn cluster(&self) -> Option<&dyn Cluster> {
+        None
+    }
+
+    fn sync(&self) -> Result<(), Error> {
+        self.health.check_failure()?;
+        Ok(self
+            .store
+            .sync_wal()
+            .inspect_err(|error| self.health.fail(error))?)
+    }
+
+    fn is_accepting(&self) -> bool {
+        self.health.check().is_ok()
+    }
+
+    /// Completes the queued commands before it returns.
+    fn close(&self) {
+        self.health.close();
+        self.closing.store(true, Ordering::Release);
+        // A full queue means that the writer thread is already awake.
+        let _ = self.queue.try_send(None);
+        if let Some(thread) = self.thread.lock().take()
+            && thread.join().is_err()
+        {
+            tracing::error!("the writer thread panicked");
+        }
     }
 }
 
@@ -361,48 +353,16 @@ impl Writer {
         }
     }
 
-    /// Applies a command. If it changes a definition or purges an account, the corresponding data group command is
-    /// applied right after it, in the same commit.
     fn apply(&mut self, batch: &mut Batch, command: Command) -> Result<ApplyResult, Error> {
-        let removal = match &command {
-            Command::Meta(MetaCommand::DropTable { number, .. }) => {
-                Some(Command::DropTable { table: *number })
-            }
-            Command::Meta(MetaCommand::DropTopic { number, .. }) => Some(Command::Topic {
-                topic: *number,
-                command: TopicCommand::Forget,
-            }),
-            Command::Meta(MetaCommand::PurgeUser { id, .. }) => {
-                Some(Command::PurgeUser { user: id.clone() })
-            }
-            _ => None,
-        };
-        let applied = self.applier.apply(batch, command)?;
-        let follow_up = match (&applied, removal) {
-            (ApplyResult::Table(table), _) => Command::PutSchema {
-                table: table.clone(),
-            },
-            (ApplyResult::Indexes { table, indexes }, _) => Command::PutIndexes {
-                table: *table,
-                indexes: indexes.clone(),
-            },
-            (ApplyResult::Topic(def), _) => Command::Topic {
-                topic: def.number,
-                command: TopicCommand::Define(def.clone()),
-            },
-            (ApplyResult::Done, Some(removal)) => removal,
-            _ => return Ok(applied),
-        };
-        match self.applier.apply(batch, follow_up) {
-            Ok(_) => Ok(applied),
-            Err(error) => {
+        self.applier
+            .apply_with_follow_up(batch, command)
+            .map_err(|failure| {
                 // A half-applied change must not be acknowledged or built upon.
-                if let Error::Store(error) = &error {
+                if let (true, Error::Store(error)) = (failure.is_half_applied, &failure.error) {
                     self.health.fail(error);
                 }
-                Err(error)
-            }
-        }
+                failure.error
+            })
     }
 
     fn commit(&mut self, mut batch: Batch) -> Result<(), kalam_store::Error> {

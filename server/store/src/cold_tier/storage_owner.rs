@@ -27,7 +27,7 @@ pub(crate) struct DirectoryId {
 }
 
 impl DirectoryId {
-    fn of(store: &Store) -> Result<Self, Error> {
+    pub(crate) fn of(store: &Store) -> Result<Self, Error> {
         let Some(directory) = store.directory() else {
             return Ok(Self::default());
         };
@@ -45,7 +45,7 @@ impl DirectoryId {
 
     /// Compares birth times only if both are known, because their availability also depends on the kernel and the
     /// container runtime, which may change.
-    fn matches(self, other: Self) -> bool {
+    pub(crate) fn matches(self, other: Self) -> bool {
         self.inode == other.inode && self.born.zip(other.born).is_none_or(|(a, b)| a == b)
     }
 }

@@ -26,9 +26,9 @@ pub struct ServerProcess {
 /// A client that runs statements as root over its own connections.
 #[derive(Clone)]
 pub struct Session {
-    client: reqwest::Client,
-    url: String,
-    token: String,
+    pub client: reqwest::Client,
+    pub url: String,
+    pub token: String,
 }
 
 impl Session {
@@ -243,7 +243,7 @@ fn address(output: impl Read) -> Option<String> {
 }
 
 /// Collects a stream until it closes, so that the process never blocks on a full pipe.
-fn collect(stream: impl Read + Send + 'static, into: Arc<Mutex<String>>) {
+pub(super) fn collect(stream: impl Read + Send + 'static, into: Arc<Mutex<String>>) {
     std::thread::spawn(move || {
         for line in BufReader::new(stream).lines().map_while(Result::ok) {
             let mut log = into.lock().unwrap();

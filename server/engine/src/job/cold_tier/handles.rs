@@ -12,7 +12,7 @@ use kalam_store::{Snapshot, Store, Sync, system_records};
 
 use crate::error::Error;
 use crate::node_state::NodeState;
-use crate::propose::LocalProposer;
+use crate::propose::JobProposer;
 
 /// How long a failure to get a lease is cached. Otherwise every slice of a job would query the storage again.
 const LEASE_FAILURE_CACHE_MS: u64 = 1_000;
@@ -20,7 +20,7 @@ const LEASE_FAILURE_CACHE_MS: u64 = 1_000;
 /// The cold tier thread's access to the database, the proposer and the storages.
 pub(super) struct ColdTierHandles {
     pub store: Store,
-    pub proposer: Arc<LocalProposer>,
+    pub proposer: JobProposer,
     pub state: Arc<NodeState>,
     closing: Arc<AtomicBool>,
     /// The random id that identifies this server process in lease files.
@@ -43,7 +43,7 @@ enum LeaseState {
 impl ColdTierHandles {
     pub fn new(
         store: Store,
-        proposer: Arc<LocalProposer>,
+        proposer: JobProposer,
         state: Arc<NodeState>,
         closing: Arc<AtomicBool>,
     ) -> Result<Self, Error> {
@@ -69,7 +69,7 @@ impl ColdTierHandles {
     /// Returns a snapshot that no crash can roll back. Files may be changed only on the basis of such a snapshot.
     pub fn durable_snapshot(&self) -> Result<Snapshot, Error> {
         let snapshot = self.store.snapshot();
-        self.proposer.sync(&self.store)?;
+        self.proposer.sync()?;
         Ok(snapshot)
     }
 

@@ -111,6 +111,13 @@ impl ColdTierWorker {
 
     pub fn run(mut self, requests: &Receiver<Request>) {
         while self.handles.check_open().is_ok() {
+            if self.handles.proposer.adopt_term().is_none() {
+                drop(self.handles.state.cold_tier_inbox.take());
+                if let Ok(request) = requests.recv_timeout(MINUTE) {
+                    request(&mut self);
+                }
+                continue;
+            }
             if self.not_before.upkeep <= Instant::now()
                 && let Err(error) = catch_panic(|| self.run_upkeep())
             {

@@ -161,7 +161,7 @@ fn write_planned(
         .proposer
         .propose_pinned(planned.iter().map(begin).collect())?;
     // Sync first, so that a crash cannot leave a file that the database has no record of.
-    handles.proposer.sync(&handles.store)?;
+    handles.proposer.sync()?;
 
     let mut storing = Vec::new();
     for ((task, planned_segment), (result, snapshot)) in planned.into_iter().zip(results) {

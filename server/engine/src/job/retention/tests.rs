@@ -2,7 +2,7 @@ use super::*;
 use crate::apply::Applier;
 use crate::live::Live;
 use crate::options::Durability;
-use crate::propose::LocalOptions;
+use crate::propose::{LocalOptions, LocalProposer};
 use kalam_model::{
     Authentication, ColumnId, Namespace, RefreshFamily, Role, RowKey, Scope, TableId, TableOptions,
     UserId, UserRecord,
@@ -177,7 +177,7 @@ fn due_work_is_left_for_the_next_start_when_the_engine_closes() {
     let proposer = LocalProposer::start(store.clone(), applier, live, options).unwrap();
     let mut job = RetentionWorker {
         store: store.clone(),
-        proposer: Arc::new(proposer),
+        proposer: JobProposer::new(Arc::new(proposer)),
         state: Arc::new(node_state()),
         stop: Arc::default(),
         schedule: new_schedule(),

@@ -11,7 +11,7 @@ struct AllowedImports {
     heavy: &'static [&'static str],
 }
 
-const TABLE: [AllowedImports; 15] = [
+const TABLE: [AllowedImports; 16] = [
     AllowedImports {
         package: "kalam-link-core",
         workspace: &[],
@@ -71,6 +71,11 @@ const TABLE: [AllowedImports; 15] = [
         heavy: &["tokio"],
     },
     AllowedImports {
+        package: "kalam-raft",
+        workspace: &["kalam-model", "kalam-store", "kalam-engine"],
+        heavy: &["openraft", "tokio", "futures"],
+    },
+    AllowedImports {
         package: "kalam-dialect",
         workspace: &["kalam-link-core", "kalam-model", "kalam-sql", "kalam-store"],
         heavy: &["datafusion", "arrow", "futures"],
@@ -97,6 +102,7 @@ const TABLE: [AllowedImports; 15] = [
             "kalam-segment",
             "kalam-store",
             "kalam-engine",
+            "kalam-raft",
             "kalam-query",
         ],
         heavy: &[

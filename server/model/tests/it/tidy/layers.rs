@@ -8,10 +8,11 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use super::{File, check, files};
 
-const LAYERED_CRATES: [&str; 3] = [
+const LAYERED_CRATES: [&str; 4] = [
     "server/dialect/src/",
     "server/engine/src/",
     "server/query/src/",
+    "server/raft/src/",
 ];
 
 #[test]

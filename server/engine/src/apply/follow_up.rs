@@ -1,0 +1,69 @@
+//! Brings a change of the meta group to the data group, in the same commit.
+
+use kalam_model::topic::TopicCommand;
+use kalam_model::{ApplyResult, Command, MetaCommand};
+use kalam_store::Batch;
+
+use super::Applier;
+use crate::error::Error;
+
+/// A read that failed while a command or its follow-up command was applied.
+#[derive(Debug)]
+pub struct ApplyFailure {
+    pub error: Error,
+    /// Whether the batch contains the command without its follow-up command, and so must not be committed.
+    pub is_half_applied: bool,
+}
+
+impl Applier {
+    /// Applies a command. If it changes a definition or purges an account, the corresponding data group command is
+    /// applied right after it.
+    pub fn apply_with_follow_up(
+        &mut self,
+        batch: &mut Batch,
+        command: Command,
+    ) -> Result<ApplyResult, ApplyFailure> {
+        let removal = removal_of(&command);
+        let applied = self.apply(batch, command).map_err(|error| ApplyFailure {
+            error,
+            is_half_applied: false,
+        })?;
+        let follow_up = match (&applied, removal) {
+            (ApplyResult::Table(table), _) => Command::PutSchema {
+                table: table.clone(),
+            },
+            (ApplyResult::Indexes { table, indexes }, _) => Command::PutIndexes {
+                table: *table,
+                indexes: indexes.clone(),
+            },
+            (ApplyResult::Topic(def), _) => Command::Topic {
+                topic: def.number,
+                command: TopicCommand::Define(def.clone()),
+            },
+            (ApplyResult::Done, Some(removal)) => removal,
+            _ => return Ok(applied),
+        };
+        self.apply(batch, follow_up).map_err(|error| ApplyFailure {
+            error,
+            is_half_applied: true,
+        })?;
+        Ok(applied)
+    }
+}
+
+/// Returns the command that removes the data of the object that `command` drops.
+fn removal_of(command: &Command) -> Option<Command> {
+    match command {
+        Command::Meta(MetaCommand::DropTable { number, .. }) => {
+            Some(Command::DropTable { table: *number })
+        }
+        Command::Meta(MetaCommand::DropTopic { number, .. }) => Some(Command::Topic {
+            topic: *number,
+            command: TopicCommand::Forget,
+        }),
+        Command::Meta(MetaCommand::PurgeUser { id, .. }) => {
+            Some(Command::PurgeUser { user: id.clone() })
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,82 @@
+//! The [`Cluster`] trait, through which the engine and the crates above it reach the other nodes. `kalam-raft`
+//! implements it. A single node has no implementation.
+
+mod call;
+mod status;
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use kalam_model::MemberId;
+use serde::{Deserialize, Serialize};
+
+pub use call::{Call, CallHandler, Target};
+pub use status::{FollowerProgress, RaftRole, ReplicaStatus};
+
+use crate::error::Error;
+
+/// A boxed future, as the methods of a trait object return it.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// How old the read index of an authentication may be. In return, a change of permissions is acknowledged only when
+/// every member has applied it or this time has passed.
+pub const PERMISSIONS_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// A Raft term. A single node always has the same one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Term(pub u64);
+
+/// A member in the term in which it leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Leader {
+    pub member: MemberId,
+    pub term: Term,
+}
+
+/// This node's view of its cluster. The futures need no particular runtime, so threads may block on them.
+pub trait Cluster: Send + Sync {
+    /// Returns this node's id.
+    fn member(&self) -> MemberId;
+
+    /// Returns the number of this run of the node. Each start has a higher number.
+    fn run(&self) -> u64;
+
+    /// Returns the leader that this node last heard of. That node may have failed since.
+    fn leader(&self) -> Option<Leader>;
+
+    /// Waits until [`leader`](Self::leader) returns something other than `known`.
+    fn leader_changed(&self, known: Option<Leader>) -> BoxFuture<'_, ()>;
+
+    /// Waits until this node has applied and published every command that was acknowledged more than `age_max` ago.
+    /// With an age of zero, a read that follows is linearizable. Returns the actual age, which is zero if the leader had
+    /// to be asked.
+    fn catch_up(&self, age_max: Duration) -> BoxFuture<'_, Result<Duration, Error>>;
+
+    /// Returns whether [`catch_up`](Self::catch_up) would return without waiting.
+    fn is_caught_up(&self, age_max: Duration) -> bool;
+
+    /// Returns the Raft state of this node.
+    fn status(&self) -> ReplicaStatus;
+
+    /// Sends an encoded [`Call`]. Use [`call`](#method.call) instead.
+    fn call_encoded(
+        &self,
+        target: Target,
+        name: &'static str,
+        request: Vec<u8>,
+    ) -> BoxFuture<'_, Result<Vec<u8>, Error>>;
+
+    /// Registers the handler of an encoded [`Call`]. Use [`serve`](#method.serve) instead.
+    fn serve_encoded(&self, name: &'static str, handler: CallHandler);
+
+    /// Hands the leadership of this node to the voter `to`, or to the voter that is most up to date. Returns the new
+    /// leader.
+    fn transfer_leadership(&self, to: Option<MemberId>) -> BoxFuture<'_, Result<Leader, Error>>;
+
+    /// Starts an election with Pre-Vote, which has no effect while a majority hears from a leader.
+    fn start_election(&self) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// Deletes as much of this node's applied log as possible. A member that needs those entries gets a snapshot.
+    fn purge_log(&self) -> BoxFuture<'_, Result<(), Error>>;
+}

@@ -1,0 +1,126 @@
+//! The replicated records that describe a cluster and its members, and the commands that change them.
+//!
+//! These records say which nodes should be in the cluster. The leader changes the Raft membership to match them.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The highest cluster level that this release supports. A release that adds a command, a record field or a limit of
+/// `apply` raises it, and uses the addition only once the cluster has reached that level.
+pub const CLUSTER_LEVEL: u32 = 1;
+
+/// The random id of a cluster, which keeps nodes of different clusters from talking to each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ClusterId(pub u64);
+
+impl fmt::Display for ClusterId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// The id of a cluster member. Ids are never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct MemberId(pub u32);
+
+impl MemberId {
+    /// The id of the node that formed the cluster.
+    pub const FOUNDER: Self = Self(1);
+}
+
+impl fmt::Display for MemberId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The replicated record of the cluster as a whole.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterDef {
+    pub id: ClusterId,
+    /// The level that every member supports. It never decreases.
+    pub level: u32,
+    /// The number of voters that a new cluster needs before it serves requests. `None` once it has had them.
+    pub awaited_voters: Option<u32>,
+}
+
+/// The replicated record of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub id: MemberId,
+    /// The `host:port` at which other nodes reach the node.
+    pub address: String,
+    /// The URL at which clients reach the node. Empty until it is known.
+    pub api_address: String,
+    /// The highest cluster level that the node supports.
+    pub level: u32,
+    pub state: MemberState,
+}
+
+impl Member {
+    /// Returns whether the node has joined and has not left.
+    #[must_use]
+    pub const fn is_joined(&self) -> bool {
+        matches!(self.state, MemberState::Joined { .. })
+    }
+}
+
+/// The stage of a member's life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberState {
+    /// The id is reserved for the next node that joins from the member's address.
+    Expected,
+    /// `token` identifies the process that joined, so that a repeated request does not create a second member.
+    Joined { token: u64 },
+    /// The member was removed or replaced. Its record stays, so that its id is not reused.
+    Left,
+}
+
+/// A change to the cluster's record or to a member's record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberCommand {
+    /// Reserves an id for the node at `address`. Idempotent. Rejected if another member has the id or the address.
+    Expect {
+        id: MemberId,
+        address: String,
+        api_address: String,
+    },
+    /// Adds a node with an empty data directory. It replaces any member that joined from the same address. Idempotent
+    /// for one `token`. Rejected as stale if `level` is below the cluster's.
+    Join {
+        address: String,
+        api_address: String,
+        level: u32,
+        token: u64,
+    },
+    /// Records the values that a member has after a restart. Rejected as stale if `level` is below the cluster's.
+    Update {
+        id: MemberId,
+        api_address: String,
+        level: u32,
+    },
+    /// Marks a member as having left. Idempotent. Rejected as stale for the last member.
+    Leave { id: MemberId },
+    /// Raises the cluster's level to the highest that every member supports.
+    RaiseLevel,
+    /// Records that a new cluster has all its voters.
+    FinishForming,
+}
+
+/// Returns a `host:port` in the form in which addresses are compared, or `None` if it is not one.
+#[must_use]
+pub fn normalize_address(text: &str) -> Option<String> {
+    if let Ok(address) = text.trim().parse::<std::net::SocketAddr>() {
+        return (address.port() != 0).then(|| address.to_string());
+    }
+    let (host, port) = text.trim().rsplit_once(':')?;
+    let port = port.parse::<std::num::NonZeroU16>().ok()?;
+    let is_name = !host.is_empty()
+        && host
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    is_name.then(|| format!("{}:{port}", host.to_ascii_lowercase()))
+}

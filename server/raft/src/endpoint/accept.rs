@@ -1,0 +1,122 @@
+//! Checks the first frame of an incoming connection, and serves the connection or passes it to the replica.
+
+use std::io;
+use std::time::Duration;
+
+use kalam_model::{ClusterId, MemberId, MemberState};
+use kalam_store::cluster_records::MEMBERS;
+use kalam_store::raft_records::MAIN_GROUP;
+
+use super::Endpoint;
+use crate::environment::{Environment, timeout};
+use crate::records::AppliedState;
+use crate::replica::Replica;
+use crate::transport::Connection;
+use crate::transport::messages::{FormingRequest, Hello, NodeKind, Refusal, Response};
+use crate::types::node_id;
+
+/// The time limit for the first frame.
+const HELLO_WAIT_MAX: Duration = Duration::from_secs(10);
+
+impl<E: Environment> Endpoint<E> {
+    /// Serves a connection from a node that knows the cluster's secret, until the connection closes.
+    pub async fn serve(&self, stream: E::Stream) {
+        if let Err(error) = self.serve_connection(Connection::new(stream)).await
+            && error.kind() != io::ErrorKind::UnexpectedEof
+        {
+            tracing::debug!(%error, "a connection from another node failed");
+        }
+    }
+
+    async fn serve_connection(&self, mut connection: Connection<E::Stream>) -> io::Result<()> {
+        match timeout::<E, _>(HELLO_WAIT_MAX, connection.receive())
+            .await
+            .ok_or(io::ErrorKind::TimedOut)??
+        {
+            Hello::Forming => {
+                connection.send(&Response::Ok(())).await?;
+                match connection.receive().await? {
+                    FormingRequest::Probe { member } => {
+                        connection
+                            .send(&self.describe(member).map_err(Refusal::failed))
+                            .await
+                    }
+                    FormingRequest::Join {
+                        address,
+                        api_address,
+                        level,
+                        token,
+                    } => {
+                        let admitted = self.admit(address, api_address, level, token).await;
+                        connection.send(&admitted).await
+                    }
+                }
+            }
+            Hello::Member {
+                cluster,
+                group,
+                from,
+                to,
+                purpose,
+            } => match self.replica_for(cluster, group, to) {
+                Ok(replica) => {
+                    connection.send(&Response::Ok(())).await?;
+                    replica.state().serve(from, purpose, connection).await
+                }
+                Err(refusal) => connection.send(&Response::<()>::Err(refusal)).await,
+            },
+        }
+    }
+
+    fn replica_for(
+        &self,
+        cluster: ClusterId,
+        group: u16,
+        member: MemberId,
+    ) -> Response<&Replica<E>> {
+        match self.identity.get() {
+            None => Err(Refusal::failed(
+                "the node at this address has an empty data directory",
+            )),
+            Some(own) if own.cluster != cluster => Err(Refusal::failed(
+                "the node at this address belongs to another cluster",
+            )),
+            Some(own) if own.member != member => Err(Refusal::failed(format!(
+                "the node at this address is node {}",
+                own.member
+            ))),
+            Some(_) if group != MAIN_GROUP => Err(Refusal::failed(format!(
+                "the node has no Raft group {group}"
+            ))),
+            Some(_) => self.replica.get().ok_or(Refusal::Starting),
+        }
+    }
+
+    fn describe(&self, sender: Option<(ClusterId, MemberId)>) -> io::Result<NodeKind> {
+        let Some(own) = self.identity.get() else {
+            return Ok(NodeKind::Blank {
+                peers: self.options.peers.clone(),
+                token: self.token,
+            });
+        };
+        let is_sender_removed = match sender {
+            Some((cluster, member)) if cluster == own.cluster => self.is_removed(member)?,
+            _ => false,
+        };
+        Ok(NodeKind::Member {
+            cluster: own.cluster,
+            secrets: self.secrets.lock().clone(),
+            is_sender_removed,
+        })
+    }
+
+    /// Returns whether a member has left and is no longer needed as a voter.
+    pub(super) fn is_removed(&self, member: MemberId) -> io::Result<bool> {
+        let snapshot = self.store.snapshot();
+        let record = MEMBERS.get(&snapshot, &member).map_err(io::Error::other)?;
+        Ok(
+            record.is_some_and(|record| record.state == MemberState::Left)
+                && !AppliedState::read(&snapshot)?.includes(node_id(member)),
+        )
+    }
+}

@@ -1,0 +1,98 @@
+//! Turns a single node's database into the first member of a cluster.
+//!
+//! The existing data is in no log. The log therefore starts out as purged, so every other member gets a snapshot.
+
+use kalam_model::member::CLUSTER_LEVEL;
+use kalam_model::{ClusterDef, ClusterId, Member, MemberId, MemberState};
+use kalam_store::cluster_records::{CLUSTER, Identity, MEMBERS};
+use kalam_store::raft_records::RaftKey;
+use kalam_store::system_records::EmptyKey;
+
+use super::Endpoint;
+use crate::environment::Environment;
+use crate::error::Error;
+use crate::records::{self, AppliedState, MembershipRecord, Position, VoteRecord};
+use crate::replica::voter_count;
+use crate::types::{Vote, node_id};
+
+impl<E: Environment> Endpoint<E> {
+    /// Records that this node forms the cluster. After a crash, the new database is then not mistaken for a single
+    /// node's.
+    pub(super) async fn begin_founding(&self) -> Result<(), Error> {
+        let mut batch = self.store.batch();
+        batch.use_format_6()?;
+        CLUSTER.put(&mut batch, &EmptyKey, &self.new_cluster()?);
+        Ok(self.environment.commit_synced(batch).await?)
+    }
+
+    fn new_cluster(&self) -> Result<ClusterDef, Error> {
+        let voters = voter_count(self.other_addresses().count() + 1);
+        Ok(ClusterDef {
+            id: ClusterId(self.environment.random()?),
+            level: CLUSTER_LEVEL,
+            awaited_voters: Some(voters as u32),
+        })
+    }
+
+    /// Makes this node the only voter of a new cluster, and reserves ids for the other listed nodes. No engine may be
+    /// open on the database.
+    pub async fn found(&self) -> Result<(), Error> {
+        let (mut batch, cluster, address) = (
+            self.store.batch(),
+            self.new_cluster()?,
+            &self.options.address,
+        );
+        CLUSTER.put(&mut batch, &EmptyKey, &cluster);
+        let founder = Member {
+            id: MemberId::FOUNDER,
+            address: address.clone(),
+            api_address: self.options.api_address.clone(),
+            level: CLUSTER_LEVEL,
+            state: MemberState::Joined { token: self.token },
+        };
+        MEMBERS.put(&mut batch, &founder.id, &founder);
+        for (id, address) in (founder.id.0 + 1..)
+            .map(MemberId)
+            .zip(self.other_addresses().cloned())
+        {
+            let expected = Member {
+                id,
+                address,
+                api_address: String::new(),
+                level: CLUSTER_LEVEL,
+                state: MemberState::Expected,
+            };
+            MEMBERS.put(&mut batch, &id, &expected);
+        }
+
+        let node = node_id(founder.id);
+        let first = Position {
+            term: 1,
+            leader: node,
+            index: 1,
+        };
+        let membership = MembershipRecord {
+            voters: vec![[node].into()],
+            addresses: [(node, address.clone())].into(),
+        };
+        let applied = AppliedState {
+            last: Some(first),
+            membership: Some((first, membership)),
+            ..AppliedState::default()
+        };
+        applied.write_position(&mut batch);
+        applied.write_membership(&mut batch);
+        RaftKey::Purged.put(&mut batch, records::encode(&first));
+        RaftKey::Vote.put(
+            &mut batch,
+            records::encode(&VoteRecord::from(Vote::new(first.term, node))),
+        );
+
+        let identity = Identity::new(&self.store, cluster.id, founder.id, address.clone())?;
+        identity.write(&mut batch)?;
+        self.environment.commit_synced(batch).await?;
+        self.identity.get_or_init(|| identity);
+        tracing::info!(cluster = %cluster.id, "formed a cluster");
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+//! The [`Environment`] of a real process: Tokio, TCP with TLS, operating system threads and the system clock.
+
+use std::io;
+use std::thread::JoinHandle;
+
+use kalam_model::Timestamp;
+use kalam_store::{Batch, Sync};
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Handle};
+use tokio_util::sync::CancellationToken;
+
+use super::tls::{Tls, TlsStream};
+use crate::environment::Environment;
+use crate::records::Proposal;
+
+/// The stack size of the threads. Applying an entry parses and evaluates topic conditions recursively. Only the used
+/// part of a stack takes memory.
+const STACK_BYTES: usize = 8 << 20;
+
+openraft::declare_raft_types!(
+    /// The openraft types of a real process.
+    pub TokioTypes: D = Proposal, R = ()
+);
+
+/// A single-threaded Tokio runtime, and the threads of its workers. Dropping it shuts them down.
+pub struct ProcessEnvironment {
+    runtime: Handle,
+    tls: Tls,
+    stop: CancellationToken,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl ProcessEnvironment {
+    pub(crate) fn start(tls: Tls) -> io::Result<Self> {
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .thread_name("kalam-raft-io")
+            .build()?;
+        let environment = Self {
+            runtime: runtime.handle().clone(),
+            tls,
+            stop: CancellationToken::new(),
+            threads: Mutex::default(),
+        };
+        let stopped = environment.stop.clone().cancelled_owned();
+        environment.spawn_thread("kalam-raft", move || runtime.block_on(stopped))?;
+        Ok(environment)
+    }
+
+    pub(crate) fn bind(&self, address: &str) -> io::Result<TcpListener> {
+        let listener = std::net::TcpListener::bind(address)?;
+        listener.set_nonblocking(true)?;
+        let _entered = self.runtime.enter();
+        TcpListener::from_std(listener)
+    }
+
+    fn spawn_thread(&self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        let thread = std::thread::Builder::new()
+            .name(name.to_owned())
+            .stack_size(STACK_BYTES)
+            .spawn(work)?;
+        self.threads.lock().push(thread);
+        Ok(())
+    }
+}
+
+impl Drop for ProcessEnvironment {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+impl Environment for ProcessEnvironment {
+    type Types = TokioTypes;
+    type Stream = TlsStream;
+
+    async fn connect(&self, address: &str) -> io::Result<TlsStream> {
+        self.tls.connect(address).await
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp::now()
+    }
+
+    fn random(&self) -> io::Result<u64> {
+        getrandom::u64().map_err(|error| io::Error::other(error.to_string()))
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(task);
+    }
+
+    fn spawn_worker(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> io::Result<()> {
+        let (runtime, task) = (
+            self.runtime.clone(),
+            self.stop.clone().run_until_cancelled_owned(task),
+        );
+        self.spawn_thread(name, move || runtime.block_on(task).unwrap_or_default())
+    }
+
+    async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        self.runtime.spawn_blocking(work).await?
+    }
+
+    fn commit(&self, batch: Batch) -> io::Result<()> {
+        batch.commit(Sync::No).map_err(io::Error::other)
+    }
+
+    async fn commit_synced(&self, batch: Batch) -> io::Result<()> {
+        batch.commit(Sync::Yes).map_err(io::Error::other)
+    }
+
+    fn shut_down(&self) {
+        self.stop.cancel();
+        let threads = std::mem::take(&mut *self.threads.lock());
+        for thread in threads {
+            if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
+                tracing::error!("a replication thread panicked");
+            }
+        }
+    }
+}

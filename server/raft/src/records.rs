@@ -1,0 +1,329 @@
+//! The serialized forms of log entries, votes and the applied state, on disk and on the wire.
+//!
+//! A record is a version byte followed by MessagePack without field names, which would double the size of a small
+//! entry. A field can be added only at the end of a struct, with a default, and only at a new cluster level.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::{fmt, io};
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use kalam_model::{Command, MemberId, Timestamp};
+use kalam_store::raft_records::RaftKey;
+use kalam_store::{Batch, Reader};
+use openraft::BasicNode;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::types::{
+    Entry, LeaderId, LogId, Membership, NodeId, Payload, SnapshotMeta, StoredMembership, Vote,
+};
+
+/// The first byte of every record (I11).
+const VERSION: u8 = 1;
+
+pub(crate) fn encode(record: &impl Serialize) -> Vec<u8> {
+    let mut bytes = vec![VERSION];
+    rmp_serde::encode::write(&mut bytes, record)
+        .expect("records are plain data, and writing to memory does not fail");
+    bytes
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    match bytes.split_first() {
+        Some((&VERSION, body)) => rmp_serde::from_slice(body).map_err(invalid_data),
+        _ => Err(invalid_data("a Raft record has an unknown version")),
+    }
+}
+
+/// Reads and decodes a record of the `raft` column family.
+pub(crate) fn read<T: DeserializeOwned>(
+    reader: &impl Reader,
+    key: RaftKey,
+) -> io::Result<Option<T>> {
+    key.get(reader)
+        .map_err(io::Error::other)?
+        .map(|bytes| decode(&bytes))
+        .transpose()
+}
+
+pub(crate) fn invalid_data(
+    error: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+/// The payload of a normal log entry: the commands that one node had waiting.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Proposal {
+    /// The leader's time, which replaces the time of every write.
+    pub(crate) at: Timestamp,
+    pub(crate) sender: Sender,
+    pub(crate) commands: Commands,
+}
+
+/// Shows no commands, because they contain users' data and openraft logs its entries.
+impl fmt::Debug for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes from {:?}", self.commands.bytes(), self.sender)
+    }
+}
+
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+/// The origin of a proposal, by which the proposing node recognises it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Sender {
+    /// A member's send queue. The proposal may be in the log several times, and is applied once.
+    Member(MemberId, ProposalId),
+    /// A background job of the leader that appended the entry. The proposal is never resent.
+    Job { number: u64 },
+}
+
+/// The position of a proposal among all that its member has sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ProposalId {
+    pub run: u64,
+    /// Counts from 1 in each run.
+    pub number: u64,
+}
+
+impl ProposalId {
+    /// Returns whether this is the proposal that must be applied after `last`.
+    pub fn follows(self, last: Self) -> bool {
+        (self.run == last.run && self.number == last.number + 1)
+            || (self.run > last.run && self.number == 1)
+    }
+}
+
+/// A list of encoded commands, each preceded by its length. Only the state machine decodes them.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Commands(Bytes);
+
+impl Commands {
+    /// Joins the outputs of [`Command::encode`].
+    pub fn join(commands: &[Vec<u8>]) -> Self {
+        let mut bytes =
+            BytesMut::with_capacity(commands.iter().map(|command| 8 + command.len()).sum());
+        for command in commands {
+            bytes.put_u64(command.len() as u64);
+            bytes.put_slice(command);
+        }
+        Self(bytes.freeze())
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn decode(&self) -> io::Result<Vec<Command>> {
+        let (mut rest, mut commands) = (&self.0[..], Vec::new());
+        while !rest.is_empty() {
+            let length = usize::try_from(rest.try_get_u64()?).map_err(invalid_data)?;
+            let command = rest
+                .split_off(..length)
+                .ok_or_else(|| invalid_data("a command is truncated"))?;
+            commands.push(Command::decode(command).map_err(invalid_data)?);
+        }
+        Ok(commands)
+    }
+}
+
+/// A log id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Position {
+    pub term: u64,
+    pub leader: NodeId,
+    pub index: u64,
+}
+
+impl From<LogId> for Position {
+    fn from(id: LogId) -> Self {
+        Self {
+            term: id.leader_id.term,
+            leader: id.leader_id.node_id,
+            index: id.index,
+        }
+    }
+}
+
+impl From<Position> for LogId {
+    fn from(
+        Position {
+            term,
+            leader,
+            index,
+        }: Position,
+    ) -> Self {
+        Self::new(
+            LeaderId {
+                term,
+                node_id: leader,
+            },
+            index,
+        )
+    }
+}
+
+/// A vote. It is committed once a majority has granted it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct VoteRecord {
+    term: u64,
+    candidate: NodeId,
+    is_committed: bool,
+}
+
+impl From<Vote> for VoteRecord {
+    fn from(vote: Vote) -> Self {
+        Self {
+            term: vote.leader_id.term,
+            candidate: vote.leader_id.node_id,
+            is_committed: vote.committed,
+        }
+    }
+}
+
+impl From<VoteRecord> for Vote {
+    fn from(record: VoteRecord) -> Self {
+        Self {
+            leader_id: LeaderId {
+                term: record.term,
+                node_id: record.candidate,
+            },
+            committed: record.is_committed,
+        }
+    }
+}
+
+/// A Raft membership.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct MembershipRecord {
+    /// One set of voters, or two during a change (joint consensus).
+    pub voters: Vec<BTreeSet<NodeId>>,
+    /// The addresses of all voters and learners.
+    pub addresses: BTreeMap<NodeId, String>,
+}
+
+impl From<&Membership> for MembershipRecord {
+    fn from(membership: &Membership) -> Self {
+        Self {
+            voters: membership.get_joint_config().clone(),
+            addresses: membership
+                .nodes()
+                .map(|(id, node)| (*id, node.addr.clone()))
+                .collect(),
+        }
+    }
+}
+
+impl TryFrom<MembershipRecord> for Membership {
+    type Error = io::Error;
+
+    fn try_from(record: MembershipRecord) -> io::Result<Self> {
+        let nodes = record
+            .addresses
+            .into_iter()
+            .map(|(id, addr)| (id, BasicNode { addr }));
+        Self::new(record.voters, BTreeMap::from_iter(nodes)).map_err(invalid_data)
+    }
+}
+
+/// A log entry.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct EntryRecord {
+    pub position: Position,
+    payload: PayloadRecord,
+}
+
+#[derive(Serialize, Deserialize)]
+enum PayloadRecord {
+    Blank,
+    Normal(Proposal),
+    Membership(MembershipRecord),
+}
+
+impl From<&Entry> for EntryRecord {
+    fn from(entry: &Entry) -> Self {
+        let payload = match &entry.payload {
+            Payload::Blank => PayloadRecord::Blank,
+            Payload::Normal(proposal) => PayloadRecord::Normal(proposal.clone()),
+            Payload::Membership(membership) => PayloadRecord::Membership(membership.into()),
+        };
+        Self {
+            position: entry.log_id.into(),
+            payload,
+        }
+    }
+}
+
+impl TryFrom<EntryRecord> for Entry {
+    type Error = io::Error;
+
+    fn try_from(record: EntryRecord) -> io::Result<Self> {
+        let payload = match record.payload {
+            PayloadRecord::Blank => Payload::Blank,
+            PayloadRecord::Normal(proposal) => Payload::Normal(proposal),
+            PayloadRecord::Membership(membership) => Payload::Membership(membership.try_into()?),
+        };
+        Ok(Self {
+            log_id: record.position.into(),
+            payload,
+        })
+    }
+}
+
+/// The state machine's Raft state. It is committed in the same batch as the entries' effects (I3).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct AppliedState {
+    pub last: Option<Position>,
+    /// The last applied proposal of each node in the membership.
+    pub proposals: BTreeMap<MemberId, ProposalId>,
+    /// The last applied membership, and its entry.
+    pub membership: Option<(Position, MembershipRecord)>,
+}
+
+impl AppliedState {
+    pub fn read(reader: &impl Reader) -> io::Result<Self> {
+        let (last, proposals) = read(reader, RaftKey::Applied)?.unwrap_or_default();
+        Ok(Self {
+            last,
+            proposals,
+            membership: read(reader, RaftKey::Membership)?,
+        })
+    }
+
+    /// Writes everything except the membership, which rarely changes.
+    pub fn write_position(&self, batch: &mut Batch) {
+        RaftKey::Applied.put(batch, encode(&(self.last, &self.proposals)));
+    }
+
+    pub fn write_membership(&self, batch: &mut Batch) {
+        if let Some(membership) = &self.membership {
+            RaftKey::Membership.put(batch, encode(membership));
+        }
+    }
+
+    /// Returns whether the node is a voter or a learner.
+    pub fn includes(&self, node: NodeId) -> bool {
+        self.membership
+            .as_ref()
+            .is_some_and(|(_, membership)| membership.addresses.contains_key(&node))
+    }
+
+    pub fn snapshot_meta(&self) -> io::Result<SnapshotMeta> {
+        let last_membership = match self.membership.clone() {
+            Some((position, membership)) => {
+                StoredMembership::new(Some(position.into()), membership.try_into()?)
+            }
+            None => StoredMembership::default(),
+        };
+        Ok(SnapshotMeta {
+            last_log_id: self.last.map(LogId::from),
+            last_membership,
+        })
+    }
+}

@@ -1,0 +1,269 @@
+//! [`Replica`], a running cluster member. Each submodule adds one of its duties.
+
+mod call;
+mod change_membership;
+mod engine_traits;
+mod fast_failover;
+mod leadership;
+mod log_retention;
+mod membership_plan;
+mod propose;
+mod read_index;
+mod receive_snapshot;
+mod serve;
+mod status;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use kalam_engine::Applier;
+use kalam_engine::cluster::{CallHandler, Leader, Term};
+use kalam_engine::live::Live;
+use kalam_model::MemberId;
+use kalam_store::Store;
+use kalam_store::cluster_records::Identity;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::{Raft, RaftMetrics};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+
+use crate::environment::{Environment, Instant, instant, run_in};
+use crate::error::Error;
+use crate::log::Log;
+use crate::options::ClusterOptions;
+use crate::records::Position;
+use crate::send_queue::SendQueue;
+use crate::state_machine::{Outputs, StateMachine};
+use crate::transport::{Peer, Peers, RaftNetwork, SnapshotTransfers};
+use crate::types::{member_id, node_id};
+use crate::watched::Watched;
+use read_index::Reads;
+
+pub(crate) use membership_plan::voter_count;
+
+/// A running cluster member. It implements the engine's `Proposer` and `Cluster` traits.
+pub struct Replica<E: Environment>(Arc<ReplicaState<E>>);
+
+/// The state that the tasks of a replica share.
+pub(crate) struct ReplicaState<E: Environment> {
+    environment: Arc<E>,
+    options: ClusterOptions,
+    member: MemberId,
+    store: Store,
+    live: Arc<Live>,
+    raft: Raft<E::Types, StateMachine<E>>,
+    log: Log<E>,
+    peers: Arc<Peers<E>>,
+    transfers: Arc<SnapshotTransfers>,
+    started_at: Instant<E>,
+    send_queue: Arc<SendQueue>,
+    /// The memory for commands that have no result yet, in bytes.
+    command_budget: Arc<Semaphore>,
+    /// Signalled when the proposals in flight should be resent.
+    resend: Notify,
+    reads: Reads,
+    applied: Arc<Watched<Option<Position>>>,
+    leader: Watched<Option<Leader>>,
+    leader_changes: AtomicU64,
+    /// The term in which this node leads, once it has applied the entries of all earlier terms.
+    leading_term: Watched<Option<Term>>,
+    /// The uptime at which the last append request arrived.
+    last_append: Mutex<Duration>,
+    /// Signalled when a connection from the leader has closed.
+    leader_disconnected: Notify,
+    handlers: Mutex<BTreeMap<&'static str, CallHandler>>,
+}
+
+impl<E: Environment> Clone for Replica<E> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+/// The inputs of [`Replica::start`].
+pub(crate) struct ReplicaSetup<E> {
+    pub environment: Arc<E>,
+    pub options: ClusterOptions,
+    pub identity: Identity,
+    pub run: u64,
+    pub store: Store,
+    pub applier: Applier,
+    pub live: Arc<Live>,
+}
+
+impl<E: Environment> Replica<E> {
+    /// Starts Raft and the replica's tasks. Call it in a task of the environment.
+    pub(crate) async fn start(setup: ReplicaSetup<E>) -> Result<Self, Error> {
+        let ReplicaSetup {
+            environment,
+            options,
+            identity,
+            run,
+            store,
+            applier,
+            live,
+        } = setup;
+        let (member, send_queue, applied) = (
+            identity.member,
+            Arc::new(SendQueue::new(run)),
+            Arc::default(),
+        );
+        let outputs = Outputs {
+            member,
+            live: Arc::clone(&live),
+            send_queue: Arc::clone(&send_queue),
+            applied: Arc::clone(&applied),
+        };
+        let log = Log::open(&environment, &store)?;
+        let state_machine =
+            StateMachine::start(&environment, &store, log.clone(), applier, outputs)?;
+        let peers = Arc::new(Peers::new(
+            Arc::clone(&environment),
+            identity.cluster,
+            member,
+        ));
+        let transfers = Arc::default();
+        let network = RaftNetwork {
+            peers: Arc::clone(&peers),
+            transfers: Arc::clone(&transfers),
+        };
+        let config = Arc::new(options.raft_config()?);
+        let raft = Raft::new(node_id(member), config, network, log.clone(), state_machine)
+            .await
+            .map_err(Error::stopped)?;
+        let state = Arc::new(ReplicaState {
+            environment,
+            options,
+            member,
+            store,
+            live,
+            raft,
+            log,
+            peers,
+            transfers,
+            started_at: instant::<E>(),
+            send_queue,
+            command_budget: Arc::new(Semaphore::new(propose::UNANSWERED_BYTES_MAX)),
+            resend: Notify::new(),
+            reads: Reads::default(),
+            applied,
+            leader: Watched::default(),
+            leader_changes: AtomicU64::new(0),
+            leading_term: Watched::default(),
+            last_append: Mutex::default(),
+            leader_disconnected: Notify::new(),
+            handlers: Mutex::default(),
+        });
+        state.spawn(ReplicaState::track_leader);
+        state.spawn(ReplicaState::lead_when_elected);
+        state.spawn(ReplicaState::send_proposals);
+        state.spawn(ReplicaState::expire_proposals);
+        state.spawn(ReplicaState::confirm_reads);
+        state.spawn(ReplicaState::elect_when_leader_exits);
+        state.spawn(ReplicaState::retain_log);
+        Ok(Self(state))
+    }
+
+    pub(crate) fn state(&self) -> &Arc<ReplicaState<E>> {
+        &self.0
+    }
+
+    /// Stops openraft's own tasks, which a simulated environment cannot drop.
+    pub async fn stop_raft(&self) {
+        let _ = self.0.raft.shutdown().await;
+    }
+}
+
+impl<E: Environment> ReplicaState<E> {
+    fn spawn<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Self>,
+        task: impl FnOnce(Arc<Self>) -> F,
+    ) {
+        self.environment.spawn(task(Arc::clone(self)));
+    }
+
+    /// Runs an operation that needs timers or sockets, on behalf of a caller on any thread.
+    async fn run<T: Send + 'static, F>(
+        self: &Arc<Self>,
+        operation: impl FnOnce(Arc<Self>) -> F,
+    ) -> Result<T, kalam_engine::Error>
+    where
+        F: Future<Output = Result<T, kalam_engine::Error>> + Send + 'static,
+    {
+        let output = run_in(&*self.environment, operation(Arc::clone(self))).await;
+        output.unwrap_or(Err(kalam_engine::Error::ShuttingDown))
+    }
+
+    /// Returns the time since the replica started.
+    pub fn uptime(&self) -> Duration {
+        instant::<E>() - self.started_at
+    }
+
+    /// Returns the time since this node last led, or heard from a leader.
+    pub fn leader_silence(&self) -> Duration {
+        if self.is_leader() {
+            return Duration::ZERO;
+        }
+        self.uptime().saturating_sub(*self.last_append.lock())
+    }
+
+    fn is_leader(&self) -> bool {
+        self.leader
+            .get()
+            .is_some_and(|leader| leader.member == self.member)
+    }
+
+    fn read_metrics<T>(&self, read: impl FnOnce(&RaftMetrics<E::Types>) -> T) -> T {
+        read(&self.raft.metrics().borrow_watched())
+    }
+
+    /// Returns a voter or learner.
+    fn peer(&self, member: MemberId) -> Option<Peer> {
+        self.read_metrics(|metrics| {
+            let node = metrics.membership_config.get_node(&node_id(member))?;
+            Some(Peer {
+                member,
+                address: node.addr.clone(),
+            })
+        })
+    }
+
+    /// Returns all other voters and learners.
+    pub fn other_peers(&self) -> Vec<Peer> {
+        self.read_metrics(|metrics| {
+            let others = metrics
+                .membership_config
+                .nodes()
+                .filter(|(id, _)| **id != node_id(self.member));
+            others
+                .map(|(id, node)| Peer {
+                    member: member_id(*id),
+                    address: node.addr.clone(),
+                })
+                .collect()
+        })
+    }
+
+    async fn wait_until_applied(&self, index: u64) {
+        self.applied
+            .wait_until(|applied| applied.is_some_and(|applied| applied.index >= index))
+            .await;
+    }
+
+    async fn leader_changed(&self, known: Option<Leader>) {
+        self.leader.wait_until(|leader| *leader != known).await;
+    }
+
+    /// Waits until a storage error or a panic has stopped Raft.
+    pub async fn failure(&self) -> Error {
+        // The server metrics change rarely, and their channel closes when Raft stops.
+        let mut changes = self.raft.server_metrics();
+        while changes.changed().await.is_ok() {}
+        match self.raft.is_initialized().await {
+            Err(fatal) => Error::stopped(fatal),
+            Ok(_) => Error::stopped("Raft has exited"),
+        }
+    }
+}

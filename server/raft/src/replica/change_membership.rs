@@ -1,0 +1,106 @@
+//! The leader's loop that changes the Raft membership, one step of `membership_plan` at a time.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kalam_engine::cluster::FollowerProgress;
+use kalam_model::{Command, MetaCommand};
+use kalam_store::cluster_records::{CLUSTER, MEMBERS};
+use kalam_store::system_records::EmptyKey;
+use openraft::{BasicNode, ChangeMembers};
+
+use super::ReplicaState;
+use super::membership_plan::{ClusterView, Step};
+use crate::environment::{Environment, sleep, timeout};
+use crate::types::{member_id, node_id};
+
+/// How often the leader compares the membership with the members' records.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The time after which an unfinished step is planned again.
+const STEP_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The number of entries that a node may lack and still count as caught up.
+const LAG_ENTRIES_MAX: u64 = 256;
+
+impl<E: Environment> ReplicaState<E> {
+    /// Runs until it is dropped at the end of the term.
+    pub(super) async fn reconcile_membership(self: &Arc<Self>) {
+        loop {
+            match timeout::<E, _>(STEP_WAIT_MAX, self.take_membership_step()).await {
+                Some(Ok(true)) => continue,
+                Some(Ok(false)) | None => {}
+                Some(Err(error)) => {
+                    tracing::debug!(%error, "a membership change failed and will be retried")
+                }
+            }
+            sleep::<E>(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Takes the next step. Returns false if there is none.
+    async fn take_membership_step(self: &Arc<Self>) -> io::Result<bool> {
+        let Some(step) = self.cluster_view()?.next_step() else {
+            return Ok(false);
+        };
+        let change = match &step {
+            Step::AddLearner { id, address } => {
+                ChangeMembers::AddNodes([(node_id(*id), BasicNode::new(address))].into())
+            }
+            Step::SetVoters(voters) => {
+                ChangeMembers::ReplaceAllVoters(voters.iter().copied().map(node_id).collect())
+            }
+            Step::RemoveLearner(id) => ChangeMembers::RemoveNodes([node_id(*id)].into()),
+            Step::Propose(command) => {
+                let command = Command::Meta(MetaCommand::Member(command.clone()));
+                return self
+                    .propose(command)
+                    .await
+                    .map(|_| true)
+                    .map_err(io::Error::other);
+            }
+        };
+        self.raft
+            .change_membership(change, true)
+            .await
+            .map_err(io::Error::other)?;
+        tracing::info!(?step, "changed the membership of the cluster");
+        Ok(true)
+    }
+
+    fn cluster_view(&self) -> io::Result<ClusterView> {
+        let (snapshot, status) = (self.store.snapshot(), self.status());
+        let cluster = CLUSTER
+            .get(&snapshot, &EmptyKey)
+            .map_err(io::Error::other)?;
+        let needed = status
+            .committed
+            .unwrap_or_default()
+            .saturating_sub(LAG_ENTRIES_MAX);
+        let followers = status.followers.iter();
+        let ready = followers.filter(|(_, progress)| {
+            self.is_responsive(progress) && progress.matched >= Some(needed)
+        });
+        let voters =
+            self.read_metrics(|metrics| metrics.membership_config.get_joint_config().clone());
+        Ok(ClusterView {
+            cluster: cluster.ok_or_else(|| io::Error::other("the cluster has no record"))?,
+            members: MEMBERS.all(&snapshot).map_err(io::Error::other)?,
+            leader: self.member,
+            voters: voters
+                .into_iter()
+                .map(|set| BTreeSet::from_iter(set.into_iter().map(member_id)))
+                .collect(),
+            ready: ready.map(|(id, _)| *id).chain([self.member]).collect(),
+            learners: status.learners,
+        })
+    }
+
+    pub(super) fn is_responsive(&self, progress: &FollowerProgress) -> bool {
+        progress
+            .silence_ms
+            .is_some_and(|ms| Duration::from_millis(ms) <= self.options.leader_lease())
+    }
+}

@@ -1,0 +1,86 @@
+//! Purges the applied log when it exceeds its limits, or on request.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kalam_store::raft_records;
+use openraft::LogIdOptionExt as _;
+
+use super::ReplicaState;
+use crate::environment::{Environment, sleep};
+
+/// How often the log is checked against its limits.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a purge waits for each of openraft's steps.
+const PURGE_WAIT_MAX: Duration = Duration::from_secs(10);
+
+impl<E: Environment> ReplicaState<E> {
+    pub(super) async fn retain_log(self: Arc<Self>) {
+        loop {
+            sleep::<E>(CHECK_INTERVAL).await;
+            let purging = async {
+                let applied = self.applied.get().map_or(0, |applied| applied.index);
+                match self
+                    .log
+                    .purge_target(applied, self.options.log_bytes_max)
+                    .await?
+                {
+                    Some(index) => self.purge_log(index).await,
+                    None => Ok(()),
+                }
+            };
+            if let Err(error) = purging.await {
+                tracing::warn!(%error, "purging the Raft log failed and will be retried");
+            }
+        }
+    }
+
+    /// Purges the log up to `index`, as far as that is safe, and removes the entries from the database's files.
+    pub(super) async fn purge_log(&self, index: u64) -> io::Result<()> {
+        let (applied, purged) =
+            self.read_metrics(|metrics| (metrics.last_applied.index(), metrics.purged.index()));
+        // A purge that overtakes a pending apply panics (openraft issue 2116).
+        let Some(index) = applied
+            .and_then(|applied| applied.checked_sub(1))
+            .map(|limit| limit.min(index))
+        else {
+            return Ok(());
+        };
+        let index = self
+            .transfers
+            .oldest_sending()
+            .map_or(index, |sending| sending.min(index));
+        if purged >= Some(index) {
+            return Ok(());
+        }
+        // openraft purges only what a snapshot covers. Taking one only reads the applied position.
+        let wait = self.raft.wait(Some(PURGE_WAIT_MAX));
+        self.raft
+            .trigger()
+            .snapshot()
+            .await
+            .map_err(io::Error::other)?;
+        wait.metrics(
+            |metrics| metrics.snapshot.index() >= Some(index),
+            "snapshot",
+        )
+        .await
+        .map_err(io::Error::other)?;
+        self.raft
+            .trigger()
+            .purge_log(index)
+            .await
+            .map_err(io::Error::other)?;
+        wait.metrics(|metrics| metrics.purged.index() >= Some(index), "purge")
+            .await
+            .map_err(io::Error::other)?;
+        let store = self.store.clone();
+        let compact = move || {
+            raft_records::compact_entries(&store, index + 1);
+            Ok(())
+        };
+        self.environment.run_blocking(compact).await
+    }
+}

@@ -1,0 +1,179 @@
+//! Decides the next step that brings the Raft membership closer to the members' records. This module does no I/O.
+
+use std::collections::BTreeSet;
+
+use kalam_model::{ClusterDef, Member, MemberCommand, MemberId, MemberState};
+
+/// The maximum number of voters. Further members are learners, which serve reads but do not slow down commits.
+const VOTERS_MAX: usize = 5;
+
+/// The number of voters below which a cluster that has had them does not shrink by itself.
+const FAULT_TOLERANT_VOTERS: usize = 3;
+
+/// One idempotent change.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    AddLearner {
+        id: MemberId,
+        address: String,
+    },
+    /// Replaces the voters. Former voters become learners.
+    SetVoters(BTreeSet<MemberId>),
+    RemoveLearner(MemberId),
+    Propose(MemberCommand),
+}
+
+/// The leader's view of the cluster.
+pub(super) struct ClusterView {
+    pub cluster: ClusterDef,
+    pub members: Vec<Member>,
+    pub leader: MemberId,
+    /// One set of voters, or the old and the new set during a change.
+    pub voters: Vec<BTreeSet<MemberId>>,
+    pub learners: BTreeSet<MemberId>,
+    /// The nodes that respond and have caught up, including the leader.
+    pub ready: BTreeSet<MemberId>,
+}
+
+/// Returns the number of voters that `members` nodes should have. An even number would tolerate no more failures than
+/// the odd number below it.
+pub(crate) fn voter_count(members: usize) -> usize {
+    (members.min(VOTERS_MAX).saturating_sub(1) & !1) + 1
+}
+
+impl ClusterView {
+    pub fn next_step(&self) -> Option<Step> {
+        let voters = match self.voters.as_slice() {
+            [voters] => voters,
+            joint => return joint.last().cloned().map(Step::SetVoters),
+        };
+        for Member {
+            id, address, state, ..
+        } in &self.members
+        {
+            match state {
+                MemberState::Left if self.learners.contains(id) => {
+                    return Some(Step::RemoveLearner(*id));
+                }
+                MemberState::Joined { .. }
+                    if !self.learners.contains(id) && !voters.contains(id) =>
+                {
+                    return Some(Step::AddLearner {
+                        id: *id,
+                        address: address.clone(),
+                    });
+                }
+                _ => {}
+            }
+        }
+        if let Some(voters) = self.new_voters(voters) {
+            return Some(Step::SetVoters(voters));
+        }
+        if self
+            .cluster
+            .awaited_voters
+            .is_some_and(|awaited| voters.len() >= awaited as usize)
+        {
+            return Some(Step::Propose(MemberCommand::FinishForming));
+        }
+        let level = self.joined().map(|member| member.level).min()?;
+        (level > self.cluster.level).then_some(Step::Propose(MemberCommand::RaiseLevel))
+    }
+
+    fn joined(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_joined())
+    }
+
+    /// Returns the voters that should replace `current`. A voter that has left stays until its replacement is ready.
+    fn new_voters(&self, current: &BTreeSet<MemberId>) -> Option<BTreeSet<MemberId>> {
+        let mut candidates = Vec::from_iter(self.joined().map(|member| member.id));
+        let wanted = voter_count(candidates.len());
+        candidates.retain(|id| current.contains(id) || self.ready.contains(id));
+        candidates.sort_by_key(|id| {
+            (
+                !current.contains(id),
+                *id != self.leader,
+                !self.ready.contains(id),
+            )
+        });
+        candidates.truncate(voter_count(candidates.len()));
+        let new = BTreeSet::from_iter(candidates);
+        let is_complete = new.len() == wanted || new.len() > current.len();
+        let loses_fault_tolerance =
+            current.len() >= FAULT_TOLERANT_VOTERS && new.len() < FAULT_TOLERANT_VOTERS;
+        let has_majority = new.intersection(&self.ready).count() > new.len() / 2;
+        (new != *current && is_complete && !loses_fault_tolerance && has_majority).then_some(new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kalam_model::ClusterId;
+
+    use super::*;
+
+    fn ids(numbers: &[u32]) -> BTreeSet<MemberId> {
+        numbers.iter().copied().map(MemberId).collect()
+    }
+
+    /// Checks the voters that node 1 chooses when all of `joined` are in the membership and all but `down` are ready.
+    #[track_caller]
+    fn check(voters: &[u32], joined: &[u32], down: &[u32], expected: Option<&[u32]>) {
+        let member = |id: &MemberId| Member {
+            id: *id,
+            address: id.to_string(),
+            api_address: String::new(),
+            level: 1,
+            state: if joined.contains(&id.0) {
+                MemberState::Joined { token: 0 }
+            } else {
+                MemberState::Left
+            },
+        };
+        let all = &ids(voters) | &ids(joined);
+        let view = ClusterView {
+            cluster: ClusterDef {
+                id: ClusterId(1),
+                level: 1,
+                awaited_voters: None,
+            },
+            members: all.iter().map(member).collect(),
+            leader: MemberId(1),
+            voters: vec![ids(voters)],
+            learners: &all - &ids(voters),
+            ready: &all - &ids(down),
+        };
+        assert_eq!(
+            view.next_step(),
+            expected.map(|voters| Step::SetVoters(ids(voters)))
+        );
+    }
+
+    #[test]
+    fn voters_are_the_largest_odd_number_up_to_five() {
+        check(&[1], &[1, 2], &[], None);
+        check(&[1], &[1, 2, 3], &[], Some(&[1, 2, 3]));
+        check(&[1, 2, 3], &[1, 2, 3, 4], &[], None);
+        check(
+            &[1, 6, 7],
+            &[1, 2, 3, 4, 5, 6, 7],
+            &[],
+            Some(&[1, 2, 3, 6, 7]),
+        );
+        check(&[1, 2, 3, 4, 5], &[1, 2, 3, 4], &[2], Some(&[1, 3, 4]));
+    }
+
+    #[test]
+    fn only_learners_that_have_caught_up_become_voters() {
+        check(&[1], &[1, 2, 3], &[3], None);
+        check(&[1], &[1, 2, 3, 4, 5], &[5], Some(&[1, 2, 3]));
+    }
+
+    #[test]
+    fn a_voter_that_has_left_stays_until_its_replacement_is_ready() {
+        check(&[1, 2, 3], &[1, 2], &[], None);
+        check(&[1, 2, 3], &[1, 2, 4], &[3, 4], None);
+        check(&[1, 2, 3], &[1, 2, 4], &[3], Some(&[1, 2, 4]));
+        check(&[1, 2, 3, 4, 5], &[1, 2, 3, 4, 6], &[5, 6], None);
+    }
+}

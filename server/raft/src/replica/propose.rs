@@ -1,0 +1,200 @@
+//! Sends this node's commands to the leader's log, and waits for their results.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use kalam_engine::cluster::{Leader, PERMISSIONS_AGE_MAX, Term};
+use kalam_engine::{Error, JobResult};
+use kalam_model::{ApplyResult, Command, MemberId, MetaCommand, Rejection};
+
+use super::ReplicaState;
+use crate::environment::{Environment, sleep, timeout};
+use crate::records::{Commands, Proposal, ProposalId, Sender};
+use crate::transport::messages::{ForwardedProposal, Purpose, Request};
+use crate::types::{LeaderId, node_id};
+
+/// The maximum total size of the commands that have no result yet. Further callers wait.
+pub(super) const UNANSWERED_BYTES_MAX: usize = 128 << 20;
+
+/// The least that a command counts towards [`UNANSWERED_BYTES_MAX`], which also bounds the number of commands.
+const COMMAND_BYTES_MIN: usize = 4 << 10;
+
+/// How often the commands' time limits are checked.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The pause before another attempt to reach the same leader.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+impl<E: Environment> ReplicaState<E> {
+    pub async fn propose(self: &Arc<Self>, command: Command) -> Result<ApplyResult, Error> {
+        let (encoded, may_change_permissions) =
+            (command.encode(), may_change_permissions(&command));
+        let is_rotation = matches!(command, Command::Meta(MetaCommand::RotateRefresh { .. }));
+        drop(command);
+        let bytes = encoded.len().clamp(COMMAND_BYTES_MIN, UNANSWERED_BYTES_MAX) as u32;
+        let budget = Arc::clone(&self.command_budget)
+            .acquire_many_owned(bytes)
+            .await;
+        let outcome = self.send_queue.submit(
+            encoded,
+            budget.map_err(|_| Error::ShuttingDown)?,
+            self.uptime(),
+        );
+        let (result, index) = outcome.await.map_err(|_| Error::ShuttingDown)??;
+        let has_changed_permissions = match &result {
+            // Reusing a refresh token revokes its family.
+            ApplyResult::Rejected(rejection) => {
+                is_rotation && *rejection == Rejection::RefreshReused
+            }
+            _ => may_change_permissions,
+        };
+        if has_changed_permissions {
+            let waited = self.run(|state| async move {
+                state.wait_until_applied_everywhere(index).await;
+                Ok(())
+            });
+            waited.await.map_err(|_| Error::OutcomeUnknown)?;
+        }
+        Ok(result)
+    }
+
+    /// Waits until no member can authenticate a request without having applied the entry at `index`. Either each member
+    /// confirms the entry, or enough time passes that its read index is too old.
+    async fn wait_until_applied_everywhere(&self, index: u64) {
+        let (peers, request) = (self.other_peers(), Request::WaitUntilApplied { index });
+        let confirmations = peers.iter().map(|peer| async {
+            if self.peers.request::<()>(peer, &request).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        });
+        timeout::<E, _>(PERMISSIONS_AGE_MAX, join_all(confirmations)).await;
+    }
+
+    /// Appends a job's commands as one entry, unless the term has ended.
+    pub(super) async fn propose_as_leader(
+        &self,
+        term: Term,
+        commands: Commands,
+    ) -> Result<Vec<JobResult>, Error> {
+        let (number, outcome) = self.send_queue.submit_job(self.uptime());
+        if self.leading_term.get() != Some(term) {
+            return Err(Error::NotLeader);
+        }
+        let proposal = Proposal {
+            at: self.environment.now(),
+            sender: Sender::Job { number },
+            commands,
+        };
+        let leader = LeaderId {
+            term: term.0,
+            node_id: node_id(self.member),
+        };
+        self.raft
+            .write(proposal)
+            .with_leader(leader)
+            .await
+            .map_err(|_| Error::ShuttingDown)?;
+        let (results, snapshot) = outcome.await.map_err(|_| Error::ShuttingDown)??;
+        Ok(results
+            .into_iter()
+            .map(|result| (result, Some(snapshot.clone())))
+            .collect())
+    }
+
+    /// Appends a member's proposal. A node that is not the leader drops it, and the member resends it.
+    pub(super) async fn append(
+        &self,
+        member: MemberId,
+        id: ProposalId,
+        commands: Commands,
+    ) -> io::Result<()> {
+        let proposal = Proposal {
+            at: self.environment.now(),
+            sender: Sender::Member(member, id),
+            commands,
+        };
+        self.raft.write(proposal).await.map_err(io::Error::other)
+    }
+
+    /// Sends the queued commands for as long as the node runs. Every new leader, broken connection or stall starts over
+    /// with the oldest proposal in flight.
+    pub(super) async fn send_proposals(self: Arc<Self>) {
+        loop {
+            let leader = self.leader.get();
+            let sending = async {
+                match leader {
+                    Some(leader) => drop(self.send_to(leader).await),
+                    None => std::future::pending().await,
+                }
+                sleep::<E>(RETRY_PAUSE).await;
+            };
+            tokio::select! {
+                biased;
+                () = self.leader_changed(leader) => {}
+                () = self.resend.notified() => {}
+                () = sending => {}
+            }
+        }
+    }
+
+    /// Sends proposals to one leader until the connection fails.
+    async fn send_to(&self, leader: Leader) -> io::Result<()> {
+        let mut connection = None;
+        if leader.member != self.member {
+            let peer = self.peer(leader.member).ok_or(io::ErrorKind::NotFound)?;
+            connection = Some(self.peers.connect(&peer, Purpose::Propose).await?);
+        }
+        let mut sent = 0;
+        loop {
+            while let Some((id, commands)) = self.send_queue.next_proposal(sent, self.uptime()) {
+                match &mut connection {
+                    Some(connection) => {
+                        connection
+                            .send::<ForwardedProposal>(&(id, commands))
+                            .await?
+                    }
+                    None => self.append(self.member, id, commands).await?,
+                }
+                sent = id.number;
+            }
+            match &mut connection {
+                Some(connection) => tokio::select! {
+                    biased;
+                    () = connection.closed() => return Ok(()),
+                    () = self.send_queue.ready.notified() => {}
+                },
+                None => self.send_queue.ready.notified().await,
+            }
+        }
+    }
+
+    pub(super) async fn expire_proposals(self: Arc<Self>) {
+        loop {
+            sleep::<E>(EXPIRY_INTERVAL).await;
+            if self.send_queue.expire(self.uptime()) {
+                self.resend.notify_one();
+            }
+        }
+    }
+}
+
+/// Returns whether a command can change the catalog, an account, an API key or a session, all of which members use
+/// with a read index that is up to [`PERMISSIONS_AGE_MAX`] old.
+fn may_change_permissions(command: &Command) -> bool {
+    use MetaCommand as M;
+    let Command::Meta(command) = command else {
+        return false;
+    };
+    !matches!(
+        command,
+        M::PutLastSeen { .. }
+            | M::PutRefreshFamily { .. }
+            | M::RotateRefresh { .. }
+            | M::Audit { .. }
+            | M::SaveQuery { .. }
+            | M::ForgetQueries { .. }
+            | M::Member(_)
+    )
+}

@@ -1,0 +1,95 @@
+//! Receives a snapshot from the leader, stages it and has openraft install it.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use kalam_store::{Store, raft_records};
+use openraft::Snapshot;
+
+use super::ReplicaState;
+use crate::environment::{Environment, timeout};
+use crate::records::VoteRecord;
+use crate::state_machine::{SnapshotData, StagedSnapshot};
+use crate::transport::messages::{Response, SnapshotHeader};
+use crate::transport::{Connection, SNAPSHOT_PART_WAIT_MAX};
+
+impl<E: Environment> ReplicaState<E> {
+    pub(super) async fn receive_snapshot(
+        &self,
+        mut connection: Connection<E::Stream>,
+    ) -> io::Result<()> {
+        let _receiving = self.transfers.receiving.lock().await;
+        let installed = self.stage_and_install(&mut connection).await;
+        if let Ok(vote) = &installed {
+            let _ = connection.send(&Response::Ok(*vote)).await;
+        }
+        // The parts remain if the transfer broke or openraft ignored the snapshot.
+        self.on_disk(|environment, store| {
+            StagedSnapshot::discard(environment, store)?;
+            raft_records::compact_snapshot_parts(store);
+            Ok(())
+        })
+        .await?;
+        installed.map(drop)
+    }
+
+    async fn stage_and_install(
+        &self,
+        connection: &mut Connection<E::Stream>,
+    ) -> io::Result<VoteRecord> {
+        let header = timeout::<E, _>(SNAPSHOT_PART_WAIT_MAX, connection.receive());
+        let SnapshotHeader { vote, state } = header.await.ok_or(io::ErrorKind::TimedOut)??;
+        let mut staged = self
+            .on_disk(|environment, store| StagedSnapshot::begin(environment, store, state))
+            .await?;
+        while let Some(part) = timeout::<E, _>(
+            SNAPSHOT_PART_WAIT_MAX,
+            connection.receive::<Option<Bytes>>(),
+        )
+        .await
+        .ok_or(io::ErrorKind::TimedOut)??
+        {
+            let add = move |environment: &E, store: &Store| {
+                staged
+                    .add_part(environment, store, part.into())
+                    .map(|()| staged)
+            };
+            staged = self.on_disk(add).await?;
+        }
+        // Installing purges the log, which panics if an apply is still pending (openraft issue 2116).
+        let wait = self.raft.wait(None);
+        wait.metrics(
+            |metrics| metrics.last_applied >= metrics.local_committed,
+            "apply",
+        )
+        .await
+        .map_err(io::Error::other)?;
+        let (before, last) = (self.applied.get(), staged.state.last);
+        let snapshot = Snapshot {
+            meta: staged.state.snapshot_meta()?,
+            snapshot: SnapshotData::Staged(staged),
+        };
+        let response = self
+            .raft
+            .install_full_snapshot(vote.into(), snapshot)
+            .await
+            .map_err(io::Error::other)?;
+        if before < last && self.applied.get() >= last {
+            self.transfers.installed.fetch_add(1, Ordering::Relaxed);
+            tracing::info!(index = last.map(|last| last.index), "installed a snapshot");
+        }
+        Ok(response.vote.into())
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&E, &Store) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (environment, store) = (Arc::clone(&self.environment), self.store.clone());
+        self.environment
+            .run_blocking(move || work(&environment, &store))
+            .await
+    }
+}

@@ -1,0 +1,152 @@
+//! Serves the connections that other members open to this node.
+
+use std::io;
+use std::pin::pin;
+
+use futures::{StreamExt as _, stream};
+use kalam_model::MemberId;
+use openraft::raft::TransferLeaderRequest;
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use super::ReplicaState;
+use crate::environment::Environment;
+use crate::transport::Connection;
+use crate::transport::messages::{
+    AppendRequest, AppendResponse, ForwardedProposal, Purpose, Refusal, Request, Response,
+    VoteReply,
+};
+
+impl<E: Environment> ReplicaState<E> {
+    /// Serves a connection from `member` until it closes or fails.
+    pub async fn serve(
+        &self,
+        member: MemberId,
+        purpose: Purpose,
+        mut connection: Connection<E::Stream>,
+    ) -> io::Result<()> {
+        match purpose {
+            Purpose::Requests => loop {
+                let request = connection.receive().await?;
+                self.serve_request(member, request, &mut connection).await?;
+            },
+            Purpose::Append => {
+                let served = self.serve_appends(connection).await;
+                if self
+                    .leader
+                    .get()
+                    .is_some_and(|leader| leader.member == member)
+                {
+                    self.leader_disconnected.notify_one();
+                }
+                served
+            }
+            Purpose::Propose => loop {
+                let (id, commands) = connection.receive::<ForwardedProposal>().await?;
+                self.append(member, id, commands).await?;
+            },
+            Purpose::Snapshot => self.receive_snapshot(connection).await,
+        }
+    }
+
+    async fn serve_request(
+        &self,
+        member: MemberId,
+        request: Request,
+        connection: &mut Connection<E::Stream>,
+    ) -> io::Result<()> {
+        match request {
+            Request::Vote(candidacy) => {
+                let vote = async {
+                    self.raft
+                        .vote(candidacy.into_raft::<E>())
+                        .await
+                        .map(VoteReply::new::<E>)
+                        .map_err(Refusal::failed)
+                };
+                respond::<E, _>(connection, vote).await
+            }
+            Request::PreVote(candidacy) => {
+                let vote = async {
+                    self.raft
+                        .pre_vote(candidacy.into_raft::<E>())
+                        .await
+                        .map(VoteReply::new::<E>)
+                        .map_err(Refusal::failed)
+                };
+                respond::<E, _>(connection, vote).await
+            }
+            Request::TransferLeader { from, to, last } => {
+                let request = TransferLeaderRequest::new(from.into(), to, last.map(Into::into));
+                // The transfer continues even if the old leader hangs up, because it has stopped leading already.
+                let handled = self
+                    .raft
+                    .handle_transfer_leader(request)
+                    .await
+                    .map_err(io::Error::other)?;
+                connection.send(&handled.map_err(Refusal::failed)).await
+            }
+            Request::ReadIndex => {
+                respond::<E, _>(connection, async {
+                    self.read_index().await.ok_or(Refusal::NotLeader)
+                })
+                .await
+            }
+            Request::WaitUntilApplied { index } => {
+                let applied = async {
+                    self.wait_until_applied(index).await;
+                    Ok(())
+                };
+                respond::<E, _>(connection, applied).await
+            }
+            Request::Call {
+                name,
+                is_for_leader,
+                request,
+            } => {
+                respond::<E, _>(
+                    connection,
+                    self.handle_call(member, &name, is_for_leader, request),
+                )
+                .await
+            }
+        }
+    }
+
+    /// Passes append requests to openraft and returns its responses, until it rejects one.
+    async fn serve_appends(&self, mut connection: Connection<E::Stream>) -> io::Result<()> {
+        let (requests, mut received) = mpsc::channel(1);
+        let mut results = pin!(
+            self.raft
+                .stream_append(stream::poll_fn(move |context| received.poll_recv(context)))
+        );
+        loop {
+            tokio::select! {
+                biased;
+                result = results.next() => {
+                    let Some(result) = result else { return Ok(()) };
+                    connection.send(&AppendResponse::new::<E>(result.map_err(io::Error::other)?)).await?;
+                }
+                request = connection.receive::<AppendRequest>() => {
+                    let request = request?.into_raft::<E>()?;
+                    *self.last_append.lock() = self.uptime();
+                    // The channel closes after a rejection, which the next result reports.
+                    let _ = requests.send(request).await;
+                }
+            }
+        }
+    }
+}
+
+/// Sends the response that `handler` returns. The handler is cancelled if the other node closes the connection.
+async fn respond<E: Environment, T: Serialize>(
+    connection: &mut Connection<E::Stream>,
+    handler: impl Future<Output = Response<T>>,
+) -> io::Result<()> {
+    let response = tokio::select! {
+        biased;
+        response = handler => response,
+        () = connection.closed() => return Err(io::ErrorKind::UnexpectedEof.into()),
+    };
+    connection.send(&response).await
+}

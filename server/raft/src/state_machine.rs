@@ -1,0 +1,196 @@
+//! openraft's state machine trait, which passes committed entries and received snapshots to the `kalam-apply` thread.
+//!
+//! A Raft snapshot is not built. It is a RocksDB snapshot, which contains its own applied position.
+
+mod apply;
+mod install;
+
+use std::io;
+use std::sync::Arc;
+
+use futures::{Stream, TryStreamExt as _};
+use kalam_engine::Applier;
+use kalam_engine::live::Live;
+use kalam_model::MemberId;
+use kalam_store::{Snapshot, Store};
+use openraft::RaftSnapshotBuilder;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::SnapshotOf;
+use tokio::sync::{mpsc, oneshot};
+
+pub(crate) use install::{StagedSnapshot, finish_interrupted_install};
+
+use crate::environment::Environment;
+use crate::log::Log;
+use crate::records::{AppliedState, Position};
+use crate::send_queue::SendQueue;
+use crate::types::{Entry, LeaderId, LogId, NodeId, SnapshotMeta, StoredMembership, entry_bytes};
+use crate::watched::Watched;
+use apply::Worker;
+
+/// The size at which the entries that are passed to the thread together take no further entry.
+const APPLY_BYTES_MAX: usize = 4 << 20;
+
+/// The contents of a Raft snapshot.
+pub(crate) enum SnapshotData {
+    /// The state of a database in this process.
+    Pinned(Snapshot),
+    /// A snapshot that was received from the leader.
+    Staged(StagedSnapshot),
+}
+
+/// The parts of a node that the state machine changes.
+pub(crate) struct Outputs {
+    pub member: MemberId,
+    pub live: Arc<Live>,
+    pub send_queue: Arc<SendQueue>,
+    /// The last entry whose effects are published.
+    pub applied: Arc<Watched<Option<Position>>>,
+}
+
+/// A job for the `kalam-apply` thread.
+enum Work {
+    Apply(Vec<Entry>),
+    Install(SnapshotData),
+}
+
+/// The handle of the `kalam-apply` thread.
+pub(crate) struct StateMachine<E: Environment> {
+    store: Store,
+    log: Log<E>,
+    work: mpsc::Sender<(Work, oneshot::Sender<io::Result<()>>)>,
+}
+
+impl<E: Environment> StateMachine<E> {
+    /// Starts the `kalam-apply` thread.
+    pub fn start(
+        environment: &Arc<E>,
+        store: &Store,
+        log: Log<E>,
+        applier: Applier,
+        outputs: Outputs,
+    ) -> io::Result<Self> {
+        let state = AppliedState::read(&store.snapshot())?;
+        outputs.applied.set(state.last);
+        let mut worker = Worker {
+            environment: Arc::clone(environment),
+            store: store.clone(),
+            applier,
+            state,
+            outputs,
+        };
+        let (work, mut queue) = mpsc::channel::<(Work, oneshot::Sender<_>)>(1);
+        environment.spawn_worker("kalam-apply", async move {
+            while let Some((work, done)) = queue.recv().await {
+                let _ = done.send(match work {
+                    Work::Apply(entries) => worker.apply(entries),
+                    Work::Install(snapshot) => worker.install(snapshot).await,
+                });
+            }
+        })?;
+        Ok(Self {
+            store: store.clone(),
+            log,
+            work,
+        })
+    }
+
+    /// Applies entries once they are on this node's disk, which openraft does not wait for. An entry then precedes its
+    /// effects in the write-ahead log, so the effects need no fsync of their own.
+    async fn apply_when_synced(&self, entries: Vec<Entry>) -> io::Result<()> {
+        let Some(last) = entries.last() else {
+            return Ok(());
+        };
+        self.log.wait_until_synced(last.log_id.index).await?;
+        self.run(Work::Apply(entries)).await
+    }
+
+    async fn run(&self, work: Work) -> io::Result<()> {
+        let stopped = || io::Error::other("the apply thread has stopped");
+        let (done, result) = oneshot::channel();
+        self.work.send((work, done)).await.map_err(|_| stopped())?;
+        result.await.map_err(|_| stopped())?
+    }
+}
+
+impl<E: Environment> RaftStateMachine<E::Types> for StateMachine<E> {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let meta = AppliedState::read(&self.store.snapshot())?.snapshot_meta()?;
+        Ok((meta.last_log_id, meta.last_membership))
+    }
+
+    async fn apply<S>(&mut self, mut committed: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<E::Types>>> + Unpin + Send,
+    {
+        let (mut entries, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while let Some((entry, responder)) = committed.try_next().await? {
+            bytes += entry_bytes(&entry);
+            entries.push(entry);
+            responders.extend(responder);
+            if bytes >= APPLY_BYTES_MAX {
+                self.apply_when_synced(std::mem::take(&mut entries)).await?;
+                bytes = 0;
+            }
+        }
+        self.apply_when_synced(entries).await?;
+        // Only membership changes have responders. The results of commands go through the send queue.
+        responders
+            .into_iter()
+            .for_each(|responder| responder.send(()));
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        SnapshotBuilder(self.store.snapshot())
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        _: &SnapshotMeta,
+        snapshot: SnapshotData,
+    ) -> io::Result<()> {
+        self.run(Work::Install(snapshot)).await
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<SnapshotOf<E::Types, SnapshotData>>> {
+        let snapshot = SnapshotBuilder(self.store.snapshot()).pin()?;
+        Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
+    }
+}
+
+/// A RocksDB snapshot in the role of openraft's snapshot builder.
+pub(crate) struct SnapshotBuilder(Snapshot);
+
+type RaftSnapshot = openraft::Snapshot<LeaderId, NodeId, openraft::BasicNode, SnapshotData>;
+
+impl SnapshotBuilder {
+    fn pin(&self) -> io::Result<RaftSnapshot> {
+        let meta = AppliedState::read(&self.0)?.snapshot_meta()?;
+        Ok(RaftSnapshot {
+            meta,
+            snapshot: SnapshotData::Pinned(self.0.clone()),
+        })
+    }
+}
+
+impl<C> RaftSnapshotBuilder<C> for SnapshotBuilder
+where
+    C: openraft::RaftTypeConfig<
+            NodeId = NodeId,
+            Node = openraft::BasicNode,
+            Term = u64,
+            LeaderId = LeaderId,
+        >,
+{
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
+        self.pin()
+    }
+}

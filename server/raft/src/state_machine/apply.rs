@@ -1,0 +1,145 @@
+//! Applies committed entries with the engine's `Applier`, publishes their effects and returns the results of this
+//! node's commands.
+
+use std::io;
+use std::sync::Arc;
+
+use kalam_engine::Applier;
+use kalam_model::{ApplyResult, Command};
+use kalam_store::{Batch, Store};
+
+use super::Outputs;
+use crate::environment::Environment;
+use crate::records::{AppliedState, MembershipRecord, Position, Proposal, Sender};
+use crate::types::{Entry, Payload, node_id};
+
+/// The state of the `kalam-apply` thread.
+pub(super) struct Worker<E> {
+    pub environment: Arc<E>,
+    pub store: Store,
+    pub applier: Applier,
+    pub state: AppliedState,
+    pub outputs: Outputs,
+}
+
+/// The results of a proposal that this node has sent.
+struct OwnResults {
+    sender: Sender,
+    results: Vec<ApplyResult>,
+    index: u64,
+}
+
+impl<E: Environment> Worker<E> {
+    /// Applies entries. After an error the node must stop, because it would otherwise differ from the other replicas.
+    pub fn apply(&mut self, entries: Vec<Entry>) -> io::Result<()> {
+        let mut entries = entries.into_iter();
+        while entries.len() > 0 {
+            let own = self.commit_some(&mut entries)?;
+            self.outputs.applied.set(self.state.last);
+            for OwnResults {
+                sender,
+                results,
+                index,
+            } in own
+            {
+                match sender {
+                    Sender::Member(_, id) => self.outputs.send_queue.complete(id, results, index),
+                    Sender::Job { number } => {
+                        self.outputs
+                            .send_queue
+                            .complete_job(number, results, self.store.snapshot())
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies entries in one commit, and publishes the commit.
+    ///
+    /// The commit ends after a change to the catalog, because a reader must not find rows of a schema version that is
+    /// not published yet. It also ends after an entry of one of this node's jobs, which gets a snapshot as of that entry.
+    fn commit_some(
+        &mut self,
+        entries: &mut impl Iterator<Item = Entry>,
+    ) -> io::Result<Vec<OwnResults>> {
+        let live = Arc::clone(&self.outputs.live);
+        let _collecting = live.begin_commit(&mut self.applier);
+        let (mut batch, mut own) = (self.store.batch(), Vec::new());
+        for entry in entries {
+            let results = self.apply_entry(&mut batch, entry)?;
+            let is_own_job = matches!(
+                results,
+                Some(OwnResults {
+                    sender: Sender::Job { .. },
+                    ..
+                })
+            );
+            own.extend(results);
+            if is_own_job || self.applier.has_changed_catalog() {
+                break;
+            }
+        }
+        let effects = self.applier.finish(&mut batch);
+        self.state.write_position(&mut batch);
+        self.environment.commit(batch)?;
+        live.committed(effects);
+        Ok(own)
+    }
+
+    fn apply_entry(&mut self, batch: &mut Batch, entry: Entry) -> io::Result<Option<OwnResults>> {
+        let position = Position::from(entry.log_id);
+        self.state.last = Some(position);
+        match entry.payload {
+            Payload::Blank => Ok(None),
+            Payload::Normal(proposal) => self.apply_proposal(batch, position, &proposal),
+            Payload::Membership(membership) => {
+                let membership = MembershipRecord::from(&membership);
+                self.state
+                    .proposals
+                    .retain(|member, _| membership.addresses.contains_key(&node_id(*member)));
+                self.state.membership = Some((position, membership));
+                self.state.write_membership(batch);
+                Ok(None)
+            }
+        }
+    }
+
+    fn apply_proposal(
+        &mut self,
+        batch: &mut Batch,
+        position: Position,
+        proposal: &Proposal,
+    ) -> io::Result<Option<OwnResults>> {
+        let origin = match proposal.sender {
+            Sender::Job { .. } => position.leader,
+            Sender::Member(member, id) => {
+                let last = self
+                    .state
+                    .proposals
+                    .get(&member)
+                    .copied()
+                    .unwrap_or_default();
+                if !id.follows(last) || !self.state.includes(node_id(member)) {
+                    return Ok(None);
+                }
+                self.state.proposals.insert(member, id);
+                node_id(member)
+            }
+        };
+        let mut results = Vec::new();
+        for mut command in proposal.commands.decode()? {
+            if let Command::Write(write) = &mut command {
+                write.time = proposal.at;
+            }
+            let result = self.applier.apply_with_follow_up(batch, command);
+            results.push(result.map_err(|failure| io::Error::other(failure.error))?);
+        }
+        let own = OwnResults {
+            sender: proposal.sender,
+            results,
+            index: position.index,
+        };
+        Ok((origin == node_id(self.outputs.member)).then_some(own))
+    }
+}

@@ -1,0 +1,238 @@
+//! The messages that nodes exchange. They are encoded as `records` describes.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use bytes::Bytes;
+use kalam_model::{ClusterId, MemberId};
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::environment::Environment;
+use crate::options::Secrets;
+use crate::records::{AppliedState, Commands, EntryRecord, Position, ProposalId, VoteRecord};
+use crate::types::{Entry, NodeId};
+
+/// The first frame of a connection. The response is a `Response<()>`.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Hello {
+    /// A connection on which a node that need not be a member sends one [`FormingRequest`].
+    Forming,
+    /// A connection between members. The receiver rejects it unless it is member `to` of `cluster`, so a node that has
+    /// lost its disk cannot respond under its old id.
+    Member {
+        cluster: ClusterId,
+        group: u16,
+        from: MemberId,
+        to: MemberId,
+        purpose: Purpose,
+    },
+}
+
+/// The frames that follow [`Hello::Member`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Purpose {
+    /// Any number of [`Request`]s, each followed by its [`Response`].
+    Requests,
+    /// Pipelined [`AppendRequest`]s and their [`AppendResponse`]s, until one is rejected.
+    Append,
+    /// [`ForwardedProposal`]s, without responses.
+    Propose,
+    /// A [`SnapshotHeader`], the parts as `Some(bytes)`, and `None`. The response is the receiver's vote.
+    Snapshot,
+}
+
+pub(crate) type Response<T> = Result<T, Refusal>;
+
+/// The reason why a node did not carry out a request.
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("the node is not the leader")]
+    NotLeader,
+    #[error("the node is starting")]
+    Starting,
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Refusal {
+    pub fn failed(reason: impl ToString) -> Self {
+        Self::Failed(reason.to_string())
+    }
+}
+
+/// A request about the membership of the sender.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum FormingRequest {
+    /// Asks for the receiver's [`NodeKind`]. A member names itself.
+    Probe {
+        member: Option<(ClusterId, MemberId)>,
+    },
+    /// Asks a member to add the sender to its cluster. The response is the cluster's id and the sender's new id.
+    Join {
+        address: String,
+        api_address: String,
+        level: u32,
+        token: u64,
+    },
+}
+
+/// The response to a probe.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum NodeKind {
+    /// A node that belongs to no cluster. `token` identifies its process.
+    Blank { peers: BTreeSet<String>, token: u64 },
+    Member {
+        cluster: ClusterId,
+        secrets: Secrets,
+        is_sender_removed: bool,
+    },
+}
+
+/// A request from one member to another. Each variant names the type of its response.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Request {
+    /// A [`VoteReply`].
+    Vote(Candidacy),
+    /// A [`VoteReply`].
+    PreVote(Candidacy),
+    /// `()`.
+    TransferLeader {
+        from: VoteRecord,
+        to: NodeId,
+        last: Option<Position>,
+    },
+    /// The index that a linearizable read must wait for.
+    ReadIndex,
+    /// `()`, once the receiver has applied the entry.
+    WaitUntilApplied { index: u64 },
+    /// The handler's response, as `Bytes`.
+    Call {
+        name: String,
+        is_for_leader: bool,
+        request: Bytes,
+    },
+}
+
+/// A request for a vote.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Candidacy {
+    vote: VoteRecord,
+    last: Option<Position>,
+    is_transfer: bool,
+}
+
+impl Candidacy {
+    pub fn new<E: Environment>(request: VoteRequest<E::Types>) -> Self {
+        Self {
+            vote: request.vote.into(),
+            last: request.last_log_id.map(Into::into),
+            is_transfer: request.leadership_transfer,
+        }
+    }
+
+    pub fn into_raft<E: Environment>(self) -> VoteRequest<E::Types> {
+        VoteRequest {
+            vote: self.vote.into(),
+            last_log_id: self.last.map(Into::into),
+            leadership_transfer: self.is_transfer,
+        }
+    }
+}
+
+/// The response to a [`Candidacy`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct VoteReply {
+    vote: VoteRecord,
+    last: Option<Position>,
+    is_granted: bool,
+}
+
+impl VoteReply {
+    pub fn new<E: Environment>(response: VoteResponse<E::Types>) -> Self {
+        Self {
+            vote: response.vote.into(),
+            last: response.last_log_id.map(Into::into),
+            is_granted: response.vote_granted,
+        }
+    }
+
+    pub fn into_raft<E: Environment>(self) -> VoteResponse<E::Types> {
+        VoteResponse {
+            vote: self.vote.into(),
+            last_log_id: self.last.map(Into::into),
+            vote_granted: self.is_granted,
+        }
+    }
+}
+
+/// Raft's AppendEntries request. Without entries it is a heartbeat.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AppendRequest {
+    vote: VoteRecord,
+    previous: Option<Position>,
+    committed: Option<Position>,
+    entries: Vec<EntryRecord>,
+}
+
+impl AppendRequest {
+    pub fn new<E: Environment>(request: &AppendEntriesRequest<E::Types>) -> Self {
+        Self {
+            vote: request.vote.into(),
+            previous: request.prev_log_id.map(Into::into),
+            committed: request.leader_commit.map(Into::into),
+            entries: request.entries.iter().map(EntryRecord::from).collect(),
+        }
+    }
+
+    pub fn into_raft<E: Environment>(self) -> io::Result<AppendEntriesRequest<E::Types>> {
+        Ok(AppendEntriesRequest {
+            vote: self.vote.into(),
+            prev_log_id: self.previous.map(Into::into),
+            leader_commit: self.committed.map(Into::into),
+            entries: self
+                .entries
+                .into_iter()
+                .map(Entry::try_from)
+                .collect::<io::Result<_>>()?,
+        })
+    }
+}
+
+/// The response to an [`AppendRequest`].
+#[derive(Serialize, Deserialize)]
+pub(crate) enum AppendResponse {
+    Matched(Option<Position>),
+    Conflict(Position),
+    HigherVote(VoteRecord),
+}
+
+impl AppendResponse {
+    pub fn new<E: Environment>(result: StreamAppendResult<E::Types>) -> Self {
+        match result {
+            Ok(matched) => Self::Matched(matched.map(Into::into)),
+            Err(StreamAppendError::Conflict(log_id)) => Self::Conflict(log_id.into()),
+            Err(StreamAppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
+        }
+    }
+
+    pub fn into_raft<E: Environment>(self) -> StreamAppendResult<E::Types> {
+        match self {
+            Self::Matched(matched) => Ok(matched.map(Into::into)),
+            Self::Conflict(position) => Err(StreamAppendError::Conflict(position.into())),
+            Self::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+        }
+    }
+}
+
+/// A proposal on its way from a follower to the leader.
+pub(crate) type ForwardedProposal = (ProposalId, Commands);
+
+/// The first frame of a snapshot transfer.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SnapshotHeader {
+    pub vote: VoteRecord,
+    pub state: AppliedState,
+}

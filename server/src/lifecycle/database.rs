@@ -1,0 +1,123 @@
+//! Opens and repairs the database in the data directory.
+
+use std::path::{Path, PathBuf};
+
+use kalam_engine::{Durability, EngineOptions};
+use kalam_model::Timestamp;
+use kalam_segment::FileOptions;
+use kalam_store::cold_tier::rebuild_database as segments;
+use kalam_store::{Store, StoreOptions};
+
+use crate::config::{Config, DurabilitySetting};
+use crate::error::Error;
+use crate::secret_files;
+
+/// The subdirectory of the data directory that holds RocksDB.
+pub(super) const DATABASE_DIR: &str = "db";
+
+/// The subdirectory of the data directory that holds the `local` storage.
+const STORAGE_DIR: &str = "storage";
+
+pub(super) fn engine_options(config: &Config) -> EngineOptions {
+    EngineOptions {
+        durability: match config.durability {
+            DurabilitySetting::Sync => Durability::Sync,
+            DurabilitySetting::Relaxed { window_ms } => Durability::Relaxed { window_ms },
+        },
+        node: config.node.number,
+        request_retention_hours: config.retention.request_hours,
+        audit_retention_days: config.retention.audit_days,
+        user_retention_days: config.retention.user_days,
+        keep_replaced_hours: config.storage.keep_replaced_hours,
+    }
+}
+
+/// Opens RocksDB. The store can read segments only after [`with_storages`].
+pub(super) fn open_database(config: &Config) -> Result<Store, Error> {
+    let (database, local) = prepare_data_dir(config)?;
+    if segments::is_database_lost(&database, &local)? {
+        return Err(kalam_store::Error::DatabaseLost { path: local }.into());
+    }
+    Ok(Store::open(&database, &store_options(config))?)
+}
+
+/// Configures the cold tier's storages. This generates the storage key if there is none.
+pub(super) fn with_storages(config: &Config, store: Store) -> Result<Store, Error> {
+    let (_, local) = prepare_data_dir(config)?;
+    Ok(store.with_files(FileOptions {
+        local: Some(local),
+        cache_bytes: config.storage.segment_cache_bytes,
+        runtime: Some(tokio::runtime::Handle::current()),
+        bucket_timeout_ms: config.storage.bucket_timeout_ms,
+        secret: secret_files::secret(
+            config.storage.key.as_ref(),
+            &config.data.dir,
+            secret_files::STORAGE_KEY,
+        )?,
+        machine_credentials: config.storage.machine_credentials,
+        ..FileOptions::default()
+    }))
+}
+
+/// Creates the data directory, and returns the paths of the database and of the `local` storage.
+fn prepare_data_dir(config: &Config) -> Result<(PathBuf, PathBuf), Error> {
+    let data = &config.data.dir;
+    create_private_dir(data)?;
+    let absolute = std::path::absolute(data).map_err(|source| Error::DataDirectory {
+        path: data.clone(),
+        source,
+    })?;
+    Ok((data.join(DATABASE_DIR), absolute.join(STORAGE_DIR)))
+}
+
+fn store_options(config: &Config) -> StoreOptions {
+    StoreOptions {
+        block_cache_bytes: config.storage.block_cache_bytes,
+        write_buffer_bytes: config.storage.write_buffer_bytes,
+        has_raft_log: config.is_cluster_member(),
+        ..StoreOptions::default()
+    }
+}
+
+/// Repairs the data directory so that the server can start.
+///
+/// If the write-ahead log is damaged, the writes after the damage are discarded. If the database is missing, it is
+/// rebuilt from its segments. Live queries resync afterwards.
+///
+/// # Errors
+///
+/// Returns the same data directory errors as [`Node::start`](super::Node::start).
+pub fn recover(config: &Config) -> Result<(), Error> {
+    let (database, local) = prepare_data_dir(config)?;
+    if segments::is_database_lost(&database, &local)? {
+        let segments::RecoveryReport { tables, rows } = segments::rebuild(
+            &database,
+            &local,
+            kalam_engine::users::ROOT,
+            Timestamp::now(),
+        )?;
+        tracing::warn!(
+            tables,
+            rows,
+            "--recover: the database was rebuilt from segments; rows that were not flushed are lost, and accounts are locked"
+        );
+    } else {
+        drop(Store::recover(&database, &store_options(config))?);
+        tracing::warn!(
+            "--recover: if the write-ahead log was damaged, the writes after the damage were discarded"
+        );
+    }
+    Ok(())
+}
+
+/// Creates a directory that only its owner can access, because it holds every user's rows.
+fn create_private_dir(path: &Path) -> Result<(), Error> {
+    let mut builder = std::fs::DirBuilder::new();
+    builder.recursive(true);
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.create(path).map_err(|source| Error::DataDirectory {
+        path: path.to_owned(),
+        source,
+    })
+}

@@ -1,0 +1,3 @@
+//! Tests of clusters, with real processes unless a test says otherwise.
+
+mod replication;

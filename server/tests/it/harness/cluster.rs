@@ -1,0 +1,313 @@
+//! Runs a cluster, either as real processes that can be killed ([`TestCluster`]) or in-process
+//! ([`TestNode::start_cluster`]).
+
+use std::collections::BTreeMap;
+use std::ops::{Index, IndexMut};
+use std::path::PathBuf;
+use std::process::{Child, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::process::collect;
+use super::{DATA, ROOT_PASSWORD, Session, TestNode, client, login, server_command};
+
+pub const CLUSTER_SECRET: &str = "cluster-secret-of-tests-0123456789";
+
+/// Twice the default, so that a busy machine rarely causes an election.
+const HEARTBEAT_MS: &str = "200";
+
+/// How long a test waits for a condition before it fails.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// Returns an address that no other test uses, and that stays free while its node restarts. Each test process has its
+/// own loopback address, and the ports are below those that the operating system assigns.
+pub fn unused_address() -> String {
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(21_000);
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    format!(
+        "127.{}.{middle}.{low}:{}",
+        high + 1,
+        NEXT_PORT.fetch_add(1, Ordering::Relaxed)
+    )
+}
+
+/// Calls `check` until it returns a value.
+pub async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + WAIT_MAX;
+    loop {
+        if let Some(value) = check().await {
+            return value;
+        }
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+fn member_settings(
+    address: &str,
+    peers: &[String],
+    extra: &[(&str, &str)],
+) -> BTreeMap<String, String> {
+    let peers = peers.join(",");
+    let settings = [
+        ("KALAMDB_CLUSTER_ADDRESS", address),
+        ("KALAMDB_CLUSTER_PEERS", peers.as_str()),
+        ("KALAMDB_CLUSTER_SECRET", CLUSTER_SECRET),
+        ("KALAMDB_CLUSTER_HEARTBEAT_MS", HEARTBEAT_MS),
+    ];
+    settings
+        .iter()
+        .chain(extra)
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect()
+}
+
+impl TestNode {
+    /// Starts a cluster of three in-process nodes with the ids 1 to 3. Node 1 leads unless there was an election.
+    pub async fn start_cluster(settings: &[(&str, &str)]) -> [Self; 3] {
+        let peers = [(); 3].map(|()| unused_address());
+        let starting = peers.iter().map(|address| {
+            Self::start_in(
+                tempfile::tempdir().unwrap(),
+                member_settings(address, &peers, settings),
+                axum::Router::new(),
+            )
+        });
+        join_all(starting).await.try_into().ok().unwrap()
+    }
+}
+
+/// A cluster of processes. The nodes that form it have the ids 1, 2, … in the order of their indexes.
+pub struct TestCluster {
+    pub nodes: Vec<ClusterProcess>,
+}
+
+impl TestCluster {
+    /// Starts a cluster with settings given by their environment variable names, and waits until all nodes are ready.
+    pub async fn start(size: usize, settings: &[(&str, &str)]) -> Self {
+        let peers = Vec::from_iter((0..size).map(|_| unused_address()));
+        let mut nodes = Vec::from_iter(
+            peers
+                .iter()
+                .map(|address| ClusterProcess::new(address, &peers, settings)),
+        );
+        join_all(nodes.iter_mut().map(ClusterProcess::start)).await;
+        Self { nodes }
+    }
+
+    /// Waits until a running node is the newest leader that any node knows of, and returns its index.
+    pub async fn leader(&self) -> usize {
+        eventually("a leader", async || {
+            let (_, id) = self
+                .nodes
+                .iter()
+                .filter_map(ClusterProcess::last_known_leader)
+                .max()?;
+            self.nodes
+                .iter()
+                .position(|node| node.is_running() && node.id() == Some(id))
+        })
+        .await
+    }
+
+    /// Returns the index of a running node that is not the leader.
+    pub async fn follower(&self) -> usize {
+        let leader = self.leader().await;
+        (0..self.nodes.len())
+            .find(|index| *index != leader && self.nodes[*index].is_running())
+            .unwrap()
+    }
+}
+
+impl Index<usize> for TestCluster {
+    type Output = ClusterProcess;
+
+    fn index(&self, index: usize) -> &ClusterProcess {
+        &self.nodes[index]
+    }
+}
+
+impl IndexMut<usize> for TestCluster {
+    fn index_mut(&mut self, index: usize) -> &mut ClusterProcess {
+        &mut self.nodes[index]
+    }
+}
+
+/// One node, which keeps its addresses and its data directory across restarts. It is killed when it is dropped.
+pub struct ClusterProcess {
+    /// The environment variables of the next start.
+    pub settings: BTreeMap<String, String>,
+    dir: TempDir,
+    http_address: String,
+    child: Option<Child>,
+    log: Arc<Mutex<String>>,
+    session: Option<Session>,
+}
+
+impl ClusterProcess {
+    /// Prepares a node without starting it.
+    pub fn new(address: &str, peers: &[String], settings: &[(&str, &str)]) -> Self {
+        Self {
+            settings: member_settings(address, peers, settings),
+            dir: tempfile::tempdir().unwrap(),
+            http_address: unused_address(),
+            child: None,
+            log: Arc::default(),
+            session: None,
+        }
+    }
+
+    /// Starts the process and waits until it is ready.
+    pub async fn start(&mut self) {
+        self.spawn(&[]);
+        self.wait_until_ready().await;
+    }
+
+    /// Starts the process with extra command-line arguments, and returns immediately.
+    pub fn spawn(&mut self, arguments: &[&str]) {
+        assert!(self.child.is_none(), "the node is running");
+        let (host, port) = self.http_address.split_once(':').unwrap();
+        let mut child = server_command(self.dir.path())
+            .args(["--host", host, "--port", port, "--data-dir"])
+            .arg(self.data())
+            .args(arguments)
+            .env("KALAMDB_ROOT_PASSWORD", ROOT_PASSWORD)
+            .envs(&self.settings)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        collect(child.stderr.take().unwrap(), Arc::clone(&self.log));
+        self.child = Some(child);
+    }
+
+    pub async fn wait_until_ready(&mut self) {
+        let (client, url) = (client(), self.url());
+        eventually("a node to become ready", async || {
+            assert_eq!(self.exit_status(), None, "the node has exited");
+            let response = client.get(format!("{url}/readyz")).send().await.ok()?;
+            response.status().is_success().then_some(())
+        })
+        .await;
+        if self.session.is_none() {
+            let token = login(&client, &url, "root", ROOT_PASSWORD).await;
+            self.session = Some(Session { client, url, token });
+        }
+    }
+
+    /// Kills the process with SIGKILL.
+    pub fn kill(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            let _ = child.kill();
+            child.wait().unwrap();
+        }
+    }
+
+    /// Shuts the process down gracefully, and asserts that it exits successfully.
+    pub async fn stop(&mut self) {
+        self.signal(libc::SIGTERM);
+        assert!(self.wait_for_exit().await.success());
+    }
+
+    pub fn signal(&self, signal: libc::c_int) {
+        let pid = i32::try_from(self.child.as_ref().unwrap().id()).unwrap();
+        // SAFETY: the child has not been reaped, so its pid cannot have been reused.
+        unsafe { libc::kill(pid, signal) };
+    }
+
+    pub async fn wait_for_exit(&mut self) -> ExitStatus {
+        eventually("a node to exit", async || self.exit_status()).await
+    }
+
+    fn exit_status(&mut self) -> Option<ExitStatus> {
+        let status = self.child.as_mut().unwrap().try_wait().unwrap()?;
+        self.child = None;
+        Some(status)
+    }
+
+    /// Kills the process and deletes its data directory.
+    pub fn wipe(&mut self) {
+        self.kill();
+        std::fs::remove_dir_all(self.data()).unwrap();
+    }
+
+    pub const fn is_running(&self) -> bool {
+        self.child.is_some()
+    }
+
+    /// Returns the id that the node has logged last.
+    pub fn id(&self) -> Option<u64> {
+        self.log()
+            .lines()
+            .rfind(|line| line.contains("started as a cluster member"))
+            .and_then(|line| field(line, "node"))
+    }
+
+    /// Returns the term and the id of the leader that the node has logged last. Unlike a query, this needs no majority.
+    fn last_known_leader(&self) -> Option<(u64, u64)> {
+        let log = self.log();
+        let line = log
+            .lines()
+            .rfind(|line| line.contains("the cluster has a new leader"))?;
+        field(line, "term").zip(field(line, "node"))
+    }
+
+    pub fn data(&self) -> PathBuf {
+        self.dir.path().join(DATA)
+    }
+
+    pub fn url(&self) -> String {
+        format!("http://{}", self.http_address)
+    }
+
+    /// Returns what all runs of the node have written to standard error.
+    pub fn log(&self) -> String {
+        self.log.lock().unwrap().clone()
+    }
+
+    /// Returns a client that runs statements on this node as root.
+    pub fn session(&self) -> Session {
+        self.session.clone().expect("the node has been ready once")
+    }
+
+    /// Runs a statement as root and returns the response body, whether it succeeded or not.
+    pub async fn sql(&self, sql: &str) -> Value {
+        self.session()
+            .try_sql(sql, Value::Null)
+            .await
+            .unwrap_or_else(|| panic!("no response to {sql}"))
+    }
+
+    /// Runs a statement that must succeed, and returns the response body.
+    pub async fn sql_ok(&self, sql: &str) -> Value {
+        let response = self.sql(sql).await;
+        assert_eq!(response["status"], json!("success"), "{sql}: {response}");
+        response
+    }
+
+    /// Runs a query that must succeed, and returns its rows.
+    pub async fn rows(&self, sql: &str) -> Value {
+        self.sql_ok(sql).await["results"][0]["rows"].take()
+    }
+}
+
+impl Drop for ClusterProcess {
+    fn drop(&mut self) {
+        self.kill();
+        if std::thread::panicking() {
+            eprintln!("--- log of the node at {} ---\n{}", self.url(), self.log());
+        }
+    }
+}
+
+/// Returns the value of `name=<number>` in a log line.
+fn field(line: &str, name: &str) -> Option<u64> {
+    line.split(' ')
+        .find_map(|word| word.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
+}
