@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use kalam_engine::Engine;
+use kalam_engine::{Engine, SocketMonitor};
 use kalam_model::Timestamp;
 use kalam_query::{Executor, Limits, RingBuffer, ServerFacts, SettingRow};
 use kalam_raft::Host;
@@ -47,6 +47,7 @@ pub struct Node {
     engine: Arc<Engine>,
     /// The replication of a cluster member.
     host: Option<Arc<Host>>,
+    socket_monitor: Option<SocketMonitor>,
     server: Server,
     housekeeping: JoinHandle<()>,
     key_refresh: JoinHandle<()>,
@@ -156,6 +157,7 @@ impl Node {
             lifecycle: lifecycle.clone(),
             exposure,
         };
+        let socket_monitor = SocketMonitor::start(&engine);
         let dispatcher = http::dispatcher(parts, config, extra);
         let server = Server::start(listener, dispatcher, &config.server, lifecycle, metrics);
         tracing::info!(%address, version = env!("CARGO_PKG_VERSION"), "started");
@@ -164,6 +166,7 @@ impl Node {
             first_password,
             engine,
             host: None,
+            socket_monitor,
             server,
             housekeeping,
             key_refresh,
@@ -195,6 +198,9 @@ impl Node {
         hand_over_leadership(&self.engine).await;
         self.engine.stop_waiting_for_messages();
         self.server.stop().await;
+        if let Some(monitor) = self.socket_monitor {
+            monitor.stop().await;
+        }
         self.housekeeping.abort();
         let _ = self.housekeeping.await;
         self.key_refresh.abort();

@@ -16,6 +16,7 @@ mod members;
 pub(crate) mod membership_changes;
 mod meta_group;
 mod policy_dependencies;
+mod presence;
 mod reconcile_schemas;
 mod saved_queries_and_history;
 mod segments_and_storages;
@@ -34,7 +35,8 @@ use kalam_model::{
 use kalam_store::index::IndexEntries;
 use kalam_store::system_records::{self as store_meta, TableFloors};
 use kalam_store::{
-    Batch, Layouts, Slice, Snapshot, Store, hot_tier, idempotent_requests, stream_table,
+    Batch, Layouts, Slice, Snapshot, Store, hot_tier, idempotent_requests, presence_records,
+    stream_table,
 };
 
 pub use commit_effects::Effects;
@@ -230,6 +232,7 @@ impl Applier {
                 until,
             } => index::finish_sweep(batch, &Slice::new(table, &scope), until),
             Command::Topic { topic, command } => self.apply_topic(batch, topic, command),
+            Command::Presence(command) => self.apply_presence(batch, command),
             Command::Meta(command) => self.apply_meta(batch, command),
         };
         match result {
@@ -305,6 +308,7 @@ impl Applier {
             return Ok(ApplyResult::Done);
         }
         hot_tier::drop_table(batch, table)?;
+        self.delete_presence_records(batch, table, SeqId(u64::MAX))?;
         self.store_indexes(batch, table, &[])?;
         store_meta::SCHEMAS.delete_under(batch, &(GroupId::LOCAL, table))?;
         store_meta::TABLE_FLOORS.delete(batch, &(GroupId::LOCAL, table));
@@ -336,6 +340,7 @@ impl Applier {
             }
             self.delete_slice_segments(batch, table, &scope)?;
         }
+        presence_records::purge_user(batch, &user)?;
         self.purge_messages_of(batch, &user)?;
         self.request_file_work(batch, FileTask::PurgedUser(user));
         self.abandon_segments(batch, |slice| *slice == Slice::new(slice.table(), &scope))?;
@@ -391,6 +396,7 @@ impl Applier {
             return Ok(ApplyResult::Done);
         }
         stream_table::expire(batch, table, below)?;
+        self.delete_presence_records(batch, table, below)?;
         Ok(ApplyResult::Done)
     }
 

@@ -10,6 +10,7 @@ use kalam_model::TableId;
 use kalam_model::topic::{GroupName, Incarnation, Message, TopicDef, TopicNumber};
 use kalam_sql::parse::topic::ReportTarget;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
@@ -23,15 +24,19 @@ use crate::error::Error;
 const WAITS_MAX: usize = 64;
 
 /// A message that is delivered to a consumer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Delivery {
     pub partition: u16,
     pub message: Message,
-    /// The number of deliveries to this consumer group since the server started, including this one.
+    /// The number of deliveries to this consumer group since the server started or the leader changed, including this
+    /// one.
     pub attempt: u32,
     /// The incarnation of the consumer group, or `None` for a consumer without a group.
     pub incarnation: Option<Incarnation>,
 }
+
+/// The number of leased messages by topic and consumer group.
+pub type InFlight = BTreeMap<(TopicNumber, GroupName), usize>;
 
 /// The consumer state of all topics.
 #[derive(Default)]
@@ -68,20 +73,45 @@ impl ConsumerRegistry {
         }
     }
 
-    /// Removes the state of dropped topics. Call it after [`wake`](Self::wake), which is how their consumers find out.
+    pub(crate) fn wake_all(&self) {
+        for consumers in self.topics.lock().values() {
+            consumers.changed.notify_waiters();
+        }
+    }
+
+    /// Removes the state of dropped topics, and wakes their consumers.
     pub(crate) fn retain(&self, catalog: &Catalog) {
         let mut by_topic = self.topics.lock();
         if !by_topic.is_empty() {
             let topics = BTreeSet::from_iter(catalog.topics().all().map(|def| def.number));
-            by_topic.retain(|topic, _| topics.contains(topic));
+            for (_, consumers) in by_topic.extract_if(.., |topic, _| !topics.contains(topic)) {
+                consumers.changed.notify_waiters();
+            }
         }
     }
 
     pub(crate) fn stop_waiting(&self) {
         self.is_shutting_down.store(true, Ordering::SeqCst);
-        for consumers in self.topics.lock().values() {
-            consumers.changed.notify_waiters();
+        self.wake_all();
+    }
+
+    /// Discards all assignments and leases, so that every unacknowledged message is redelivered.
+    pub(crate) fn forget_assignments(&self) {
+        let topics = self.topics.lock().clone();
+        for consumers in topics.values() {
+            consumers.assignments.lock().clear();
         }
+    }
+
+    pub(crate) fn in_flight(&self) -> InFlight {
+        let (mut counts, now) = (InFlight::new(), Instant::now());
+        let topics = self.topics.lock().clone();
+        for (topic, consumers) in topics {
+            for ((group, _), assignment) in consumers.assignments.lock().iter() {
+                *counts.entry((topic, group.clone())).or_default() += assignment.in_flight(now);
+            }
+        }
+        counts
     }
 
     pub(crate) fn is_shutting_down(&self) -> bool {
@@ -121,15 +151,10 @@ impl TopicConsumers {
         self.changed.notify_waiters();
         outcome
     }
-
-    pub(crate) fn in_flight(&self, group: &GroupName, partition: u16) -> usize {
-        let assignment = self.assignments.lock();
-        let assignment = assignment.get(&(group.clone(), partition));
-        assignment.map_or(0, |assignment| assignment.in_flight(Instant::now()))
-    }
 }
 
-/// A WebSocket connection in its role as a consumer. Dropping it releases its leased messages to other consumers.
+/// A WebSocket connection in its role as a consumer. Dropping it releases its leased messages to other consumers. In
+/// a cluster, a second `Worker` on the leader stands in for the connection and holds its leases.
 pub struct Worker {
     number: u64,
     /// The topics in which it may hold leases.
@@ -140,6 +165,11 @@ pub struct Worker {
 }
 
 impl Worker {
+    /// Returns a number that no other worker has in this run of the node.
+    pub(crate) const fn number(&self) -> u64 {
+        self.number
+    }
+
     /// Returns the lease holder for a worker. `None` stands for all HTTP requests, which count as one worker.
     pub(crate) fn holder(worker: Option<&Self>) -> LeaseHolder {
         worker.map_or(LeaseHolder::Http, |worker| {

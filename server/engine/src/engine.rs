@@ -21,6 +21,7 @@ pub use key_locks::KeyGuard;
 use crate::apply::{self, Applier};
 use crate::catalog::{Catalog, Table};
 use crate::cluster::Cluster;
+use crate::cluster_sockets::ClusterSockets;
 use crate::error::Error;
 use crate::job::{ColdTier, Indexer, Retention};
 use crate::live::Live;
@@ -40,7 +41,8 @@ pub const COMMAND_BYTES_MAX: usize = 16 << 20;
 pub struct Engine {
     store: Store,
     pub(crate) state: Arc<NodeState>,
-    proposer: Arc<dyn Proposer>,
+    pub(crate) proposer: Arc<dyn Proposer>,
+    pub(crate) sockets: ClusterSockets,
     live: Arc<Live>,
     retention: Retention,
     cold: ColdTier,
@@ -109,6 +111,7 @@ impl Engine {
             store,
             state,
             proposer,
+            sockets: ClusterSockets::default(),
             live,
             retention,
             cold,
@@ -201,6 +204,15 @@ impl Engine {
 
     /// Proposes a row write, after checking it against [`COMMAND_BYTES_MAX`].
     pub async fn write(&self, command: WriteCommand) -> Result<ApplyResult, Error> {
+        self.write_as(command, Command::Write).await
+    }
+
+    /// Works like [`write`](Self::write), but proposes the command that `wrap` returns.
+    pub(crate) async fn write_as(
+        &self,
+        command: WriteCommand,
+        wrap: impl FnOnce(WriteCommand) -> Command,
+    ) -> Result<ApplyResult, Error> {
         self.snowflake_watermark
             .cover(
                 &*self.proposer,
@@ -221,10 +233,7 @@ impl Engine {
                 bytes_max: COMMAND_BYTES_MAX,
             });
         }
-        let applied = self
-            .proposer
-            .propose(GroupId::LOCAL, Command::Write(command))
-            .await?;
+        let applied = self.proposer.propose(GroupId::LOCAL, wrap(command)).await?;
         if let ApplyResult::Written(outcome) = &applied {
             self.rows_written.fetch_add(outcome.rows, Ordering::Relaxed);
         }

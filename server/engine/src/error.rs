@@ -49,6 +49,9 @@ pub enum Error {
     MemberUnreachable { member: MemberId, reason: String },
     #[error("a request to another node failed: {reason}")]
     CallFailed { reason: String },
+    /// The error of a topic operation that was forwarded to the leader.
+    #[error("{message}")]
+    OnLeader { code: ErrorCode, message: String },
     #[error("the leadership was not transferred: {reason}")]
     TransferFailed { reason: String },
     #[error(
@@ -202,6 +205,7 @@ impl Error {
             Self::Store(error) => error.code(),
             Self::StorageUnavailable { .. } => ErrorCode::StorageUnavailable,
             Self::DiskFull => ErrorCode::DiskFull,
+            Self::OnLeader { code, .. } => *code,
             Self::NoLeader => ErrorCode::LeaderNotAvailable,
             Self::OutcomeUnknown
             | Self::Lagging

@@ -6,12 +6,15 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
+//! | `socket_monitor` | In a cluster, releases the topic leases and deletes the presence rows of closed connections. |
 //! | `presence` | Rows that are deleted when the WebSocket connection that inserted them closes. |
 //! | `topics` | Topic operations on an `Engine`: create, drop, consume and acknowledge. |
+//! | `leader_calls` | Calls that the leader of a cluster serves from its in-memory state. |
 //! | `engine` | `Engine`: startup, shutdown, writes and DDL. It owns the components below. |
 //! | `users` | User accounts, passwords, API keys and refresh tokens. |
 //! | `job` | Background jobs: flush, compaction, index builds and retention. |
 //! | `propose` | The `Proposer` trait, which orders commands, and its single-node implementation with group commit. |
+//! | `cluster_sockets` | The in-memory state of the connections that hold topic leases or presence rows in a cluster. |
 //! | `live` | Live queries over WebSocket connections. |
 //! | `node_state` | The in-memory state that each commit updates: current catalog, caches and wake-up signals. |
 //! | `consumers` | The in-memory state of topic consumers: message assignment and leases. |
@@ -26,10 +29,12 @@
 mod apply;
 mod catalog;
 pub mod cluster;
+mod cluster_sockets;
 mod consumers;
 mod engine;
 mod error;
 mod job;
+mod leader_calls;
 pub mod live;
 mod node_state;
 mod options;
@@ -37,6 +42,7 @@ mod policies;
 mod presence;
 mod propose;
 mod resume_safety;
+mod socket_monitor;
 pub mod topics;
 pub mod users;
 
@@ -50,4 +56,5 @@ pub use options::{Durability, EngineOptions};
 pub use policies::{PendingRows, Permissions, PolicyCache};
 pub use presence::Presence;
 pub use propose::{JobResult, LocalProposer, PinSnapshots, Proposer, Proposing};
+pub use socket_monitor::SocketMonitor;
 pub use users::{Credential, NewUser, UserChange, Users};

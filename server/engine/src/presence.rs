@@ -1,24 +1,27 @@
 //! Presence rows: rows of STREAM tables with `ON_DISCONNECT='DELETE'`, which are deleted when the WebSocket connection
 //! that inserted them closes.
 //!
-//! The rows of each connection are tracked in memory only. No connection survives a restart, so all such rows are
-//! expired at startup.
+//! A single node tracks the rows of each connection in memory only. No connection survives a restart, so it expires all
+//! such rows at startup. In a cluster, the rows of other nodes must survive, so `apply` records the owner of each row and
+//! the `socket_monitor` module deletes the rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use kalam_model::topic::Author;
 use kalam_model::{
-    ApplyResult, Mutation, Rejection, Scope, SeqId, TableDef, TableNumber, TableWrite, Timestamp,
-    UserId, WriteCommand,
+    ApplyResult, Command, Mutation, PresenceCommand, Rejection, Scope, SeqId, SocketId, TableDef,
+    TableNumber, TableWrite, Timestamp, UserId, WriteCommand,
 };
 use kalam_store::{Slice, stream_table};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
+use crate::cluster::Cluster;
 use crate::consumers::Worker;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::live::ConnQueue;
 
 /// The number of rows that one command deletes.
 const DELETES_PER_COMMAND: usize = 1_024;
@@ -34,7 +37,7 @@ type RowOwner = (TableNumber, Scope, Option<UserId>);
 pub struct Presence {
     engine: Arc<Engine>,
     runtime: Handle,
-    /// The seqs of the connection's rows. It holds at most the rows inserted within one TTL.
+    /// The seqs of the connection's rows on a single node. It holds at most the rows inserted within one TTL.
     rows: Mutex<BTreeMap<RowOwner, BTreeSet<SeqId>>>,
     worker: Worker,
     id: OnceLock<i64>,
@@ -47,10 +50,18 @@ impl std::fmt::Debug for Presence {
 }
 
 impl Presence {
+    /// Creates the state of the connection that has this queue.
     #[must_use]
-    pub fn new(engine: Arc<Engine>, runtime: Handle) -> Arc<Self> {
+    pub fn new(engine: Arc<Engine>, runtime: Handle, queue: &Arc<ConnQueue>) -> Arc<Self> {
+        let worker = engine.state.consumers.new_worker();
+        if engine.cluster().is_some() {
+            engine
+                .sockets
+                .local
+                .open(worker.number(), Arc::clone(queue));
+        }
         Arc::new(Self {
-            worker: engine.state.consumers.new_worker(),
+            worker,
             engine,
             runtime,
             rows: Mutex::default(),
@@ -76,6 +87,9 @@ impl Presence {
     /// too.
     pub async fn write(self: Arc<Self>, command: WriteCommand) -> Result<ApplyResult, Error> {
         let written = self.runtime.clone().spawn(async move {
+            if let Some(cluster) = self.engine.cluster() {
+                return self.write_in_cluster(cluster, command).await;
+            }
             let applied = self.engine.write(command.clone()).await?;
             if let ApplyResult::Written(outcome) = &applied {
                 self.track_rows(command, outcome.first_seq);
@@ -83,6 +97,22 @@ impl Presence {
             Ok(applied)
         });
         written.await.map_err(|_| Error::ShuttingDown)?
+    }
+
+    async fn write_in_cluster(
+        &self,
+        cluster: &dyn Cluster,
+        command: WriteCommand,
+    ) -> Result<ApplyResult, Error> {
+        let socket = SocketId {
+            member: cluster.member(),
+            run: cluster.run(),
+            number: self.worker.number(),
+        };
+        // The socket is marked first, because a write with an unknown outcome may still be applied.
+        self.engine.sockets.local.add_row_owner(socket.number);
+        let wrap = move |write| Command::Presence(PresenceCommand::Write { socket, write });
+        self.engine.write_as(command, wrap).await
     }
 
     fn track_rows(&self, command: WriteCommand, first_seq: SeqId) {
@@ -110,6 +140,9 @@ impl Presence {
 
 impl Drop for Presence {
     fn drop(&mut self) {
+        if self.engine.cluster().is_some() {
+            self.engine.sockets.local.close(self.worker.number());
+        }
         for (owner, seqs) in std::mem::take(self.rows.get_mut()) {
             let engine = Arc::clone(&self.engine);
             self.runtime.spawn(async move {
@@ -180,7 +213,8 @@ async fn delete(
 }
 
 impl Engine {
-    /// Expires the presence rows that were left from before the restart. Call it before the first connection opens.
+    /// Expires the presence rows that were left from before the restart. Call it before the first connection opens,
+    /// and only on a single node.
     ///
     /// It creates a new version of each such table, so that subscribers that resume get a resync.
     pub async fn expire_presence_rows(&self) -> Result<(), Error> {

@@ -8,11 +8,13 @@
 //!
 //! The database is the source of truth for which messages exist and which are acknowledged. Leases are kept in memory
 //! only (in the `consumers` module), so every unacknowledged message is redelivered after a restart. There is no thread
-//! or timer: a waiting consumer does the work when it is woken.
+//! or timer: a waiting consumer does the work when it is woken. In a cluster, the leader keeps the leases, and the other
+//! nodes forward the operations of consumer groups to it.
 
 mod access_control;
 mod acknowledge;
 mod consume;
+mod forward;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ pub use kalam_sql::parse::topic::{
     Consume, LIMIT_DEFAULT, LIMIT_MAX, Report, ReportTarget, WAIT_SECONDS_MAX,
 };
 
-pub use crate::consumers::{Delivery, Worker};
+pub use crate::consumers::{Delivery, InFlight, Worker};
 
 use crate::engine::Engine;
 use crate::error::Error;
@@ -47,7 +49,6 @@ pub struct GroupStatus {
     pub lag: u64,
     /// The time at which the oldest unacknowledged message was written.
     pub oldest_at: Option<Timestamp>,
-    pub in_flight: usize,
     pub missed: u64,
     pub skipped: u64,
     /// The lowest unacknowledged offset in each partition that the group has joined.
@@ -107,6 +108,13 @@ impl Engine {
     }
 
     pub async fn drop_group(&self, def: &TopicDef, group: &GroupName) -> Result<(), Error> {
+        match self.cluster() {
+            Some(cluster) => forward::drop_group(cluster, def, group).await,
+            None => self.drop_group_here(def, group).await,
+        }
+    }
+
+    async fn drop_group_here(&self, def: &TopicDef, group: &GroupName) -> Result<(), Error> {
         let command = TopicCommand::DropGroup {
             group: group.clone(),
         };
@@ -131,21 +139,19 @@ impl Engine {
     }
 
     pub fn topic_status(&self, def: &TopicDef) -> Result<TopicStatus, Error> {
-        let (snapshot, consumers) = (self.snapshot(), self.state.consumers.topic(def.number));
+        let snapshot = self.snapshot();
         let mut status = TopicStatus::default();
         for partition in def.all_partitions() {
             let extent = topic::extent(&snapshot, partition)?;
             status.messages += extent.messages;
             for position in consumer_progress::positions(&snapshot, partition)? {
                 let oldest = topic::headers(&snapshot, partition, position.next, 1)?.pop();
-                let in_flight = consumers.in_flight(&position.group, partition.index);
                 let group = status.groups.entry(position.group).or_default();
                 // A group that joined after a purge does not know which offsets ahead of it are empty, so the lag is
                 // capped.
                 group.lag += (extent.end - position.next - position.ahead).min(extent.messages);
                 let times = [group.oldest_at, oldest.map(|head| head.at)];
                 group.oldest_at = times.into_iter().flatten().min();
-                group.in_flight += in_flight;
                 group.missed += position.missed;
                 group.skipped += position.skipped;
                 group.positions.insert(partition.index, position.next);
@@ -154,10 +160,20 @@ impl Engine {
         Ok(status)
     }
 
+    /// Returns the numbers of leased messages, or `None` if the leader of the cluster does not respond. Blocks.
+    #[must_use]
+    pub fn messages_in_flight(&self) -> Option<InFlight> {
+        match self.cluster() {
+            Some(cluster) => self.in_flight_on_leader(cluster),
+            None => Some(self.state.consumers.in_flight()),
+        }
+    }
+
     /// Makes all current and future CONSUME statements return without waiting, because a graceful shutdown waits for
     /// running statements.
     pub fn stop_waiting_for_messages(&self) {
         self.state.consumers.stop_waiting();
+        self.sockets.local.report_due.notify_one();
     }
 
     async fn topic_command(&self, def: &TopicDef, command: TopicCommand) -> Result<(), Error> {

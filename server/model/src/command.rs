@@ -12,6 +12,7 @@ use crate::audit_log::AuditRecord;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::member::MemberCommand;
 use crate::object_name::{Namespace, TableId};
+use crate::presence::PresenceCommand;
 use crate::refresh_token::RefreshFamily;
 use crate::replication_group::Slot;
 use crate::row::{Row, RowKey};
@@ -94,6 +95,8 @@ pub enum Command {
         topic: TopicNumber,
         command: TopicCommand,
     },
+    /// Inserts or deletes the presence rows of a cluster's sockets.
+    Presence(PresenceCommand),
     /// Changes the catalog, users or settings.
     Meta(MetaCommand),
 }
@@ -103,6 +106,17 @@ impl Command {
     #[must_use]
     pub const fn is_meta(&self) -> bool {
         matches!(self, Self::Meta(_))
+    }
+
+    /// Replaces the time from which the command's rows get their sequence numbers. A cluster uses the leader's clock.
+    pub const fn set_write_time(&mut self, at: Timestamp) {
+        match self {
+            Self::Write(write) | Self::Presence(PresenceCommand::Write { write, .. }) => {
+                write.time = at;
+            }
+            Self::Presence(PresenceCommand::End { time, .. }) => *time = at,
+            _ => {}
+        }
     }
 
     /// Encodes the command in the versioned form that a log stores (I11).

@@ -10,6 +10,7 @@ pub mod member;
 pub mod object_name;
 pub mod policy;
 pub mod policy_filter;
+pub mod presence;
 pub mod refresh_token;
 pub mod replication_group;
 pub mod row;
@@ -43,6 +44,7 @@ pub use policy::{
     Condition, MemberQuery, Membership, Policy, PolicyCommand, PolicyPurpose, RowFilter,
 };
 pub use policy_filter::{PolicyFilter, PolicyRule, RuleRestrictions, ValueSet};
+pub use presence::{PresenceCommand, SocketId};
 pub use refresh_token::RefreshFamily;
 pub use replication_group::{GroupId, SLOTS, Slot, slot_of};
 pub use row::{Row, RowKey};

@@ -625,7 +625,11 @@ impl Socket {
         let statements = self.sockets.statements.clone();
         let serialization = self.conn.serialization();
         let presence = self.presence.get_or_insert_with(|| {
-            Presence::new(Arc::clone(&self.sockets.engine), Handle::current())
+            Presence::new(
+                Arc::clone(&self.sockets.engine),
+                Handle::current(),
+                self.conn.queue(),
+            )
         });
         self.tasks.query(run_query(
             statements,

@@ -17,6 +17,7 @@ pub mod index;
 mod inspect_wal;
 pub mod key_encoding;
 pub mod list_slices;
+pub mod presence_records;
 pub mod raft_records;
 pub mod replicated_keys;
 pub mod row_codec;

@@ -12,8 +12,8 @@ use kalam_model::{
 use kalam_store::key_encoding::KEY_BYTES_MAX;
 use kalam_store::system_records::{SWEEPS, Sweep};
 use kalam_store::{
-    Batch, Layouts, Reader as _, Slice, cold_tier, hot_tier, idempotent_requests, row_codec,
-    stream_table,
+    Batch, Layouts, Reader as _, Slice, cold_tier, hot_tier, idempotent_requests, presence_records,
+    row_codec, stream_table,
 };
 
 use super::index::IndexWriter;
@@ -474,6 +474,9 @@ impl SliceWriter<'_> {
         let stored = stored.ok_or(Rejection::Stale)?;
         let key = row_codec::key_of(self.layouts, &stored)?.unwrap_or_default();
         hot_tier::put_tombstone(batch, self.slice, old_seq, seq, &key);
+        if self.layouts.current().options.deletes_on_disconnect {
+            presence_records::delete_row(batch, self.number, old_seq)?;
+        }
         self.removed(old_seq, &stored)
     }
 

@@ -102,6 +102,11 @@ impl ConnQueue {
         self.connection
     }
 
+    /// Closes the connection with the code 1013 (try again later).
+    pub(crate) fn ask_to_reconnect(&self, reason: &'static str) {
+        self.push(Event::Reconnect { reason });
+    }
+
     pub(crate) fn frame_received(&self, now: Timestamp) {
         self.received_ms.store(now.unix_ms(), Ordering::Relaxed);
     }

@@ -11,6 +11,7 @@ use kalam_model::Timestamp;
 use kalam_model::topic::{AckedOffsets, Incarnation, TopicCommand, TopicDef, TopicRejection};
 use kalam_sql::parse::topic::{Report, ReportTarget};
 use kalam_store::topic::{consumer_progress, dropped_group_fence};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::apply::partition_of;
@@ -19,7 +20,7 @@ use crate::engine::Engine;
 use crate::error::Error;
 
 /// The outcome of an ACK, NACK or KEEP.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReportOutcome {
     Acknowledged,
     /// Some or all offsets of an ACK were ignored, because they refer to a dropped topic or group.
@@ -47,6 +48,22 @@ impl Engine {
         report: &Report,
     ) -> Result<ReportOutcome, Error> {
         partition_of(def, target.partition)?;
+        match self.cluster() {
+            Some(cluster) => {
+                Box::pin(self.forward_report(cluster, (def, target, worker), report)).await
+            }
+            None => self.report_here(def, target, worker, report).await,
+        }
+    }
+
+    /// Executes a report against this node's assignments.
+    pub(super) async fn report_here(
+        &self,
+        def: &TopicDef,
+        target: &ReportTarget,
+        worker: Option<&Worker>,
+        report: &Report,
+    ) -> Result<ReportOutcome, Error> {
         let (consumers, holder) = (
             self.state.consumers.topic(def.number),
             Worker::holder(worker),

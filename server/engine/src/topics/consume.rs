@@ -15,6 +15,7 @@ use kalam_sql::parse::topic::{Consume, KEEP_SECONDS_DEFAULT, ReportTarget};
 use kalam_store::Snapshot;
 use kalam_store::topic;
 use kalam_store::topic::consumer_progress::{self, GroupPosition};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::access_control::ConsumerPermissions;
@@ -35,7 +36,7 @@ const PAGE_MESSAGES: usize = 256;
 const POLL_STEPS_MAX: usize = 16;
 
 /// The result of a CONSUME.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ConsumeResult {
     pub deliveries: Vec<Delivery>,
     /// The offset after the last returned message or, if none was returned, after all that were examined. It is
@@ -83,23 +84,46 @@ impl Engine {
         worker: Option<&Worker>,
         consume: &Consume,
     ) -> Result<ConsumeResult, Error> {
+        let waiting = worker.filter(|_| !consume.wait.is_zero());
+        let _permit = waiting.map(Worker::begin_wait).transpose()?;
+        match self.cluster() {
+            Some(cluster) if consume.group.is_some() => {
+                Box::pin(self.forward_consume(cluster, (def, caller, worker), consume)).await
+            }
+            _ => {
+                self.consume_here(def, caller, worker, consume, || false)
+                    .await
+            }
+        }
+    }
+
+    /// Executes a CONSUME against this node's assignments. It stops waiting when it is woken and `must_stop` returns
+    /// true.
+    pub(super) async fn consume_here(
+        &self,
+        def: &TopicDef,
+        caller: &Caller,
+        worker: Option<&Worker>,
+        consume: &Consume,
+        must_stop: impl Fn() -> bool,
+    ) -> Result<ConsumeResult, Error> {
         let deadline = Instant::now() + consume.wait;
         let (registry, holder) = (&self.state.consumers, Worker::holder(worker));
         let consumers = registry.topic(def.number);
         let partitions = partitions(def, consume, &consumers)?;
         let mut cursors = BTreeMap::new();
         let mut skipped = 0;
-        let mut _permit = None;
         if let Some(worker) = worker {
             worker.register_topic(def.number, &consumers);
-            _permit = (!consume.wait.is_zero())
-                .then(|| worker.begin_wait())
-                .transpose()?;
         }
         loop {
             // Register for notifications before polling, so that no change is missed between the poll and the wait.
             let mut changed = pin!(consumers.changed.notified());
             changed.as_mut().enable();
+            // A deposed leader must not lease messages. A consumer without a group catches up only for its first poll.
+            if consume.group.is_some() || cursors.is_empty() {
+                self.catch_up(Duration::ZERO).await?;
+            }
             let poll = match &consume.group {
                 Some(group) => {
                     // The snapshot is taken under the lock, so that it contains every acknowledgement that the
@@ -131,7 +155,7 @@ impl Engine {
                 self.join(def, group, unjoined, consume.start).await?;
             } else if steps >= POLL_STEPS_MAX {
                 tokio::task::yield_now().await;
-            } else if Instant::now() >= deadline || registry.is_shutting_down() {
+            } else if Instant::now() >= deadline || registry.is_shutting_down() || must_stop() {
                 return Ok(consumed);
             } else {
                 let until = due_at.map_or(deadline, |due_at| due_at.min(deadline));

@@ -1,5 +1,7 @@
 //! `system.topics`: one row per topic and consumer group. SHOW TOPICS returns its leading columns.
 
+use std::cell::LazyCell;
+
 use kalam_engine::topics::GroupStatus;
 use kalam_engine::{Catalog, Engine};
 use kalam_link_core::{DataType, Value};
@@ -56,7 +58,10 @@ pub(crate) fn rows_of_topics(engine: &Engine, catalog: &Catalog) -> Result<Vec<V
 }
 
 fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let mut rows = Vec::new();
+    let (mut rows, leased) = (
+        Vec::new(),
+        LazyCell::new(|| context.engine.messages_in_flight()),
+    );
     for def in context.catalog.topics().all() {
         let status = context.engine.topic_status(def)?;
         let mut topic = topic_values(&context.catalog, def, status.messages);
@@ -64,7 +69,11 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         for (name, group) in &status.groups {
             let mut row = topic.clone();
             row.push(text(name.as_str()));
-            row.extend(group_values(def, group));
+            let key = (def.number, name.clone());
+            let in_flight = leased
+                .as_ref()
+                .map(|leased| leased.get(&key).copied().unwrap_or(0));
+            row.extend(group_values(def, group, in_flight));
             row.push(text(format!("{}/{name}", def.id)));
             row.extend([unsigned(group.skipped), routes.clone()]);
             rows.push(row);
@@ -102,12 +111,12 @@ fn topic_values(catalog: &Catalog, def: &TopicDef, messages: u64) -> Vec<Value> 
     ]
 }
 
-fn group_values(def: &TopicDef, group: &GroupStatus) -> [Value; 5] {
+fn group_values(def: &TopicDef, group: &GroupStatus, in_flight: Option<usize>) -> [Value; 5] {
     let positions = (0..def.partitions).map(|index| group.positions.get(&index).copied());
     [
         unsigned(group.lag),
         optional_time(group.oldest_at),
-        count(group.in_flight),
+        in_flight.map_or(Value::Null, count),
         unsigned(group.missed),
         Value::Json(Json::from_iter(positions).to_string()),
     ]

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use kalam_engine::Applier;
-use kalam_model::{ApplyResult, Command};
+use kalam_model::ApplyResult;
 use kalam_store::{Batch, Store};
 
 use super::Outputs;
@@ -129,9 +129,7 @@ impl<E: Environment> Worker<E> {
         };
         let mut results = Vec::new();
         for mut command in proposal.commands.decode()? {
-            if let Command::Write(write) = &mut command {
-                write.time = proposal.at;
-            }
+            command.set_write_time(proposal.at);
             let result = self.applier.apply_with_follow_up(batch, command);
             results.push(result.map_err(|failure| io::Error::other(failure.error))?);
         }

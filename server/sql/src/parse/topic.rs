@@ -7,6 +7,7 @@ use kalam_model::topic::{
     AckedOffsets, GroupName, Incarnation, Operation, Payload, StartPosition, TopicDef,
 };
 use kalam_model::{TableDef, Timestamp};
+use serde::{Deserialize, Serialize};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
@@ -83,7 +84,7 @@ pub enum AlterTopic {
 }
 
 /// The clauses of a CONSUME statement.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consume {
     /// The consumer group. Without one, messages are read but not leased.
     pub group: Option<GroupName>,
@@ -96,7 +97,7 @@ pub struct Consume {
 }
 
 /// The consumer group and partition that an ACK, NACK or KEEP refers to.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportTarget {
     pub group: GroupName,
     pub partition: u16,
@@ -105,7 +106,7 @@ pub struct ReportTarget {
 }
 
 /// A consumer's report on leased messages: acknowledge them, nack them or extend their lease.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
     Ack(AckedOffsets),
     Nack {
