@@ -1,5 +1,6 @@
 //! The JSON bodies of `/v1/api/sql` and `/v1/api/auth/*`.
 
+pub mod failover;
 mod request;
 
 pub use request::{
@@ -95,6 +96,14 @@ pub struct LoginRequest {
     #[serde(alias = "username")]
     pub user: String,
     pub password: String,
+}
+
+/// The optional body of `POST /v1/api/auth/refresh`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefreshRequest {
+    /// A random string that a client sends with all of its refreshes. Repeating a refresh with the same key does not
+    /// count as reuse of the token.
+    pub retry_key: String,
 }
 
 /// The signed-in user's account. Times are in RFC 3339 format.

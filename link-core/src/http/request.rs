@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{
-    AuthError, HealthResponse, LoginRequest, LoginResponse, MeResponse, SqlRequest, SqlResponse,
+    AuthError, HealthResponse, LoginRequest, LoginResponse, MeResponse, RefreshRequest, SqlRequest, SqlResponse,
     Status,
 };
 use crate::error::ServerError;
@@ -104,6 +104,18 @@ impl HttpRequest {
         Self {
             authorization: Some(format!("Bearer {refresh_token}")),
             ..Self::post(base, "/v1/api/auth/refresh", None::<&()>)
+        }
+    }
+
+    /// Like [`refresh`](Self::refresh), but safe to repeat. See [`RefreshRequest`].
+    #[must_use]
+    pub fn idempotent_refresh(base: &str, refresh_token: &str, retry_key: &str) -> Self {
+        let body = RefreshRequest {
+            retry_key: retry_key.to_owned(),
+        };
+        Self {
+            authorization: Some(format!("Bearer {refresh_token}")),
+            ..Self::post(base, "/v1/api/auth/refresh", Some(&body))
         }
     }
 

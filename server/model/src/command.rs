@@ -369,11 +369,14 @@ pub enum MetaCommand {
         family: RefreshFamily,
     },
     /// Advances a refresh token family from generation `from` to `from + 1`. If the family is at another generation, or
-    /// the account has changed since the login, the family is revoked and the command is rejected.
+    /// the account has changed since the login, the family is revoked and the command is rejected. A command with
+    /// the `retry_key` of the last rotation is a retry: it succeeds again, or is stale if a later rotation has followed.
     RotateRefresh {
         id: String,
         from: u32,
         expires_at: Timestamp,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        retry_key: Option<String>,
     },
     /// Revokes a refresh token family on logout. Idempotent.
     RevokeRefresh {

@@ -18,4 +18,7 @@ pub struct RefreshFamily {
     pub generation: u32,
     pub expires_at: Timestamp,
     pub revoked: bool,
+    /// The key that the client sent with the last rotation. It distinguishes a retry from the reuse of a stolen token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_key: Option<String>,
 }

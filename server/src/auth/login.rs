@@ -44,8 +44,9 @@ impl Auth {
         self.session(user, &family, now)
     }
 
-    /// Exchanges a refresh token for new tokens. Reusing a refresh token revokes its session.
-    pub(crate) async fn refresh(self: &Arc<Self>, token: &str) -> Result<Session, RequestError> {
+    /// Exchanges a refresh token for new tokens. Reusing a refresh token revokes its session, unless `retry_key`
+    /// shows that the client is repeating its last refresh.
+    pub(crate) async fn refresh(self: &Arc<Self>, token: &str, retry_key: Option<String>) -> Result<Session, RequestError> {
         self.require_session(token)?;
         let verified = self.verify(token, Timestamp::now())?;
         let claims = &verified.claims;
@@ -57,16 +58,16 @@ impl Auth {
         };
         self.session_user(claims)?;
         let auth = Arc::clone(self);
-        run_to_completion(async move { auth.rotate(&verified.claims, generation).await }).await
+        run_to_completion(async move { auth.rotate(&verified.claims, generation, retry_key).await }).await
     }
 
-    async fn rotate(&self, claims: &Claims, generation: u32) -> Result<Session, RequestError> {
+    async fn rotate(&self, claims: &Claims, generation: u32, retry_key: Option<String>) -> Result<Session, RequestError> {
         let now = Timestamp::now();
         let expires_at = self.tokens.refresh_expiry(now);
         let rotated = self
             .engine
             .users()
-            .rotate_refresh(claims.family(), generation, now, expires_at)
+            .rotate_refresh(claims.family(), generation, now, expires_at, retry_key)
             .await;
         let (_, family) = rotated.map_err(|error| {
             if matches!(error, kalam_engine::Error::InvalidRefreshToken) {

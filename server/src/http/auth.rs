@@ -1,16 +1,18 @@
 //! The `/v1/api/auth/*` routes. Tokens are returned both in the body and as cookies. Only these routes accept the
 //! cookies, which prevents cross-site request forgery of SQL statements.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use axum::Extension;
+use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::SET_COOKIE;
+use axum::http::header::{CONTENT_TYPE, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use chrono::{DateTime, SecondsFormat, Utc};
 use kalam_link_core::ErrorCode;
-use kalam_link_core::http::{LoginRequest, LoginResponse, MeResponse, UserInfo};
+use kalam_link_core::http::{LoginRequest, LoginResponse, MeResponse, RefreshRequest, UserInfo};
 use kalam_model::{Timestamp, UserRecord};
 use serde_json::json as object;
 
@@ -28,6 +30,9 @@ use crate::metrics::Metrics;
 
 pub(super) const ACCESS_COOKIE: &str = "kalamdb_access";
 pub(super) const REFRESH_COOKIE: &str = "kalamdb_refresh";
+
+/// The length of a retry key. A short key could be guessed by someone who has stolen a used refresh token.
+const RETRY_KEY_BYTES: RangeInclusive<usize> = 16..=128;
 
 /// The state of the auth routes.
 #[derive(Clone)]
@@ -100,6 +105,8 @@ pub(crate) async fn exchange(State(state): State<AuthState>, headers: HeaderMap)
 }
 
 /// Exchanges a refresh token for new tokens. Reusing a refresh token revokes its session.
+///
+/// With the optional body `{"retry_key": "<random string>"}`, the refresh can be repeated with the same key.
 #[utoipa::path(post, path = "/v1/api/auth/refresh", tag = "auth",
     security(("bearer" = []), ("refresh_cookie" = [])),
     responses(
@@ -107,12 +114,37 @@ pub(crate) async fn exchange(State(state): State<AuthState>, headers: HeaderMap)
         (status = 401, body = openapi::AuthError),
     ),
 )]
-pub(crate) async fn refresh(State(state): State<AuthState>, headers: HeaderMap) -> Response {
-    let session = match token(&headers, &[REFRESH_COOKIE]) {
-        Ok(token) => state.auth.refresh(token).await,
+pub(crate) async fn refresh(State(state): State<AuthState>, request: Request) -> Response {
+    let (parts, mut body) = request.into_parts();
+    let session = match token(&parts.headers, &[REFRESH_COOKIE]) {
+        Ok(token) => match retry_key(state.body_limits, &parts.headers, &mut body).await {
+            Ok(key) => state.auth.refresh(token, key).await,
+            Err(failure) => Err(failure),
+        },
         Err(failure) => Err(failure),
     };
     session_response(&state, session)
+}
+
+/// Reads the optional body of a refresh. Any other body is ignored, because older clients may send one.
+async fn retry_key(
+    limits: BodyLimits,
+    headers: &HeaderMap,
+    body: &mut Body,
+) -> Result<Option<String>, RequestError> {
+    let kind = headers.get(CONTENT_TYPE);
+    if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/json")) {
+        return Ok(None);
+    }
+    let text = limits.text(headers, body).await?;
+    match serde_json::from_slice::<RefreshRequest>(&text) {
+        Ok(request) if RETRY_KEY_BYTES.contains(&request.retry_key.len()) => Ok(Some(request.retry_key)),
+        Ok(_) => Err(RequestError::new(
+            ErrorCode::InvalidInput,
+            "`retry_key` must be a random string of 16 to 128 bytes",
+        )),
+        Err(_) => Ok(None),
+    }
 }
 
 /// Revokes the session of an access or refresh token.

@@ -46,7 +46,8 @@ impl Applier {
                 id,
                 from,
                 expires_at,
-            } => self.rotate(batch, &id, from, expires_at),
+                retry_key,
+            } => self.rotate(batch, &id, from, expires_at, retry_key),
             M::RevokeRefresh { id } => self.revoke(batch, &id),
             M::PurgeRefreshFamilies { ids, ended_before } => {
                 system_records::purge_refresh_families(batch, &ids, ended_before)?;

@@ -141,6 +141,7 @@ impl Applier {
         id: &str,
         from: u32,
         expires_at: Timestamp,
+        retry_key: Option<String>,
     ) -> Result<ApplyResult, ApplyError> {
         let family = system_records::REFRESH_FAMILIES
             .get(batch, id)?
@@ -149,7 +150,12 @@ impl Applier {
         let unchanged = system_records::USERS
             .get(batch, &family.user)?
             .is_some_and(|user| user.deleted_at.is_none() && user.version == family.user_version);
-        if family.generation != from || !unchanged {
+        let is_retry = retry_key.is_some() && retry_key == family.retry_key && from < family.generation;
+        if is_retry && from + 1 < family.generation {
+            // The client has abandoned this attempt, which a paused node may deliver long afterwards.
+            return Ok(ApplyResult::Rejected(Rejection::Stale));
+        }
+        if (family.generation != from && !is_retry) || !unchanged {
             self.effects.users.insert(family.user.clone());
             system_records::REFRESH_FAMILIES.put(
                 batch,
@@ -167,6 +173,7 @@ impl Applier {
             &RefreshFamily {
                 generation: from + 1,
                 expires_at,
+                retry_key,
                 ..family
             },
         );

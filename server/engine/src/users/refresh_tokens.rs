@@ -30,6 +30,7 @@ impl Users {
             generation: 0,
             expires_at,
             revoked: false,
+            retry_key: None,
         };
         expect_done(
             self.meta(MetaCommand::PutRefreshFamily {
@@ -40,13 +41,15 @@ impl Users {
         Ok(family)
     }
 
-    /// Exchanges generation `from` of a family for the next one. Reusing a generation revokes the family.
+    /// Exchanges generation `from` of a family for the next one. Reusing a generation revokes the family, unless
+    /// `retry_key` is that of the last rotation.
     pub async fn rotate_refresh(
         &self,
         id: &str,
         from: u32,
         now: Timestamp,
         expires_at: Timestamp,
+        retry_key: Option<String>,
     ) -> Result<(Arc<UserRecord>, RefreshFamily), Error> {
         let family = system_records::REFRESH_FAMILIES
             .get(&self.store.snapshot(), id)?
@@ -57,6 +60,7 @@ impl Users {
                 id: id.to_owned(),
                 from,
                 expires_at,
+                retry_key: retry_key.clone(),
             })
             .await?
         {
@@ -64,6 +68,7 @@ impl Users {
             ApplyResult::Rejected(Rejection::RefreshReused | Rejection::Missing { .. }) => {
                 return Err(Error::InvalidRefreshToken);
             }
+            ApplyResult::Rejected(Rejection::Stale) => return Err(Error::InvalidCredentials),
             other => return Err(unexpected(other)),
         }
         let user = self
@@ -75,6 +80,7 @@ impl Users {
             RefreshFamily {
                 generation: from + 1,
                 expires_at,
+                retry_key,
                 ..family
             },
         ))

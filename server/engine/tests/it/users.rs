@@ -296,7 +296,7 @@ async fn a_purged_account_keeps_its_name_and_nothing_else() {
 async fn rotate(engine: &Engine, family: &RefreshFamily, from: u32) -> Result<u32, Error> {
     let rotated = engine
         .users()
-        .rotate_refresh(&family.id, from, at(1), at(9_000))
+        .rotate_refresh(&family.id, from, at(1), at(9_000), None)
         .await;
     rotated.map(|(_, family)| family.generation)
 }

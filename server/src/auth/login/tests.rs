@@ -81,9 +81,9 @@ async fn logout_revokes_the_session_even_if_the_client_disconnects() {
 #[tokio::test]
 async fn refresh_token_reuse_revokes_the_session_even_if_the_client_disconnects() {
     let (_dir, auth, first) = logged_in().await;
-    let second = auth.refresh(&first.refresh.token).await.unwrap();
+    let second = auth.refresh(&first.refresh.token, None).await.unwrap();
     assert!(auth.authenticate_local_token(&second.access.token).is_ok());
-    let first_poll = auth.refresh(&first.refresh.token).now_or_never();
+    let first_poll = auth.refresh(&first.refresh.token, None).now_or_never();
     assert!(
         first_poll.is_none(),
         "the client does not wait for the disk"

@@ -3,7 +3,7 @@
 use chrono::{DateTime, Utc};
 use serde_json::{Value, json};
 
-use super::{claims, field, log_in, log_in_with, me};
+use super::{claims, field, log_in, log_in_with, me, session, tokens};
 use crate::harness::{ROOT_PASSWORD, TestNode, TestResponse};
 
 fn keys(object: &Value) -> Vec<&str> {
@@ -286,5 +286,28 @@ async fn cookies_are_accepted_on_auth_routes_only() {
 async fn cookies_of_a_network_listener_are_secure() {
     let node = TestNode::start_with(&[("KALAMDB_SERVER_HOST", "0.0.0.0")]).await;
     check_cookies(&log_in(&node, "root").await, true);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refresh_can_be_repeated_only_with_its_retry_key() {
+    const KEY: &str = "the-key-of-the-client";
+    let node = TestNode::start().await;
+    let refresh = async |token: &str, key: &str| {
+        let request = node.post("/v1/api/auth/refresh").bearer_auth(token);
+        TestResponse::of(request.json(&json!({"retry_key": key}))).await
+    };
+    let (_, first) = session(&node, "root").await;
+    assert_eq!(refresh(&first, "short").await.status, 400);
+    assert_eq!(refresh(&first, KEY).await.status, 200);
+    let (_, second) = tokens(&refresh(&first, KEY).await);
+    let (access, _) = tokens(&refresh(&second, KEY).await);
+
+    // An abandoned attempt that arrives late gets no tokens, and does not revoke the session.
+    assert_eq!(refresh(&first, KEY).await.status, 401);
+    assert_eq!(me(&node, &access).await.status, 200);
+
+    assert_eq!(refresh(&second, "the-key-of-someone-else").await.status, 401);
+    assert_eq!(me(&node, &access).await.status, 401);
     node.stop().await;
 }
