@@ -29,8 +29,25 @@ const DEFAULT_INSTANCE: &str = "default";
 /// The server URL and the credentials to use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
+    /// One URL, or a comma-separated list of the URLs of a cluster's nodes.
     pub url: String,
     pub identity: Identity,
+}
+
+impl Target {
+    /// Returns the URL of the server that `client` currently uses.
+    #[must_use]
+    pub fn current_url<'a>(&'a self, client: &'a Client) -> &'a str {
+        match client.addresses() {
+            [_] => &self.url,
+            _ => client.address(),
+        }
+    }
+}
+
+/// Splits a comma-separated list of URLs. It yields at least one item.
+pub fn split_urls(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(|url| url.trim().trim_end_matches('/'))
 }
 
 /// The credentials for signing in.
@@ -114,7 +131,7 @@ pub fn resolve(
         &connection.url,
         connection.host.is_some() || connection.port.is_some(),
     ) {
-        (Some(url), _) => url.trim_end_matches('/').to_owned(),
+        (Some(url), _) => Vec::from_iter(split_urls(url)).join(","),
         (None, true) => address(connection),
         (None, false) => match &login {
             Some(login) => login.url.clone(),
@@ -170,9 +187,8 @@ fn identity(connection: &ConnectionArgs, defaults: &ConnectionDefaults, url: &st
         .as_deref()
         .and_then(|name| defaults.logins.get(name));
     let saved = named
-        .filter(|login| login.url == url && fits(&login.user))
+        .filter(|login| login.is_for(url) && fits(&login.user))
         .or_else(|| defaults.logins.find(url, fits));
-    let local_server = defaults.servers.iter().find(|server| server.is_at(url));
     let user = connection.user.clone();
     let user = user.or_else(|| saved.map(|login| login.user.clone()));
     let user = user.unwrap_or_else(|| DEFAULT_USER.to_owned());
@@ -184,9 +200,7 @@ fn identity(connection: &ConnectionArgs, defaults: &ConnectionDefaults, url: &st
         };
     }
     let password = saved.map(|login| login.password.clone()).or_else(|| {
-        local_server
-            .filter(|_| user == DEFAULT_USER)?
-            .root_password()
+        (user == DEFAULT_USER).then(|| local_servers::root_password(&defaults.servers, url))?
     });
     match password {
         Some(password) => Identity::Password {
@@ -298,7 +312,10 @@ fn build(target: Target, directories: &UserDirectories) -> Result<(Client, Targe
         }
         Identity::Prompt { .. } => Auth::none(),
     };
-    let client = Client::builder(&target.url).auth(auth).build()?;
+    let first = split_urls(&target.url).next().unwrap_or_default();
+    let others = split_urls(&target.url).skip(1);
+    let builder = others.fold(Client::builder(first), |builder, url| builder.url(url));
+    let client = builder.auth(auth).build()?;
     Ok((client, Target { identity, ..target }))
 }
 

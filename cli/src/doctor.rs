@@ -103,11 +103,11 @@ pub async fn run(args: Args, connection: &ConnectionArgs) -> Result<ExitCode, cr
 }
 
 async fn run_checks(client: &Client) -> Vec<Finding> {
-    let address = client.address().to_owned();
     let mut findings = Vec::new();
-    let Some(version) = check_reachable(client, &address, &mut findings).await else {
+    let Some(version) = check_reachable(client, &mut findings).await else {
         return findings;
     };
+    let address = client.address().to_owned();
     findings.push(checks::versions(
         env!("CARGO_PKG_VERSION"),
         &version.0,
@@ -124,11 +124,7 @@ async fn run_checks(client: &Client) -> Vec<Finding> {
 }
 
 /// Checks that the server is reachable, and returns its version and API version if it is.
-async fn check_reachable(
-    client: &Client,
-    address: &str,
-    findings: &mut Vec<Finding>,
-) -> Option<(String, String)> {
+async fn check_reachable(client: &Client, findings: &mut Vec<Finding>) -> Option<(String, String)> {
     let mut fastest = Duration::MAX;
     let mut health = None;
     for _ in 0..PROBES {
@@ -147,7 +143,7 @@ async fn check_reachable(
     let millis = fastest.as_secs_f64() * 1e3;
     findings.push(Finding::ok(
         "reachable",
-        format!("{address} responds in {millis:.1} ms"),
+        format!("{} responds in {millis:.1} ms", client.address()),
     ));
     if health.status != "healthy" {
         let message = format!("the server reports the status {}", health.status);

@@ -35,7 +35,7 @@ pub async fn run(shell: &mut Shell) -> Result<(), Error> {
     shell.print_message(&format!(
         "kalam {}, connected to {} as {}. Type \\? for help, \\q to quit.",
         env!("CARGO_PKG_VERSION"),
-        shell.target.url,
+        shell.target.current_url(&shell.client),
         shell.target.identity.user().unwrap_or("a token user"),
     ));
     let schema = schema_cache::SchemaCache::default();
@@ -169,8 +169,8 @@ struct PromptText(String);
 
 impl PromptText {
     fn for_shell(shell: &Shell) -> Self {
-        let url = &shell.target.url;
-        let host = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
+        let url = shell.target.current_url(&shell.client);
+        let host = url.split_once("://").map_or(url, |(_, rest)| rest);
         let user = shell.target.identity.user().unwrap_or("token");
         let namespace = shell
             .namespace

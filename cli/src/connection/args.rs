@@ -7,7 +7,7 @@ use clap::{ArgMatches, Args as ClapArgs};
 #[derive(ClapArgs, Clone, Debug, Default)]
 #[command(next_help_heading = "Connection")]
 pub struct ConnectionArgs {
-    /// Server URL, such as http://127.0.0.1:8080
+    /// Server URL; separate several with a comma
     #[arg(long, global = true, env = "KALAM_URL", value_name = "URL")]
     pub url: Option<String>,
     /// Server host name or IP address

@@ -6,11 +6,13 @@ use std::path::PathBuf;
 use serde::Deserialize;
 
 use crate::connection::directories::UserDirectories;
+use crate::connection::split_urls;
 use crate::error::Error;
 
 const SERVERS: &str = "servers";
 const ROOT_CREDENTIAL: &str = "root-credential";
 const DEFAULT_PORT: u16 = 8080;
+const LOOPBACK_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
 
 /// The contents of a server's discovery file, `servers/<port>.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -25,9 +27,8 @@ impl LocalServer {
     /// Returns whether a URL refers to this server: its own URL, or its port on a loopback host.
     #[must_use]
     pub fn is_at(&self, url: &str) -> bool {
-        let names = ["127.0.0.1", "localhost", "[::1]"];
         self.url == url
-            || names
+            || LOOPBACK_HOSTS
                 .iter()
                 .any(|name| url == format!("http://{name}:{}", self.port))
     }
@@ -67,6 +68,22 @@ pub fn running(directories: &UserDirectories) -> Vec<LocalServer> {
         .collect();
     servers.sort_by_key(|server| server.port);
     servers
+}
+
+/// Returns root's initial password for a list of URLs that are all on this machine. In a cluster, only the node that
+/// formed it has the credential file.
+pub fn root_password(servers: &[LocalServer], urls: &str) -> Option<String> {
+    let server_at = |url: &str| servers.iter().find(|server| server.is_at(url));
+    let is_loopback = |url: &str| {
+        let address = url
+            .strip_prefix("http://")
+            .and_then(|rest| rest.rsplit_once(':'));
+        address.is_some_and(|(host, _)| LOOPBACK_HOSTS.contains(&host))
+    };
+    if !split_urls(urls).all(|url| is_loopback(url) || server_at(url).is_some()) {
+        return None;
+    }
+    split_urls(urls).find_map(|url| server_at(url)?.root_password())
 }
 
 /// Chooses the default server: the one on the default port, or else the only one.

@@ -8,18 +8,27 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::connection::directories::{UserDirectories, write_private};
+use crate::connection::split_urls;
 use crate::error::Error;
 
 const LOGINS: &str = "logins.toml";
 const TOKENS: &str = "tokens.json";
 
-/// A server URL with a user name and password.
+/// A server URL, or a comma-separated list of URLs, with a user name and password.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Login {
     pub url: String,
     pub user: String,
     pub password: String,
+}
+
+impl Login {
+    /// Returns whether the login was saved for every URL of a list, so that no other server receives its password.
+    #[must_use]
+    pub fn is_for(&self, urls: &str) -> bool {
+        split_urls(urls).all(|url| split_urls(&self.url).any(|saved| saved == url))
+    }
 }
 
 /// The saved logins, keyed by name.
@@ -73,7 +82,7 @@ impl Logins {
     pub fn find(&self, url: &str, fits: impl Fn(&str) -> bool) -> Option<&Login> {
         self.0
             .values()
-            .find(|login| login.url == url && fits(&login.user))
+            .find(|login| login.is_for(url) && fits(&login.user))
     }
 
     pub fn insert(&mut self, name: impl Into<String>, login: Login) {

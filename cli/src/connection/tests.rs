@@ -191,3 +191,22 @@ fn credential_files_are_private() {
         .mode();
     assert_eq!(mode & 0o777, 0o600);
 }
+
+#[test]
+fn a_saved_password_is_used_only_for_the_urls_that_it_was_saved_for() {
+    let mut defaults = ConnectionDefaults::default();
+    defaults
+        .logins
+        .insert("cluster", login("http://a,http://b", "ann"));
+    for (given, url, identity) in [
+        ("http://b/, http://a", "http://b,http://a", "Password(ann)"),
+        ("http://b", "http://b", "Password(ann)"),
+        ("http://a,http://c", "http://a,http://c", "Ask(root)"),
+    ] {
+        let connection = ConnectionArgs {
+            url: Some(given.into()),
+            ..ConnectionArgs::default()
+        };
+        check(connection, &defaults, url, identity);
+    }
+}

@@ -9,11 +9,11 @@ use arrow::buffer::Buffer;
 use arrow::datatypes::SchemaRef;
 use arrow::ipc::reader::StreamDecoder;
 use futures::TryStreamExt as _;
-use kalam_link::{Client, SqlRequest, StreamFormat};
+use kalam_link::{Client, Error as LinkError, SqlRequest, StreamFormat};
 
 use super::error::Error;
 use super::file_format::{CsvOptions, Format, Location};
-use super::file_writer::{ExportTarget, FileWriter};
+use super::file_writer::{ExportTarget, FileWriter, is_written_atomically};
 use super::progress_tracker::bar;
 use super::target_table::table_name;
 use super::{Completion, Direction, Report};
@@ -72,11 +72,24 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     }
 }
 
-/// Exports until the rows run out, Ctrl-C is pressed or an error occurs.
+/// Exports until the rows run out, Ctrl-C is pressed or an error occurs. With several servers, an interrupted export to
+/// a regular file restarts, because its partial output can be discarded.
 pub async fn export(args: Args, client: &Client) -> Result<Report, Error> {
     let started = Instant::now();
+    let mut attempts_left = client.addresses().len();
+    loop {
+        attempts_left -= 1;
+        match export_once(&args, client, started).await {
+            Err(Error::Link(LinkError::BrokenOff { .. } | LinkError::Timeout { .. }))
+                if attempts_left > 0 && is_written_atomically(&Location::new(args.to.clone())) => {}
+            result => return result,
+        }
+    }
+}
+
+async fn export_once(args: &Args, client: &Client, started: Instant) -> Result<Report, Error> {
     let location = Location::new(args.to.clone());
-    let format = format_of(&args, &location)?;
+    let format = format_of(args, &location)?;
     let sql = match (&args.query, &args.table) {
         (Some(query), _) => query.clone(),
         (None, Some(table)) => format!("SELECT * FROM {}", table_name(None, table)?),

@@ -67,15 +67,20 @@ impl ExportTarget {
     }
 }
 
+/// Returns whether output to `location` goes to a temporary file until it is complete.
+pub fn is_written_atomically(location: &Location) -> bool {
+    matches!(location, Location::File(path) if !is_special(path))
+}
+
+fn is_special(path: &Path) -> bool {
+    DESCRIPTORS.iter().any(|open| path.starts_with(open))
+        || std::fs::metadata(path).is_ok_and(|existing| !existing.is_file())
+}
+
 impl Out {
     fn open(path: &Path) -> io::Result<Self> {
         let existing = std::fs::metadata(path).ok();
-        let is_open = DESCRIPTORS.iter().any(|open| path.starts_with(open));
-        if is_open
-            || existing
-                .as_ref()
-                .is_some_and(|existing| !existing.is_file())
-        {
+        if is_special(path) {
             return Ok(Self::Special(File::options().append(true).open(path)?));
         }
         // Resolve symlinks, so that a link to the old file points to the new one.

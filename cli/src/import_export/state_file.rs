@@ -13,6 +13,7 @@ use super::error::Error;
 use super::file_format::{CsvOptions, Format, Location};
 use super::input_options::ReadOptions;
 use super::target_table::OnConflict;
+use crate::connection::split_urls;
 
 const VERSION: u32 = 1;
 const ID_BYTES: usize = 12;
@@ -134,7 +135,10 @@ impl ImportState {
                 before,
             })
         };
-        if saved.server != plan.server {
+        // Any node of the same cluster can resume the import.
+        if !split_urls(&saved.server)
+            .any(|before| split_urls(&plan.server).any(|url| url == before))
+        {
             return differs("server", saved.server.clone());
         }
         if saved.user != plan.user {

@@ -13,7 +13,7 @@ use super::row_source::Params;
 pub struct TargetTable {
     /// The table's name as written in SQL.
     pub name: String,
-    /// The server's URL.
+    /// The comma-separated URLs of the servers.
     pub server: String,
     /// The user who owns the imported rows, in a user table.
     pub user: String,
@@ -55,7 +55,7 @@ impl TargetTable {
             .unwrap_or_default();
         Ok(Self {
             name,
-            server: client.address().to_owned(),
+            server: client.addresses().join(","),
             user,
             columns,
         })

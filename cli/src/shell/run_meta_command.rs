@@ -328,7 +328,7 @@ async fn connection_info(shell: &Shell) -> Result<(), Error> {
         .map(|result| result.as_user.as_str().to_owned());
     shell.print_message(&format!(
         "Connected to {} as {}.",
-        shell.target.url,
+        shell.target.current_url(&shell.client),
         user.unwrap_or_default()
     ));
     if let Some(namespace) = &shell.namespace {

@@ -11,9 +11,11 @@ pub struct Server {
     child: Child,
     pub url: String,
     directory: TempDir,
-    /// Root's password, if the test chose one.
-    password: Option<&'static str>,
+    settings: Settings,
 }
+
+/// The names and values of a server's environment variables.
+type Settings = Vec<(&'static str, String)>;
 
 /// Returns the path of the server binary, which Cargo builds next to `kalam`.
 pub fn server_binary() -> PathBuf {
@@ -25,22 +27,42 @@ pub fn server_binary() -> PathBuf {
 
 impl Server {
     pub fn start() -> Self {
-        Self::launch(None)
+        Self::launch(Vec::new())
     }
 
     /// Starts a server with this root password instead of a generated one.
     pub fn start_with_password(password: &'static str) -> Self {
-        Self::launch(Some(password))
+        Self::launch(vec![("KALAMDB_ROOT_PASSWORD", password.to_owned())])
     }
 
-    fn launch(password: Option<&'static str>) -> Self {
+    /// Starts a cluster of three nodes. Each test process has its own loopback address for the traffic between them.
+    pub fn start_cluster(password: &'static str) -> [Self; 3] {
+        let [_, high, middle, low] = std::process::id().to_be_bytes();
+        let peers = [1, 2, 3].map(|node| format!("127.{}.{middle}.{low}:2100{node}", high + 1));
+        let starting = peers.clone().map(|address| {
+            let settings = vec![
+                ("KALAMDB_ROOT_PASSWORD", password.to_owned()),
+                ("KALAMDB_CLUSTER_ADDRESS", address),
+                ("KALAMDB_CLUSTER_PEERS", peers.join(",")),
+                (
+                    "KALAMDB_CLUSTER_SECRET",
+                    "cluster-secret-of-tests-0123456789".to_owned(),
+                ),
+                ("KALAMDB_CLUSTER_HEARTBEAT_MS", "200".to_owned()),
+            ];
+            std::thread::spawn(move || Self::launch(settings))
+        });
+        starting.map(|thread| thread.join().unwrap())
+    }
+
+    fn launch(settings: Settings) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let (child, url) = spawn(&directory, "0", password);
+        let (child, url) = spawn(&directory, "0", &settings);
         Self {
             child,
             url,
             directory,
-            password,
+            settings,
         }
     }
 
@@ -59,7 +81,7 @@ impl Server {
 
     pub fn start_again(&mut self) {
         let port = self.url.rsplit(':').next().unwrap().to_owned();
-        (self.child, self.url) = spawn(&self.directory, &port, self.password);
+        (self.child, self.url) = spawn(&self.directory, &port, &self.settings);
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -125,12 +147,10 @@ fn set_up(command: &mut Command, directory: &Path) {
         .env("XDG_STATE_HOME", directory.join("state"));
 }
 
-fn spawn(directory: &TempDir, port: &str, password: Option<&str>) -> (Child, String) {
+fn spawn(directory: &TempDir, port: &str, settings: &Settings) -> (Child, String) {
     let mut command = Command::new(server_binary());
     set_up(&mut command, directory.path());
-    if let Some(password) = password {
-        command.env("KALAMDB_ROOT_PASSWORD", password);
-    }
+    command.envs(settings.iter().cloned());
     let mut child = command
         .args(["--port", port, "--data-dir"])
         .arg(directory.path().join("data"))

@@ -144,7 +144,7 @@ impl ProviderError {
 pub(crate) struct Token(Arc<str>);
 
 impl Token {
-    fn new(text: &str) -> Self {
+    pub fn new(text: &str) -> Self {
         Self(Arc::from(text))
     }
 

@@ -14,9 +14,10 @@ use crate::auth::{Auth, Tokens};
 use crate::client::Client;
 use crate::driver::Parts;
 use crate::error::Error;
-use crate::http::{Http, Timeouts, millis};
+use crate::http::{Http, millis};
 use crate::server_url::Address;
 use crate::tls::{self, Trust};
+use crate::transport::{HttpTransport, Timeouts};
 
 // Longer than the server's default statement timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -34,7 +35,7 @@ pub struct ClientBuilder {
     compression: Compression,
     authenticate_by: AuthenticateBy,
     backoff: BackoffOptions,
-    heartbeat: HeartbeatOptions,
+    heartbeat: Option<HeartbeatOptions>,
     buffer_rows: usize,
     tls: Option<ClientConfig>,
 }
@@ -52,13 +53,14 @@ impl ClientBuilder {
             compression: Compression::None,
             authenticate_by: AuthenticateBy::Message,
             backoff: BackoffOptions::default(),
-            heartbeat: HeartbeatOptions::default(),
+            heartbeat: None,
             buffer_rows: BUFFER_ROWS,
             tls: None,
         }
     }
 
-    /// Adds another server of the same cluster. It is tried when the preceding servers are unreachable.
+    /// Adds another server of the same cluster. The client fails over to it when the preceding servers are
+    /// unavailable, and adds a request id to every write so that none is applied twice.
     pub fn url(mut self, url: impl Into<String>) -> Self {
         self.urls.push(url.into());
         self
@@ -108,7 +110,7 @@ impl ClientBuilder {
 
     /// Sets the heartbeat timing, which determines how quickly a dead connection is detected.
     pub fn heartbeat(mut self, heartbeat: HeartbeatOptions) -> Self {
-        self.heartbeat = heartbeat;
+        self.heartbeat = Some(heartbeat);
         self
     }
 
@@ -144,7 +146,8 @@ impl ClientBuilder {
             None => tls::config(Trust::NoRoots)?,
         };
         let bases = addresses.iter().map(|address| address.http.clone());
-        let http = Arc::new(Http::new(bases.collect(), self.timeouts, tls.clone())?);
+        let transport = HttpTransport::new(bases.collect(), self.timeouts, tls.clone())?;
+        let http = Arc::new(Http::new(transport)?);
         let tokens = Tokens::new(self.auth.clone(), Arc::clone(&http));
         let seed = getrandom::u64().map_err(Error::Random)?;
         let options = self.session_options(&addresses);
@@ -178,7 +181,9 @@ impl ClientBuilder {
             compression: self.compression,
             authenticate_by: self.authenticate_by,
             backoff: self.backoff,
-            heartbeat: self.heartbeat,
+            heartbeat: self
+                .heartbeat
+                .unwrap_or(HeartbeatOptions::for_servers(addresses.len())),
             open_timeout_ms: connect_timeout_ms,
             authenticate_timeout_ms: connect_timeout_ms,
         }

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kalam_link_core::http::failover::{Failover, Failure, Next};
 use kalam_link_core::http::{HealthResponse, SqlRequest, SqlResponse};
 use kalam_link_core::ids::{Role, SubscriptionId, UserId};
 use kalam_link_core::message::{Params, SubscribeOptions};
 use kalam_link_core::session::{Delivery, NetworkHint, QueryId, SocketQuery, Subscribe};
+use kalam_link_core::time::Millis;
 use serde_json::Value as Json;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -75,7 +77,7 @@ pub enum Transport {
     #[default]
     Http,
     /// The client's WebSocket, which avoids the overhead of an HTTP request. If the connection is lost, a request in
-    /// flight fails unless it has a `request_id`.
+    /// flight fails unless it has a `request_id`, which a client with several servers adds to reads and writes.
     Socket,
 }
 
@@ -122,10 +124,16 @@ impl Client {
         Ok(token.map(|token| token.as_str().to_owned()))
     }
 
-    /// Returns the URL of the server that last responded over HTTP, or of the first server if none has.
+    /// Returns the URL of the server that HTTP requests currently go to.
     #[must_use]
     pub fn address(&self) -> &str {
-        self.shared.http.address()
+        self.shared.http.transport.address()
+    }
+
+    /// Returns the URLs of all servers, in the order in which they were added.
+    #[must_use]
+    pub fn addresses(&self) -> &[String] {
+        &self.shared.http.transport.addresses
     }
 
     /// Calls the server's health check, which needs no credentials.
@@ -142,7 +150,7 @@ impl Client {
         format: StreamFormat,
     ) -> Result<QueryStream, Error> {
         let Shared { http, tokens, .. } = &*self.shared;
-        http.sql_stream(&request, format, tokens).await
+        http.sql_stream(request, format, tokens).await
     }
 
     /// Runs one or more statements over HTTP. `params` are the values of `$1`, `$2`, …
@@ -152,6 +160,13 @@ impl Client {
         params: &[Json],
     ) -> Result<SqlResponse, Error> {
         self.request(request(sql, params), Transport::Http).await
+    }
+
+    /// Like [`query`](Self::query), for a SELECT that may return data up to `max_staleness` old, at most a minute. A
+    /// node of a cluster then does not have to contact the leader.
+    pub async fn query_stale(&self, sql: impl Into<String>, params: &[Json], max_staleness: Duration) -> Result<SqlResponse, Error> {
+        let Shared { http, tokens, .. } = &*self.shared;
+        http.stale_sql(request(sql, params), max_staleness, tokens).await
     }
 
     /// Like [`query`](Self::query), but over the WebSocket. See [`Transport::Socket`].
@@ -170,8 +185,40 @@ impl Client {
         transport: Transport,
     ) -> Result<SqlResponse, Error> {
         match transport {
-            Transport::Http => self.shared.http.sql(&request, &self.shared.tokens).await,
-            Transport::Socket => self.request_over_socket(request, Duration::ZERO).await,
+            Transport::Http => self.shared.http.sql(request, &self.shared.tokens).await,
+            Transport::Socket => self.retry_over_socket(request).await,
+        }
+    }
+
+    /// Runs a request over the WebSocket, and repeats it while the cluster is unavailable. The session moves to another
+    /// server when the current one closes the WebSocket.
+    async fn retry_over_socket(&self, mut request: SqlRequest) -> Result<SqlResponse, Error> {
+        let servers = self.addresses().len();
+        if servers == 1 {
+            return self.request_over_socket(request, Duration::ZERO).await;
+        }
+        let repeat = self.shared.http.prepare_for_failover(&mut request);
+        let (started, mut failover) =
+            (Instant::now(), Failover::new(servers, 0, repeat, Millis(0)));
+        loop {
+            let result = self
+                .request_over_socket(request.clone(), Duration::ZERO)
+                .await;
+            let failure = match &result {
+                Err(Error::Server { error, completed }) => {
+                    Failure::of_statement(error.code, completed.len())
+                }
+                _ => None,
+            };
+            let Some(failure) = failure else {
+                return result;
+            };
+            match failover.fail(failure, result, Millis(millis(started.elapsed()))) {
+                Next::Retry { pause_ms } => {
+                    tokio::time::sleep(Duration::from_millis(pause_ms)).await
+                }
+                Next::GiveUp(result) => return result,
+            }
         }
     }
 

@@ -26,7 +26,7 @@ pub enum Error {
     /// The HTTP client could not be created.
     #[error("cannot set up the HTTP client")]
     Setup(#[source] Arc<reqwest::Error>),
-    /// The operating system provided no seed for the backoff jitter.
+    /// The operating system provided no random numbers.
     #[error("cannot get a random number from the operating system")]
     Random(#[source] getrandom::Error),
     /// The client was built outside a tokio runtime.

@@ -1,54 +1,45 @@
-//! Sends HTTP requests to the first reachable server.
+//! The client's HTTP requests and their responses. `transport` chooses the server.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kalam_link_core::http::failover::Repeat;
 use kalam_link_core::http::{
-    HealthResponse, HttpRequest, LoginResponse, Method, ReplyError, SqlRequest, SqlResponse,
-    Status, health_reply, login_reply, sql_reply,
+    HealthResponse, HttpRequest, LoginResponse, ReplyError, SqlRequest, SqlResponse, Status,
+    health_reply, login_reply, sql_reply,
 };
 use kalam_link_core::message::Credentials;
-use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
-use reqwest::redirect::Policy;
-use reqwest::{RequestBuilder, Response};
-use rustls::ClientConfig;
+use serde_json::json;
 
 use crate::auth::{Token, Tokens};
 use crate::error::Error;
 use crate::query_stream::{QueryStream, StreamFormat};
+use crate::transport::{HttpTransport, Reply};
 
 const UNAUTHORIZED: u16 = 401;
 
-// Effectively no limit. A stream has its own idle timeout instead.
-const STREAM_TIMEOUT: Duration = Duration::from_hours(24 * 365);
-
-/// The connect and request timeouts.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Timeouts {
-    pub connect: Duration,
-    pub request: Duration,
-}
-
-/// An HTTP client with failover between servers. It stores no tokens.
+/// An HTTP client. It stores no tokens.
 #[derive(Debug)]
 pub(crate) struct Http {
-    client: reqwest::Client,
-    /// The servers' base URLs. There is at least one.
-    addresses: Vec<String>,
-    /// The index of the server that last responded.
-    preferred: AtomicUsize,
-    timeouts: Timeouts,
+    pub transport: HttpTransport,
+    /// The secret that makes refreshes idempotent.
+    retry_key: Token,
+    /// The random start of this client's request ids.
+    id_prefix: String,
+    last_id: AtomicU64,
 }
 
-/// A fully read HTTP response.
-struct BufferedResponse {
-    address: String,
-    status: u16,
-    body: Vec<u8>,
+/// The variant of a SQL request.
+#[derive(Clone, Copy)]
+enum Mode {
+    Current,
+    /// The data may be this old.
+    Stale(Duration),
+    Stream(StreamFormat),
 }
 
-impl BufferedResponse {
+impl Reply {
     fn session(&self) -> Result<LoginResponse, Error> {
         login_reply(self.status, &self.body).map_err(|error| self.error(error))
     }
@@ -78,32 +69,13 @@ impl BufferedResponse {
 }
 
 impl Http {
-    pub fn new(
-        addresses: Vec<String>,
-        timeouts: Timeouts,
-        tls: ClientConfig,
-    ) -> Result<Self, Error> {
-        let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
-            .connect_timeout(timeouts.connect)
-            .timeout(timeouts.request)
-            .tcp_nodelay(true)
-            // The WebSocket uses no proxy either, and a token must be sent only to its own server.
-            .no_proxy()
-            .redirect(Policy::none())
-            .build()
-            .map_err(|error| Error::Setup(Arc::new(error)))?;
+    pub fn new(transport: HttpTransport) -> Result<Self, Error> {
         Ok(Self {
-            client,
-            addresses,
-            preferred: AtomicUsize::new(0),
-            timeouts,
+            transport,
+            retry_key: Token::new(&random_id()?),
+            id_prefix: random_id()?,
+            last_id: AtomicU64::new(0),
         })
-    }
-
-    /// Returns the URL of the server that last responded.
-    pub fn address(&self) -> &str {
-        &self.addresses[self.preferred.load(Ordering::Relaxed)]
     }
 
     /// Signs in with a user name and password.
@@ -127,63 +99,55 @@ impl Http {
 
     /// Exchanges a refresh token for new tokens.
     pub async fn refresh(&self, refresh: &Token) -> Result<LoginResponse, Error> {
-        self.send(|base| HttpRequest::refresh(base, refresh.as_str()))
+        let key = self.retry_key.as_str();
+        self.send(|base| HttpRequest::idempotent_refresh(base, refresh.as_str(), key))
             .await?
             .session()
     }
 
-    /// Runs SQL. If the server rejects the token, renews it and retries once, which is safe because nothing was
-    /// executed.
-    pub async fn sql(
-        &self,
-        request: &SqlRequest,
-        tokens: &Arc<Tokens>,
-    ) -> Result<SqlResponse, Error> {
-        let token = tokens.current_or_fetch().await?;
-        let mut reply = self.send_sql(request, token.as_ref()).await?;
-        if let (UNAUTHORIZED, Some(token)) = (reply.status, &token)
-            && tokens.are_renewable()
-        {
-            let newer = tokens.newer_than(token).await?;
-            reply = self.send_sql(request, Some(&newer)).await?;
-        }
-        reply.result()
+    /// Sends a request that is safe to repeat.
+    async fn send(&self, request: impl Fn(&str) -> HttpRequest) -> Result<Reply, Error> {
+        self.transport.send(Repeat::Safe, None, request).await
     }
 
-    async fn send_sql(
+    /// Adds a request id if that allows another server to take the request over.
+    pub fn prepare_for_failover(&self, request: &mut SqlRequest) -> Repeat {
+        if self.transport.addresses.len() == 1 {
+            return Repeat::Unsafe;
+        }
+        let repeat = Repeat::of_sql(&request.sql);
+        if repeat == Repeat::Safe && request.request_id.is_none() {
+            let number = self.last_id.fetch_add(1, Ordering::Relaxed);
+            request.request_id = Some(format!("{}-{number}", self.id_prefix));
+        }
+        repeat
+    }
+
+    pub async fn sql(
         &self,
-        request: &SqlRequest,
-        token: Option<&Token>,
-    ) -> Result<BufferedResponse, Error> {
-        let credentials = token.cloned().map(Credentials::from);
-        self.send(|base| HttpRequest::sql(base, request, credentials.as_ref()))
-            .await
+        request: SqlRequest,
+        tokens: &Arc<Tokens>,
+    ) -> Result<SqlResponse, Error> {
+        self.send_sql(request, Mode::Current, tokens).await?.result()
+    }
+
+    /// Runs a SELECT on data that may be up to `max_staleness` old.
+    pub async fn stale_sql(&self, request: SqlRequest, max_staleness: Duration, tokens: &Arc<Tokens>) -> Result<SqlResponse, Error> {
+        self.send_sql(request, Mode::Stale(max_staleness), tokens).await?.result()
     }
 
     /// Runs a SELECT and streams its result.
     pub async fn sql_stream(
-        self: &Arc<Self>,
-        request: &SqlRequest,
+        &self,
+        request: SqlRequest,
         format: StreamFormat,
         tokens: &Arc<Tokens>,
     ) -> Result<QueryStream, Error> {
-        let token = tokens.current_or_fetch().await?;
-        let mut reply = self.open_stream(request, format, token.as_ref()).await?;
-        if let (UNAUTHORIZED, Some(token)) = (reply.1.status().as_u16(), &token)
-            && tokens.are_renewable()
-        {
-            let newer = tokens.newer_than(token).await?;
-            reply = self.open_stream(request, format, Some(&newer)).await?;
+        let mut reply = self.send_sql(request, Mode::Stream(format), tokens).await?;
+        if let Some(response) = reply.stream.take() {
+            let idle_timeout = self.transport.timeouts.request;
+            return Ok(QueryStream::new(reply.address, response, idle_timeout));
         }
-        let (address, response) = reply;
-        let content_type = response.headers().get(CONTENT_TYPE);
-        if response.status().is_success()
-            && content_type.is_some_and(|kind| kind == format.content_type())
-        {
-            let idle_timeout = self.timeouts.request;
-            return Ok(QueryStream::new(address.to_owned(), response, idle_timeout));
-        }
-        let reply = self.read(address, response).await?;
         reply.result()?;
         Err(reply.error(ReplyError::Unexpected {
             status: reply.status,
@@ -191,95 +155,49 @@ impl Http {
         }))
     }
 
-    async fn open_stream(
+    /// Sends SQL. If the server rejects the token, renews it and retries once, which is safe because nothing was
+    /// executed.
+    async fn send_sql(
         &self,
-        request: &SqlRequest,
-        format: StreamFormat,
-        token: Option<&Token>,
-    ) -> Result<(&str, Response), Error> {
-        let credentials = token.cloned().map(Credentials::from);
-        let opened = self.open(|base| {
-            self.prepare(HttpRequest::sql(base, request, credentials.as_ref()))
-                .header(ACCEPT, HeaderValue::from_static(format.content_type()))
-                .timeout(STREAM_TIMEOUT)
-        });
-        let timeout = self.timeouts.request;
-        tokio::time::timeout(timeout, opened)
-            .await
-            .map_err(|_| Error::Timeout {
-                timeout_ms: millis(timeout),
-            })?
-    }
-
-    async fn send(&self, request: impl Fn(&str) -> HttpRequest) -> Result<BufferedResponse, Error> {
-        let (address, response) = self.open(|base| self.prepare(request(base))).await?;
-        self.read(address, response).await
-    }
-
-    /// Sends a request. It fails over to the next server only on a connect error, so that a request never executes
-    /// twice.
-    async fn open(
-        &self,
-        request: impl Fn(&str) -> RequestBuilder,
-    ) -> Result<(&str, Response), Error> {
-        let first = self.preferred.load(Ordering::Relaxed);
-        let mut attempt = 0;
-        loop {
-            let index = (first + attempt) % self.addresses.len();
-            let address = &self.addresses[index];
-            attempt += 1;
-            match request(address).send().await {
-                Ok(response) => {
-                    self.preferred.store(index, Ordering::Relaxed);
-                    return Ok((address, response));
-                }
-                Err(error) if error.is_connect() && attempt < self.addresses.len() => {
-                    tracing::debug!(%address, %error, "server is unreachable");
-                }
-                Err(error) => return Err(self.failed(address, error)),
-            }
-        }
-    }
-
-    fn prepare(&self, request: HttpRequest) -> RequestBuilder {
-        let mut prepared = match request.method {
-            Method::Get => self.client.get(request.url),
-            Method::Post => self.client.post(request.url),
+        mut request: SqlRequest,
+        mode: Mode,
+        tokens: &Arc<Tokens>,
+    ) -> Result<Reply, Error> {
+        let repeat = self.prepare_for_failover(&mut request);
+        let request = &request;
+        let format = match mode {
+            Mode::Stream(format) => Some(format),
+            Mode::Current | Mode::Stale(_) => None,
         };
-        if let Some(authorization) = request.authorization {
-            prepared = prepared.header(AUTHORIZATION, authorization);
+        let send_with = move |token: Option<Token>| {
+            let credentials = token.map(Credentials::from);
+            self.transport.send(repeat, format, move |base: &str| {
+                let mut built = HttpRequest::sql(base, request, credentials.as_ref());
+                if let Mode::Stale(max_staleness) = mode {
+                    let mut body = json!(request);
+                    body["max_staleness_ms"] = json!(millis(max_staleness));
+                    built.body = Some(body.to_string());
+                }
+                built
+            })
+        };
+        let token = tokens.current_or_fetch().await?;
+        let reply = send_with(token.clone()).await?;
+        match token {
+            Some(token) if reply.status == UNAUTHORIZED && tokens.are_renewable() => {
+                let newer = tokens.newer_than(&token).await?;
+                send_with(Some(newer)).await
+            }
+            _ => Ok(reply),
         }
-        if let Some(body) = request.body {
-            prepared = prepared
-                .header(CONTENT_TYPE, HeaderValue::from_static("application/json"))
-                .body(body);
-        }
-        prepared
     }
+}
 
-    async fn read(&self, address: &str, response: Response) -> Result<BufferedResponse, Error> {
-        let status = response.status().as_u16();
-        let body = response.bytes().await;
-        let body = body.map_err(|error| self.failed(address, error))?;
-        Ok(BufferedResponse {
-            address: address.to_owned(),
-            status,
-            body: body.into(),
-        })
-    }
-
-    fn failed(&self, address: &str, error: reqwest::Error) -> Error {
-        if error.is_timeout() && !error.is_connect() {
-            return Error::Timeout {
-                timeout_ms: millis(self.timeouts.request),
-            };
-        }
-        Error::Unreachable {
-            address: address.to_owned(),
-            // The error already includes the URL.
-            source: Arc::new(error.without_url()),
-        }
-    }
+/// Returns 128 random bits in hexadecimal.
+fn random_id() -> Result<String, Error> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).map_err(Error::Random)?;
+    Ok(format!("{:032x}", u128::from_le_bytes(bytes)))
 }
 
 pub(crate) fn millis(duration: Duration) -> u64 {

@@ -47,6 +47,7 @@ mod query_stream;
 mod server_url;
 mod subscription;
 mod tls;
+mod transport;
 
 pub use auth::{Auth, ProviderError};
 pub use builder::ClientBuilder;

@@ -5,8 +5,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{
-    AuthError, HealthResponse, LoginRequest, LoginResponse, MeResponse, RefreshRequest, SqlRequest, SqlResponse,
-    Status,
+    AuthError, HealthResponse, LoginRequest, LoginResponse, MeResponse, RefreshRequest, SqlRequest,
+    SqlResponse, Status,
 };
 use crate::error::ServerError;
 use crate::message::Credentials;

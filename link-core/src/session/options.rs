@@ -92,17 +92,25 @@ impl Default for BackoffOptions {
 /// The timing of the heartbeat that detects a dead connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatOptions {
-    /// The idle time after which the client sends a ping. The default is 20 seconds.
+    /// The idle time after which the client sends a ping. The default is 20 seconds, or 5 with several servers.
     pub idle_ms: u64,
     /// The time that the server has to reply before the client reconnects. The default is 10 seconds.
     pub answer_ms: u64,
 }
 
-impl Default for HeartbeatOptions {
-    fn default() -> Self {
+impl HeartbeatOptions {
+    /// Returns the defaults for this number of servers. Detecting a dead server early only helps if there is another.
+    #[must_use]
+    pub const fn for_servers(servers: usize) -> Self {
         Self {
-            idle_ms: 20_000,
+            idle_ms: if servers > 1 { 5_000 } else { 20_000 },
             answer_ms: 10_000,
         }
+    }
+}
+
+impl Default for HeartbeatOptions {
+    fn default() -> Self {
+        Self::for_servers(1)
     }
 }

@@ -46,7 +46,11 @@ impl Auth {
 
     /// Exchanges a refresh token for new tokens. Reusing a refresh token revokes its session, unless `retry_key`
     /// shows that the client is repeating its last refresh.
-    pub(crate) async fn refresh(self: &Arc<Self>, token: &str, retry_key: Option<String>) -> Result<Session, RequestError> {
+    pub(crate) async fn refresh(
+        self: &Arc<Self>,
+        token: &str,
+        retry_key: Option<String>,
+    ) -> Result<Session, RequestError> {
         self.require_session(token)?;
         let verified = self.verify(token, Timestamp::now())?;
         let claims = &verified.claims;
@@ -58,10 +62,16 @@ impl Auth {
         };
         self.session_user(claims)?;
         let auth = Arc::clone(self);
-        run_to_completion(async move { auth.rotate(&verified.claims, generation, retry_key).await }).await
+        run_to_completion(async move { auth.rotate(&verified.claims, generation, retry_key).await })
+            .await
     }
 
-    async fn rotate(&self, claims: &Claims, generation: u32, retry_key: Option<String>) -> Result<Session, RequestError> {
+    async fn rotate(
+        &self,
+        claims: &Claims,
+        generation: u32,
+        retry_key: Option<String>,
+    ) -> Result<Session, RequestError> {
         let now = Timestamp::now();
         let expires_at = self.tokens.refresh_expiry(now);
         let rotated = self

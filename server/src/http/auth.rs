@@ -138,7 +138,9 @@ async fn retry_key(
     }
     let text = limits.text(headers, body).await?;
     match serde_json::from_slice::<RefreshRequest>(&text) {
-        Ok(request) if RETRY_KEY_BYTES.contains(&request.retry_key.len()) => Ok(Some(request.retry_key)),
+        Ok(request) if RETRY_KEY_BYTES.contains(&request.retry_key.len()) => {
+            Ok(Some(request.retry_key))
+        }
         Ok(_) => Err(RequestError::new(
             ErrorCode::InvalidInput,
             "`retry_key` must be a random string of 16 to 128 bytes",

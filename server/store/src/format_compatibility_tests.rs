@@ -291,7 +291,7 @@ fn family() -> RefreshFamily {
         generation: 2,
         expires_at: Timestamp(6),
         revoked: true,
-retry_key: None,
+        retry_key: None,
     }
 }
 

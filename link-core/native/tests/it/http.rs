@@ -55,6 +55,19 @@ async fn a_request_sends_all_of_its_fields() {
 }
 
 #[tokio::test]
+async fn a_stale_query_sends_its_limit() {
+    let mut server = Server::start().await;
+    let client = client(&server);
+    let query = client.query_stale("SELECT 1", &[], Duration::from_secs(2));
+    let (response, ()) = join!(query, async {
+        let request = server.request().await;
+        assert_eq!(request.body, json!({"sql": "SELECT 1", "max_staleness_ms": 2_000}));
+        request.succeed(&json!([]));
+    });
+    response.unwrap();
+}
+
+#[tokio::test]
 async fn a_server_error_keeps_its_code_hint_and_completed_results() {
     let mut server = Server::start().await;
     let client = client(&server);
@@ -103,37 +116,6 @@ async fn an_unreachable_server_is_named() {
         Error::Unreachable { address, .. } => assert_eq!(address, port.url),
         other => panic!("{other:?}"),
     }
-}
-
-#[tokio::test]
-async fn the_next_server_is_tried_if_one_is_unreachable() {
-    let port = ClosedPort::new();
-    let mut server = Server::start().await;
-    let client = Client::builder(&port.url).url(&server.url).build().unwrap();
-    for _ in 0..2 {
-        let (response, ()) = join!(client.query("SELECT 1", &[]), async {
-            server.request().await.succeed(&json!([]));
-        });
-        response.unwrap();
-    }
-}
-
-#[tokio::test]
-async fn a_request_that_may_have_been_executed_is_not_sent_to_another_server() {
-    let mut first = Server::start().await;
-    let mut second = Server::start().await;
-    let client = Client::builder(&first.url)
-        .url(&second.url)
-        .build()
-        .unwrap();
-    let (response, ()) = join!(client.query("DELETE FROM t", &[]), async {
-        first.request().await.break_off();
-    });
-    assert!(
-        matches!(response, Err(Error::Unreachable { .. })),
-        "{response:?}"
-    );
-    assert!(first.is_idle() && second.is_idle());
 }
 
 #[tokio::test]

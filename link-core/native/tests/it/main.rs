@@ -4,6 +4,7 @@
 
 mod credentials;
 mod doc_examples;
+mod failover;
 mod http;
 mod live;
 mod mock_server;

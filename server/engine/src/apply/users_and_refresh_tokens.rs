@@ -150,7 +150,8 @@ impl Applier {
         let unchanged = system_records::USERS
             .get(batch, &family.user)?
             .is_some_and(|user| user.deleted_at.is_none() && user.version == family.user_version);
-        let is_retry = retry_key.is_some() && retry_key == family.retry_key && from < family.generation;
+        let is_retry =
+            retry_key.is_some() && retry_key == family.retry_key && from < family.generation;
         if is_retry && from + 1 < family.generation {
             // The client has abandoned this attempt, which a paused node may deliver long afterwards.
             return Ok(ApplyResult::Rejected(Rejection::Stale));

@@ -200,14 +200,14 @@ impl LogGenerator {
                     generation: 0,
                     expires_at: self.time(),
                     revoked: false,
-retry_key: None,
+                    retry_key: None,
                 },
             },
             1 => MetaCommand::RotateRefresh {
                 id,
                 from,
                 expires_at: self.time(),
-retry_key: None,
+                retry_key: None,
             },
             _ => MetaCommand::RevokeRefresh { id },
         })

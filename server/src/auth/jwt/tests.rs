@@ -30,7 +30,7 @@ fn family(now: Timestamp) -> RefreshFamily {
         generation: 7,
         expires_at: expiry_after(now, 100),
         revoked: false,
-retry_key: None,
+        retry_key: None,
     }
 }
 

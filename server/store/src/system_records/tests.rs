@@ -189,7 +189,7 @@ fn only_listed_refresh_families_that_expired_are_purged() {
         generation: 1,
         expires_at: Timestamp(expires_at),
         revoked: false,
-retry_key: None,
+        retry_key: None,
     };
     commit(&store, |batch| {
         for family in [family("old", 10), family("new", 20), family("other", 10)] {

@@ -307,7 +307,10 @@ async fn a_refresh_can_be_repeated_only_with_its_retry_key() {
     assert_eq!(refresh(&first, KEY).await.status, 401);
     assert_eq!(me(&node, &access).await.status, 200);
 
-    assert_eq!(refresh(&second, "the-key-of-someone-else").await.status, 401);
+    assert_eq!(
+        refresh(&second, "the-key-of-someone-else").await.status,
+        401
+    );
     assert_eq!(me(&node, &access).await.status, 401);
     node.stop().await;
 }

@@ -230,7 +230,7 @@ fn expired_refresh_families_are_named_in_commands_of_bounded_size() {
             generation: 0,
             expires_at: Timestamp(if number == 0 { 10 } else { 9 }),
             revoked: false,
-retry_key: None,
+            retry_key: None,
         };
         system_records::REFRESH_FAMILIES.put(&mut batch, &family.id, &family);
     }

@@ -1,0 +1,230 @@
+//! Sends an HTTP request to the servers in turn, as [`Failover`] decides.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use kalam_link_core::http::failover::{
+    Failover, Failure, HEALTH_CHECK_INTERVAL_MS, HEALTH_CHECK_TIMEOUT_MS, Next, Repeat,
+};
+use kalam_link_core::http::{HttpRequest, Method};
+use kalam_link_core::time::Millis;
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use reqwest::redirect::Policy;
+use reqwest::{RequestBuilder, Response};
+use rustls::ClientConfig;
+use tokio::time::{Instant, sleep};
+
+use crate::error::Error;
+use crate::http::millis;
+use crate::query_stream::StreamFormat;
+
+// Effectively no limit. A stream has its own idle timeout instead.
+const STREAM_TIMEOUT: Duration = Duration::from_hours(24 * 365);
+
+/// The connect and request timeouts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timeouts {
+    pub connect: Duration,
+    pub request: Duration,
+}
+
+/// The HTTP connections to the servers of one database.
+#[derive(Debug)]
+pub(crate) struct HttpTransport {
+    client: reqwest::Client,
+    /// The servers' base URLs. There is at least one.
+    pub addresses: Vec<String>,
+    /// The index of the server that the next request tries first.
+    preferred: AtomicUsize,
+    pub timeouts: Timeouts,
+}
+
+/// An HTTP response.
+pub(crate) struct Reply {
+    pub address: String,
+    pub status: u16,
+    /// Empty if there is a `stream`.
+    pub body: Vec<u8>,
+    /// The unread response, if it has the requested streaming format.
+    pub stream: Option<Response>,
+}
+
+/// The result of one attempt, and the failure if another server may do better.
+type Attempt = (Result<Reply, Error>, Option<Failure>);
+
+impl HttpTransport {
+    pub fn new(
+        addresses: Vec<String>,
+        timeouts: Timeouts,
+        tls: ClientConfig,
+    ) -> Result<Self, Error> {
+        let client = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls)
+            .connect_timeout(timeouts.connect)
+            .timeout(timeouts.request)
+            .tcp_nodelay(true)
+            // The WebSocket uses no proxy either, and a token must be sent only to its own server.
+            .no_proxy()
+            .redirect(Policy::none())
+            .build()
+            .map_err(|error| Error::Setup(Arc::new(error)))?;
+        Ok(Self {
+            client,
+            addresses,
+            preferred: AtomicUsize::new(0),
+            timeouts,
+        })
+    }
+
+    /// Returns the URL of the server that the next request tries first.
+    pub fn address(&self) -> &str {
+        &self.addresses[self.preferred.load(Ordering::Relaxed)]
+    }
+
+    /// Sends the request that `request` builds for a server's URL, and fails over as far as `repeat` allows.
+    pub async fn send(
+        &self,
+        repeat: Repeat,
+        format: Option<StreamFormat>,
+        request: impl Fn(&str) -> HttpRequest,
+    ) -> Result<Reply, Error> {
+        let (servers, started) = (self.addresses.len(), Instant::now());
+        let first = self.preferred.load(Ordering::Relaxed);
+        let mut failover = Failover::new(servers, first, repeat, Millis(0));
+        loop {
+            let index = failover.server();
+            let address = &self.addresses[index];
+            let health = if failover.needs_health_check() {
+                self.check_health(address).await
+            } else {
+                Ok(())
+            };
+            let is_watched = failover.has_alternative();
+            let (result, failure) = match health {
+                Ok(()) => tokio::select! {
+                    biased;
+                    attempt = self.attempt(address, request(address), format) => attempt,
+                    error = self.until_unresponsive(address), if is_watched => {
+                        (Err(unreachable(address, error)), Some(Failure::Interrupted))
+                    }
+                },
+                Err(error) => (Err(unreachable(address, error)), Some(Failure::Unreachable)),
+            };
+            if failure.is_some() || result.is_err() {
+                self.preferred
+                    .store((index + 1) % servers, Ordering::Relaxed);
+            }
+            let Some(failure) = failure else {
+                return result;
+            };
+            tracing::debug!(%address, ?failure, "server is unavailable");
+            match failover.fail(failure, result, Millis(millis(started.elapsed()))) {
+                Next::Retry { pause_ms } => sleep(Duration::from_millis(pause_ms)).await,
+                Next::GiveUp(result) => return result,
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        address: &str,
+        request: HttpRequest,
+        format: Option<StreamFormat>,
+    ) -> Attempt {
+        let timeout = self.timeouts.request;
+        let exchange = tokio::time::timeout(timeout, self.exchange(address, request, format));
+        match exchange.await {
+            Ok(Ok(reply)) => {
+                let failure = Failure::of_response(reply.status, &reply.body);
+                (Ok(reply), failure)
+            }
+            Ok(Err(error)) if error.is_connect() => {
+                (Err(unreachable(address, error)), Some(Failure::Unreachable))
+            }
+            Ok(Err(error)) if !error.is_timeout() => {
+                (Err(unreachable(address, error)), Some(Failure::Interrupted))
+            }
+            // The application does not want to wait any longer.
+            Ok(Err(_)) | Err(_) => {
+                let timeout_ms = millis(timeout);
+                (Err(Error::Timeout { timeout_ms }), None)
+            }
+        }
+    }
+
+    async fn exchange(
+        &self,
+        address: &str,
+        request: HttpRequest,
+        format: Option<StreamFormat>,
+    ) -> Result<Reply, reqwest::Error> {
+        let mut prepared = self.prepare(request);
+        if let Some(format) = format {
+            prepared = prepared
+                .header(ACCEPT, HeaderValue::from_static(format.content_type()))
+                .timeout(STREAM_TIMEOUT);
+        }
+        let response = prepared.send().await?;
+        let status = response.status();
+        let is_stream = format
+            .zip(response.headers().get(CONTENT_TYPE))
+            .is_some_and(|(format, kind)| kind == format.content_type());
+        let (body, stream) = if is_stream && status.is_success() {
+            (Vec::new(), Some(response))
+        } else {
+            (Vec::from(response.bytes().await?), None)
+        };
+        Ok(Reply {
+            address: address.to_owned(),
+            status: status.as_u16(),
+            body,
+            stream,
+        })
+    }
+
+    /// Completes when a health check times out. A refused connection does not count, because a server that is shutting
+    /// down still finishes the requests in flight.
+    async fn until_unresponsive(&self, address: &str) -> reqwest::Error {
+        loop {
+            sleep(Duration::from_millis(HEALTH_CHECK_INTERVAL_MS)).await;
+            if let Err(error) = self.check_health(address).await
+                && error.is_timeout()
+            {
+                return error;
+            }
+        }
+    }
+
+    /// Succeeds if the server responds at all.
+    async fn check_health(&self, address: &str) -> Result<(), reqwest::Error> {
+        let request = self
+            .prepare(HttpRequest::health(address))
+            .timeout(Duration::from_millis(HEALTH_CHECK_TIMEOUT_MS));
+        request.send().await?.bytes().await.map(drop)
+    }
+
+    fn prepare(&self, request: HttpRequest) -> RequestBuilder {
+        let mut prepared = match request.method {
+            Method::Get => self.client.get(request.url),
+            Method::Post => self.client.post(request.url),
+        };
+        if let Some(authorization) = request.authorization {
+            prepared = prepared.header(AUTHORIZATION, authorization);
+        }
+        if let Some(body) = request.body {
+            prepared = prepared
+                .header(CONTENT_TYPE, HeaderValue::from_static("application/json"))
+                .body(body);
+        }
+        prepared
+    }
+}
+
+fn unreachable(address: &str, error: reqwest::Error) -> Error {
+    Error::Unreachable {
+        address: address.to_owned(),
+        // The error already includes the URL.
+        source: Arc::new(error.without_url()),
+    }
+}
