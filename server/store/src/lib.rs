@@ -48,4 +48,4 @@ pub use slice::{
 };
 pub use snapshot::Snapshot;
 pub use stream_table::Scan as StreamScan;
-pub use write_batch::{Batch, Sync};
+pub use write_batch::{Batch, RawWrite, Sync};

@@ -55,6 +55,16 @@ fn replicated_ranges() -> Vec<(Family, Range<Vec<u8>>)> {
     ranges
 }
 
+/// Returns whether a cluster replicates this key.
+#[must_use]
+pub fn contains(family: Family, key: &[u8]) -> bool {
+    match family {
+        Family::Raft => false,
+        Family::Meta => !node_prefixes().iter().any(|prefix| key.starts_with(prefix)),
+        _ => true,
+    }
+}
+
 /// Deletes all replicated keys.
 pub fn clear(batch: &mut Batch) -> Result<(), Error> {
     replicated_ranges()

@@ -39,6 +39,14 @@ pub struct Batch {
     undo: Option<Vec<Undo>>,
 }
 
+/// A write to one key. A `value` of `None` deletes the key.
+#[derive(Clone, Debug)]
+pub struct RawWrite {
+    pub family: Family,
+    pub key: Vec<u8>,
+    pub value: Option<Vec<u8>>,
+}
+
 /// The uncommitted writes to one column family.
 #[derive(Default)]
 struct Overlay {
@@ -252,6 +260,29 @@ impl Batch {
             self.inner.record_synced(reached);
         }
         Ok(())
+    }
+
+    /// Returns the writes instead of committing them, so that a simulated disk can record and undo them. A range delete
+    /// becomes one write per stored key.
+    pub fn into_raw_writes(self) -> Result<Vec<RawWrite>, Error> {
+        let (stored, mut writes) = (Self::new(self.inner), Vec::new());
+        for (family, overlay) in Family::all(true).zip(self.overlays) {
+            let mut entries = overlay.entries;
+            for range in overlay.deleted {
+                stored.scan(family, &range.start..&range.end, &mut |key, _| {
+                    entries.entry(key.to_vec()).or_default();
+                    Ok(ControlFlow::Continue(()))
+                })?;
+            }
+            let to_write = |(key, value)| RawWrite { family, key, value };
+            writes.extend(entries.into_iter().map(to_write));
+        }
+        Ok(writes)
+    }
+
+    /// Adds a write that [`into_raw_writes`](Self::into_raw_writes) has returned.
+    pub fn add_raw_write(&mut self, write: RawWrite) {
+        self.set(write.family, write.key, write.value);
     }
 
     fn set(&mut self, family: Family, key: Vec<u8>, entry: Option<Vec<u8>>) {
