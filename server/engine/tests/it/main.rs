@@ -10,6 +10,7 @@ mod crash_recovery;
 mod ddl;
 mod deterministic_replay;
 mod live_simulation;
+mod presence;
 mod support;
 mod users;
 mod writes;
