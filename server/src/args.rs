@@ -35,6 +35,10 @@ pub struct Args {
     /// is missing, rebuild it from the rows in its segments.
     #[arg(long)]
     pub recover: bool,
+    /// Turn the data directory of a cluster member, or a backup of it, into a single node's, and exit. Use it only if
+    /// the cluster has lost its majority for good. It cannot be undone.
+    #[arg(long)]
+    pub recover_single: bool,
 }
 
 impl Args {

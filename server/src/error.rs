@@ -45,6 +45,18 @@ pub enum Error {
         setting: &'static str,
         file: &'static str,
     },
+    #[error(
+        "{damage}: move the data directory away and restart this node, which then rejoins its cluster with an empty \
+         directory; if no other node has the data, use --recover-single --recover, which discards the damaged writes"
+    )]
+    MemberDamaged { damage: String },
+    #[error(
+        "--recover would make a cluster member forget writes that it has acknowledged: move the data directory away and \
+         restart this node, which then rejoins its cluster; if no other node has the data, add --recover-single"
+    )]
+    MemberRecovery,
+    #[error("the data directory {} contains no database to recover", path.display())]
+    NoDatabase { path: PathBuf },
     #[error("the initial root password was rejected: {0}")]
     RootPassword(#[source] kalam_engine::Error),
     #[error("cannot use the file {}: {source}", path.display())]

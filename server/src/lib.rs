@@ -17,5 +17,5 @@ mod ui;
 mod ws;
 
 pub use error::Error;
-pub use lifecycle::{FirstPassword, Node, recover};
+pub use lifecycle::{FirstPassword, IfDamaged, Node, recover, recover_single};
 pub use local_discovery::DiscoveryFile;

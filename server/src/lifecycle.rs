@@ -2,6 +2,7 @@
 
 mod database;
 mod member;
+mod recover_single;
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -18,6 +19,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 pub use database::recover;
+pub use recover_single::{IfDamaged, recover_single};
 
 use crate::auth::Auth;
 use crate::auth::jwt::TokenSigner;

@@ -9,7 +9,7 @@ use clap::Parser as _;
 use kalam_server::args::Args;
 use kalam_server::config::Config;
 use kalam_server::shutdown::Signals;
-use kalam_server::{DiscoveryFile, Error, Node, logging};
+use kalam_server::{DiscoveryFile, Error, IfDamaged, Node, logging};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -100,6 +100,20 @@ fn run(args: &Args) -> Result<(), Error> {
     logging::start(&config.log);
     for name in unknown {
         tracing::warn!(name, "this environment variable is not a known setting");
+    }
+    // The server does not start afterwards. If it did, a flag left in a service file would remove the node from its new
+    // cluster at the next restart.
+    if args.recover_single {
+        let if_damaged = if args.recover {
+            IfDamaged::Repair
+        } else {
+            IfDamaged::Fail
+        };
+        kalam_server::recover_single(&config, if_damaged)?;
+        print_line(
+            "the data directory is now a single node's: start the server without the cluster settings, or list only this node in cluster.peers",
+        );
+        return Ok(());
     }
     if args.recover {
         kalam_server::recover(&config)?;

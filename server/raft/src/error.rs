@@ -55,6 +55,15 @@ pub enum Error {
         "the cluster is at level {level}, which this release does not support: upgrade this node"
     )]
     LevelTooHigh { level: u32 },
+    #[error(
+        "the recovery of node {member}'s data directory was interrupted: run --recover-single again to finish it, or \
+         use an empty data directory to join the cluster again"
+    )]
+    RecoveryUnfinished { member: MemberId },
+    #[error(
+        "node {member} has not received the data of its cluster yet: recover the data directory of another node"
+    )]
+    NothingToRecover { member: MemberId },
     #[error("replication has stopped: {reason}")]
     Stopped { reason: String },
 }

@@ -20,6 +20,7 @@ use crate::endpoint::{Discovery, Endpoint};
 use crate::environment::{Environment as _, run_in};
 use crate::error::Error;
 use crate::options::{ClusterOptions, Secrets};
+use crate::recover_single::{Recovered, recover_single};
 pub(crate) use process_environment::ProcessEnvironment;
 use tls::Tls;
 
@@ -62,6 +63,16 @@ impl Host {
             environment,
             endpoint,
         })
+    }
+
+    /// Turns a member's database, which nothing else may use, into a single node's. Returns `None` if it is one already.
+    /// Polling the future blocks.
+    pub async fn recover_single(store: &Store) -> Result<Option<Recovered>, Error> {
+        // A recovery opens no connection, so the key is never used.
+        let environment = Arc::new(ProcessEnvironment::start(Tls::from_secret(&[])?)?);
+        let recovered = recover_single(&environment, store).await;
+        environment.shut_down();
+        recovered
     }
 
     #[must_use]

@@ -15,6 +15,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `host` | Runs a node in a real process: its threads, its port and TLS. |
+//! | `recover_single` | Turns a member's database into a single node's. |
 //! | `endpoint` | Forms or joins a cluster, and accepts the connections of other nodes. |
 //! | `replica` | A running member: proposals, linearizable reads, calls, membership changes and log retention. |
 //! | `transport` | Connections to other nodes, the messages on them, and openraft's network traits. |
@@ -35,6 +36,7 @@ mod host;
 mod log;
 mod options;
 mod records;
+mod recover_single;
 mod replica;
 mod send_queue;
 mod state_machine;
@@ -48,4 +50,5 @@ pub use error::Error;
 pub use host::Host;
 pub use options::{ClusterOptions, Secrets};
 pub use records::Proposal;
+pub use recover_single::Recovered;
 pub use replica::Replica;

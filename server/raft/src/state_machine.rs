@@ -97,7 +97,7 @@ impl<E: Environment> StateMachine<E> {
 
     /// Applies entries once they are on this node's disk, which openraft does not wait for. An entry then precedes its
     /// effects in the write-ahead log, so the effects need no fsync of their own.
-    async fn apply_when_synced(&self, entries: Vec<Entry>) -> io::Result<()> {
+    pub async fn apply_when_synced(&self, entries: Vec<Entry>) -> io::Result<()> {
         let Some(last) = entries.last() else {
             return Ok(());
         };

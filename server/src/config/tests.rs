@@ -236,3 +236,63 @@ fn the_defaults_suit_load_balancers_and_docker() {
     let server = Config::default().server;
     assert!(server.header_timeout_ms >= 75_000 && server.drain_timeout_ms <= 8_000);
 }
+
+const CLUSTER: &str = "[cluster]\npeers = ['a:1', 'b:1']\naddress = 'a:1'\nsecret = 'hunter2-hunter2-hunter2-hunter2-2'\n";
+
+#[test]
+fn peers_are_compared_without_order_case_or_spaces() {
+    assert!(!Config::default().is_cluster_member());
+    let config = load(CLUSTER, &[]).unwrap();
+    assert!(config.is_cluster_member());
+    let reordered = load(CLUSTER, &[("KALAMDB_CLUSTER_PEERS", "B:1, a:01")]).unwrap();
+    assert_eq!(reordered.cluster.peers, config.cluster.peers);
+    assert!(!config.to_toml().contains("hunter2"));
+}
+
+#[test]
+fn partial_cluster_settings_name_the_missing_one() {
+    for missing in ["peers", "address", "secret"] {
+        let lines = CLUSTER.lines().filter(|line| !line.starts_with(missing));
+        let message = failure(&Vec::from_iter(lines).join("\n"), &[]);
+        let rest = message.split_once(&format!("cluster.{missing}"));
+        assert!(
+            rest.is_some_and(|(_, rest)| rest.contains("must be set")),
+            "{message}"
+        );
+    }
+}
+
+#[test]
+fn settings_that_a_member_cannot_use_are_rejected() {
+    for (variable, value, expected) in [
+        (
+            "KALAMDB_DURABILITY",
+            "relaxed",
+            "must be `sync` in a cluster",
+        ),
+        ("KALAMDB_NODE_NUMBER", "7", "node.number"),
+        ("KALAMDB_CLUSTER_SECRET", "short", "cluster.secret"),
+        (
+            "KALAMDB_CLUSTER_PEERS",
+            "a:1,b",
+            "`b` is not a host and a port",
+        ),
+        (
+            "KALAMDB_CLUSTER_PEERS",
+            "http://a:1",
+            "not a host and a port",
+        ),
+        ("KALAMDB_CLUSTER_ADDRESS", "a:0", "cluster.address"),
+        ("KALAMDB_CLUSTER_ADDRESS", "0.0.0.0:1", "wildcard address"),
+        ("KALAMDB_CLUSTER_LISTEN", "9188", "cluster.listen"),
+        (
+            "KALAMDB_CLUSTER_API_ADDRESS",
+            "a:8080",
+            "cluster.api_address",
+        ),
+        ("KALAMDB_CLUSTER_HEARTBEAT_MS", "0", "cluster.heartbeat_ms"),
+    ] {
+        let message = failure(CLUSTER, &[(variable, value)]);
+        assert!(message.contains(expected), "{variable}: {message}");
+    }
+}

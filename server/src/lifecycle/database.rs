@@ -35,10 +35,41 @@ pub(super) fn engine_options(config: &Config) -> EngineOptions {
 /// Opens RocksDB. The store can read segments only after [`with_storages`].
 pub(super) fn open_database(config: &Config) -> Result<Store, Error> {
     let (database, local) = prepare_data_dir(config)?;
-    if segments::is_database_lost(&database, &local)? {
-        return Err(kalam_store::Error::DatabaseLost { path: local }.into());
+    let opened = if segments::is_database_lost(&database, &local)? {
+        Err(kalam_store::Error::DatabaseLost { path: local })
+    } else {
+        Store::open(&database, &store_options(config))
+    };
+    opened.map_err(|error| match damage(&error) {
+        Some(damage) if is_member(config) => Error::MemberDamaged { damage },
+        _ => error.into(),
+    })
+}
+
+/// Describes an error from which a single node can continue with `--recover`.
+fn damage(error: &kalam_store::Error) -> Option<String> {
+    use kalam_store::Error::{CorruptLog, DatabaseLost, MissingLog, ShortLog};
+    match error {
+        CorruptLog { path, offset } => Some(format!(
+            "the write-ahead log {} is corrupt at byte {offset}",
+            path.display()
+        )),
+        MissingLog { path } | ShortLog { path } => Some(format!(
+            "{} is missing part of the write-ahead log",
+            path.display()
+        )),
+        DatabaseLost { path } => Some(format!(
+            "{} contains segments, but the database next to it is missing",
+            path.display()
+        )),
+        _ => None,
     }
-    Ok(Store::open(&database, &store_options(config))?)
+}
+
+/// Returns whether the settings or the data directory are a cluster member's.
+fn is_member(config: &Config) -> bool {
+    let database = config.data.dir.join(DATABASE_DIR);
+    config.is_cluster_member() || Store::may_belong_to_member(&database, &store_options(config))
 }
 
 /// Configures the cold tier's storages. This generates the storage key if there is none.
@@ -60,7 +91,7 @@ pub(super) fn with_storages(config: &Config, store: Store) -> Result<Store, Erro
 }
 
 /// Creates the data directory, and returns the paths of the database and of the `local` storage.
-fn prepare_data_dir(config: &Config) -> Result<(PathBuf, PathBuf), Error> {
+pub(super) fn prepare_data_dir(config: &Config) -> Result<(PathBuf, PathBuf), Error> {
     let data = &config.data.dir;
     create_private_dir(data)?;
     let absolute = std::path::absolute(data).map_err(|source| Error::DataDirectory {
@@ -86,8 +117,15 @@ fn store_options(config: &Config) -> StoreOptions {
 ///
 /// # Errors
 ///
-/// Returns the same data directory errors as [`Node::start`](super::Node::start).
+/// Returns the same data directory errors as [`Node::start`](super::Node::start), and an error for a cluster member.
 pub fn recover(config: &Config) -> Result<(), Error> {
+    if is_member(config) {
+        return Err(Error::MemberRecovery);
+    }
+    repair(config)
+}
+
+pub(super) fn repair(config: &Config) -> Result<(), Error> {
     let (database, local) = prepare_data_dir(config)?;
     if segments::is_database_lost(&database, &local)? {
         let segments::RecoveryReport { tables, rows } = segments::rebuild(

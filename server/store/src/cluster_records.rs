@@ -67,6 +67,13 @@ impl Identity {
     }
 }
 
+/// Deletes the identity and the records of the cluster and its members, which turns the database into a single node's.
+pub fn delete_membership(batch: &mut Batch) -> Result<(), Error> {
+    IDENTITY.delete(batch, &EmptyKey);
+    CLUSTER.delete(batch, &EmptyKey);
+    MEMBERS.delete_under(batch, &EmptyKey)
+}
+
 impl MetaKey for MemberId {
     fn push_to(&self, bytes: &mut Vec<u8>) {
         self.0.push_to(bytes);

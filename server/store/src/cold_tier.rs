@@ -10,6 +10,7 @@
 
 mod build_segment;
 pub mod directories;
+mod missing_files;
 pub(crate) mod read_segment;
 pub mod rebuild_database;
 pub mod storage_owner;
@@ -24,6 +25,7 @@ use kalam_model::{
 use kalam_segment::Storage;
 
 pub use build_segment::{BuiltSegment, SegmentBuilder};
+pub use missing_files::missing_files;
 
 use crate::db::{Family, Reader};
 use crate::error::Error;

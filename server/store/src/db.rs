@@ -18,6 +18,7 @@ use rocksdb::{
 use self::rocksdb_options::{
     MANIFEST_BYTES_MAX, cache, database_options, families, has_raft_family,
 };
+use crate::cluster_records::Identity;
 use crate::error::Error;
 use crate::inspect_wal::{self, LogCorruption};
 use crate::key_encoding::Slice;
@@ -289,6 +290,18 @@ impl Store {
         system_records::AT_RISK.put(&mut batch, &system_records::EmptyKey, &AtRisk::Everything);
         batch.commit(Sync::Yes)?;
         Ok(store)
+    }
+
+    /// Returns whether the database in `dir` may belong to a cluster member. The database may be damaged, and is not
+    /// changed.
+    #[must_use]
+    pub fn may_belong_to_member(dir: &Path, options: &StoreOptions) -> bool {
+        let read_identity = |store: Self| Identity::read(&store.snapshot());
+        has_raft_family(&database_options(options), dir)
+            && !matches!(
+                Self::open_read_only(dir, options).and_then(read_identity),
+                Ok(None)
+            )
     }
 
     fn open_read_only(dir: &Path, options: &StoreOptions) -> Result<Self, Error> {

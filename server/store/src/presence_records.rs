@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::db::{Family, Reader};
 use crate::error::Error;
 use crate::key_encoding;
-use crate::system_records::{MetaKey, Space, decode};
+use crate::system_records::{EmptyKey, MetaKey, Space, decode};
 use crate::write_batch::Batch;
 
 const RECORD_NAME: &str = "presence row";
@@ -70,6 +70,12 @@ pub fn delete_below(batch: &mut Batch, table: TableNumber, below: SeqId) -> Resu
         row.delete(batch);
     }
     Ok(())
+}
+
+/// Deletes all records. A single node expires every presence row when it starts.
+pub fn delete_all(batch: &mut Batch) -> Result<(), Error> {
+    BY_ROW.delete_under(batch, &EmptyKey)?;
+    BY_SOCKET.delete_under(batch, &EmptyKey)
 }
 
 /// Deletes the records of a user's rows, and removes the user's name from the records of shared rows.

@@ -109,6 +109,21 @@ pub fn compact_snapshot_parts(store: &Store) {
     store.compact_raft_log(&keys.start..&keys.end);
 }
 
+/// Deletes the log and all other records of the group.
+pub fn delete_all(batch: &mut Batch) -> Result<(), Error> {
+    batch.clear(Family::Raft, group_keys())
+}
+
+/// Removes all deleted records of the group from the database's files. Blocks.
+pub fn compact_all(store: &Store) {
+    let keys = group_keys();
+    store.compact_raft_log(&keys.start..&keys.end);
+}
+
+fn group_keys() -> Range<Vec<u8>> {
+    MAIN_GROUP.to_be_bytes().to_vec()..(MAIN_GROUP + 1).to_be_bytes().to_vec()
+}
+
 fn entry_keys(indexes: Range<u64>) -> Range<Vec<u8>> {
     RaftKey::Entry(indexes.start).encode()..RaftKey::Entry(indexes.end).encode()
 }

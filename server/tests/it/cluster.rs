@@ -1,5 +1,6 @@
 //! Tests of clusters, with real processes unless a test says otherwise.
 
+mod operations;
 mod presence;
 mod replication;
 mod topics;

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use kalam_model::member::CLUSTER_LEVEL;
+use kalam_store::Store;
 use kalam_store::cluster_records::{CLUSTER, Identity};
-use kalam_store::system_records::{EmptyKey, USERS};
+use kalam_store::system_records::{AT_RISK, AtRisk, EmptyKey, USERS};
 
 use super::Endpoint;
 use crate::environment::{Environment, sleep};
@@ -36,6 +37,16 @@ pub enum Discovery {
     Restart { secrets: Secrets },
 }
 
+/// Fails if the database belongs to a cluster whose level this release does not support.
+pub(crate) fn check_level(store: &Store) -> Result<(), Error> {
+    match CLUSTER.get(&store.snapshot(), &EmptyKey)? {
+        Some(cluster) if cluster.level > CLUSTER_LEVEL => Err(Error::LevelTooHigh {
+            level: cluster.level,
+        }),
+        _ => Ok(()),
+    }
+}
+
 impl<E: Environment> Endpoint<E> {
     /// Rejects a database that cannot be used with this node's options, and returns its identity.
     pub(super) fn check_database(&self) -> Result<Option<Identity>, Error> {
@@ -52,6 +63,12 @@ impl<E: Environment> Endpoint<E> {
             };
         };
         let member = identity.member;
+        if AT_RISK.get(&snapshot, &EmptyKey)? == Some(AtRisk::Everything) {
+            return Err(Error::RecoveryUnfinished { member });
+        }
+        if identity.is_copied_to(&self.store)? {
+            return Err(Error::CopiedDirectory { member });
+        }
         if identity.address != self.options.address {
             return Err(Error::AddressChanged {
                 member,
@@ -59,20 +76,8 @@ impl<E: Environment> Endpoint<E> {
                 configured: self.options.address.clone(),
             });
         }
-        if identity.is_copied_to(&self.store)? {
-            return Err(Error::CopiedDirectory { member });
-        }
-        self.check_level()?;
+        check_level(&self.store)?;
         Ok(Some(identity))
-    }
-
-    pub(super) fn check_level(&self) -> Result<(), Error> {
-        match CLUSTER.get(&self.store.snapshot(), &EmptyKey)? {
-            Some(cluster) if cluster.level > CLUSTER_LEVEL => Err(Error::LevelTooHigh {
-                level: cluster.level,
-            }),
-            _ => Ok(()),
-        }
     }
 
     fn has_accounts(&self) -> Result<bool, Error> {
@@ -162,7 +167,7 @@ impl<E: Environment> Endpoint<E> {
         })
     }
 
-    /// Asks the listed nodes and those at `known` whether this member was removed. Returns the secrets of one of them.
+    /// Asks the listed nodes and those at `known` whether this member was removed. Returns their secrets.
     pub(super) async fn ask_members(
         &self,
         known: impl Iterator<Item = String>,
@@ -175,10 +180,10 @@ impl<E: Environment> Endpoint<E> {
         for (address, response) in addresses.iter().zip(self.probe_all(&addresses).await) {
             match response {
                 Ok(NodeKind::Member { cluster, .. }) if cluster != identity.cluster => {
-                    tracing::warn!(
-                        address,
-                        "this node in cluster.peers belongs to another cluster"
-                    );
+                    // A running member without a leader asks every few seconds, so only its start logs this.
+                    if self.replica.get().is_none() {
+                        tracing::warn!(address, "a node in cluster.peers belongs to another cluster");
+                    }
                 }
                 Ok(NodeKind::Member {
                     is_sender_removed: true,
@@ -188,14 +193,22 @@ impl<E: Environment> Endpoint<E> {
                         member: identity.member,
                     });
                 }
-                Ok(NodeKind::Member { secrets, .. }) => found.extend(secrets),
+                Ok(NodeKind::Member { secrets, .. }) => {
+                    // A value that differs from this node's takes precedence, so that no other member can hide it.
+                    let own = self.secrets.lock();
+                    for (name, secret) in secrets {
+                        if !found.contains_key(&name) || own.get(&name) != Some(&secret) {
+                            found.insert(name, secret);
+                        }
+                    }
+                }
                 Ok(NodeKind::Blank { .. }) | Err(_) => {}
             }
         }
         Ok(found)
     }
 
-    async fn probe_all(&self, addresses: &[String]) -> Vec<io::Result<NodeKind>> {
+    pub(super) async fn probe_all(&self, addresses: &[String]) -> Vec<io::Result<NodeKind>> {
         join_all(addresses.iter().map(|address| self.probe(address))).await
     }
 

@@ -77,6 +77,9 @@ impl<E: Environment> Endpoint<E> {
                 )));
             }
         }
+        // Without a majority, the proposal would only time out, and the node would not learn why.
+        let confirmed = replica.state().catch_up(Duration::ZERO).await;
+        confirmed.map_err(Refusal::failed)?;
         let command = Command::Meta(MetaCommand::Member(MemberCommand::Join {
             address,
             api_address,

@@ -8,9 +8,10 @@ use kalam_store::cluster_records::{CLUSTER, MEMBERS};
 use kalam_store::system_records::EmptyKey;
 
 use super::Endpoint;
-use super::discover::ASK_INTERVAL;
+use super::discover::{ASK_INTERVAL, check_level};
 use crate::environment::{Environment, sleep};
 use crate::error::Error;
+use crate::transport::messages::NodeKind;
 
 /// How long a member hears from no leader before it asks whether it was removed, and how often it asks again.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,10 +38,14 @@ impl<E: Environment> Endpoint<E> {
     /// Returns the reason why this node cannot serve requests yet. Brings the member's own record up to date.
     async fn obstacle(&self) -> Result<Option<String>, Error> {
         let (id, replica) = (self.identity()?.member, self.replica()?.state());
-        if let Err(error) = replica.catch_up(Duration::ZERO).await {
-            return Ok(Some(error.to_string()));
+        match replica.catch_up(Duration::ZERO).await {
+            Ok(_) => {}
+            Err(kalam_engine::Error::NoLeader) => {
+                return self.explain_missing_leader().await.map(Some);
+            }
+            Err(error) => return Ok(Some(error.to_string())),
         }
-        self.check_level()?;
+        check_level(&self.store)?;
         let snapshot = self.store.snapshot();
         if let Some(voters) = CLUSTER
             .get(&snapshot, &EmptyKey)?
@@ -72,6 +77,23 @@ impl<E: Environment> Endpoint<E> {
                 Err(error) => Some(error.to_string()),
             },
         )
+    }
+
+    /// Describes what keeps each other node from taking part in an election.
+    async fn explain_missing_leader(&self) -> Result<String, Error> {
+        let own = self.identity()?.cluster;
+        let peers = self.replica()?.state().other_peers();
+        let addresses = Vec::from_iter(peers.into_iter().map(|peer| peer.address));
+        let mut reasons = vec!["this node has no contact with a leader".to_owned()];
+        for (address, response) in addresses.iter().zip(self.probe_all(&addresses).await) {
+            reasons.push(match response {
+                Ok(NodeKind::Member { cluster, .. }) if cluster == own => continue,
+                Ok(NodeKind::Member { .. }) => format!("{address} belongs to another cluster"),
+                Ok(NodeKind::Blank { .. }) => format!("{address} has an empty data directory"),
+                Err(error) => format!("cannot reach {address}: {error}"),
+            });
+        }
+        Ok(reasons.join("; "))
     }
 
     /// Waits until this node must stop, because Raft has failed or the node was removed from the cluster.

@@ -92,7 +92,10 @@ pub(crate) async fn finish_interrupted_install(
     store: &Store,
 ) -> io::Result<()> {
     match records::read::<StagedSnapshot>(&store.snapshot(), RaftKey::Installing)? {
-        Some(staged) => staged.replace_keys(environment, store).await,
+        Some(staged) => {
+            tracing::info!("resuming the interrupted installation of a snapshot");
+            staged.replace_keys(environment, store).await
+        }
         None => discard_parts(environment, store),
     }
 }
@@ -103,6 +106,7 @@ impl<E: Environment> Worker<E> {
         let mut batch = self.store.batch();
         RaftKey::Installing.put(&mut batch, records::encode(&staged));
         self.environment.commit_synced(batch).await?;
+        tracing::info!(parts = staged.parts, "installing a snapshot");
         self.store.freeze();
         staged.replace_keys(&*self.environment, &self.store).await?;
         // The catalog is published first, because it must know the schema version of every visible row.
