@@ -4,3 +4,4 @@ mod operations;
 mod presence;
 mod replication;
 mod topics;
+mod operations;

@@ -236,7 +236,7 @@ pub fn client() -> reqwest::Client {
         .unwrap()
 }
 
-async fn login(client: &reqwest::Client, url: &str, user: &str, password: &str) -> String {
+pub async fn login(client: &reqwest::Client, url: &str, user: &str, password: &str) -> String {
     let body = json!({"user": user, "password": password});
     let response: Value = client
         .post(format!("{url}/v1/api/auth/login"))

@@ -40,11 +40,7 @@ fn restart_with(node: &mut ClusterProcess, variable: &str, value: &str) {
 #[tokio::test]
 async fn a_cluster_forms_only_when_all_nodes_have_the_same_secret_and_peers() {
     let peers = [(); 3].map(|()| unused_address());
-    let mut nodes = Vec::from_iter(
-        peers
-            .iter()
-            .map(|own| ClusterProcess::new(own, &peers, &[])),
-    );
+    let mut nodes = Vec::from_iter(peers.iter().map(|own| ClusterProcess::new(own, &peers, &[])));
     nodes[0].spawn(&[]);
     nodes[1].spawn(&[]);
     assert_waits(&nodes[0], &format!("cannot reach {}", peers[2])).await;
@@ -54,11 +50,7 @@ async fn a_cluster_forms_only_when_all_nodes_have_the_same_secret_and_peers() {
     assert_waits(&nodes[2], "it has a different cluster.secret").await;
 
     set(&mut nodes[2], "KALAMDB_CLUSTER_SECRET", CLUSTER_SECRET);
-    restart_with(
-        &mut nodes[2],
-        "KALAMDB_CLUSTER_PEERS",
-        &peers[1..].join(","),
-    );
+    restart_with(&mut nodes[2], "KALAMDB_CLUSTER_PEERS", &peers[1..].join(","));
     assert_waits(&nodes[0], "has different cluster.peers").await;
     assert_waits(&nodes[2], "has different cluster.peers").await;
 
@@ -77,8 +69,7 @@ async fn only_a_node_with_data_may_be_listed_alone_and_it_may_not_join() {
 
     let alone = std::mem::take(&mut node.settings);
     node.start().await;
-    node.sql_ok(&format!("{CREATE}; INSERT INTO notes (id) VALUES (1)"))
-        .await;
+    node.sql_ok(&format!("{CREATE}; INSERT INTO notes (id) VALUES (1)")).await;
     node.stop().await;
     node.settings = alone.clone();
     let peers = format!("{},{}", address(&node), unused_address());
@@ -112,26 +103,10 @@ async fn a_member_starts_only_with_its_own_directory_and_settings() {
     node.settings.clear();
     assert_start_fails(&mut node, &[], "belongs to node 3 of a cluster").await;
     for (variable, value, message) in [
-        (
-            "KALAMDB_CLUSTER_ADDRESS",
-            unused_address().as_str(),
-            "restore the address",
-        ),
-        (
-            "KALAMDB_JWT_SECRET",
-            OTHER_SECRET,
-            "all nodes need the same value",
-        ),
-        (
-            "KALAMDB_STORAGE_KEY",
-            OTHER_SECRET,
-            "all nodes need the same value",
-        ),
-        (
-            "KALAMDB_DURABILITY",
-            "relaxed",
-            "must be `sync` in a cluster",
-        ),
+        ("KALAMDB_CLUSTER_ADDRESS", unused_address().as_str(), "restore the address"),
+        ("KALAMDB_JWT_SECRET", OTHER_SECRET, "all nodes need the same value"),
+        ("KALAMDB_STORAGE_KEY", OTHER_SECRET, "all nodes need the same value"),
+        ("KALAMDB_DURABILITY", "relaxed", "must be `sync` in a cluster"),
         ("KALAMDB_CLUSTER_PEERS", "", "cluster.peers"),
     ] {
         node.settings = settings.clone();

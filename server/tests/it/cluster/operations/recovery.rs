@@ -81,7 +81,7 @@ async fn i12_the_survivor_of_two_wiped_disks_becomes_a_new_cluster() {
     cluster.nodes.iter_mut().for_each(|node| node.spawn(&[]));
     wait_for_log(&cluster[0], starts[0], &unreachable).await;
     survivor.spawn(&[]);
-    wait_for_log(&cluster[0], starts[0], "cannot reach a majority").await;
+    wait_for_log(&cluster[0], starts[0], "cannot join the cluster").await;
     survivor.stop().await;
 
     let settings = survivor.settings.clone();
@@ -90,13 +90,7 @@ async fn i12_the_survivor_of_two_wiped_disks_becomes_a_new_cluster() {
     let own = address(&survivor);
     set(&mut survivor, "KALAMDB_CLUSTER_PEERS", &own);
     survivor.start().await;
-    join_all(
-        cluster
-            .nodes
-            .iter_mut()
-            .map(ClusterProcess::wait_until_ready),
-    )
-    .await;
+    join_all(cluster.nodes.iter_mut().map(ClusterProcess::wait_until_ready)).await;
     wait_for_members(&survivor, 3, 0).await;
     for (node, start) in cluster.nodes.iter().zip(starts) {
         writers.assert_stored_on(node).await;
@@ -152,12 +146,7 @@ async fn i12_a_member_with_a_damaged_log_must_rejoin_or_leave_its_cluster() {
     fs::remove_dir_all(node.data().join("storage")).unwrap();
 
     for _ in ["with cluster settings", "without them"] {
-        assert_start_fails(
-            &mut node,
-            &[],
-            "rejoins its cluster with an empty directory",
-        )
-        .await;
+        assert_start_fails(&mut node, &[], "rejoins its cluster with an empty directory").await;
         assert_start_fails(&mut node, &["--recover"], "forget writes").await;
         node.settings.clear();
     }

@@ -21,8 +21,7 @@ async fn insert_rows(node: &ClusterProcess, rows: u32) {
     let length = (BYTES_MIN / rows).max(100);
     for first in (1..=rows).step_by(ROWS_PER_STATEMENT as usize) {
         let last = rows.min(first + ROWS_PER_STATEMENT - 1);
-        let values =
-            format!("SELECT value, repeat('x', {length}) FROM generate_series({first}, {last})");
+        let values = format!("SELECT value, repeat('x', {length}) FROM generate_series({first}, {last})");
         node.sql_ok(&format!("INSERT INTO notes {values}")).await;
     }
 }
