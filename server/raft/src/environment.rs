@@ -64,6 +64,20 @@ pub trait Environment: Send + Sync + Sized + 'static {
 
     /// Drops all tasks, and waits for those that are running. Blocks, and is idempotent.
     fn shut_down(&self);
+
+    /// Returns whether the node should have this bug. Only the simulation overrides it, to test its own checks.
+    fn injects(&self, _: InjectedBug) -> bool {
+        false
+    }
+}
+
+/// A bug that the simulation cannot inject through its network or its disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InjectedBug {
+    /// A proposal is applied each time that it is in the log.
+    ProposalNumbersIgnored,
+    /// A write gets the time of the node that applies it.
+    ApplyReadsClock,
 }
 
 /// A point in time on the environment's monotonic clock.

@@ -45,7 +45,7 @@ mod types;
 mod watched;
 
 pub use endpoint::{Discovery, Endpoint};
-pub use environment::Environment;
+pub use environment::{Environment, InjectedBug};
 pub use error::Error;
 pub use host::Host;
 pub use options::{ClusterOptions, Secrets};

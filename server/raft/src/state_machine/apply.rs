@@ -9,7 +9,7 @@ use kalam_model::ApplyResult;
 use kalam_store::{Batch, Store};
 
 use super::Outputs;
-use crate::environment::Environment;
+use crate::environment::{Environment, InjectedBug};
 use crate::records::{AppliedState, MembershipRecord, Position, Proposal, Sender};
 use crate::types::{Entry, Payload, node_id};
 
@@ -120,16 +120,25 @@ impl<E: Environment> Worker<E> {
                     .get(&member)
                     .copied()
                     .unwrap_or_default();
-                if !id.follows(last) || !self.state.includes(node_id(member)) {
+                let is_next = id.follows(last)
+                    || self
+                        .environment
+                        .injects(InjectedBug::ProposalNumbersIgnored);
+                if !is_next || !self.state.includes(node_id(member)) {
                     return Ok(None);
                 }
                 self.state.proposals.insert(member, id);
                 node_id(member)
             }
         };
+        let time = if self.environment.injects(InjectedBug::ApplyReadsClock) {
+            self.environment.now()
+        } else {
+            proposal.at
+        };
         let mut results = Vec::new();
         for mut command in proposal.commands.decode()? {
-            command.set_write_time(proposal.at);
+            command.set_write_time(time);
             let result = self.applier.apply_with_follow_up(batch, command);
             results.push(result.map_err(|failure| io::Error::other(failure.error))?);
         }

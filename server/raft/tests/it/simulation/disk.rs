@@ -1,0 +1,136 @@
+//! The simulated disk: an in-memory database, and the undo records of the commits that were not synced.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::LazyLock;
+
+use kalam_store::raft_records::RaftKey;
+use kalam_store::{Family, RawWrite, Store, Sync, replicated_keys};
+use parking_lot::Mutex;
+use serde::de::IgnoredAny;
+
+use super::{random, report};
+
+/// The keys of the `raft` column family that all replicas must agree on.
+static APPLIED_STATE_KEYS: LazyLock<[Vec<u8>; 2]> =
+    LazyLock::new(|| [RaftKey::Applied.encode(), RaftKey::Membership.encode()]);
+
+/// The disk of one host.
+pub struct Disk {
+    pub store: Store,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    contents: BTreeMap<(Family, Vec<u8>), Vec<u8>>,
+    /// The XOR of the hashes of all replicated keys and values.
+    checksum: u64,
+    commits: u64,
+    /// The number of each commit that was not synced, and the writes that undo it.
+    unsynced: VecDeque<(u64, Vec<RawWrite>)>,
+}
+
+impl Disk {
+    pub fn new(store: Store) -> Self {
+        let state = Mutex::default();
+        Self { store, state }
+    }
+
+    /// Commits without an fsync.
+    pub fn commit(&self, writes: Vec<RawWrite>) {
+        let mut state = self.state.lock();
+        let undo = state.write(&self.store, writes);
+        state.commits += 1;
+        let number = state.commits;
+        state.unsynced.push_back((number, undo));
+    }
+
+    pub fn last_commit(&self) -> u64 {
+        self.state.lock().commits
+    }
+
+    pub fn sync_up_to(&self, commit: u64) {
+        self.state
+            .lock()
+            .unsynced
+            .retain(|(number, _)| *number > commit);
+    }
+
+    /// Keeps the synced commits and a random prefix of the others.
+    pub fn lose_power(&self) {
+        let mut state = self.state.lock();
+        let kept_max = if random::one_in(2) { 0 } else { state.unsynced.len() };
+ let kept = random::below(kept_max as u64 + 1) as usize;
+        for (_, undo) in std::mem::take(&mut state.unsynced)
+            .into_iter()
+            .skip(kept)
+            .rev()
+        {
+            report::count("commit lost in a power cut");
+            state.write(&self.store, undo);
+        }
+    }
+
+    pub fn wipe(&self) {
+        let mut state = self.state.lock();
+        let to_delete = |(family, key)| RawWrite {
+            family,
+            key,
+            value: None,
+        };
+        let deletes = Vec::from_iter(state.contents.keys().cloned().map(to_delete));
+        state.write(&self.store, deletes);
+        *state = State::default();
+        self.store.unfreeze();
+    }
+
+    pub fn has(&self, key: RaftKey) -> bool {
+        self.state
+            .lock()
+            .contents
+            .contains_key(&(Family::Raft, key.encode()))
+    }
+
+    /// Returns the applied index, and the checksum of the replicated keys.
+    pub fn applied(&self) -> Option<(u64, u64)> {
+        let state = self.state.lock();
+        let record = state
+            .contents
+            .get(&(Family::Raft, RaftKey::Applied.encode()))?;
+        let ((_term, _leader, index), _): ((u64, u64, u64), IgnoredAny) =
+            rmp_serde::from_slice(&record[1..]).unwrap();
+        Some((index, state.checksum))
+    }
+}
+
+impl State {
+    /// Commits the writes, and returns those that undo them.
+    fn write(&mut self, store: &Store, writes: Vec<RawWrite>) -> Vec<RawWrite> {
+        let (mut batch, mut undo) = (store.batch(), Vec::new());
+        for write in writes {
+            let (family, key) = (write.family, write.key.clone());
+            let previous = match &write.value {
+                Some(value) => self.contents.insert((family, key.clone()), value.clone()),
+                None => self.contents.remove(&(family, key.clone())),
+            };
+            if replicated_keys::contains(family, &key)
+                || (family == Family::Raft && APPLIED_STATE_KEYS.contains(&key))
+            {
+                for value in previous.iter().chain(&write.value) {
+                    let mut hasher = DefaultHasher::new();
+                    (family, &key, value).hash(&mut hasher);
+                    self.checksum ^= hasher.finish();
+                }
+            }
+            batch.add_raw_write(write);
+            undo.push(RawWrite {
+                family,
+                key,
+                value: previous,
+            });
+        }
+        batch.commit(Sync::No).unwrap();
+        undo
+    }
+}

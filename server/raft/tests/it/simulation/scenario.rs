@@ -1,0 +1,208 @@
+//! One run: the cluster forms, serves clients under faults, recovers, and is checked.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kalam_store::replicated_keys::Parts;
+use kalam_store::{Store, StoreOptions};
+use openraft_rt::AsyncRuntime as _;
+use openraft_rt_sim::SimRuntime;
+
+use super::clients::Client;
+use super::faults::Fault;
+use super::history::Outcome;
+use super::report::{self, Check, Report, check};
+use super::runtime::{self, now, sleep};
+use super::world::{Duty, HOSTS, Node, World};
+use super::{Bug, random, subscriber};
+
+/// How long new faults start.
+const FAULTS_DURATION: Duration = Duration::from_secs(5);
+
+/// The time after the last fault within which a write must succeed.
+const WRITE_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The time within which all members must serve clients, and the membership must be complete.
+const SETTLE_WAIT_MAX: Duration = Duration::from_secs(30);
+
+const RUN_DURATION_MAX: Duration = Duration::from_secs(300);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+const SUBSCRIBERS: usize = 2;
+
+/// Runs simulations. It reuses its databases, because opening them would take much of a run's time.
+pub struct Simulator {
+    stores: Vec<Store>,
+}
+
+impl Simulator {
+    pub fn new() -> Self {
+        runtime::enable_log();
+        let options = StoreOptions {
+            has_raft_log: true,
+            ..StoreOptions::default()
+        };
+        let stores = (0..HOSTS)
+            .map(|_| Store::open_in_memory_with(&options).unwrap())
+            .collect();
+        Self { stores }
+    }
+
+    /// Runs a seed to its end, or until one of `stopping` is violated.
+    pub fn run(&self, seed: u64, bug: Option<Bug>, stopping: &[Check]) -> Report {
+        self.run_on(&mut SimRuntime::with_seed(seed), seed, bug, stopping)
+    }
+
+    /// Returns every poll, wake-up and timer of a run.
+    pub fn trace(&self, seed: u64) -> Vec<String> {
+        let mut executor = SimRuntime::with_seed(seed);
+        executor.record_trace(true);
+        self.run_on(&mut executor, seed, None, &[]);
+        executor.take_trace()
+    }
+
+    fn run_on(&self, executor: &mut SimRuntime, seed: u64, bug: Option<Bug>, stopping: &[Check]) -> Report {
+        random::set_seed(seed);
+        let world = Arc::new(World::new(&self.stores, bug));
+        let must_stop = || stopping.iter().copied().any(report::is_violated) || report::is_violated(Check::NoFailure);
+        let running = async {
+            tokio::select! {
+                biased;
+                () = simulate(&world) => {}
+                _ = wait_until(RUN_DURATION_MAX, must_stop) => {
+                    check!(Recovery, must_stop(), "a request has never returned");
+                }
+            }
+        };
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| executor.block_on(running))) {
+            runtime::report_panic(&*panic);
+        }
+        executor.block_on(async {
+            for host in 0..HOSTS {
+                world.kill(host);
+                world.hosts[host].disk.wipe();
+            }
+        });
+        report::take()
+    }
+}
+
+async fn simulate(world: &Arc<World>) {
+    let members = [3, 3, 3, 4, 5][random::below(5) as usize];
+    for host in 0..members {
+        world.hosts[host].state.lock().duty = Duty::Member;
+        world.start_at(host, random::duration(200));
+    }
+    // In the other runs, the faults also hit the forming of the cluster.
+    if !random::one_in(5) {
+        wait_until(SETTLE_WAIT_MAX, || world.is_settled()).await;
+    }
+    (0..SUBSCRIBERS).for_each(|_| runtime::spawn(subscriber::run(Arc::clone(world))));
+    send_requests_under_faults(world).await;
+    let faults_end = world.faults_end.lock().take().unwrap();
+    sleep(faults_end.saturating_sub(now())).await;
+    tracing::info!("the faults have ended");
+    if let Err(problem) = recover(world).await {
+        let to_status = |node: &Node| (node.process.host, node.cluster().status());
+        let statuses = Vec::from_iter(world.nodes().iter().map(to_status));
+        return report::violation(Check::Recovery, format!("{problem}: {statuses:?}"));
+    }
+    let read_parts =
+        |node: &Node| Vec::from_iter(Parts::new(node.store.snapshot()).map(Result::unwrap));
+    let nodes = world.nodes();
+    let parts = Vec::from_iter(nodes.iter().map(read_parts));
+    check!(
+        EqualReplicas,
+        parts.iter().all(|other| *other == parts[0]),
+        "the databases differ at the end"
+    );
+    let voters = nodes[0].cluster().status().voters;
+ world.history.lock().check_database(&nodes[0].store, &voters);
+}
+
+async fn send_requests_under_faults(world: &Arc<World>) {
+    let (end, fault_pause_ms_max) = (
+        now() + FAULTS_DURATION,
+        [300, 600, 1_000][random::below(3) as usize],
+    );
+    // Each run prefers two types of faults, which finds more bugs than the same mix in all runs (swarm testing).
+    let revealing = world.bug.and_then(Bug::revealing_faults);
+ let preferred = revealing.unwrap_or_else(|| [Fault::random(), Fault::random()]);
+    let mut next_fault = now() + random::duration(fault_pause_ms_max);
+    while now() < end {
+        if now() >= next_fault {
+            let any = Fault::random();
+            world.start_fault(random::pick(&[any, any, any, preferred[0], preferred[1]]).unwrap());
+            next_fault += random::duration(fault_pause_ms_max);
+        }
+        if let Some(node) = random::pick(&world.nodes()) {
+            drop(node.run(|node| client(world, node).send_random_request()));
+        }
+        // Requests come in bursts, so that they overlap.
+        sleep(random::duration(if random::one_in(5) { 200 } else { 4 })).await;
+    }
+}
+
+/// Waits until the cluster serves writes, every member serves reads, and all have the same applied index.
+async fn recover(world: &Arc<World>) -> Result<(), &'static str> {
+    let earlier = world.history.lock().journal.len();
+    let has_written = || {
+        let is_acknowledged = |outcome: &Outcome| matches!(outcome, Outcome::Acknowledged(_));
+        if let Some(node) = random::pick(&world.nodes()) {
+            let writer = client(world, node.clone());
+            drop(node.run(|_| async move { writer.append_to_journal().await }));
+        }
+        world.history.lock().journal[earlier..]
+            .iter()
+            .any(is_acknowledged)
+    };
+    wait_until(WRITE_WAIT_MAX, has_written)
+        .await
+        .ok_or("no write has succeeded")?;
+    wait_until(SETTLE_WAIT_MAX, || world.is_settled())
+        .await
+        .ok_or("the members have not settled")?;
+    let are_equal = || {
+        let applied = |node: &Node| {
+            world.hosts[node.process.host]
+                .disk
+                .applied()
+                .map(|(index, _)| index)
+        };
+        let nodes = world.nodes();
+        world.is_settled() && nodes.iter().all(|node| applied(node) == applied(&nodes[0]))
+    };
+    wait_until(SETTLE_WAIT_MAX, are_equal)
+        .await
+        .ok_or("a member has stayed behind")?;
+    for node in world.nodes() {
+        let client = client(world, node.clone());
+        let served = node.run(|_| async move {
+            client.append_to_journal().await.is_ok() && client.read().await.is_ok()
+        });
+        if served.await != Ok(true) {
+            return Err("a member has not served a request");
+        }
+    }
+    wait_until(SETTLE_WAIT_MAX, are_equal)
+        .await
+        .ok_or("a member has stayed behind")
+}
+
+fn client(world: &Arc<World>, node: Node) -> Client {
+    let world = Arc::clone(world);
+    Client { world, node }
+}
+
+async fn wait_until(wait_max: Duration, condition: impl Fn() -> bool) -> Option<()> {
+    let deadline = now() + wait_max;
+    while !condition() {
+        if now() >= deadline {
+            return None;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Some(())
+}
