@@ -1,13 +1,14 @@
 //! The caller of a statement, and the permission checks that depend on its role.
 
 use kalam_link_core::{Role, UserId};
+use serde::{Deserialize, Serialize};
 
 use crate::slice_scope::Scope;
 use crate::table::{AccessLevel, TableDef, TableKind, WriteLevel};
 use crate::user::UserRecord;
 
 /// The authenticated user that a statement runs as.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// The effective user. The statement is scoped to this user's rows, and CURRENT_USER() returns this name.
     pub user: UserId,

@@ -184,6 +184,9 @@ pub enum Error {
     /// A copy of an error that several partitions of a query share.
     #[error("{message}")]
     Shared { code: ErrorCode, message: String },
+    /// The error of a statement that ran on another node of the cluster.
+    #[error("{0}")]
+    Forwarded(Box<ServerError>),
     #[error("the statement took longer than {limit_ms} ms")]
     Timeout { limit_ms: u64 },
     /// The query was cancelled. Operators also fail with this error after a timeout or a disconnect, but it never
@@ -278,6 +281,7 @@ impl Error {
                 *code
             }
             Self::Store(error) => error.code(),
+            Self::Forwarded(error) => error.code,
             Self::InvalidValue { source, .. } => source.code(),
             Self::Statement { source, .. } => source.code(),
             Self::ParamsWithBatch { .. } => ErrorCode::ParamsWithBatch,
@@ -337,6 +341,7 @@ impl Error {
             Self::Sql(error) => error.hint().map(str::to_owned),
             Self::InvalidValue { source, .. } => source.hint().map(str::to_owned),
             Self::Statement { source, .. } => source.hint(),
+            Self::Forwarded(error) => error.hint.clone(),
             Self::IndexedColumn { index, .. } => Some(format!("DROP INDEX {index} first")),
             Self::TableNotFound { suggestion, .. }
             | Self::IndexNotFound { suggestion, .. }
@@ -389,18 +394,18 @@ impl Error {
         ServerError {
             code,
             message: self.to_string(),
-            details: self
-                .is_request_id_reuse()
-                .then(|| "REQUEST_ID_REUSED".to_owned()),
+            details: self.details(),
             hint: self.hint(),
         }
     }
 
-    /// Returns whether a request id was reused, which is the only `CONFLICT` that a retry cannot resolve.
-    fn is_request_id_reuse(&self) -> bool {
+    /// Returns the marker of a reused request id, which is the only `CONFLICT` that a retry cannot resolve.
+    fn details(&self) -> Option<String> {
         match self {
-            Self::Statement { source, .. } => source.is_request_id_reuse(),
-            other => matches!(other, Self::RequestReused { .. }),
+            Self::Statement { source, .. } => source.details(),
+            Self::Forwarded(error) => error.details.clone(),
+            Self::RequestReused { .. } => Some("REQUEST_ID_REUSED".to_owned()),
+            _ => None,
         }
     }
 

@@ -1,5 +1,7 @@
 //! The entry point of the crate: parses a request, dispatches each statement and collects the results.
 
+mod run_forwarded;
+
 use std::borrow::Cow;
 use std::mem::take;
 use std::pin::Pin;
@@ -9,6 +11,7 @@ use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
 use futures::{Stream, StreamExt, stream};
 use kalam_engine::Engine;
+use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
 use kalam_model::{Caller, Namespace, Timestamp};
@@ -28,8 +31,8 @@ use crate::read;
 use crate::request::idempotency::RequestKey;
 use crate::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
 use crate::statements::{
-    api_keys, cold_tier, ddl, dml, kill_query, live_queries, saved_queries, topics, transaction,
-    users,
+    api_keys, cold_tier, ddl, dml, forwarding, kill_query, live_queries, routing, saved_queries,
+    topics, transaction, users,
 };
 
 /// The outcome of a request: one result per statement, up to the first statement that failed.
@@ -64,7 +67,7 @@ impl Executor {
         let cache = StatementCache::new(limits.statement_cache_bytes);
         let ids = IdGenerator::new(Arc::clone(&engine));
         let unsent = UnsentResponses::new(limits.unsent_answers_bytes);
-        Self {
+        let executor = Self {
             state: Arc::new(ExecutorState {
                 engine,
                 limits,
@@ -73,7 +76,9 @@ impl Executor {
                 unsent,
             }),
             cache: Arc::new(cache),
-        }
+        };
+        executor.serve_forwarded();
+        executor
     }
 
     /// Runs the statements of the request in order, and encodes their rows as JSON. Execution stops at the first
@@ -231,6 +236,7 @@ impl Executor {
             result_budget: ResultBudget::new(&self.state.limits),
             meta,
             pending_audit: None,
+            is_forwarded: false,
         };
         Ok((script, env))
     }
@@ -352,9 +358,20 @@ impl StatementEnv<'_> {
                 if !self.params.is_empty() {
                     prepared.check_params(self.params)?;
                 }
-                Box::pin(self.run_utility(other)).await
+                match routing::target(self, other)? {
+                    Some(target) => Box::pin(forwarding::utility(self, target)).await,
+                    None => self.run_utility_boxed(other).await,
+                }
             }
         }
+    }
+
+    /// Erases the type of the deepest future of this crate, so that other crates need no higher recursion limit.
+    fn run_utility_boxed<'s>(
+        &'s self,
+        statement: &'s Statement,
+    ) -> BoxFuture<'s, Result<StatementResult, Error>> {
+        Box::pin(self.run_utility(statement))
     }
 
     /// Runs DDL and administrative statements.

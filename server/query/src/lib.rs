@@ -22,6 +22,10 @@
 //! | `limits` | Defines the limits on time, memory and result size. |
 //! | `error` | Defines the error type and translates DataFusion's errors. |
 
+// Proving that a statement's future is `Send` descends through every layer, down to the requests to a bucket.
+#![recursion_limit = "256"]
+
+mod cluster;
 mod context;
 mod error;
 mod executor;

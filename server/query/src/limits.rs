@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use kalam_link_core::Field;
+use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
@@ -60,7 +61,7 @@ impl Limits {
 
 /// The rows and bytes that a request may still return. A result that does not fit is an error, and is never truncated
 /// (I13).
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct ResultBudget {
     /// The row limit of each result.
     rows_max: u64,

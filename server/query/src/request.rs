@@ -1,5 +1,6 @@
 //! The state of one request: the environment of its statements, its idempotency key and its audit record.
 
+pub(crate) mod forwarded_call;
 pub(crate) mod idempotency;
 pub(crate) mod impersonation_audit;
 pub(crate) mod rounded_parameters;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use kalam_link_core::{DataType, DecimalError};
+use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
@@ -13,7 +14,7 @@ use crate::error::Error;
 use crate::expr::literal::is_silently_rounded;
 
 /// The original text of the silently rounded parameters, keyed by 0-based index.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoundedParams(BTreeMap<usize, Box<str>>);
 
 impl RoundedParams {

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    ApplyResult, AuditRecord, Command, GroupId, IndexDef, MetaCommand, Namespace, QueryList,
-    Rejection, SavedQuery, StorageDef, TableDef, TableId, Timestamp, UserId, ViewDef,
+    ApplyResult, AuditRecord, Command, GroupId, IndexDef, IndexState, MetaCommand, Namespace,
+    QueryList, Rejection, SavedQuery, StorageDef, TableDef, TableId, Timestamp, UserId, ViewDef,
 };
 
 use super::Engine;
@@ -113,12 +113,12 @@ impl Engine {
         }
     }
 
-    /// Creates an index and returns the job that builds it without blocking writes. The index is assigned a new number,
-    /// and `index.number` is ignored.
-    pub async fn create_index(&self, table: &Table, index: IndexDef) -> Result<Job, Error> {
+    /// Creates an index, which a job then builds without blocking writes. Returns the index with its new number, and
+    /// ignores `index.number`.
+    pub async fn create_index(&self, table: &Table, index: IndexDef) -> Result<IndexDef, Error> {
         match self.meta(MetaCommand::CreateIndex { index }).await? {
             ApplyResult::Indexes { indexes, .. } if !indexes.is_empty() => {
-                self.index_job(table, &indexes[indexes.len() - 1])
+                Ok(indexes[indexes.len() - 1].clone())
             }
             ApplyResult::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
                 kind: "index",
@@ -132,9 +132,21 @@ impl Engine {
         }
     }
 
-    /// Returns the job of an index that is being built.
-    pub fn index_job(&self, table: &Table, index: &IndexDef) -> Result<Job, Error> {
-        self.indexer.job_of(table, index)
+    /// Returns the job that builds or failed to build an index, or `None` if the index is ready. On a node that is not
+    /// the leader, the job fails.
+    pub fn index_job(&self, table: &TableId, index: &IndexDef) -> Result<Option<Job>, Error> {
+        let is_ready = self
+            .catalog()
+            .table_by_number(index.table)
+            .is_some_and(|table| {
+                let mut indexes = table.indexes.iter();
+                indexes
+                    .any(|known| known.number == index.number && known.state == IndexState::Ready)
+            });
+        if is_ready {
+            return Ok(None);
+        }
+        self.indexer.job_of(table, index).map(Some)
     }
 
     pub async fn drop_index(&self, index: &IndexDef) -> Result<(), Error> {

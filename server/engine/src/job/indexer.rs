@@ -1,7 +1,7 @@
 //! The `kalam-index` thread, which builds indexes and sweeps stale entries out of them, one job at a time.
 //!
 //! The pending work is recorded in the database, so a job that a shutdown or crash interrupts starts over at the next
-//! start.
+//! start. In a cluster only the leader works, and a new leader starts over in the same way.
 
 mod build;
 mod stale_entries;
@@ -14,8 +14,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kalam_model::{
-    ApplyResult, Command, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Scope,
-    Timestamp,
+    ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection,
+    Scope, TableId, Timestamp,
 };
 use kalam_store::Store;
 use parking_lot::Mutex;
@@ -23,7 +23,6 @@ use serde_json::json;
 
 use self::build::Build;
 use super::registry::{Job, JobKind, JobStatus, Jobs, table_job_parameters};
-use crate::catalog::Table;
 use crate::error::Error;
 use crate::node_state::NodeState;
 use crate::propose::JobProposer;
@@ -38,7 +37,8 @@ const PAUSE_PER_SWEEP: u32 = 10;
 /// The delay before failed work is retried.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
-/// The delay before a build that waits for its storage is resumed. Resuming sends no request to a paused bucket.
+/// The delay before a build that waits for its storage or for the cluster is resumed. Resuming sends no request to a
+/// paused bucket.
 const RESUME_AFTER: Duration = Duration::from_secs(2);
 
 /// The builds that wait for a storage.
@@ -87,7 +87,7 @@ impl Indexer {
     }
 
     /// Returns the job that builds an index, and wakes the thread.
-    pub fn job_of(&self, table: &Table, index: &IndexDef) -> Result<Job, Error> {
+    pub fn job_of(&self, table: &TableId, index: &IndexDef) -> Result<Job, Error> {
         self.worker
             .job_of(table, index)
             .inspect(|_| self.worker.state.wake_indexer())
@@ -109,8 +109,16 @@ impl Indexer {
 impl Worker {
     fn run(&self, woken: &Receiver<()>) {
         let (mut next_sweep_at, mut suspended) = (Instant::now(), Suspended::new());
+        let mut term = None;
         while self.check_open().is_ok() {
-            if self.proposer.adopt_term().is_none() {
+            let adopted = self.proposer.adopt_term();
+            if std::mem::replace(&mut term, adopted) != adopted {
+                suspended.clear();
+            }
+            if term.is_none() {
+                for job in self.jobs.unfinished(JobKind::Index) {
+                    job.fail(&Error::NotLeader);
+                }
                 let _ = woken.recv();
                 continue;
             }
@@ -118,6 +126,9 @@ impl Worker {
                 .build_all(&mut suspended)
                 .and_then(|()| self.sweep_if_due(&mut next_sweep_at));
             let mut sleep = worked.unwrap_or_else(|error| {
+                if is_interruption(&error) {
+                    return RESUME_AFTER;
+                }
                 if self.check_open().is_ok() {
                     tracing::warn!(%error, "index maintenance failed and will be retried");
                 }
@@ -169,12 +180,10 @@ impl Worker {
         Ok(next_sweep_at.saturating_duration_since(Instant::now()))
     }
 
-    fn job_of(&self, table: &Table, index: &IndexDef) -> Result<Job, Error> {
+    fn job_of(&self, table: &TableId, index: &IndexDef) -> Result<Job, Error> {
         let parameters = json!({"work": "build", "index": index.name, "index_id": index.number});
-        self.jobs.find_or_add(
-            JobKind::Index,
-            table_job_parameters(&table.def.id, parameters),
-        )
+        self.jobs
+            .find_or_add(JobKind::Index, table_job_parameters(table, parameters))
     }
 
     fn check_open(&self) -> Result<(), Error> {
@@ -222,6 +231,14 @@ impl Worker {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns whether an error only means that this node cannot commit commands. It says nothing about the index.
+fn is_interruption(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        ErrorCode::ClusterUnavailable | ErrorCode::LeaderNotAvailable | ErrorCode::ShuttingDown
+    )
 }
 
 fn mark_running(job: &Job) {

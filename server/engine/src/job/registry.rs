@@ -138,6 +138,14 @@ impl Job {
         self.read(|info| info.finished_at.is_some())
     }
 
+    /// Returns whether the job failed because this node lost the leadership.
+    pub(super) fn was_interrupted(&self) -> bool {
+        self.read(|info| {
+            info.status == JobStatus::Failed
+                && matches!(info.error, Some((ErrorCode::ClusterUnavailable, _)))
+        })
+    }
+
     /// Modifies the job's info. If the job has finished, changes nothing and returns false.
     pub(super) fn update(&self, change: impl FnOnce(&mut JobInfo)) -> bool {
         self.0
@@ -204,7 +212,7 @@ impl Jobs {
         Self::push(&mut self.0.lock(), kind, parameters)
     }
 
-    /// Returns the job with these parameters, and creates it if it does not exist.
+    /// Returns the job with these parameters, and creates it if it does not exist or was interrupted.
     pub(super) fn find_or_add(
         &self,
         kind: JobKind,
@@ -213,6 +221,7 @@ impl Jobs {
         let mut jobs = self.0.lock();
         match jobs
             .iter()
+            .filter(|job| !job.was_interrupted())
             .find(|job| job.read(|info| info.kind == kind && info.parameters == parameters))
         {
             Some(job) => Ok(job.clone()),

@@ -33,7 +33,7 @@ const POSITION_SEPARATOR: char = '\0';
 const FORMAT_VERSION: u8 = 1;
 
 /// The idempotency key of one statement or transaction.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RequestKey {
     pub id: String,
     /// The authenticated user. Inside EXECUTE AS USER, this is the impersonating user.
@@ -71,6 +71,14 @@ impl RequestKey {
             user,
             hash: XxHash64::oneshot(0, &bytes),
         })
+    }
+
+    /// Creates a key for a write that has no request id.
+    pub fn random(caller: &Caller) -> Result<Self, Error> {
+        let mut random = [0; 16];
+        getrandom::fill(&mut random).map_err(|_| kalam_engine::Error::Random)?;
+        let id = format!("{:032x}", u128::from_be_bytes(random));
+        Self::new(caller, &id, None, "", "", &[])
     }
 
     /// Returns the first sequence number and the results of an earlier attempt, if there was one.

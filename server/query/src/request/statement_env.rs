@@ -85,6 +85,8 @@ pub(crate) struct StatementEnv<'a> {
     pub result_budget: ResultBudget,
     pub meta: RequestMeta<'a>,
     pub pending_audit: Option<&'a PendingAudit>,
+    /// Whether another node of the cluster sent the statement, which is then not forwarded again.
+    pub is_forwarded: bool,
 }
 
 impl<'a> StatementEnv<'a> {

@@ -9,6 +9,9 @@
 //!
 //! A concurrent change causes a retry, which keeps the locks. Writers of a frequently updated key therefore take turns,
 //! and do not fail with a conflict.
+//!
+//! The locks belong to one node. In a cluster, a follower forwards a write that keeps losing to the leader, where all
+//! contenders share one set of locks.
 
 mod insert;
 mod update_delete;
@@ -26,7 +29,7 @@ use kalam_sql::statement::{Statement, TableRef};
 use kalam_sql::{Expr, RowValues};
 use kalam_store::Slice;
 
-use super::transaction;
+use super::{forwarding, transaction};
 use crate::context::read_view::ReadView;
 use crate::error::Error;
 use crate::names::table_lookup;
@@ -45,8 +48,14 @@ use crate::write_set::{
 /// succeeds unless the set of affected rows changes too.
 const ATTEMPTS_MAX: u32 = 32;
 
+/// The same limit in a cluster, where an attempt that holds the locks can still lose to a write from another node.
+const CLUSTER_ATTEMPTS_MAX: u32 = 256;
+
+/// The number of rejections after which a follower forwards a write to the leader.
+const REJECTIONS_BEFORE_FORWARDING: u32 = 2;
+
 /// The number of attempts without a pause. Later attempts wait, so that a schema change or another statement can
-/// finish.
+/// finish. A cluster member never pauses, because writes from other nodes would overtake it.
 const IMMEDIATE_ATTEMPTS: u32 = 4;
 
 const PAUSE: Duration = Duration::from_millis(2);
@@ -198,8 +207,17 @@ pub(crate) async fn run(
         None => Slot(0),
     };
     let (mut locks, mut old_rows) = (Locks::default(), OldRows::Cold);
-    for attempt in 0..ATTEMPTS_MAX {
-        if attempt >= IMMEDIATE_ATTEMPTS {
+    let (attempts_max, immediate_attempts) = match engine.cluster() {
+        Some(_) => (CLUSTER_ATTEMPTS_MAX, CLUSTER_ATTEMPTS_MAX),
+        None => (ATTEMPTS_MAX, IMMEDIATE_ATTEMPTS),
+    };
+    let mut rejections = 0;
+    for attempt in 0..attempts_max {
+        if rejections >= REJECTIONS_BEFORE_FORWARDING && can_forward(env, steps) {
+            drop(locks);
+            return Box::pin(forwarding::write(env, steps, unit, key)).await;
+        }
+        if attempt >= immediate_attempts {
             env.with_deadline(tokio::time::sleep(PAUSE)).await?;
         }
         let (mut write_set, evaluated) = evaluate_with_locks(&mut locks, steps, unit).await;
@@ -240,7 +258,7 @@ pub(crate) async fn run(
             // A concurrent write inserted the conflicting row first. The next attempt finds it, and ON CONFLICT handles
             // it.
             ApplyResult::Rejected(Rejection::DuplicateValues { index, .. })
-                if arbiters.contains(&index) && attempt + 1 < ATTEMPTS_MAX => {}
+                if arbiters.contains(&index) && attempt + 1 < attempts_max => {}
             ApplyResult::Rejected(rejection) => check_retryable(rejection, env, key, conditional)?,
             _ => {
                 return Err(Error::internal(
@@ -248,8 +266,25 @@ pub(crate) async fn run(
                 ));
             }
         }
+        rejections += 1;
     }
     Err(Error::Conflict)
+}
+
+/// Returns whether this node is a follower that may forward the steps. A socket's writes of presence rows stay here,
+/// because their deletion must follow them in this node's queue of commands.
+fn can_forward(env: &StatementEnv<'_>, steps: &[Step<'_>]) -> bool {
+    let is_follower = env.state.engine.cluster().is_some_and(|cluster| {
+        cluster.leader().map(|leader| leader.member) != Some(cluster.member())
+    });
+    let writes_presence = |step: &Step<'_>| {
+        table_of(step.statement)
+            .and_then(|reference| target(step, reference).ok())
+            .is_some_and(|(table, _)| table.def.options.deletes_on_disconnect)
+    };
+    is_follower
+        && !env.is_forwarded
+        && (env.meta.presence.is_none() || !steps.iter().any(writes_presence))
 }
 
 /// Runs the steps and discards their writes, for a transaction that ends with ROLLBACK.

@@ -12,7 +12,7 @@ use kalam_store::index::{VALUES_BYTES_MAX, values_of};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold_tier};
 
-use super::{COMMAND_ENTRIES, Worker, mark_running, record_outcome};
+use super::{COMMAND_ENTRIES, Worker, is_interruption, mark_running, record_outcome};
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::job::{Job, JobStatus};
@@ -32,7 +32,7 @@ pub(super) struct Build {
 
 impl Worker {
     pub(super) fn start_build(&self, table: &Table, def: &IndexDef) -> Result<Build, Error> {
-        let job = self.job_of(table, def)?;
+        let job = self.job_of(&table.def.id, def)?;
         mark_running(&job);
         Ok(Build {
             job,
@@ -45,7 +45,8 @@ impl Worker {
     }
 
     /// Runs an index build, and returns it if it has to wait for a storage. If the build fails or its job is killed,
-    /// the index is dropped, so that no half-built index remains.
+    /// the index is dropped, so that no half-built index remains. An interrupted build keeps the index for the next
+    /// leader.
     pub(super) fn build(&self, def: &IndexDef, mut build: Build) -> Result<Option<Build>, Error> {
         let (job, table, index) = (build.job.clone(), def.table, def.number);
         let filled = self.fill(&mut build, def);
@@ -70,6 +71,10 @@ impl Worker {
         let mut dropped = Ok(());
         if let Err(error) = &built {
             self.check_open()?;
+            if is_interruption(error) || job.was_interrupted() {
+                job.fail(&Error::NotLeader);
+                return Err(Error::NotLeader);
+            }
             tracing::warn!(
                 index = def.name,
                 error = error.for_administrators(),

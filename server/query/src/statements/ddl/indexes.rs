@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, Table};
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use kalam_model::{
-    Action, DataType, IndexColumn, IndexDef, IndexNumber, IndexState, TableKind, Timestamp,
+    Action, DataType, IndexColumn, IndexDef, IndexNumber, IndexState, TableId, TableKind, Timestamp,
 };
 use kalam_sql::parse::index::{CreateIndex, IndexStatement};
 use kalam_sql::statement::{IfExists, TableRef};
@@ -17,6 +17,7 @@ use crate::names::table_lookup;
 use crate::output::result::{self, StatementResult};
 use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
+use crate::statements::forwarding;
 use crate::system::indexes;
 
 const COLUMNS_MAX: usize = 16;
@@ -69,9 +70,9 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
         }
         let full_name = format!("{namespace}.{}", index.name);
         match env.state.engine.create_index(&table, index).await {
-            Ok(job) => {
+            Ok(index) => {
                 env.audit("CREATE_INDEX", &full_name, "begun").await?;
-                env.wait_for_job(&job).await?;
+                wait_for_leader(env, &table.def.id, &index).await?;
                 return Ok(env.message(format!("Index '{full_name}' created successfully")));
             }
             // A concurrent statement took the name.
@@ -97,8 +98,7 @@ async fn exists(
         });
     }
     if existing.state == IndexState::Building {
-        env.wait_for_job(&env.state.engine.index_job(table, existing)?)
-            .await?;
+        wait_for_leader(env, &table.def.id, existing).await?;
     }
     let mut message = format!(
         "Index '{}.{}' already exists",
@@ -109,6 +109,31 @@ async fn exists(
             ". Warning: it has a different definition, and the requested index was not created";
     }
     Ok(env.message(message))
+}
+
+/// Waits for the build of an index, which in a cluster runs on the leader.
+async fn wait_for_leader(
+    env: &StatementEnv<'_>,
+    table: &TableId,
+    index: &IndexDef,
+) -> Result<(), Error> {
+    if env.state.engine.cluster().is_some() {
+        forwarding::wait_for_index(env, table, index).await
+    } else {
+        wait_until_built(env, table, index).await
+    }
+}
+
+/// Waits until this node has built an index.
+pub(crate) async fn wait_until_built(
+    env: &StatementEnv<'_>,
+    table: &TableId,
+    index: &IndexDef,
+) -> Result<(), Error> {
+    if let Some(job) = env.state.engine.index_job(table, index)? {
+        env.wait_for_job(&job).await?;
+    }
+    Ok(())
 }
 
 fn definition(table: &Table, statement: &CreateIndex, now: Timestamp) -> Result<IndexDef, Error> {

@@ -76,9 +76,14 @@ async fn complete(
 ) -> Result<(), Error> {
     // List the scopes again, because a user may have written their first row before the column was added.
     let scopes = scopes(env, table, column).await?;
-    let update = Prepared::of(&update_statement(table, column))?;
+    let sql = update_statement(table, column);
+    let update = Prepared::of(&sql)?;
     for scopes in scopes.chunks(CONCURRENT_UPDATES) {
-        let updates = Vec::from_iter(scopes.iter().map(|scope| run_update(env, &update, scope)));
+        let updates = Vec::from_iter(
+            scopes
+                .iter()
+                .map(|scope| run_update(env, &sql, &update, scope)),
+        );
         join_all(updates)
             .await
             .into_iter()
@@ -95,7 +100,12 @@ async fn complete(
 }
 
 /// Runs the update as the owner of the rows, so that `CURRENT_USER()` returns the owner.
-async fn run_update(env: &StatementEnv<'_>, update: &Prepared, scope: &Scope) -> Result<(), Error> {
+async fn run_update(
+    env: &StatementEnv<'_>,
+    sql: &str,
+    update: &Prepared,
+    scope: &Scope,
+) -> Result<(), Error> {
     let caller = match scope {
         Scope::Shared => env.caller.clone(),
         Scope::User(owner) => Caller {
@@ -105,6 +115,7 @@ async fn run_update(env: &StatementEnv<'_>, update: &Prepared, scope: &Scope) ->
     };
     let env = StatementEnv {
         caller: &caller,
+        sql,
         ..env.clone()
     };
     Box::pin(dml::run_one(&env, update, &update.parsed.statement, None)).await?;

@@ -1,0 +1,103 @@
+//! Runs the statements that other nodes of the cluster forward to this node.
+
+use std::time::{Duration, Instant};
+
+use kalam_sql::statement::Statement;
+use tokio::runtime::Handle;
+
+use super::Executor;
+use crate::error::Error;
+use crate::output::result::StatementResult;
+use crate::request::forwarded_call::{
+    ForwardedAction, ForwardedCall, ForwardedResponse, ForwardedStatement,
+};
+use crate::request::statement_env::{RequestMeta, StatementEnv};
+use crate::statements::ddl::indexes;
+use crate::statements::dml::{self, Step};
+use crate::write_set::WriteUnit;
+
+impl Executor {
+    /// Starts to accept forwarded statements, if this node is a cluster member.
+    pub(super) fn serve_forwarded(&self) {
+        let Some(cluster) = self.state.engine.cluster() else {
+            return;
+        };
+        let executor = self.clone();
+        cluster.serve(Handle::current(), move |_, call: ForwardedCall| {
+            let executor = executor.clone();
+            async move { ForwardedResponse::encode(executor.run_forwarded(&call).await) }
+        });
+    }
+
+    async fn run_forwarded(&self, call: &ForwardedCall) -> Result<Vec<StatementResult>, Error> {
+        let deadline = Instant::now() + Duration::from_millis(call.timeout_ms);
+        // The sender has already caught up for this statement, and a leader has every committed entry. The leader may
+        // not have applied all of them yet, though.
+        self.state.engine.catch_up(Duration::ZERO).await?;
+        let mut scripts = Vec::with_capacity(call.statements.len());
+        for ForwardedStatement { namespace, sql, .. } in &call.statements {
+            scripts.push(self.cache.script(namespace, sql, &call.params)?);
+        }
+        let mut steps = Vec::with_capacity(scripts.len());
+        for (forwarded, script) in call.statements.iter().zip(&scripts) {
+            let [prepared] = script.statements.as_slice() else {
+                return Err(Error::internal("a forwarded text is not one statement"));
+            };
+            let statement = match &prepared.parsed.statement {
+                Statement::ExecuteAs { statement, .. } => statement.as_ref(),
+                plain => plain,
+            };
+            steps.push(Step {
+                env: self.forwarded_env(call, forwarded, deadline),
+                prepared,
+                statement,
+            });
+        }
+        let Some(first) = steps.first() else {
+            return Ok(Vec::new());
+        };
+        match &call.action {
+            ForwardedAction::Utility => {
+                Ok(vec![first.env.run_utility_boxed(first.statement).await?])
+            }
+            ForwardedAction::Write(key) => {
+                Box::pin(dml::run(&steps, WriteUnit::OneStatement, Some(key))).await
+            }
+            ForwardedAction::Transaction(key) => {
+                Box::pin(dml::run(&steps, WriteUnit::Transaction, Some(key))).await
+            }
+            ForwardedAction::WaitForIndex { table, index } => {
+                indexes::wait_until_built(&first.env, table, index).await?;
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    fn forwarded_env<'a>(
+        &'a self,
+        call: &'a ForwardedCall,
+        statement: &'a ForwardedStatement,
+        deadline: Instant,
+    ) -> StatementEnv<'a> {
+        StatementEnv {
+            state: &self.state,
+            caller: &statement.caller,
+            namespace: statement.namespace.clone(),
+            sql: &statement.sql,
+            params: &call.params,
+            now: call.now,
+            read_view: None,
+            deadline,
+            result_budget: call.result_budget,
+            meta: RequestMeta {
+                x_request_id: call.x_request_id.as_deref(),
+                client_ip: call.client_ip,
+                rounded: call.rounded.as_ref(),
+                bytes: call.bytes,
+                ..RequestMeta::default()
+            },
+            pending_audit: None,
+            is_forwarded: true,
+        }
+    }
+}

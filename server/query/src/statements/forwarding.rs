@@ -1,0 +1,125 @@
+//! Sends a statement or transaction to another node of the cluster, and returns that node's results or error.
+//!
+//! The receiver never forwards it again. If the leader changes, the sender repeats the call if that is safe.
+
+use std::time::Duration;
+
+use kalam_engine::Error::OutcomeUnknown;
+use kalam_engine::cluster::Target;
+use kalam_model::{ErrorCode, IndexDef, TableId};
+
+use super::dml::Step;
+use crate::error::Error;
+use crate::output::result::StatementResult;
+use crate::request::forwarded_call::{
+    ForwardedAction, ForwardedCall, ForwardedStatement, remaining_ms,
+};
+use crate::request::idempotency::RequestKey;
+use crate::request::statement_env::StatementEnv;
+use crate::write_set::WriteUnit;
+
+/// How long a response may take after the statement's deadline. The receiver awaits an accepted write even then.
+const RESPONSE_GRACE: Duration = Duration::from_secs(15);
+
+/// The maximum number of times that an interrupted call is repeated.
+const REPEATS_MAX: u32 = 20;
+
+/// The pause before an interrupted call is repeated.
+const REPEAT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Runs a DDL or administrative statement on `target`. The call is not repeated, because the statement may not be
+/// idempotent.
+pub(crate) async fn utility(
+    env: &StatementEnv<'_>,
+    target: Target,
+) -> Result<StatementResult, Error> {
+    let statements = vec![ForwardedStatement::of(env)];
+    let call = ForwardedCall::new(env, ForwardedAction::Utility, statements);
+    let result = send(env, target, &call).await?.pop();
+    result.ok_or_else(|| Error::internal("a forwarded statement returned no result"))
+}
+
+/// Runs a write on the leader. A write without an idempotency key gets one, so that the call can be repeated.
+pub(crate) async fn write(
+    env: &StatementEnv<'_>,
+    steps: &[Step<'_>],
+    unit: WriteUnit,
+    key: Option<&RequestKey>,
+) -> Result<Vec<StatementResult>, Error> {
+    tracing::debug!("a contended write is forwarded to the leader");
+    let key = match key {
+        Some(key) => key.clone(),
+        None => RequestKey::random(env.caller)?,
+    };
+    let action = match unit {
+        WriteUnit::OneStatement => ForwardedAction::Write(key),
+        WriteUnit::Transaction => ForwardedAction::Transaction(key),
+    };
+    let statements = Vec::from_iter(steps.iter().map(|step| ForwardedStatement::of(&step.env)));
+    let call = ForwardedCall::new(env, action, statements);
+    match send(env, Target::Leader, &call).await {
+        Err(error) if is_interruption(&error) => {}
+        outcome => return outcome,
+    }
+    // The interrupted call can still commit, so a later error does not prove that nothing was written.
+    let repeated = send_until_complete(env, call).await;
+    repeated.map_err(|_| OutcomeUnknown.into())
+}
+
+/// Waits until the leader has built an index. A new leader builds the index again, so the wait continues there.
+pub(crate) async fn wait_for_index(
+    env: &StatementEnv<'_>,
+    table: &TableId,
+    index: &IndexDef,
+) -> Result<(), Error> {
+    let action = ForwardedAction::WaitForIndex {
+        table: table.clone(),
+        index: index.clone(),
+    };
+    let call = ForwardedCall::new(env, action, vec![ForwardedStatement::of(env)]);
+    match send_until_complete(env, call).await {
+        // That code would tell the client that nothing has happened, but the index exists.
+        Err(error) if error.code() == ErrorCode::LeaderNotAvailable => Err(OutcomeUnknown.into()),
+        outcome => outcome.map(drop),
+    }
+}
+
+/// Sends an idempotent call to the leader, and repeats it after each interruption.
+async fn send_until_complete(
+    env: &StatementEnv<'_>,
+    mut call: ForwardedCall,
+) -> Result<Vec<StatementResult>, Error> {
+    for _ in 0..REPEATS_MAX {
+        call.timeout_ms = remaining_ms(env);
+        match send(env, Target::Leader, &call).await {
+            Err(error) if is_interruption(&error) && remaining_ms(env) > 0 => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(REPEAT_PAUSE).await;
+    }
+    Err(OutcomeUnknown.into())
+}
+
+fn is_interruption(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        ErrorCode::ClusterUnavailable | ErrorCode::ShuttingDown
+    )
+}
+
+/// Sends a call once. Like a local write, a successful call returns only when this node has applied its effects.
+async fn send(
+    env: &StatementEnv<'_>,
+    target: Target,
+    call: &ForwardedCall,
+) -> Result<Vec<StatementResult>, Error> {
+    let Some(cluster) = env.state.engine.cluster() else {
+        return Err(Error::internal("a single node forwarded a statement"));
+    };
+    let deadline = env.deadline + RESPONSE_GRACE;
+    let response = tokio::time::timeout_at(deadline.into(), cluster.call(target, call)).await;
+    let results = response.map_err(|_| OutcomeUnknown)??.decode()?;
+    // The statement has succeeded, so an error here must not fail it.
+    let _ = cluster.catch_up(Duration::ZERO).await;
+    Ok(results)
+}
