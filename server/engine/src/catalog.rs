@@ -13,7 +13,6 @@ use kalam_model::{
     ViewDef,
 };
 use kalam_store::{Layouts, Reader, system_records};
-use tokio::sync::RwLock;
 
 pub use topics::TopicCatalog;
 
@@ -30,14 +29,11 @@ pub struct Table {
     pub history: Vec<Arc<TableDef>>,
     /// The indexes, oldest first, including those that are being built.
     pub indexes: Vec<Arc<IndexDef>>,
-    /// A lock that writes hold shared, and that ALTER holds exclusively while it validates rows. All versions of a
-    /// table share it.
-    pub(crate) gate: Arc<RwLock<()>>,
 }
 
 impl Table {
     /// Creates a table from a non-empty `history`, ordered from the oldest version to the current one.
-    fn new(history: Vec<Arc<TableDef>>, gate: Arc<RwLock<()>>) -> Self {
+    fn new(history: Vec<Arc<TableDef>>) -> Self {
         let def = Arc::clone(history.last().expect("a table has at least one version"));
         let layouts = Arc::new(Layouts::new(
             history
@@ -50,13 +46,12 @@ impl Table {
             layouts,
             history,
             indexes: Vec::new(),
-            gate,
         }
     }
 
     /// Creates a table with a single version.
     pub(crate) fn of(def: TableDef) -> Self {
-        Self::new(vec![Arc::new(def)], Arc::default())
+        Self::new(vec![Arc::new(def)])
     }
 
     /// Returns whether the column is the first column of the primary key or of a ready index.
@@ -81,7 +76,6 @@ impl Table {
             def,
             history,
             indexes: self.indexes.clone(),
-            gate: Arc::clone(&self.gate),
         }
     }
 }
@@ -219,7 +213,7 @@ impl Catalog {
             versions.entry(def.number).or_default().push(Arc::new(def));
         }
         for (_, history) in versions {
-            catalog.put_table(Table::new(history, Arc::default()));
+            catalog.put_table(Table::new(history));
         }
         for indexes in system_records::INDEXES
             .all(reader)?

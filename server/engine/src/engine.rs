@@ -14,12 +14,11 @@ use kalam_model::{
 };
 use kalam_store::cluster_records::Identity;
 use kalam_store::{Slice, Snapshot, Store, system_records};
-use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
 
 pub use key_locks::KeyGuard;
 
 use crate::apply::{self, Applier};
-use crate::catalog::{Catalog, Table};
+use crate::catalog::Catalog;
 use crate::cluster::Cluster;
 use crate::cluster_sockets::ClusterSockets;
 use crate::error::Error;
@@ -259,18 +258,6 @@ impl Engine {
         keys: impl IntoIterator<Item = (&'a Slice, &'a RowKey)>,
     ) -> KeyGuard {
         self.locks.lock(keys).await
-    }
-
-    /// Keeps ALTER from validating the rows of `table` while a write is in flight. Hold the guard from before the write
-    /// is proposed until it completes. Earlier reads need no lock, because `apply` rejects a write for another schema
-    /// version.
-    pub async fn table_gate_read(&self, table: &Table) -> OwnedRwLockReadGuard<()> {
-        Arc::clone(&table.gate).read_owned().await
-    }
-
-    /// Waits for writes in flight and blocks new ones, so that ALTER can validate rows and change the schema.
-    pub async fn table_gate_write(&self, table: &Table) -> OwnedRwLockWriteGuard<()> {
-        Arc::clone(&table.gate).write_owned().await
     }
 
     /// Returns false once a commit or fsync has failed, or the engine is closing.

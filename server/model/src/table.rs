@@ -1,5 +1,6 @@
 //! Definitions of tables and namespaces.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -172,6 +173,10 @@ pub struct TableOptions {
     /// True if a row of a STREAM table is deleted when the WebSocket that inserted it closes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletes_on_disconnect: bool,
+    /// The columns that ALTER TABLE is making NOT NULL. They are nullable, but writes of NULL already fail. This needs
+    /// no new storage format, because a server that ignores the field correctly treats the columns as nullable.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub pending_not_null: BTreeSet<ColumnId>,
 }
 
 impl TableOptions {
@@ -194,6 +199,7 @@ impl Default for TableOptions {
             write_level_is_set: false,
             use_user_storage: false,
             deletes_on_disconnect: false,
+            pending_not_null: BTreeSet::new(),
         }
     }
 }
@@ -248,6 +254,12 @@ impl TableDef {
     #[must_use]
     pub fn position_of(&self, id: ColumnId) -> Option<usize> {
         self.columns.iter().position(|column| column.id == id)
+    }
+
+    /// Returns whether a statement may write NULL to the column.
+    #[must_use]
+    pub fn accepts_null(&self, column: &ColumnDef) -> bool {
+        column.nullable && !self.options.pending_not_null.contains(&column.id)
     }
 
     /// Returns the positions of the primary key columns, in key order.

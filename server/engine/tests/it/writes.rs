@@ -447,7 +447,6 @@ async fn locked_keys_prevent_read_modify_write_conflicts() {
             let slice = Slice::new(table.def.number, &Scope::Shared);
             for _ in 0..20 {
                 let _guard = engine.lock_keys([(&slice, &row_key(1))]).await;
-                let _gate = engine.table_gate_read(&table).await;
                 let (seq, old) = rows(engine.store(), &table, &Scope::Shared).remove(0);
                 let kalam_model::Value::Text(count) = &old.0[1] else {
                     panic!("{old:?}")

@@ -318,8 +318,7 @@ fn finish(results: Vec<WriteResult>, first_seq: SeqId) -> Vec<StatementResult> {
         .collect()
 }
 
-/// Proposes the writes to the engine. It holds the read side of each table's gate (a read-write lock), so that ALTER
-/// TABLE cannot check the existing rows while these writes are in flight.
+/// Proposes the writes to the engine.
 async fn propose(
     env: &StatementEnv<'_>,
     sealed: SealedWrites,
@@ -327,17 +326,10 @@ async fn propose(
     key: Option<(&RequestKey, Slot)>,
 ) -> Result<ApplyResult, Error> {
     let engine = &env.state.engine;
-    let mut tables: BTreeMap<_, &Arc<Table>> = BTreeMap::new();
-    for table in sealed.tables() {
-        tables.insert(table.def.number, table);
-    }
-    let mut gates = Vec::with_capacity(tables.len());
-    for table in tables.values() {
-        gates.push(env.with_deadline(engine.table_gate_read(table)).await?);
-    }
     let presence = env.meta.presence.filter(|_| {
-        tables
-            .values()
+        sealed
+            .tables()
+            .iter()
             .any(|table| table.def.options.deletes_on_disconnect)
     });
     let request = key.map(|(key, slot)| key.record(slot, results));
@@ -354,12 +346,10 @@ async fn propose(
             None => engine.write(command).await?,
         })
     };
-    let applied = match env.pending_audit {
-        Some(pending_audit) => Box::pin(pending_audit.before(engine, write)).await?,
-        None => write.await?,
-    };
-    drop(gates);
-    Ok(applied)
+    match env.pending_audit {
+        Some(pending_audit) => Box::pin(pending_audit.before(engine, write)).await,
+        None => write.await,
+    }
 }
 
 /// Returns `Ok` if a retry may succeed after this rejection, and the client's error otherwise.
@@ -648,7 +638,7 @@ pub(crate) fn apply_assignments(
                 None => return Err(Error::internal("a scan returned too few values")),
             },
         };
-        if value.is_null() && !column.nullable {
+        if value.is_null() && !table.def.accepts_null(column) {
             return Err(Error::NullColumn {
                 column: column.name.clone(),
             });

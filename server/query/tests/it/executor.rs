@@ -8,6 +8,7 @@ mod limits;
 mod literals_and_params;
 pub mod live_queries;
 mod pagination;
+mod pending_not_null;
 mod permissions;
 mod saved_queries;
 mod stream_tables;

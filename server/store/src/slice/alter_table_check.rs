@@ -22,7 +22,6 @@ use crate::{row_codec, stream_table};
 const BATCH_ROWS: usize = 8_192;
 
 /// A search for a matching row in one snapshot. Its methods block.
-#[derive(Clone)]
 pub struct RowSearch {
     pub snapshot: Snapshot,
     pub layouts: Arc<Layouts>,
@@ -32,18 +31,9 @@ pub struct RowSearch {
 }
 
 impl RowSearch {
-    /// Searches only the segments. This may read files, so it runs before writers are blocked.
-    pub fn finds_early(&self) -> Result<bool, Error> {
-        self.finds_cold(None)
-    }
-
-    /// Searches both tiers. Segments that the `early` search already covered are skipped, because segments never gain
-    /// rows.
-    pub fn finds(&self, early: Option<&Self>) -> Result<bool, Error> {
-        let early = early.filter(|early| {
-            Arc::ptr_eq(&early.layouts, &self.layouts) && early.null_column == self.null_column
-        });
-        Ok(self.finds_hot()? || self.finds_cold(early.map(|early| &early.snapshot))?)
+    /// Searches both tiers.
+    pub fn finds(&self) -> Result<bool, Error> {
+        Ok(self.finds_hot()? || self.finds_cold()?)
     }
 
     fn finds_hot(&self) -> Result<bool, Error> {
@@ -73,7 +63,7 @@ impl RowSearch {
         Ok(found)
     }
 
-    fn finds_cold(&self, searched: Option<&Snapshot>) -> Result<bool, Error> {
+    fn finds_cold(&self) -> Result<bool, Error> {
         let mut lister = SliceLister::new(self.layouts.current().number, SlicesWith::Segments);
         loop {
             let page = lister.next_page(&self.snapshot)?;
@@ -82,15 +72,8 @@ impl RowSearch {
             }
             for found in page {
                 let slice = Slice::new(lister.table(), &found.scope);
-                let known = searched
-                    .map(|searched| cold_tier::segments(searched, &slice, SeqRange::ALL))
-                    .transpose()?;
                 for segment in cold_tier::segments(&self.snapshot, &slice, SeqRange::ALL)? {
-                    let is_known = known
-                        .iter()
-                        .flatten()
-                        .any(|known| known.name == segment.name);
-                    if !is_known && self.finds_in(&slice, &segment)? {
+                    if self.finds_in(&slice, &segment)? {
                         return Ok(true);
                     }
                 }

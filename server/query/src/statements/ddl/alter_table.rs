@@ -1,17 +1,19 @@
 //! ALTER TABLE. Each change creates a new schema version, and stored rows keep the version that they were written with.
 
 mod backfill;
+mod not_null;
 
 use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::{DataType, Value};
 use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Action, ColumnId, TableDef, TableKind, WriteCommand};
+use kalam_model::{Action, ColumnDef, ColumnId, TableDef, TableKind};
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef};
 use kalam_sql::{COLUMNS_MAX, coerce};
-use kalam_store::{RowSearch, stream_table};
+use kalam_store::stream_table;
 
+use self::not_null::{NullCheck, Rollback};
 use super::views::dependents;
 use super::{column_definition, require_permission, show_tables, tables};
 use crate::error::Error;
@@ -72,32 +74,35 @@ async fn apply(
     reference: &TableRef,
     change: &AlterTable,
 ) -> Result<Outcome, Error> {
+    let mut rollback = Rollback::default();
+    let outcome = apply_with_retries(env, reference, change, &mut rollback).await;
+    if outcome.is_ok() {
+        rollback.cancel();
+    } else {
+        rollback.run().await;
+    }
+    outcome
+}
+
+async fn apply_with_retries(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    change: &AlterTable,
+    rollback: &mut Rollback,
+) -> Result<Outcome, Error> {
     for _ in 0..ATTEMPTS_MAX {
-        let mut table = tables::target_table(env, reference)?;
-        let mut early = None;
-        // Block writes from the check of the existing rows until the new version is committed.
-        let gate = if may_check_rows(change) {
-            early = check_segments(env, &table, change).await?;
-            let gate = env
-                .with_deadline(env.state.engine.table_gate_write(&table))
-                .await?;
-            table = tables::target_table(env, reference)?;
-            Some(gate)
-        } else {
-            None
-        };
-        let altered = match plan_change(env, &table, change)? {
+        let table = tables::target_table(env, reference)?;
+        let (def, check) = match plan_change(env, &table, change)? {
             PlannedChange::Nothing(message) => return Ok(Outcome::Unchanged(message)),
-            PlannedChange::Changed { def, check } => {
-                check_rows(env, &table, check, early).await?;
-                env.state.engine.alter_table(*def).await
-            }
+            PlannedChange::Changed { def, check } => (*def, check),
         };
-        drop(gate);
+        let altered = match check {
+            Some(check) => not_null::alter(env, &table, def, check, rollback).await,
+            None => env.state.engine.alter_table(def).await.map_err(Error::from),
+        };
         match altered {
-            Ok(table) => return Ok(Outcome::Altered(table)),
-            Err(kalam_engine::Error::Conflict) => {}
-            Err(error) => return Err(error.into()),
+            Err(Error::Engine(kalam_engine::Error::Conflict)) => {}
+            altered => return altered.map(Outcome::Altered),
         }
     }
     Err(Error::Conflict)
@@ -109,33 +114,8 @@ enum PlannedChange {
     Nothing(String),
     Changed {
         def: Box<TableDef>,
-        check: RowCheck,
+        check: Option<NullCheck>,
     },
-}
-
-/// A condition that the existing rows must satisfy.
-enum RowCheck {
-    None,
-    /// The table must be empty, because a NOT NULL column is added without a value for existing rows.
-    NoRows {
-        column: String,
-    },
-    NoNulls {
-        column: ColumnId,
-        name: String,
-    },
-}
-
-fn may_check_rows(change: &AlterTable) -> bool {
-    match change {
-        AlterTable::AddColumn { column, .. } => !column.nullable,
-        AlterTable::ModifyColumn { nullable, .. } => *nullable == Some(false),
-        AlterTable::SetNullable { nullable, .. } => !nullable,
-        AlterTable::DropColumn { .. }
-        | AlterTable::RenameColumn { .. }
-        | AlterTable::SetDefault { .. }
-        | AlterTable::SetOptions(_) => false,
-    }
 }
 
 /// Returns a copy of the table's definition with the next schema version, ready to be modified.
@@ -153,6 +133,14 @@ fn plan_change(
 ) -> Result<PlannedChange, Error> {
     let mut def = next_version(env, table);
     let check = match change {
+        AlterTable::AddColumn { column, .. } if is_half_added(env, &def, column)? => {
+            set_nullable(table, &mut def, &column.name, false)?.map(|check| NullCheck {
+                violation: Error::NoValueForRows {
+                    column: column.name.clone(),
+                },
+                ..check
+            })
+        }
         AlterTable::AddColumn { column, if_exists } => {
             if def.column_index(&column.name).is_some() {
                 return match if_exists {
@@ -173,7 +161,7 @@ fn plan_change(
                 return Ok(PlannedChange::Nothing(format!("Column '{name}' not found")));
             }
             drop_column(table, &mut def, name)?;
-            RowCheck::None
+            None
         }
         AlterTable::ModifyColumn {
             name,
@@ -184,7 +172,7 @@ fn plan_change(
             modify_column(env, table, &mut def, name, *data_type, *max_chars)?;
             match nullable {
                 Some(nullable) => set_nullable(table, &mut def, name, *nullable)?,
-                None => RowCheck::None,
+                None => None,
             }
         }
         AlterTable::RenameColumn { from, to } => {
@@ -197,7 +185,7 @@ fn plan_change(
                 });
             }
             def.columns[index].name.clone_from(to);
-            RowCheck::None
+            None
         }
         AlterTable::SetNullable { name, nullable } => {
             set_nullable(table, &mut def, name, *nullable)?
@@ -210,11 +198,11 @@ fn plan_change(
                 }
                 None => def.columns[index].default = None,
             }
-            RowCheck::None
+            None
         }
         AlterTable::SetOptions(options) => {
             set_options(env, &mut def, options)?;
-            RowCheck::None
+            None
         }
     };
     Ok(PlannedChange::Changed {
@@ -223,12 +211,25 @@ fn plan_change(
     })
 }
 
+/// Returns whether the table has the column, but an earlier ADD COLUMN has not finished making it NOT NULL.
+fn is_half_added(env: &StatementEnv<'_>, def: &TableDef, new: &NewColumn) -> Result<bool, Error> {
+    let Some(existing) = def.column_index(&new.name).map(|index| &def.columns[index]) else {
+        return Ok(false);
+    };
+    let finished = ColumnDef {
+        nullable: false,
+        ..existing.clone()
+    };
+    Ok(def.options.pending_not_null.contains(&existing.id)
+        && column_definition::define(env, existing.id, new)? == finished)
+}
+
 /// Adds a column to `def`. Existing rows get the default as evaluated now, unless the default needs a backfill.
 fn add_column(
     env: &StatementEnv<'_>,
     def: &mut TableDef,
     new: &NewColumn,
-) -> Result<RowCheck, Error> {
+) -> Result<Option<NullCheck>, Error> {
     check_new_identifier(&new.name)?;
     if def.columns.len() >= COLUMNS_MAX {
         return Err(Error::definition(
@@ -240,13 +241,12 @@ fn add_column(
     if !backfill::is_needed(&column)? {
         column.initial = column_definition::default_value(env, &column)?;
     }
-    let check = if !column.nullable && column.initial.is_null() {
-        RowCheck::NoRows {
+    let check = (!column.nullable && column.initial.is_null()).then(|| NullCheck {
+        column: column.id,
+        violation: Error::NoValueForRows {
             column: column.name.clone(),
-        }
-    } else {
-        RowCheck::None
-    };
+        },
+    });
     def.next_column = ColumnId(def.next_column.0 + 1);
     def.columns.push(column);
     Ok(check)
@@ -275,7 +275,8 @@ fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Erro
             "a table needs at least one column",
         ));
     }
-    def.columns.remove(index);
+    let dropped = def.columns.remove(index);
+    def.options.pending_not_null.remove(&dropped.id);
     Ok(())
 }
 
@@ -323,7 +324,7 @@ fn set_nullable(
     def: &mut TableDef,
     name: &str,
     nullable: bool,
-) -> Result<RowCheck, Error> {
+) -> Result<Option<NullCheck>, Error> {
     let index = dml_plan::column(name, table)?;
     let id = def.columns[index].id;
     if nullable && def.is_key(id) {
@@ -332,13 +333,15 @@ fn set_nullable(
         });
     }
     let was = std::mem::replace(&mut def.columns[index].nullable, nullable);
-    if was && !nullable {
-        return Ok(RowCheck::NoNulls {
-            column: id,
-            name: name.to_owned(),
-        });
+    if nullable {
+        def.options.pending_not_null.remove(&id);
     }
-    Ok(RowCheck::None)
+    Ok((was && !nullable).then(|| NullCheck {
+        column: id,
+        violation: Error::NullsPresent {
+            column: name.to_owned(),
+        },
+    }))
 }
 
 fn set_options(env: &StatementEnv<'_>, def: &mut TableDef, new: &NewOptions) -> Result<(), Error> {
@@ -363,75 +366,4 @@ fn set_options(env: &StatementEnv<'_>, def: &mut TableDef, new: &NewOptions) -> 
     }
     def.options = options;
     Ok(())
-}
-
-impl RowCheck {
-    /// Returns a search for rows that violate the check in the current table, and the error to report if it finds one.
-    fn search(self, env: &StatementEnv<'_>, table: &Table) -> Option<(RowSearch, Error)> {
-        let (null_column, error) = match self {
-            Self::None => return None,
-            Self::NoRows { column } => (None, Error::NoValueForRows { column }),
-            Self::NoNulls { column, name } => (
-                table
-                    .def
-                    .columns
-                    .iter()
-                    .position(|other| other.id == column),
-                Error::NullsPresent { column: name },
-            ),
-        };
-        let search = RowSearch {
-            snapshot: env.state.engine.snapshot(),
-            layouts: Arc::clone(&table.layouts),
-            null_column,
-            now: env.now,
-        };
-        Some((search, error))
-    }
-}
-
-/// Checks the cold tier before writes are blocked, because reading from a bucket can be slow.
-async fn check_segments(
-    env: &StatementEnv<'_>,
-    table: &Table,
-    change: &AlterTable,
-) -> Result<Option<RowSearch>, Error> {
-    let PlannedChange::Changed { check, .. } = plan_change(env, table, change)? else {
-        return Ok(None);
-    };
-    let Some((search, error)) = check.search(env, table) else {
-        return Ok(None);
-    };
-    let early = search.clone();
-    if env.blocking(move || search.finds_early()).await? {
-        Err(error)
-    } else {
-        Ok(Some(early))
-    }
-}
-
-/// Checks the unexpired rows of every scope, except for those that the search `early` has already checked.
-async fn check_rows(
-    env: &StatementEnv<'_>,
-    table: &Table,
-    check: RowCheck,
-    early: Option<RowSearch>,
-) -> Result<(), Error> {
-    if !matches!(check, RowCheck::None) {
-        // A write whose client disconnected has released the table's gate (the lock that blocks writes), but may still
-        // be queued. An empty write waits until it has been applied.
-        let last = WriteCommand {
-            time: env.now,
-            ..WriteCommand::default()
-        };
-        env.state.engine.write(last).await?;
-    }
-    let Some((search, error)) = check.search(env, table) else {
-        return Ok(());
-    };
-    if env.blocking(move || search.finds(early.as_ref())).await? {
-        Err(error)
-    } else {
-        Ok(())
-    }
 }

@@ -441,7 +441,7 @@ fn value_error(source: kalam_sql::Error, index: usize) -> Error {
 
 fn check_nulls(table: &Table, rows: &[Row]) -> Result<(), Error> {
     for (column_index, column) in table.def.columns.iter().enumerate() {
-        if !column.nullable && rows.iter().any(|row| row.0[column_index].is_null()) {
+        if !table.def.accepts_null(column) && rows.iter().any(|row| row.0[column_index].is_null()) {
             return Err(Error::NullColumn {
                 column: column.name.clone(),
             });

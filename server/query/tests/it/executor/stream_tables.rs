@@ -4,7 +4,8 @@ use std::pin::pin;
 
 use futures::FutureExt as _;
 use kalam_link_core::{ErrorCode, Role, SeqId};
-use kalam_model::{Namespace, TableId, Timestamp};
+use kalam_model::{Namespace, Row, Scope, TableId, Timestamp, Value};
+use kalam_store::Slice;
 
 use crate::support::database::{Db, caller};
 use crate::support::requests::{alice, code, root};
@@ -123,21 +124,27 @@ async fn expired_rows_are_hidden_immediately() {
         .await;
 }
 
-/// The INSERT waits for an ALTER here. It could equally wait for a long query earlier in its request.
+/// The INSERT waits for the key lock of its transaction here. It could equally wait for a long query earlier in its request.
 #[tokio::test]
 async fn the_ttl_starts_at_the_write_and_not_at_the_start_of_the_statement() {
     let db = streams().await;
     let root = root();
-    let id = TableId::new(Namespace::default_namespace(), "own").unwrap();
+    db.run(&root, "CREATE SHARED TABLE t (id INT PRIMARY KEY)")
+        .await;
+    db.run(&root, "INSERT INTO t VALUES (1)").await;
+    let id = TableId::new(Namespace::default_namespace(), "t").unwrap();
     let table = db.engine.catalog().table(&id).cloned().unwrap();
-    let gate = db.engine.table_gate_write(&table).await;
-    let mut insert = pin!(db.run(&root, "INSERT INTO own VALUES (1, 1)"));
+    let slice = Slice::new(table.def.number, &Scope::Shared);
+    let key = table.layouts.key_of(&Row(vec![Value::Int(1)])).unwrap();
+    let lock = db.engine.lock_keys([(&slice, &key)]).await;
+    let sql = "BEGIN; INSERT INTO own VALUES (1, 1); DELETE FROM t WHERE id = 1; COMMIT";
+    let mut insert = pin!(db.run(&root, sql));
     assert!(insert.as_mut().now_or_never().is_none());
     let begun_ms = Timestamp::now().unix_ms();
     while Timestamp::now().unix_ms() <= begun_ms {
         std::thread::yield_now();
     }
-    drop(gate);
+    drop(lock);
     insert.await;
     let rows = db.rows(&root, "SELECT _seq FROM own").await;
     let seq = rows.trim_matches(|char: char| !char.is_ascii_digit());

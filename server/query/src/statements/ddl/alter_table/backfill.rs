@@ -137,7 +137,7 @@ async fn scopes(
             null_column: None,
             now: env.now,
         };
-        if env.blocking(move || search.finds(None)).await? {
+        if env.blocking(move || search.finds()).await? {
             return reject("the rows of a STREAM table cannot be updated");
         }
         return Ok(Vec::new());
