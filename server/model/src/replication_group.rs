@@ -14,6 +14,12 @@ pub const SLOTS: u16 = 1_024;
 #[serde(transparent)]
 pub struct Slot(pub u16);
 
+impl Slot {
+    /// An extra slot that holds no rows. A cluster uses it for the request records that belong to no user's slice, so
+    /// that they are always in the group of the shared slices.
+    pub const SHARED_REQUESTS: Self = Self(SLOTS);
+}
+
 /// The id of a group, which is a unit of data with its own order of commands. A single node has the meta group and one
 /// data group that owns every slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

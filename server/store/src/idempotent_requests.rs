@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use kalam_link_core::UserId;
-use kalam_model::{RequestRecord, SLOTS, Slot, Timestamp, WriteOutcome, versioned_msgpack};
+use kalam_model::{RequestRecord, Slot, Timestamp, WriteOutcome, versioned_msgpack};
 use serde::{Deserialize, Serialize};
 
 use crate::db::{Family, Reader};
@@ -66,7 +66,7 @@ pub fn put(batch: &mut Batch, request: &RequestRecord, time: Timestamp, outcome:
 /// Deletes up to [`PURGE_KEYS_MAX`] requests older than `before`, and returns the number deleted.
 pub fn purge(batch: &mut Batch, before: Timestamp) -> Result<usize, Error> {
     let mut old = Vec::new();
-    for slot in (0..SLOTS).map(Slot) {
+    for slot in all_slots() {
         let from = key_encoding::request_time_prefix(slot, Timestamp(i64::MIN));
         let to = key_encoding::request_time_prefix(slot, before);
         batch.scan(Family::Requests, &from..&to, &mut |key, _| {
@@ -91,7 +91,7 @@ pub fn purge(batch: &mut Batch, before: Timestamp) -> Result<usize, Error> {
 /// Returns the slots that have a request by or on behalf of one of the users.
 pub fn slots_of_users(reader: &impl Reader, users: &BTreeSet<UserId>) -> Result<Vec<Slot>, Error> {
     let mut slots = Vec::new();
-    for slot in (0..SLOTS).map(Slot) {
+    for slot in all_slots() {
         if !of_users(reader, slot, users, 1)?.is_empty() {
             slots.push(slot);
         }
@@ -116,6 +116,10 @@ pub fn purge_users(
         batch.delete(Family::Requests, record_key);
     }
     Ok(removed)
+}
+
+fn all_slots() -> impl Iterator<Item = Slot> {
+    (0..=Slot::SHARED_REQUESTS.0).map(Slot)
 }
 
 /// Returns the keys and times of the requests in a slot that were made by or on behalf of the users.

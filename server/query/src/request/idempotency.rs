@@ -7,9 +7,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use kalam_engine::Engine;
 use kalam_link_core::http::QueryResult;
 use kalam_link_core::{Field, SeqId, UserId};
-use kalam_model::{Caller, RequestRecord, Slot};
+use kalam_model::{Caller, RequestRecord, Scope, Slot, TableNumber, slot_of};
 use kalam_store::{Snapshot, idempotent_requests};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -85,9 +86,14 @@ impl RequestKey {
     pub fn stored(
         &self,
         snapshot: &Snapshot,
-        slot: Slot,
+        slots: RequestSlots,
     ) -> Result<Option<(SeqId, Vec<WriteResult>)>, Error> {
-        let Some(stored) = idempotent_requests::get(snapshot, slot, &self.user, &self.id)? else {
+        let find = |slot| idempotent_requests::get(snapshot, slot, &self.user, &self.id);
+        let stored = match (find(slots.current)?, slots.former) {
+            (None, Some(former)) => find(former)?,
+            (found, _) => found,
+        };
+        let Some(stored) = stored else {
             return Ok(None);
         };
         if stored.hash != self.hash {
@@ -121,6 +127,28 @@ impl RequestKey {
     pub fn reused(&self) -> Error {
         let id = self.id.split(POSITION_SEPARATOR).next().unwrap_or_default();
         Error::RequestReused { id: id.to_owned() }
+    }
+}
+
+/// The slots in which the record of a request can be.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestSlots {
+    /// The slot for a new record.
+    pub current: Slot,
+    /// The slot of a record from before a single node became a cluster, or the reverse.
+    former: Option<Slot>,
+}
+
+impl RequestSlots {
+    /// Returns the slots of a request from the first slice that it writes, if it writes any.
+    pub fn new(engine: &Engine, first: Option<(TableNumber, &Scope)>) -> Self {
+        let slot = first.map_or(Slot(0), |(table, scope)| slot_of(table, scope));
+        let (current, former) = match first {
+            Some((_, Scope::User(_))) => (slot, None),
+            _ if engine.cluster().is_some() => (Slot::SHARED_REQUESTS, Some(slot)),
+            _ => (slot, Some(Slot::SHARED_REQUESTS)),
+        };
+        Self { current, former }
     }
 }
 

@@ -22,9 +22,7 @@ use std::time::Duration;
 
 use kalam_engine::{KeyGuard, Table};
 use kalam_link_core::{SeqId, UserId, Value};
-use kalam_model::{
-    ApplyResult, Rejection, Row, RowKey, Scope, Slot, Timestamp, WriteCommand, slot_of,
-};
+use kalam_model::{ApplyResult, Rejection, Row, RowKey, Scope, Slot, Timestamp, WriteCommand};
 use kalam_sql::statement::{Statement, TableRef};
 use kalam_sql::{Expr, RowValues};
 use kalam_store::Slice;
@@ -38,7 +36,7 @@ use crate::output::result::StatementResult;
 use crate::prepared::dml_plan::{self, PlanKind, TablePlan, ValueSource};
 use crate::prepared::row_projection::{RowProjection, RowSeq};
 use crate::prepared::statement_cache::Prepared;
-use crate::request::idempotency::{RequestKey, WriteResult};
+use crate::request::idempotency::{RequestKey, RequestSlots, WriteResult};
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::{
     KeyDependency, OldRows, PendingRowId, SealedWrites, WriteBudget, WriteSet, WriteUnit,
@@ -196,16 +194,18 @@ pub(crate) async fn run(
     let (env, engine) = (&first.env, &first.env.state.engine);
     let socket_key = key_for_socket(steps, key);
     let key = socket_key.as_ref().or(key);
-    let slot = match key {
-        Some(key) => {
-            let slot = first_slot(steps, unit)?;
-            if let Some((first_seq, results)) = key.stored(&engine.snapshot(), slot)? {
-                return Ok(finish(results, first_seq));
-            }
-            slot
-        }
-        None => Slot(0),
+    let request = match key {
+        Some(key) => Some((key, request_slots(env, steps, unit)?)),
+        None => None,
     };
+    let stored = || {
+        request.map_or(Ok(None), |(key, slots)| {
+            key.stored(&engine.snapshot(), slots)
+        })
+    };
+    if let Some((first_seq, results)) = stored()? {
+        return Ok(finish(results, first_seq));
+    }
     let (mut locks, mut old_rows) = (Locks::default(), OldRows::Cold);
     let (attempts_max, immediate_attempts) = match engine.cluster() {
         Some(_) => (CLUSTER_ATTEMPTS_MAX, CLUSTER_ATTEMPTS_MAX),
@@ -224,8 +224,8 @@ pub(crate) async fn run(
         let pending_results = match evaluated {
             Ok(pending_results) => pending_results,
             // An earlier attempt of the same request may have committed in the meantime.
-            Err(error) => match key.map(|key| key.stored(&engine.snapshot(), slot)) {
-                Some(Ok(Some((first_seq, results)))) => return Ok(finish(results, first_seq)),
+            Err(error) => match stored() {
+                Ok(Some((first_seq, results))) => return Ok(finish(results, first_seq)),
                 _ => return Err(error),
             },
         };
@@ -246,7 +246,8 @@ pub(crate) async fn run(
         if sealed.writes.is_empty() && key.is_none() {
             return Ok(finish(results, SeqId::ZERO));
         }
-        match propose(env, sealed, &results, key.map(|key| (key, slot))).await? {
+        let record = request.map(|(key, slots)| (key, slots.current));
+        match propose(env, sealed, &results, record).await? {
             ApplyResult::Written(outcome) => return Ok(finish(results, outcome.first_seq)),
             ApplyResult::Replayed {
                 outcome,
@@ -515,16 +516,21 @@ fn target(step: &Step<'_>, reference: &TableRef) -> Result<(Arc<Table>, Scope), 
     Ok((Arc::clone(table), scope))
 }
 
-/// Returns the slot of the first write, which is where the response to an idempotent request is stored.
-fn first_slot(steps: &[Step<'_>], unit: WriteUnit) -> Result<Slot, Error> {
+/// Returns the slots for the response to an idempotent request, which depend on the first write.
+fn request_slots(
+    env: &StatementEnv<'_>,
+    steps: &[Step<'_>],
+    unit: WriteUnit,
+) -> Result<RequestSlots, Error> {
+    let engine = &env.state.engine;
     for (index, step) in steps.iter().enumerate() {
         if let Some(reference) = table_of(step.statement) {
             let (table, scope) = target(step, reference)
                 .map_err(|error| transaction::with_step_number(error, unit, index))?;
-            return Ok(slot_of(table.def.number, &scope));
+            return Ok(RequestSlots::new(engine, Some((table.def.number, &scope))));
         }
     }
-    Ok(Slot(0))
+    Ok(RequestSlots::new(engine, None))
 }
 
 /// Returns an idempotency key that is valid only on the request's socket, if the steps insert presence rows and write

@@ -80,3 +80,26 @@ fn i8_request_ids_are_separate_for_each_user() {
         None
     );
 }
+
+#[test]
+fn the_slot_of_shared_requests_is_purged_and_erased() {
+    let store = Store::open_in_memory().unwrap();
+    commit(&store, |batch| {
+        for (user, time) in [("ann", 100), ("bob", 200)] {
+            let request = RequestRecord {
+                slot: Slot::SHARED_REQUESTS,
+                ..record(user, "r1")
+            };
+            put(batch, &request, Timestamp(time), WriteOutcome::default());
+        }
+    });
+    commit(&store, |batch| {
+        assert_eq!(purge(batch, Timestamp(200)).unwrap(), 1)
+    });
+    let bob = BTreeSet::from([UserId::new("bob").unwrap()]);
+    let slots = slots_of_users(&store.snapshot(), &bob).unwrap();
+    assert_eq!(slots, [Slot::SHARED_REQUESTS]);
+    commit(&store, |batch| {
+        assert_eq!(purge_users(batch, slots[0], &bob).unwrap(), 1)
+    });
+}
