@@ -1,11 +1,12 @@
-//! Runs `tests/sql/**/*.slt` over HTTP against one server.
+//! Runs `tests/sql/**/*.slt` over HTTP against a single node, and against a follower of a cluster.
 //!
 //! - Each file starts in its own empty namespace, `slt_<path>`.
 //! - Records run as root. `connection NAME` runs the next record as the user NAME, who is created on first use. A name
 //!   that starts with `service` or `dba` gets that role, and any other name gets the role `user`.
 //! - A final line `-- params: […]` supplies parameters.
 //! - Errors are matched by code.
-//! - Every file runs in each [`Mode`], and must produce the same results.
+//! - Every file runs in each [`Mode`], and must produce the same results. On the follower it runs in one mode, or in
+//!   all of them with `KALAMDB_LONG_TESTS=1`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -46,7 +47,7 @@ pub(crate) fn files() -> Vec<(PathBuf, Vec<SqlRecord>)> {
 }
 
 /// The storage state and execution path under which the files run.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Hot,
     /// Rows stay hot, and every query except a primary key lookup goes through the planner.
@@ -56,6 +57,12 @@ enum Mode {
     /// rows behind.
     Mixed,
     Compacted,
+}
+
+impl Mode {
+    fn settings(self) -> Vec<(&'static str, &'static str)> {
+        Vec::from_iter((self == Self::Planned).then_some(("KALAMDB_LIMITS_DIRECT_ROWS_MAX", "0")))
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,9 +90,30 @@ async fn sql_behaves_the_same_through_the_planner() {
     check(Mode::Planned).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sql_behaves_the_same_on_a_follower() {
+    let mut modes = vec![Mode::Mixed];
+    if std::env::var_os("KALAMDB_LONG_TESTS").is_some() {
+        modes.extend([Mode::Hot, Mode::Planned, Mode::Flushed, Mode::Compacted]);
+    }
+    for mode in modes {
+        let mut settings = mode.settings();
+        // An election would fail a STORAGE statement, or turn the follower into the leader.
+        settings.push(("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"));
+        let [leader, follower, other] = TestNode::start_cluster(&settings).await;
+        check_on(follower, mode).await;
+        other.stop().await;
+        leader.stop().await;
+    }
+}
+
 async fn check(mode: Mode) {
-    let setting = (mode == Mode::Planned).then_some(("KALAMDB_LIMITS_DIRECT_ROWS_MAX", "0"));
-    let node = Arc::new(TestNode::start_with(setting.as_slice()).await);
+    check_on(TestNode::start_with(&mode.settings()).await, mode).await;
+}
+
+/// Runs all files, and stops the node.
+async fn check_on(node: TestNode, mode: Mode) {
+    let node = Arc::new(node);
     let mut failures = Vec::new();
     for (path, records) in files() {
         let namespace = namespace_of(&path);
@@ -95,7 +123,7 @@ async fn check(mode: Mode) {
     }
     assert!(
         failures.is_empty(),
-        "{} records failed:\n\n{}",
+        "{} records failed in the mode {mode:?}:\n\n{}",
         failures.len(),
         failures.join("\n\n")
     );
