@@ -3,6 +3,7 @@
 mod accept_header;
 pub(crate) mod auth;
 mod client_ip;
+mod cluster_health;
 pub(crate) mod cors;
 mod drain_body;
 mod error;
@@ -179,6 +180,7 @@ fn documented_routes(
         .merge(
             OpenApiRouter::new()
                 .routes(routes!(sql::run))
+                .routes(routes!(cluster_health::show))
                 .with_state(sql.clone()),
         )
         .merge(

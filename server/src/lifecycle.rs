@@ -29,7 +29,7 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::http::serve::Server;
 use crate::http::{self, Exposure};
-use crate::metrics::{Metrics, Sampler};
+use crate::metrics::{Metrics, Sampler, system_info};
 use crate::secret_files;
 use crate::shutdown::Lifecycle;
 
@@ -138,7 +138,7 @@ impl Node {
         };
         let metrics = Arc::new(Metrics::new());
         let lifecycle = Lifecycle::default();
-        let facts = server_facts(config, started_at);
+        let facts = server_facts(config, address, started_at);
         let housekeeping = tokio::spawn(run_housekeeping(
             Sampler::new(
                 facts.metrics.clone(),
@@ -291,7 +291,7 @@ fn limits(config: &Config) -> Limits {
 
 /// Collects the server information that system tables such as `system.settings` show. The entries' secrets are already
 /// redacted.
-fn server_facts(config: &Config, started_at: Timestamp) -> ServerFacts {
+fn server_facts(config: &Config, address: SocketAddr, started_at: Timestamp) -> ServerFacts {
     let row = |entry: crate::config::Entry| SettingRow {
         name: entry.path.to_owned(),
         value: entry.value.unwrap_or_default(),
@@ -307,6 +307,9 @@ fn server_facts(config: &Config, started_at: Timestamp) -> ServerFacts {
     ServerFacts {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started_at,
+        url: format!("http://{address}"),
+        hostname: system_info::hostname(),
+        machine_memory_bytes: system_info::machine_memory_bytes(),
         settings: config.entries().into_iter().map(row).collect(),
         log: crate::logging::RECENT.clone(),
         metrics: RingBuffer::default(),

@@ -3,7 +3,9 @@
 //!
 //! The recorder belongs to a node rather than the process, so several nodes in one process have separate metrics.
 
+mod raft;
 mod sampler;
+pub(crate) mod system_info;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,7 +31,7 @@ const SECONDS_BUCKETS: [f64; 14] = [
 ];
 
 /// The values of the `route` label. A request that matches no route is counted as `none`.
-const ROUTES: [&str; 20] = [
+const ROUTES: [&str; 21] = [
     "/livez",
     "/readyz",
     "/health",
@@ -44,6 +46,7 @@ const ROUTES: [&str; 20] = [
     "/v1/api/auth/me",
     "/v1/api/auth/status",
     "/v1/api/auth/setup",
+    "/v1/api/cluster/health",
     "/v1/api/sql",
     "/v1/api/topics/consume",
     "/v1/api/topics/ack",
@@ -228,7 +231,11 @@ impl Metrics {
     /// Renders the body of `/metrics`.
     pub(crate) fn render(&self, engine: &Engine) -> String {
         with_local_recorder(&self.recorder, || self.measure(engine));
-        self.handle.render()
+        let mut text = self.handle.render();
+        if let Some(cluster) = engine.cluster() {
+            raft::render(&cluster.status(), &mut text);
+        }
+        text
     }
 
     /// Updates the gauges that are read at scrape time.
@@ -258,7 +265,7 @@ impl Metrics {
         set("kalamdb_store_stream_rows_estimate", store.stream_rows);
         set("kalamdb_store_tombstones_estimate", store.tombstones);
         set("kalamdb_store_snapshots", store.snapshots);
-        if let Some(bytes) = resident_bytes() {
+        if let Some(bytes) = system_info::resident_bytes() {
             set("process_resident_memory_bytes", bytes);
         }
     }
@@ -372,18 +379,4 @@ fn describe() {
         "kalamdb_accepting_writes",
         "1 while the storage accepts writes"
     );
-}
-
-/// Returns the resident set size of the process.
-#[cfg(target_os = "linux")]
-fn resident_bytes() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kilobytes: u64 = line.trim().trim_end_matches("kB").trim().parse().ok()?;
-    Some(kilobytes * 1_024)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn resident_bytes() -> Option<u64> {
-    None
 }

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use kalam_model::MemberId;
+use kalam_store::Snapshot;
 use serde::{Deserialize, Serialize};
 
 pub use call::{Call, CallHandler, Target};
@@ -32,6 +33,12 @@ pub struct Term(pub u64);
 pub struct Leader {
     pub member: MemberId,
     pub term: Term,
+}
+
+/// The state of this node as of a log entry that contains `MemberCommand::Mark`.
+pub struct MarkedSnapshot {
+    pub log_index: u64,
+    pub snapshot: Snapshot,
 }
 
 /// This node's view of its cluster. The futures need no particular runtime, so threads may block on them.
@@ -76,6 +83,9 @@ pub trait Cluster: Send + Sync {
 
     /// Starts an election with Pre-Vote, which has no effect while a majority hears from a leader.
     fn start_election(&self) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// Returns the snapshot that was pinned for a recently applied `MemberCommand::Mark`, and releases the pin.
+    fn take_marked_snapshot(&self, token: u64) -> Option<MarkedSnapshot>;
 
     /// Deletes as much of this node's applied log as possible. A member that needs those entries gets a snapshot.
     fn purge_log(&self) -> BoxFuture<'_, Result<(), Error>>;

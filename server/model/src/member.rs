@@ -10,6 +10,12 @@ use serde::{Deserialize, Serialize};
 /// `apply` raises it, and uses the addition only once the cluster has reached that level.
 pub const CLUSTER_LEVEL: u32 = 1;
 
+/// The maximum number of voters. Further members are learners, which serve reads but do not slow down commits.
+const VOTERS_MAX: usize = 5;
+
+/// The number of voters below which a cluster that has had them does not shrink by itself.
+pub const FAULT_TOLERANT_VOTERS: usize = 3;
+
 /// The random id of a cluster, which keeps nodes of different clusters from talking to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -108,6 +114,15 @@ pub enum MemberCommand {
     RaiseLevel,
     /// Records that a new cluster has all its voters.
     FinishForming,
+    /// Changes nothing, but has every replica pin a snapshot as of this command's log entry, for CLUSTER CHECK.
+    Mark { token: u64 },
+}
+
+/// Returns the number of voters that `members` nodes should have. An even number would tolerate no more failures than
+/// the odd number below it.
+#[must_use]
+pub fn voter_count(members: usize) -> usize {
+    (members.min(VOTERS_MAX).saturating_sub(1) & !1) + 1
 }
 
 /// Returns a `host:port` in the form in which addresses are compared, or `None` if it is not one.

@@ -6,7 +6,7 @@ pub(crate) mod name_suggestions;
 
 use kalam_dialect::Error as DialectError;
 use kalam_link_core::{ErrorCode, ServerError};
-use kalam_model::NameError;
+use kalam_model::{MemberId, NameError};
 
 /// The reason why a statement failed.
 #[derive(Debug, thiserror::Error)]
@@ -164,6 +164,16 @@ pub enum Error {
         state: String,
     },
 
+    // The cluster.
+    #[error("this server is a single node, not a member of a cluster")]
+    SingleNode,
+    #[error("node id {id} is taken: ids are never reused")]
+    NodeIdTaken { id: MemberId },
+    #[error("{address} is already the address of node {owner}")]
+    NodeAddressTaken { address: String, owner: String },
+    #[error("node {id} cannot leave, because it is the last member of the cluster")]
+    LastNode { id: MemberId },
+
     // Transactions.
     #[error("BEGIN without COMMIT or ROLLBACK: nothing was written")]
     UnfinishedTransaction,
@@ -291,6 +301,8 @@ impl Error {
             | Self::IndexedColumn { .. }
             | Self::Backfill { .. }
             | Self::WrongTableType { .. } => ErrorCode::InvalidInput,
+            Self::SingleNode | Self::LastNode { .. } => ErrorCode::InvalidInput,
+            Self::NodeIdTaken { .. } | Self::NodeAddressTaken { .. } => ErrorCode::AlreadyExists,
             Self::TableNotFound { .. } => ErrorCode::TableNotFound,
             Self::NamespaceNotFound { .. } => ErrorCode::NamespaceNotFound,
             Self::UserNotFound { .. }
@@ -364,6 +376,7 @@ impl Error {
             Self::Job { id, .. } => Some(format!(
                 "see SELECT * FROM system.jobs WHERE job_id = '{id}'"
             )),
+            Self::SingleNode => Some("to form a cluster, restart the server with the `cluster` settings".to_owned()),
             Self::Conflict => Some("try again".to_owned()),
             Self::UnsentResponses { .. } => {
                 Some("read the pending responses, then try again".to_owned())

@@ -18,6 +18,7 @@ use kalam_model::{Caller, Namespace, Timestamp};
 use kalam_sql::ExpandedSql;
 use kalam_sql::statement::Statement;
 
+use crate::cluster::overview::ClusterOverview;
 use crate::context::id_generator::IdGenerator;
 use crate::context::server_facts::ServerFacts;
 use crate::error::Error;
@@ -31,8 +32,8 @@ use crate::read;
 use crate::request::idempotency::RequestKey;
 use crate::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
 use crate::statements::{
-    api_keys, cold_tier, ddl, dml, forwarding, kill_query, live_queries, routing, saved_queries,
-    topics, transaction, users,
+    api_keys, cluster, cold_tier, ddl, dml, forwarding, kill_query, live_queries, routing,
+    saved_queries, topics, transaction, users,
 };
 
 /// The outcome of a request: one result per statement, up to the first statement that failed.
@@ -64,6 +65,7 @@ impl Executor {
     pub fn new(engine: Arc<Engine>, limits: Limits, facts: ServerFacts) -> Self {
         let planner = Planner::new(Arc::clone(&engine), limits.clone(), facts);
         planner.serve_system_tables();
+        crate::cluster::node_tasks::serve(&engine, planner.facts());
         let cache = StatementCache::new(limits.statement_cache_bytes);
         let ids = IdGenerator::new(Arc::clone(&engine));
         let unsent = UnsentResponses::new(limits.unsent_answers_bytes);
@@ -122,6 +124,13 @@ impl Executor {
                 .with_original_param_numbers(expanded.as_ref())
                 .to_server_error()
         })
+    }
+
+    /// Describes the nodes of the cluster, as `system.cluster` does. Only administrators may see the result.
+    pub async fn cluster_overview(&self) -> Result<ClusterOverview, ServerError> {
+        let overview =
+            ClusterOverview::gather(&self.state.engine, self.state.planner.facts()).await;
+        overview.map_err(|error| error.to_server_error())
     }
 
     /// Checks the size of the SQL text, and expands array parameters into lists of scalar parameters.
@@ -412,6 +421,7 @@ impl StatementEnv<'_> {
             Statement::Index(statement) => ddl::indexes::run(self, statement).await,
             Statement::Policy(statement) => ddl::policies::run(self, statement).await,
             Statement::Storage(statement) => cold_tier::run(self, statement).await,
+            Statement::Cluster(statement) => Box::pin(cluster::run(self, statement)).await,
             Statement::CreateUser(create) => users::create(self, create).await,
             Statement::AlterUser { user, change } => users::alter(self, user, change).await,
             Statement::DropUser { user, if_exists } => users::remove(self, user, *if_exists).await,

@@ -17,13 +17,11 @@
 //! | `planner` | Plans and runs queries with DataFusion. |
 //! | `names` | Resolves table and view names with the permissions of the caller. |
 //! | `system` | Builds the tables of `system` and `information_schema`. |
+//! | `cluster` | Asks the other nodes of a cluster for their state. |
 //! | `context` | Holds shared state: the read view, running queries and facts about the server. |
 //! | `output` | Encodes results as JSON or Arrow. |
 //! | `limits` | Defines the limits on time, memory and result size. |
 //! | `error` | Defines the error type and translates DataFusion's errors. |
-
-// Proving that a statement's future is `Send` descends through every layer, down to the requests to a bucket.
-#![recursion_limit = "256"]
 
 mod cluster;
 mod context;
@@ -40,6 +38,8 @@ mod statements;
 mod system;
 mod write_set;
 
+pub use cluster::node_report::NodeReport;
+pub use cluster::overview::{ClusterOverview, NodeOverview, NodeStatus};
 pub use context::server_facts::{LogLine, MetricsSample, RingBuffer, ServerFacts, SettingRow};
 pub use error::Error;
 pub use executor::{Executor, Outcome, RowStream};

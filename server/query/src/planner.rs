@@ -42,6 +42,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Sleep;
 use tokio_util::sync::DropGuard;
 
+use crate::cluster::node_ids::own_id;
 use crate::context::read_view::ReadView;
 use crate::context::running_queries::{Registration, RunningQueries};
 use crate::context::server_facts::ServerFacts;
@@ -130,8 +131,10 @@ impl Planner {
         }
     }
 
-    /// Registers the `system.*` tables with the live query engine, so that administrators can subscribe to them.
+    /// Registers the `system.*` tables with the live query engine, so that administrators can subscribe to them,
+    /// and offers this node's rows to the other nodes.
     pub fn serve_system_tables(&self) {
+        system::per_node_rows::serve(&self.shared.engine, &self.shared.queries);
         // Use a weak reference to avoid a cycle: the planner holds the engine, which stores this callback.
         let shared = Arc::downgrade(&self.shared);
         let read = move |name: &str, now| {
@@ -215,6 +218,10 @@ impl Planner {
     /// Returns an empty reservation in the shared query memory pool, to account for a query's output.
     pub fn reservation(&self) -> Result<MemoryReservation, Error> {
         Ok(self.shared.query_engine()?.reservation())
+    }
+
+    pub fn facts(&self) -> &ServerFacts {
+        &self.shared.facts
     }
 
     pub fn queries(&self) -> &RunningQueries {
@@ -319,7 +326,7 @@ impl Planner {
     ) -> Result<PlannedQuery, Error> {
         let engine = self.shared.query_engine()?;
         let handle = engine.handle();
-        let node = self.shared.engine.snowflakes().node();
+        let node = own_id(&self.shared.engine);
         let registration = Arc::new(self.shared.queries.register(node, caller, context));
         let token = registration.token.clone();
         let task_input = PlanningTask {
@@ -369,6 +376,9 @@ impl PlannerState {
             deadline: Instant::now() + Duration::from_millis(self.limits.statement_timeout_ms),
         };
         let engine = self.query_engine()?;
+        // The polling thread has no runtime, and the wait for other nodes needs a timer.
+        let handle = engine.handle();
+        let _runtime = handle.enter();
         let caller = system::live_query_source::reader();
         let state = engine.session(self.engine.policy_cache(), &caller, &context);
         let (rows, _counted) = memory::with_constants(engine.reservation(), || {

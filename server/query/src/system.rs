@@ -4,6 +4,7 @@
 
 pub(crate) mod api_keys;
 mod audit_log;
+pub(crate) mod cluster;
 mod columns;
 pub(crate) mod context;
 mod datatypes;
@@ -16,6 +17,7 @@ pub(crate) mod manifest;
 mod metrics;
 mod namespaces;
 mod paged_table;
+pub(crate) mod per_node_rows;
 pub(crate) mod policies;
 mod queries;
 mod saved_queries;
@@ -60,6 +62,8 @@ struct SystemTable {
 enum Rows {
     /// All rows are built when the statement is planned.
     All(fn(&SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error>),
+    /// Every node builds its own rows when the statement is planned.
+    PerNode(per_node_rows::NodeRows),
     /// Rows are read page by page while the statement runs.
     Pages(fn(&SystemContext<'_>) -> paged_table::OpenPages),
 }
@@ -77,6 +81,8 @@ const TABLES: &[SystemTable] = &[
     information_schema::TABLES,
     api_keys::TABLE,
     audit_log::TABLE,
+    cluster::TABLE,
+    cluster::GROUPS,
     columns::TABLE,
     datatypes::TABLE,
     indexes::TABLE,
@@ -178,8 +184,9 @@ pub(crate) fn source(
     };
     let rows = match &table.rows {
         Rows::Pages(open) => return paged_table::table(table.fields(), open(context)).map(Some),
-        Rows::All(_) if context.is_describing => Vec::new(),
+        Rows::All(_) | Rows::PerNode(_) if context.is_describing => Vec::new(),
         Rows::All(rows) => rows(context)?,
+        Rows::PerNode(rows) => per_node_rows::gather(context, table, *rows)?,
     };
     let (schema, batch) = arrow_conversion::batch_of(&table.fields(), &rows)?;
     Ok(Some(Arc::new(

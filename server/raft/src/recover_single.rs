@@ -82,6 +82,7 @@ async fn apply_log<E: Environment>(
         live: Live::detached(store.clone(), &applier),
         send_queue: Arc::new(SendQueue::new(0)),
         applied: Arc::default(),
+        marked: Arc::default(),
     };
     let mut log = Log::open(environment, store)?;
     let state_machine = StateMachine::start(environment, store, log.clone(), applier, outputs)?;

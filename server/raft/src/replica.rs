@@ -35,13 +35,11 @@ use crate::log::Log;
 use crate::options::ClusterOptions;
 use crate::records::Position;
 use crate::send_queue::SendQueue;
-use crate::state_machine::{Outputs, StateMachine};
+use crate::state_machine::{MarkedSnapshots, Outputs, StateMachine};
 use crate::transport::{Peer, Peers, RaftNetwork, SnapshotTransfers};
 use crate::types::{member_id, node_id};
 use crate::watched::Watched;
 use read_index::Reads;
-
-pub(crate) use membership_plan::voter_count;
 
 /// A running cluster member. It implements the engine's `Proposer` and `Cluster` traits.
 pub struct Replica<E: Environment>(Arc<ReplicaState<E>>);
@@ -65,6 +63,7 @@ pub(crate) struct ReplicaState<E: Environment> {
     resend: Notify,
     reads: Reads,
     applied: Arc<Watched<Option<Position>>>,
+    marked: Arc<MarkedSnapshots>,
     leader: Watched<Option<Leader>>,
     leader_changes: AtomicU64,
     /// The term in which this node leads, once it has applied the entries of all earlier terms.
@@ -110,11 +109,13 @@ impl<E: Environment> Replica<E> {
             Arc::new(SendQueue::new(run)),
             Arc::default(),
         );
+        let marked = Arc::<MarkedSnapshots>::default();
         let outputs = Outputs {
             member,
             live: Arc::clone(&live),
             send_queue: Arc::clone(&send_queue),
             applied: Arc::clone(&applied),
+            marked: Arc::clone(&marked),
         };
         let log = Log::open(&environment, &store)?;
         let state_machine =
@@ -149,6 +150,7 @@ impl<E: Environment> Replica<E> {
             resend: Notify::new(),
             reads: Reads::default(),
             applied,
+            marked,
             leader: Watched::default(),
             leader_changes: AtomicU64::new(0),
             leading_term: Watched::default(),

@@ -4,6 +4,7 @@
 
 mod apply;
 mod install;
+mod marked_snapshots;
 
 use std::io;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use install::{StagedSnapshot, finish_interrupted_install};
+pub(crate) use marked_snapshots::MarkedSnapshots;
 
 use crate::environment::Environment;
 use crate::log::Log;
@@ -46,6 +48,7 @@ pub(crate) struct Outputs {
     pub send_queue: Arc<SendQueue>,
     /// The last entry whose effects are published.
     pub applied: Arc<Watched<Option<Position>>>,
+    pub marked: Arc<MarkedSnapshots>,
 }
 
 /// A job for the `kalam-apply` thread.
@@ -78,6 +81,7 @@ impl<E: Environment> StateMachine<E> {
             applier,
             state,
             outputs,
+            marks: Vec::new(),
         };
         let (work, mut queue) = mpsc::channel::<(Work, oneshot::Sender<_>)>(1);
         environment.spawn_worker("kalam-apply", async move {

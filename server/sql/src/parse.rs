@@ -1,6 +1,7 @@
 //! The parser's entry points. Splits a request into statements and dispatches each one on its leading keywords.
 
 pub mod api_key;
+pub mod cluster;
 pub mod cold_tier;
 pub(crate) mod ddl;
 pub(crate) mod dml;
@@ -325,6 +326,8 @@ fn statement_by_subject(input: &mut TokenReader<'_>) -> Result<Option<Statement>
         Some(Statement::Storage(Box::new(statement)))
     } else if let Some(statement) = api_key::statement(input)? {
         Some(Statement::ApiKey(statement))
+    } else if let Some(statement) = cluster::statement(input)? {
+        Some(Statement::Cluster(statement))
     } else if let Some(statement) = index::statement(input)? {
         Some(Statement::Index(statement))
     } else if let Some(statement) = policy::statement(input)? {

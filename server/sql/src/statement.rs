@@ -7,6 +7,7 @@ use kalam_model::{AccessLevel, FlushPolicy, Impersonation, TableKind, WriteLevel
 use sqlparser::ast;
 
 use crate::parse::api_key::ApiKeyStatement;
+use crate::parse::cluster::ClusterStatement;
 use crate::parse::cold_tier::StorageStatement;
 use crate::parse::index::IndexStatement;
 use crate::parse::policy::PolicyStatement;
@@ -107,6 +108,7 @@ pub enum Statement {
     Policy(PolicyStatement),
     /// Storages, segments and jobs.
     Storage(Box<StorageStatement>),
+    Cluster(ClusterStatement),
 
     // Users.
     CreateUser(CreateUser),

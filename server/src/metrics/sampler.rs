@@ -1,13 +1,14 @@
 //! Samples the load into `system.metrics`, so that the last hour can be inspected without Prometheus.
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use kalam_engine::Engine;
 use kalam_model::Timestamp;
 use kalam_query::{MetricsSample, RingBuffer};
 
-use super::{Metrics, resident_bytes};
+use super::Metrics;
+use super::system_info::{cpu_time, resident_bytes};
 
 /// The producer of `system.metrics` rows. It remembers the previous sample in order to compute rates.
 pub(crate) struct Sampler {
@@ -15,6 +16,7 @@ pub(crate) struct Sampler {
     database: PathBuf,
     sampled_at: Instant,
     rows_written: u64,
+    cpu_time: Option<Duration>,
 }
 
 impl Sampler {
@@ -24,6 +26,7 @@ impl Sampler {
             database,
             sampled_at: Instant::now(),
             rows_written: 0,
+            cpu_time: cpu_time(),
         }
     }
 
@@ -34,6 +37,8 @@ impl Sampler {
             .as_secs_f64()
             .max(1.0);
         let written_before = std::mem::replace(&mut self.rows_written, engine.rows_written());
+        let cpu_times = std::mem::replace(&mut self.cpu_time, cpu_time()).zip(self.cpu_time);
+        let cpu_seconds = cpu_times.map(|(before, now)| now.saturating_sub(before).as_secs_f64());
         let mut latencies = metrics.latencies_us.lock();
         let requests = latencies.len();
         let latency_ms = [0.5, 0.95, 0.99].map(|quantile| {
@@ -50,6 +55,7 @@ impl Sampler {
             sockets: engine.live().connections(),
             memory_bytes: resident_bytes(),
             disk_bytes: dir_bytes(&self.database),
+            cpu_percent: cpu_seconds.map(|used| (used / seconds * 1_000.0).round() / 10.0),
         });
     }
 }

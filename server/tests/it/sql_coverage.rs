@@ -237,6 +237,14 @@ const SUPPORTED: &[&str] = &[
     "STORAGE COMPACT ALL",
     "SYSTEM . JOBS",
     "SYSTEM . MANIFEST",
+    // The cluster.
+    "CLUSTER STATUS",
+    "CLUSTER LIST",
+    "CLUSTER SNAPSHOT",
+    "CLUSTER CHECK",
+    "CLUSTER REBALANCE",
+    "SYSTEM . CLUSTER",
+    "SYSTEM . CLUSTER_GROUPS",
 ];
 
 /// Supported forms that need an object which a record cannot create, such as an open socket. Their records expect the
@@ -247,6 +255,16 @@ const WITHOUT_OBJECT: &[(&str, ErrorCode)] = &[
     ("KILL JOB _", ErrorCode::NotFound),
     ("ALTER STORAGE _ TAKE LEASE", ErrorCode::NotFound),
     ("STORAGE DISCARD _ FILE _", ErrorCode::NotFound),
+    ("CLUSTER LEAVE _", ErrorCode::NotFound),
+    ("CLUSTER TRANSFER LEADER _", ErrorCode::NotFound),
+];
+
+/// Supported forms that would change the cluster on which the records run. Their records expect a permission error, and
+/// `cluster/statements.rs` tests their effects.
+const CHANGING_CLUSTER: &[&str] = &[
+    "CLUSTER JOIN _ RPC _ API _",
+    "CLUSTER STEPDOWN",
+    "CLUSTER TRIGGER ELECTION",
 ];
 
 /// The forms that fail with `UNSUPPORTED`.
@@ -255,15 +273,6 @@ const UNSUPPORTED: &[&str] = &[
     "RESTORE DATABASE FROM _",
     "EXPORT USER DATA FOR _",
     "SHOW BACKUPS",
-    "CLUSTER STATUS",
-    "CLUSTER LIST",
-    "CLUSTER JOIN _ RPC _ API _",
-    "CLUSTER LEAVE _",
-    "CLUSTER SNAPSHOT",
-    "CLUSTER TRANSFER LEADER _",
-    "CLUSTER STEPDOWN",
-    "CLUSTER TRIGGER ELECTION",
-    "CLUSTER REBALANCE",
 ];
 
 /// Forms from older versions, which are rejected with a hint that names their replacement.
@@ -387,6 +396,7 @@ fn every_documented_form_has_a_record() {
     };
     look_for(SUPPORTED, Ok(()));
     look_for(UNSUPPORTED, rejected(ErrorCode::Unsupported));
+    look_for(CHANGING_CLUSTER, rejected(ErrorCode::PermissionDenied));
     look_for(REPLACED, rejected(ErrorCode::InvalidSql));
     for (form, code) in WITHOUT_OBJECT {
         look_for(&[form], rejected(*code));

@@ -80,6 +80,7 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
                 ..member
             }]
         }
+        MemberCommand::Mark { .. } => Vec::new(),
         MemberCommand::RaiseLevel => {
             let joined = members.iter().filter(|member| member.is_joined());
             let level = joined

@@ -63,7 +63,8 @@ impl ColdTier {
         options: &EngineOptions,
     ) -> Result<Self, Error> {
         let (requests, received) = sync_channel(REQUESTS_MAX);
-        let (jobs, closing) = (Arc::<Jobs>::default(), Arc::<AtomicBool>::default());
+        let member = proposer.cluster().map(|cluster| cluster.member());
+        let (jobs, closing) = (Arc::new(Jobs::new(member)), Arc::<AtomicBool>::default());
         let waker = requests.clone();
         state.cold_tier_inbox.listen(move || wake(&waker));
         let handles = ColdTierHandles::new(store.clone(), proposer, state, Arc::clone(&closing))?;

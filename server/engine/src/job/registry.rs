@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kalam_model::{ErrorCode, SeqId, TableId, Timestamp};
+use kalam_model::{ErrorCode, MemberId, SeqId, TableId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -11,6 +11,9 @@ use crate::error::Error;
 
 /// The number of jobs that are kept in the list. It also limits the unfinished jobs that statements may queue.
 const JOBS_MAX: usize = 1_000;
+
+/// The number of random hexadecimal digits in a job id from a cluster. The digits before them are the id of the node.
+const RANDOM_DIGITS: usize = 9;
 
 /// The type of a background job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,19 +173,37 @@ impl Job {
 }
 
 /// The most recent jobs, oldest first.
-#[derive(Default)]
-pub struct Jobs(Mutex<VecDeque<Job>>);
+pub struct Jobs {
+    list: Mutex<VecDeque<Job>>,
+    /// The id of this node, if it is a cluster member.
+    member: Option<MemberId>,
+}
 
 impl Jobs {
+    pub(super) fn new(member: Option<MemberId>) -> Self {
+        Self {
+            list: Mutex::default(),
+            member,
+        }
+    }
+
+    /// Returns the node that a job id from a cluster names.
+    #[must_use]
+    pub fn node_of(id: &str) -> Option<MemberId> {
+        let (_, digits) = id.split_once('-')?;
+        let member = digits.get(..digits.len().checked_sub(RANDOM_DIGITS)?)?;
+        u32::from_str_radix(member, 16).ok().map(MemberId)
+    }
+
     #[must_use]
     pub fn all(&self) -> Vec<JobInfo> {
-        self.0.lock().iter().map(Job::info).collect()
+        self.list.lock().iter().map(Job::info).collect()
     }
 
     /// Cancels a job. It stops within a few thousand rows, and its completed work is not undone.
     pub fn kill(&self, id: &str) -> Result<(), Error> {
         match self
-            .0
+            .list
             .lock()
             .iter()
             .find(|job| job.read(|info| info.id == id))
@@ -196,7 +217,7 @@ impl Jobs {
     /// Fails if too many jobs are unfinished. Automatic jobs skip this check, because each table has at most two.
     pub(super) fn check_capacity(&self) -> Result<(), Error> {
         let unfinished = self
-            .0
+            .list
             .lock()
             .iter()
             .filter(|job| !job.is_finished())
@@ -209,7 +230,7 @@ impl Jobs {
     }
 
     pub(super) fn add(&self, kind: JobKind, parameters: serde_json::Value) -> Result<Job, Error> {
-        Self::push(&mut self.0.lock(), kind, parameters)
+        self.push(&mut self.list.lock(), kind, parameters)
     }
 
     /// Returns the job with these parameters, and creates it if it does not exist or was interrupted.
@@ -218,18 +239,19 @@ impl Jobs {
         kind: JobKind,
         parameters: serde_json::Value,
     ) -> Result<Job, Error> {
-        let mut jobs = self.0.lock();
+        let mut jobs = self.list.lock();
         match jobs
             .iter()
             .filter(|job| !job.was_interrupted())
             .find(|job| job.read(|info| info.kind == kind && info.parameters == parameters))
         {
             Some(job) => Ok(job.clone()),
-            None => Self::push(&mut jobs, kind, parameters),
+            None => self.push(&mut jobs, kind, parameters),
         }
     }
 
     fn push(
+        &self,
         jobs: &mut VecDeque<Job>,
         kind: JobKind,
         parameters: serde_json::Value,
@@ -240,8 +262,12 @@ impl Jobs {
         {
             jobs.remove(oldest_finished);
         }
+        let digits = match self.member {
+            Some(member) => format!("{:03x}{:09x}", member.0, random >> (64 - 4 * RANDOM_DIGITS)),
+            None => format!("{:012x}", random >> 16),
+        };
         let job = Job(watch::Sender::new(JobInfo {
-            id: format!("{}-{:012x}", kind.prefix(), random >> 16),
+            id: format!("{}-{digits}", kind.prefix()),
             kind,
             status: JobStatus::Queued,
             parameters,
@@ -262,7 +288,7 @@ impl Jobs {
 
     /// Returns the unfinished jobs of one type.
     pub(super) fn unfinished(&self, kind: JobKind) -> Vec<Job> {
-        self.0
+        self.list
             .lock()
             .iter()
             .filter(|job| job.read(|info| info.kind == kind && info.finished_at.is_none()))
@@ -271,6 +297,6 @@ impl Jobs {
     }
 
     pub(super) fn fail_unfinished(&self, error: &Error) {
-        self.0.lock().iter().for_each(|job| job.fail(error));
+        self.list.lock().iter().for_each(|job| job.fail(error));
     }
 }

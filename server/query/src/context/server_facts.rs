@@ -11,6 +11,10 @@ use parking_lot::Mutex;
 pub struct ServerFacts {
     pub version: String,
     pub started_at: Timestamp,
+    /// The URL of the listening socket.
+    pub url: String,
+    pub hostname: Option<String>,
+    pub machine_memory_bytes: Option<u64>,
     pub settings: Vec<SettingRow>,
     pub log: RingBuffer<LogLine>,
     pub metrics: RingBuffer<MetricsSample>,
@@ -50,6 +54,8 @@ pub struct MetricsSample {
     pub sockets: usize,
     pub memory_bytes: Option<u64>,
     pub disk_bytes: Option<u64>,
+    /// The CPU usage of the process, where 100 is one core.
+    pub cpu_percent: Option<f64>,
 }
 
 /// A ring buffer of the most recent entries, numbered in order. Clones share the buffer.

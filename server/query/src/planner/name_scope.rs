@@ -3,7 +3,7 @@
 mod view_binding;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType as ArrowType, SchemaRef};
@@ -28,7 +28,7 @@ use kalam_dialect::{
     resolve_types, rewrite_names, rewrite_operators, table_function,
 };
 use kalam_engine::{Catalog, Engine, Table};
-use kalam_model::{Caller, Namespace, TableBinding, TableId, Timestamp, ViewDef};
+use kalam_model::{Caller, MemberId, Namespace, TableBinding, TableId, Timestamp, ViewDef};
 use kalam_sql::RELATIONS_MAX;
 use kalam_store::Snapshot;
 
@@ -64,6 +64,7 @@ pub(crate) struct NameScope<'a> {
     relations: Cell<usize>,
     /// A cache of column names by relation. Without it, nested views would be planned twice at each level.
     columns: RefCell<BTreeMap<TableId, Vec<String>>>,
+    silent_nodes: RefCell<BTreeSet<MemberId>>,
 }
 
 impl<'a> NameScope<'a> {
@@ -91,6 +92,7 @@ impl<'a> NameScope<'a> {
             describing: Cell::new(false),
             relations: Cell::new(0),
             columns: RefCell::default(),
+            silent_nodes: RefCell::default(),
         }
     }
 
@@ -232,6 +234,7 @@ impl<'a> NameScope<'a> {
             catalog: Arc::clone(&self.catalog),
             plan_cache_metrics: self.plans.metrics(),
             is_describing: self.describing.get(),
+            silent_nodes: &self.silent_nodes,
             sees_view: &|view| visibility::sees_view(&self.catalog, self.caller, view),
             view_schema: &|view| self.view_schema(view),
         })

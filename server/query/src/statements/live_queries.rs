@@ -12,6 +12,7 @@ use kalam_link_core::{DataType, SubscriptionId, Value};
 use kalam_model::Action;
 use kalam_sql::{IdSource as _, Subscription};
 
+use crate::cluster::node_ids::public_id;
 use crate::error::Error;
 use crate::names::{table_lookup, visibility};
 use crate::output::result::{self, StatementResult};
@@ -92,10 +93,10 @@ fn subscribed_table(
 /// caller cannot see in `system.live` is reported as not found.
 pub(crate) async fn kill(env: &StatementEnv<'_>, id: &str) -> Result<StatementResult, Error> {
     let not_found = || Error::LiveQueryNotFound { id: id.to_owned() };
-    let owner = system::live::visible(&env.state.engine, env.caller)?
+    let (local_id, owner) = system::live::visible(&env.state.engine, env.caller)?
         .into_iter()
-        .find(|info| info.live_id == id)
-        .map(|info| info.user_id)
+        .find(|info| public_id(&env.state.engine, &info.live_id) == id)
+        .map(|info| (info.live_id, info.user_id))
         .ok_or_else(not_found)?;
     let is_own = owner == env.caller.user;
     if !is_own && !env.caller.may(Action::Administer) {
@@ -103,7 +104,7 @@ pub(crate) async fn kill(env: &StatementEnv<'_>, id: &str) -> Result<StatementRe
             action: "kill live queries of other users".to_owned(),
         });
     }
-    if !env.state.engine.live().kill(id) {
+    if !env.state.engine.live().kill(&local_id) {
         return Err(not_found());
     }
     if !is_own {
@@ -120,7 +121,7 @@ pub(crate) async fn kill_session(
 ) -> Result<StatementResult, Error> {
     let engine = &env.state.engine;
     let session = system::sessions::visible(engine, env.caller)
-        .find(|session| session.session_id == id)
+        .find(|session| public_id(engine, &session.session_id) == id)
         .ok_or_else(|| kalam_engine::Error::NotFound {
             kind: "session",
             name: id.to_owned(),
@@ -128,6 +129,6 @@ pub(crate) async fn kill_session(
     if let Some(owner) = session.user_id.filter(|owner| *owner != env.caller.user) {
         env.audit("KILL_SESSION", owner.as_str(), "success").await?;
     }
-    engine.live().kill_session(id);
+    engine.live().kill_session(&session.session_id);
     Ok(env.message(format!("Session killed: {id}")))
 }

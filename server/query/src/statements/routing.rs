@@ -1,10 +1,12 @@
 //! Decides which node of a cluster runs a statement. `forwarding` sends the statement there.
 
+use kalam_engine::Jobs;
 use kalam_engine::cluster::Target;
 use kalam_sql::parse::cold_tier::StorageStatement;
 use kalam_sql::statement::Statement;
 use kalam_store::cluster_records::MEMBERS;
 
+use crate::cluster::node_ids::node_of;
 use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
@@ -27,16 +29,20 @@ pub(crate) fn target(
 fn required_node(statement: &Statement) -> Option<Target> {
     use StorageStatement as S;
     match statement {
-        // Jobs run only on the leader.
-        Statement::Storage(
+        Statement::Storage(statement) => match &**statement {
+            // Jobs run only on the leader.
             S::Flush(_)
             | S::Compact(_)
             | S::Check { .. }
             | S::CheckExtended { .. }
             | S::Discard { .. }
-            | S::TakeLease { .. }
-            | S::KillJob { .. },
-        ) => Some(Target::Leader),
+            | S::TakeLease { .. } => Some(Target::Leader),
+            S::KillJob { id } => Jobs::node_of(id).map(Target::Member),
+            _ => None,
+        },
+        Statement::KillSession { id }
+        | Statement::KillLiveQuery { id }
+        | Statement::KillQuery { id } => node_of(id).map(Target::Member),
         _ => None,
     }
 }

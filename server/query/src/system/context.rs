@@ -1,11 +1,13 @@
 //! The server state from which the rows of system tables are built.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use datafusion::execution::context::SessionState;
 use kalam_engine::{Catalog, Engine};
-use kalam_model::{Caller, Timestamp, ViewDef};
+use kalam_model::{Caller, MemberId, Timestamp, ViewDef};
 use kalam_store::Snapshot;
 
 use crate::context::server_facts::ServerFacts;
@@ -25,6 +27,8 @@ pub(crate) struct SystemContext<'a> {
     pub plan_cache_metrics: [(&'static str, u64); 4],
     /// Whether only the columns of the table are needed, and not its rows.
     pub is_describing: bool,
+    /// The nodes that have not responded during this statement. It does not wait for them again.
+    pub silent_nodes: &'a RefCell<BTreeSet<MemberId>>,
     /// Returns whether the caller may read everything that a view reads.
     pub sees_view: &'a dyn Fn(&ViewDef) -> bool,
     /// Plans a view and returns its columns.

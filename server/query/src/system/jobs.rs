@@ -4,8 +4,9 @@ use kalam_engine::{JobInfo, JobKind, JobStatus};
 use kalam_link_core::{DataType, Value};
 use serde_json::json;
 
-use super::context::SystemContext;
+use super::per_node_rows::NodeContext;
 use super::{Rows, SYSTEM, SystemTable, optional_text, optional_time, text, time};
+use crate::cluster::node_ids::own_id;
 use crate::error::Error;
 
 pub(super) const TABLE: SystemTable = SystemTable {
@@ -26,10 +27,10 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("node_id", DataType::Text),
         ("leader_node_id", DataType::Text),
     ],
-    rows: Rows::All(rows),
+    rows: Rows::PerNode(rows),
 };
 
-fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(context: &NodeContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     Ok(context
         .engine
         .cold()
@@ -41,8 +42,8 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
 }
 
 /// Returns the row for a job. Only administrators see a storage's error response, and services see the error code.
-fn row(job: JobInfo, context: &SystemContext<'_>) -> Vec<Value> {
-    let node = text(context.engine.snowflakes().node().to_string());
+fn row(job: JobInfo, context: &NodeContext<'_>) -> Vec<Value> {
+    let node = text(own_id(context.engine).to_string());
     let damaged: Vec<_> = job.damaged.values().map(|(file, _)| file).collect();
     let (result, message) = if job.kind == JobKind::Index {
         (

@@ -8,8 +8,9 @@ use kalam_engine::live::LiveInfo;
 use kalam_link_core::{DataType, Role, Value};
 use kalam_model::{Caller, Timestamp};
 
-use super::context::SystemContext;
+use super::per_node_rows::NodeContext;
 use super::{Rows, SYSTEM, SystemTable, optional_time, text, time, unsigned};
+use crate::cluster::node_ids::{own_id, public_id};
 use crate::error::Error;
 
 pub(super) const TABLE: SystemTable = SystemTable {
@@ -33,7 +34,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("queue_depth", DataType::BigInt),
         ("last_seq", DataType::BigInt),
     ],
-    rows: Rows::All(rows),
+    rows: Rows::PerNode(rows),
 };
 
 pub(super) const QUERIES: SystemTable = SystemTable {
@@ -59,12 +60,12 @@ pub(crate) fn visible(engine: &Engine, caller: &Caller) -> Result<Vec<LiveInfo>,
     Ok(visible)
 }
 
-fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let node = context.engine.snowflakes().node().to_string();
+fn rows(context: &NodeContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let node = own_id(context.engine).to_string();
     let row = |info: LiveInfo| {
         vec![
-            text(info.live_id),
-            text(info.connection_id),
+            text(public_id(context.engine, &info.live_id)),
+            text(public_id(context.engine, &info.connection_id)),
             text(info.subscription_id),
             text(info.namespace_id),
             text(info.table_name),

@@ -5,13 +5,15 @@ use kalam_link_core::{Role, UserId};
 use kalam_model::{Caller, Row};
 
 use super::context::SystemContext;
-use super::{Rows, SYSTEM, TABLES, charge_memory, find};
+use super::{Rows, SYSTEM, TABLES, charge_memory, find, per_node_rows};
 use crate::error::Error;
 
 /// The key columns of each table.
 const KEYS: &[(&str, &[&str])] = &[
     ("api_keys", &["key_id"]),
     ("audit_log", &["audit_id"]),
+    ("cluster", &["node_id"]),
+    ("cluster_groups", &["group_id", "node_id"]),
     (
         "columns",
         &["namespace_id", "table_name", "version", "column_id"],
@@ -69,6 +71,7 @@ pub(crate) fn rows(context: &SystemContext<'_>, name: &str) -> Result<Vec<Row>, 
     })?;
     let rows = match &table.rows {
         Rows::All(rows) => rows(context)?,
+        Rows::PerNode(rows) => per_node_rows::gather(context, table, *rows)?,
         Rows::Pages(open) => {
             let mut rows = Vec::new();
             for page in open(context)() {

@@ -2,9 +2,10 @@
 
 use kalam_link_core::{DataType, Value};
 
-use super::context::SystemContext;
+use super::per_node_rows::NodeContext;
 use super::{Rows, SYSTEM, SystemTable, optional_text, text, time};
-use crate::context::running_queries::{QueryInfo, RunningQueries};
+use crate::cluster::node_ids::own_id;
+use crate::context::running_queries::QueryInfo;
 use crate::error::Error;
 
 pub(super) const TABLE: SystemTable = SystemTable {
@@ -18,11 +19,12 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("status", DataType::Text),
         ("started_at", DataType::DateTime),
         ("request_id", DataType::Text),
+        ("node_id", DataType::Text),
     ],
-    rows: Rows::All(rows),
+    rows: Rows::PerNode(rows),
 };
 
-fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(context: &NodeContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let row = |query: QueryInfo| {
         let status = if query.token.is_cancelled() {
             "cancelling"
@@ -37,10 +39,9 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
             text(status),
             time(query.started_at),
             optional_text(query.request_id),
+            text(own_id(context.engine).to_string()),
         ]
     };
-    let queries = context.state.config().get_extension::<RunningQueries>();
-    let queries = queries.ok_or(Error::internal("the list of running queries is missing"))?;
-    let visible = queries.visible_to(context.caller);
+    let visible = context.queries.visible_to(context.caller);
     Ok(visible.into_iter().map(row).collect())
 }

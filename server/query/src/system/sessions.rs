@@ -5,8 +5,9 @@ use kalam_engine::live::SessionInfo;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Caller, Timestamp};
 
-use super::context::SystemContext;
+use super::per_node_rows::NodeContext;
 use super::{Rows, SYSTEM, SystemTable, optional_text, text, time};
+use crate::cluster::node_ids::{own_id, public_id};
 use crate::error::Error;
 
 pub(super) const TABLE: SystemTable = SystemTable {
@@ -20,20 +21,22 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("transport", DataType::Text),
         ("opened_at", DataType::DateTime),
         ("last_seen_at", DataType::DateTime),
+        ("node_id", DataType::Text),
     ],
-    rows: Rows::All(rows),
+    rows: Rows::PerNode(rows),
 };
 
-fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(context: &NodeContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let row = |session: SessionInfo| {
         vec![
-            text(session.session_id),
+            text(public_id(context.engine, &session.session_id)),
             optional_text(session.user_id.as_ref().map(|user| user.as_str())),
             text(session.state),
             optional_text(session.client_addr),
             text(session.transport),
             time(Timestamp::from_unix_ms(session.opened_at_ms)),
             time(Timestamp::from_unix_ms(session.last_seen_at_ms)),
+            text(own_id(context.engine).to_string()),
         ]
     };
     Ok(visible(context.engine, context.caller).map(row).collect())

@@ -5,6 +5,8 @@ use kalam_segment::StorageRegistry;
 
 use super::context::SystemContext;
 use super::{Rows, SYSTEM, SystemTable, text};
+use crate::cluster::node_ids::own_id;
+use crate::cluster::overview::cluster_id;
 use crate::error::Error;
 
 pub(super) const TABLE: SystemTable = SystemTable {
@@ -24,6 +26,8 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let metrics = [
         ("server_version", context.facts.version.clone()),
         ("server_uptime_seconds", uptime_s.to_string()),
+        ("node_id", own_id(context.engine).to_string()),
+        ("cluster_id", cluster_id(context.engine)?),
         ("total_namespaces", catalog.namespaces().count().to_string()),
         ("total_tables", catalog.tables().count().to_string()),
         ("total_views", catalog.views().count().to_string()),

@@ -2,7 +2,7 @@
 //!
 //! The existing data is in no log. The log therefore starts out as purged, so every other member gets a snapshot.
 
-use kalam_model::member::CLUSTER_LEVEL;
+use kalam_model::member::{CLUSTER_LEVEL, voter_count};
 use kalam_model::{ClusterDef, ClusterId, Member, MemberId, MemberState};
 use kalam_store::cluster_records::{CLUSTER, Identity, MEMBERS};
 use kalam_store::raft_records::RaftKey;
@@ -12,7 +12,6 @@ use super::Endpoint;
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::records::{self, AppliedState, MembershipRecord, Position, VoteRecord};
-use crate::replica::voter_count;
 use crate::types::{Vote, node_id};
 
 impl<E: Environment> Endpoint<E> {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use kalam_engine::cluster::{BoxFuture, CallHandler, Cluster, Leader, ReplicaStatus, Target, Term};
+use kalam_engine::cluster::{
+    BoxFuture, CallHandler, Cluster, Leader, MarkedSnapshot, ReplicaStatus, Target, Term,
+};
 use kalam_engine::{Error, JobResult, PinSnapshots, Proposer, Proposing};
 use kalam_model::{Command, GroupId, MemberId};
 
@@ -122,6 +124,10 @@ impl<E: Environment> Cluster for Replica<E> {
                 .await
                 .map_err(|_| Error::ShuttingDown)
         }))
+    }
+
+    fn take_marked_snapshot(&self, token: u64) -> Option<MarkedSnapshot> {
+        self.0.marked.take(token)
     }
 
     fn purge_log(&self) -> BoxFuture<'_, Result<(), Error>> {

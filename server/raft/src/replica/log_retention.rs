@@ -20,6 +20,7 @@ impl<E: Environment> ReplicaState<E> {
     pub(super) async fn retain_log(self: Arc<Self>) {
         loop {
             sleep::<E>(CHECK_INTERVAL).await;
+            self.marked.expire(self.environment.now());
             let purging = async {
                 let applied = self.applied.get().map_or(0, |applied| applied.index);
                 match self

@@ -2,13 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use kalam_model::member::{FAULT_TOLERANT_VOTERS, voter_count};
 use kalam_model::{ClusterDef, Member, MemberCommand, MemberId, MemberState};
-
-/// The maximum number of voters. Further members are learners, which serve reads but do not slow down commits.
-const VOTERS_MAX: usize = 5;
-
-/// The number of voters below which a cluster that has had them does not shrink by itself.
-const FAULT_TOLERANT_VOTERS: usize = 3;
 
 /// One idempotent change.
 #[derive(Debug, PartialEq, Eq)]
@@ -33,12 +28,6 @@ pub(super) struct ClusterView {
     pub learners: BTreeSet<MemberId>,
     /// The nodes that respond and have caught up, including the leader.
     pub ready: BTreeSet<MemberId>,
-}
-
-/// Returns the number of voters that `members` nodes should have. An even number would tolerate no more failures than
-/// the odd number below it.
-pub(crate) fn voter_count(members: usize) -> usize {
-    (members.min(VOTERS_MAX).saturating_sub(1) & !1) + 1
 }
 
 impl ClusterView {

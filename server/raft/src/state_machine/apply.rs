@@ -5,7 +5,8 @@ use std::io;
 use std::sync::Arc;
 
 use kalam_engine::Applier;
-use kalam_model::ApplyResult;
+use kalam_engine::cluster::MarkedSnapshot;
+use kalam_model::{ApplyResult, Command, MemberCommand, MetaCommand};
 use kalam_store::{Batch, Store};
 
 use super::Outputs;
@@ -20,6 +21,8 @@ pub(super) struct Worker<E> {
     pub applier: Applier,
     pub state: AppliedState,
     pub outputs: Outputs,
+    /// The token and log index of each `MemberCommand::Mark` in the current commit.
+    pub marks: Vec<(u64, u64)>,
 }
 
 /// The results of a proposal that this node has sent.
@@ -59,6 +62,7 @@ impl<E: Environment> Worker<E> {
     ///
     /// The commit ends after a change to the catalog, because a reader must not find rows of a schema version that is
     /// not published yet. It also ends after an entry of one of this node's jobs, which gets a snapshot as of that entry.
+    /// So does a marked entry.
     fn commit_some(
         &mut self,
         entries: &mut impl Iterator<Item = Entry>,
@@ -76,7 +80,7 @@ impl<E: Environment> Worker<E> {
                 })
             );
             own.extend(results);
-            if is_own_job || self.applier.has_changed_catalog() {
+            if is_own_job || !self.marks.is_empty() || self.applier.has_changed_catalog() {
                 break;
             }
         }
@@ -84,6 +88,16 @@ impl<E: Environment> Worker<E> {
         self.state.write_position(&mut batch);
         self.environment.commit(batch)?;
         live.committed(effects);
+        for (token, log_index) in self.marks.drain(..) {
+            let snapshot = self.store.snapshot();
+            let marked = MarkedSnapshot {
+                log_index,
+                snapshot,
+            };
+            self.outputs
+                .marked
+                .add(token, self.environment.now(), marked);
+        }
         Ok(own)
     }
 
@@ -139,6 +153,9 @@ impl<E: Environment> Worker<E> {
         let mut results = Vec::new();
         for mut command in proposal.commands.decode()? {
             command.set_write_time(time);
+            if let Command::Meta(MetaCommand::Member(MemberCommand::Mark { token })) = &command {
+                self.marks.push((*token, position.index));
+            }
             let result = self.applier.apply_with_follow_up(batch, command);
             results.push(result.map_err(|failure| io::Error::other(failure.error))?);
         }

@@ -343,7 +343,7 @@ fn clause<N: Integer>(
     is_present.then(|| number(input, word, allowed)).transpose()
 }
 
-fn number<N: Integer>(
+pub(super) fn number<N: Integer>(
     input: &mut TokenReader<'_>,
     what: &str,
     allowed: RangeInclusive<N>,
@@ -361,6 +361,6 @@ fn number<N: Integer>(
 }
 
 /// The integer types that these statements parse.
-trait Integer: std::str::FromStr + std::fmt::Display + PartialOrd {}
+pub(super) trait Integer: std::str::FromStr + std::fmt::Display + PartialOrd {}
 
 impl<N: std::str::FromStr + std::fmt::Display + PartialOrd> Integer for N {}

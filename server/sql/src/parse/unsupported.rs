@@ -18,19 +18,10 @@ pub(crate) fn unsupported(input: &mut TokenReader<'_>, what: &str) -> Result<Sta
 pub(crate) fn unimplemented_statement(
     input: &mut TokenReader<'_>,
 ) -> Option<Result<Statement, Error>> {
-    const FORMS: [&str; 13] = [
+    const FORMS: [&str; 4] = [
         "BACKUP DATABASE",
         "RESTORE DATABASE",
         "EXPORT USER DATA",
-        "CLUSTER STATUS",
-        "CLUSTER LIST",
-        "CLUSTER JOIN",
-        "CLUSTER LEAVE",
-        "CLUSTER SNAPSHOT",
-        "CLUSTER TRANSFER LEADER",
-        "CLUSTER STEPDOWN",
-        "CLUSTER TRIGGER ELECTION",
-        "CLUSTER REBALANCE",
         "SHOW BACKUPS",
     ];
     let form = FORMS.into_iter().find(|form| input.is(form))?;

@@ -568,15 +568,6 @@ fn unimplemented_statements_are_named() {
         ("RESTORE DATABASE FROM '/x'", "RESTORE DATABASE"),
         ("EXPORT USER DATA FOR 'u'", "EXPORT USER DATA"),
         ("SHOW BACKUPS", "SHOW BACKUPS"),
-        ("CLUSTER STATUS", "CLUSTER STATUS"),
-        ("CLUSTER LIST", "CLUSTER LIST"),
-        ("CLUSTER JOIN 2 RPC 'a' API 'b'", "CLUSTER JOIN"),
-        ("CLUSTER LEAVE 2", "CLUSTER LEAVE"),
-        ("CLUSTER SNAPSHOT", "CLUSTER SNAPSHOT"),
-        ("CLUSTER TRANSFER LEADER 2", "CLUSTER TRANSFER LEADER"),
-        ("CLUSTER STEPDOWN", "CLUSTER STEPDOWN"),
-        ("CLUSTER TRIGGER ELECTION", "CLUSTER TRIGGER ELECTION"),
-        ("CLUSTER REBALANCE", "CLUSTER REBALANCE"),
     ] {
         check(
             text,
@@ -584,6 +575,50 @@ fn unimplemented_statements_are_named() {
                 what: what.to_owned(),
             },
         );
+    }
+}
+
+#[test]
+fn cluster_statements() {
+    use kalam_sql::parse::cluster::ClusterStatement as S;
+    let id = kalam_model::MemberId(4);
+    let join = |api_address: &str| S::Join {
+        id,
+        address: "db4:9188".to_owned(),
+        api_address: api_address.to_owned(),
+    };
+    for (text, statement) in [
+        ("cluster status", S::Status),
+        ("CLUSTER LIST", S::List),
+        (
+            "CLUSTER JOIN 4 RPC 'DB4:9188' API 'db4:80'",
+            join("http://db4:80"),
+        ),
+        (
+            "CLUSTER JOIN 4 RPC 'db4:9188' API 'https://db4/'",
+            join("https://db4"),
+        ),
+        ("CLUSTER LEAVE 4", S::Leave { id }),
+        ("CLUSTER SNAPSHOT", S::Snapshot),
+        ("CLUSTER CHECK", S::Check),
+        ("CLUSTER TRANSFER LEADER 4", S::TransferLeader { id }),
+        ("CLUSTER STEPDOWN", S::Stepdown),
+        ("CLUSTER TRIGGER ELECTION", S::TriggerElection),
+        ("CLUSTER REBALANCE", S::Rebalance),
+    ] {
+        check(text, Statement::Cluster(statement));
+    }
+    for text in [
+        "CLUSTER JOIN 0 RPC 'a:1' API 'a:2'",
+        "CLUSTER JOIN 1024 RPC 'a:1' API 'a:2'",
+        "CLUSTER JOIN 4 RPC 'a' API 'a:2'",
+        "CLUSTER JOIN 4 RPC 'a:1' API 'http://'",
+        "CLUSTER JOIN 4 RPC 'a:1'",
+        "CLUSTER LEAVE -1",
+        "CLUSTER TRANSFER LEADER",
+        "CLUSTER STATUS now",
+    ] {
+        rejected(text);
     }
 }
 

@@ -24,6 +24,7 @@ const ROUTES: &[(&str, &str)] = &[
     ("GET", "/v1/api/auth/me"),
     ("GET", "/v1/api/auth/status"),
     ("POST", "/v1/api/auth/setup"),
+    ("GET", "/v1/api/cluster/health"),
     ("POST", "/v1/api/sql"),
     ("POST", "/v1/api/topics/consume"),
     ("POST", "/v1/api/topics/ack"),

@@ -1,0 +1,35 @@
+//! Asks the nodes of a cluster for their state, and has them run their part of a CLUSTER statement.
+
+pub(crate) mod node_ids;
+pub(crate) mod node_report;
+pub(crate) mod node_tasks;
+pub(crate) mod overview;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kalam_engine::cluster::{Call, Cluster, Target};
+use kalam_model::MemberId;
+
+/// How long a system table or a status report waits for the other nodes.
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The id of the only Raft group.
+pub(crate) const MAIN_GROUP: i64 = 0;
+
+/// Returns all voters and learners, which may include this node.
+pub(crate) fn replicas(cluster: &dyn Cluster) -> BTreeSet<MemberId> {
+    let status = cluster.status();
+    &status.voters | &status.learners
+}
+
+/// Sends a request to one node. Returns `None` if the node is unreachable or does not respond in time.
+pub(crate) async fn ask<C: Call>(
+    cluster: &dyn Cluster,
+    node: MemberId,
+    request: &C,
+) -> Option<C::Response> {
+    let calling = cluster.call(Target::Member(node), request);
+    let response = tokio::time::timeout(RESPONSE_WAIT_MAX, calling).await;
+    response.ok()?.ok()
+}
