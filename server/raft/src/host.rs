@@ -159,3 +159,6 @@ async fn accept(listener: TcpListener, tls: Tls, endpoint: Arc<Endpoint<ProcessE
         });
     }
 }
+
+#[cfg(test)]
+mod tests;

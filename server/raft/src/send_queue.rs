@@ -291,3 +291,6 @@ fn fail_as_unknown(waiters: Vec<Waiter>) {
         let _ = waiter.reply.send(Err(Error::OutcomeUnknown));
     }
 }
+
+#[cfg(test)]
+mod tests;

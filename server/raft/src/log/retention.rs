@@ -65,3 +65,56 @@ fn purge_target(
 fn entry(snapshot: &Snapshot, index: u64) -> io::Result<Option<StoredEntry>> {
     records::read(snapshot, RaftKey::Entry(index))
 }
+
+#[cfg(test)]
+mod tests {
+    use kalam_store::{StoreOptions, Sync};
+
+    use super::*;
+    use crate::records::Position;
+    use crate::types::{Entry, Payload};
+
+    /// Checks the purge target of the entries 1 to 40. Each has 100 bytes, and entry n was stored at hour n.
+    #[track_caller]
+    fn check(indexes: Range<u64>, now_hours: u64, bytes_max: u64, expected: Option<u64>) {
+        let options = StoreOptions {
+            has_raft_log: true,
+            ..StoreOptions::default()
+        };
+        let store = Store::open_in_memory_with(&options).unwrap();
+        let mut batch = store.batch();
+        for index in 1..=40 {
+            let entry = Entry {
+                log_id: Position { term: 1, leader: 1, index }.into(),
+                payload: Payload::Blank,
+            };
+            let stored = StoredEntry {
+                stored_ms: index * HOUR_MS,
+                total_bytes: index * 100,
+                entry: (&entry).into(),
+            };
+            RaftKey::Entry(index).put(&mut batch, records::encode(&stored));
+        }
+        batch.commit(Sync::No).unwrap();
+        let target = purge_target(&store, indexes, now_hours * HOUR_MS, bytes_max);
+        assert_eq!(target.unwrap(), expected);
+    }
+
+    #[test]
+    fn a_log_that_is_too_large_is_purged_to_three_quarters_of_its_limit() {
+        check(1..21, 0, 2_000, None);
+        check(1..22, 0, 2_000, Some(6));
+    }
+
+    #[test]
+    fn a_log_that_is_too_old_is_purged_by_one_more_hour() {
+        check(1..20, 24, u64::MAX, None);
+        check(1..20, 25, u64::MAX, Some(2));
+    }
+
+    #[test]
+    fn the_last_applied_entry_and_later_entries_are_kept() {
+        check(1..10, 100, 0, Some(9));
+        check(10..10, 100, 0, None);
+    }
+}
