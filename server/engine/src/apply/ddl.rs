@@ -4,7 +4,7 @@ use kalam_model::{
     ApplyResult, Namespace, NamespaceDef, Rejection, TableDef, TableId, TableNumber, Timestamp,
     ViewDef,
 };
-use kalam_store::{Batch, system_records};
+use kalam_store::{Batch, system_records, widens};
 
 use super::{Applier, ApplyError, policy_dependencies};
 use crate::catalog::Table;
@@ -89,6 +89,7 @@ impl Applier {
             }
             .into());
         }
+        check_rows_stay_readable(&table, &[])?;
         let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
         table.number = TableNumber(u32::try_from(number).expect("table numbers fit into 32 bits"));
         store_table(batch, &table);
@@ -102,11 +103,13 @@ impl Applier {
         table: TableDef,
     ) -> Result<ApplyResult, ApplyError> {
         let stored = self.stored_table(&table.id, table.number)?;
-        if stored.def.schema_version + 1 != table.schema_version
+        if stored.def.schema_version.wrapping_add(1) != table.schema_version
             || !stored.indexes.iter().all(|index| index.fits(&table))
         {
             return Err(Rejection::Stale.into());
         }
+        let versions = system_records::TABLE_HISTORY.under(batch, &table.number)?;
+        check_rows_stay_readable(&table, &versions)?;
         self.check_topics_fit(&table)?;
         policy_dependencies::check_alter(&self.catalog, &stored.def, &table)?;
         if table.policies.is_some() {
@@ -184,6 +187,22 @@ impl Applier {
             .map(AsRef::as_ref)
             .ok_or_else(|| missing(id))
     }
+}
+
+/// Rejects a definition with which the rows of its own or an earlier version could not be decoded. A row that `apply`
+/// cannot decode would stop every cluster member.
+fn check_rows_stay_readable(table: &TableDef, earlier: &[TableDef]) -> Result<(), Rejection> {
+    let has_unique_ids = (table.columns.iter().enumerate())
+        .all(|(position, column)| table.position_of(column.id) == Some(position));
+    let mut old_columns = earlier.iter().flat_map(|version| &version.columns);
+    let only_widens = old_columns.all(|old| {
+        let position = table.position_of(old.id);
+        position.is_none_or(|position| widens(old.data_type, table.columns[position].data_type))
+    });
+    if has_unique_ids && only_widens {
+        return Ok(());
+    }
+    Err(Rejection::Malformed { table: table.number })
 }
 
 fn store_table(batch: &mut Batch, table: &TableDef) {

@@ -43,9 +43,13 @@ impl Applier {
                 let name = def.id.to_string();
                 return Err(Rejection::Exists { name }.into());
             }
-            Some(stored) if (stored.number, stored.revision + 1) == (def.number, def.revision) => {}
+            // The number of partitions is fixed, because it determines where a user's messages are.
+            Some(stored)
+                if (stored.number, stored.partitions, stored.revision + 1)
+                    == (def.number, def.partitions, def.revision) => {}
             _ => return Err(Rejection::Stale.into()),
         }
+        partition_of(&def, 0)?;
         self.check_sources(&def)?;
         batch.use_format_4()?;
         self.store_topic(batch, TopicDef::clone(&def));

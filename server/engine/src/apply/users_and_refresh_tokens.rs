@@ -77,7 +77,7 @@ impl Applier {
         let stored = system_records::USERS
             .get(batch, &user.id)?
             .ok_or_else(|| missing(&user.id))?;
-        if user.revision != stored.revision + 1 {
+        if user.revision != stored.revision.wrapping_add(1) {
             return Err(Rejection::Stale.into());
         }
         if user.role != stored.role {
@@ -110,7 +110,7 @@ impl Applier {
         let purged = UserRecord {
             email: None,
             authentication: Authentication::Internal,
-            revision: revision + 1,
+            revision: revision.wrapping_add(1),
             updated_at: at,
             purged_at: Some(at),
             ..stored
@@ -152,7 +152,7 @@ impl Applier {
             .is_some_and(|user| user.deleted_at.is_none() && user.version == family.user_version);
         let is_retry =
             retry_key.is_some() && retry_key == family.retry_key && from < family.generation;
-        if is_retry && from + 1 < family.generation {
+        if is_retry && from.saturating_add(1) < family.generation {
             // The client has abandoned this attempt, which a paused node may deliver long afterwards.
             return Ok(ApplyResult::Rejected(Rejection::Stale));
         }
@@ -172,7 +172,7 @@ impl Applier {
             batch,
             id,
             &RefreshFamily {
-                generation: from + 1,
+                generation: from.wrapping_add(1),
                 expires_at,
                 retry_key,
                 ..family

@@ -436,6 +436,10 @@ impl SliceWriter<'_> {
                 return Err(Rejection::Stale.into());
             }
             None => {
+                let columns = self.layouts.current().columns.len();
+                if cold_row.as_ref().is_some_and(|row| row.0.len() != columns) {
+                    return Err(self.malformed());
+                }
                 let name = self.segment_of(batch, seq)?;
                 cold_tier::mark_dead(batch, self.slice, name, seq);
                 cold_row
