@@ -202,7 +202,9 @@ fn check_rows_stay_readable(table: &TableDef, earlier: &[TableDef]) -> Result<()
     if has_unique_ids && only_widens {
         return Ok(());
     }
-    Err(Rejection::Malformed { table: table.number })
+    Err(Rejection::Malformed {
+        table: table.number,
+    })
 }
 
 fn store_table(batch: &mut Batch, table: &TableDef) {

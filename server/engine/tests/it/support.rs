@@ -6,13 +6,15 @@ use std::sync::Arc;
 
 use kalam_engine::{Applier, Engine, EngineOptions, Table};
 use kalam_model::{
-    AccessLevel, ApplyResult, ColumnDef, ColumnId, Command, DataType, IndexColumn, IndexDef,
-    IndexNumber, IndexState, MetaCommand, Mutation, Namespace, PendingSegment, Row, RowKey, Scope,
-    SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite,
-    Timestamp, UserId, Value, WriteCommand, WriteOutcome,
+    AccessLevel, ApplyResult, ClusterDef, ClusterId, ColumnDef, ColumnId, Command, DataType,
+    IndexColumn, IndexDef, IndexNumber, IndexState, MemberId, MetaCommand, Mutation, Namespace,
+    PendingSegment, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber,
+    TableOptions, TableWrite, Timestamp, UserId, Value, WriteCommand, WriteOutcome,
 };
 use kalam_segment::block_on;
+use kalam_store::cluster_records::{CLUSTER, Identity};
 use kalam_store::cold_tier::{self, SegmentBuilder};
+use kalam_store::system_records::EmptyKey;
 use kalam_store::{
     Direction, Family, Reader as _, Slice, SliceReader, Snapshot, Store, Sync, key_encoding,
 };
@@ -257,6 +259,22 @@ impl Fixture {
         Self::on(Store::open_in_memory().unwrap())
     }
 
+    /// Returns a member's database, without any member records.
+    pub fn of_cluster() -> Self {
+        let store = Store::open_in_memory().unwrap();
+        let cluster = ClusterDef {
+            id: ClusterId(1),
+            level: 1,
+            awaited_voters: Some(3),
+        };
+        let mut batch = store.batch();
+        let identity = Identity::new(&store, cluster.id, MemberId::FOUNDER, String::new());
+        identity.unwrap().write(&mut batch).unwrap();
+        CLUSTER.put(&mut batch, &EmptyKey, &cluster);
+        batch.commit(Sync::No).unwrap();
+        Self::on(store)
+    }
+
     pub fn on(store: Store) -> Self {
         let applier = Applier::load(&store).unwrap();
         Self { store, applier }
@@ -289,6 +307,23 @@ impl Fixture {
             .into_iter()
             .map(|command| self.applier.apply(&mut batch, command).unwrap())
             .collect();
+        let _effects = self.applier.finish(&mut batch);
+        batch.commit(Sync::No).unwrap();
+        applied
+    }
+
+    /// Applies all commands and their follow-up commands in one commit, as a proposer does.
+    pub fn commit_with_follow_ups(
+        &mut self,
+        commands: impl IntoIterator<Item = Command>,
+    ) -> Vec<ApplyResult> {
+        let mut batch = self.store.batch();
+        let apply = |command| {
+            self.applier
+                .apply_with_follow_up(&mut batch, command)
+                .unwrap()
+        };
+        let applied = commands.into_iter().map(apply).collect();
         let _effects = self.applier.finish(&mut batch);
         batch.commit(Sync::No).unwrap();
         applied

@@ -59,7 +59,9 @@ impl Drop for Fixture {
 struct Builder;
 
 impl StoreBuilder<TokioTypes, ProcessLog, ProcessStateMachine, Fixture> for Builder {
-    async fn build(&self) -> Result<(Fixture, ProcessLog, ProcessStateMachine), StorageError<TokioTypes>> {
+    async fn build(
+        &self,
+    ) -> Result<(Fixture, ProcessLog, ProcessStateMachine), StorageError<TokioTypes>> {
         let fixture = Fixture::new();
         let (store, log) = (&fixture.store, fixture.open_log());
         let applier = Applier::load(store).unwrap();
@@ -70,7 +72,9 @@ impl StoreBuilder<TokioTypes, ProcessLog, ProcessStateMachine, Fixture> for Buil
             applied: Arc::default(),
             marked: Arc::default(),
         };
-        let state_machine = StateMachine::start(&fixture.environment, store, log.clone(), applier, outputs).unwrap();
+        let state_machine =
+            StateMachine::start(&fixture.environment, store, log.clone(), applier, outputs)
+                .unwrap();
         Ok((fixture, log, state_machine))
     }
 }
@@ -83,7 +87,12 @@ async fn the_storage_suite_of_openraft_passes() {
 }
 
 fn log_id(term: u64, index: u64) -> LogId {
-    Position { term, leader: 1, index }.into()
+    Position {
+        term,
+        leader: 1,
+        index,
+    }
+    .into()
 }
 
 /// Appends entries of 1 MiB, one at a time.
@@ -112,11 +121,18 @@ async fn a_log_that_does_not_fit_into_memory_reads_the_same_before_and_after_a_r
     append(&mut log, 2, 9..11).await;
     log.purge(log_id(1, 2)).await.unwrap();
 
-    let expected = Vec::from_iter((3..11).map(|index| log_id(if index < 9 { 1 } else { 2 }, index)));
+    let expected =
+        Vec::from_iter((3..11).map(|index| log_id(if index < 9 { 1 } else { 2 }, index)));
     let ids = |entries: Vec<Entry>| Vec::from_iter(entries.iter().map(|entry| entry.log_id));
     for mut log in [log, fixture.open_log()] {
-        assert_eq!(ids(log.try_get_log_entries(0..100).await.unwrap()), expected);
-        assert_eq!(ids(log.limited_get_log_entries(3, 100).await.unwrap()), expected[..4]);
+        assert_eq!(
+            ids(log.try_get_log_entries(0..100).await.unwrap()),
+            expected
+        );
+        assert_eq!(
+            ids(log.limited_get_log_entries(3, 100).await.unwrap()),
+            expected[..4]
+        );
         assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(2, 1)));
         let state = log.get_log_state().await.unwrap();
         assert_eq!(state.last_purged_log_id, Some(log_id(1, 2)));

@@ -85,7 +85,12 @@ mod tests {
         let mut batch = store.batch();
         for index in 1..=40 {
             let entry = Entry {
-                log_id: Position { term: 1, leader: 1, index }.into(),
+                log_id: Position {
+                    term: 1,
+                    leader: 1,
+                    index,
+                }
+                .into(),
                 payload: Payload::Blank,
             };
             let stored = StoredEntry {

@@ -27,7 +27,9 @@ fn submit(queue: &SendQueue, bytes: usize) -> Reply {
 /// Returns the number and size of every proposal that a new connection sends.
 fn send_all(queue: &SendQueue) -> Vec<(u64, usize)> {
     let mut sent = Vec::<(u64, usize)>::new();
-    while let Some((id, commands)) = queue.next_proposal(sent.last().map_or(0, |last| last.0), START) {
+    while let Some((id, commands)) =
+        queue.next_proposal(sent.last().map_or(0, |last| last.0), START)
+    {
         sent.push((id.number, commands.bytes()));
     }
     sent
@@ -78,14 +80,20 @@ fn commands_wait_while_four_proposals_are_in_flight() {
     let _replies = send_separately(&queue, 6);
     assert_eq!(send_all(&queue), [1, 2, 3, 4].map(|number| (number, SMALL)));
     queue.complete(id(1), vec![ApplyResult::Done], 40);
-    assert_eq!(send_all(&queue), [(2, SMALL), (3, SMALL), (4, SMALL), (5, 2 * SMALL)]);
+    assert_eq!(
+        send_all(&queue),
+        [(2, SMALL), (3, SMALL), (4, SMALL), (5, 2 * SMALL)]
+    );
 }
 
 #[test]
 fn a_proposal_of_an_earlier_run_completes_nothing() {
     let queue = SendQueue::new(RUN);
     let mut replies = send_separately(&queue, 1);
-    let earlier = ProposalId { run: RUN - 1, number: 1 };
+    let earlier = ProposalId {
+        run: RUN - 1,
+        number: 1,
+    };
     queue.complete(earlier, vec![ApplyResult::Done], 40);
     queue.skip_up_to(earlier);
     check(&mut replies, &["waiting"]);
@@ -96,7 +104,10 @@ fn proposals_that_a_snapshot_covers_have_an_unknown_outcome() {
     let queue = SendQueue::new(RUN);
     let mut replies = send_separately(&queue, 3);
     queue.skip_up_to(id(2));
-    check(&mut replies, &["OutcomeUnknown", "OutcomeUnknown", "waiting"]);
+    check(
+        &mut replies,
+        &["OutcomeUnknown", "OutcomeUnknown", "waiting"],
+    );
     assert_eq!(send_all(&queue), [(3, SMALL)]);
 }
 

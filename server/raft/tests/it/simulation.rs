@@ -90,7 +90,9 @@ impl Bug {
             Self::ReadJoinsEarlierRequest => [Fault::SlowDisk; 2],
             _ => return None,
         };
-        std::env::var_os("KALAMDB_LONG_TESTS").is_none().then_some(faults)
+        std::env::var_os("KALAMDB_LONG_TESTS")
+            .is_none()
+            .then_some(faults)
     }
 }
 

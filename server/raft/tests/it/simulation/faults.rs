@@ -103,7 +103,9 @@ impl World {
             }
             Fault::Purge => self.purge_logs(),
             Fault::LeadershipChange => self.move_leadership(host),
-            Fault::MemberChange => runtime::spawn(Arc::clone(self).change_members_when_settled(host)),
+            Fault::MemberChange => {
+                runtime::spawn(Arc::clone(self).change_members_when_settled(host))
+            }
         }
     }
 

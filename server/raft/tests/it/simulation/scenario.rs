@@ -129,7 +129,7 @@ async fn send_requests_under_faults(world: &Arc<World>) {
     );
     // Each run prefers two types of faults, which finds more bugs than the same mix in all runs (swarm testing).
     let revealing = world.bug.and_then(Bug::revealing_faults);
- let preferred = revealing.unwrap_or_else(|| [Fault::random(), Fault::random()]);
+    let preferred = revealing.unwrap_or_else(|| [Fault::random(), Fault::random()]);
     let mut next_fault = now() + random::duration(fault_pause_ms_max);
     while now() < end {
         if now() >= next_fault {

@@ -1,0 +1,119 @@
+//! Generates the commands for tables, policies and indexes.
+
+use kalam_model::{
+    ColumnId, Command, Condition, DataType, IndexColumn, IndexDef, IndexEntry, IndexNumber,
+    IndexState, MemberQuery, Membership, MetaCommand, Policy, PolicyCommand, TableDef, TableKind,
+};
+use kalam_store::index::values_of;
+use kalam_store::system_records::INDEXES;
+
+use super::LogGenerator;
+use crate::support::{altered, at, row_key, table_def};
+
+/// The column `body`, which holds user names.
+const BODY: ColumnId = ColumnId(2);
+
+impl LogGenerator {
+    pub(super) fn create_table(&mut self) -> Command {
+        let kind = self.pick(&[TableKind::User, TableKind::Shared, TableKind::Stream]);
+        let mut table = table_def(&format!("t{}", self.random.below(5)), kind);
+        table.options.deletes_on_disconnect = kind == TableKind::Stream && self.one_in(2);
+        Command::Meta(MetaCommand::CreateTable { table })
+    }
+
+    /// Adds a column, and sometimes also widens or drops a column or changes the policies.
+    pub(super) fn alter_table(&mut self) -> Option<Command> {
+        let old = self.table(|table| table.schema_version.max(table.next_column.0) < u32::MAX)?;
+        let mut table = altered(&old, &format!("c{}", old.next_column.0));
+        match self.random.below(4) {
+            0 => table.columns.last_mut()?.data_type = DataType::BigInt,
+            1 => table.columns.truncate(2),
+            2 if table.columns.len() > 2 => table.columns[2].data_type = DataType::BigInt,
+            _ => {}
+        }
+        if table.kind == TableKind::Shared && self.one_in(2) {
+            let members = self.table(|table| table.kind == TableKind::Shared)?;
+            table.policies = Some(Vec::from_iter((!self.one_in(4)).then(|| policy(members))));
+        }
+        Some(Command::Meta(MetaCommand::AlterTable { table }))
+    }
+
+    pub(super) fn drop_table(&mut self) -> Option<Command> {
+        let TableDef { id, number, .. } = self.table(|_| true)?;
+        Some(Command::Meta(MetaCommand::DropTable { id, number }))
+    }
+
+    pub(super) fn index(&mut self) -> Option<Command> {
+        let def = self.table(|table| table.kind != TableKind::Stream)?;
+        let (table, scope) = (def.number, self.scope(&def));
+        let indexes = INDEXES
+            .under(&self.fixture.store.snapshot(), &table)
+            .unwrap();
+        let Some(existing) = self.try_pick(&indexes) else {
+            let index = IndexDef {
+                number: IndexNumber(0),
+                table,
+                name: format!("index_{}", table.0),
+                columns: vec![IndexColumn {
+                    id: BODY,
+                    is_descending: self.one_in(2),
+                }],
+                is_unique: self.one_in(4),
+                state: self.pick(&[IndexState::Building, IndexState::Ready]),
+                created_at: at(0),
+            };
+            return Some(Command::Meta(MetaCommand::CreateIndex { index }));
+        };
+        let index = existing.number;
+        Some(match self.random.below(6) {
+            0 => Command::Meta(MetaCommand::DropIndex { table, index }),
+            1 => Command::Meta(MetaCommand::FinishIndex { table, index }),
+            2 => Command::EndSweep {
+                table,
+                scope,
+                until: self.fixture.applier.last_seq(),
+            },
+            _ => {
+                let (id, seq) = self.row_version(&def, &scope);
+                let entry = IndexEntry {
+                    values: values_of(&existing, &def, &self.row(&def, id)),
+                    key: row_key(id),
+                    seq: seq.unwrap_or_default(),
+                };
+                Command::SettleEntries {
+                    table,
+                    index,
+                    slices: vec![(scope, vec![entry])],
+                }
+            }
+        })
+    }
+}
+
+fn policy(members: TableDef) -> Policy {
+    let query = MemberQuery {
+        table: members.number,
+        table_id: members.id,
+        selected: ColumnId(1),
+        user_column: BODY,
+        filter: None,
+    };
+    let condition = Condition {
+        sql: format!(
+            "id IN (SELECT id FROM {} WHERE body = CURRENT_USER)",
+            query.table_id
+        ),
+        filter: None,
+        memberships: vec![Membership {
+            column: ColumnId(1),
+            query,
+        }],
+    };
+    Policy {
+        name: "members".to_owned(),
+        command: PolicyCommand::All,
+        using: Some(condition),
+        check: None,
+        created_at: at(0),
+    }
+}

@@ -1,0 +1,155 @@
+//! Generates writes, presence commands and the commands of flushes. The segments have no files.
+
+use kalam_model::topic::Author;
+use kalam_model::{
+    Command, DataType, MemberId, Mutation, PresenceCommand, RequestRecord, Row, Scope, Segment,
+    SeqId, SeqRange, SliceDirectory, Slot, SocketId, StorageLocation, TableDef, TableKind, Value,
+    WriteCommand,
+};
+use kalam_store::system_records::PENDING_SEGMENTS;
+use kalam_store::{Slice, hot_tier};
+
+use super::LogGenerator;
+use crate::support::{at, row_key, table_write, user, write};
+
+const USERS: [&str; 2] = ["alice", "bob"];
+
+impl LogGenerator {
+    pub(super) fn write(&mut self) -> Option<Command> {
+        let table = self.table(|_| true)?;
+        let scope = self.scope(&table);
+        let count = self.pick(&[1, 1, 1, 2]);
+        let mutations = (0..count).map(|_| self.mutation(&table, &scope)).collect();
+        let mut part = table_write(table.number, &scope, mutations);
+        part.schema_version = table.schema_version.wrapping_sub(self.one_in(20).into());
+        part.omits_old_rows = self.one_in(2);
+        part.authors = Author::only(Some(user(self.pick(&USERS))));
+        let request = self.one_in(4).then(|| RequestRecord {
+            on_behalf_of: Vec::new(),
+            slot: Slot(3),
+            user: user("alice"),
+            id: format!("r{}", self.random.below(20)),
+            hash: self.random.below(2),
+            answer: vec![7],
+        });
+        let write = WriteCommand {
+            request,
+            ..write(self.time(), vec![part])
+        };
+        if !table.options.deletes_on_disconnect {
+            return Some(Command::Write(write));
+        }
+        let socket = SocketId {
+            member: MemberId(1),
+            run: self.random.below(3),
+            number: 1,
+        };
+        Some(Command::Presence(PresenceCommand::Write { socket, write }))
+    }
+
+    fn mutation(&mut self, table: &TableDef, scope: &Scope) -> Mutation {
+        let (id, seq) = self.row_version(table, scope);
+        let (row, old) = (
+            self.row(table, id),
+            (!self.one_in(4)).then(|| self.row(table, id)),
+        );
+        match (seq, self.random.below(6)) {
+            (Some(old_seq), 0 | 1) => Mutation::Delete {
+                old_seq,
+                old,
+                key: Some(row_key(id)),
+            },
+            (Some(old_seq), 2..=4) if table.kind != TableKind::Stream => {
+                Mutation::Update { old_seq, old, row }
+            }
+            _ => Mutation::Insert { row },
+        }
+    }
+
+    pub(super) fn scope(&mut self, table: &TableDef) -> Scope {
+        if table.has_one_scope() {
+            Scope::Shared
+        } else {
+            Scope::User(user(self.pick(&USERS)))
+        }
+    }
+
+    /// Returns a row id, and usually the seq of its live version. Otherwise it returns the seq of a recent write.
+    pub(super) fn row_version(&mut self, table: &TableDef, scope: &Scope) -> (i64, Option<SeqId>) {
+        let id = self.random.below(6) as i64;
+        if table.kind == TableKind::Stream || self.one_in(10) {
+            let age = self.random.below(6) as usize;
+            return (id, self.seqs.iter().rev().nth(age).copied());
+        }
+        let (snapshot, slice) = (
+            self.fixture.store.snapshot(),
+            Slice::new(table.number, scope),
+        );
+        (
+            id,
+            hot_tier::live_seq(&snapshot, &slice, &row_key(id)).unwrap(),
+        )
+    }
+
+    pub(super) fn row(&mut self, table: &TableDef, id: i64) -> Row {
+        let values = table.columns.iter().map(|column| match column.data_type {
+            DataType::BigInt => Value::BigInt(id),
+            DataType::Int => Value::Int(self.random.below(9) as i32),
+            DataType::Text if !self.one_in(5) => Value::Text(self.pick(&USERS).to_owned()),
+            _ => Value::Null,
+        });
+        Row(values.collect())
+    }
+
+    pub(super) fn end_presence(&mut self) -> Command {
+        let sockets = vec![SocketId::up_to_run(MemberId(1), self.random.below(3))];
+        Command::Presence(PresenceCommand::End {
+            sockets,
+            time: self.time(),
+        })
+    }
+
+    /// Begins a segment with all rows of a slice, or completes or abandons a segment.
+    pub(super) fn segment(&mut self) -> Option<Command> {
+        let pending = PENDING_SEGMENTS
+            .all(&self.fixture.store.snapshot())
+            .unwrap();
+        let Some(begun) = self.try_pick(&pending) else {
+            let table = self.table(|table| table.kind != TableKind::Stream)?;
+            let scope = self.scope(&table);
+            let place = StorageLocation {
+                storage: self.pick(&["local", "s0", "s1"]).to_owned(),
+                folder: format!(
+                    "{}/{}",
+                    table.number.0,
+                    matches!(&scope, Scope::User(name) if name.as_str() == "bob")
+                ),
+            };
+            return Some(Command::BeginSegment {
+                folder: SliceDirectory {
+                    table: table.number,
+                    scope,
+                    place,
+                },
+                seqs: SeqRange::new(SeqId::ZERO, self.fixture.applier.last_seq()),
+            });
+        };
+        if self.one_in(5) {
+            let SliceDirectory { table, scope, .. } = begun.folder;
+            return Some(Command::AbandonSegment { table, scope });
+        }
+        let segment = Some(Box::new(Segment {
+            name: begun.name,
+            place: begun.folder.place.clone(),
+            seqs: begun.seqs,
+            rows: 6,
+            bytes: 1_000,
+            tail_bytes: 100,
+            tail_crc: 0,
+            schema_version: 1,
+            written_at: at(0),
+            columns: Vec::new(),
+        }));
+        Some(Command::AddSegment { begun, segment })
+    }
+}

@@ -1,0 +1,88 @@
+//! Generates the commands for topics and their consumer groups.
+
+use kalam_model::topic::{
+    AckedOffsets, GroupName, Incarnation, Operation, Payload, StartPosition, TopicCommand,
+    TopicDef, TopicNumber, TopicSource,
+};
+use kalam_model::{Command, MetaCommand, TableKind};
+use kalam_store::topic::TOPICS;
+
+use super::LogGenerator;
+use crate::support::{at, table_def};
+
+const CONDITIONS: [Option<&str>; 4] = [
+    None,
+    None,
+    Some("id % 2 = 0"),
+    Some("body LIKE 'a%' OR 6 / id > 2"),
+];
+
+impl LogGenerator {
+    /// Creates a topic, adds a source to it or drops it.
+    pub(super) fn define_topic(&mut self) -> Option<Command> {
+        let id = table_def(&format!("topic{}", self.random.below(2)), TableKind::User).id;
+        let stored = TOPICS.get(&self.fixture.store.snapshot(), &id).unwrap();
+        let mut topic = Box::new(stored.unwrap_or(TopicDef {
+            number: TopicNumber(0),
+            id,
+            partitions: 2,
+            retention_hours: 1,
+            sources: Vec::new(),
+            revision: 0,
+            created_at: at(0),
+        }));
+        if self.one_in(12) {
+            let (id, number) = (topic.id.clone(), topic.number);
+            return Some(Command::Meta(MetaCommand::DropTopic { id, number }));
+        }
+        topic.revision += 1;
+        topic.sources.push(TopicSource {
+            table: self.table(|_| true)?.number,
+            operation: self.pick(&[Operation::Insert, Operation::Update, Operation::Delete]),
+            condition: self.pick(&CONDITIONS).map(str::to_owned),
+            payload: self.pick(&Payload::ALL),
+        });
+        Some(Command::Meta(MetaCommand::PutTopic { topic }))
+    }
+
+    pub(super) fn consume(&mut self) -> Option<Command> {
+        let topics = TOPICS.all(&self.fixture.store.snapshot()).unwrap();
+        let topic = self.try_pick(&topics)?.number;
+        let group = GroupName::new(format!("g{}", self.random.below(2))).unwrap();
+        let (partition, offset, at) = (self.random.below(2) as u16, self.random.below(6), at(0));
+        let command = match self.random.below(12) {
+            0 => TopicCommand::Clear,
+            1 => TopicCommand::Expire {
+                before: self.time().minus_ms(20_000),
+            },
+            2 => TopicCommand::DropGroup { group },
+            3..=5 => TopicCommand::Join {
+                group,
+                partitions: vec![0, 1],
+                start: self.pick(&[
+                    StartPosition::Earliest,
+                    StartPosition::Latest,
+                    StartPosition::Offset(offset),
+                ]),
+                at,
+            },
+            6 | 7 => TopicCommand::Skip {
+                group,
+                partition,
+                incarnation: Incarnation(at),
+                offsets: vec![offset],
+            },
+            _ => TopicCommand::Acknowledge {
+                group,
+                partition,
+                messages: self.pick(&[
+                    AckedOffsets::UpTo(offset),
+                    AckedOffsets::Offsets(vec![offset, offset / 2]),
+                ]),
+                at,
+                incarnation: self.one_in(2).then_some(Incarnation(at)),
+            },
+        };
+        Some(Command::Topic { topic, command })
+    }
+}
