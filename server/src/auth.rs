@@ -2,8 +2,9 @@
 //!
 //! The engine owns accounts, password hashes, lockout and refresh token families. This module owns token signatures and
 //! claims. Every token check looks up the account again (in memory), so a password change, a role change, a dropped
-//! account and a logout take effect immediately.
+//! account and a logout take effect immediately. The module `catch_up` extends this to all nodes of a cluster.
 
+mod catch_up;
 mod connection_auth;
 pub(crate) mod credentials;
 pub(crate) mod jwt;
@@ -16,6 +17,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use kalam_engine::{Engine, LAST_SEEN_RESOLUTION_MS};
 use kalam_link_core::ErrorCode;
@@ -29,6 +31,7 @@ use credentials::Authorization;
 use jwt::{Claims, TokenKind, TokenSigner};
 use oidc::Providers;
 
+pub(crate) use catch_up::SocketCredentials;
 pub(crate) use connection_auth::ConnectionAuth;
 pub(crate) use login::Session;
 pub(crate) use user_tokens::{Grantor, UserTokenRequest};
@@ -66,7 +69,7 @@ enum AuthMethod {
 }
 
 impl Authenticated {
-    fn caller(&self) -> Caller {
+    pub(crate) fn caller(&self) -> Caller {
         Caller::new(self.user.id.clone(), self.user.role)
     }
 
@@ -86,9 +89,9 @@ pub(crate) struct Auth {
     tokens: TokenSigner,
     providers: Providers,
     verified: Cache<Box<str>, Arc<VerifiedToken>>,
-    /// Revoked sessions whose access tokens may still be in `verified`, each with the time at which its last token
-    /// expires. Sessions revoked before this process started need no entry, because their tokens are verified against
-    /// the database on first use.
+    /// Sessions revoked on this node whose access tokens may still be in `verified`, each with the time at which its
+    /// last token expires. Sessions revoked before this process started need no entry, because their tokens are verified
+    /// against the database on first use.
     revoked_sessions: RwLock<HashMap<String, Timestamp>>,
 }
 
@@ -123,10 +126,26 @@ impl Auth {
         authorization: Option<Authorization<'_>>,
         from: IpAddr,
     ) -> Result<Authenticated, RequestError> {
+        let authorization = authorization.as_ref();
+        let unconfirmed = self.authenticate_unconfirmed(authorization, from).await?;
+        if !self.is_clustered() {
+            return Ok(unconfirmed);
+        }
+        self.catch_up(unconfirmed.age_max()).await?;
+        Box::pin(self.confirm(unconfirmed, authorization, from)).await
+    }
+
+    /// Authenticates a request against the state of this node. A cluster member must then catch up and
+    /// [`confirm`](Self::confirm) the result. A failure needs no confirmation.
+    pub(crate) async fn authenticate_unconfirmed(
+        &self,
+        authorization: Option<&Authorization<'_>>,
+        from: IpAddr,
+    ) -> Result<Authenticated, RequestError> {
         match authorization {
-            Some(Authorization::Bearer(token)) => self.authenticate_bearer(token).await,
+            Some(Authorization::Bearer(token)) => self.bearer_unconfirmed(token).await,
             Some(Authorization::Basic { user, password }) => Ok(Authenticated {
-                user: Box::pin(self.verify_password(&user, &password, from)).await?,
+                user: Box::pin(self.verify_password(user, password, from)).await?,
                 method: AuthMethod::Password,
             }),
             Some(Authorization::Malformed) => Err(RequestError::new(
@@ -140,12 +159,46 @@ impl Auth {
         }
     }
 
-    /// Authenticates a Bearer token of any kind. Only an OIDC token may have to wait, for its provider's keys or a
-    /// sign-up.
+    /// Authenticates a Bearer token of any kind.
     pub(crate) async fn authenticate_bearer(
         &self,
         token: &str,
     ) -> Result<Authenticated, RequestError> {
+        let unconfirmed = self.bearer_unconfirmed(token).await?;
+        if !self.is_clustered() {
+            return Ok(unconfirmed);
+        }
+        self.catch_up(unconfirmed.age_max()).await?;
+        self.confirm_bearer(token).await
+    }
+
+    /// Authenticates a user name and password.
+    async fn authenticate_password(
+        &self,
+        name: &str,
+        password: &str,
+        from: IpAddr,
+    ) -> Result<Authenticated, RequestError> {
+        let (user, password) = (name.to_owned(), password.to_owned());
+        self.authenticate(Some(Authorization::Basic { user, password }), from)
+            .await
+    }
+
+    async fn bearer_unconfirmed(&self, token: &str) -> Result<Authenticated, RequestError> {
+        let is_final = |failure: &RequestError| {
+            failure.error.code != ErrorCode::InvalidCredentials || !self.is_clustered()
+        };
+        match self.check_bearer(token).await {
+            // The token's session, key or account may not have reached this node yet.
+            Err(failure) if !is_final(&failure) => {}
+            checked => return checked,
+        }
+        Box::pin(self.catch_up(Duration::ZERO)).await?;
+        self.check_bearer(token).await
+    }
+
+    /// Checks a Bearer token once. Only an OIDC token may have to wait, for its provider's keys or a sign-up.
+    async fn check_bearer(&self, token: &str) -> Result<Authenticated, RequestError> {
         if self.is_oidc_token(token) {
             Box::pin(self.authenticate_oidc_token(token)).await
         } else {
@@ -271,11 +324,21 @@ impl Auth {
     ) -> Result<Arc<UserRecord>, RequestError> {
         let id = UserId::new(name)
             .ok_or_else(|| auth_failure(kalam_engine::Error::InvalidCredentials))?;
-        self.engine
-            .users()
+        let users = self.engine.users();
+        let version = self.account_version(&id)?;
+        let mut verified = users
             .verify_password(&id, password, from, Timestamp::now())
-            .await
-            .map_err(auth_failure)
+            .await;
+        if matches!(verified, Err(kalam_engine::Error::InvalidCredentials)) && self.is_clustered() {
+            // The account or its new password may not have reached this node yet.
+            self.catch_up(Duration::ZERO).await?;
+            if self.account_version(&id)? != version {
+                verified = users
+                    .verify_password(&id, password, from, Timestamp::now())
+                    .await;
+            }
+        }
+        verified.map_err(auth_failure)
     }
 }
 

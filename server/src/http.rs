@@ -15,6 +15,7 @@ mod read_body;
 pub(crate) mod serve;
 mod sql;
 mod sql_fast_path;
+mod staleness;
 pub(crate) mod starting;
 mod stream_result;
 mod topics;

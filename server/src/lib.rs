@@ -2,6 +2,7 @@
 
 pub mod args;
 mod auth;
+mod cluster_contact;
 pub mod config;
 mod error;
 mod http;

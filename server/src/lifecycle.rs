@@ -25,6 +25,7 @@ use crate::auth::Auth;
 use crate::auth::jwt::TokenSigner;
 use crate::auth::oidc::Providers;
 use crate::auth::rate_limit::RateLimit;
+use crate::cluster_contact;
 use crate::config::Config;
 use crate::error::Error;
 use crate::http::serve::Server;
@@ -53,6 +54,7 @@ pub struct Node {
     server: Server,
     housekeeping: JoinHandle<()>,
     key_refresh: JoinHandle<()>,
+    cluster_contact: JoinHandle<()>,
 }
 
 /// The root password that was generated at the first start.
@@ -150,6 +152,7 @@ impl Node {
             Arc::clone(&metrics),
         ));
         let key_refresh = tokio::spawn(Arc::clone(&auth).refresh_provider_keys());
+        let cluster_contact = tokio::spawn(cluster_contact::watch(Arc::clone(&engine)));
         let parts = http::RouteDependencies {
             executor: Executor::new(Arc::clone(&engine), limits(config), facts),
             engine: Arc::clone(&engine),
@@ -172,6 +175,7 @@ impl Node {
             server,
             housekeeping,
             key_refresh,
+            cluster_contact,
         })
     }
 
@@ -207,6 +211,8 @@ impl Node {
         let _ = self.housekeeping.await;
         self.key_refresh.abort();
         let _ = self.key_refresh.await;
+        self.cluster_contact.abort();
+        let _ = self.cluster_contact.await;
         if self.host.is_some() {
             let _ = tokio::time::timeout(LAST_SEEN_WAIT_MAX, store_last_seen(&self.engine)).await;
         } else {

@@ -59,12 +59,12 @@ pub(crate) struct SocketDependencies {
 impl SocketContext {
     pub(crate) fn new(parts: SocketDependencies, config: &Config) -> Self {
         Self {
+            loads: Arc::new(LoadLimiter::new(&parts.engine)),
             engine: parts.engine,
             auth: parts.auth,
             statements: parts.statements,
             metrics: parts.metrics,
             lifecycle: parts.lifecycle,
-            loads: Arc::new(LoadLimiter::new()),
             options: Arc::new(options(config, parts.exposure)),
             message_bytes_max: config.websocket.message_bytes_max,
             unauthenticated_bytes_max: config.websocket.unauthenticated_bytes_max,

@@ -39,6 +39,8 @@ pub enum Error {
     RequestId { bytes_max: usize },
     #[error("only a single SELECT can be streamed")]
     NotStreamable,
+    #[error("a request with `max_staleness_ms` can only contain SELECT, EXPLAIN and USE")]
+    StaleWrite,
 
     // Names.
     #[error("table not found: `{name}`")]
@@ -297,6 +299,7 @@ impl Error {
             Self::ParamsWithBatch { .. } => ErrorCode::ParamsWithBatch,
             Self::Name(_)
             | Self::RequestId { .. }
+            | Self::StaleWrite
             | Self::Definition { .. }
             | Self::IndexedColumn { .. }
             | Self::Backfill { .. }
@@ -372,6 +375,12 @@ impl Error {
             Self::Engine(kalam_engine::Error::NeededByPolicy { policy, table }) => {
                 let policy = policy.replace('"', "\"\"");
                 Some(format!("DROP POLICY \"{policy}\" ON {table} first"))
+            }
+            Self::Engine(kalam_engine::Error::NoLeader | kalam_engine::Error::Lagging) => {
+                Some("try again, or send the request to another node".to_owned())
+            }
+            Self::Engine(kalam_engine::Error::OutcomeUnknown) => {
+                Some("a write is safe to repeat with the same `request_id`, on any node".to_owned())
             }
             Self::Job { id, .. } => Some(format!(
                 "see SELECT * FROM system.jobs WHERE job_id = '{id}'"

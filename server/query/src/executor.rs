@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::mem::take;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
@@ -30,10 +31,10 @@ use crate::planner::{Planner, QueryStream};
 use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
 use crate::read;
 use crate::request::idempotency::RequestKey;
-use crate::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
+use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, StatementEnv};
 use crate::statements::{
-    api_keys, cluster, cold_tier, ddl, dml, forwarding, kill_query, live_queries, routing,
-    saved_queries, topics, transaction, users,
+    api_keys, cluster, cold_tier, ddl, dml, forwarding, kill_query, live_queries, read_barrier,
+    routing, saved_queries, topics, transaction, users,
 };
 
 /// The outcome of a request: one result per statement, up to the first statement that failed.
@@ -133,6 +134,35 @@ impl Executor {
         overview.map_err(|error| error.to_server_error())
     }
 
+    /// Waits until this node has every write that was acknowledged more than `age_max` ago, and returns the actual age.
+    /// Returns `None` if the leader does not respond and the request only shows an administrator the state of the
+    /// nodes.
+    pub async fn catch_up(
+        &self,
+        caller: &Caller,
+        request: &SqlRequest,
+        age_max: Duration,
+    ) -> Result<Option<Duration>, ServerError> {
+        let is_diagnostic = || {
+            let is_readable =
+                caller.role.is_admin() && request.sql.len() <= self.state.limits.sql_bytes_max;
+            is_readable
+                && self
+                    .open(caller, request, RequestMeta::default())
+                    .is_ok_and(|(script, env)| {
+                        script.statements.iter().all(|one| {
+                            read_barrier::is_diagnostic(
+                                caller,
+                                &env.namespace,
+                                &one.parsed.statement,
+                            )
+                        })
+                    })
+        };
+        let age = read_barrier::catch_up(&self.state.engine, age_max, is_diagnostic).await;
+        age.map_err(|error| error.to_server_error())
+    }
+
     /// Checks the size of the SQL text, and expands array parameters into lists of scalar parameters.
     fn expand_arrays<'a>(
         &self,
@@ -171,7 +201,7 @@ impl Executor {
     ) -> Result<(), Error> {
         let (script, mut env) = self.open(caller, request, meta)?;
         let is_batch = script.statements.len() > 1;
-        let mut index = 0;
+        let (mut index, mut freshness) = (0, meta.freshness);
         while index < script.statements.len() {
             let first_result = results.len();
             if index > 0 {
@@ -182,6 +212,13 @@ impl Executor {
             let text = &request.sql[script.statements[index].parsed.range.clone()];
             env.sql = text;
             let key = env.request_key(request, part, text)?;
+            if self.state.engine.cluster().is_some() {
+                let passing = read_barrier::pass(&env, &script.statements[index], freshness);
+                freshness = Box::pin(passing).await.map_err(|error| match part {
+                    Some(index) => with_statement_number(error, index),
+                    None => error,
+                })?;
+            }
             let done = match &script.statements[index].parsed.statement {
                 Statement::Begin => {
                     let statements = &script.statements;
@@ -247,6 +284,9 @@ impl Executor {
             pending_audit: None,
             is_forwarded: false,
         };
+        if meta.freshness == Freshness::Stale {
+            read_barrier::check_read_only(&env, &script.statements)?;
+        }
         Ok((script, env))
     }
 
@@ -260,6 +300,9 @@ impl Executor {
         let [prepared] = script.statements.as_slice() else {
             return Err(Error::NotStreamable);
         };
+        if self.state.engine.cluster().is_some() {
+            read_barrier::pass(&env, prepared, meta.freshness).await?;
+        }
         let (impersonated, statement) =
             users::unwrap_execute_as(&env, &prepared.parsed.statement).await?;
         let env = StatementEnv {

@@ -23,6 +23,9 @@
 //! | `limits` | Defines the limits on time, memory and result size. |
 //! | `error` | Defines the error type and translates DataFusion's errors. |
 
+// Proving that a statement's future is `Send` descends through every layer, down to the requests to a bucket.
+#![recursion_limit = "256"]
+
 mod cluster;
 mod context;
 mod error;
@@ -49,4 +52,5 @@ pub use output::json_encoding::ndjson_rows;
 pub use output::result::{EncodedColumns, EncodedRows};
 pub use output::unsent_responses::ResponseReservation;
 pub use request::rounded_parameters::{rounded_params, write_out_rounded};
-pub use request::statement_env::{RequestMeta, WsOrigin};
+pub use request::statement_env::{Freshness, RequestMeta, WsOrigin};
+pub use statements::read_barrier::DIAGNOSTIC_WAIT_MAX;

@@ -46,7 +46,8 @@ impl From<Authenticated> for ConnectionAuth {
 }
 
 impl Auth {
-    /// Authenticates a connection with an access token or API key issued by this server.
+    /// Authenticates a connection with an access token or API key issued by this server. It never waits, so it is
+    /// only for a single node.
     pub(crate) fn connect_with_local_token(
         &self,
         token: &str,
@@ -71,9 +72,21 @@ impl Auth {
         password: &str,
         from: IpAddr,
     ) -> Result<ConnectionAuth, RequestError> {
-        let user = self.verify_password(name, password, from).await?;
-        let method = AuthMethod::Password;
-        Ok(ConnectionAuth::from(Authenticated { user, method }))
+        self.authenticate_password(name, password, from)
+            .await
+            .map(ConnectionAuth::from)
+    }
+
+    /// Returns the current identity of a connection, or `None` if its session or its grantor is no longer valid.
+    pub(crate) fn connection_identity(
+        &self,
+        user: &UserId,
+        session: Option<&str>,
+        grantor: Option<&Grantor>,
+    ) -> Option<Identity> {
+        let is_valid = |grantor: &Grantor| self.check_grantor(grantor, Timestamp::now()).is_ok();
+        self.current_identity(user, session)
+            .filter(|_| grantor.is_none_or(is_valid))
     }
 
     /// Returns the account's current identity. Returns `None` if the account was dropped, the session was revoked or

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kalam_link_core::ErrorCode;
 use kalam_model::{ApiKey, RefreshFamily, Timestamp, UserRecord};
@@ -24,8 +25,8 @@ impl Auth {
         password: &str,
         from: IpAddr,
     ) -> Result<Session, RequestError> {
-        let user = self.verify_password(name, password, from).await?;
-        self.start_session(user).await
+        let authenticated = self.authenticate_password(name, password, from).await?;
+        self.start_session(authenticated.user).await
     }
 
     /// Starts a session for a user who has been authenticated.
@@ -52,6 +53,7 @@ impl Auth {
         retry_key: Option<String>,
     ) -> Result<Session, RequestError> {
         self.require_session(token)?;
+        self.catch_up(Duration::ZERO).await?;
         let verified = self.verify(token, Timestamp::now())?;
         let claims = &verified.claims;
         let (TokenKind::Refresh, Some(generation)) = (claims.kind, claims.generation()) else {
@@ -95,6 +97,7 @@ impl Auth {
     pub(crate) async fn logout(self: &Arc<Self>, token: &str) -> Result<(), RequestError> {
         self.require_session(token)?;
         let claims = self.tokens.verify(token)?;
+        self.catch_up(Duration::ZERO).await?;
         self.check_family(&claims)?;
         // Not `session_user`, which checks `revoked_sessions`: a client must be able to retry if storing the revocation
         // failed.

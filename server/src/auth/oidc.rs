@@ -139,7 +139,7 @@ impl Auth {
                 "permission denied: set `allow_exchange` for this provider in `oidc.providers`",
             ));
         }
-        let Authenticated { user, .. } = self.authenticate_oidc_token(token).await?;
+        let Authenticated { user, .. } = self.authenticate_bearer(token).await?;
         if let Some(rate) = rate {
             rate.check(&user.id, 1)?;
         }

@@ -77,7 +77,7 @@ async fn overview(
 ) -> Result<ClusterOverview, RequestError> {
     let caller = state
         .auth
-        .caller(authorization(headers), peer.0.ip())
+        .diagnostic_caller(authorization(headers), peer.0.ip())
         .await?;
     if !caller.role.is_admin() {
         return Err(RequestError::new(

@@ -33,9 +33,9 @@ pub(crate) struct TopicError {
 impl From<ServerError> for RequestError {
     fn from(error: ServerError) -> Self {
         Self {
+            retry_after_s: cluster_retry_after_s(error.code),
             error,
             auth_code: None,
-            retry_after_s: None,
         }
     }
 }
@@ -121,6 +121,7 @@ impl RequestError {
             ErrorCode::Unsupported => "unsupported",
             ErrorCode::ShuttingDown => "shutting_down",
             ErrorCode::StorageUnavailable | ErrorCode::DiskFull => "storage_unavailable",
+            ErrorCode::LeaderNotAvailable | ErrorCode::ClusterUnavailable => "cluster_unavailable",
             _ => "internal_error",
         }
     }
@@ -131,7 +132,16 @@ pub(crate) fn status_of(code: ErrorCode) -> StatusCode {
     StatusCode::from_u16(code.http_status()).expect("every code has a status from 400 to 503")
 }
 
-fn with_headers(mut response: Response, retry_after_s: Option<u64>) -> Response {
+/// Returns the value of `Retry-After` for the errors that end with an election.
+pub(super) fn cluster_retry_after_s(code: ErrorCode) -> Option<u64> {
+    matches!(
+        code,
+        ErrorCode::LeaderNotAvailable | ErrorCode::ClusterUnavailable
+    )
+    .then_some(1)
+}
+
+pub(super) fn with_headers(mut response: Response, retry_after_s: Option<u64>) -> Response {
     if let Some(seconds) = retry_after_s {
         response
             .headers_mut()

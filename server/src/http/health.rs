@@ -7,10 +7,13 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use kalam_engine::Engine;
 use kalam_link_core::http::HealthResponse;
+use kalam_model::member::Member;
+use kalam_store::cluster_records::MEMBERS;
 use serde_json::json as object;
 
 use super::error::json;
 use super::openapi;
+use crate::cluster_contact::READY_AGE_MAX;
 use crate::shutdown::Lifecycle;
 
 /// The state of the health routes.
@@ -29,13 +32,13 @@ pub(crate) async fn livez() -> Response {
 /// Readiness probe: succeeds while the server accepts reads and writes.
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
     (status = 200, description = "ready"),
-    (status = 503, description = "shutting down, or the storage does not accept writes"),
+    (status = 503, description = "shutting down, the storage does not accept writes, or the node is not in contact with a majority of its cluster"),
 ))]
 pub(crate) async fn readyz(State(state): State<HealthState>) -> Response {
     let status = if state.lifecycle.is_stopping() {
         "stopping"
     } else if state.engine.is_accepting_writes() {
-        "ok"
+        cluster_status(&state.engine)
     } else {
         "storage_unavailable"
     };
@@ -45,6 +48,19 @@ pub(crate) async fn readyz(State(state): State<HealthState>) -> Response {
         StatusCode::SERVICE_UNAVAILABLE
     };
     json(code, &object!({"status": status}))
+}
+
+/// Returns `ok` for a single node, and for a member that has recently caught up with its cluster.
+fn cluster_status(engine: &Engine) -> &'static str {
+    let Some(cluster) = engine.cluster() else {
+        return "ok";
+    };
+    match MEMBERS.get(&engine.snapshot(), &cluster.member()) {
+        Err(_) => "storage_unavailable",
+        Ok(member) if !member.as_ref().is_some_and(Member::is_joined) => "left_cluster",
+        Ok(_) if !cluster.is_caught_up(READY_AGE_MAX) => "cluster_unavailable",
+        Ok(_) => "ok",
+    }
 }
 
 /// Returns the server's version and status.

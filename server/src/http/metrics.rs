@@ -1,8 +1,10 @@
 //! The `/metrics` route. It requires the configured token or an administrator's token. It is open only if no token is
 //! configured, the server is reachable only from this machine, and the request has no forwarding header.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_TYPE, FORWARDED};
@@ -14,6 +16,7 @@ use subtle::ConstantTimeEq as _;
 use super::Exposure;
 use super::client_ip::FORWARDED_FOR;
 use super::error::RequestError;
+use super::serve::Peer;
 use crate::auth::Auth;
 use crate::auth::credentials::{Authorization, authorization};
 use crate::metrics::Metrics;
@@ -34,8 +37,12 @@ pub(crate) struct MetricsState {
     (status = 401, body = super::openapi::SqlResponse),
     (status = 403, body = super::openapi::SqlResponse),
 ))]
-pub(crate) async fn show(State(state): State<MetricsState>, headers: HeaderMap) -> Response {
-    if let Err(failure) = check(&state, &headers).await {
+pub(crate) async fn show(
+    State(state): State<MetricsState>,
+    Extension(Peer(peer)): Extension<Peer>,
+    headers: HeaderMap,
+) -> Response {
+    if let Err(failure) = check(&state, &headers, peer.ip()).await {
         return failure.into_sql_response(0.0);
     }
     let text = state.metrics.render(&state.engine);
@@ -46,7 +53,11 @@ pub(crate) async fn show(State(state): State<MetricsState>, headers: HeaderMap) 
         .into_response()
 }
 
-async fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), RequestError> {
+async fn check(
+    state: &MetricsState,
+    headers: &HeaderMap,
+    from: IpAddr,
+) -> Result<(), RequestError> {
     // Detects a proxy that the operator did not declare with `server.behind_proxy`.
     let is_forwarded = headers.contains_key(FORWARDED) || headers.contains_key(FORWARDED_FOR);
     if state.exposure == Exposure::Loopback && state.token.is_none() && !is_forwarded {
@@ -65,9 +76,8 @@ async fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), RequestE
     if is_token
         || state
             .auth
-            .authenticate_bearer(given)
+            .diagnostic_caller(Some(Authorization::Bearer(given)), from)
             .await?
-            .user
             .role
             .is_admin()
     {

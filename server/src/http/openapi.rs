@@ -67,6 +67,9 @@ pub(crate) struct SqlRequest {
     namespace_id: Option<String>,
     /// An idempotency key. Retrying a write with the same id returns the first result.
     request_id: Option<String>,
+    /// In a cluster, lets queries miss the writes of this many milliseconds, up to 60,000. The request may only contain
+    /// SELECT, EXPLAIN and USE.
+    max_staleness_ms: Option<u64>,
 }
 
 /// The envelope of every SQL response.
@@ -80,6 +83,9 @@ pub(crate) struct SqlResponse {
     /// The elapsed time in milliseconds.
     took: f64,
     error: Option<ServerError>,
+    /// Present if the request has `max_staleness_ms`. The results include every write that was acknowledged more than
+    /// this many milliseconds before the request ran.
+    staleness_ms: Option<u64>,
 }
 
 /// The result of one statement.

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Extension;
 use axum::body::{Body, HttpBody};
@@ -14,14 +15,19 @@ use bytes::Bytes;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
 use kalam_model::Caller;
-use kalam_query::{RequestMeta, ResponseReservation, RoundedParams, WsOrigin, rounded_params};
+use kalam_query::{
+    Freshness, RequestMeta, ResponseReservation, RoundedParams, WsOrigin, rounded_params,
+};
 
 use super::accept_header::bytes_encoding;
-use super::error::{RequestError, json_response, json_text, status_of};
+use super::error::{
+    RequestError, cluster_retry_after_s, json_response, json_text, status_of, with_headers,
+};
 use super::middleware::RequestId;
 use super::openapi;
 use super::read_body::{BodyLimits, parse};
 use super::serve::Peer;
+use super::staleness::{self, StaleResponse};
 use super::stream_result::{self, Format};
 use crate::auth::Auth;
 use crate::auth::credentials::authorization;
@@ -41,6 +47,18 @@ pub(crate) struct SqlState {
     pub statements: StatementRunner,
     pub auth: Arc<Auth>,
     pub body_limits: BodyLimits,
+}
+
+/// A request that may run.
+struct AdmittedRequest {
+    caller: Caller,
+    sql: SqlRequest,
+    /// The parameters that JSON parsing rounded.
+    rounded: Option<Box<RoundedParams>>,
+    bytes: BytesEncoding,
+    freshness: Freshness,
+    /// The age of the node's read index, if the request has `max_staleness_ms`.
+    staleness: Option<Duration>,
 }
 
 /// Runs the statements of a request in order, stopping at the first failure.
@@ -85,7 +103,7 @@ pub(super) async fn handle(
     let statements = &state.statements;
     let mut running = RunningSql::begin(&statements.metrics);
     let format = stream_result::requested_format(&parts.headers);
-    let (caller, sql, rounded, bytes) = match admit(state, peer.ip(), parts, body).await {
+    let admitted = match admit(state, peer.ip(), parts, body).await {
         Ok(admitted) => admitted,
         Err(failure) => {
             statements.metrics.statement_failed(failure.error.code);
@@ -97,17 +115,22 @@ pub(super) async fn handle(
         x_request_id: Some(id.as_str()),
         client_ip: Some(peer.ip()),
         ws_origin: ws_origin(parts),
-        rounded: rounded.as_deref(),
+        rounded: admitted.rounded.as_deref(),
         presence: None,
-        bytes,
+        bytes: admitted.bytes,
+        freshness: admitted.freshness,
     };
+    let (caller, sql) = (&admitted.caller, &admitted.sql);
     if let Some(format) = format {
         return Box::pin(run_streaming(
-            statements, &caller, &sql, meta, format, running,
+            statements, caller, sql, meta, format, running,
         ))
         .await;
     }
-    encode(statements.run(&caller, &sql, meta, running).await)
+    encode(
+        statements.run(caller, sql, meta, running).await,
+        admitted.staleness,
+    )
 }
 
 /// Returns the host at which the client can open a WebSocket, and whether a proxy reports that the client uses TLS.
@@ -123,24 +146,17 @@ fn ws_origin(parts: &Parts) -> Option<WsOrigin<'_>> {
     Some(WsOrigin { host, is_secure })
 }
 
-/// Authenticates, parses and rate-limits a request. Also returns the parameters that JSON parsing rounded, and the
-/// requested encoding of BYTES.
+/// Authenticates, parses and rate-limits a request.
 async fn admit(
     state: &SqlState,
     from: IpAddr,
     parts: &Parts,
     body: &mut (impl HttpBody<Data = Bytes> + Unpin),
-) -> Result<
-    (
-        Caller,
-        SqlRequest,
-        Option<Box<RoundedParams>>,
-        BytesEncoding,
-    ),
-    RequestError,
-> {
+) -> Result<AdmittedRequest, RequestError> {
     let authorization = authorization(&parts.headers);
-    let caller = state.auth.caller(authorization, from).await?;
+    let (auth, authorization) = (&state.auth, authorization.as_ref());
+    let authenticated = auth.authenticate_unconfirmed(authorization, from).await?;
+    let mut caller = authenticated.caller();
     if parts.version < Version::HTTP_11 && stream_result::requested_format(&parts.headers).is_some()
     {
         // An HTTP/1.0 body ends when the connection closes, so a truncated stream would look complete (I13).
@@ -151,10 +167,27 @@ async fn admit(
     }
     let bytes = bytes_encoding(&parts.headers)?;
     let text = state.body_limits.text(&parts.headers, body).await?;
-    let sql: SqlRequest = parse(&text)?;
+    let (sql, staleness_max) = parse::<staleness::SqlRequest>(&text)?.split()?;
     state.statements.check_rate(&caller, &sql)?;
     let rounded = rounded_params(sql.params.as_deref().unwrap_or_default(), &text);
-    Ok((caller, sql, rounded, bytes))
+    let mut age = Some(Duration::ZERO);
+    if auth.is_clustered() {
+        let age_max = staleness_max.unwrap_or(authenticated.age_max());
+        age = Box::pin(state.statements.executor.catch_up(&caller, &sql, age_max)).await?;
+        let confirmed = Box::pin(auth.confirm(authenticated, authorization, from)).await?;
+        caller = confirmed.caller();
+    }
+    Ok(AdmittedRequest {
+        caller,
+        sql,
+        rounded,
+        bytes,
+        freshness: match staleness_max {
+            Some(_) => Freshness::Stale,
+            None => Freshness::after_catch_up(age),
+        },
+        staleness: staleness_max.and(age),
+    })
 }
 
 async fn run_streaming(
@@ -196,12 +229,13 @@ impl AsRef<[u8]> for TrackedResponseBody {
     }
 }
 
-fn encode(mut response: EncodedResponse) -> Response {
-    let status = response
-        .error
-        .as_ref()
-        .map_or(StatusCode::OK, |error| status_of(error.code));
-    let text = json_text(&response, rows_bytes(&response) + 512);
+fn encode(mut response: EncodedResponse, staleness: Option<Duration>) -> Response {
+    let code = response.error.as_ref().map(|error| error.code);
+    let bytes = rows_bytes(&response) + 512;
+    let text = match staleness {
+        Some(age) => json_text(&StaleResponse::new(&response, age), bytes),
+        None => json_text(&response, bytes),
+    };
     let unsent = take_unsent(&mut response);
     let body = if unsent.is_empty() {
         Body::from(text)
@@ -211,5 +245,11 @@ fn encode(mut response: EncodedResponse) -> Response {
             _unsent: unsent,
         }))
     };
-    json_response(status, body)
+    match code {
+        None => json_response(StatusCode::OK, body),
+        Some(code) => with_headers(
+            json_response(status_of(code), body),
+            cluster_retry_after_s(code),
+        ),
+    }
 }

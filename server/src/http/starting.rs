@@ -72,7 +72,6 @@ fn respond(path: &str, reason: &str) -> Response {
             ErrorCode::LeaderNotAvailable,
             format!("unknown leader: the node is starting: {reason}"),
         )
-        .with_retry_after(1)
         .into_response_for(path),
     }
 }

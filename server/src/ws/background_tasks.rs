@@ -5,7 +5,9 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use kalam_engine::Engine;
 use kalam_engine::live::{LoadJob, LoadResult};
 use kalam_model::Timestamp;
 use tokio::runtime::Handle;
@@ -34,14 +36,17 @@ const LOADS_PER_CPU: usize = 2;
 pub(super) struct LoadLimiter {
     started: Arc<Semaphore>,
     running: Arc<Semaphore>,
+    /// The engine of a cluster member, which must catch up before a subscription starts.
+    member: Option<Arc<Engine>>,
 }
 
 impl LoadLimiter {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(engine: &Arc<Engine>) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             started: Arc::new(Semaphore::new(LOADS_STARTED_MAX)),
             running: Arc::new(Semaphore::new(LOADS_PER_CPU * processors)),
+            member: engine.cluster().map(|_| Arc::clone(engine)),
         }
     }
 }
@@ -56,6 +61,8 @@ async fn permit(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
 pub(super) enum TaskOutcome {
     Authenticated(Result<ConnectionAuth, RequestError>),
     Loaded(LoadResult),
+    /// A subscription could not start, because this node could not catch up with its cluster.
+    Unavailable(String),
     QueryFinished(QueryResultFrame),
     /// The task panicked, so the connection's state can no longer be trusted.
     Panicked,
@@ -160,7 +167,7 @@ impl RunningTasks {
         match done {
             TaskOutcome::Authenticated(_) => self.logins -= 1,
             TaskOutcome::QueryFinished(_) => self.queries -= 1,
-            TaskOutcome::Loaded(_) => {
+            TaskOutcome::Loaded(_) | TaskOutcome::Unavailable(_) => {
                 self.loads -= 1;
                 self.start_loads();
             }
@@ -171,6 +178,12 @@ impl RunningTasks {
 }
 
 async fn load(job: LoadJob, limiter: Arc<LoadLimiter>) -> TaskOutcome {
+    if let Some(engine) = &limiter.member
+        && job.starts_subscription()
+        && let Err(error) = engine.catch_up(Duration::ZERO).await
+    {
+        return TaskOutcome::Unavailable(error.to_string());
+    }
     // A load keeps running for a while after its socket closes, so the blocking task owns the permits.
     let started_permit = permit(&limiter.started).await;
     let running_permit = permit(&limiter.running).await;

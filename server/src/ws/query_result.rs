@@ -6,15 +6,19 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use kalam_engine::Presence;
+use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_link_core::codec::Frame;
 use kalam_link_core::http::{QueryResult, SqlRequest, Status};
 use kalam_link_core::message::{Query, Serialization};
 use kalam_link_core::{BytesEncoding, ErrorCode, Field, JsonText, ServerError};
 use kalam_model::Caller;
-use kalam_query::{EncodedColumns, EncodedRows, RequestMeta, ResponseReservation, RoundedParams};
+use kalam_query::{
+    EncodedColumns, EncodedRows, Freshness, RequestMeta, ResponseReservation, RoundedParams,
+};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+use crate::auth::SocketCredentials;
 use crate::http::RequestError;
 use crate::http::middleware::is_valid_request_id;
 use crate::metrics::RunningSql;
@@ -26,11 +30,21 @@ pub(super) struct QueryResultFrame {
     pub unsent: Vec<ResponseReservation>,
 }
 
+/// The caller of a statement on a socket.
+pub(super) struct SocketCaller {
+    pub caller: Caller,
+    /// Present on a cluster member, which may not have learned of a revocation yet.
+    pub credentials: Option<Box<SocketCredentials>>,
+}
+
 /// Runs a `query` and encodes its result. Dropping the future cancels the statement. `rounded` holds the parameters
 /// that JSON parsing rounded.
 pub(super) async fn run_query(
     statements: StatementRunner,
-    caller: Caller,
+    SocketCaller {
+        caller,
+        credentials,
+    }: SocketCaller,
     query: Query,
     rounded: Option<Box<RoundedParams>>,
     presence: Arc<Presence>,
@@ -43,16 +57,24 @@ pub(super) async fn run_query(
         namespace_id: query.namespace_id,
         request_id: query.request_id,
     };
-    let meta = RequestMeta {
+    let mut meta = RequestMeta {
         x_request_id: is_valid_request_id(query.id.as_bytes()).then_some(query.id.as_str()),
         client_ip: Some(client_ip),
         ws_origin: None,
         rounded: rounded.as_deref(),
         presence: Some(&presence),
         bytes,
+        freshness: Freshness::Unconfirmed,
     };
     let running = RunningSql::begin(&statements.metrics);
-    if let Err(failure) = statements.check_rate(&caller, &request) {
+    let mut admitted = statements.check_rate(&caller, &request);
+    if let (true, Some(credentials)) = (admitted.is_ok(), &credentials) {
+        let confirming = confirm(&statements, credentials, &caller, &request);
+        admitted = Box::pin(confirming)
+            .await
+            .map(|freshness| meta.freshness = freshness);
+    }
+    if let Err(failure) = admitted {
         return encode(
             query.id,
             statements.rejected(&failure, running),
@@ -70,6 +92,21 @@ pub(super) async fn run_query(
         statements.rejected(&failure, RunningSql::begin(&statements.metrics))
     });
     encode(query.id, response, serialization)
+}
+
+/// Checks a socket's credentials against a recent read index.
+async fn confirm(
+    statements: &StatementRunner,
+    credentials: &SocketCredentials,
+    caller: &Caller,
+    request: &SqlRequest,
+) -> Result<Freshness, RequestError> {
+    let age = statements
+        .executor
+        .catch_up(caller, request, PERMISSIONS_AGE_MAX)
+        .await?;
+    credentials.check(&caller.user)?;
+    Ok(Freshness::after_catch_up(age))
 }
 
 /// Encodes the result of a `query` that is rejected without being run.

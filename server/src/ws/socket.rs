@@ -28,10 +28,10 @@ use tokio_util::sync::WaitForCancellationFuture;
 use super::background_tasks::{BackgroundTasks, TaskOutcome};
 use super::frames::{FrameKind, Incoming, Reader, Violation, close, close_payload};
 use super::gzip;
-use super::query_result::{QueryResultFrame, reject_query, run_query};
+use super::query_result::{QueryResultFrame, SocketCaller, reject_query, run_query};
 use super::send_queue::{Outbox, SLICES_MAX};
 use super::{PendingSocket, SocketContext};
-use crate::auth::{ConnectionAuth, Grantor};
+use crate::auth::{ConnectionAuth, Grantor, SocketCredentials};
 use crate::http::RequestError;
 use crate::shutdown::Lifecycle;
 
@@ -298,6 +298,10 @@ impl Socket {
     /// changes do not, so a revoked client cannot stay connected by not reading.
     fn notified(&mut self) {
         self.has_events = true;
+        self.handle_account_change();
+    }
+
+    fn handle_account_change(&mut self) {
         if self.conn.take_account_change()
             && let Some(user) = self.conn.caller().map(|caller| caller.user.clone())
         {
@@ -309,11 +313,11 @@ impl Socket {
     }
 
     fn recheck(&mut self, user: &UserId) {
-        let auth = &self.sockets.auth;
-        let is_valid = |grantor: &Grantor| auth.check_grantor(grantor, Timestamp::now()).is_ok();
-        let account = auth
-            .current_identity(user, self.session.as_deref())
-            .filter(|_| self.grantor.as_deref().is_none_or(is_valid));
+        let (session, grantor) = (self.session.as_deref(), self.grantor.as_deref());
+        let account = self
+            .sockets
+            .auth
+            .connection_identity(user, session, grantor);
         self.conn.rechecked(account);
     }
 
@@ -513,7 +517,12 @@ impl Socket {
     fn handle_outcome(&mut self, done: TaskOutcome) {
         match done {
             TaskOutcome::Authenticated(result) => self.finish_authentication(result),
-            TaskOutcome::Loaded(loaded) => self.conn.loaded(loaded, Timestamp::now()),
+            TaskOutcome::Loaded(loaded) => {
+                // The load may have caught up with a revocation, and then has rows from after it.
+                self.handle_account_change();
+                self.conn.loaded(loaded, Timestamp::now());
+            }
+            TaskOutcome::Unavailable(reason) => self.close(close::TRY_AGAIN, &reason),
             TaskOutcome::QueryFinished(QueryResultFrame { frame, unsent }) => {
                 self.conn.send(frame);
                 // The socket was not congested, so this drain moves the result into the outbox as its last frame.
@@ -572,7 +581,9 @@ impl Socket {
 
     fn authenticate(&mut self, credentials: Credentials) {
         match credentials {
-            Credentials::Jwt { token } if self.sockets.auth.is_oidc_token(&token) => {
+            Credentials::Jwt { token }
+                if self.sockets.auth.is_oidc_token(&token) || self.sockets.auth.is_clustered() =>
+            {
                 let auth = Arc::clone(&self.sockets.auth);
                 self.tasks
                     .login(async move { auth.connect_with_bearer(&token).await });
@@ -596,7 +607,15 @@ impl Socket {
                 self.conn.authenticated(identity);
             }
             // Clients do not retry rejected credentials. These could not be checked, so tell the client to try again.
-            Err(failure) if failure.error.code == ErrorCode::StorageUnavailable => {
+            Err(failure)
+                if matches!(
+                    failure.error.code,
+                    ErrorCode::StorageUnavailable
+                        | ErrorCode::LeaderNotAvailable
+                        | ErrorCode::ClusterUnavailable
+                        | ErrorCode::ShuttingDown
+                ) =>
+            {
                 self.close(close::TRY_AGAIN, &failure.error.message);
             }
             Err(failure) => self.conn.auth_failed(&failure.error.message),
@@ -619,8 +638,20 @@ impl Socket {
     }
 
     fn query(&mut self, query: Query) {
-        let Some(caller) = self.conn.caller().cloned() else {
+        let Some(identity) = self.conn.identity() else {
             return;
+        };
+        let auth = &self.sockets.auth;
+        let caller = SocketCaller {
+            caller: identity.caller.clone(),
+            credentials: auth.is_clustered().then(|| {
+                Box::new(SocketCredentials {
+                    auth: Arc::clone(auth),
+                    user_version: identity.user_version,
+                    session: self.session.clone(),
+                    grantor: self.grantor.clone(),
+                })
+            }),
         };
         let statements = self.sockets.statements.clone();
         let serialization = self.conn.serialization();

@@ -1,5 +1,6 @@
 //! Tests of clusters, with real processes unless a test says otherwise.
 
+mod faults;
 mod forwarding;
 mod operations;
 mod presence;

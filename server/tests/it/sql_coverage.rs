@@ -286,11 +286,8 @@ const REPLACED: &[&str] = &[
 ];
 
 /// The error codes that nothing returns yet, each with the reason.
-const UNUSED_CODES: &[(ErrorCode, &str)] = &[
-    (ErrorCode::NotLeader, "comes with clusters"),
-    (ErrorCode::ClusterUnavailable, "comes with clusters"),
-    (ErrorCode::LeaderNotAvailable, "comes with clusters"),
-];
+const UNUSED_CODES: &[(ErrorCode, &str)] =
+    &[(ErrorCode::NotLeader, "every node forwards to the leader")];
 
 /// Splits SQL into upper-case words, strings and punctuation.
 fn tokens(sql: &str) -> Vec<String> {

@@ -194,6 +194,13 @@ impl LoadJob {
         self.cancellation.strong_count() > 0
     }
 
+    /// Returns whether the job starts or resumes a subscription for its client. A cluster member must catch up first,
+    /// because the client may have seen newer rows on another node.
+    #[must_use]
+    pub const fn starts_subscription(&self) -> bool {
+        matches!(self.task, LoadTask::Subscribe { resync: None, .. })
+    }
+
     /// Runs the job. Blocks.
     #[must_use]
     pub fn run(self) -> LoadResult {

@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Permissions, Presence};
@@ -42,6 +42,31 @@ pub struct RequestMeta<'a> {
     pub presence: Option<&'a Arc<Presence>>,
     /// The client's chosen encoding for BYTES values.
     pub bytes: BytesEncoding,
+    pub freshness: Freshness,
+}
+
+/// How a cluster member's state relates to the writes that were acknowledged before a request arrived.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Freshness {
+    /// The node may lack some of them, so a statement catches up before it reads.
+    #[default]
+    Unconfirmed,
+    /// The node has caught up since the request arrived.
+    Current,
+    /// The request accepts the node's state as it is, and may only read.
+    Stale,
+}
+
+impl Freshness {
+    /// Interprets the result of [`Executor::catch_up`](crate::Executor::catch_up).
+    #[must_use]
+    pub const fn after_catch_up(age: Option<Duration>) -> Self {
+        match age {
+            None => Self::Stale,
+            Some(age) if age.is_zero() => Self::Current,
+            Some(_) => Self::Unconfirmed,
+        }
+    }
 }
 
 /// The origin at which the client can open a WebSocket. It displays as `ws://host:port`.
@@ -268,7 +293,11 @@ impl<'a> StatementEnv<'a> {
     /// Writes an audit record. Inside EXECUTE AS USER, the record names both users.
     pub async fn audit(&self, action: &str, target: &str, result: &str) -> Result<(), Error> {
         let record = self.audit_record(action, target, result);
-        Ok(self.state.engine.audit(record).await?)
+        match self.state.engine.audit(record).await {
+            // `NoLeader` would tell the client that the statement had no effect, but only its record is missing.
+            Err(kalam_engine::Error::NoLeader) => Err(kalam_engine::Error::OutcomeUnknown.into()),
+            audited => Ok(audited?),
+        }
     }
 
     pub fn audit_record(&self, action: &str, target: &str, result: &str) -> AuditRecord {

@@ -1,4 +1,5 @@
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use kalam_link_core::http as wire;
 use kalam_link_core::{ErrorCode, Role, UserId};
@@ -6,6 +7,7 @@ use serde::Serialize;
 use utoipa::PartialSchema;
 
 use super::*;
+use crate::http::staleness::StaleResponse;
 
 /// Asserts that the schema lists exactly the fields that `sample` serializes. All fields of `sample` must be set.
 fn check<S: PartialSchema>(sample: &impl Serialize) {
@@ -39,12 +41,14 @@ fn user() -> wire::UserInfo {
 
 #[test]
 fn schemas_have_the_fields_of_the_wire_types() {
-    check::<SqlRequest>(&wire::SqlRequest {
+    let mut request = serde_json::json!(wire::SqlRequest {
         sql: String::new(),
         params: Some(Vec::<Json>::new()),
         namespace_id: Some(String::new()),
         request_id: Some(String::new()),
     });
+    request["max_staleness_ms"] = Json::from(0);
+    check::<SqlRequest>(&request);
     let error = kalam_link_core::ServerError::new(ErrorCode::EmptySql, "").with_hint("");
     check::<ServerError>(&error);
     let field = kalam_link_core::Field {
@@ -63,12 +67,13 @@ fn schemas_have_the_fields_of_the_wire_types() {
         truncated: false,
     };
     check::<QueryResult>(&result);
-    check::<SqlResponse>(&wire::SqlResponse {
+    let response = wire::SqlResponse {
         status: wire::Status::Error,
         results: vec![result],
         took: 0.0,
         error: Some(error),
-    });
+    };
+    check::<SqlResponse>(&StaleResponse::new(&response, Duration::ZERO));
     check::<LoginRequest>(&wire::LoginRequest {
         user: String::new(),
         password: String::new(),

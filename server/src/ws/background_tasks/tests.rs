@@ -92,6 +92,7 @@ async fn obsolete_loads_are_removed_from_the_queue() {
     let nobody_loads = Arc::new(LoadLimiter {
         started: Arc::new(Semaphore::new(0)),
         running: Arc::new(Semaphore::new(0)),
+        member: None,
     });
     let mut tasks = BackgroundTasks::default();
     for _ in 0..100 {

@@ -111,6 +111,15 @@ impl Conn {
         }
     }
 
+    /// Returns the authenticated identity.
+    #[must_use]
+    pub fn identity(&self) -> Option<&Identity> {
+        match &self.auth {
+            AuthState::Granted { identity, .. } => Some(&**identity),
+            _ => None,
+        }
+    }
+
     /// Sets the dependencies of the next credentials. `sponsor` is another account whose changes also trigger a
     /// [`Recheck`](Output::Recheck). At `close_at`, the connection is closed regardless of the client's features.
     pub fn set_credential_dependencies(

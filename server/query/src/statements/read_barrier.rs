@@ -1,0 +1,197 @@
+//! Makes reads linearizable in a cluster: before a statement reads, its node catches up with the leader.
+//!
+//! A plain INSERT reads nothing but the catalog, which the request's authentication has already brought up to date. A
+//! *diagnostic* statement shows an administrator the state of the nodes, and also runs without a majority.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use kalam_engine::Engine;
+use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
+use kalam_model::{Caller, Namespace};
+use kalam_sql::ast;
+use kalam_sql::parse::cluster::ClusterStatement;
+use kalam_sql::parse::topic::TopicStatement;
+use kalam_sql::statement::{Cell, Insert, InsertSource, Statement, TableRef};
+
+use crate::error::Error;
+use crate::names::visibility;
+use crate::prepared::statement_cache::Prepared;
+use crate::request::statement_env::{Freshness, StatementEnv};
+use crate::system::SYSTEM;
+
+/// How long a diagnostic request waits for the leader before it runs with the state that this node has.
+pub const DIAGNOSTIC_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The system tables that a diagnostic statement may read.
+const DIAGNOSTIC_TABLES: [&str; 6] = [
+    "cluster",
+    "cluster_groups",
+    "metrics",
+    "server_logs",
+    "settings",
+    "stats",
+];
+
+/// Catches up if the statement needs it. `freshness` describes the node before the statement, and the result describes
+/// it afterwards. The queries and writes of a request therefore share one read index.
+pub(crate) async fn pass(
+    env: &StatementEnv<'_>,
+    prepared: &Prepared,
+    freshness: Freshness,
+) -> Result<Freshness, Error> {
+    let statement = &prepared.parsed.statement;
+    // The caller's role is ignored, because EXECUTE AS USER changes it.
+    let has_policies = |table: &TableRef| {
+        let (catalog, id) = (env.catalog(), prepared.table_id(&env.namespace, table));
+        id.and_then(|id| catalog.table(id))
+            .is_some_and(|table| table.def.policies.is_some())
+    };
+    if freshness == Freshness::Stale {
+        return Ok(freshness);
+    }
+    let engine = &env.state.engine;
+    // A forwarded write ends with a catch-up. If that failed after seconds, the node's read index is too old here.
+    let mut is_current = freshness == Freshness::Current
+        && engine
+            .cluster()
+            .is_none_or(|cluster| cluster.is_caught_up(PERMISSIONS_AGE_MAX));
+    if !is_current && reads(statement, has_policies) {
+        let may_skip = || is_diagnostic(env.caller, &env.namespace, statement);
+        is_current = catch_up(engine, Duration::ZERO, may_skip).await?.is_some();
+    }
+    Ok(if is_current && ends_applied(statement) {
+        Freshness::Current
+    } else {
+        Freshness::Unconfirmed
+    })
+}
+
+/// Catches up to within `age_max`, and returns the actual age. Returns `None` if that takes too long and the request
+/// is diagnostic.
+pub(crate) async fn catch_up(
+    engine: &Engine,
+    age_max: Duration,
+    is_diagnostic: impl FnOnce() -> bool,
+) -> Result<Option<Duration>, Error> {
+    let mut catching_up = pin!(engine.catch_up(age_max));
+    if let Ok(age) = tokio::time::timeout(DIAGNOSTIC_WAIT_MAX, catching_up.as_mut()).await {
+        return Ok(Some(age?));
+    }
+    if is_diagnostic() {
+        return Ok(None);
+    }
+    Ok(Some(catching_up.await?))
+}
+
+/// Returns whether the caller is an administrator, and the statement only shows the state of the nodes.
+pub(crate) fn is_diagnostic(caller: &Caller, namespace: &Namespace, statement: &Statement) -> bool {
+    let is_diagnostic_table = |name: ast::ObjectName| {
+        visibility::relation_id(&name, namespace).is_some_and(|id| {
+            id.namespace.as_str() == SYSTEM && DIAGNOSTIC_TABLES.contains(&&*id.name)
+        })
+    };
+    caller.role.is_admin()
+        && match statement {
+            Statement::Select(query) => {
+                let names = visibility::relations(query.as_ref());
+                !names.is_empty() && names.into_iter().all(is_diagnostic_table)
+            }
+            Statement::Cluster(ClusterStatement::Status | ClusterStatement::List) => true,
+            _ => false,
+        }
+}
+
+/// Fails if a request that accepts stale state could change something. Its caller's permissions may be stale too.
+pub(crate) fn check_read_only(
+    env: &StatementEnv<'_>,
+    statements: &[Prepared],
+) -> Result<(), Error> {
+    let is_read_only = |prepared: &Prepared| match &prepared.parsed.statement {
+        Statement::Select(_) | Statement::Explain { .. } | Statement::UseNamespace { .. } => true,
+        other => is_diagnostic(env.caller, &env.namespace, other),
+    };
+    if statements.iter().all(is_read_only) {
+        Ok(())
+    } else {
+        Err(Error::StaleWrite)
+    }
+}
+
+/// Returns whether the statement's result depends on replicated state other than the catalog and the accounts.
+fn reads(statement: &Statement, has_policies: impl FnOnce(&TableRef) -> bool) -> bool {
+    match statement {
+        Statement::Insert(insert) => has_policies(&insert.table) || !is_plain(insert),
+        Statement::ExecuteAs { statement, .. } => reads(statement, has_policies),
+        // The engine runs these on the leader, or catches up itself.
+        Statement::Topic(topic) => !matches!(
+            **topic,
+            TopicStatement::Consume { .. } | TopicStatement::Report { .. }
+        ),
+        Statement::UseNamespace { .. } => false,
+        _ => true,
+    }
+}
+
+/// Returns whether this node has applied the statement's effects when the statement ends. Administrative and topic
+/// statements can have effects on other nodes first.
+fn ends_applied(statement: &Statement) -> bool {
+    match statement {
+        Statement::Select(_)
+        | Statement::Explain { .. }
+        | Statement::Insert(_)
+        | Statement::Update(_)
+        | Statement::Delete(_)
+        | Statement::Begin
+        | Statement::UseNamespace { .. } => true,
+        Statement::ExecuteAs { statement, .. } => ends_applied(statement),
+        _ => false,
+    }
+}
+
+/// Returns whether an INSERT has neither ON CONFLICT nor a query or subquery that reads a table.
+fn is_plain(insert: &Insert) -> bool {
+    let InsertSource::Values(rows) = &insert.source else {
+        return false;
+    };
+    let reads_no_table = |cell: &Cell| match cell {
+        Cell::Expr(expr) => visibility::relations(expr).is_empty(),
+        Cell::Default => true,
+    };
+    insert.conflict.is_none() && rows.iter().flatten().all(reads_no_table)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn catches_up(sql: &str) -> bool {
+        let prepared = Prepared::of(sql).unwrap();
+        reads(&prepared.parsed.statement, |table| {
+            table.name == "protected"
+        })
+    }
+
+    #[test]
+    fn a_plain_insert_does_not_catch_up() {
+        assert!(!catches_up(
+            "INSERT INTO t VALUES (1, DEFAULT), ($1, NOW()) RETURNING id"
+        ));
+        assert!(!catches_up(
+            "EXECUTE AS USER 'alice' (INSERT INTO t VALUES (1))"
+        ));
+    }
+
+    #[test]
+    fn an_insert_that_reads_catches_up() {
+        for sql in [
+            "INSERT INTO protected VALUES (1)",
+            "EXECUTE AS USER 'alice' (INSERT INTO protected VALUES (1))",
+            "INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING",
+            "INSERT INTO t VALUES (1), (1 + (SELECT max(id) FROM t))",
+            "INSERT INTO t SELECT id FROM other",
+        ] {
+            assert!(catches_up(sql), "{sql}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Injects faults into a cluster under load, and checks that no acknowledged write is lost or applied twice, that no
+//! read is stale and that no subscriber misses a row.
+//!
+//! With `KALAMDB_LONG_TESTS`, the leader is killed 50 times. Add `--nocapture` to see how long writes were blocked.
+
+#[cfg(target_os = "linux")]
+mod isolated_nodes;
+mod subscriber;
+mod workload;
+
+use std::time::Duration;
+
+use crate::harness::TestCluster;
+use workload::Workload;
+
+/// The settings of the long forms, which measure failovers with the default heartbeat.
+const DEFAULT_HEARTBEAT: &[(&str, &str)] = &[("KALAMDB_CLUSTER_HEARTBEAT_MS", "100")];
+
+/// Kills the leader and restarts it. Returns the time until writes resumed.
+async fn kill_leader(cluster: &mut TestCluster, workload: &mut Workload) -> Duration {
+    let leader = cluster.leader().await;
+    cluster[leader].kill();
+    let outage = workload.wait_for_progress().await;
+    cluster[leader].start().await;
+    workload.wait_for_progress().await;
+    outage
+}
+
+/// Pauses the leader until another node has replaced it. Returns the time until writes resumed.
+async fn pause_leader(cluster: &mut TestCluster, workload: &mut Workload) -> Duration {
+    let leader = cluster.leader().await;
+    cluster[leader].signal(libc::SIGSTOP);
+    let outage = workload.wait_for_progress().await;
+    cluster[leader].signal(libc::SIGCONT);
+    workload.wait_for_progress().await;
+    outage
+}
+
+fn print_outages(fault: &str, mut outages: Vec<Duration>) {
+    outages.sort();
+    let [min, median, max] =
+        [0, outages.len() / 2, outages.len() - 1].map(|index| outages[index].as_millis());
+    eprintln!(
+        "{fault}, {} times: writes resumed after {min} ms (min), {median} ms (median), {max} ms (max)",
+        outages.len()
+    );
+}
+
+#[tokio::test]
+async fn i6_i12_a_workload_survives_crashes_a_pause_and_a_rolling_restart() {
+    let (kills, settings) = match std::env::var_os("KALAMDB_LONG_TESTS") {
+        Some(_) => (50, DEFAULT_HEARTBEAT),
+        None => (3, &[][..]),
+    };
+    let mut cluster = TestCluster::start(3, settings).await;
+    let mut workload = Workload::start(&cluster).await;
+    let mut outages = Vec::new();
+    for _ in 0..kills {
+        outages.push(kill_leader(&mut cluster, &mut workload).await);
+    }
+    print_outages("kill -9", outages);
+    pause_leader(&mut cluster, &mut workload).await;
+    for node in &mut cluster.nodes {
+        node.stop().await;
+        node.start().await;
+        workload.wait_for_progress().await;
+    }
+    workload.finish().await;
+}
