@@ -2,9 +2,12 @@
 
 mod faults;
 mod forwarding;
+mod faults;
 mod operations;
 mod presence;
+mod reads;
 mod replication;
 mod schema_changes;
+mod sessions;
 mod topics;
 mod operations;

@@ -142,8 +142,9 @@ impl IndexMut<usize> for TestCluster {
 pub struct ClusterProcess {
     /// The environment variables of the next start.
     pub settings: BTreeMap<String, String>,
+    /// The `host:port` of the HTTP server. Change it only before the first start.
+    pub http_address: String,
     dir: TempDir,
-    http_address: String,
     child: Option<Child>,
     log: Arc<Mutex<String>>,
     session: Option<Session>,
