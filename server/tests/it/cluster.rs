@@ -9,5 +9,7 @@ mod reads;
 mod replication;
 mod schema_changes;
 mod sessions;
+mod statements;
+mod system_tables;
 mod topics;
 mod operations;
