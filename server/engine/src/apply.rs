@@ -83,6 +83,8 @@ pub struct Applier {
     topic_sources: TopicSources,
     /// The segments that are being written, at most one per slice.
     pending_segments: BTreeMap<Slice, PendingSegment>,
+    /// The ids of the storages that are buckets. `None` on a single node, which maintains all storages alike.
+    cluster_buckets: Option<BTreeSet<String>>,
     /// The data group's newest sequence number (I1).
     last_seq: SeqId,
     last_seq_stored: SeqId,
@@ -130,6 +132,7 @@ impl Applier {
                 .into_iter()
                 .map(|pending| (Slice::of(&pending.folder), pending))
                 .collect(),
+            cluster_buckets: segments_and_storages::cluster_buckets(snapshot)?,
             last_seq,
             last_seq_stored: last_seq,
             seq_before_command: last_seq,
@@ -201,6 +204,7 @@ impl Applier {
                 .map(purge_result)
                 .map_err(ApplyError::from),
             Command::PurgeRequestsOfUsers { slot, users } => {
+                self.effects.has_erasure_work = true;
                 idempotent_requests::purge_users(batch, slot, &users)
                     .map(purge_result)
                     .map_err(ApplyError::from)
@@ -220,6 +224,7 @@ impl Applier {
             Command::ForgetSegments { table, scopes } => {
                 self.delete_segment_records(batch, table, &scopes)
             }
+            Command::ChangeFileRecords { changes } => self.change_file_records(batch, &changes),
             Command::PutIndexes { table, indexes } => self.put_indexes(batch, table, indexes),
             Command::SettleEntries {
                 table,
@@ -343,6 +348,7 @@ impl Applier {
         presence_records::purge_user(batch, &user)?;
         self.purge_messages_of(batch, &user)?;
         self.request_file_work(batch, FileTask::PurgedUser(user));
+        self.effects.has_erasure_work = true;
         self.abandon_segments(batch, |slice| *slice == Slice::new(slice.table(), &scope))?;
         self.durable = true;
         Ok(ApplyResult::Done)

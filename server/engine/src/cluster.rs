@@ -4,6 +4,7 @@
 mod call;
 mod status;
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -41,6 +42,19 @@ pub struct MarkedSnapshot {
     pub snapshot: Snapshot,
 }
 
+/// The call that a leader makes to itself before it changes the voters, after adding them to
+/// [`voter_sets`](Cluster::voter_sets). It succeeds once a majority of the new voters has every segment file.
+#[derive(Serialize, Deserialize)]
+pub struct PrepareVoters {
+    pub voters: BTreeSet<MemberId>,
+}
+
+impl Call for PrepareVoters {
+    const NAME: &'static str = "prepare_voters";
+
+    type Response = Result<(), String>;
+}
+
 /// This node's view of its cluster. The futures need no particular runtime, so threads may block on them.
 pub trait Cluster: Send + Sync {
     /// Returns this node's id.
@@ -65,6 +79,10 @@ pub trait Cluster: Send + Sync {
 
     /// Returns the Raft state of this node.
     fn status(&self) -> ReplicaStatus;
+
+    /// Returns every set of voters whose majority must store a new segment file: the voters, both sets during a change,
+    /// and on the leader the set that it is about to change to.
+    fn voter_sets(&self) -> Vec<BTreeSet<MemberId>>;
 
     /// Sends an encoded [`Call`]. Use [`call`](#method.call) instead.
     fn call_encoded(

@@ -98,7 +98,7 @@ impl Engine {
         let proposer = start_proposer(applier, Arc::clone(&live))?;
         let for_job = || JobProposer::new(Arc::clone(&proposer));
         let retention = Retention::start(store.clone(), for_job(), Arc::clone(&state), options)?;
-        let cold = ColdTier::start(store.clone(), for_job(), Arc::clone(&state), options)?;
+        let cold = ColdTier::start(store.clone(), &proposer, Arc::clone(&state), options)?;
         let indexer = Indexer::start(
             store.clone(),
             for_job(),

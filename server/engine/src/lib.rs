@@ -50,7 +50,10 @@ pub use apply::{Applier, ApplyFailure, Effects};
 pub use catalog::{Catalog, Table, TopicCatalog};
 pub use engine::{COMMAND_BYTES_MAX, Engine, KeyGuard};
 pub use error::Error;
-pub use job::{ColdTier, Job, JobInfo, JobKind, JobRequest, JobStatus, Jobs, table_job_parameters};
+pub use job::{
+    ColdTier, Job, JobInfo, JobKind, JobRequest, JobStatus, Jobs, NodeProgress,
+    table_job_parameters,
+};
 pub use node_state::LAST_SEEN_RESOLUTION_MS;
 pub use options::{Durability, EngineOptions};
 pub use policies::{PendingRows, Permissions, PolicyCache};

@@ -34,6 +34,8 @@ pub(crate) struct NodeState {
     pub(crate) consumers: ConsumerRegistry,
     /// The channel that wakes the index thread.
     pub(crate) indexer: OnceLock<SyncSender<()>>,
+    /// The function that wakes the retention thread of a cluster member.
+    pub(crate) retention: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// The newest seq of each STREAM table that has received rows since startup. It lets the retention job skip idle
     /// tables.
     streams: Mutex<BTreeMap<TableNumber, SeqId>>,
@@ -51,6 +53,7 @@ impl NodeState {
             cold_tier_inbox: ColdTierInbox::default(),
             consumers: ConsumerRegistry::default(),
             indexer: OnceLock::new(),
+            retention: OnceLock::new(),
             streams: Mutex::default(),
             started_at,
         }
@@ -67,9 +70,16 @@ impl NodeState {
         }
     }
 
+    fn wake_retention(&self) {
+        if let Some(wake) = self.retention.get() {
+            wake();
+        }
+    }
+
     /// Wakes the background jobs, so that they look for work in the database.
     pub(crate) fn wake_jobs(&self) {
         self.wake_indexer();
+        self.wake_retention();
         self.cold_tier_inbox.notify(Vec::new(), true);
     }
 
@@ -101,6 +111,9 @@ impl NodeState {
         if concerns_cold_tier {
             self.cold_tier_inbox
                 .notify(effects.added_hot_rows, effects.has_file_work);
+        }
+        if effects.has_erasure_work {
+            self.wake_retention();
         }
         if effects.has_index_work {
             self.wake_indexer();

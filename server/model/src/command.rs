@@ -17,7 +17,7 @@ use crate::refresh_token::RefreshFamily;
 use crate::replication_group::Slot;
 use crate::row::{Row, RowKey};
 use crate::saved_query::{QueryList, SavedQuery};
-use crate::segment::{PendingSegment, Segment, SliceDirectory};
+use crate::segment::{FileRecordChange, PendingSegment, Segment, SliceDirectory};
 use crate::seq_range::SeqRange;
 use crate::slice_scope::Scope;
 use crate::storage_definition::StorageDef;
@@ -73,6 +73,8 @@ pub enum Command {
         table: TableNumber,
         scopes: Vec<Scope>,
     },
+    /// Records the progress of a cluster's leader on the files in buckets, so that the next leader can continue.
+    ChangeFileRecords { changes: Vec<FileRecordChange> },
     /// Sets the indexes that writes to the table maintain, and deletes the entries of all other indexes. Idempotent.
     PutIndexes {
         table: TableNumber,

@@ -51,7 +51,8 @@ pub use row::{Row, RowKey};
 pub use row_change::{Change, ChangeKind};
 pub use saved_query::{QueryList, SavedQuery};
 pub use segment::{
-    ColumnSummary, FileTask, PendingSegment, Segment, SliceDirectory, StorageLocation,
+    ColumnSummary, FileRecordChange, FileTask, LeaseTokens, PendingSegment, ReplacedFile, Segment,
+    SliceDirectory, StorageLocation,
 };
 pub use seq_range::SeqRange;
 pub use slice_scope::Scope;

@@ -79,4 +79,49 @@ pub enum FileTask {
     Folder(SliceDirectory),
     /// Remove the user's replaced files immediately, without the usual delay.
     PurgedUser(UserId),
+    /// Reconcile a directory of a bucket again after an hour, because a deposed leader's upload may arrive late.
+    RecheckFolder(SliceDirectory),
+}
+
+/// A file that no segment refers to any more, and that awaits deletion.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedFile {
+    pub name: SeqId,
+    /// The file's original directory.
+    pub place: StorageLocation,
+    /// The user whose rows the file contains.
+    pub user: Option<UserId>,
+    pub at: Timestamp,
+    /// Snapshots older than this RocksDB sequence number may still refer to the file. Zero in a replicated record,
+    /// because each node has its own sequence numbers.
+    pub sequence: u64,
+}
+
+/// The lease tokens that the database records. The storage holds `next` if the last write succeeded, and `seen`
+/// otherwise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseTokens {
+    pub seen: Option<u64>,
+    pub next: u64,
+}
+
+/// A change to the records that track the work on files. Every change is idempotent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FileRecordChange {
+    PutTask((FileTask, SeqId)),
+    DeleteTask((FileTask, SeqId)),
+    PutReplaced(ReplacedFile),
+    DeleteReplaced {
+        at: Timestamp,
+        name: SeqId,
+    },
+    PutLease {
+        storage: String,
+        tokens: LeaseTokens,
+    },
+    DeleteLease {
+        storage: String,
+    },
+    /// Makes an empty directory available to other slices.
+    ReleaseDirectory(SliceDirectory),
 }

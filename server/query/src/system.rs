@@ -10,6 +10,7 @@ pub(crate) mod context;
 mod datatypes;
 pub(crate) mod indexes;
 mod information_schema;
+mod job_nodes;
 mod jobs;
 pub(crate) mod live;
 pub(crate) mod live_query_source;
@@ -86,6 +87,7 @@ const TABLES: &[SystemTable] = &[
     columns::TABLE,
     datatypes::TABLE,
     indexes::TABLE,
+    job_nodes::TABLE,
     jobs::TABLE,
     live::TABLE,
     live::QUERIES,

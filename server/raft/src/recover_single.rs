@@ -9,6 +9,7 @@ use kalam_engine::Applier;
 use kalam_engine::live::Live;
 use kalam_model::MemberId;
 use kalam_store::cluster_records::{self, Identity};
+use kalam_store::cold_tier::file_records;
 use kalam_store::system_records::{AT_RISK, AtRisk, EmptyKey};
 use kalam_store::{Store, presence_records, raft_records};
 use openraft::RaftLogReader as _;
@@ -58,6 +59,7 @@ pub(crate) async fn recover_single<E: Environment>(
     check_level(store)?;
     let mut batch = store.batch();
     cluster_records::delete_membership(&mut batch)?;
+    file_records::leave_cluster(&mut batch)?;
     presence_records::delete_all(&mut batch)?;
     raft_records::delete_all(&mut batch)?;
     environment.commit_synced(batch).await?;

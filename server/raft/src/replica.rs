@@ -7,13 +7,14 @@ mod fast_failover;
 mod leadership;
 mod log_retention;
 mod membership_plan;
+mod prepare_voters;
 mod propose;
 mod read_index;
 mod receive_snapshot;
 mod serve;
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -68,6 +69,8 @@ pub(crate) struct ReplicaState<E: Environment> {
     leader_changes: AtomicU64,
     /// The term in which this node leads, once it has applied the entries of all earlier terms.
     leading_term: Watched<Option<Term>>,
+    /// The voters that this node is about to change to, while it leads.
+    next_voters: Mutex<Option<BTreeSet<MemberId>>>,
     /// The uptime at which the last append request arrived.
     last_append: Mutex<Duration>,
     /// Signalled when a connection from the leader has closed.
@@ -154,6 +157,7 @@ impl<E: Environment> Replica<E> {
             leader: Watched::default(),
             leader_changes: AtomicU64::new(0),
             leading_term: Watched::default(),
+            next_voters: Mutex::default(),
             last_append: Mutex::default(),
             leader_disconnected: Notify::new(),
             handlers: Mutex::default(),

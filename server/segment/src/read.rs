@@ -19,6 +19,7 @@ use crate::cache::Cache;
 use crate::error::Error;
 use crate::file_names;
 use crate::footer::{self, BLOCK_BYTES, ColumnBounds, Footer, RowRun};
+use crate::replicas;
 use crate::storage::Storage;
 use crate::storage_registry::StorageRegistry;
 
@@ -81,16 +82,22 @@ impl Reader {
         } else {
             data_bytes(&segment)
         };
-        let (data, tail) = fetch_to_end(&storage, &segment, start).await?;
-        let footer = Footer::new(&tail, segment.bytes, schema())
-            .map_err(|error| corrupt(&segment, error))?;
+        let schema = schema();
+        let decode = |bytes: Bytes| -> Result<(Bytes, Footer), Error> {
+            let (data, tail) = split_tail(&segment, start, bytes)?;
+            let footer = Footer::new(&tail, segment.bytes, Arc::clone(&schema))
+                .map_err(|error| corrupt(&segment, error))?;
+            check_blocks(&segment, &footer.checksums, &data)?;
+            Ok((data, footer))
+        };
+        let (data, footer) = fetch(&storage, &segment, start..segment.bytes, decode).await?;
         let reader = Self {
             segment,
             storage,
             cache,
             footer: Arc::new(footer),
         };
-        reader.cache_blocks(0, &data)?;
+        reader.cache_blocks(0, &data);
         reader
             .cache
             .insert_footer(&reader.segment, Arc::clone(&reader.footer));
@@ -204,24 +211,25 @@ impl Reader {
         let mut requests = Vec::new();
         for run in &missing {
             let end = data_bytes(&self.segment).min((run.end * BLOCK_BYTES) as u64);
+            let checksums = &self.footer.checksums[run.start..];
             requests.push(fetch(
                 &self.storage,
                 &self.segment,
                 (run.start * BLOCK_BYTES) as u64..end,
+                move |data: Bytes| check_blocks(&self.segment, checksums, &data).map(|()| data),
             ));
         }
         let responses = try_join_all(requests).await?;
         for (run, data) in missing.into_iter().zip(responses) {
-            let fetched = self.cache_blocks(run.start, &data)?;
+            let fetched = self.cache_blocks(run.start, &data);
             blocks.extend(run.zip(fetched));
         }
         Ok(blocks)
     }
 
-    /// Verifies and caches blocks. Each block is copied, so that the cache does not retain a larger buffer than it
+    /// Caches verified blocks. Each block is copied, so that the cache does not retain a larger buffer than it
     /// accounts for.
-    fn cache_blocks(&self, first: usize, data: &[u8]) -> Result<Vec<Bytes>, Error> {
-        check_blocks(&self.segment, &self.footer.checksums[first..], data)?;
+    fn cache_blocks(&self, first: usize, data: &[u8]) -> Vec<Bytes> {
         let blocks: Vec<Bytes> = data
             .chunks(BLOCK_BYTES)
             .map(Bytes::copy_from_slice)
@@ -230,40 +238,100 @@ impl Reader {
             self.cache
                 .insert_block(&self.segment, number, block.clone());
         }
-        Ok(blocks)
+        blocks
     }
 }
 
-/// Reads the whole file, bypassing the cache, and verifies every checksum.
+/// Reads the whole file from this storage, bypassing the cache, and verifies every checksum.
 pub async fn verify(storage: &Storage, segment: &Segment) -> Result<(), Error> {
-    let (data, tail) = fetch_to_end(storage, segment, 0).await?;
-    let (_, checksums) =
-        footer::parse(&tail, segment.bytes).map_err(|error| corrupt(segment, error))?;
-    check_blocks(segment, &checksums, &data)
+    check_file(
+        segment,
+        fetch_stored(storage, segment, 0..segment.bytes).await?,
+    )
+    .map(drop)
 }
 
-/// Fetches the data from `start` onwards and the file's tail, and verifies the tail's checksum.
-async fn fetch_to_end(
-    storage: &Storage,
-    segment: &Segment,
-    start: u64,
-) -> Result<(Bytes, Bytes), Error> {
-    let mut data = fetch(storage, segment, start..segment.bytes).await?;
+/// Verifies the file. If it is missing or corrupt and another member of the cluster has an intact copy, stores that copy
+/// durably.
+pub async fn restore(storage: &Storage, segment: &Segment) -> Result<(), Error> {
+    let (error, replicas) = match (verify(storage, segment).await, storage.replicas()) {
+        (Err(error), Some(replicas)) => (error, replicas),
+        (verified, _) => return verified,
+    };
+    if matches!(error, Error::Damaged { .. }) {
+        tracing::warn!(%error, "restoring a corrupt file from another node");
+    }
+    let check = |bytes: Bytes| check_file(segment, bytes);
+    let bytes = replicas::read_any(&*replicas, segment, 0..segment.bytes, check, error).await?;
+    storage
+        .put(&file_names::path(&segment.place, segment.name), bytes)
+        .await
+}
+
+/// Returns whether the file can be read and has its full length. No checksum is verified.
+pub async fn is_present(storage: &Storage, segment: &Segment) -> bool {
+    let last_byte = segment.bytes.saturating_sub(1)..segment.bytes;
+    fetch_stored(storage, segment, last_byte).await.is_ok()
+}
+
+/// Verifies every checksum of a whole file, and returns the file.
+fn check_file(segment: &Segment, file: Bytes) -> Result<Bytes, Error> {
+    let (data, tail) = split_tail(segment, 0, file.clone())?;
+    let (_, checksums) =
+        footer::parse(&tail, segment.bytes).map_err(|error| corrupt(segment, error))?;
+    check_blocks(segment, &checksums, &data).map(|()| file)
+}
+
+/// Splits the bytes from `start` to the end of the file into data and tail, and verifies the tail's checksum.
+fn split_tail(segment: &Segment, start: u64, mut data: Bytes) -> Result<(Bytes, Bytes), Error> {
     let tail = data.split_off((data_bytes(segment) - start) as usize);
     verify_checksum(segment, segment.tail_crc, &tail)?;
     Ok((data, tail))
 }
 
-/// Fetches a byte range. Falls back to `.replaced/`, because an older snapshot or a restored backup may refer to a file
-/// that has since been replaced.
-async fn fetch(storage: &Storage, segment: &Segment, range: Range<u64>) -> Result<Bytes, Error> {
-    let path = file_names::path(&segment.place, segment.name);
-    let mut found = storage.get_range(&path, range.clone()).await?;
-    if found.is_none() {
-        found = storage
-            .get_range(&file_names::replaced(&path), range.clone())
-            .await?;
+/// Fetches a byte range and verifies it with `decode`. If that fails on a cluster member, the other members' copies are
+/// tried.
+async fn fetch<T>(
+    storage: &Storage,
+    segment: &Segment,
+    range: Range<u64>,
+    decode: impl Fn(Bytes) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let stored = fetch_stored(storage, segment, range.clone()).await;
+    let error = match stored.and_then(&decode) {
+        Ok(decoded) => return Ok(decoded),
+        Err(error) => error,
+    };
+    let Some(replicas) = storage.replicas() else {
+        return Err(error);
+    };
+    replicas.request_copy(segment);
+    Box::pin(replicas::read_any(
+        &*replicas, segment, range, decode, error,
+    ))
+    .await
+}
+
+/// Reads a byte range of a segment's file without verifying it. Falls back to `.replaced/`, because an older snapshot or
+/// a restored backup may refer to a file that has since been replaced.
+pub async fn read_stored(
+    storage: &Storage,
+    path: &str,
+    range: Range<u64>,
+) -> Result<Option<Bytes>, Error> {
+    match storage.get_range(path, range.clone()).await? {
+        Some(bytes) => Ok(Some(bytes)),
+        None => storage.get_range(&file_names::replaced(path), range).await,
     }
+}
+
+async fn fetch_stored(
+    storage: &Storage,
+    segment: &Segment,
+    range: Range<u64>,
+) -> Result<Bytes, Error> {
+    let path = file_names::path(&segment.place, segment.name);
+    let found = read_stored(storage, &path, range.clone()).await?;
     match found {
         Some(bytes) if bytes.len() as u64 == range.end - range.start => Ok(bytes),
         Some(_) => Err(corrupt(

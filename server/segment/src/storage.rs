@@ -16,6 +16,7 @@ pub(crate) use filesystem::FilesystemBackend;
 pub use probe::{Probe, Warning};
 
 use crate::error::Error;
+use crate::replicas::SharedReplicas;
 
 /// The implementation behind a [`Storage`].
 pub(crate) enum Backend {
@@ -28,6 +29,7 @@ pub(crate) enum Backend {
 pub struct Storage {
     pub(crate) id: String,
     pub(crate) backend: Backend,
+    pub(crate) replicas: SharedReplicas,
 }
 
 /// The contents of a small file, with the version needed for a conditional write.

@@ -8,7 +8,7 @@
 //! The database also records which data directory owns a storage, and a detected copy never requests the lease. The
 //! tokens cover copies that cannot be detected that way, such as a clone of the whole disk.
 
-use kalam_model::Timestamp;
+use kalam_model::{LeaseTokens, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::credentials::random;
@@ -17,6 +17,9 @@ use crate::storage::{Storage, VersionedFile};
 
 /// The name of the lease file at the root of a storage.
 pub const FILE: &str = "kalamdb.lease";
+
+/// The reason why a storage is read-only after its lease file has disappeared.
+pub const MISSING: &str = "its lease file is missing, possibly because the disk is not mounted";
 
 /// The renewal interval. A lease lasts three intervals, which is how long a server waits after a crash before it writes
 /// again.
@@ -27,17 +30,9 @@ pub const DURATION_MS: u64 = 3 * RENEWAL_MS;
 #[derive(Serialize, Deserialize)]
 struct Lease {
     number: u64,
-    /// A random id for one run of one server.
+    /// A random id for one run of a single node. In a cluster, the id of the member or of the whole cluster.
     holder: u64,
     expires_at: Timestamp,
-}
-
-/// The lease tokens that the database records. The storage holds `next` if the last write succeeded, and `seen`
-/// otherwise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaseTokens {
-    pub seen: Option<u64>,
-    pub next: u64,
 }
 
 /// The basis on which a server requests a lease.
@@ -87,10 +82,7 @@ impl Renewal {
             };
             match &lease {
                 None if known.is_some_and(|known| known.seen.is_some()) => {
-                    return Err(no_lease(
-                        storage,
-                        "its lease file is missing, possibly because the disk is not mounted",
-                    ));
+                    return Err(no_lease(storage, MISSING));
                 }
                 Some(Err(_)) => return Err(no_lease(storage, "its lease file cannot be read")),
                 Some(Ok(lease)) if !knows(lease.number) => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use kalam_model::{StorageDef, StorageKind, TableOptions, Timestamp};
@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::cache::Cache;
 use crate::error::Error;
+use crate::replicas::{Replicas, SharedReplicas};
 use crate::storage::{Backend, Bucket, FilesystemBackend, Storage, bucket_client};
 use crate::{credentials, file_names, validate_storage};
 
@@ -25,7 +26,7 @@ pub struct FileOptions {
     /// The directory of the storage `local`. If `None`, the storage is in memory, for tests.
     pub local: Option<PathBuf>,
     pub cache_bytes: usize,
-    /// The runtime for requests to buckets. Without it, buckets cannot be used.
+    /// The runtime for requests to buckets and to the other members of a cluster. Without it, neither can be used.
     pub runtime: Option<Handle>,
     pub bucket_timeout_ms: u64,
     /// The secret from which the key for encrypting credentials is derived.
@@ -87,7 +88,11 @@ impl StorageRegistry {
         let id = TableOptions::LOCAL_STORAGE.to_owned();
         Self {
             cache: Arc::new(Cache::new(options.cache_bytes)),
-            local: Arc::new(Storage { id, backend }),
+            local: Arc::new(Storage {
+                id,
+                backend,
+                replicas: SharedReplicas::default(),
+            }),
             opened: Mutex::default(),
             options,
             closing,
@@ -97,6 +102,16 @@ impl StorageRegistry {
     #[must_use]
     pub fn local(&self) -> Arc<Storage> {
         Arc::clone(&self.local)
+    }
+
+    /// Sets the nodes from which missing and corrupt files of directories are read. Only the first call has an effect.
+    pub fn set_replicas(&self, replicas: Weak<dyn Replicas>) {
+        self.local.replicas.get_or_init(|| replicas);
+    }
+
+    #[must_use]
+    pub fn runtime(&self) -> Option<&Handle> {
+        self.options.runtime.as_ref()
     }
 
     #[must_use]
@@ -121,6 +136,7 @@ impl StorageRegistry {
         let storage = Arc::new(Storage {
             id: def.id.clone(),
             backend: self.backend(def)?,
+            replicas: Arc::clone(&self.local.replicas),
         });
         opened.insert(
             def.id.clone(),
@@ -166,6 +182,12 @@ impl StorageRegistry {
     pub fn close(&self) {
         self.closing
             .send_replace(Some(Instant::now() + SHUTDOWN_GRACE));
+    }
+
+    /// Undoes [`close`](Self::close), including the failures that it has caused.
+    pub fn reopen(&self) {
+        self.closing.send_replace(None);
+        self.opened.lock().clear();
     }
 
     pub(crate) fn cache(&self) -> &Arc<Cache> {

@@ -10,6 +10,7 @@
 
 mod build_segment;
 pub mod directories;
+pub mod file_records;
 mod missing_files;
 pub(crate) mod read_segment;
 pub mod rebuild_database;
@@ -79,6 +80,27 @@ pub fn segments(
         })
     })?;
     Ok(found)
+}
+
+/// Returns the next `limit` segments of all slices, and advances `cursor`. Start with an empty cursor.
+pub fn next_segments(
+    reader: &impl Reader,
+    cursor: &mut Vec<u8>,
+    limit: usize,
+) -> Result<Vec<Segment>, Error> {
+    SEGMENTS.next_page(reader, cursor, limit)
+}
+
+/// Returns the directory of a segment, if the segment is pending or listed and its table exists.
+pub fn directory_of_live(snapshot: &Snapshot, segment: &Segment) -> Result<Option<SliceDirectory>, Error> {
+    let Some(directory) = system_records::DIRECTORIES.get(snapshot, &segment.place)? else {
+        return Ok(None);
+    };
+    let slice = Slice::of(&directory);
+    let pending = system_records::PENDING_SEGMENTS.get(snapshot, &slice)?;
+    let is_known = pending.is_some_and(|pending| pending.name == segment.name)
+        || segments(snapshot, &slice, segment.seqs)?.iter().any(|listed| listed.name == segment.name);
+    Ok((is_known && layouts(snapshot, directory.table)?.is_some()).then_some(directory))
 }
 
 /// Returns the directories in which a slice has segments.

@@ -10,6 +10,7 @@ pub mod arrow_values;
 pub mod cluster_records;
 pub mod cold_tier;
 mod db;
+pub mod erased_users;
 mod error;
 pub mod hot_tier;
 pub mod idempotent_requests;

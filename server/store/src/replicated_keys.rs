@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use crate::cluster_records::{IDENTITY, MEMBER_SNOWFLAKE_WATERMARK, RUN};
 use crate::db::Family;
+use crate::erased_users::ERASED_USERS;
 use crate::error::Error;
 use crate::key_encoding::{self, KeyParser};
 use crate::snapshot::Snapshot;
@@ -29,6 +30,7 @@ fn node_prefixes() -> Vec<Vec<u8>> {
         FILE_TASKS.key(&EmptyKey),
         REPLACED.key(&EmptyKey),
         LEASES.key(&EmptyKey),
+        ERASED_USERS.key(&EmptyKey),
         STORAGE_OWNERS.key(&EmptyKey),
         IDENTITY.key(&EmptyKey),
         RUN.key(&EmptyKey),

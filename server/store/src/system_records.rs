@@ -9,12 +9,11 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::{SeqId, UserId};
 use kalam_model::{
-    ApiKey, AuditRecord, FileTask, GroupId, IndexDef, IndexNumber, Namespace, NamespaceDef,
-    PendingSegment, QueryList, RecordError, RefreshFamily, SavedQuery, Scope, Segment,
-    SliceDirectory, StorageDef, StorageLocation, TableDef, TableId, TableNumber, Timestamp,
-    UserRecord, ViewDef, versioned_msgpack,
+    ApiKey, AuditRecord, FileTask, GroupId, IndexDef, IndexNumber, LeaseTokens, Namespace,
+    NamespaceDef, PendingSegment, QueryList, RecordError, RefreshFamily, ReplacedFile, SavedQuery,
+    Scope, Segment, SliceDirectory, StorageDef, StorageLocation, TableDef, TableId, TableNumber,
+    Timestamp, UserRecord, ViewDef, versioned_msgpack,
 };
-use kalam_segment::storage_lease;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +80,7 @@ pub const DIRECTORIES: Space<StorageLocation, SliceDirectory> = Space::new(22, "
 /// Replaced files that await deletion, oldest first.
 pub const REPLACED: Space<(Timestamp, SeqId), ReplacedFile> = Space::new(23, "replaced file");
 /// The tokens that this database last wrote to each storage's lease.
-pub const LEASES: Space<str, storage_lease::LeaseTokens> = Space::new(24, "lease");
+pub const LEASES: Space<str, LeaseTokens> = Space::new(24, "lease");
 /// The data directory that may take the lease of each storage.
 pub(crate) const STORAGE_OWNERS: Space<str, DirectoryId> = Space::new(48, "storage owner");
 /// Indexes by table.
@@ -149,19 +148,6 @@ pub struct Sweep {
 /// can be added.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct DeadRow {}
-
-/// A file that no segment refers to any more, and that awaits deletion.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplacedFile {
-    pub name: SeqId,
-    /// The file's original directory.
-    pub place: StorageLocation,
-    /// The user whose rows the file contains.
-    pub user: Option<UserId>,
-    pub at: Timestamp,
-    /// Snapshots older than this RocksDB sequence number may still refer to the file.
-    pub sequence: u64,
-}
 
 /// A typed key space in the `meta` column family, holding all records of one kind.
 pub struct Space<K: ?Sized, V> {
@@ -474,6 +460,7 @@ impl MetaKey for FileTask {
             }
             Self::AlteredTable(table) => (1_u32, table).push_to(bytes),
             Self::PurgedUser(user) => (3_u32, user).push_to(bytes),
+            Self::RecheckFolder(directory) => (4_u32, &directory.place).push_to(bytes),
         }
     }
 }

@@ -33,6 +33,8 @@ pub struct Effects {
     /// Topics whose messages or consumer groups changed.
     pub(crate) topics: BTreeSet<TopicNumber>,
     pub(crate) has_file_work: bool,
+    /// Whether data of a purged account was deleted.
+    pub(crate) has_erasure_work: bool,
     /// Whether an index must be built, or swept of stale entries.
     pub(crate) has_index_work: bool,
 }

@@ -3,7 +3,6 @@
 use kalam_model::{ApplyResult, MetaCommand};
 use kalam_store::{Batch, system_records};
 
-use super::segments_and_storages::put_storage;
 use super::users_and_refresh_tokens::put_last_seen;
 use super::{Applier, ApplyError, api_key, members, saved_queries_and_history};
 
@@ -30,7 +29,7 @@ impl Applier {
             M::DropView { id } => self.drop_view(batch, &id),
             M::PutTopic { topic } => self.put_topic(batch, topic),
             M::DropTopic { id, number } => self.drop_topic(batch, &id, number),
-            M::PutStorage { storage } => put_storage(batch, &storage),
+            M::PutStorage { storage } => self.put_storage(batch, &storage),
             M::DropStorage { id } => self.drop_storage(batch, &id),
             M::CreateUser { user } => self.create_user(batch, &user),
             M::PutUser { user } => self.put_user(batch, &user),

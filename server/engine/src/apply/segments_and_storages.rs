@@ -5,11 +5,15 @@
 //! `BeginSegment`. A row in the range that is updated or deleted meanwhile is marked dead in the new segment before the
 //! file is first read.
 
+use std::collections::BTreeSet;
+
 use kalam_model::{
-    ApplyResult, FileTask, PendingSegment, Rejection, Scope, Segment, SeqId, SeqRange,
-    SliceDirectory, StorageDef, TableKind, TableNumber,
+    ApplyResult, FileRecordChange, FileTask, PendingSegment, Rejection, Scope, Segment, SeqId,
+    SeqRange, SliceDirectory, StorageDef, StorageKind, TableKind, TableNumber,
 };
-use kalam_store::{Batch, Reader as _, Slice, cold_tier, system_records};
+use kalam_store::cluster_records::Identity;
+use kalam_store::cold_tier::file_records::{self, Maintainer};
+use kalam_store::{Batch, Reader as _, Slice, Snapshot, cold_tier, system_records};
 
 use super::ddl::missing;
 use super::{Applier, ApplyError};
@@ -76,9 +80,11 @@ impl Applier {
         if segment.is_none() {
             self.request_manifest_update(batch, directory.table);
         }
-        self.request_directory_work(batch, directory.table, &directory.scope, old);
-        self.request_file_work(batch, FileTask::Folder(directory.clone()));
         system_records::PENDING_SEGMENTS.delete(batch, &slice);
+        for replaced in directories_of(directory.table, &directory.scope, old) {
+            self.request_directory_work(batch, replaced)?;
+        }
+        self.request_directory_work(batch, directory.clone())?;
         self.pending_segments.remove(&slice);
         self.durable = true;
         Ok(ApplyResult::Done)
@@ -100,7 +106,8 @@ impl Applier {
         {
             cold_tier::clear_dead_rows(batch, &slice, pending.name)?;
             system_records::PENDING_SEGMENTS.delete(batch, &slice);
-            self.request_file_work(batch, FileTask::Folder(pending.folder));
+            self.request_recheck(batch, &pending.folder);
+            self.request_directory_work(batch, pending.folder)?;
         }
         self.pending_segments.retain(|slice, _| !is_selected(slice));
         Ok(ApplyResult::Done)
@@ -131,7 +138,13 @@ impl Applier {
         if !old.is_empty() {
             self.request_manifest_update(batch, table);
         }
-        self.request_directory_work(batch, table, scope, old);
+        for directory in directories_of(table, scope, old) {
+            // Unless the table was dropped, its user is being purged, and no late upload may bring their rows back.
+            if self.schemas.contains_key(&table) {
+                self.request_recheck(batch, &directory);
+            }
+            self.request_directory_work(batch, directory)?;
+        }
         Ok(())
     }
 
@@ -147,26 +160,31 @@ impl Applier {
         }
     }
 
+    /// Requests that a directory is reconciled after it has gained or lost a file.
+    ///
+    /// A single node, and the leader for a bucket, release a directory after they have emptied it. The members of a
+    /// cluster empty their own copies at different times, so such a directory is released here.
     fn request_directory_work(
         &mut self,
         batch: &mut Batch,
-        table: TableNumber,
-        scope: &Scope,
-        segments: Vec<Segment>,
-    ) {
-        for Segment {
-            place: location, ..
-        } in segments
-        {
-            self.request_file_work(
-                batch,
-                FileTask::Folder(SliceDirectory {
-                    table,
-                    scope: scope.clone(),
-                    place: location,
-                }),
-            );
+        directory: SliceDirectory,
+    ) -> Result<(), ApplyError> {
+        if self.cluster_buckets.is_some() && !self.is_in_cluster_bucket(&directory) {
+            file_records::release_if_unused(batch, &directory)?;
         }
+        self.request_file_work(batch, FileTask::Folder(directory));
+        Ok(())
+    }
+
+    fn request_recheck(&mut self, batch: &mut Batch, directory: &SliceDirectory) {
+        if self.is_in_cluster_bucket(directory) {
+            self.request_file_work(batch, FileTask::RecheckFolder(directory.clone()));
+        }
+    }
+
+    fn is_in_cluster_bucket(&self, directory: &SliceDirectory) -> bool {
+        let buckets = self.cluster_buckets.as_ref();
+        buckets.is_some_and(|buckets| buckets.contains(&directory.place.storage))
     }
 
     /// Records work for the cold tier thread. A database that never had a segment has no files, so nothing is recorded
@@ -177,13 +195,35 @@ impl Applier {
             // tier thread is processing and is about to delete.
             self.last_seq = self.last_seq.max(SeqId(self.seq_before_command.0 + 1));
             let request = (work, self.last_seq);
-            system_records::FILE_TASKS.put(batch, &request, &request);
+            let maintainers = match &self.cluster_buckets {
+                Some(buckets) => {
+                    file_records::maintainers_of(&request.0, |storage| buckets.contains(storage))
+                }
+                None => &[Maintainer::SingleNode],
+            };
+            for maintainer in maintainers {
+                maintainer.tasks().put(batch, &request, &request);
+            }
             self.effects.has_file_work = true;
         }
     }
 
+    pub(super) fn change_file_records(
+        &mut self,
+        batch: &mut Batch,
+        changes: &[FileRecordChange],
+    ) -> Result<ApplyResult, ApplyError> {
+        if self.cluster_buckets.is_none() {
+            return Err(Rejection::Stale.into());
+        }
+        for change in changes {
+            Maintainer::Leader.write(batch, change)?;
+        }
+        Ok(ApplyResult::Done)
+    }
+
     pub(super) fn drop_storage(
-        &self,
+        &mut self,
         batch: &mut Batch,
         id: &str,
     ) -> Result<ApplyResult, ApplyError> {
@@ -198,23 +238,60 @@ impl Applier {
             return Err(Rejection::Stale.into());
         }
         system_records::STORAGES.delete(batch, id);
+        if let Some(buckets) = &mut self.cluster_buckets {
+            // A member that was unreachable during the statement still has its lease record.
+            let storage = id.to_owned();
+            Maintainer::Member.write(batch, &FileRecordChange::DeleteLease { storage })?;
+            buckets.remove(id);
+        }
+        Ok(ApplyResult::Done)
+    }
+
+    pub(super) fn put_storage(
+        &mut self,
+        batch: &mut Batch,
+        storage: &StorageDef,
+    ) -> Result<ApplyResult, ApplyError> {
+        let stored = system_records::STORAGES
+            .get(batch, &storage.id)?
+            .map_or(0, |stored| stored.revision);
+        if storage.revision != stored + 1 {
+            return Err(Rejection::Stale.into());
+        }
+        batch.use_cold_tier()?;
+        system_records::STORAGES.put(batch, &storage.id, storage);
+        if let Some(buckets) = &mut self.cluster_buckets
+            && storage.kind != StorageKind::Filesystem
+        {
+            buckets.insert(storage.id.clone());
+        }
         Ok(ApplyResult::Done)
     }
 }
 
-pub(super) fn put_storage(
-    batch: &mut Batch,
-    storage: &StorageDef,
-) -> Result<ApplyResult, ApplyError> {
-    let stored = system_records::STORAGES
-        .get(batch, &storage.id)?
-        .map_or(0, |stored| stored.revision);
-    if storage.revision != stored + 1 {
-        return Err(Rejection::Stale.into());
+/// Returns the ids of the storages that are buckets, or `None` on a single node.
+pub(super) fn cluster_buckets(
+    snapshot: &Snapshot,
+) -> Result<Option<BTreeSet<String>>, kalam_store::Error> {
+    if Identity::read(snapshot)?.is_none() {
+        return Ok(None);
     }
-    batch.use_cold_tier()?;
-    system_records::STORAGES.put(batch, &storage.id, storage);
-    Ok(ApplyResult::Done)
+    let storages = system_records::STORAGES.all(snapshot)?.into_iter();
+    let buckets = storages.filter(|def| def.kind != StorageKind::Filesystem);
+    Ok(Some(buckets.map(|def| def.id).collect()))
+}
+
+fn directories_of(
+    table: TableNumber,
+    scope: &Scope,
+    segments: Vec<Segment>,
+) -> BTreeSet<SliceDirectory> {
+    let directory = |segment: Segment| SliceDirectory {
+        table,
+        scope: scope.clone(),
+        place: segment.place,
+    };
+    segments.into_iter().map(directory).collect()
 }
 
 /// Returns whether the range splits no existing segment and leaves no hot row before it.

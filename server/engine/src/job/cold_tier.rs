@@ -10,12 +10,21 @@
 //!
 //! There is only one thread, so that no file is written while its directory is being reconciled. The thread sleeps
 //! while nothing is due.
+//!
+//! In a cluster, only the leader runs jobs and changes buckets. Every member maintains its own copy of the directory
+//! storages: `peers` calls the other members, `member_calls` serves their calls, and `refill` fetches missing files.
 
 mod file_maintenance;
 mod flush_policy;
 mod handles;
 mod job_progress;
+mod leases;
+mod member_calls;
+mod peers;
 mod purged_user_files;
+mod reconcile;
+mod refill;
+mod requests;
 mod segment_plan;
 mod storage_admin;
 mod worker;
@@ -23,34 +32,36 @@ mod write_segments;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
 
 use kalam_model::TableNumber;
-use kalam_segment::Probe;
+use kalam_segment::{Probe, storage_lease};
 use kalam_store::Store;
+use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::storage_owner;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
 
 pub use job_progress::JobRequest;
 
 use self::handles::ColdTierHandles;
-use self::worker::{ColdTierWorker, Request};
+use self::member_calls::NodePart;
+use self::peers::Peers;
+use self::requests::Requests;
+use self::worker::ColdTierWorker;
 use super::registry::{Job, Jobs};
+use crate::cluster::Target;
 use crate::error::Error;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
-use crate::propose::JobProposer;
-
-/// The capacity of the thread's request queue.
-const REQUESTS_MAX: usize = 256;
+use crate::propose::{JobProposer, Proposer};
 
 /// The handle of a node's cold tier thread.
 pub struct ColdTier {
     store: Store,
     jobs: Arc<Jobs>,
-    requests: SyncSender<Request>,
+    requests: Requests,
+    /// `None` on a single node.
+    peers: Option<Arc<Peers>>,
     closing: Arc<AtomicBool>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -58,17 +69,33 @@ pub struct ColdTier {
 impl ColdTier {
     pub(crate) fn start(
         store: Store,
-        proposer: JobProposer,
+        proposer: &Arc<dyn Proposer>,
         state: Arc<NodeState>,
         options: &EngineOptions,
     ) -> Result<Self, Error> {
-        let (requests, received) = sync_channel(REQUESTS_MAX);
+        // The node that forms a cluster has already run, and closed, a single node's engine on this store.
+        if let Ok(files) = store.files() {
+            files.reopen();
+        }
+        let (requests, received) = Requests::new();
         let member = proposer.cluster().map(|cluster| cluster.member());
         let (jobs, closing) = (Arc::new(Jobs::new(member)), Arc::<AtomicBool>::default());
         let waker = requests.clone();
-        state.cold_tier_inbox.listen(move || wake(&waker));
-        let handles = ColdTierHandles::new(store.clone(), proposer, state, Arc::clone(&closing))?;
-        let worker = ColdTierWorker::new(handles, Arc::clone(&jobs), options);
+        state.cold_tier_inbox.listen(move || waker.wake());
+        let peers = Peers::connect(&store, proposer, &state)?;
+        if let Some(peers) = &peers {
+            member_calls::serve(peers, &requests);
+        }
+        let proposer = JobProposer::new(Arc::clone(proposer));
+        let handles = ColdTierHandles::new(
+            store.clone(),
+            proposer,
+            state,
+            peers.clone(),
+            options,
+            Arc::clone(&closing),
+        )?;
+        let worker = ColdTierWorker::new(handles, Arc::clone(&jobs));
         let thread = std::thread::Builder::new()
             .name("kalam-cold".to_owned())
             .spawn(move || worker.run(&received))
@@ -77,6 +104,7 @@ impl ColdTier {
             store,
             jobs,
             requests,
+            peers,
             closing,
             thread: Mutex::new(Some(thread)),
         })
@@ -97,23 +125,24 @@ impl ColdTier {
         self.jobs.check_capacity()?;
         let job = self.jobs.add(request.kind(), parameters)?;
         let thread_job = job.clone();
-        self.send(Box::new(move |worker| {
-            worker.begin(thread_job, request, &tables)
-        }))
-        .inspect_err(|error| job.fail(error))?;
+        self.requests
+            .send(Box::new(move |worker| {
+                worker.begin(thread_job, request, &tables)
+            }))
+            .inspect_err(|error| job.fail(error))?;
         Ok(job)
     }
 
     /// Tests whether this server can write, read, list and delete files in a storage.
     pub async fn probe(&self, storage: String) -> Result<Probe, Error> {
-        self.run_on_thread(move |worker| {
-            let probe = storage_admin::probe(&mut worker.handles, &storage)?;
-            if probe.error.is_none() {
-                worker.retry_now();
-            }
-            Ok(probe)
-        })
-        .await
+        self.requests
+            .run(move |worker| worker.probe(&storage))
+            .await
+    }
+
+    /// Tests the access of a cluster's other members to a storage. Returns a description of each failure.
+    pub async fn probe_other_nodes(&self, storage: String) -> Result<Vec<String>, Error> {
+        self.ask_others(NodePart::Probe { storage }).await
     }
 
     /// Records that this data directory owns a new storage, so that a copy of the directory cannot take the lease
@@ -124,29 +153,63 @@ impl ColdTier {
         Ok(owned.await.map_err(|_| Error::ShuttingDown)??)
     }
 
-    /// Takes over the write lease of a storage, regardless of its current holder.
+    /// Takes over the write lease of a storage, regardless of its current holder. In a cluster, this node takes the lease
+    /// on its own copy of a directory, and the leader takes the lease on a bucket.
     pub async fn take_lease(&self, storage: String) -> Result<(), Error> {
-        self.run_on_thread(move |worker| {
-            worker
-                .handles
-                .take_lease(&storage)
-                .map(|()| worker.retry_now())
-        })
-        .await
+        let is_bucket =
+            Maintainer::in_cluster(&self.store.snapshot(), &storage)? == Some(Maintainer::Leader);
+        let Some(peers) = self.peers.as_ref().filter(|_| is_bucket) else {
+            return self
+                .requests
+                .run(move |worker| worker.take_lease(&storage))
+                .await;
+        };
+        let part = NodePart::TakeLease {
+            storage: storage.clone(),
+        };
+        let taken = peers.cluster().call(Target::Leader, &part).await?;
+        let path = storage_lease::FILE.to_owned();
+        Ok(taken.map_err(|cause| kalam_segment::Error::Unavailable {
+            storage,
+            path,
+            cause,
+        })?)
     }
 
-    /// Drops a storage that nothing refers to. If files had to be left in it, returns the reason.
-    pub async fn drop_storage(&self, storage: String) -> Result<Option<Error>, Error> {
-        self.run_on_thread(move |worker| storage_admin::remove(&mut worker.handles, &storage))
-            .await
+    /// Drops a storage that nothing refers to. Returns the reasons why files had to be left in it, if there are any.
+    pub async fn drop_storage(&self, storage: String) -> Result<Vec<String>, Error> {
+        let mut failures = Vec::new();
+        if self.peers.is_some() {
+            // The other members go first, because they need the storage's definition.
+            let id = storage.clone();
+            self.requests
+                .run(move |worker| storage_admin::check_unused(&worker.handles, &id))
+                .await?;
+            // A dropped table would give them new work in the storage afterwards.
+            while !self.requests.run(|worker| file_maintenance::clear_dropped_tables(&mut worker.handles)).await? {}
+            failures = self
+                .ask_others(NodePart::ClearStorage {
+                    storage: storage.clone(),
+                })
+                .await?;
+        }
+        let removing = self
+            .requests
+            .run(move |worker| storage_admin::remove(&mut worker.handles, &storage));
+        failures.extend(removing.await?.map(|error| error.for_administrators()));
+        Ok(failures)
     }
 
     /// Deletes the rows of a damaged or missing segment file, and returns their number.
     pub async fn discard(&self, storage: String, path: String) -> Result<u64, Error> {
-        self.run_on_thread(move |worker| {
-            storage_admin::discard(&mut worker.handles, storage, &path)
-        })
-        .await
+        let discarding = self
+            .requests
+            .run(move |worker| storage_admin::discard(&mut worker.handles, storage, &path));
+        let rows = discarding.await?;
+        for failure in self.ask_others(NodePart::UpdateFiles).await? {
+            tracing::warn!(failure, "a node will remove a discarded file later");
+        }
+        Ok(rows)
     }
 
     /// Fails the unfinished jobs and joins the thread.
@@ -158,35 +221,17 @@ impl ColdTier {
         if let Ok(files) = self.store.files() {
             files.close();
         }
-        wake(&self.requests);
+        self.requests.wake();
         if thread.join().is_err() {
             tracing::error!("the cold tier thread panicked");
         }
         self.jobs.fail_unfinished(&Error::ShuttingDown);
     }
 
-    async fn run_on_thread<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&mut ColdTierWorker) -> Result<T, Error> + Send + 'static,
-    ) -> Result<T, Error> {
-        let (sender, receiver) = oneshot::channel();
-        self.send(Box::new(move |worker| {
-            drop(sender.send(worker::catch_panic(|| work(worker))))
-        }))?;
-        receiver.await.map_err(|_| Error::ShuttingDown)?
+    async fn ask_others(&self, part: NodePart) -> Result<Vec<String>, Error> {
+        match &self.peers {
+            Some(peers) => peers.ask_others(&part).await,
+            None => Ok(Vec::new()),
+        }
     }
-
-    fn send(&self, request: Request) -> Result<(), Error> {
-        self.requests
-            .try_send(request)
-            .map_err(|error| match error {
-                TrySendError::Full(_) => Error::TooManyJobs,
-                TrySendError::Disconnected(_) => Error::ShuttingDown,
-            })
-    }
-}
-
-/// Wakes the thread. A full queue means that it is already awake.
-fn wake(requests: &SyncSender<Request>) {
-    let _ = requests.try_send(Box::new(|_| ()));
 }

@@ -102,8 +102,20 @@ pub struct JobInfo {
     pub damaged: BTreeMap<SeqId, (String, String)>,
     /// The reason why the job failed or is waiting, worded for administrators.
     pub error: Option<(ErrorCode, String)>,
+    /// The parts that the other members of a cluster do after the leader has done its own.
+    pub nodes: BTreeMap<MemberId, NodeProgress>,
     pub created_at: Timestamp,
     pub started_at: Option<Timestamp>,
+    pub finished_at: Option<Timestamp>,
+}
+
+/// The state of one member's part of a job, as shown in `system.job_nodes`.
+#[derive(Clone, Debug)]
+pub struct NodeProgress {
+    pub status: JobStatus,
+    /// The reason why the part failed, worded for administrators.
+    pub error: Option<String>,
+    pub started_at: Timestamp,
     pub finished_at: Option<Timestamp>,
 }
 
@@ -278,6 +290,7 @@ impl Jobs {
             bytes: 0,
             damaged: BTreeMap::new(),
             error: None,
+            nodes: BTreeMap::new(),
             created_at: Timestamp::now(),
             started_at: None,
             finished_at: None,

@@ -2,7 +2,8 @@
 //! idempotent requests, refresh token families, audit records and the data of dropped users.
 //!
 //! The job reads the clock and proposes commands that contain a cutoff. `apply` only compares data with that cutoff, so
-//! it stays deterministic (I2).
+//! it stays deterministic (I2). In a cluster, only the leader proposes commands, and every member erases purged accounts
+//! from its own files.
 
 mod erasure;
 mod topics;
@@ -10,6 +11,7 @@ mod topics;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -20,6 +22,7 @@ use kalam_store::system_records::{self, EmptyKey};
 use kalam_store::{Store, hot_tier, stream_table};
 use parking_lot::{Condvar, Mutex};
 
+use crate::cluster::Term;
 use crate::error::Error;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
@@ -45,11 +48,13 @@ const SECOND_MS: u64 = 1_000;
 const HOUR_MS: u64 = 3_600 * SECOND_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// The signal that stops the thread.
+/// The signal that stops the thread, or wakes it before its next tick.
 #[derive(Default)]
 struct StopSignal {
     closing: Mutex<bool>,
     changed: Condvar,
+    /// Whether a purge, a snapshot or a change of leadership has occurred on a cluster member since the last run began.
+    is_woken: AtomicBool,
 }
 
 /// The handle of the retention thread.
@@ -70,12 +75,22 @@ impl Retention {
         let erased_ms =
             system_records::COUNTERS.get(&store.snapshot(), system_records::ERASURE_COUNTER)?;
         let erased_until = Timestamp::from_unix_ms(erased_ms.unwrap_or_default());
+        let mut schedule =
+            RetentionSchedule::new(options, Timestamp::now().unix_ms(), erased_until);
+        if proposer.cluster().is_some() {
+            let waker = Arc::clone(&stop);
+            state
+                .retention
+                .get_or_init(|| Box::new(move || waker.wake()));
+            stop.wake();
+            schedule.is_member = true;
+        }
         let job = Arc::new(Mutex::new(RetentionWorker {
             store,
             proposer,
             state,
             stop: Arc::clone(&stop),
-            schedule: RetentionSchedule::new(options, Timestamp::now().unix_ms(), erased_until),
+            schedule,
         }));
         let (thread_job, thread_stop) = (Arc::clone(&job), Arc::clone(&stop));
         let thread = std::thread::Builder::new()
@@ -114,11 +129,18 @@ impl StopSignal {
     /// Waits for the next tick. Returns true if the thread must stop.
     fn wait(&self) -> bool {
         let mut closing = self.closing.lock();
-        if !*closing {
+        if !*closing && !self.is_woken.load(Ordering::Acquire) {
             self.changed
                 .wait_for(&mut closing, Duration::from_millis(TICK_MS));
         }
         *closing
+    }
+
+    fn wake(&self) {
+        // The lock keeps the notification from arriving between the thread's check and its wait.
+        let _closing = self.closing.lock();
+        self.is_woken.store(true, Ordering::Release);
+        self.changed.notify_all();
     }
 
     fn is_closing(&self) -> bool {
@@ -137,22 +159,29 @@ struct RetentionWorker {
 
 impl RetentionWorker {
     fn run(&mut self, now_ms: u64) -> Result<(), Error> {
-        if self.proposer.adopt_term().is_none() {
-            return Ok(());
-        }
-        for command in self.schedule.due(&self.state, &self.store, now_ms)? {
-            if self.stop.is_closing() {
-                return Ok(());
+        self.schedule.erasure.may_be_incomplete |= self.stop.is_woken.swap(false, Ordering::AcqRel);
+        let term = self.proposer.adopt_term();
+        self.schedule.adopt_term(term);
+        if term.is_some() {
+            for command in self.schedule.due(&self.state, &self.store, now_ms)? {
+                if self.stop.is_closing() {
+                    return Ok(());
+                }
+                self.propose(&command)?;
             }
-            self.propose(&command)?;
         }
         if self.stop.is_closing() {
             return Ok(());
         }
         let mut erasure = std::mem::take(&mut self.schedule.erasure);
-        let erased = erasure.run(&self.store, self.schedule.purges_known_until, |command| {
+        let (purged_until, propose) = (self.schedule.purges_known_until, |command: &Command| {
             self.propose(command)
         });
+        let erased = if self.schedule.is_member {
+            erasure.run_as_member(&self.store, purged_until, propose)
+        } else {
+            erasure.run(&self.store, purged_until, propose)
+        };
         self.schedule.erasure = erasure;
         erased
     }
@@ -170,6 +199,9 @@ impl RetentionWorker {
 
 /// The retention periods, and the time at which each kind of removal is due.
 struct RetentionSchedule {
+    is_member: bool,
+    /// The term in which a member leads, for which the times below were planned.
+    term: Option<Term>,
     request_ms: u64,
     audit_ms: u64,
     user_ms: u64,
@@ -192,6 +224,8 @@ struct StreamState {
 impl RetentionSchedule {
     fn new(options: &EngineOptions, now_ms: u64, erased_until: Timestamp) -> Self {
         Self {
+            is_member: false,
+            term: None,
             request_ms: u64::from(options.request_retention_hours) * HOUR_MS,
             audit_ms: u64::from(options.audit_retention_days) * DAY_MS,
             user_ms: u64::from(options.user_retention_days) * DAY_MS,
@@ -200,6 +234,15 @@ impl RetentionSchedule {
             topics: topics::Expiry::default(),
             erasure: erasure::Erasure::default(),
             purges_known_until: erased_until,
+        }
+    }
+
+    /// Makes all removals due if the term has changed, because it is unknown how far the previous leader got.
+    fn adopt_term(&mut self, term: Option<Term>) {
+        if self.is_member && std::mem::replace(&mut self.term, term) != term {
+            self.slow_due_ms = 0;
+            self.streams.clear();
+            self.topics = topics::Expiry::default();
         }
     }
 
@@ -273,7 +316,7 @@ impl RetentionSchedule {
             let is_due =
                 user.purged_at.is_none() && user.deleted_at.is_some_and(|at| at < restorable);
             let is_new = |at: Timestamp| at > self.purges_known_until;
-            if is_due || user.purged_at.is_some_and(is_new) {
+            if !self.is_member && (is_due || user.purged_at.is_some_and(is_new)) {
                 self.erasure.add(user.id.clone());
             }
             if is_due {

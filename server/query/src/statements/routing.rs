@@ -30,13 +30,13 @@ fn required_node(statement: &Statement) -> Option<Target> {
     use StorageStatement as S;
     match statement {
         Statement::Storage(statement) => match &**statement {
-            // Jobs run only on the leader.
+            // Jobs run only on the leader, which also coordinates the other nodes' work on a storage.
             S::Flush(_)
             | S::Compact(_)
             | S::Check { .. }
             | S::CheckExtended { .. }
             | S::Discard { .. }
-            | S::TakeLease { .. } => Some(Target::Leader),
+            | S::Drop { .. } => Some(Target::Leader),
             S::KillJob { id } => Jobs::node_of(id).map(Target::Member),
             _ => None,
         },

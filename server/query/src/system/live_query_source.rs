@@ -20,6 +20,7 @@ const KEYS: &[(&str, &[&str])] = &[
     ),
     ("datatypes", &["sql_name"]),
     ("indexes", &["index_id"]),
+    ("job_nodes", &["job_id", "node_id"]),
     ("jobs", &["job_id"]),
     ("live", &["live_id"]),
     ("live_queries", &["live_id"]),

@@ -5,6 +5,7 @@
 use kalam_model::member::{CLUSTER_LEVEL, voter_count};
 use kalam_model::{ClusterDef, ClusterId, Member, MemberId, MemberState};
 use kalam_store::cluster_records::{CLUSTER, Identity, MEMBERS};
+use kalam_store::cold_tier::file_records;
 use kalam_store::raft_records::RaftKey;
 use kalam_store::system_records::EmptyKey;
 
@@ -89,6 +90,7 @@ impl<E: Environment> Endpoint<E> {
 
         let identity = Identity::new(&self.store, cluster.id, founder.id, address.clone())?;
         identity.write(&mut batch)?;
+        file_records::enter_cluster(&self.store, &mut batch)?;
         self.environment.commit_synced(batch).await?;
         self.identity.get_or_init(|| identity);
         tracing::info!(cluster = %cluster.id, "formed a cluster");

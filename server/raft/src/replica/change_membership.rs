@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_engine::cluster::FollowerProgress;
-use kalam_model::{Command, MetaCommand};
+use kalam_model::{Command, MemberId, MetaCommand};
 use kalam_store::cluster_records::{CLUSTER, MEMBERS};
 use kalam_store::system_records::EmptyKey;
 use openraft::{BasicNode, ChangeMembers};
@@ -19,6 +19,9 @@ use crate::types::{member_id, node_id};
 /// How often the leader compares the membership with the members' records.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
+/// How often the leader checks whether the planned voters have the segment files.
+const FILES_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The time after which an unfinished step is planned again.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -28,7 +31,21 @@ const LAG_ENTRIES_MAX: u64 = 256;
 impl<E: Environment> ReplicaState<E> {
     /// Runs until it is dropped at the end of the term.
     pub(super) async fn reconcile_membership(self: &Arc<Self>) {
+        let mut last_obstacle = None;
         loop {
+            let obstacle = self.prepare_voters(self.planned_voters()).await.err();
+            if let Some(reason) = &obstacle {
+                if obstacle != last_obstacle {
+                    tracing::info!(
+                        reason,
+                        "the voters change once a majority of them has every segment file"
+                    );
+                }
+                last_obstacle = obstacle;
+                sleep::<E>(FILES_CHECK_INTERVAL).await;
+                continue;
+            }
+            last_obstacle = None;
             match timeout::<E, _>(STEP_WAIT_MAX, self.take_membership_step()).await {
                 Some(Ok(true)) => continue,
                 Some(Ok(false)) | None => {}
@@ -37,6 +54,15 @@ impl<E: Environment> ReplicaState<E> {
                 }
             }
             sleep::<E>(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns the new voters if the next step starts a change of the voters.
+    fn planned_voters(&self) -> Option<BTreeSet<MemberId>> {
+        let view = self.cluster_view().ok()?;
+        match view.next_step()? {
+            Step::SetVoters(voters) if view.voters.len() == 1 => Some(voters),
+            _ => None,
         }
     }
 
@@ -49,6 +75,8 @@ impl<E: Environment> ReplicaState<E> {
             Step::AddLearner { id, address } => {
                 ChangeMembers::AddNodes([(node_id(*id), BasicNode::new(address))].into())
             }
+            // The plan has changed since the voters were prepared.
+            Step::SetVoters(voters) if !self.voter_sets().contains(voters) => return Ok(false),
             Step::SetVoters(voters) => {
                 ChangeMembers::ReplaceAllVoters(voters.iter().copied().map(node_id).collect())
             }

@@ -1,5 +1,6 @@
 //! Implements the engine's `Proposer` and `Cluster` traits by delegating to the other modules of `replica`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kalam_engine::cluster::{
@@ -88,6 +89,10 @@ impl<E: Environment> Cluster for Replica<E> {
 
     fn status(&self) -> ReplicaStatus {
         self.0.status()
+    }
+
+    fn voter_sets(&self) -> Vec<BTreeSet<MemberId>> {
+        self.0.voter_sets()
     }
 
     fn call_encoded(

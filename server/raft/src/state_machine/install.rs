@@ -5,6 +5,7 @@
 
 use std::io;
 
+use kalam_store::cold_tier::file_records;
 use kalam_store::raft_records::{self, RaftKey};
 use kalam_store::{Store, replicated_keys};
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,7 @@ impl StagedSnapshot {
     }
 
     async fn replace_keys(&self, environment: &impl Environment, store: &Store) -> io::Result<()> {
+        file_records::queue_all_tasks(store, |batch| environment.commit(batch))?;
         let mut batch = store.batch();
         replicated_keys::clear(&mut batch).map_err(io::Error::other)?;
         environment.commit(batch)?;
@@ -71,6 +73,7 @@ impl StagedSnapshot {
             replicated_keys::write_part(&mut batch, &part).map_err(io::Error::other)?;
             environment.commit(batch)?;
         }
+        file_records::queue_all_tasks(store, |batch| environment.commit(batch))?;
         let mut batch = store.batch();
         self.state.write_position(&mut batch);
         self.state.write_membership(&mut batch);

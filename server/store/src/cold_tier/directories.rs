@@ -1,25 +1,24 @@
 //! The storage directories of slices: choosing one for a slice, and reconciling its contents with the database.
 //!
 //! A single thread does this work and also builds all segments, so no file is being written while a directory is
-//! reconciled.
+//! reconciled. The exception is a cluster's bucket, to which the next leader may already be writing.
 
 use std::collections::BTreeSet;
 
 use kalam_model::{
-    Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef, TableNumber,
-    Timestamp,
+    GroupId, ReplacedFile, Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation,
+    TableDef, TableNumber, Timestamp,
 };
 use kalam_segment::manifest::Manifest;
 use kalam_segment::{Storage, file_names};
 
+use super::file_records::Maintainer;
 use super::read_segment::version_of;
-use crate::db::Store;
 use crate::error::Error;
 use crate::key_encoding::Slice;
 use crate::row_layout::Layouts;
 use crate::snapshot::Snapshot;
-use crate::system_records::{self, DIRECTORIES, REPLACED, ReplacedFile};
-use crate::write_batch::Sync;
+use crate::system_records::{self, DIRECTORIES};
 
 /// Chooses the directory for a slice's new files. Pass the result to [`avoid_collision`], because the directory may be
 /// taken.
@@ -110,18 +109,26 @@ pub fn is_current(
         && shape(version_of(layouts, segment)?) == shape(layouts.current()))
 }
 
-/// Reconciles a directory with the database. Writes the manifest first and then moves unlisted files to `.replaced/`,
-/// so that a crash never leaves a manifest without its files. A directory without segments is removed and becomes
-/// available to other slices.
+/// The differences between a directory and the database that [`write_manifest`] leaves to its caller.
+pub struct Differences {
+    /// The files that no segment refers to, nor ever will.
+    pub unlisted: Vec<SeqId>,
+    /// The segments whose files were not in the directory.
+    pub missing: Vec<Segment>,
+    /// Whether the slice has no segment in the directory.
+    pub is_unused: bool,
+}
+
+/// Writes a directory's manifest, or removes it if the directory has no segments. This is the first step of reconciling
+/// the directory. Unlisted files are moved afterwards, so that a crash never leaves a manifest without its files.
 ///
-/// Everything in `snapshot` must be durable, and no segment may have been added since it was taken.
-pub async fn reconcile(
-    store: &Store,
+/// Everything in `snapshot` must be durable. On a single node, no segment may have been added since it was taken.
+pub async fn write_manifest(
     snapshot: &Snapshot,
     storage: &Storage,
     directory: &SliceDirectory,
-    now: Timestamp,
-) -> Result<(), Error> {
+    maintainer: Maintainer,
+) -> Result<Differences, Error> {
     let (location, slice) = (&directory.place, Slice::of(directory));
     let layouts = super::layouts(snapshot, directory.table)?;
     let mut segments = super::segments(snapshot, &slice, SeqRange::ALL)?;
@@ -133,10 +140,16 @@ pub async fn reconcile(
         .filter_map(|file| file_names::segment_of(file))
         .collect();
 
-    // A restored backup can refer to files that were replaced after it was taken. Move them back.
-    for name in listed.difference(&present) {
-        let path = file_names::path(location, *name);
-        storage.rename(&file_names::replaced(&path), &path).await?;
+    let is_missing = |segment: &&Segment| !present.contains(&segment.name);
+    let missing = Vec::from_iter(segments.iter().filter(is_missing).cloned());
+
+    // A restored backup can refer to files that were replaced after it was taken. Move them back. A leader must not,
+    // because the next leader may have replaced them.
+    if maintainer != Maintainer::Leader {
+        for segment in &missing {
+            let path = file_names::path(location, segment.name);
+            storage.rename(&file_names::replaced(&path), &path).await?;
+        }
     }
     let path = manifest_path(location);
     match layouts.filter(|_| !listed.is_empty()) {
@@ -161,16 +174,30 @@ pub async fn reconcile(
             .await?;
     }
 
-    let unlisted: Vec<SeqId> = present.difference(&listed).copied().collect();
-    record_replaced(store, snapshot, directory, &unlisted, now)?;
-    for name in unlisted {
-        let path = file_names::path(location, name);
-        storage.rename(&path, &file_names::replaced(&path)).await?;
+    let mut unlisted: Vec<SeqId> = present.difference(&listed).copied().collect();
+    if maintainer != Maintainer::SingleNode {
+        // Another node may still add a segment that is pending in the snapshot, or that was started after it.
+        let last_seq = system_records::LAST_SEQ.get(snapshot, &GroupId::LOCAL)?;
+        let pending = system_records::PENDING_SEGMENTS.get(snapshot, &slice)?;
+        let pending = pending.map(|pending| pending.name);
+        unlisted.retain(|name| Some(*name) <= last_seq && Some(*name) != pending);
     }
-    if listed.is_empty() {
-        let mut batch = store.batch();
-        DIRECTORIES.delete(&mut batch, location);
-        batch.commit(Sync::Yes)?;
+    Ok(Differences {
+        unlisted,
+        missing,
+        is_unused: listed.is_empty(),
+    })
+}
+
+/// Moves files to `.replaced/`. Commit their [`replaced_records`] first, so that a crash cannot orphan a file.
+pub async fn move_to_replaced(
+    storage: &Storage,
+    location: &StorageLocation,
+    files: &[SeqId],
+) -> Result<(), Error> {
+    for name in files {
+        let path = file_names::path(location, *name);
+        storage.rename(&path, &file_names::replaced(&path)).await?;
     }
     Ok(())
 }
@@ -201,15 +228,15 @@ fn manifest(
     })
 }
 
-/// Records files as replaced. This happens before they are moved, so that a crash cannot orphan one. A purged user's
-/// files are recorded with time zero, which makes them due for deletion immediately.
-fn record_replaced(
-    store: &Store,
+/// Returns the records of files that are about to be replaced. A purged user's files get the time zero, which makes them
+/// due for deletion immediately.
+pub fn replaced_records(
     snapshot: &Snapshot,
     directory: &SliceDirectory,
     files: &[SeqId],
     now: Timestamp,
-) -> Result<(), Error> {
+    sequence: u64,
+) -> Result<Vec<ReplacedFile>, Error> {
     let account = match &directory.scope {
         Scope::User(user) => system_records::USERS.get(snapshot, user)?,
         Scope::Shared => None,
@@ -219,32 +246,12 @@ fn record_replaced(
         .is_some_and(|account| account.purged_at.is_some());
     let at = if is_purged { Timestamp::default() } else { now };
     let user = account.map(|account| account.id);
-    let mut batch = store.batch();
-    for &name in files {
-        let replaced = ReplacedFile {
-            name,
-            place: directory.place.clone(),
-            user: user.clone(),
-            at,
-            sequence: store.sequence(),
-        };
-        REPLACED.put(&mut batch, &(at, name), &replaced);
-    }
-    batch.commit(Sync::Yes)
-}
-
-impl ReplacedFile {
-    /// Returns whether a snapshot that may refer to the file is still open.
-    pub fn is_in_use(&self, store: &Store) -> Result<bool, Error> {
-        store.has_snapshot_before(self.sequence)
-    }
-
-    pub async fn remove(&self, storage: &Storage) -> Result<(), Error> {
-        Ok(storage
-            .remove(&file_names::replaced(&file_names::path(
-                &self.place,
-                self.name,
-            )))
-            .await?)
-    }
+    let record = |name: &SeqId| ReplacedFile {
+        name: *name,
+        place: directory.place.clone(),
+        user: user.clone(),
+        at,
+        sequence,
+    };
+    Ok(files.iter().map(record).collect())
 }

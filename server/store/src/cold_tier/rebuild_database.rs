@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kalam_model::{
-    Authentication, FileTask, GroupId, NamespaceDef, Role, Scope, Segment, SeqId, SeqRange,
-    SliceDirectory, StorageLocation, TableDef, TableId, TableNumber, TableOptions, Timestamp,
-    UserId, UserRecord,
+    Authentication, FileTask, GroupId, NamespaceDef, ReplacedFile, Role, Scope, Segment, SeqId,
+    SeqRange, SliceDirectory, StorageLocation, TableDef, TableId, TableNumber, TableOptions,
+    Timestamp, UserId, UserRecord,
 };
 use kalam_segment::manifest::Manifest;
 use kalam_segment::{FileOptions, block_on, file_names};
@@ -25,7 +25,7 @@ use crate::key_encoding::Slice;
 use crate::list_slices::{SliceLister, SlicesWith};
 use crate::row_layout::Layouts;
 use crate::slice::SliceReader;
-use crate::system_records::{self, AtRisk, EmptyKey, ReplacedFile};
+use crate::system_records::{self, AtRisk, EmptyKey};
 use crate::write_batch::{Batch, Sync};
 
 /// The number of primary key entries per commit.

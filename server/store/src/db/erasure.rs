@@ -46,6 +46,10 @@ impl Store {
         // These two column families are not ordered by user.
         compact(Family::Requests, None, None);
         compact(Family::Meta, None, None);
+        // Installing a Raft snapshot deletes log entries.
+        if self.families().any(|family| family == Family::Raft) {
+            compact(Family::Raft, None, None);
+        }
 
         // With the size limit at its minimum, the next flush starts a new MANIFEST, which lists only the current files.
         self.limit_manifest(1, 0)?;

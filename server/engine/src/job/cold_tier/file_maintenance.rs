@@ -4,27 +4,20 @@
 //! A record is deleted only after its work is done, so a crash or a storage failure only delays the work.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use kalam_model::{
-    Command, FileTask, SeqId, SliceDirectory, StorageLocation, TableNumber, Timestamp, UserId,
+    Command, FileRecordChange, FileTask, SeqId, StorageLocation, TableNumber, Timestamp, UserId,
 };
-use kalam_segment::block_on_all;
-use kalam_store::cold_tier::{self, directories};
+use kalam_store::cold_tier;
+use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
-use kalam_store::system_records::{
-    DIRECTORIES, EmptyKey, FILE_TASKS, FileTasksOf, REPLACED, ReplacedFile,
-};
-use kalam_store::{Slice, Sync};
 
 use super::handles::ColdTierHandles;
 use super::purged_user_files;
+use super::reconcile::{CONCURRENCY, reconcile_slices, reconcile_slices_as, remove_files};
 use crate::apply::SliceName;
 use crate::error::Error;
-
-/// The number of directories or files that are processed concurrently.
-const CONCURRENCY: usize = 32;
 
 /// The time that one step may spend clearing the slices of a dropped table.
 const CLEARING_TIME: Duration = Duration::from_secs(1);
@@ -39,28 +32,30 @@ pub(super) enum Buckets {
 /// One incremental pass over all pending file work.
 pub(super) struct MaintenancePass {
     buckets: Buckets,
+    /// The roles whose work remains. The first is in progress.
+    maintainers: &'static [Maintainer],
     /// The cutoff time. Files that were replaced at or before it are deleted.
     cutoff: Timestamp,
     stage: Stage,
     cursor: Vec<u8>,
     /// The first storage error.
-    failure: Option<Error>,
+    pub failure: Option<Error>,
     /// Whether a file that was due for deletion was kept because a snapshot may still read it.
     pub has_files_in_use: bool,
 }
 
-/// The phase of a pass: first the recorded work, then the deletion of replaced files.
+/// The phase of a pass for one role: first the recorded work, then the deletion of replaced files.
 #[derive(PartialEq, Eq)]
 enum Stage {
     RecordedWork,
     ReplacedFiles,
-    Done,
 }
 
 impl MaintenancePass {
-    pub fn new(buckets: Buckets) -> Self {
+    pub fn new(buckets: Buckets, maintainers: &'static [Maintainer]) -> Self {
         Self {
             buckets,
+            maintainers,
             cutoff: Timestamp::default(),
             stage: Stage::RecordedWork,
             cursor: Vec::new(),
@@ -70,29 +65,31 @@ impl MaintenancePass {
     }
 
     pub fn is_done(&self) -> bool {
-        self.stage == Stage::Done
+        self.maintainers.is_empty()
     }
 
     /// Runs one step of the pass. Returns the slices whose directories it has reconciled.
-    pub fn step(
-        &mut self,
-        handles: &mut ColdTierHandles,
-        keep_ms: u64,
-    ) -> Result<Vec<SliceName>, Error> {
+    pub fn step(&mut self, handles: &mut ColdTierHandles) -> Result<Vec<SliceName>, Error> {
+        let Some(&maintainer) = self.maintainers.first() else {
+            return Ok(Vec::new());
+        };
         if self.stage == Stage::ReplacedFiles {
-            self.remove_replaced(handles)?;
+            self.remove_replaced(handles, maintainer)?;
             return Ok(Vec::new());
         }
-        let page =
-            FILE_TASKS.next_page(&handles.store.snapshot(), &mut self.cursor, CONCURRENCY)?;
+        let page = maintainer.tasks().next_page(
+            &handles.store.snapshot(),
+            &mut self.cursor,
+            CONCURRENCY,
+        )?;
         if page.is_empty() {
             (self.stage, self.cursor, self.cutoff) = (
                 Stage::ReplacedFiles,
                 Vec::new(),
-                Timestamp::now().minus_ms(keep_ms),
+                Timestamp::now().minus_ms(handles.keep_replaced_ms(maintainer)),
             );
         }
-        let (mut slices, mut purged, mut done) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
+        let (mut slices, mut purged, mut changes) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
         for requested in page {
             match &requested.0 {
                 FileTask::Folder(directory) => {
@@ -108,29 +105,51 @@ impl MaintenancePass {
                 }
                 FileTask::DroppedTable(_) => {}
                 FileTask::AlteredTable(table) => {
-                    request_one_manifest(handles, *table, requested.1)?
+                    changes.extend(one_manifest_tasks(
+                        handles,
+                        maintainer,
+                        *table,
+                        requested.1,
+                    )?);
+                }
+                FileTask::RecheckFolder(_) if requested.1 > handles.hour_old_seq => continue,
+                FileTask::RecheckFolder(directory) => {
+                    changes.push(FileRecordChange::PutTask((
+                        FileTask::Folder(directory.clone()),
+                        requested.1,
+                    )));
                 }
                 FileTask::PurgedUser(user) => {
                     purged.insert(user.clone(), requested.clone());
                     continue;
                 }
             }
-            done.push(requested);
+            changes.push(FileRecordChange::DeleteTask(requested));
         }
-        let recorded =
-            purged_user_files::expire_recorded(handles, &purged.keys().cloned().collect())?;
+        let recorded = purged_user_files::expire_recorded(
+            handles,
+            maintainer,
+            &purged.keys().cloned().collect(),
+        )?;
         for (user, requested) in purged {
             let locations = recorded.iter().filter(|(owner, _)| *owner == user);
             if self.expire_listed(
                 handles,
+                maintainer,
                 &user,
                 locations.map(|(_, location)| location.clone()),
             )? {
-                done.push(requested);
+                changes.push(FileRecordChange::DeleteTask(requested));
             }
         }
-        delete_work_records(handles, &done)?;
-        let failures = reconcile_slices(handles, &slices)?;
+        handles.commit(maintainer, &changes)?;
+        if changes
+            .iter()
+            .any(|change| matches!(change, FileRecordChange::PutTask(_)))
+        {
+            handles.state.cold_tier_inbox.notify(Vec::new(), true);
+        }
+        let failures = reconcile_slices_as(handles, maintainer, &slices)?;
         self.failure = self.failure.take().or(failures.into_values().next());
         Ok(slices.into_iter().collect())
     }
@@ -140,6 +159,7 @@ impl MaintenancePass {
     fn expire_listed(
         &mut self,
         handles: &ColdTierHandles,
+        maintainer: Maintainer,
         user: &UserId,
         recorded: impl Iterator<Item = StorageLocation>,
     ) -> Result<bool, Error> {
@@ -147,9 +167,14 @@ impl MaintenancePass {
         locations.extend(recorded);
         let mut is_complete = true;
         for location in locations {
+            if handles.maintainer_of(&location.storage)? != Some(maintainer) {
+                continue;
+            }
             if !self.includes_storage(handles, &location.storage) {
                 is_complete = false;
-            } else if let Err(error) = purged_user_files::expire_listed(handles, user, &location) {
+            } else if let Err(error) =
+                purged_user_files::expire_listed(handles, maintainer, user, &location)
+            {
                 self.failure.get_or_insert(error);
                 is_complete = false;
             }
@@ -164,23 +189,36 @@ impl MaintenancePass {
                 .is_ok_and(|storage| !storage.is_bucket())
     }
 
-    fn remove_replaced(&mut self, handles: &mut ColdTierHandles) -> Result<(), Error> {
-        let mut page =
-            REPLACED.next_page(&handles.store.snapshot(), &mut self.cursor, CONCURRENCY)?;
+    fn remove_replaced(
+        &mut self,
+        handles: &mut ColdTierHandles,
+        maintainer: Maintainer,
+    ) -> Result<(), Error> {
+        let mut page = maintainer.replaced().next_page(
+            &handles.store.snapshot(),
+            &mut self.cursor,
+            CONCURRENCY,
+        )?;
         page.retain(|file| file.at <= self.cutoff);
         let is_last = page.len() < CONCURRENCY;
         let mut unused = Vec::new();
         for file in page {
-            if file.is_in_use(&handles.store)? {
+            if handles.store.has_snapshot_before(file.sequence)? {
                 self.has_files_in_use = true;
             } else if self.includes_storage(handles, &file.place.storage) {
                 unused.push(file);
             }
         }
-        self.failure = self.failure.take().or(remove_files(handles, &unused)?);
+        self.failure = self
+            .failure
+            .take()
+            .or(remove_files(handles, maintainer, &unused)?);
         if is_last {
-            self.stage = Stage::Done;
-            if let Some(error) = &self.failure {
+            (self.stage, self.cursor, self.maintainers) =
+                (Stage::RecordedWork, Vec::new(), &self.maintainers[1..]);
+            if self.is_done()
+                && let Some(error) = &self.failure
+            {
                 tracing::warn!(
                     error = error.for_administrators(),
                     "file maintenance failed and will be retried"
@@ -191,118 +229,29 @@ impl MaintenancePass {
     }
 }
 
-/// Reconciles all directories of these slices, including those without recorded work, because a restored backup has no
-/// record of the changes that followed it. Returns the failures by slice.
-pub(super) fn reconcile_slices(
-    handles: &mut ColdTierHandles,
-    slices: &BTreeSet<SliceName>,
-) -> Result<BTreeMap<Slice, Error>, Error> {
-    let (mut requested, mut directories) = (Vec::new(), BTreeSet::new());
-    for (table, scope) in slices {
-        let snapshot = handles.store.snapshot();
-        requested.extend(FILE_TASKS.under(&snapshot, &FileTasksOf(&Slice::new(*table, scope)))?);
-        directories.extend(cold_tier::directories_of(&snapshot, *table, scope)?);
-    }
-    directories.extend(requested.iter().filter_map(directory_of).cloned());
-    let directories = Vec::from_iter(directories);
-    let failures = reconcile_directories(handles, &directories)?;
-    requested.retain(|requested| {
-        failures
-            .iter()
-            .all(|(failed, _)| directory_of(requested) != Some(failed))
-    });
-    delete_work_records(handles, &requested)?;
-    Ok(failures
-        .into_iter()
-        .map(|(directory, error)| (Slice::of(directory), error))
-        .collect())
-}
-
-fn directory_of((work, _): &(FileTask, SeqId)) -> Option<&SliceDirectory> {
-    match work {
-        FileTask::Folder(directory) => Some(directory),
-        _ => None,
-    }
-}
-
-/// Reconciles each directory with the database, and returns the failures. A directory that its slice no longer owns is
-/// skipped, because it may belong to another slice by now.
-pub(super) fn reconcile_directories<'a>(
-    handles: &mut ColdTierHandles,
-    all: &'a [SliceDirectory],
-) -> Result<Vec<(&'a SliceDirectory, Error)>, Error> {
-    let mut failures = Vec::new();
-    for chunk in all.chunks(CONCURRENCY) {
-        let (store, snapshot) = (&handles.store.clone(), &handles.durable_snapshot()?);
-        let mut working = Vec::new();
-        for directory in chunk {
-            if DIRECTORIES.get(snapshot, &directory.place)?.as_ref() == Some(directory) {
-                let storage = handles.writable(&directory.place.storage);
-                let work = async move {
-                    Ok(directories::reconcile(
-                        store,
-                        snapshot,
-                        &*storage?,
-                        directory,
-                        Timestamp::now(),
-                    )
-                    .await?)
-                };
-                working
-                    .push(async move { work.await.err().map(|error: Error| (directory, error)) });
-            }
-        }
-        failures.extend(block_on_all(working).into_iter().flatten());
-    }
-    Ok(failures)
-}
-
-/// Deletes replaced files and their records. Returns the first storage error.
-pub(super) fn remove_files(
-    handles: &mut ColdTierHandles,
-    files: &[ReplacedFile],
-) -> Result<Option<Error>, Error> {
-    let mut failure = None;
-    for chunk in files.chunks(CONCURRENCY) {
-        let removing = chunk.iter().map(|file| {
-            let storage = handles.writable(&file.place.storage);
-            async move { Ok::<_, Error>(file.remove(&*storage?).await?) }
-        });
-        let removed = block_on_all(removing);
-        let mut batch = handles.store.batch();
-        for (file, removed) in chunk.iter().zip(removed) {
-            match removed {
-                Ok(()) => REPLACED.delete(&mut batch, &(file.at, file.name)),
-                Err(error) => failure = failure.or(Some(error)),
-            }
-        }
-        batch.commit(Sync::Yes)?;
-    }
-    Ok(failure)
-}
-
-pub(super) fn replaced_files(
-    handles: &ColdTierHandles,
-    is_selected: impl Fn(&ReplacedFile) -> bool,
-) -> Result<Vec<ReplacedFile>, Error> {
-    let mut found = Vec::new();
-    REPLACED.visit(&handles.store.snapshot(), &EmptyKey, |file| {
-        found.extend(is_selected(&file).then_some(file));
-        ControlFlow::Continue(())
-    })?;
-    Ok(found)
-}
-
 /// Clears some directories of dropped tables. Returns true if there were none. Jobs wait for this, so that an export
 /// contains no dropped table and a new table with the same name gets the same directories.
 pub(super) fn clear_dropped_tables(handles: &mut ColdTierHandles) -> Result<bool, Error> {
     // Dropped tables sort before all other work.
-    let first = FILE_TASKS.page(&handles.store.snapshot(), None, 1)?;
-    let [(FileTask::DroppedTable(table), _)] = first[..] else {
+    let maintainer = if handles.peers.is_some() {
+        Maintainer::Leader
+    } else {
+        Maintainer::SingleNode
+    };
+    let first = maintainer
+        .tasks()
+        .page(&handles.store.snapshot(), None, 1)?;
+    let [(FileTask::DroppedTable(table), position)] = first[..] else {
         return Ok(true);
     };
     if clear_dropped_slices(handles, table)? {
-        delete_work_records(handles, &first)?;
+        handles.commit(
+            maintainer,
+            &[FileRecordChange::DeleteTask((
+                FileTask::DroppedTable(table),
+                position,
+            ))],
+        )?;
     }
     Ok(false)
 }
@@ -331,33 +280,28 @@ fn clear_dropped_slices(handles: &mut ColdTierHandles, table: TableNumber) -> Re
     }
 }
 
-/// Requests a manifest rewrite for one slice of an altered table. Recovery uses the newest definition in any manifest,
-/// so one is enough even with a million users.
-fn request_one_manifest(
+/// Returns the tasks that rewrite the manifests of one slice of an altered table. Recovery uses the newest definition in
+/// any manifest, so one is enough even with a million users.
+fn one_manifest_tasks(
     handles: &ColdTierHandles,
+    maintainer: Maintainer,
     table: TableNumber,
     position: SeqId,
-) -> Result<(), Error> {
-    let snapshot = handles.store.snapshot();
+) -> Result<Vec<FileRecordChange>, Error> {
+    let (snapshot, mut tasks) = (handles.store.snapshot(), Vec::new());
     let Some(found) = SliceLister::new(table, SlicesWith::Segments)
         .next_page(&snapshot)?
         .pop()
     else {
-        return Ok(());
+        return Ok(tasks);
     };
-    let mut batch = handles.store.batch();
     for directory in cold_tier::directories_of(&snapshot, table, &found.scope)? {
-        let requested = (FileTask::Folder(directory), position);
-        FILE_TASKS.put(&mut batch, &requested, &requested);
+        if handles.maintainer_of(&directory.place.storage)? == Some(maintainer) {
+            tasks.push(FileRecordChange::PutTask((
+                FileTask::Folder(directory),
+                position,
+            )));
+        }
     }
-    batch.commit(Sync::Yes)?;
-    handles.state.cold_tier_inbox.notify(Vec::new(), true);
-    Ok(())
-}
-
-fn delete_work_records(handles: &ColdTierHandles, done: &[(FileTask, SeqId)]) -> Result<(), Error> {
-    let mut batch = handles.store.batch();
-    done.iter()
-        .for_each(|requested| FILE_TASKS.delete(&mut batch, requested));
-    Ok(batch.commit(Sync::Yes)?)
+    Ok(tasks)
 }

@@ -1,43 +1,43 @@
-//! The handles that all parts of the cold tier thread share, and the write leases that it holds on storages.
+//! The handles that all parts of the cold tier thread share, and this node's role in maintaining each storage.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use kalam_model::{TableOptions, Timestamp};
-use kalam_segment::storage_lease::{self, Claim, Renewal};
+use kalam_model::{Command, FileRecordChange, GroupId, SeqId};
 use kalam_segment::{Storage, block_on};
+use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::{self, storage_owner};
 use kalam_store::{Snapshot, Store, Sync, system_records};
 
+use super::leases::Leases;
+use super::peers::Peers;
+use crate::cluster::{Leader, Term};
 use crate::error::Error;
 use crate::node_state::NodeState;
-use crate::propose::JobProposer;
+use crate::options::EngineOptions;
+use crate::propose::{JobProposer, expect_done};
 
-/// How long a failure to get a lease is cached. Otherwise every slice of a job would query the storage again.
-const LEASE_FAILURE_CACHE_MS: u64 = 1_000;
+const MINUTE_MS: u64 = 60_000;
+const HOUR_MS: u64 = 60 * MINUTE_MS;
 
-/// The cold tier thread's access to the database, the proposer and the storages.
+/// The number of changes to the leader's records per command. It is even, so that a pair of changes stays together.
+const CHANGES_PER_COMMAND: usize = 1_024;
+
+/// The cold tier thread's access to the database, the proposer, the storages and the other nodes.
 pub(super) struct ColdTierHandles {
     pub store: Store,
     pub proposer: JobProposer,
     pub state: Arc<NodeState>,
+    /// `None` on a single node.
+    pub peers: Option<Arc<Peers>>,
+    pub leases: Leases,
+    /// The last sequence number as of at least an hour ago.
+    pub hour_old_seq: SeqId,
+    /// The term in which this node leads.
+    term: Option<Term>,
+    keep_replaced_ms: u64,
     closing: Arc<AtomicBool>,
-    /// The random id that identifies this server process in lease files.
-    holder: u64,
-    /// The last known lease state of each storage. It is timed by the wall clock, which keeps running while the machine
-    /// sleeps.
-    leases: BTreeMap<String, (Timestamp, LeaseState)>,
-}
-
-/// The result of the last attempt to take or renew a lease.
-#[derive(Clone)]
-enum LeaseState {
-    Held,
-    Denied(&'static str),
-    /// The storage failed, with this cause. It is cached here because an error such as a 403 does not pause requests to
-    /// a bucket.
-    Unavailable(String),
 }
 
 impl ColdTierHandles {
@@ -45,16 +45,21 @@ impl ColdTierHandles {
         store: Store,
         proposer: JobProposer,
         state: Arc<NodeState>,
+        peers: Option<Arc<Peers>>,
+        options: &EngineOptions,
         closing: Arc<AtomicBool>,
     ) -> Result<Self, Error> {
         storage_owner::take_unowned(&store)?;
         Ok(Self {
+            leases: Leases::new(&store)?,
+            term: proposer.adopt_term(),
+            hour_old_seq: SeqId::ZERO,
+            keep_replaced_ms: u64::from(options.keep_replaced_hours) * HOUR_MS,
             store,
             proposer,
             state,
+            peers,
             closing,
-            holder: storage_lease::random_token()?,
-            leases: BTreeMap::new(),
         })
     }
 
@@ -64,6 +69,97 @@ impl ColdTierHandles {
         } else {
             Ok(())
         }
+    }
+
+    /// Adopts the current term. Returns true if this node has started or stopped leading, or leads in another term.
+    pub fn adopt_term(&mut self) -> bool {
+        let term = self.proposer.adopt_term();
+        std::mem::replace(&mut self.term, term) != term
+    }
+
+    pub const fn is_leader(&self) -> bool {
+        self.term.is_some()
+    }
+
+    /// Fails unless this node leads. In a cluster, a majority must confirm that, because a node that was paused or cut
+    /// off does not know that it has been deposed.
+    pub fn confirm_leadership(&self) -> Result<(), Error> {
+        let term = self.term.ok_or(Error::NotLeader)?;
+        let Some(cluster) = self.proposer.cluster() else {
+            return Ok(());
+        };
+        block_on(cluster.catch_up(Duration::ZERO))?;
+        let member = cluster.member();
+        if cluster.leader() == Some(Leader { member, term }) {
+            Ok(())
+        } else {
+            Err(Error::NotLeader)
+        }
+    }
+
+    /// Returns the roles in which this node currently changes files.
+    pub const fn maintainers(&self) -> &'static [Maintainer] {
+        match (self.peers.is_some(), self.is_leader()) {
+            (false, _) => &[Maintainer::SingleNode],
+            (true, false) => &[Maintainer::Member],
+            (true, true) => &[Maintainer::Member, Maintainer::Leader],
+        }
+    }
+
+    /// Returns who changes the files of a storage. Returns `None` if a cluster has no such storage.
+    pub fn maintainer_of(&self, storage: &str) -> Result<Option<Maintainer>, Error> {
+        if self.peers.is_none() {
+            return Ok(Some(Maintainer::SingleNode));
+        }
+        Ok(Maintainer::in_cluster(&self.store.snapshot(), storage)?)
+    }
+
+    /// Works like [`maintainer_of`](Self::maintainer_of), but fails for a storage that does not exist.
+    pub fn require_maintainer(&self, storage: &str) -> Result<Maintainer, Error> {
+        let missing = || kalam_segment::Error::NoStorage {
+            storage: storage.to_owned(),
+        };
+        Ok(self.maintainer_of(storage)?.ok_or_else(missing)?)
+    }
+
+    /// Returns how long a replaced file is kept. A cluster has a minimum, because a node cannot know which files the
+    /// statements on other nodes still read.
+    pub fn keep_replaced_ms(&self, maintainer: Maintainer) -> u64 {
+        self.keep_replaced_ms.max(match maintainer {
+            Maintainer::SingleNode => 0,
+            Maintainer::Member => MINUTE_MS,
+            Maintainer::Leader => HOUR_MS,
+        })
+    }
+
+    /// Returns the value of `ReplacedFile::sequence` for a file that is replaced now.
+    pub fn replaced_sequence(&self, maintainer: Maintainer) -> u64 {
+        match maintainer {
+            Maintainer::SingleNode | Maintainer::Member => self.store.sequence(),
+            Maintainer::Leader => 0,
+        }
+    }
+
+    /// Changes a maintainer's records durably. Blocks, so it must not be called from a future.
+    pub fn commit(
+        &self,
+        maintainer: Maintainer,
+        changes: &[FileRecordChange],
+    ) -> Result<(), Error> {
+        if maintainer == Maintainer::Leader {
+            return changes.chunks(CHANGES_PER_COMMAND).try_for_each(|chunk| {
+                let changes = chunk.to_vec();
+                expect_done(
+                    self.proposer
+                        .propose_blocking(Command::ChangeFileRecords { changes })?,
+                )
+            });
+        }
+        let mut batch = self.store.batch();
+        for change in changes {
+            maintainer.write(&mut batch, change)?;
+        }
+        Ok(batch.commit(Sync::Yes)?)
     }
 
     /// Returns a snapshot that no crash can roll back. Files may be changed only on the basis of such a snapshot.
@@ -77,130 +173,9 @@ impl ColdTierHandles {
         Ok(cold_tier::storage(&self.store.snapshot(), id)?)
     }
 
-    /// Returns the storage if this server holds its lease. For `local`, the lock on the data directory serves as the
-    /// lease.
-    pub fn writable(&mut self, id: &str) -> Result<Arc<Storage>, Error> {
-        let (storage, now) = (self.storage(id)?, Timestamp::now());
-        storage.check_ready()?;
-        let is_within = |since: Timestamp, ms| (since..since.plus_ms(ms)).contains(&now);
-        // The disk may have been unmounted since, and files would then be written to the mount point.
-        let is_mounted = || {
-            storage.is_bucket() || matches!(block_on(storage.get(storage_lease::FILE)), Ok(Some(_)))
-        };
-        match self.leases.get(id).cloned() {
-            _ if id == TableOptions::LOCAL_STORAGE => {}
-            Some((since, LeaseState::Held))
-                if is_within(since, storage_lease::RENEWAL_MS) && is_mounted() => {}
-            Some((since, LeaseState::Denied(reason)))
-                if is_within(since, LEASE_FAILURE_CACHE_MS) =>
-            {
-                return Err(kalam_segment::Error::NoLease {
-                    storage: id.to_owned(),
-                    reason,
-                }
-                .into());
-            }
-            Some((since, LeaseState::Unavailable(cause)))
-                if is_within(since, LEASE_FAILURE_CACHE_MS) =>
-            {
-                return Err(kalam_segment::Error::Unavailable {
-                    storage: id.to_owned(),
-                    path: storage_lease::FILE.to_owned(),
-                    cause,
-                }
-                .into());
-            }
-            _ => self.renew(id, self.claim(id)?, storage_lease::DURATION_MS)?,
-        }
-        Ok(storage)
-    }
-
-    pub fn take_lease(&mut self, id: &str) -> Result<(), Error> {
-        self.storage(id)?.reset_circuit_breakers();
-        self.renew(id, Claim::Forced, storage_lease::DURATION_MS)?;
-        Ok(storage_owner::take(&self.store, id)?)
-    }
-
-    /// Drops the cached lease state, so that the next use queries the storage again.
-    pub fn invalidate_lease(&mut self, id: &str) {
-        self.leases.remove(id);
-    }
-
-    /// Renews the lease of each storage that this database has written to, so that no copy of the database can take it.
-    pub fn renew_leases(&mut self) -> Result<(), Error> {
-        for def in system_records::STORAGES.all(&self.store.snapshot())? {
-            if let Claim::Known(Some(_)) = self.claim(&def.id)?
-                && let Err(error) = self.writable(&def.id)
-            {
-                tracing::warn!(
-                    error = error.for_administrators(),
-                    "could not renew a storage lease"
-                );
-            }
-        }
-        Ok(())
-    }
-
-    /// Releases all leases, so that the next start does not have to wait for them to expire.
-    pub fn release_leases(&mut self) {
-        for (id, (_, lease)) in std::mem::take(&mut self.leases) {
-            if matches!(lease, LeaseState::Held | LeaseState::Unavailable(_))
-                && let Err(error) = self.claim(&id).and_then(|claim| self.renew(&id, claim, 0))
-            {
-                tracing::warn!(
-                    error = error.for_administrators(),
-                    "could not release a storage lease"
-                );
-            }
-        }
-    }
-
-    fn claim(&self, id: &str) -> Result<Claim, Error> {
-        if storage_owner::is_copy(&self.store, id)? {
-            return Ok(Claim::Copied);
-        }
-        Ok(Claim::Known(
-            system_records::LEASES.get(&self.store.snapshot(), id)?,
-        ))
-    }
-
-    fn renew(&mut self, id: &str, claim: Claim, duration_ms: u64) -> Result<(), Error> {
-        let (storage, now) = (self.storage(id)?, Timestamp::now());
-        let renewal = block_on(Renewal::prepare(&storage, self.holder, claim, now))
-            .inspect_err(|error| self.record_failure(id, now, error))?;
-        let numbers = renewal.tokens;
-        self.store_lease_tokens(id, numbers)?;
-        block_on(renewal.write(&storage, now.plus_ms(duration_ms)))
-            .inspect_err(|error| self.record_failure(id, now, error))?;
-        self.store_lease_tokens(
-            id,
-            storage_lease::LeaseTokens {
-                seen: Some(numbers.next),
-                ..numbers
-            },
-        )?;
-        self.leases.insert(id.to_owned(), (now, LeaseState::Held));
-        Ok(())
-    }
-
-    fn record_failure(&mut self, id: &str, now: Timestamp, error: &kalam_segment::Error) {
-        let lease = match error {
-            kalam_segment::Error::NoLease { reason, .. } => LeaseState::Denied(reason),
-            kalam_segment::Error::Unavailable { cause, .. } => {
-                LeaseState::Unavailable(cause.clone())
-            }
-            _ => return,
-        };
-        self.leases.insert(id.to_owned(), (now, lease));
-    }
-
-    fn store_lease_tokens(
-        &self,
-        id: &str,
-        numbers: storage_lease::LeaseTokens,
-    ) -> Result<(), Error> {
-        let mut batch = self.store.batch();
-        system_records::LEASES.put(&mut batch, id, &numbers);
-        Ok(batch.commit(Sync::Yes)?)
+    pub fn last_seq(&self) -> Result<SeqId, Error> {
+        Ok(system_records::LAST_SEQ
+            .get(&self.store.snapshot(), &GroupId::LOCAL)?
+            .unwrap_or_default())
     }
 }

@@ -2,6 +2,7 @@
 //! storage.
 
 use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kalam_model::{ErrorCode, Scope, SeqId, TableNumber, Timestamp};
@@ -9,6 +10,8 @@ use kalam_segment::file_names;
 use kalam_store::Snapshot;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 
+use super::member_calls::NodePart;
+use super::peers::Peers;
 use super::segment_plan::SliceGoal;
 use crate::error::Error;
 use crate::job::registry::{Job, JobKind, JobStatus};
@@ -99,10 +102,19 @@ pub(super) struct RunningJob {
     postponed: Vec<Task>,
     retry_at: Instant,
     retry_delay: Duration,
+    /// The work of a cluster's other members, which follows that of the leader. An automatic job does not wait for them.
+    node_part: Option<NodePart>,
+    is_waiting_for_nodes: bool,
 }
 
 impl RunningJob {
     pub fn requested(job: Job, request: JobRequest, tables: &[TableNumber], until: SeqId) -> Self {
+        let node_part = match &request {
+            JobRequest::Flush | JobRequest::Compact => NodePart::UpdateFiles,
+            JobRequest::Check { storage } => NodePart::VerifyFiles {
+                storage: storage.clone(),
+            },
+        };
         let (kind, having): (_, &[SlicesWith]) = match request {
             JobRequest::Flush => (
                 TaskKind::WriteSegments(SliceGoal::Export { until }),
@@ -135,6 +147,7 @@ impl RunningJob {
                 lister_count: listers.len(),
                 listers,
             },
+            Some(node_part),
         )
     }
 
@@ -146,10 +159,11 @@ impl RunningJob {
                 scopes: HashSet::new(),
                 added: 0,
             },
+            None,
         )
     }
 
-    fn new(job: Job, source: TaskSource) -> Self {
+    fn new(job: Job, source: TaskSource, node_part: Option<NodePart>) -> Self {
         Self {
             job,
             queue: VecDeque::new(),
@@ -157,6 +171,8 @@ impl RunningJob {
             postponed: Vec::new(),
             retry_at: Instant::now(),
             retry_delay: RETRY_DELAY_FIRST,
+            node_part,
+            is_waiting_for_nodes: false,
         }
     }
 
@@ -199,7 +215,9 @@ impl RunningJob {
 
     /// Returns when the job next has work to do.
     pub fn due_at(&self, now: Instant) -> Instant {
-        if self.has_only_postponed() && !self.postponed.is_empty() {
+        if self.is_waiting_for_nodes {
+            now + RETRY_DELAY_MAX
+        } else if self.has_only_postponed() && !self.postponed.is_empty() {
             self.retry_at
         } else {
             now
@@ -292,26 +310,22 @@ impl RunningJob {
     }
 
     /// Updates the job's status and progress after a round.
-    pub fn update_status(&self) {
+    pub fn update_status(&mut self, peers: Option<&Arc<Peers>>) {
         if !self.has_only_postponed() {
             self.job.update(|info| info.progress = self.progress());
         } else if !self.postponed.is_empty() {
             self.job.update(|info| info.status = JobStatus::Retrying);
-        } else {
-            // Finding damage is the purpose of a check, but it keeps other jobs from reaching their goal.
-            let damage = self.job.read(|info| {
-                info.damaged
-                    .values()
-                    .next()
-                    .filter(|_| info.kind != JobKind::Check)
-                    .cloned()
+        } else if let Some((peers, part)) = peers.zip(self.node_part.take()) {
+            self.is_waiting_for_nodes = true;
+            let (job, task_peers) = (self.job.clone(), Arc::clone(peers));
+            peers.runtime.spawn(async move {
+                match task_peers.run_job_on_others(&job, &part).await {
+                    Ok(()) => complete(&job),
+                    Err(error) => job.fail(&error),
+                }
             });
-            match damage {
-                Some((_, finding)) => self
-                    .job
-                    .finish(JobStatus::Failed, Some((ErrorCode::DataCorrupt, finding))),
-                None => self.job.finish(JobStatus::Completed, None),
-            };
+        } else {
+            complete(&self.job);
         }
     }
 
@@ -334,4 +348,22 @@ impl RunningJob {
         };
         1.0 - left / all.max(1) as f64
     }
+}
+
+/// Finishes a job that has no work left. Finding damage is the purpose of a check, but it keeps other jobs from reaching
+/// their goal.
+fn complete(job: &Job) {
+    let damage = job.read(|info| {
+        info.damaged
+            .values()
+            .next()
+            .filter(|_| info.kind != JobKind::Check)
+            .cloned()
+    });
+    match damage {
+        Some((_, finding)) => {
+            job.finish(JobStatus::Failed, Some((ErrorCode::DataCorrupt, finding)))
+        }
+        None => job.finish(JobStatus::Completed, None),
+    };
 }

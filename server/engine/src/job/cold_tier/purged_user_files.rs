@@ -2,19 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use kalam_model::{Scope, StorageLocation, TableKind, Timestamp, UserId};
+use kalam_model::{
+    FileRecordChange, ReplacedFile, Scope, StorageLocation, TableKind, Timestamp, UserId,
+};
 use kalam_segment::{block_on, file_names};
-use kalam_store::Sync;
 use kalam_store::cold_tier::directories;
-use kalam_store::system_records::{REPLACED, ReplacedFile};
+use kalam_store::cold_tier::file_records::Maintainer;
 
-use super::file_maintenance::replaced_files;
 use super::handles::ColdTierHandles;
+use super::reconcile::{delete_record, replaced_files};
 use crate::error::Error;
 
 /// Expires the replaced files that have a record. Returns their directories, by user.
 pub(super) fn expire_recorded(
     handles: &ColdTierHandles,
+    maintainer: Maintainer,
     users: &BTreeSet<UserId>,
 ) -> Result<BTreeSet<(UserId, StorageLocation)>, Error> {
     let mut locations = BTreeSet::new();
@@ -23,17 +25,17 @@ pub(super) fn expire_recorded(
     }
     let is_purged =
         |file: &ReplacedFile| file.user.as_ref().is_some_and(|user| users.contains(user));
-    let mut batch = handles.store.batch();
-    for file in replaced_files(handles, is_purged)? {
+    let mut changes = Vec::new();
+    for file in replaced_files(handles, maintainer, is_purged)? {
         locations.extend(file.user.clone().map(|user| (user, file.place.clone())));
-        REPLACED.delete(&mut batch, &(file.at, file.name));
+        changes.push(delete_record(&file));
         let file = ReplacedFile {
             at: Timestamp::default(),
             ..file
         };
-        REPLACED.put(&mut batch, &(file.at, file.name), &file);
+        changes.push(FileRecordChange::PutReplaced(file));
     }
-    batch.commit(Sync::Yes)?;
+    handles.commit(maintainer, &changes)?;
     Ok(locations)
 }
 
@@ -56,24 +58,22 @@ pub(super) fn current_locations(
 /// that were replaced after the backup, so the directory is listed.
 pub(super) fn expire_listed(
     handles: &ColdTierHandles,
+    maintainer: Maintainer,
     user: &UserId,
     location: &StorageLocation,
 ) -> Result<(), Error> {
     let storage = handles.storage(&location.storage)?;
     let files = block_on(storage.list(&file_names::replaced(&location.folder)))?;
-    let mut batch = handles.store.batch();
+    let mut changes = Vec::new();
     for name in files.iter().filter_map(|file| file_names::segment_of(file)) {
         let file = ReplacedFile {
             name,
             place: location.clone(),
             user: Some(user.clone()),
             at: Timestamp::default(),
-            sequence: handles.store.sequence(),
+            sequence: handles.replaced_sequence(maintainer),
         };
-        REPLACED.put(&mut batch, &(file.at, name), &file);
+        changes.push(FileRecordChange::PutReplaced(file));
     }
-    if !batch.is_empty() {
-        batch.commit(Sync::Yes)?;
-    }
-    Ok(())
+    handles.commit(maintainer, &changes)
 }

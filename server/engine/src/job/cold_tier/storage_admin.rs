@@ -1,19 +1,22 @@
 //! Administrative operations on a storage: probe it, drop it, or discard a damaged segment. They run on the cold tier
 //! thread between rounds of jobs.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use kalam_model::topic::Author;
 use kalam_model::{
-    ApplyResult, Command, MetaCommand, Mutation, Rejection, SeqRange, SliceDirectory,
-    StorageLocation, TableWrite, Timestamp, WriteCommand,
+    ApplyResult, Command, FileRecordChange, MetaCommand, Mutation, Rejection, SeqRange,
+    SliceDirectory, StorageLocation, TableWrite, Timestamp, WriteCommand,
 };
 use kalam_segment::{Probe, block_on, file_names, storage_lease};
+use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::system_records::{self, DIRECTORIES, EmptyKey};
-use kalam_store::{KeyRange, Slice, Sync, cold_tier, hot_tier};
+use kalam_store::{KeyRange, Slice, cold_tier, hot_tier};
 
-use super::file_maintenance;
 use super::handles::ColdTierHandles;
+use super::reconcile;
+use super::worker::ColdTierWorker;
 use crate::error::Error;
 use crate::propose::{expect_done, unexpected};
 
@@ -38,6 +41,20 @@ pub(super) fn probe(handles: &mut ColdTierHandles, id: &str) -> Result<Probe, Er
     })
 }
 
+/// Tests what a follower does with a storage: it changes its own copy of a directory, but only reads a bucket.
+pub(super) fn probe_as_follower(worker: &mut ColdTierWorker, id: &str) -> Result<(), Error> {
+    if worker.handles.require_maintainer(id)? == Maintainer::Member {
+        return worker
+            .probe(id)?
+            .error
+            .map_or(Ok(()), |error| Err(error.into()));
+    }
+    let storage = worker.handles.storage(id)?;
+    storage.reset_circuit_breakers();
+    block_on(storage.get_range(storage_lease::FILE, 0..1))?;
+    Ok(())
+}
+
 /// Separates storage errors, which the probe reports in its result, from other errors, which fail the probe.
 fn storage_error(error: Error) -> Result<kalam_segment::Error, Error> {
     match error {
@@ -49,31 +66,9 @@ fn storage_error(error: Error) -> Result<kalam_segment::Error, Error> {
 /// Drops a storage. This also works if the storage is permanently unreachable, in which case the result says why its
 /// files were left behind.
 pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<Error>, Error> {
-    let directories = DIRECTORIES.under(&handles.store.snapshot(), &id)?;
-    if let Some(by) = find_reference(handles, id, &directories)? {
-        return Err(Error::StorageInUse {
-            id: id.to_owned(),
-            by,
-        });
-    }
-    let was_written = system_records::LEASES
-        .get(&handles.store.snapshot(), id)?
-        .is_some();
-    let failure = was_written
-        .then(|| clear(handles, id, &directories).err())
-        .flatten();
-
-    let mut batch = handles.store.batch();
-    directories
-        .iter()
-        .for_each(|directory| DIRECTORIES.delete(&mut batch, &directory.place));
-    for file in file_maintenance::replaced_files(handles, |file| file.place.storage == id)? {
-        system_records::REPLACED.delete(&mut batch, &(file.at, file.name));
-    }
-    system_records::LEASES.delete(&mut batch, id);
-    cold_tier::storage_owner::remove(&mut batch, id);
-    batch.commit(Sync::Yes)?;
-    handles.invalidate_lease(id);
+    handles.confirm_leadership()?;
+    check_unused(handles, id)?;
+    let failure = clear(handles, id)?;
     match handles
         .proposer
         .propose_blocking(Command::Meta(MetaCommand::DropStorage {
@@ -81,6 +76,18 @@ pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<E
         }))? {
         ApplyResult::Rejected(_) => Err(Error::Conflict),
         other => expect_done(other).map(|()| failure),
+    }
+}
+
+/// Fails if something still refers to the storage.
+pub(super) fn check_unused(handles: &ColdTierHandles, id: &str) -> Result<(), Error> {
+    let directories = DIRECTORIES.under(&handles.store.snapshot(), &id)?;
+    match find_reference(handles, id, &directories)? {
+        Some(by) => Err(Error::StorageInUse {
+            id: id.to_owned(),
+            by,
+        }),
+        None => Ok(()),
     }
 }
 
@@ -120,18 +127,59 @@ fn find_reference(
     Ok(found)
 }
 
-fn clear(
+/// Clears a follower's own copy of a storage that the leader is about to drop.
+pub(super) fn clear_as_follower(handles: &mut ColdTierHandles, id: &str) -> Result<(), Error> {
+    if handles.maintainer_of(id)? != Some(Maintainer::Member) {
+        return Ok(());
+    }
+    clear(handles, id)?.map_or(Ok(()), Err)
+}
+
+/// Removes the unused files and the lease from a storage, and deletes their records. If files had to be left, returns
+/// the reason.
+fn clear(handles: &mut ColdTierHandles, id: &str) -> Result<Option<Error>, Error> {
+    let (maintainer, snapshot) = (handles.require_maintainer(id)?, handles.store.snapshot());
+    let mut directories = BTreeSet::from_iter(DIRECTORIES.under(&snapshot, &id)?);
+    let mut changes = Vec::new();
+    maintainer.tasks().visit(&snapshot, &EmptyKey, |task| {
+        if let Some(directory) = reconcile::directory_of(&task).filter(|directory| directory.place.storage == id) {
+            directories.insert(directory.clone());
+            changes.push(FileRecordChange::DeleteTask(task));
+        }
+        ControlFlow::Continue(())
+    })?;
+    let directories = Vec::from_iter(directories);
+    let was_written = maintainer.leases().get(&snapshot, id)?.is_some();
+    let failure = was_written
+        .then(|| remove_files(handles, maintainer, id, &directories).err())
+        .flatten();
+
+    changes.extend(directories.into_iter().map(FileRecordChange::ReleaseDirectory));
+    let replaced = reconcile::replaced_files(handles, maintainer, |file| file.place.storage == id)?;
+    changes.extend(replaced.iter().map(reconcile::delete_record));
+    changes.push(FileRecordChange::DeleteLease {
+        storage: id.to_owned(),
+    });
+    handles.commit(maintainer, &changes)?;
+    handles.invalidate_lease(id);
+    Ok(failure)
+}
+
+fn remove_files(
     handles: &mut ColdTierHandles,
+    maintainer: Maintainer,
     id: &str,
     directories: &[SliceDirectory],
 ) -> Result<(), Error> {
     handles.invalidate_lease(id);
     let storage = handles.writable(id)?;
-    if let Some((_, error)) = file_maintenance::reconcile_directories(handles, directories)?.pop() {
+    if let Some((_, error)) =
+        reconcile::reconcile_directories(handles, maintainer, directories)?.pop()
+    {
         return Err(error);
     }
-    let replaced = file_maintenance::replaced_files(handles, |file| file.place.storage == id)?;
-    file_maintenance::remove_files(handles, &replaced)?.map_or(Ok(()), Err)?;
+    let replaced = reconcile::replaced_files(handles, maintainer, |file| file.place.storage == id)?;
+    reconcile::remove_files(handles, maintainer, &replaced)?.map_or(Ok(()), Err)?;
     Ok(block_on(storage.remove(storage_lease::FILE))?)
 }
 
@@ -142,6 +190,7 @@ pub(super) fn discard(
     storage: String,
     path: &str,
 ) -> Result<u64, Error> {
+    handles.confirm_leadership()?;
     let not_found = || Error::SegmentNotFound(path.to_owned());
     let location = StorageLocation {
         storage,
@@ -163,7 +212,8 @@ pub(super) fn discard(
         .ok_or_else(not_found)?;
     // On an unmounted disk, every file is missing, including the lease. Checking the lease again detects that case.
     handles.invalidate_lease(&location.storage);
-    match block_on(kalam_segment::verify(
+    // A member restores its copy instead, if another member has an intact one.
+    match block_on(kalam_segment::restore(
         &*handles.writable(&location.storage)?,
         segment,
     )) {

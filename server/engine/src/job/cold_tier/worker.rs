@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use kalam_model::{GroupId, Segment, SeqId, TableNumber, Timestamp};
+use kalam_model::{ErrorCode, Segment, SeqId, TableNumber, Timestamp};
+use kalam_segment::Probe;
 use kalam_store::cold_tier::directories;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Reader as _, system_records};
@@ -16,12 +17,12 @@ use super::file_maintenance::{self, Buckets, MaintenancePass};
 use super::flush_policy::FlushScheduler;
 use super::handles::ColdTierHandles;
 use super::job_progress::{JobRequest, RunningJob, TaskKind};
+use super::requests::Request;
 use super::segment_plan::{SegmentPlanner, SliceGoal};
-use super::write_segments;
+use super::{refill, storage_admin, write_segments};
 use crate::apply::SliceName;
 use crate::error::Error;
 use crate::job::registry::{Job, JobKind, Jobs, table_job_parameters};
-use crate::options::EngineOptions;
 
 /// How long commit notifications accumulate before they are processed.
 const TICK: Duration = Duration::from_millis(400);
@@ -45,9 +46,6 @@ const QUEUED_MAX: usize = 4_096;
 /// The time allowed for writing pending manifests at shutdown.
 const SHUTDOWN_TIME: Duration = Duration::from_secs(1);
 
-/// A closure that runs on the cold tier thread.
-pub(super) type Request = Box<dyn FnOnce(&mut ColdTierWorker) + Send>;
-
 /// Converts a panic into an error, so that a bug fails one job instead of the thread.
 pub(super) fn catch_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(Error::JobPanicked))
@@ -57,7 +55,6 @@ pub(super) fn catch_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<
 pub(super) struct ColdTierWorker {
     pub handles: ColdTierHandles,
     jobs: Arc<Jobs>,
-    keep_replaced_ms: u64,
     runs: VecDeque<RunningJob>,
     flush_scheduler: FlushScheduler,
     /// The version of the catalog from which the flush policies were loaded.
@@ -70,6 +67,8 @@ pub(super) struct ColdTierWorker {
     pass: Option<(MaintenancePass, Duration)>,
     next_pass: Option<Buckets>,
     not_before: Schedule,
+    /// The last sequence number at the time of the latest hourly work.
+    seq_at_last_hour: SeqId,
 }
 
 /// The earliest time for each kind of periodic work.
@@ -83,14 +82,13 @@ struct Schedule {
 }
 
 impl ColdTierWorker {
-    pub fn new(handles: ColdTierHandles, jobs: Arc<Jobs>, options: &EngineOptions) -> Self {
+    pub fn new(handles: ColdTierHandles, jobs: Arc<Jobs>) -> Self {
         let now = Instant::now();
         // An initial notification makes the loop load the flush policies from the catalog.
         handles.state.cold_tier_inbox.notify(Vec::new(), false);
         Self {
             handles,
             jobs,
-            keep_replaced_ms: u64::from(options.keep_replaced_hours) * 1_000 * HOUR.as_secs(),
             runs: VecDeque::new(),
             flush_scheduler: FlushScheduler::default(),
             catalog_version: 0,
@@ -98,6 +96,7 @@ impl ColdTierWorker {
             damaged: BTreeSet::new(),
             pass: None,
             next_pass: None,
+            seq_at_last_hour: SeqId::ZERO,
             not_before: Schedule {
                 upkeep: now,
                 inbox: now + TICK,
@@ -111,13 +110,7 @@ impl ColdTierWorker {
 
     pub fn run(mut self, requests: &Receiver<Request>) {
         while self.handles.check_open().is_ok() {
-            if self.handles.proposer.adopt_term().is_none() {
-                drop(self.handles.state.cold_tier_inbox.take());
-                if let Ok(request) = requests.recv_timeout(MINUTE) {
-                    request(&mut self);
-                }
-                continue;
-            }
+            self.follow_leadership();
             if self.not_before.upkeep <= Instant::now()
                 && let Err(error) = catch_panic(|| self.run_upkeep())
             {
@@ -129,6 +122,7 @@ impl ColdTierWorker {
             if self.handles.check_open().is_ok()
                 && let Ok(request) = requests.recv_timeout(pause)
             {
+                self.follow_leadership();
                 request(&mut self);
             }
         }
@@ -136,8 +130,33 @@ impl ColdTierWorker {
         self.handles.release_leases();
     }
 
+    /// Starts over if the term has changed. Jobs and plans are valid only in their term, and a new leader finds its work
+    /// in the database, as after a restart.
+    fn follow_leadership(&mut self) {
+        if !self.handles.adopt_term() {
+            return;
+        }
+        for run in self.runs.drain(..) {
+            run.job.fail(&Error::NotLeader);
+        }
+        (self.flush_scheduler, self.catalog_version) = (FlushScheduler::default(), 0);
+        self.cleaning.clear();
+        self.pass = None;
+        self.handles.leases.invalidate_all();
+        let now = Instant::now();
+        (
+            self.not_before.upkeep,
+            self.not_before.minute,
+            self.not_before.pass,
+        ) = (now, now, now);
+        self.handles.state.cold_tier_inbox.notify(Vec::new(), false);
+    }
+
     pub fn begin(&mut self, job: Job, request: JobRequest, tables: &[TableNumber]) {
-        match self.last_seq() {
+        if !self.handles.is_leader() {
+            return job.fail(&Error::NotLeader);
+        }
+        match self.handles.last_seq() {
             Ok(until) => self
                 .runs
                 .push_back(RunningJob::requested(job, request, tables, until)),
@@ -145,8 +164,27 @@ impl ColdTierWorker {
         }
     }
 
+    pub fn probe(&mut self, storage: &str) -> Result<Probe, Error> {
+        let probe = storage_admin::probe(&mut self.handles, storage)?;
+        if probe.error.is_none() {
+            self.retry_now();
+        }
+        Ok(probe)
+    }
+
+    pub fn take_lease(&mut self, storage: &str) -> Result<(), Error> {
+        self.handles.take_lease(storage)?;
+        self.retry_now();
+        Ok(())
+    }
+
     /// Retries postponed work immediately, because a storage is available again.
-    pub fn retry_now(&mut self) {
+    fn retry_now(&mut self) {
+        if let Some(peers) = &self.handles.peers {
+            let mut refill = peers.refill.lock();
+            refill.retry_now();
+            refill.rescan();
+        }
         self.runs.iter_mut().for_each(RunningJob::retry_now);
         self.next_pass = Some(Buckets::Included);
     }
@@ -168,6 +206,10 @@ impl ColdTierWorker {
                 .then_some(not_before.sweep),
             self.pass.as_ref().map(|_| now),
             self.next_pass.map(|_| not_before.pass),
+            self.handles
+                .peers
+                .as_ref()
+                .and_then(|peers| peers.refill.lock().due_at(now)),
         ];
         let upkeep = upkeep
             .into_iter()
@@ -209,9 +251,17 @@ impl ColdTierWorker {
                 if !moved.is_empty() {
                     self.handles.state.cold_tier_inbox.notify(moved, false);
                 }
-                run.update_status();
+                run.update_status(self.handles.peers.as_ref());
             }
             Err(error @ (Error::JobFinished(_) | Error::ShuttingDown)) => run.job.fail(&error),
+            Err(error)
+                if matches!(
+                    error.code(),
+                    ErrorCode::ClusterUnavailable | ErrorCode::LeaderNotAvailable
+                ) =>
+            {
+                run.job.fail(&error)
+            }
             Err(error) => {
                 tracing::error!(error = error.for_administrators(), "a job failed");
                 run.job.fail(&error);
@@ -245,6 +295,7 @@ impl ColdTierWorker {
         if self.not_before.inbox <= now && self.handles.state.cold_tier_inbox.has_updates() {
             self.read_inbox();
         }
+        refill::step(&mut self.handles)?;
         if self.runs.iter().map(|run| run.queue.len()).sum::<usize>() < QUEUED_MAX {
             self.sweep()?;
             self.start_due()?;
@@ -255,17 +306,21 @@ impl ColdTierWorker {
     fn each_minute(&mut self) -> Result<(), Error> {
         let has_files = self.handles.store.snapshot().may_have_segments();
         if has_files {
-            write_segments::abandon_all(&self.handles)?;
+            if self.handles.is_leader() {
+                write_segments::abandon_all(&self.handles)?;
+            }
             self.handles.renew_leases()?;
             self.next_pass = Some(Buckets::Included);
         }
         let now = Instant::now();
         self.not_before.minute = now + MINUTE;
         if self.not_before.hour <= now {
+            self.handles.hour_old_seq =
+                std::mem::replace(&mut self.seq_at_last_hour, self.handles.last_seq()?);
             self.not_before.hour = now + HOUR;
             self.flush_scheduler.clear_estimates();
             self.damaged.clear();
-            if has_files && self.cleaning.is_empty() {
+            if has_files && self.handles.is_leader() && self.cleaning.is_empty() {
                 let catalog = self.handles.state.catalog();
                 self.cleaning.extend(
                     catalog
@@ -283,6 +338,12 @@ impl ColdTierWorker {
             self.handles.state.cold_tier_inbox.take(),
             self.handles.state.catalog(),
         );
+        if updates.has_file_work {
+            self.next_pass.get_or_insert(Buckets::Skipped);
+        }
+        if !self.handles.is_leader() {
+            return;
+        }
         if std::mem::replace(&mut self.catalog_version, catalog.version()) != catalog.version() {
             self.flush_scheduler.update_policies(&catalog);
         }
@@ -294,9 +355,6 @@ impl ColdTierWorker {
             .added_hot_rows
             .into_iter()
             .for_each(|(slice, rows)| self.flush_scheduler.record_growth(slice, rows));
-        if updates.has_file_work {
-            self.next_pass.get_or_insert(Buckets::Skipped);
-        }
     }
 
     /// Scans the next page of slices for flush or cleanup candidates. Uses at most half of one CPU core.
@@ -347,8 +405,11 @@ impl ColdTierWorker {
 
     /// Schedules a rewrite of the slice's segments that have too many dead rows, or have kept them too long.
     fn clean(&mut self, slice: SliceName) -> Result<(), Error> {
+        if !self.handles.is_leader() {
+            return Ok(());
+        }
         let goal = SliceGoal::Clean {
-            until: self.last_seq()?,
+            until: self.handles.last_seq()?,
             now: Timestamp::now(),
         };
         let (snapshot, catalog) = (self.handles.store.snapshot(), self.handles.state.catalog());
@@ -399,16 +460,16 @@ impl ColdTierWorker {
 
     fn maintain_files(&mut self) -> Result<(), Error> {
         let started = Instant::now();
-        let wanted = &mut self.next_pass;
+        let (wanted, maintainers) = (&mut self.next_pass, self.handles.maintainers());
         let begin = || {
             wanted
                 .take_if(|_| self.not_before.pass <= started)
-                .map(|buckets| (MaintenancePass::new(buckets), Duration::ZERO))
+                .map(|buckets| (MaintenancePass::new(buckets, maintainers), Duration::ZERO))
         };
         let Some((mut pass, elapsed)) = self.pass.take().or_else(begin) else {
             return Ok(());
         };
-        pass.step(&mut self.handles, self.keep_replaced_ms)?
+        pass.step(&mut self.handles)?
             .into_iter()
             .try_for_each(|slice| self.clean(slice))?;
         let elapsed = elapsed + started.elapsed();
@@ -425,25 +486,18 @@ impl ColdTierWorker {
 
     /// Writes pending manifests at shutdown. Unfinished work stays recorded in the database for the next start.
     fn write_last_manifests(&mut self) {
+        self.handles.adopt_term();
         let (mut pass, deadline) = (
-            MaintenancePass::new(Buckets::Included),
+            MaintenancePass::new(Buckets::Included, self.handles.maintainers()),
             Instant::now() + SHUTDOWN_TIME,
         );
-        while !pass.is_done()
-            && Instant::now() < deadline
-            && pass.step(&mut self.handles, self.keep_replaced_ms).is_ok()
-        {}
+        while !pass.is_done() && Instant::now() < deadline && pass.step(&mut self.handles).is_ok() {
+        }
         let left = system_records::FILE_TASKS.page(&self.handles.store.snapshot(), None, 1);
         if left.is_ok_and(|left| !left.is_empty()) {
             tracing::warn!(
                 "some manifests are out of date and will be rewritten at the next start"
             );
         }
-    }
-
-    fn last_seq(&self) -> Result<SeqId, Error> {
-        Ok(system_records::LAST_SEQ
-            .get(&self.handles.store.snapshot(), &GroupId::LOCAL)?
-            .unwrap_or_default())
     }
 }

@@ -6,6 +6,9 @@
 //! | `BeginSegment` | a pending segment | The segment is abandoned. |
 //! | storing the file | a file that no segment refers to | Abandoning the segment moves the file away. |
 //! | `AddSegment` | replaced files and an old manifest | The recorded file work reconciles the directory. |
+//!
+//! In a cluster, the next leader does the recovery, and a file in a directory counts as stored once a majority of the
+//! voters has synced it.
 
 use std::sync::Arc;
 
@@ -13,13 +16,14 @@ use kalam_model::{
     ApplyResult, Command, PendingSegment, Segment, SeqId, SeqRange, SliceDirectory, Timestamp,
 };
 use kalam_segment::{Storage, block_on, block_on_all};
+use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::{self, BuiltSegment, SegmentBuilder, directories};
 use kalam_store::{Slice, Snapshot, system_records};
 
-use super::file_maintenance;
 use super::handles::ColdTierHandles;
 use super::job_progress::{RunningJob, Task, TaskKind};
 use super::segment_plan::{SegmentPlan, SegmentPlanner, SliceGoal};
+use super::{reconcile, refill};
 use crate::error::Error;
 use crate::job::registry::Job;
 use crate::propose::unexpected;
@@ -121,6 +125,18 @@ fn next_step(handles: &mut ColdTierHandles, job: &Job, task: &mut Task) -> Resul
                 return Ok(NextStep::Done);
             };
             let storage = handles.writable(&directory.place.storage)?;
+            // A member's copy of a released directory keeps its manifest until it is reconciled, and would count as taken.
+            if handles.peers.is_some()
+                && system_records::DIRECTORIES
+                    .get(&snapshot, &directory.place)?
+                    .is_none()
+            {
+                reconcile::reconcile_slices_as(
+                    handles,
+                    Maintainer::Member,
+                    &[(task.table, task.scope.clone())].into(),
+                )?;
+            }
             let directory = block_on(directories::avoid_collision(&snapshot, &storage, directory))?;
             Ok(NextStep::Write(PlannedSegment {
                 plan,
@@ -140,7 +156,7 @@ fn next_step(handles: &mut ColdTierHandles, job: &Job, task: &mut Task) -> Resul
             else {
                 return Ok(NextStep::Done);
             };
-            block_on(kalam_segment::verify(&*handles.storage(storage)?, segment))?;
+            refill::verify_or_restore(handles, segment)?;
             *after = segment.seqs.last;
             record_progress(job, Some(segment.bytes), 0);
             Ok(NextStep::Continue)
@@ -163,12 +179,13 @@ fn write_planned(
     // Sync first, so that a crash cannot leave a file that the database has no record of.
     handles.proposer.sync()?;
 
-    let mut storing = Vec::new();
+    let (mut storing, mut has_bucket) = (Vec::new(), false);
     for ((task, planned_segment), (result, snapshot)) in planned.into_iter().zip(results) {
         let ApplyResult::Begun(pending) = result else {
             try_again(run, task, result)?;
             continue;
         };
+        has_bucket |= planned_segment.storage.is_bucket();
         match encode_segment(handles, &run.job, &snapshot, &pending) {
             Ok(built) => storing.push(async move {
                 let stored = match built {
@@ -181,8 +198,15 @@ fn write_planned(
         }
     }
 
+    // Encoding takes long. The next leader may have abandoned the segments and cleared their directories meanwhile.
+    if has_bucket {
+        handles.confirm_leadership()?;
+    }
+    let mut stored = block_on_all(storing);
+    copy_to_voters(handles, stored.iter_mut().map(|(.., result)| result))?;
+
     let (mut adding, mut commands) = (Vec::new(), Vec::new());
-    for (task, plan, pending, stored) in block_on_all(storing) {
+    for (task, plan, pending, stored) in stored {
         match stored {
             Ok(segment) => {
                 adding.push((task, plan, segment.as_ref().map(|segment| segment.bytes)));
@@ -205,6 +229,37 @@ fn write_planned(
         record_progress(&run.job, bytes, plan.hot_rows);
         task.flushed_rows += plan.hot_rows;
         run.queue.push_back(task);
+    }
+    Ok(())
+}
+
+/// Has a majority of the voters copy the files that were stored in directories. A file that too few of them have gets an
+/// error as its result.
+fn copy_to_voters<'a>(
+    handles: &ColdTierHandles,
+    stored: impl Iterator<Item = &'a mut Result<Option<Segment>, kalam_store::Error>>,
+) -> Result<(), Error> {
+    let Some(peers) = &handles.peers else {
+        return Ok(());
+    };
+    let (mut segments, mut results) = (Vec::new(), Vec::new());
+    for result in stored {
+        if let Ok(Some(segment)) = &*result
+            && handles.require_maintainer(&segment.place.storage)? == Maintainer::Member
+        {
+            segments.push(segment.clone());
+            results.push(result);
+        }
+    }
+    for (result, copied) in results
+        .into_iter()
+        .zip(block_on(peers.store_on_majority(segments)))
+    {
+        if let Err(error) = copied {
+            // The storage is not to blame if this node has been deposed.
+            handles.confirm_leadership()?;
+            *result = Err(error.into());
+        }
     }
     Ok(())
 }
@@ -255,7 +310,7 @@ fn finish(
     let requested = reached
         .iter()
         .filter(|task| requested_until(task).is_some());
-    let mut failures = file_maintenance::reconcile_slices(
+    let mut failures = reconcile::reconcile_slices(
         handles,
         &requested
             .map(|task| (task.table, task.scope.clone()))

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{Command, Scope, TableNumber, Timestamp, UserId, slot_of};
-use kalam_store::{Store, idempotent_requests};
+use kalam_store::{Store, Sync, erased_users, idempotent_requests};
 
 use crate::error::Error;
 
@@ -14,12 +14,42 @@ pub(super) struct Erasure {
     pub users: BTreeSet<UserId>,
     /// RocksDB's sequence number after the last of their deletes. `None` until their request records are deleted.
     deleted_at: Option<u64>,
+    /// Whether a cluster member must search the accounts for further purges.
+    pub may_be_incomplete: bool,
 }
 
 impl Erasure {
     pub fn add(&mut self, user: UserId) {
         self.users.insert(user);
         self.deleted_at = None;
+    }
+
+    /// Erases every purged account that this cluster member has not erased yet, whichever node purged it.
+    pub fn run_as_member(
+        &mut self,
+        store: &Store,
+        purged_until: Timestamp,
+        propose: impl Fn(&Command) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        if self.may_be_incomplete {
+            for user in erased_users::unerased(&store.snapshot())? {
+                if !self.users.contains(&user) {
+                    self.add(user);
+                }
+            }
+            self.may_be_incomplete = false;
+        }
+        let users = self.users.clone();
+        match self.run(store, purged_until, propose) {
+            // A follower waits until the leader has deleted the request records.
+            Err(Error::NotLeader) => return Ok(()),
+            result => result?,
+        }
+        let mut batch = store.batch();
+        for user in users.difference(&self.users) {
+            erased_users::mark_erased(&mut batch, user);
+        }
+        Ok(batch.commit(Sync::Yes)?)
     }
 
     /// Erases the queued accounts. While a snapshot from before the purge keeps their data readable, the work is left

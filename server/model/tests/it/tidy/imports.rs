@@ -68,7 +68,7 @@ const TABLE: [AllowedImports; 16] = [
             "kalam-segment",
             "kalam-store",
         ],
-        heavy: &["tokio"],
+        heavy: &["tokio", "futures"],
     },
     AllowedImports {
         package: "kalam-raft",

@@ -49,6 +49,10 @@ pub(super) async fn check_files(
     );
     // Insert directly after the first row, so that warnings do not change this row's position.
     rows.insert(1, finding(id, "verified", None, verified));
+    for (node, progress) in job.nodes {
+        let warning = |cause| finding(id, "warning", None, format!("node {node}: {cause}"));
+        rows.extend(progress.error.map(warning));
+    }
     let damaged = job.damaged.into_values();
     rows.extend(damaged.map(|(file, message)| finding(id, "damaged", Some(file), message)));
     Ok(StatementResult {
@@ -83,6 +87,10 @@ async fn probe(env: &StatementEnv<'_>, id: &str) -> Result<Vec<Vec<Value>>, Erro
     let mut rows = vec![first];
     for warning in probe.warnings {
         rows.push(finding(id, "warning", None, warning.message().to_owned()));
+    }
+    let probing = env.state.engine.cold().probe_other_nodes(id.to_owned());
+    for failure in env.with_deadline(probing).await?? {
+        rows.push(finding(id, "warning", None, failure));
     }
     Ok(rows)
 }

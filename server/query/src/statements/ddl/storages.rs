@@ -119,19 +119,15 @@ pub(crate) async fn remove(
         return Ok(env.message(format!("Storage '{id}' not found")));
     }
     modifiable_storage(env, id)?;
-    let outcome = match env
-        .state
-        .engine
-        .cold()
-        .drop_storage(id.to_owned())
-        .await
-        .map_err(Error::Storage)?
-    {
-        Some(error) => format!(
+    let dropping = env.state.engine.cold().drop_storage(id.to_owned());
+    let failures = dropping.await.map_err(Error::Storage)?;
+    let outcome = if failures.is_empty() {
+        "dropped".to_owned()
+    } else {
+        format!(
             "dropped, but files may be left in it: {}",
-            error.for_administrators()
-        ),
-        None => "dropped".to_owned(),
+            failures.join("; ")
+        )
     };
     audited(env, "DROP_STORAGE", id, &outcome).await
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use kalam_engine::cluster::{BoxFuture, Call as _, PrepareVoters, Target, Term};
-use kalam_engine::{JobResult, PinSnapshots};
+use kalam_engine::PinSnapshots;
+use kalam_engine::cluster::{BoxFuture, Call, PrepareVoters, Target, Term};
 use kalam_model::{
-    ApplyResult, Command, MemberId, PendingSegment, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation,
-    versioned_msgpack,
+    ApplyResult, Command, MemberId, PendingSegment, Segment, SeqId, SeqRange, SliceDirectory,
+    StorageLocation, versioned_msgpack,
 };
 
 use super::report::{self, check};
@@ -18,14 +18,38 @@ use super::{Bug, random, tables};
 
 const COPY_FILES: &str = "copy_files";
 
-type Handling = BoxFuture<'static, Result<Vec<u8>, String>>;
-
-/// The cold tier of one node.
-struct ColdTier {
-    world: Arc<World>,
-    node: Node,
-    /// Held during a flush and while new voters are prepared, because one thread does both.
-    turn: tokio::sync::Mutex<()>,
+/// Makes the node accept copies of files, and flush whenever it leads until the faults have ended.
+pub fn start(world: &Arc<World>, node: &Node) {
+    let (shared, member) = (Arc::clone(world), node.cluster().member());
+    let copy_file =
+        move |_: MemberId, name: Vec<u8>| -> BoxFuture<'static, Result<Vec<u8>, String>> {
+            let name = SeqId(u64::from_be_bytes(name.try_into().unwrap()));
+            shared
+                .history
+                .lock()
+                .files
+                .entry(name)
+                .or_default()
+                .copies
+                .insert(member);
+            Box::pin(async { Ok(Vec::new()) })
+        };
+    node.cluster().serve_encoded(COPY_FILE, Arc::new(copy_file));
+    // The model checks a file only against the voters at the time of its flush, so it lets every change of voters pass.
+    let prepare_voters = |_: MemberId, _: Vec<u8>| -> BoxFuture<'static, Result<Vec<u8>, String>> {
+        Box::pin(async { Ok(versioned_msgpack::encode(&Ok::<(), String>(()))) })
+    };
+    node.cluster()
+        .serve_encoded(PrepareVoters::NAME, Arc::new(prepare_voters));
+    let world = Arc::clone(world);
+    drop(node.run(|node| async move {
+        while world.faults_end.lock().is_some() {
+            sleep(random::duration(1_500)).await;
+            if let Some(term) = node.proposer.leading_term() {
+                flush(&world, &node, term).await;
+            }
+        }
+    }));
 }
 
 /// Serves the cold tier's calls on the node, and flushes whenever the node leads, until the faults have ended.

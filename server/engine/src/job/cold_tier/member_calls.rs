@@ -1,0 +1,272 @@
+//! The calls that a member's cold tier serves, and their handlers.
+//!
+//! A handler that changes files passes its work to the cold tier thread in small steps, so that the copies which a flush
+//! waits for are made in between. Reads need no such turn, so two threads that read from each other cannot deadlock.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use kalam_model::{MemberId, Segment, SeqId};
+use kalam_segment::{block_on, storage_lease};
+use kalam_store::cold_tier::file_records::Maintainer;
+use kalam_store::system_records::LEASES;
+use kalam_store::{Store, cold_tier};
+use serde::{Deserialize, Serialize};
+
+use super::file_maintenance::{Buckets, MaintenancePass};
+use super::peers::Peers;
+use super::requests::Requests;
+use super::{refill, storage_admin, write_segments};
+use crate::cluster::{Call, PrepareVoters};
+use crate::error::Error;
+
+/// A request for a byte range of the receiver's copy of a file. The response is `None` if it has no copy.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ReadFile {
+    pub storage: String,
+    pub path: String,
+    pub start: u64,
+    pub end: u64,
+}
+
+impl Call for ReadFile {
+    const NAME: &'static str = "read_file";
+
+    type Response = Result<Option<Bytes>, String>;
+}
+
+/// A request to fetch, verify and sync the files of pending segments. The response has the failure of each, if any.
+#[derive(Serialize, Deserialize)]
+pub(super) struct CopyFiles {
+    pub segments: Vec<Segment>,
+}
+
+impl Call for CopyFiles {
+    const NAME: &'static str = "copy_files";
+
+    type Response = Result<Vec<Option<String>>, String>;
+}
+
+/// One member's part of a statement or job.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum NodePart {
+    /// Does the queued file work, and fetches the files that it finds missing.
+    UpdateFiles,
+    /// Verifies the checksums of the member's copies, and restores those that are missing or corrupt.
+    VerifyFiles {
+        storage: String,
+    },
+    /// Succeeds if the member has the files of all segments whose name is at most `until`.
+    FindFiles {
+        until: SeqId,
+    },
+    Probe {
+        storage: String,
+    },
+    /// Removes the member's files and lease from a storage that is about to be dropped.
+    ClearStorage {
+        storage: String,
+    },
+    TakeLease {
+        storage: String,
+    },
+}
+
+impl Call for NodePart {
+    const NAME: &'static str = "cold_tier_part";
+
+    type Response = Result<(), String>;
+}
+
+/// Registers the handlers.
+pub(super) fn serve(peers: &Arc<Peers>, requests: &Requests) {
+    let (cluster, runtime) = (peers.cluster(), &peers.runtime);
+    let store = peers.store.clone();
+    cluster.serve(runtime.clone(), move |_, request: ReadFile| {
+        let store = store.clone();
+        async move {
+            let read = tokio::task::spawn_blocking(move || read_file(&store, &request)).await;
+            described(read.unwrap_or(Err(Error::JobPanicked)))
+        }
+    });
+    let member = Member {
+        peers: Arc::clone(peers),
+        requests: requests.clone(),
+    };
+    let (copier, worker) = (member.clone(), member.clone());
+    cluster.serve(runtime.clone(), move |caller, request: CopyFiles| {
+        let member = copier.clone();
+        async move { described(member.copy_files(caller, request.segments).await) }
+    });
+    cluster.serve(runtime.clone(), move |_, part: NodePart| {
+        let member = worker.clone();
+        async move { described(member.do_part(part).await) }
+    });
+    cluster.serve(runtime.clone(), move |_, request: PrepareVoters| {
+        let member = member.clone();
+        async move { member.prepare_voters(request.voters).await }
+    });
+}
+
+fn described<T>(result: Result<T, Error>) -> Result<T, String> {
+    result.map_err(|error| error.for_administrators())
+}
+
+fn read_file(store: &Store, request: &ReadFile) -> Result<Option<Bytes>, Error> {
+    let (snapshot, id) = (store.snapshot(), request.storage.as_str());
+    let storage = cold_tier::storage(&snapshot, id)?;
+    let found = block_on(kalam_segment::read_stored(
+        &storage,
+        &request.path,
+        request.start..request.end,
+    ))?;
+    // An unmounted disk lacks every file, including the lease, and may still hold the only intact copy.
+    if found.is_none()
+        && LEASES
+            .get(&snapshot, id)?
+            .is_some_and(|tokens| tokens.seen.is_some())
+        && block_on(storage.get(storage_lease::FILE))?.is_none()
+    {
+        let (storage, reason) = (id.to_owned(), storage_lease::MISSING);
+        return Err(kalam_segment::Error::NoLease { storage, reason }.into());
+    }
+    Ok(found)
+}
+
+/// The state of the handlers.
+#[derive(Clone)]
+struct Member {
+    peers: Arc<Peers>,
+    requests: Requests,
+}
+
+impl Member {
+    async fn copy_files(
+        &self,
+        leader: MemberId,
+        segments: Vec<Segment>,
+    ) -> Result<Vec<Option<String>>, Error> {
+        self.peers.cluster().catch_up(Duration::ZERO).await?;
+        self.peers.prefer(leader);
+        let results = self
+            .requests
+            .run(move |worker| refill::copy_files(&mut worker.handles, &segments))
+            .await?;
+        let failure = |result: Result<bool, Error>| match result {
+            Ok(true) => None,
+            Ok(false) => Some("the segment was abandoned".to_owned()),
+            Err(error) => Some(error.for_administrators()),
+        };
+        Ok(results.into_iter().map(failure).collect())
+    }
+
+    async fn do_part(&self, part: NodePart) -> Result<(), Error> {
+        self.peers.cluster().catch_up(Duration::ZERO).await?;
+        let requests = &self.requests;
+        match part {
+            NodePart::UpdateFiles => self.update_files().await,
+            NodePart::VerifyFiles { storage } => self.verify_files(storage).await,
+            NodePart::FindFiles { until } => self.find_files(until).await,
+            NodePart::Probe { storage } => {
+                requests
+                    .run(move |worker| storage_admin::probe_as_follower(worker, &storage))
+                    .await
+            }
+            NodePart::ClearStorage { storage } => {
+                requests
+                    .run(move |worker| {
+                        storage_admin::clear_as_follower(&mut worker.handles, &storage)
+                    })
+                    .await
+            }
+            NodePart::TakeLease { storage } => {
+                requests
+                    .run(move |worker| worker.take_lease(&storage))
+                    .await
+            }
+        }
+    }
+
+    async fn update_files(&self) -> Result<(), Error> {
+        let mut pass = MaintenancePass::new(Buckets::Skipped, &[Maintainer::Member]);
+        while !pass.is_done() {
+            let stepping = self.requests.run(move |worker| {
+                pass.step(&mut worker.handles)?;
+                Ok(pass)
+            });
+            pass = stepping.await?;
+        }
+        self.peers.refill.lock().retry_now();
+        while self
+            .requests
+            .run(|worker| refill::copy_next(&mut worker.handles))
+            .await?
+        {}
+        pass.failure.map_or(Ok(()), Err)
+    }
+
+    /// Returns the first failure after all files have been tried.
+    async fn verify_files(&self, storage: String) -> Result<(), Error> {
+        let (mut cursor, mut first_failure) = (Some(Vec::new()), None);
+        while let Some(from) = cursor {
+            let storage = storage.clone();
+            let verifying = self
+                .requests
+                .run(move |worker| refill::verify_next(&mut worker.handles, &storage, from));
+            let (next, failure) = verifying.await?;
+            (cursor, first_failure) = (next, first_failure.or(failure));
+        }
+        first_failure.map_or(Ok(()), Err)
+    }
+
+    async fn find_files(&self, until: SeqId) -> Result<(), Error> {
+        let mut cursor = Some(Vec::new());
+        while let Some(from) = cursor {
+            let finding = self
+                .requests
+                .run(move |worker| refill::find_missing(&worker.handles, from));
+            let (next, missing) = finding.await?;
+            let is_complete = missing.iter().all(|segment| segment.name > until);
+            missing
+                .iter()
+                .for_each(|segment| kalam_segment::Replicas::request_copy(&*self.peers, segment));
+            if !is_complete {
+                let reason = "it lacks segment files".to_owned();
+                return Err(Error::CallFailed { reason });
+            }
+            cursor = next;
+        }
+        Ok(())
+    }
+
+    /// Checks that a majority of `voters` has the files of all segments that were started before they were announced.
+    /// Later segments are stored on that majority before they are added.
+    async fn prepare_voters(&self, voters: BTreeSet<MemberId>) -> Result<(), String> {
+        // The thread is between two rounds of a job, so only a failed round or an earlier leader can have left a segment
+        // pending. Its `AddSegment` may still be in the log, but then precedes the command that abandons it.
+        let finishing = self.requests.run(|worker| {
+            write_segments::abandon_all(&worker.handles)?;
+            worker.handles.last_seq()
+        });
+        let part = NodePart::FindFiles {
+            until: described(finishing.await)?,
+        };
+        let (mut lacking, mut complete) = (BTreeSet::new(), 0);
+        let mut responses = self.peers.ask_each(voters.clone(), &part);
+        while let Some((voter, result)) = responses.next().await {
+            match result {
+                Ok(()) => complete += 1,
+                Err(_) => drop(lacking.insert(voter.0)),
+            }
+            if complete > voters.len() / 2 {
+                return Ok(());
+            }
+        }
+        Err(format!(
+            "the nodes {lacking:?} lack segment files or do not respond"
+        ))
+    }
+}

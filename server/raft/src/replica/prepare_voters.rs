@@ -1,0 +1,47 @@
+//! Keeps every segment file on a majority of the voters while the voters change. The files are not in the log, so Raft's
+//! joint consensus does not cover them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kalam_engine::cluster::{Cluster, PrepareVoters, Target};
+use kalam_model::MemberId;
+use kalam_store::system_records::DIRECTORIES;
+
+use super::{Replica, ReplicaState};
+use crate::environment::Environment;
+use crate::types::member_id;
+
+impl<E: Environment> ReplicaState<E> {
+    pub(super) fn voter_sets(&self) -> Vec<BTreeSet<MemberId>> {
+        // Read first, because it is cleared once the membership contains it.
+        let next = self.next_voters.lock().clone();
+        let current =
+            self.read_metrics(|metrics| metrics.membership_config.get_joint_config().clone());
+        let sets = current
+            .into_iter()
+            .map(|set| BTreeSet::from_iter(set.into_iter().map(member_id)));
+        sets.chain(next).collect()
+    }
+
+    /// Announces the planned voters to flushes, and checks that their majority has the files of earlier flushes. The
+    /// error says why the change must wait.
+    pub(super) async fn prepare_voters(
+        self: &Arc<Self>,
+        planned: Option<BTreeSet<MemberId>>,
+    ) -> Result<(), String> {
+        self.next_voters.lock().clone_from(&planned);
+        let Some(voters) = planned else {
+            return Ok(());
+        };
+        // Every segment and every pending segment has a directory.
+        let directories = DIRECTORIES.page(&self.store.snapshot(), None, 1);
+        if directories.map_err(|error| error.to_string())?.is_empty() {
+            return Ok(());
+        }
+        let (replica, request) = (Replica(Arc::clone(self)), PrepareVoters { voters });
+        let cluster: &dyn Cluster = &replica;
+        let response = cluster.call(Target::Member(self.member), &request).await;
+        response.map_err(|error| error.to_string())?
+    }
+}
