@@ -44,7 +44,7 @@ import type { ValueOptions } from "./values.js";
  * ```
  */
 export interface ClientOptions {
-  /** The server's URL, such as `http://host:8080`. If you pass several, the client tries them in turn. */
+  /** The server's URL, such as `http://host:8080`. Pass the URLs of a cluster's nodes to fail over between them. */
   url: string | string[];
   /** The credentials, or a function that returns them. Defaults to `Auth.none()`. */
   auth?: AuthKind | AuthProvider;

@@ -1,6 +1,8 @@
-// The HTTP transport: SQL and authentication requests, with failover between servers.
+// SQL and authentication requests over HTTP. `failover.ts` chooses the server.
 import { fromBase64 } from "./base64.js";
 import { KalamError } from "./errors.js";
+import { type PostRequest, type RawResponse, Servers } from "./failover.js";
+import { newRequestId } from "./request-id.js";
 import type { StatementResult } from "./types.js";
 
 /** The response body of `/v1/api/sql`. */
@@ -23,17 +25,6 @@ export interface LoginResponse {
   expires_at: string;
   access_token: string;
   refresh_token: string;
-}
-
-interface PostRequest {
-  path: string;
-  body?: string;
-  token?: string | undefined;
-  signal?: AbortSignal | undefined;
-  /** The timeout per server. */
-  timeoutMs?: number;
-  /** Returns whether the request may be retried on another server after this error. */
-  canRetry: (error: unknown) => boolean;
 }
 
 interface ErrorBody {
@@ -63,29 +54,32 @@ export function httpAddress(url: string): string {
     .replace(SCHEME, (_, s = "") => `http${s.toLowerCase()}://`);
 }
 
-/** An HTTP client that fails over to the next server when one is unreachable. */
+/** An HTTP client that fails over to the next server when one is unavailable. */
 export class Http {
-  readonly #bases: string[];
-  readonly #fetch: typeof fetch;
-  #current = 0;
+  readonly hasFailover: boolean;
+  readonly #servers: Servers;
+  /** The secret that makes refreshes idempotent. Without it, using a refresh token twice revokes the session. */
+  #retryKey: string | undefined;
 
   /** Creates the client. `bases` must be normalized by {@link httpAddress}. */
   constructor(bases: string[], fetch: typeof globalThis.fetch) {
-    this.#bases = bases;
-    this.#fetch = fetch;
+    this.hasFailover = bases.length > 1;
+    this.#servers = new Servers(bases, fetch);
   }
 
+  /** Runs SQL. Unless it `isIdempotent`, it is not sent again once a server may have executed it. */
   async sql(
     body: string,
     token: string | undefined,
     signal?: AbortSignal,
+    isIdempotent = false,
   ): Promise<Envelope> {
-    const response = await this.#post({
+    const response = await this.#servers.post({
       path: "/v1/api/sql",
       body,
       token,
       signal,
-      canRetry: isUnsent,
+      isSentOnce: !isIdempotent,
     });
     const envelope = response.json as Partial<Envelope> | undefined;
     envelope?.results?.forEach(decodeBytes);
@@ -100,8 +94,6 @@ export class Http {
     return this.#signIn({
       path: "/v1/api/auth/login",
       body: JSON.stringify({ user, password }),
-      // Signing in twice is harmless, and browsers do not reveal whether a request was sent.
-      canRetry: () => true,
     });
   }
 
@@ -109,31 +101,29 @@ export class Http {
     return this.#signIn({
       path: "/v1/api/auth/exchange",
       token,
-      canRetry: () => true,
     });
   }
 
   async logout(token?: string): Promise<void> {
-    const response = await this.#post({
+    const response = await this.#servers.post({
       path: "/v1/api/auth/logout",
       token,
-      canRetry: isUnsent,
     });
     if (response.status !== 200) throw responseError(response);
   }
 
   /** Refreshes a session. If `token` is omitted, the browser sends the refresh cookie. */
   async refresh(token?: string): Promise<LoginResponse> {
+    this.#retryKey ??= newRequestId();
     return this.#signIn({
       path: "/v1/api/auth/refresh",
       token,
-      // Using a refresh token twice revokes the whole session.
-      canRetry: isUnsent,
+      body: JSON.stringify({ retry_key: this.#retryKey }),
     });
   }
 
   async #signIn(request: PostRequest): Promise<LoginResponse> {
-    const response = await this.#post({
+    const response = await this.#servers.post({
       ...request,
       timeoutMs: SIGN_IN_MAX_MS,
     });
@@ -142,53 +132,6 @@ export class Http {
       return tokens as LoginResponse;
     throw responseError(response);
   }
-
-  async #post(request: PostRequest): Promise<RawResponse> {
-    const { path, body, token, signal, timeoutMs, canRetry } = request;
-    const headers: Record<string, string> = {
-      accept: "application/json; bytes=base64",
-    };
-    if (body !== undefined) headers["content-type"] = "application/json";
-    if (token !== undefined) headers.authorization = `Bearer ${token}`;
-    const init: RequestInit = { method: "POST", headers };
-    if (body !== undefined) init.body = body;
-    if (signal) init.signal = signal;
-    let failure: unknown;
-    for (let tried = 0; tried < this.#bases.length; tried += 1) {
-      const base = this.#bases[this.#current % this.#bases.length];
-      if (timeoutMs !== undefined) init.signal = AbortSignal.timeout(timeoutMs);
-      try {
-        const { status, text } = await this.#send(`${base}${path}`, init);
-        return { status, text, json: parse(text) };
-      } catch (error) {
-        if (signal?.aborted) throw signal.reason;
-        failure = error;
-        this.#current += 1;
-        if (!canRetry(error)) break;
-      }
-    }
-    throw this.#unreachable(failure);
-  }
-
-  #unreachable(cause: unknown): KalamError {
-    return new KalamError({
-      code: "UNREACHABLE",
-      message: `could not reach ${this.#bases.join(", ")}`,
-      cause,
-    });
-  }
-
-  async #send(url: string, init: RequestInit) {
-    const send = this.#fetch;
-    const response = await send(url, init);
-    return { status: response.status, text: await response.text() };
-  }
-}
-
-interface RawResponse {
-  status: number;
-  text: string;
-  json: unknown;
 }
 
 /** Converts base64 BYTES values to arrays of numbers, which is the form that applications expect in `results`. */
@@ -198,33 +141,6 @@ function decodeBytes({ schema = [], rows = [] }: StatementResult): void {
       for (const row of rows)
         if (typeof row[index] === "string")
           row[index] = Array.from(fromBase64(row[index]));
-}
-
-function parse(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
-}
-
-/** The error codes that Node reports when it cannot connect. */
-const UNSENT = new Set<unknown>([
-  "ECONNREFUSED",
-  "EHOSTUNREACH",
-  "ENETUNREACH",
-  "ETIMEDOUT",
-  "ENOTFOUND",
-  "EAI_AGAIN",
-  "UND_ERR_CONNECT_TIMEOUT",
-]);
-
-/** Returns whether the request is known not to have been sent. Once connected, the server may have executed it. */
-function isUnsent(error: unknown): boolean {
-  const { cause } = (error ?? {}) as { cause?: Record<string, unknown> };
-  // An established connection can fail with some of the same codes.
-  const isOpen = cause?.syscall === "read" || cause?.syscall === "write";
-  return UNSENT.has(cause?.code) && !isOpen;
 }
 
 /** Converts a server error to a {@link KalamError}. */

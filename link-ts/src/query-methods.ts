@@ -182,7 +182,7 @@ export class Queries {
       const { sql, params } = updateSet(table, where as Row, {
         [column]: text,
       });
-      // This write is idempotent, so it needs no request id.
+      // This write is idempotent, so it needs no request id on a single server.
       if (
         count(await this.#send(this.#wrapForUser(sql), params, options)) === 0
       )

@@ -1,6 +1,8 @@
 import type { TokenSource } from "./auth.js";
+import { statementBounds } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
 import type { Envelope, Http } from "./http.js";
+import { newRequestId } from "./request-id.js";
 import type { QueryOptions } from "./types.js";
 import { toCells } from "./values.js";
 
@@ -11,24 +13,34 @@ const TOKEN_CODES = new Set([
   "INVALID_CREDENTIALS",
 ]);
 
-/** Runs statements over HTTP. If the token is rejected, it gets a new token and retries once. */
+/** Matches the start of a statement that only reads, or that a request id makes idempotent. */
+const IDEMPOTENT =
+  /^(execute[^'(]*('[^']*')*\s*\(\s*)?(select|with|show|describe|explain|use|insert|update|delete|begin|commit|rollback)\b/i;
+
+/** Runs statements over HTTP. The core must be loaded. If the token is rejected, it gets a new token and retries once. */
 export async function runQuery(
   http: Http,
   tokens: TokenSource,
   sql: string,
   params: readonly unknown[] | undefined,
-  { signal, namespace, requestId }: QueryOptions,
+  { signal, namespace, requestId, maxStalenessMs }: QueryOptions,
 ): Promise<Envelope> {
   signal?.throwIfAborted();
+  const isIdempotent =
+    http.hasFailover &&
+    statementBounds(sql).every(
+      (at, index) => index % 2 || IDEMPOTENT.test(sql.slice(at)),
+    );
   const body = JSON.stringify({
     sql,
     params: params?.length ? toCells(params) : undefined,
     namespace_id: namespace,
-    request_id: requestId,
+    request_id: requestId ?? (isIdempotent ? newRequestId() : undefined),
+    max_staleness_ms: maxStalenessMs,
   });
   const token = await unlessAborted(tokens.get("use"), signal);
   try {
-    return await http.sql(body, token, signal);
+    return await http.sql(body, token, signal, isIdempotent);
   } catch (error) {
     if (
       token === undefined ||
@@ -40,6 +52,6 @@ export async function runQuery(
     const renewing = tokens.get("refused", token).catch(() => undefined);
     const fresh = await unlessAborted(renewing, signal);
     if (fresh === undefined) throw error;
-    return http.sql(body, fresh, signal);
+    return http.sql(body, fresh, signal, isIdempotent);
   }
 }

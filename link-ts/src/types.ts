@@ -117,9 +117,14 @@ export interface QueryOptions {
   /**
    * An idempotency key. If a write is sent again with the same id, the server returns the first response and does not
    * execute it again. By default, each call gets a new id. Calls through `client.as(user)` get a default id only in
-   * browsers.
+   * browsers and with several URLs.
    */
   requestId?: string;
+  /**
+   * Lets a node of a cluster run a SELECT on data that is up to this many milliseconds old, at most 60,000. The node
+   * then does not have to contact the leader.
+   */
+  maxStalenessMs?: number;
 }
 
 /**

@@ -5,6 +5,7 @@
 mod http;
 mod socket;
 mod task;
+mod transport;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -65,9 +66,17 @@ impl Client {
     /// Creates a client for the server at `url`, such as `https://host:8080`. It connects on first use.
     #[must_use]
     pub fn new(url: &str, auth: Auth) -> Self {
-        let (http, (task, messages)) = (Rc::new(Http::new(url, auth)), unbounded());
+        Self::with_failover(url, &[], auth)
+    }
+
+    /// Creates a client that starts at `url`, and fails over to the `others`, which are nodes of the same cluster.
+    #[must_use]
+    pub fn with_failover(url: &str, others: &[&str], auth: Auth) -> Self {
+        let urls = Vec::from_iter([url].iter().chain(others).map(|&url| url.to_owned()));
+        let sockets = Vec::from_iter(urls.iter().map(|url| websocket_url(url)));
+        let (http, (task, messages)) = (Rc::new(Http::new(urls, auth)), unbounded());
         wasm_bindgen_futures::spawn_local(
-            Task::new(websocket_url(url), Rc::clone(&http), task.clone()).run(messages),
+            Task::new(sockets, Rc::clone(&http), task.clone()).run(messages),
         );
         Self(Rc::new(Shared {
             http,

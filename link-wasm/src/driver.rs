@@ -5,8 +5,8 @@ use kalam_link_core::codec::Frame;
 use kalam_link_core::ids::{SeqId, SubscriptionId};
 use kalam_link_core::message::{Credentials, Params, SubscribeOptions};
 use kalam_link_core::session::{
-    BackoffOptions, ConnectionId, CredentialsFailure, Delivery, Input, LinkState, NetworkHint,
-    Output, QueryId, Session, SessionEvent, SessionOptions, SocketQuery, Subscribe,
+    BackoffOptions, ConnectionId, CredentialsFailure, Delivery, HeartbeatOptions, Input, LinkState,
+    NetworkHint, Output, QueryId, Session, SessionEvent, SessionOptions, SocketQuery, Subscribe,
     SubscriptionEvent,
 };
 use kalam_link_core::time::Millis;
@@ -76,6 +76,7 @@ impl Link {
     ) -> Self {
         let mut options = SessionOptions::new("");
         options.urls = urls.lines().map(str::to_owned).collect();
+        options.heartbeat = HeartbeatOptions::for_servers(options.urls.len());
         options.backoff = backoff(delay_first_ms, delay_max_ms, attempts_max);
         let mut session = Session::new(options, seed.to_bits());
         session.set_bytes_encoding(BytesEncoding::Base64);

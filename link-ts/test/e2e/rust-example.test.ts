@@ -5,6 +5,7 @@ import { dirname, join } from "node:path";
 import type { Page } from "playwright-core";
 import { expect, onTestFinished, test } from "vitest";
 import { launch, open, Pages } from "../support/pages.js";
+import { FaultyProxy } from "../support/proxy.js";
 import { binary, TestServer } from "../support/server.js";
 
 const example = join(
@@ -44,9 +45,14 @@ test("two Rust pages share notes across a server restart", {
   const [pages, browser] = [new Pages(site), await launch()];
   await pages.start();
   onTestFinished(() => browser.close().then(() => pages.stop()));
+  // The client must fail over from the first URL, at which all connections are cut.
+  const broken = new FaultyProxy(server.url);
+  await broken.start();
+  broken.isRefusing = true;
+  onTestFinished(() => broken.stop());
   const add = async (page: Page, body: string, password = server.password) => {
     for (const [name, value] of Object.entries({
-      url: server.url,
+      url: page === right.page ? `${broken.url},${server.url}` : server.url,
       password,
       body,
     }))

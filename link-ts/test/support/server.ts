@@ -81,10 +81,20 @@ export class TestServer {
     });
   }
 
+  get isRunning(): boolean {
+    const child = this.#process;
+    return !!child && child.exitCode === null && child.signalCode === null;
+  }
+
+  /** Pauses or resumes the process. */
+  signal(signal: "SIGSTOP" | "SIGCONT"): void {
+    this.#process?.kill(signal);
+  }
+
   /** Kills the server, or shuts it down gracefully. */
   async stop(signal: "SIGKILL" | "SIGTERM" = "SIGTERM"): Promise<void> {
     const child = this.#process;
-    if (!child || child.exitCode !== null) return;
+    if (!child || !this.isRunning) return;
     const exited = new Promise((resolve) => child.once("exit", resolve));
     child.kill(signal);
     await exited;

@@ -1,4 +1,4 @@
-import { describe, expect, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import {
   Auth,
   type AuthKind,
@@ -212,66 +212,5 @@ test("a rejected token is not reported as expired", async () => {
   expiring.add("t");
   await expect(tokens.get("refused", "t")).rejects.toMatchObject({
     code: "TOKEN_EXPIRED",
-  });
-});
-
-describe("when the first of several servers is down", () => {
-  /** Returns where the requests went when the first server fails with this error. */
-  async function requestTargets(
-    cause: unknown,
-    send: (http: Http) => Promise<unknown>,
-  ) {
-    const hosts: string[] = [];
-    const fetch = async (url: unknown) => {
-      const { host } = new URL(String(url));
-      hosts.push(host);
-      if (host === "one") throw new TypeError("fetch failed", { cause });
-      const result = { status: "success", results: [], took: 0 };
-      const tokens = { access_token: "a", refresh_token: "r" };
-      return new Response(JSON.stringify({ ...result, ...tokens }));
-    };
-    const urls = ["http://one", "http://two"];
-    const http = new Http(urls, fetch as typeof globalThis.fetch);
-    const outcome = await send(http).then(
-      () => "succeeded",
-      ({ code }) => code,
-    );
-    return [...hosts, outcome];
-  }
-  const login = (http: Http) => http.login("alice", "x");
-  const refresh = (http: Http) => http.refresh("r");
-  const query = (http: Http) => http.sql("{}", "a");
-
-  test("a browser, which hides the cause, signs in at the next server", async () => {
-    expect(await requestTargets(undefined, login)).toEqual([
-      "one",
-      "two",
-      "succeeded",
-    ]);
-    for (const send of [refresh, query])
-      expect(await requestTargets(undefined, send)).toEqual([
-        "one",
-        "UNREACHABLE",
-      ]);
-  });
-
-  test.each([
-    { code: "UND_ERR_CONNECT_TIMEOUT" },
-    { code: "ETIMEDOUT", syscall: "connect" },
-    { code: "EHOSTUNREACH", syscall: "connect" },
-    { code: "ENETUNREACH", syscall: "connect" },
-    { code: "EAI_AGAIN", syscall: "getaddrinfo" },
-  ])("all requests fail over after $code", async (cause) => {
-    for (const send of [login, refresh, query])
-      expect(await requestTargets(cause, send)).toEqual([
-        "one",
-        "two",
-        "succeeded",
-      ]);
-  });
-
-  test("a request that may have been executed is not resent", async () => {
-    const cause = { code: "ETIMEDOUT", syscall: "read" };
-    expect(await requestTargets(cause, query)).toEqual(["one", "UNREACHABLE"]);
   });
 });

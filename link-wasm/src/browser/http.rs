@@ -1,25 +1,19 @@
-//! Signs in and runs statements with `fetch`.
+//! Signs in and runs statements. `transport` chooses the server.
 
 use futures::future::LocalBoxFuture;
 use futures::lock::Mutex;
-use js_sys::{Date, Math, Promise};
+use js_sys::{Date, Math};
 use kalam_link_core::auth::Token;
+use kalam_link_core::http::failover::Repeat;
 use kalam_link_core::http::{HttpRequest, SqlRequest, SqlResponse, login_reply, sql_reply};
 use kalam_link_core::message::Credentials;
 use wasm_bindgen::prelude::*;
-use wasm_bindgen_futures::JsFuture;
-use web_sys::{Request, RequestInit, Response};
 
+use super::transport::Transport;
 use super::{Error, Json};
 use crate::driver::whole;
 
 pub(super) const UNAUTHORIZED: u16 = 401;
-
-#[wasm_bindgen]
-extern "C" {
-    /// The global `fetch` of a window or worker.
-    fn fetch(request: &Request) -> Promise;
-}
 
 /// The credentials of a [`Client`](super::Client).
 pub enum Auth {
@@ -31,16 +25,16 @@ pub enum Auth {
 
 /// An HTTP client with a cached token.
 pub(super) struct Http {
-    url: String,
+    transport: Transport,
     auth: Auth,
     /// The cached token. It stays locked during a fetch, so that concurrent callers share the result.
     token: Mutex<Option<Token>>,
 }
 
 impl Http {
-    pub fn new(url: &str, auth: Auth) -> Self {
+    pub fn new(urls: Vec<String>, auth: Auth) -> Self {
         Self {
-            url: url.to_owned(),
+            transport: Transport::new(urls),
             auth,
             token: Mutex::new(None),
         }
@@ -58,7 +52,8 @@ impl Http {
             }
             (_, Auth::Token(provider)) => provider().await.map_err(Error::NoToken)?,
             (_, Auth::Password { user, password }) => {
-                let (status, body) = send(&HttpRequest::login(&self.url, user, password)).await?;
+                let login = |base: &str| HttpRequest::login(base, user, password);
+                let (status, body) = self.transport.send(Repeat::Safe, login).await?;
                 login_reply(status, body.as_bytes())?.access_token
             }
         };
@@ -79,12 +74,9 @@ impl Http {
             )),
         };
         let attempt = async || {
-            send(&HttpRequest::sql(
-                &self.url,
-                &request,
-                Some(&self.credentials().await?),
-            ))
-            .await
+            let credentials = self.credentials().await?;
+            let build = |base: &str| HttpRequest::sql(base, &request, Some(&credentials));
+            self.transport.send(Repeat::of_sql(sql), build).await
         };
         let (mut status, mut body) = attempt().await?;
         if status == UNAUTHORIZED {
@@ -93,26 +85,6 @@ impl Http {
         }
         Ok(sql_reply(status, body.as_bytes())?)
     }
-}
-
-/// Sends a request and returns the response's status and body.
-async fn send(request: &HttpRequest) -> Result<(u16, String), Error> {
-    let exchange = async {
-        let init = RequestInit::new();
-        init.set_method(request.method.as_str());
-        init.set_body(&request.body.as_deref().into());
-        let outgoing = Request::new_with_str_and_init(&request.url, &init)?;
-        outgoing.headers().set("content-type", "application/json")?;
-        if let Some(authorization) = &request.authorization {
-            outgoing.headers().set("authorization", authorization)?;
-        }
-        let response: Response = JsFuture::from(fetch(&outgoing)).await?.unchecked_into();
-        let body = JsFuture::from(response.text()?).await?;
-        Ok((response.status(), body.as_string().unwrap_or_default()))
-    };
-    exchange
-        .await
-        .map_err(|error| Error::Unreachable(message_of(&error)))
 }
 
 /// Returns the message of a JavaScript exception.

@@ -12,8 +12,8 @@ use kalam_link_core::SubscriptionId;
 use kalam_link_core::codec::Frame;
 use kalam_link_core::http::ReplyError;
 use kalam_link_core::session::{
-    CredentialsFailure, CredentialsReason, Dial, Input, NetworkHint, Output, Session, SessionEvent,
-    SessionOptions, Subscribe, SubscriptionEvent,
+    CredentialsFailure, CredentialsReason, Dial, HeartbeatOptions, Input, NetworkHint, Output,
+    Session, SessionEvent, SessionOptions, Subscribe, SubscriptionEvent,
 };
 use kalam_link_core::time::Millis;
 use wasm_bindgen::prelude::*;
@@ -26,7 +26,7 @@ use crate::driver::whole;
 #[wasm_bindgen]
 extern "C" {
     #[wasm_bindgen(js_namespace = performance)]
-    fn now() -> f64;
+    pub(super) fn now() -> f64;
 }
 
 type Listener = Box<dyn FnMut(Result<&LiveRows, Error>)>;
@@ -57,9 +57,14 @@ pub(super) struct Task {
 }
 
 impl Task {
-    pub fn new(url: String, http: Rc<Http>, sender: UnboundedSender<Message>) -> Self {
+    pub fn new(urls: Vec<String>, http: Rc<Http>, sender: UnboundedSender<Message>) -> Self {
+        let options = SessionOptions {
+            heartbeat: HeartbeatOptions::for_servers(urls.len()),
+            urls,
+            ..SessionOptions::new("")
+        };
         Self {
-            session: Session::new(SessionOptions::new(url), js_sys::Math::random().to_bits()),
+            session: Session::new(options, js_sys::Math::random().to_bits()),
             http,
             sender,
             listeners: BTreeMap::new(),

@@ -16,14 +16,15 @@ pub struct Notes {
 
 #[wasm_bindgen]
 impl Notes {
-    /// Signs in, and keeps `list` updated with the ten newest notes.
+    /// Signs in, and keeps `list` updated with the ten newest notes. `url` may list a cluster's nodes, with commas.
     pub async fn open(
         url: &str,
         user: String,
         password: String,
         list: Element,
     ) -> Result<Self, JsError> {
-        let client = Client::new(url, Auth::Password { user, password });
+        let urls = Vec::from_iter(url.split(','));
+        let client = Client::with_failover(urls[0], &urls[1..], Auth::Password { user, password });
         client.query(TABLE, &[]).await?;
         // With Leptos, Yew or Dioxus, this callback would set a signal.
         let live = client.live(
