@@ -79,12 +79,15 @@ export class BrowserSession {
           continue;
         }
         // The client calls this function both to connect and after a rejection, so check that the token still works.
+        // A node without a majority cannot tell, but it still accepts the token for reading the cluster's state.
         if (
           token &&
           Date.now() < renewAt &&
           (await this.#http
             .sql('{"sql":"SELECT 1"}', token)
-            .catch(ignoreUnauthorized))
+            .catch(
+              (error) => error.status === 503 || ignoreUnauthorized(error),
+            ))
         )
           return Auth.jwt(token);
         const refresh = () => this.#http.refresh().catch(ignoreUnauthorized);

@@ -52,6 +52,12 @@ test("creates, alters, drops and restores a user, and shows it in the logs", asy
   await root.sees(`started address=${new URL(fixture.server.url).host}`);
 });
 
+test("explains the Cluster screen on a single node", async () => {
+  const root = await fixture.visit("/cluster");
+  await root.sees("This server is a single node");
+  await root.inspect("single-node");
+});
+
 test("kills live queries and sessions", async () => {
   const alice = fixture.client("alice");
   alice.setAutoReconnect(false);

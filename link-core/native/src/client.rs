@@ -164,9 +164,15 @@ impl Client {
 
     /// Like [`query`](Self::query), for a SELECT that may return data up to `max_staleness` old, at most a minute. A
     /// node of a cluster then does not have to contact the leader.
-    pub async fn query_stale(&self, sql: impl Into<String>, params: &[Json], max_staleness: Duration) -> Result<SqlResponse, Error> {
+    pub async fn query_stale(
+        &self,
+        sql: impl Into<String>,
+        params: &[Json],
+        max_staleness: Duration,
+    ) -> Result<SqlResponse, Error> {
         let Shared { http, tokens, .. } = &*self.shared;
-        http.stale_sql(request(sql, params), max_staleness, tokens).await
+        http.stale_sql(request(sql, params), max_staleness, tokens)
+            .await
     }
 
     /// Like [`query`](Self::query), but over the WebSocket. See [`Transport::Socket`].

@@ -128,12 +128,21 @@ impl Http {
         request: SqlRequest,
         tokens: &Arc<Tokens>,
     ) -> Result<SqlResponse, Error> {
-        self.send_sql(request, Mode::Current, tokens).await?.result()
+        self.send_sql(request, Mode::Current, tokens)
+            .await?
+            .result()
     }
 
     /// Runs a SELECT on data that may be up to `max_staleness` old.
-    pub async fn stale_sql(&self, request: SqlRequest, max_staleness: Duration, tokens: &Arc<Tokens>) -> Result<SqlResponse, Error> {
-        self.send_sql(request, Mode::Stale(max_staleness), tokens).await?.result()
+    pub async fn stale_sql(
+        &self,
+        request: SqlRequest,
+        max_staleness: Duration,
+        tokens: &Arc<Tokens>,
+    ) -> Result<SqlResponse, Error> {
+        self.send_sql(request, Mode::Stale(max_staleness), tokens)
+            .await?
+            .result()
     }
 
     /// Runs a SELECT and streams its result.

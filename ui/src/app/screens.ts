@@ -5,6 +5,7 @@ import {
   ChartLine,
   HardDrive,
   type LucideIcon,
+  Network,
   Radio,
   ScrollText,
   Settings2,
@@ -89,6 +90,13 @@ const SCREENS = [
     HardDrive,
     "dba",
     () => import("~/features/storage/storage-page"),
+  ),
+  screen(
+    "/cluster",
+    "Cluster",
+    Network,
+    "dba",
+    () => import("~/features/cluster/cluster-page"),
   ),
   screen(
     "/metrics",

@@ -1,5 +1,5 @@
 import type { ReactNode, SubmitEvent } from "react";
-import { useSqlMutation } from "~/lib/query-hooks";
+import { type Statement, useSqlMutation } from "~/lib/query-hooks";
 import { attempt } from "~/lib/result-or-error";
 import { Button } from "./button";
 import { Code } from "./code";
@@ -17,6 +17,7 @@ interface Props extends Closable {
   /** Builds the statement. If the form is incomplete, it throws an error that tells the user what is missing. */
   sql: () => string;
   params?: unknown[];
+  verify?: Statement["verify"];
   isDangerous?: boolean;
   look?: "wide";
   onDone?: () => void;
@@ -28,6 +29,7 @@ export function StatementDialog({
   action,
   sql,
   params,
+  verify,
   isDangerous,
   onDone,
   children,
@@ -39,7 +41,7 @@ export function StatementDialog({
     event.preventDefault();
     if (statement instanceof Error || change.isPending) return;
     change.mutate(
-      { sql: statement, params },
+      { sql: statement, params, verify },
       {
         onSuccess() {
           dialog.onClose();

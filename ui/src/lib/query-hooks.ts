@@ -15,6 +15,8 @@ import { notify } from "./toasts";
 export interface Statement {
   sql: string;
   params?: unknown[];
+  /** Throws if the response reports a failure in its rows. */
+  verify?: (response: QueryAnswer) => void;
 }
 
 interface ReadOptions {
@@ -70,7 +72,11 @@ export function useSqlMutation(): UseMutationResult<
   const { client } = useConnection();
   const cache = useQueryClient();
   return useMutation({
-    mutationFn: ({ sql, params }) => client.query(sql, params),
+    mutationFn: async ({ sql, params, verify }) => {
+      const response = await client.query(sql, params);
+      verify?.(response);
+      return response;
+    },
     onSuccess: ({ results }, { sql }) =>
       notify(results.at(-1)?.message ?? `Done: ${sql.slice(0, SHOWN_CHARS)}`),
     onSettled: () => void cache.invalidateQueries(),

@@ -61,7 +61,10 @@ async fn a_stale_query_sends_its_limit() {
     let query = client.query_stale("SELECT 1", &[], Duration::from_secs(2));
     let (response, ()) = join!(query, async {
         let request = server.request().await;
-        assert_eq!(request.body, json!({"sql": "SELECT 1", "max_staleness_ms": 2_000}));
+        assert_eq!(
+            request.body,
+            json!({"sql": "SELECT 1", "max_staleness_ms": 2_000})
+        );
         request.succeed(&json!([]));
     });
     response.unwrap();

@@ -3,6 +3,7 @@ import type { ReactNode } from "react";
 import { ExportButtons } from "~/components/export-buttons";
 import { CheckField, SearchField, Switcher } from "~/components/fields";
 import { Grid } from "~/components/grid/grid";
+import { NodeBadge } from "~/components/node-badge";
 import { PageHeader } from "~/components/page-elements";
 import { Empty, QueryContent } from "~/components/placeholders";
 import { plural } from "~/lib/format";
@@ -45,6 +46,7 @@ export function Page(): ReactNode {
   return (
     <>
       <PageHeader title="Logs" about="Audit events and server messages">
+        {log === "Server log" && <NodeBadge />}
         <Switcher
           label="Log"
           options={["Audit log", "Server log"]}

@@ -1,6 +1,7 @@
 import { KalamProvider, useLiveQuery } from "kalam-link/react";
 import type { ReactNode } from "react";
 import { Switcher } from "~/components/fields";
+import { NodeBadge } from "~/components/node-badge";
 import { PageHeader } from "~/components/page-elements";
 import { ErrorBox, Loading } from "~/components/placeholders";
 import { bytes, count, duration } from "~/lib/format";
@@ -56,6 +57,7 @@ export function Page(): ReactNode {
         title="Metrics"
         about="Sampled every 5 seconds since the server started. Times are in UTC"
       >
+        <NodeBadge />
         <Switcher
           label="Time span"
           options={Object.keys(SPANS)}

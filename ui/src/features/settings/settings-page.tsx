@@ -1,6 +1,7 @@
 import type { ReactNode } from "react";
 import { CheckField, SearchField } from "~/components/fields";
 import { List } from "~/components/list";
+import { NodeBadge } from "~/components/node-badge";
 import { Badge, PageHeader, Section } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
 import { matches } from "~/lib/format";
@@ -30,6 +31,7 @@ export function Page(): ReactNode {
         title="Settings"
         about="To change a setting, edit server.toml or the environment and restart"
       >
+        <NodeBadge />
         <CheckField label="Only changed" {...bind("onlyChanged")} />
         <SearchField label="Search settings" {...bind("search")} />
       </PageHeader>
