@@ -1,6 +1,6 @@
 // @ts-check
 // Replies to "@assistant <word>" by quoting the first message in the room that mentions the word.
-// Usage: node assistant.mjs [server URL]
+// Usage: node assistant.mjs [server URL, or comma-separated URLs of a cluster's nodes]
 import { setTimeout as sleep } from "node:timers/promises";
 import { Auth, createClient } from "kalam-link";
 
@@ -10,7 +10,7 @@ const CALL = "@assistant ";
 const WORD_MS = 80;
 
 const client = createClient({
-  url: process.argv[2] ?? "http://localhost:8080",
+  url: process.argv[2]?.split(",") ?? "http://localhost:8080",
   auth: Auth.basic("assistant", "Difference-1822"),
   namespace: "chat_app",
 });

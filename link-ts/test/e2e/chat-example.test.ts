@@ -6,6 +6,7 @@ import { join } from "node:path";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { Auth, createClient } from "../../dist/node.js";
+import { TestCluster } from "../support/cluster.js";
 import { launch, Pages } from "../support/pages.js";
 import { FaultyProxy } from "../support/proxy.js";
 import { TestServer, until } from "../support/server.js";
@@ -511,4 +512,37 @@ test("a wrong password shows an error", async () => {
   await page.click("button[type=submit]");
   await page.waitForSelector("[role=alert]");
   await page.close();
+});
+
+test("two users keep chatting while the cluster's leader is killed", async () => {
+  const cluster = new TestCluster();
+  onTestFinished(() => cluster.dispose());
+  await cluster.start();
+  cluster.nodes[0].shell("-f", join(example, "setup.sql"));
+  const leader = await cluster.leader();
+  const urls = cluster.urlsFrom(leader);
+  const agent = spawn(
+    process.execPath,
+    [join(example, "assistant.mjs"), urls.join()],
+    { stdio: "inherit" },
+  );
+  onTestFinished(() => void agent.kill("SIGKILL"));
+  // Anna uses the leader, and Ben a follower.
+  const anna = await signIn("anna", urls.join());
+  const ben = await signIn("ben", [...urls].reverse().join());
+  const before = (await lines(anna)).length;
+  const sent = ["one", "two", "three", "four", "five", "six"];
+  for (const body of sent.slice(0, 3)) await say(anna, body);
+  await leader.stop("SIGKILL");
+  for (const body of sent.slice(3)) await say(anna, body);
+  await shows(ben, before + sent.length);
+  await say(ben, "@assistant four");
+  for (const page of [anna, ben]) {
+    await shows(page, before + sent.length + 2);
+    expect((await lines(page)).slice(before)).toEqual([
+      ...sent,
+      "@assistant four",
+      "First said by anna: “four”",
+    ]);
+  }
 });

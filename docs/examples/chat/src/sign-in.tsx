@@ -15,7 +15,8 @@ export function SignIn(props: {
     const form = new FormData(event.currentTarget);
     const user = String(form.get("user"));
     const client = createClient({
-      url: String(form.get("server")),
+      // With the URLs of a cluster's nodes, the client fails over between them.
+      url: String(form.get("server")).split(","),
       auth: Auth.basic(user, String(form.get("password"))),
     });
     setIsBusy(true);
@@ -38,7 +39,7 @@ export function SignIn(props: {
       </p>
       <label>
         Server
-        <input name="server" type="url" defaultValue={SERVER} required />
+        <input name="server" inputMode="url" defaultValue={SERVER} required />
       </label>
       <label>
         User
