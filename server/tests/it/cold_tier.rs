@@ -6,7 +6,7 @@ mod client_compatibility;
 mod fault_proxy;
 mod format_versions;
 mod index_builds;
-mod mock_bucket;
+pub mod mock_bucket;
 mod storage_leases;
 
 use std::fs;

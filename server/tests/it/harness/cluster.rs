@@ -177,6 +177,7 @@ impl ClusterProcess {
             .args(["--host", host, "--port", port, "--data-dir"])
             .arg(self.data())
             .args(arguments)
+            .current_dir(self.dir.path())
             .env("KALAMDB_ROOT_PASSWORD", ROOT_PASSWORD)
             .envs(&self.settings)
             .stdin(Stdio::null())
@@ -216,10 +217,13 @@ impl ClusterProcess {
         assert!(self.wait_for_exit().await.success());
     }
 
+    pub fn pid(&self) -> libc::pid_t {
+        self.child.as_ref().unwrap().id().try_into().unwrap()
+    }
+
     pub fn signal(&self, signal: libc::c_int) {
-        let pid = i32::try_from(self.child.as_ref().unwrap().id()).unwrap();
         // SAFETY: the child has not been reaped, so its pid cannot have been reused.
-        unsafe { libc::kill(pid, signal) };
+        unsafe { libc::kill(self.pid(), signal) };
     }
 
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
