@@ -92,14 +92,19 @@ pub fn next_segments(
 }
 
 /// Returns the directory of a segment, if the segment is pending or listed and its table exists.
-pub fn directory_of_live(snapshot: &Snapshot, segment: &Segment) -> Result<Option<SliceDirectory>, Error> {
+pub fn directory_of_live(
+    snapshot: &Snapshot,
+    segment: &Segment,
+) -> Result<Option<SliceDirectory>, Error> {
     let Some(directory) = system_records::DIRECTORIES.get(snapshot, &segment.place)? else {
         return Ok(None);
     };
     let slice = Slice::of(&directory);
     let pending = system_records::PENDING_SEGMENTS.get(snapshot, &slice)?;
     let is_known = pending.is_some_and(|pending| pending.name == segment.name)
-        || segments(snapshot, &slice, segment.seqs)?.iter().any(|listed| listed.name == segment.name);
+        || segments(snapshot, &slice, segment.seqs)?
+            .iter()
+            .any(|listed| listed.name == segment.name);
     Ok((is_known && layouts(snapshot, directory.table)?.is_some()).then_some(directory))
 }
 

@@ -186,7 +186,11 @@ impl ColdTier {
                 .run(move |worker| storage_admin::check_unused(&worker.handles, &id))
                 .await?;
             // A dropped table would give them new work in the storage afterwards.
-            while !self.requests.run(|worker| file_maintenance::clear_dropped_tables(&mut worker.handles)).await? {}
+            while !self
+                .requests
+                .run(|worker| file_maintenance::clear_dropped_tables(&mut worker.handles))
+                .await?
+            {}
             failures = self
                 .ask_others(NodePart::ClearStorage {
                     storage: storage.clone(),

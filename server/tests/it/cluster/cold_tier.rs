@@ -21,7 +21,9 @@ const FLUSH: &str = "STORAGE FLUSH TABLE t";
 const TOTALS: &str = "SELECT count(*)::INT, sum(n)::INT FROM t";
 
 fn insert(first: u32, last: u32) -> String {
-    format!("INSERT INTO t (id, n) SELECT value, 1 FROM generate_series({first}, {last}) ON CONFLICT DO NOTHING")
+    format!(
+        "INSERT INTO t (id, n) SELECT value, 1 FROM generate_series({first}, {last}) ON CONFLICT DO NOTHING"
+    )
 }
 
 /// Returns the response to an idempotent statement. The statement is repeated if an election interrupts it.
@@ -71,7 +73,11 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let (path, name) = (entry.path(), PathBuf::from(entry.file_name()));
-        found.extend(files(&path).into_iter().map(|(inner, bytes)| (name.join(inner), bytes)));
+        found.extend(
+            files(&path)
+                .into_iter()
+                .map(|(inner, bytes)| (name.join(inner), bytes)),
+        );
         found.extend(fs::read(&path).ok().map(|bytes| (name, bytes)));
     }
     found

@@ -142,7 +142,9 @@ fn clear(handles: &mut ColdTierHandles, id: &str) -> Result<Option<Error>, Error
     let mut directories = BTreeSet::from_iter(DIRECTORIES.under(&snapshot, &id)?);
     let mut changes = Vec::new();
     maintainer.tasks().visit(&snapshot, &EmptyKey, |task| {
-        if let Some(directory) = reconcile::directory_of(&task).filter(|directory| directory.place.storage == id) {
+        if let Some(directory) =
+            reconcile::directory_of(&task).filter(|directory| directory.place.storage == id)
+        {
             directories.insert(directory.clone());
             changes.push(FileRecordChange::DeleteTask(task));
         }
@@ -154,7 +156,11 @@ fn clear(handles: &mut ColdTierHandles, id: &str) -> Result<Option<Error>, Error
         .then(|| remove_files(handles, maintainer, id, &directories).err())
         .flatten();
 
-    changes.extend(directories.into_iter().map(FileRecordChange::ReleaseDirectory));
+    changes.extend(
+        directories
+            .into_iter()
+            .map(FileRecordChange::ReleaseDirectory),
+    );
     let replaced = reconcile::replaced_files(handles, maintainer, |file| file.place.storage == id)?;
     changes.extend(replaced.iter().map(reconcile::delete_record));
     changes.push(FileRecordChange::DeleteLease {

@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 use futures::future::join_all;
 use serde_json::json;
 
-use super::{DIRECTORY, FLUSH, NO_CACHE, TABLE, TOTALS, error_message, files, insert, run, wait_for_rows, wait_for_voters};
+use super::{
+    DIRECTORY, FLUSH, NO_CACHE, TABLE, TOTALS, error_message, files, insert, run, wait_for_rows,
+    wait_for_voters,
+};
 use crate::harness::{ClusterProcess, TestCluster, eventually, unused_address};
 use crate::ws::test_client::{Client, all_features};
 
@@ -24,12 +27,20 @@ fn disk(node: &ClusterProcess) -> PathBuf {
 
 /// Waits until every node has the same manifest and one segment in the table's directory, and returns the segment's path
 /// within the storage.
-async fn wait_for_copies(nodes: &[ClusterProcess], storage: fn(&ClusterProcess) -> PathBuf) -> PathBuf {
+async fn wait_for_copies(
+    nodes: &[ClusterProcess],
+    storage: fn(&ClusterProcess) -> PathBuf,
+) -> PathBuf {
     eventually("equal copies", async || {
-        let copies = Vec::from_iter(nodes.iter().map(|node| files(&storage(node).join(DIRECTORY))));
+        let copies = Vec::from_iter(
+            nodes
+                .iter()
+                .map(|node| files(&storage(node).join(DIRECTORY))),
+        );
         let names = Vec::from_iter(copies[0].keys());
         let is_complete = names.len() == 2 && names[1] == Path::new("manifest.json");
-        (is_complete && copies.iter().all(|copy| *copy == copies[0])).then(|| Path::new(DIRECTORY).join(names[0]))
+        (is_complete && copies.iter().all(|copy| *copy == copies[0]))
+            .then(|| Path::new(DIRECTORY).join(names[0]))
     })
     .await
 }
@@ -53,22 +64,40 @@ async fn i14_a_follower_serves_cold_rows_and_a_wiped_volume_is_refilled() {
     let noise = ["random()::TEXT"; 16].join(" || ");
     let fill = format!("INSERT INTO t SELECT value, 1, {noise} FROM generate_series(1, 10000)");
     let flushed = run(&cluster[follower], &[create, &fill, FLUSH]).await;
-    let parts = format!("SELECT node_id, status FROM system.job_nodes WHERE job_id = '{}' ORDER BY 1", flushed[0][0].as_str().unwrap());
-    wait_for_rows(&cluster[follower], &parts, json!([["1", "completed"], ["2", "completed"], ["3", "completed"]])).await;
+    let parts = format!(
+        "SELECT node_id, status FROM system.job_nodes WHERE job_id = '{}' ORDER BY 1",
+        flushed[0][0].as_str().unwrap()
+    );
+    wait_for_rows(
+        &cluster[follower],
+        &parts,
+        json!([["1", "completed"], ["2", "completed"], ["3", "completed"]]),
+    )
+    .await;
     let file = wait_for_copies(&cluster.nodes, local).await;
-    assert!(fs::metadata(local(&cluster[follower]).join(file)).unwrap().len() > 1 << 20);
+    assert!(
+        fs::metadata(local(&cluster[follower]).join(file))
+            .unwrap()
+            .len()
+            > 1 << 20
+    );
 
     let session = cluster[follower].session();
     let mut socket = Client::connect(&session.url, "", None).await;
     socket.authenticate(&session.token, all_features()).await;
-    let snapshot = socket.subscribe("s", "SELECT id, n FROM t WHERE id = 7").await;
+    let snapshot = socket
+        .subscribe("s", "SELECT id, n FROM t WHERE id = 7")
+        .await;
     assert_eq!(snapshot.column("n"), [json!(1)]);
     run(&cluster[follower], &["UPDATE t SET n = 5 WHERE id = 7"]).await;
     assert_eq!(socket.next_typed("s", "change").await["rows"][0]["n"], 5);
 
     cluster[leader].wipe();
     cluster[leader].start().await;
-    assert_eq!(run(&cluster[leader], &[TOTALS]).await, json!([[10000, 10004]]));
+    assert_eq!(
+        run(&cluster[leader], &[TOTALS]).await,
+        json!([[10000, 10004]])
+    );
     wait_for_voters(&cluster[leader], 3).await;
     wait_for_copies(&cluster.nodes, local).await;
 
@@ -78,11 +107,27 @@ async fn i14_a_follower_serves_cold_rows_and_a_wiped_volume_is_refilled() {
     wait_for_copies(&cluster.nodes, local).await;
 
     // A new table gets the directory of the dropped one, on every node.
-    run(&cluster[follower], &["DROP TABLE IF EXISTS t", TABLE, &insert(1, 3), FLUSH]).await;
+    run(
+        &cluster[follower],
+        &["DROP TABLE IF EXISTS t", TABLE, &insert(1, 3), FLUSH],
+    )
+    .await;
     let file = wait_for_copies(&cluster.nodes, local).await;
-    assert!(fs::metadata(local(&cluster[follower]).join(file)).unwrap().len() < 1 << 20);
+    assert!(
+        fs::metadata(local(&cluster[follower]).join(file))
+            .unwrap()
+            .len()
+            < 1 << 20
+    );
     let replicas = run(&cluster[follower], &["CLUSTER CHECK"]).await;
-    assert!(replicas.as_array().unwrap().iter().all(|row| row[4] != "mismatch"), "{replicas}");
+    assert!(
+        replicas
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|row| row[4] != "mismatch"),
+        "{replicas}"
+    );
 }
 
 #[tokio::test]
@@ -102,7 +147,10 @@ async fn a_file_is_lost_only_if_every_node_confirms_that_it_has_no_intact_copy()
     fs::remove_file(&copies[0]).unwrap();
     corrupt(1);
     assert_eq!(run(&cluster[1], &[TOTALS]).await, json!([[10, 10]]));
-    eventually("the restored copy", async || (fs::read(&copies[1]).ok()? == intact).then_some(())).await;
+    eventually("the restored copy", async || {
+        (fs::read(&copies[1]).ok()? == intact).then_some(())
+    })
+    .await;
     corrupt(2);
     let findings = run(&cluster[1], &["STORAGE CHECK local EXTENDED"]).await;
     assert_eq!(findings.as_array().unwrap().len(), 2, "{findings}");
@@ -121,7 +169,10 @@ async fn a_file_is_lost_only_if_every_node_confirms_that_it_has_no_intact_copy()
     run(&cluster[0], &[&discard]).await;
     for node in &cluster.nodes {
         assert_eq!(run(node, &[TOTALS]).await, json!([[0, null]]));
-        eventually("an empty directory", async || (!local(node).join(DIRECTORY).exists()).then_some(())).await;
+        eventually("an empty directory", async || {
+            (!local(node).join(DIRECTORY).exists()).then_some(())
+        })
+        .await;
     }
 }
 
@@ -139,8 +190,16 @@ async fn i12_rows_stay_hot_until_a_majority_has_stored_their_file() {
     let flushed = run(&cluster[leader], &[FLUSH]).await;
     assert_eq!(run(&cluster[leader], &[TIERS]).await, json!([[0, 10]]));
     assert_eq!(run(followers[1], &[TOTALS]).await, json!([[10, 10]]));
-    let failed = format!("SELECT node_id FROM system.job_nodes WHERE job_id = '{}' AND status = 'failed'", flushed[0][0].as_str().unwrap());
-    wait_for_rows(&cluster[leader], &failed, json!([[followers[1].id().unwrap().to_string()]])).await;
+    let failed = format!(
+        "SELECT node_id FROM system.job_nodes WHERE job_id = '{}' AND status = 'failed'",
+        flushed[0][0].as_str().unwrap()
+    );
+    wait_for_rows(
+        &cluster[leader],
+        &failed,
+        json!([[followers[1].id().unwrap().to_string()]]),
+    )
+    .await;
 
     unblock_storage(followers[1]);
     run(&cluster[leader], &[FLUSH]).await;
@@ -152,25 +211,55 @@ async fn each_node_needs_its_own_directory_for_a_filesystem_storage() {
     let cluster = TestCluster::start(3, &[NO_CACHE]).await;
     let node = &cluster[cluster.follower().await];
     let create = "CREATE STORAGE IF NOT EXISTS disk TYPE 'filesystem' PATH '/proc/self/cwd/disk'";
-    run(node, &[create, &format!("{TABLE} WITH (STORAGE_ID='disk')"), &insert(1, 10), FLUSH]).await;
+    run(
+        node,
+        &[
+            create,
+            &format!("{TABLE} WITH (STORAGE_ID='disk')"),
+            &insert(1, 10),
+            FLUSH,
+        ],
+    )
+    .await;
     wait_for_copies(&cluster.nodes, disk).await;
 
     // An empty mount point is not written to until an administrator confirms that the disk was replaced.
     fs::remove_dir_all(disk(node)).unwrap();
     assert_eq!(run(node, &[TOTALS]).await, json!([[10, 10]]));
     let findings = run(node, &["STORAGE CHECK disk"]).await.to_string();
-    assert!(findings.contains("not mounted") && !disk(node).exists(), "{findings}");
+    assert!(
+        findings.contains("not mounted") && !disk(node).exists(),
+        "{findings}"
+    );
     run(node, &["ALTER STORAGE disk TAKE LEASE"]).await;
     wait_for_copies(&cluster.nodes, disk).await;
 
-    run(node, &["DROP TABLE IF EXISTS t", "DROP STORAGE IF EXISTS disk"]).await;
+    run(
+        node,
+        &["DROP TABLE IF EXISTS t", "DROP STORAGE IF EXISTS disk"],
+    )
+    .await;
     for node in &cluster.nodes {
-        assert_eq!(Vec::from_iter(files(&disk(node)).into_keys()), [Path::new(".lock")]);
+        assert_eq!(
+            Vec::from_iter(files(&disk(node)).into_keys()),
+            [Path::new(".lock")]
+        );
     }
 
     let mount = tempfile::tempdir().unwrap();
-    let create = format!("CREATE STORAGE IF NOT EXISTS mount TYPE 'filesystem' PATH '{}'", mount.path().display());
-    run(node, &[&create, &format!("{TABLE} WITH (STORAGE_ID='mount')"), &insert(1, 10)]).await;
+    let create = format!(
+        "CREATE STORAGE IF NOT EXISTS mount TYPE 'filesystem' PATH '{}'",
+        mount.path().display()
+    );
+    run(
+        node,
+        &[
+            &create,
+            &format!("{TABLE} WITH (STORAGE_ID='mount')"),
+            &insert(1, 10),
+        ],
+    )
+    .await;
     let message = error_message(node, FLUSH, "STORAGE_UNAVAILABLE").await;
     assert!(message.contains("another server has used it"), "{message}");
 }
@@ -186,10 +275,19 @@ async fn new_nodes_vote_only_when_they_have_the_files_of_a_former_single_node() 
     first.settings = member_settings;
     first.start().await;
 
-    let mut others = [(); 2].map(|()| ClusterProcess::new(&unused_address(), std::slice::from_ref(&address), &[NO_CACHE]));
+    let mut others = [(); 2].map(|()| {
+        ClusterProcess::new(
+            &unused_address(),
+            std::slice::from_ref(&address),
+            &[NO_CACHE],
+        )
+    });
     others.iter().for_each(block_storage);
     join_all(others.iter_mut().map(ClusterProcess::start)).await;
-    eventually("the check of the files", async || first.log().contains("lack segment files").then_some(())).await;
+    eventually("the check of the files", async || {
+        first.log().contains("lack segment files").then_some(())
+    })
+    .await;
     let voters = "SELECT count(*)::INT FROM system.cluster WHERE is_voter";
     assert_eq!(run(&first, &[voters]).await, json!([[1]]));
     assert_eq!(run(&others[0], &[TOTALS]).await, json!([[10, 10]]));
@@ -198,5 +296,8 @@ async fn new_nodes_vote_only_when_they_have_the_files_of_a_former_single_node() 
     wait_for_voters(&first, 3).await;
     first.wipe();
     wait_for_copies(&others, local).await;
-    assert_eq!(run(&others[0], &[&insert(11, 20), FLUSH, TOTALS]).await, json!([[20, 20]]));
+    assert_eq!(
+        run(&others[0], &[&insert(11, 20), FLUSH, TOTALS]).await,
+        json!([[20, 20]])
+    );
 }

@@ -15,7 +15,11 @@ const CANARIES: [&str; 4] = [REPLACED, COLD, HOT, REQUEST_ID];
 
 /// Returns the canaries that are in the node's data directory.
 fn canaries(node: &ClusterProcess) -> Vec<&'static str> {
-    let contents = Vec::from_iter(files(&node.data()).values().map(|bytes| String::from_utf8_lossy(bytes).into_owned()));
+    let contents = Vec::from_iter(
+        files(&node.data())
+            .values()
+            .map(|bytes| String::from_utf8_lossy(bytes).into_owned()),
+    );
     let is_found = |canary: &&str| contents.iter().any(|text| text.contains(*canary));
     CANARIES.into_iter().filter(is_found).collect()
 }
@@ -45,7 +49,9 @@ async fn no_disk_holds_a_purged_users_data_including_that_of_a_node_that_was_dow
         "CREATE USER TABLE notes (id TEXT PRIMARY KEY)",
         "CREATE USER TABLE archive (id TEXT PRIMARY KEY) WITH (STORAGE_ID='far')",
         "INSERT INTO notes VALUES ('kept')",
-        &as_ann(&format!("INSERT INTO notes VALUES ('{REPLACED}'), ('{COLD}')")),
+        &as_ann(&format!(
+            "INSERT INTO notes VALUES ('{REPLACED}'), ('{COLD}')"
+        )),
         &as_ann(&format!("INSERT INTO archive VALUES ('{COLD}')")),
         "STORAGE FLUSH ALL",
         &as_ann(&format!("DELETE FROM notes WHERE id = '{REPLACED}'")),
@@ -54,8 +60,14 @@ async fn no_disk_holds_a_purged_users_data_including_that_of_a_node_that_was_dow
     run(&cluster[0], &statements).await;
     let (client, url) = (client(), cluster[0].url());
     let token = login(&client, &url, "ann", USER_PASSWORD).await;
-    let body = json!({"sql": format!("INSERT INTO notes VALUES ('{HOT}')"), "request_id": REQUEST_ID});
-    let response = client.post(format!("{url}/v1/api/sql")).bearer_auth(token).json(&body).send().await;
+    let body =
+        json!({"sql": format!("INSERT INTO notes VALUES ('{HOT}')"), "request_id": REQUEST_ID});
+    let response = client
+        .post(format!("{url}/v1/api/sql"))
+        .bearer_auth(token)
+        .json(&body)
+        .send()
+        .await;
     assert!(response.unwrap().status().is_success());
     for node in &cluster.nodes {
         run(node, &["SELECT * FROM notes"]).await;
@@ -75,7 +87,11 @@ async fn no_disk_holds_a_purged_users_data_including_that_of_a_node_that_was_dow
     eventually("an empty bucket", async || {
         // The check starts the maintenance of buckets, which otherwise runs once per minute.
         run(&cluster[survivors[0]], &["STORAGE CHECK far"]).await;
-        let has_ann = bucket.state().objects.keys().any(|key| key.contains("/ann/"));
+        let has_ann = bucket
+            .state()
+            .objects
+            .keys()
+            .any(|key| key.contains("/ann/"));
         (!has_ann).then_some(())
     })
     .await;
@@ -83,5 +99,8 @@ async fn no_disk_holds_a_purged_users_data_including_that_of_a_node_that_was_dow
     cluster[down].start().await;
     wait_until_erased(&cluster[down]).await;
     assert!(cluster[down].log().contains("installing a snapshot"));
-    assert_eq!(run(&cluster[down], &["SELECT id FROM notes"]).await, json!([["kept"]]));
+    assert_eq!(
+        run(&cluster[down], &["SELECT id FROM notes"]).await,
+        json!([["kept"]])
+    );
 }
