@@ -96,7 +96,7 @@ impl Comparison<'_> {
 }
 
 /// Adds the ratios of KalamDB's results to a peer's results.
-fn with_peer_ratios(
+pub fn with_peer_ratios(
     measurement: Measurement,
     peer: &str,
     ours: &LoadResult,

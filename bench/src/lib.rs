@@ -43,7 +43,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::report::{MachineLoad, Recorder, Report};
 use self::run_plan::RunPlan;
 use self::scenarios::{
-    bulk_writes, cli_startup_and_size, live, reads, single_inserts, startup, stream_tables,
+    bulk_writes, cli_startup_and_size, cluster, live, reads, single_inserts, startup, stream_tables,
 };
 
 /// Any error that aborts a measurement. It is only displayed, never matched on.
@@ -155,6 +155,7 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
         rate: run.rate,
         durability: run.durability,
         peers: Vec::with_capacity(run.peer.len()),
+        etcd: run.etcd,
         recorder: Recorder::default(),
     };
     // These scenarios run last, so fail now instead of after all the others.
@@ -219,6 +220,7 @@ async fn scenarios(plan: &RunPlan) -> Result<(), Failure> {
         stream_tables::run(plan).await?;
     }
     live::run(plan).await?;
+    cluster::run(plan).await?;
     cli_startup_and_size::run(plan).await
 }
 

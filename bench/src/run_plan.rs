@@ -31,6 +31,8 @@ pub struct RunPlan {
     pub durability: String,
     /// The systems to compare with.
     pub peers: Vec<Peer>,
+    /// The etcd binary to compare clusters with.
+    pub etcd: Option<PathBuf>,
     pub recorder: Recorder,
 }
 
@@ -49,7 +51,7 @@ impl RunPlan {
 
     /// Returns whether the run includes writes that are fsynced before they are acknowledged.
     pub fn is_durable(&self) -> bool {
-        self.includes_any(&["W3", "W4"]) || self.live_writes_are_durable()
+        self.includes_any(&["W3", "W4", "C1", "C2", "C4"]) || self.live_writes_are_durable()
     }
 
     /// Returns whether the live query scenarios fsync their writes.

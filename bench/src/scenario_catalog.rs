@@ -295,6 +295,39 @@ pub const ALL: &[Entry] = &[
     ),
     with_goals(
         entry(
+            "C1",
+            "INSERT on the leader of three nodes, one client",
+            "p50 ≤ 0.7 × etcd",
+        ),
+        &[Goal::at_most("p50 / etcd", 0.7)],
+    ),
+    with_goals(
+        entry(
+            "C2",
+            "the same with 256 clients",
+            "≥ 2.5 × etcd, ≤ 0.4 × its CPU over all nodes",
+        ),
+        &[
+            Goal::at_least("rate / etcd", 2.5),
+            Goal::at_most("CPU / etcd", 0.4),
+        ],
+    ),
+    with_goals(
+        entry(
+            "C3",
+            "from killing or suspending the leader to the first acknowledged write",
+            "p50 ≤ 0.5 × etcd; no acknowledged write is lost",
+        ),
+        &[Goal::at_most("p50 / etcd", 0.5)],
+    ),
+    entry(
+        "C4",
+        "W4 and R1 on a leader and on a follower, against a single node",
+        "none: this is the cost of replication",
+    ),
+    entry("C5", "an idle cluster: memory and CPU per node", "none"),
+    with_goals(
+        entry(
             "I1",
             "time to first response: empty, 1,000 tables, 10,000 users",
             "≤ 25 ms; ≤ 60 ms; ≤ 3 s with a million users",

@@ -39,6 +39,35 @@ impl Process {
         cpu_of(self.0.id())
     }
 
+    pub fn memory(&self) -> Result<Memory, Failure> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id()))?;
+        let kib = |name: &str| -> Result<f64, Failure> {
+            let mut lines = status.lines();
+            let value = lines
+                .find_map(|line| line.strip_prefix(name))
+                .ok_or_else(|| format!("no {name} in /proc"))?;
+            Ok(value.trim().trim_end_matches(" kB").parse()?)
+        };
+        Ok(Memory {
+            resident_kib: kib("VmRSS:")?,
+            anonymous_kib: kib("RssAnon:")?,
+        })
+    }
+
+    pub fn signal(&self, signal: libc::c_int) -> Result<(), Failure> {
+        // SAFETY: the call accesses no memory. The child is reaped only when it is killed or has failed to start.
+        match unsafe { libc::kill(self.0.id().try_into()?, signal) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error().into()),
+        }
+    }
+
+    /// Kills the process and waits until it has exited.
+    pub fn kill(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+
     fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
         self.0.try_wait()
     }
@@ -46,14 +75,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        self.kill();
     }
 }
 
 /// A running server.
 pub struct ServerProcess {
-    process: Process,
+    pub process: Process,
     pub port: u16,
     /// Time from starting the process until the first response from `/health`.
     pub start_time: Duration,
@@ -127,18 +155,7 @@ impl ServerProcess {
     }
 
     pub fn memory(&self) -> Result<Memory, Failure> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.0.id()))?;
-        let kib = |name: &str| -> Result<f64, Failure> {
-            let mut lines = status.lines();
-            let value = lines
-                .find_map(|line| line.strip_prefix(name))
-                .ok_or_else(|| format!("no {name} in /proc"))?;
-            Ok(value.trim().trim_end_matches(" kB").parse()?)
-        };
-        Ok(Memory {
-            resident_kib: kib("VmRSS:")?,
-            anonymous_kib: kib("RssAnon:")?,
-        })
+        self.process.memory()
     }
 
     /// Waits until the server is idle and has had time to release memory.

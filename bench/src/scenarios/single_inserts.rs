@@ -23,7 +23,8 @@ use kalam_cli_common::text::pluralize;
 const INSERT: &str =
     "INSERT INTO bench.messages (id, conversation_id, author, body) VALUES ($1, $2, $3, $4)";
 
-fn insert(n: u64) -> Bytes {
+/// Returns the request that inserts the n-th message.
+pub fn insert(n: u64) -> Bytes {
     body(INSERT, message(n).to_vec().into())
 }
 

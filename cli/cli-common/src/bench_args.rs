@@ -92,6 +92,9 @@ pub struct Run {
     /// `redis[=PORT]`
     #[arg(long, value_name = "NAME")]
     pub peer: Vec<PeerAddress>,
+    /// Also run the cluster scenarios on three nodes of this etcd binary, which the benchmark starts
+    #[arg(long, value_name = "FILE")]
+    pub etcd: Option<PathBuf>,
     /// Save the report as JSON
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,

@@ -1,0 +1,114 @@
+//! A KalamDB cluster with its default settings.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use serde_json::json;
+use tempfile::TempDir;
+use tokio::net::TcpSocket;
+
+use super::{Cluster, NODES, wait_for};
+use crate::Failure;
+use crate::http_client::Client;
+use crate::load_generator::{ExpectedResponse, MakeBody, SqlLoadClient};
+use crate::run_plan::RunPlan;
+use crate::scenarios::single_inserts::insert;
+use crate::server_process::{JWT_SECRET, Process, ServerProcess, reserve_port};
+use crate::table_setup::create_tables;
+
+/// Three running servers, whose database has the benchmark's tables.
+pub(super) struct KalamCluster {
+    pub servers: Vec<ServerProcess>,
+    /// A client whose token is valid on every node.
+    pub root: Client,
+    setup: Setup,
+}
+
+/// Everything that stays the same when a node restarts.
+struct Setup {
+    binary: PathBuf,
+    directory: TempDir,
+    /// The cluster port of each node, and its reservation.
+    ports: Vec<(u16, TcpSocket)>,
+}
+
+impl KalamCluster {
+    pub async fn start(plan: &RunPlan) -> Result<Self, Failure> {
+        let setup = Setup {
+            binary: plan.server.clone(),
+            directory: plan.data_directory()?,
+            ports: (0..NODES)
+                .map(|_| reserve_port())
+                .collect::<Result<_, _>>()?,
+        };
+        let servers = try_join_all((0..NODES).map(|node| setup.start(node))).await?;
+        let mut root = Client::sign_in(servers[0].port).await?;
+        create_tables(&mut root).await?;
+        Ok(Self {
+            servers,
+            root,
+            setup,
+        })
+    }
+
+    pub async fn client(&self, node: usize) -> Result<Client, Failure> {
+        self.root.connect_again(self.servers[node].port).await
+    }
+
+    async fn is_leader(&self, node: usize) -> Result<bool, Failure> {
+        let sql = "SELECT is_leader FROM system.cluster WHERE is_self";
+        let response = self.client(node).await?.sql(sql, json!([])).await?;
+        Ok(response["results"][0]["rows"][0][0] == true)
+    }
+}
+
+impl Setup {
+    async fn start(&self, node: usize) -> Result<ServerProcess, Failure> {
+        let addresses = Vec::from_iter(
+            self.ports
+                .iter()
+                .map(|(port, _)| format!("127.0.0.1:{port}")),
+        );
+        let peers = addresses.join(",");
+        let settings = [
+            ("KALAMDB_CLUSTER_ADDRESS", addresses[node].as_str()),
+            ("KALAMDB_CLUSTER_PEERS", peers.as_str()),
+            ("KALAMDB_CLUSTER_SECRET", JWT_SECRET),
+            // Nodes warn of each other while the benchmark starts and kills them.
+            ("KALAMDB_LOG_LEVEL", "error"),
+        ];
+        let directory = self.directory.path().join(node.to_string());
+        ServerProcess::start_with(&self.binary, &directory, "sync", &settings).await
+    }
+}
+
+impl Cluster for KalamCluster {
+    type Writer = SqlLoadClient;
+
+    fn process(&self, node: usize) -> &Process {
+        &self.servers[node].process
+    }
+
+    async fn leader(&self) -> Result<usize, Failure> {
+        let mut nodes = (0..NODES).cycle();
+        wait_for("a leader", async || {
+            let node = nodes.next()?;
+            self.is_leader(node).await.ok()?.then_some(node)
+        })
+        .await
+    }
+
+    async fn writer(&self, node: usize) -> Result<SqlLoadClient, Failure> {
+        let (port, make): (_, MakeBody) = (self.servers[node].port, Arc::new(insert));
+        let mut writers =
+            SqlLoadClient::connect(port, &self.root, 1, &make, ExpectedResponse::Rows(1)).await?;
+        Ok(writers.remove(0))
+    }
+
+    async fn restart(&mut self, node: usize) -> Result<(), Failure> {
+        self.servers[node].process.kill();
+        self.servers[node] = self.setup.start(node).await?;
+        Ok(())
+    }
+}
