@@ -183,7 +183,7 @@ fn i14_a_segment_with_one_copy_is_detected() {
 }
 
 #[test]
-fn ignoring_proposal_numbers_is_detected() {
+fn i18_ignoring_proposal_numbers_is_detected() {
     let bug = Bug::InApply(InjectedBug::ProposalNumbersIgnored);
     assert_detected(bug, &[Check::AtMostOnce]);
 }
@@ -206,12 +206,12 @@ fn i2_a_half_installed_snapshot_is_detected() {
 }
 
 #[test]
-fn a_read_that_asks_nobody_is_detected() {
+fn i19_a_read_that_asks_nobody_is_detected() {
     assert_detected(Bug::ReadAsksNobody, &[Check::FreshReads]);
 }
 
 #[test]
-fn a_read_that_joins_an_earlier_request_is_detected() {
+fn i19_a_read_that_joins_an_earlier_request_is_detected() {
     assert_detected(Bug::ReadJoinsEarlierRequest, &[Check::FreshReads]);
 }
 
