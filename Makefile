@@ -12,7 +12,7 @@ export NEXTEST_TEST_THREADS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 CARGO_TEST := $(shell PATH="$(PATH)" sh -c 'command -v cargo-nextest' >/dev/null 2>&1 && echo 'nextest run' || echo test)
 WASM := wasm32-unknown-unknown
 
-.PHONY: setup setup-rust setup-js setup-ui ui run shell chat test test-rust test-wasm test-js check check-rust check-js release dist
+.PHONY: setup setup-rust setup-js setup-ui ui run cluster shell chat test test-rust test-wasm test-js check check-rust check-js release dist
 
 setup: setup-rust setup-js
 
@@ -36,6 +36,11 @@ run: setup-rust ui
 	@echo "KalamDB stores its data in $(KALAMDB_DATA_DIR). The initial password of root is in $(KALAMDB_DATA_DIR)/root-credential."
 	@echo "It will listen on http://$${KALAMDB_SERVER_HOST:-127.0.0.1}:$${KALAMDB_SERVER_PORT:-8080}, with the Admin UI at /ui. Run 'make shell' for a SQL shell. Press Ctrl-C to stop."
 	@exec "$(CARGO_TARGET_DIR)/debug/kalamdb-server"
+
+# Runs three nodes of a development build on the ports 8081 to 8083.
+cluster: setup-rust ui
+	cargo build --locked --workspace --bins --examples
+	@exec scripts/cluster.sh "$(CARGO_TARGET_DIR)/debug/kalamdb-server" "$(or $(KALAMDB_DATA_DIR),$(CURDIR)/data)/cluster"
 
 # Opens a SQL shell on the local server. ARGS passes options: `make shell ARGS="--url https://…"`.
 shell: setup-rust

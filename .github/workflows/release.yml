@@ -61,6 +61,7 @@ jobs:
           packaging/test-packed.sh image "kalamdb:$PROCESSOR"
           sudo packaging/test-packed.sh deb dist/files/*.deb
           docker compose -f - config --quiet <docker/run/single/docker-compose.yml
+          KALAMDB_CLUSTER_SECRET=unused docker compose -f docker/run/cluster/docker-compose.yml config --quiet
       - uses: actions/upload-artifact@v4
         with:
           name: files-linux-${{ matrix.processor }}

@@ -38,7 +38,7 @@ impl Setting for PeerList {
 /// Validates a `host:port`, and returns it in the form in which addresses are compared.
 pub(crate) fn parse_address(text: &str) -> Result<String, String> {
     kalam_model::member::normalize_address(text).ok_or_else(|| {
-        format!("`{text}` is not a host and a port, such as `node1:9090` or `[::1]:9090`")
+        format!("`{text}` is not a host and a port, such as `node1:9188` or `[::1]:9188`")
     })
 }
 

@@ -1,0 +1,76 @@
+# A cluster of three nodes on one machine. See docs/guides/cluster.md.
+#
+# Start the cluster:       export KALAMDB_CLUSTER_SECRET=$(openssl rand -hex 32); docker compose up -d --wait
+# Show the root password:  docker exec kalamdb-1 cat /data/root-credential
+# Open a SQL shell:        docker exec -it kalamdb-1 kalam
+name: kalamdb-cluster
+
+# The image's health check requests /readyz, so a node is healthy while it is in contact with a majority.
+x-node: &node
+  image: ghcr.io/kalamdb/kalamdb:${KALAMDB_VERSION:-latest}
+  pull_policy: missing
+  read_only: true
+  tmpfs:
+    - /tmp
+  cap_drop:
+    - ALL
+  security_opt:
+    - no-new-privileges:true
+  restart: unless-stopped
+
+x-environment: &environment
+  KALAMDB_CLUSTER_SECRET: ${KALAMDB_CLUSTER_SECRET:?set it to a random string of at least 32 bytes, such as the output of openssl rand -hex 32}
+  KALAMDB_CLUSTER_PEERS: kalamdb-1:9188,kalamdb-2:9188,kalamdb-3:9188
+  KALAMDB_CLUSTER_LISTEN: 0.0.0.0:9188
+  # If these two are unset, the first node generates random values when it forms the cluster.
+  KALAMDB_ROOT_PASSWORD:
+  KALAMDB_JWT_SECRET:
+  # A JSON array of OIDC providers.
+  KALAMDB_OIDC_PROVIDERS:
+  KALAMDB_SECURITY_ALLOWED_ORIGINS: ${KALAMDB_SECURITY_ALLOWED_ORIGINS:-http://localhost:*,http://127.0.0.1:*}
+
+services:
+  kalamdb-1:
+    <<: *node
+    container_name: kalamdb-1
+    # Used by `docker compose up --build` in a clone of the repository. The other nodes use the same image.
+    build:
+      context: ../../..
+      target: kalamdb
+    ports:
+      - 127.0.0.1:8081:8080
+    environment:
+      <<: *environment
+      KALAMDB_CLUSTER_ADDRESS: kalamdb-1:9188
+      KALAMDB_CLUSTER_API_ADDRESS: http://127.0.0.1:8081
+    volumes:
+      - data-1:/data
+
+  kalamdb-2:
+    <<: *node
+    container_name: kalamdb-2
+    ports:
+      - 127.0.0.1:8082:8080
+    environment:
+      <<: *environment
+      KALAMDB_CLUSTER_ADDRESS: kalamdb-2:9188
+      KALAMDB_CLUSTER_API_ADDRESS: http://127.0.0.1:8082
+    volumes:
+      - data-2:/data
+
+  kalamdb-3:
+    <<: *node
+    container_name: kalamdb-3
+    ports:
+      - 127.0.0.1:8083:8080
+    environment:
+      <<: *environment
+      KALAMDB_CLUSTER_ADDRESS: kalamdb-3:9188
+      KALAMDB_CLUSTER_API_ADDRESS: http://127.0.0.1:8083
+    volumes:
+      - data-3:/data
+
+volumes:
+  data-1:
+  data-2:
+  data-3:
