@@ -94,7 +94,17 @@ impl<E: Environment> ReplicaState<E> {
             .change_membership(change, true)
             .await
             .map_err(io::Error::other)?;
-        tracing::info!(?step, "changed the membership of the cluster");
+        match step {
+            Step::AddLearner { id, address } => {
+                tracing::info!(node = id.0, address, "added a node as a learner");
+            }
+            Step::SetVoters(voters) => {
+                let nodes = Vec::from_iter(voters.iter().map(|id| id.0));
+                tracing::info!(?nodes, "changed the voters");
+            }
+            Step::RemoveLearner(id) => tracing::info!(node = id.0, "removed a node"),
+            Step::Propose(_) => {}
+        }
         Ok(true)
     }
 
