@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kalam_engine::Applier;
 use kalam_engine::live::Live;
 use kalam_model::MemberId;
-use kalam_store::cluster_records::{self, Identity};
+use kalam_store::cluster_records::Identity;
 use kalam_store::cold_tier::file_records;
 use kalam_store::system_records::{AT_RISK, AtRisk, EmptyKey};
 use kalam_store::{Store, presence_records, raft_records};
@@ -41,9 +41,10 @@ pub(crate) async fn recover_single<E: Environment>(
     environment: &Arc<E>,
     store: &Store,
 ) -> Result<Option<Recovered>, Error> {
-    let Some(Identity { member, .. }) = Identity::read(&store.snapshot())? else {
+    let Some(identity) = Identity::read(&store.snapshot())? else {
         return Ok(None);
     };
+    let member = identity.member;
     finish_interrupted_install(&**environment, store).await?;
     check_level(store)?;
     let applied = AppliedState::read(&store.snapshot())?.last;
@@ -58,7 +59,7 @@ pub(crate) async fn recover_single<E: Environment>(
     let last = apply_log(environment, store, applied).await?;
     check_level(store)?;
     let mut batch = store.batch();
-    cluster_records::delete_membership(&mut batch)?;
+    identity.delete(&mut batch)?;
     file_records::leave_cluster(&mut batch)?;
     presence_records::delete_all(&mut batch)?;
     raft_records::delete_all(&mut batch)?;

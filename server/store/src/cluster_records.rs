@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::cold_tier::storage_owner::DirectoryId;
 use crate::db::{Reader, Store};
 use crate::error::Error;
-use crate::system_records::{AT_RISK, AtRisk, EmptyKey, MetaKey, Space};
+use crate::system_records::{AT_RISK, AtRisk, EmptyKey, MetaKey, STORAGE_OWNERS, STORAGES, Space};
 use crate::write_batch::Batch;
 
 /// The cluster that this database belongs to.
@@ -61,17 +61,24 @@ impl Identity {
         Ok(())
     }
 
+    /// Deletes the identity and the records of the cluster and its members, which turns the database into a single
+    /// node's.
+    pub fn delete(&self, batch: &mut Batch) -> Result<(), Error> {
+        // A storage that another member created may have no owner here, and a backup must not become its owner.
+        for def in STORAGES.all(batch)? {
+            if STORAGE_OWNERS.get(batch, &def.id)?.is_none() {
+                STORAGE_OWNERS.put(batch, &def.id, &self.directory);
+            }
+        }
+        IDENTITY.delete(batch, &EmptyKey);
+        CLUSTER.delete(batch, &EmptyKey);
+        MEMBERS.delete_under(batch, &EmptyKey)
+    }
+
     /// Returns whether `store` is a copy of the database for which this identity was created.
     pub fn is_copied_to(&self, store: &Store) -> Result<bool, Error> {
         Ok(!self.directory.matches(DirectoryId::of(store)?))
     }
-}
-
-/// Deletes the identity and the records of the cluster and its members, which turns the database into a single node's.
-pub fn delete_membership(batch: &mut Batch) -> Result<(), Error> {
-    IDENTITY.delete(batch, &EmptyKey);
-    CLUSTER.delete(batch, &EmptyKey);
-    MEMBERS.delete_under(batch, &EmptyKey)
 }
 
 impl MetaKey for MemberId {

@@ -9,6 +9,7 @@ mod writers;
 use std::path::Path;
 use std::process::Command;
 
+use kalam_store::{Store, StoreOptions};
 use serde_json::{Value, json};
 
 use crate::harness::{ClusterProcess, eventually, unused_address};
@@ -48,6 +49,11 @@ fn new_node(member: &ClusterProcess) -> ClusterProcess {
 fn copy(from: &Path, to: &Path) {
     let status = Command::new("cp").arg("-a").args([from, to]).status();
     assert!(status.unwrap().success());
+}
+
+/// Opens the database of a stopped node.
+fn open_database(node: &ClusterProcess) -> Store {
+    Store::open(&node.data().join("db"), &StoreOptions::default()).unwrap()
 }
 
 /// Waits until the log contains `text` after the first `start` bytes.

@@ -3,14 +3,14 @@
 use std::fs;
 
 use futures::future::join_all;
+use kalam_store::Sync;
 use kalam_store::cluster_records::CLUSTER;
 use kalam_store::system_records::EmptyKey;
-use kalam_store::{Store, StoreOptions, Sync};
 use serde_json::{Value, json};
 
 use super::{
     CREATE, IDS, address, assert_replicas_agree, assert_start_fails, copy, list_alone, new_node,
-    set, single_node, wait_for_members,
+    open_database, set, single_node, wait_for_members,
 };
 use crate::harness::{
     CLUSTER_SECRET, ClusterProcess, TestCluster, client, eventually, unused_address,
@@ -40,7 +40,11 @@ fn restart_with(node: &mut ClusterProcess, variable: &str, value: &str) {
 #[tokio::test]
 async fn a_cluster_forms_only_when_all_nodes_have_the_same_secret_and_peers() {
     let peers = [(); 3].map(|()| unused_address());
-    let mut nodes = Vec::from_iter(peers.iter().map(|own| ClusterProcess::new(own, &peers, &[])));
+    let mut nodes = Vec::from_iter(
+        peers
+            .iter()
+            .map(|own| ClusterProcess::new(own, &peers, &[])),
+    );
     nodes[0].spawn(&[]);
     nodes[1].spawn(&[]);
     assert_waits(&nodes[0], &format!("cannot reach {}", peers[2])).await;
@@ -50,7 +54,11 @@ async fn a_cluster_forms_only_when_all_nodes_have_the_same_secret_and_peers() {
     assert_waits(&nodes[2], "it has a different cluster.secret").await;
 
     set(&mut nodes[2], "KALAMDB_CLUSTER_SECRET", CLUSTER_SECRET);
-    restart_with(&mut nodes[2], "KALAMDB_CLUSTER_PEERS", &peers[1..].join(","));
+    restart_with(
+        &mut nodes[2],
+        "KALAMDB_CLUSTER_PEERS",
+        &peers[1..].join(","),
+    );
     assert_waits(&nodes[0], "has different cluster.peers").await;
     assert_waits(&nodes[2], "has different cluster.peers").await;
 
@@ -69,7 +77,8 @@ async fn only_a_node_with_data_may_be_listed_alone_and_it_may_not_join() {
 
     let alone = std::mem::take(&mut node.settings);
     node.start().await;
-    node.sql_ok(&format!("{CREATE}; INSERT INTO notes (id) VALUES (1)")).await;
+    node.sql_ok(&format!("{CREATE}; INSERT INTO notes (id) VALUES (1)"))
+        .await;
     node.stop().await;
     node.settings = alone.clone();
     let peers = format!("{},{}", address(&node), unused_address());
@@ -81,13 +90,11 @@ async fn only_a_node_with_data_may_be_listed_alone_and_it_may_not_join() {
     assert_eq!(node.rows(IDS).await, json!([[1]]));
     node.stop().await;
 
-    let store = Store::open(&node.data().join("db"), &StoreOptions::default()).unwrap();
-    let mut batch = store.batch();
+    let mut batch = open_database(&node).batch();
     let mut cluster = CLUSTER.get(&batch, &EmptyKey).unwrap().unwrap();
     cluster.level += 1;
     CLUSTER.put(&mut batch, &EmptyKey, &cluster);
     batch.commit(Sync::Yes).unwrap();
-    drop(store);
     assert_start_fails(&mut node, &[], "upgrade this node").await;
     assert_start_fails(&mut node, &["--recover-single"], "upgrade this node").await;
 }
@@ -103,10 +110,26 @@ async fn a_member_starts_only_with_its_own_directory_and_settings() {
     node.settings.clear();
     assert_start_fails(&mut node, &[], "belongs to node 3 of a cluster").await;
     for (variable, value, message) in [
-        ("KALAMDB_CLUSTER_ADDRESS", unused_address().as_str(), "restore the address"),
-        ("KALAMDB_JWT_SECRET", OTHER_SECRET, "all nodes need the same value"),
-        ("KALAMDB_STORAGE_KEY", OTHER_SECRET, "all nodes need the same value"),
-        ("KALAMDB_DURABILITY", "relaxed", "must be `sync` in a cluster"),
+        (
+            "KALAMDB_CLUSTER_ADDRESS",
+            unused_address().as_str(),
+            "restore the address",
+        ),
+        (
+            "KALAMDB_JWT_SECRET",
+            OTHER_SECRET,
+            "all nodes need the same value",
+        ),
+        (
+            "KALAMDB_STORAGE_KEY",
+            OTHER_SECRET,
+            "all nodes need the same value",
+        ),
+        (
+            "KALAMDB_DURABILITY",
+            "relaxed",
+            "must be `sync` in a cluster",
+        ),
         ("KALAMDB_CLUSTER_PEERS", "", "cluster.peers"),
     ] {
         node.settings = settings.clone();

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use futures::future::join_all;
 use kalam_store::system_records::{AT_RISK, AtRisk, EmptyKey};
-use kalam_store::{Family, Reader as _, Store, StoreOptions, Sync};
+use kalam_store::{Family, Reader as _, Sync};
 use serde_json::json;
 
 use super::writers::Writers;
 use super::{
-    CREATE, IDS, address, assert_start_fails, list_alone, recover_single, set, single_node,
-    wait_for_log, wait_for_members,
+    CREATE, IDS, address, assert_start_fails, list_alone, open_database, recover_single, set,
+    single_node, wait_for_log, wait_for_members,
 };
 use crate::harness::{ClusterProcess, TestCluster};
 use crate::ws::test_client::Client;
@@ -53,10 +53,6 @@ fn find_marker(node: &ClusterProcess) -> (PathBuf, Vec<u8>, usize) {
     .unwrap()
 }
 
-fn open_database(node: &ClusterProcess) -> Store {
-    Store::open(&node.data().join("db"), &StoreOptions::default()).unwrap()
-}
-
 async fn connect(node: &ClusterProcess) -> Client {
     let features = "?serialization=json&compression=none&features=resync,seq";
     let mut client = Client::connect(&node.url(), features, Some(&node.session().token)).await;
@@ -81,7 +77,7 @@ async fn i12_the_survivor_of_two_wiped_disks_becomes_a_new_cluster() {
     cluster.nodes.iter_mut().for_each(|node| node.spawn(&[]));
     wait_for_log(&cluster[0], starts[0], &unreachable).await;
     survivor.spawn(&[]);
-    wait_for_log(&cluster[0], starts[0], "cannot join the cluster").await;
+    wait_for_log(&cluster[0], starts[0], "cannot reach a majority").await;
     survivor.stop().await;
 
     let settings = survivor.settings.clone();
@@ -90,7 +86,13 @@ async fn i12_the_survivor_of_two_wiped_disks_becomes_a_new_cluster() {
     let own = address(&survivor);
     set(&mut survivor, "KALAMDB_CLUSTER_PEERS", &own);
     survivor.start().await;
-    join_all(cluster.nodes.iter_mut().map(ClusterProcess::wait_until_ready)).await;
+    join_all(
+        cluster
+            .nodes
+            .iter_mut()
+            .map(ClusterProcess::wait_until_ready),
+    )
+    .await;
     wait_for_members(&survivor, 3, 0).await;
     for (node, start) in cluster.nodes.iter().zip(starts) {
         writers.assert_stored_on(node).await;
@@ -146,7 +148,12 @@ async fn i12_a_member_with_a_damaged_log_must_rejoin_or_leave_its_cluster() {
     fs::remove_dir_all(node.data().join("storage")).unwrap();
 
     for _ in ["with cluster settings", "without them"] {
-        assert_start_fails(&mut node, &[], "rejoins its cluster with an empty directory").await;
+        assert_start_fails(
+            &mut node,
+            &[],
+            "rejoins its cluster with an empty directory",
+        )
+        .await;
         assert_start_fails(&mut node, &["--recover"], "forget writes").await;
         node.settings.clear();
     }

@@ -2,10 +2,13 @@
 //!
 //! `KALAM_SNAPSHOT_ROWS=1000000` runs the long form.
 
+use kalam_store::cold_tier::storage_owner;
 use serde_json::json;
 
 use super::writers::Writers;
-use super::{CREATE, assert_replicas_agree, copy, recover_single, single_node, wait_for_log};
+use super::{
+    CREATE, assert_replicas_agree, copy, open_database, recover_single, single_node, wait_for_log,
+};
 use crate::harness::{ClusterProcess, TestCluster};
 
 const ROWS_PER_STATEMENT: u32 = 10_000;
@@ -21,7 +24,8 @@ async fn insert_rows(node: &ClusterProcess, rows: u32) {
     let length = (BYTES_MIN / rows).max(100);
     for first in (1..=rows).step_by(ROWS_PER_STATEMENT as usize) {
         let last = rows.min(first + ROWS_PER_STATEMENT - 1);
-        let values = format!("SELECT value, repeat('x', {length}) FROM generate_series({first}, {last})");
+        let values =
+            format!("SELECT value, repeat('x', {length}) FROM generate_series({first}, {last})");
         node.sql_ok(&format!("INSERT INTO notes {values}")).await;
     }
 }
@@ -43,6 +47,8 @@ async fn i12_a_node_returns_through_a_snapshot_although_it_is_killed_while_insta
 
     let rows = missed_rows();
     cluster[0].sql_ok("DELETE FROM notes WHERE id = 0").await;
+    let storage = "CREATE STORAGE disk TYPE 'filesystem' PATH '/proc/self/cwd/disk'";
+    cluster[0].sql_ok(storage).await;
     insert_rows(&cluster[0], rows).await;
     let mut writers = Writers::default();
     cluster.nodes.iter().for_each(|node| writers.add(node));
@@ -65,4 +71,7 @@ async fn i12_a_node_returns_through_a_snapshot_although_it_is_killed_while_insta
     recover_single(&mut backup).await;
     backup.start().await;
     assert_has_rows(&backup, rows).await;
+    backup.kill();
+    // The backup must not write to storages that the cluster still uses.
+    assert!(storage_owner::is_copy(&open_database(&backup), "disk").unwrap());
 }
