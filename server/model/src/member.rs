@@ -94,13 +94,12 @@ pub enum MemberCommand {
         address: String,
         api_address: String,
     },
-    /// Adds a node with an empty data directory. It replaces any member that joined from the same address. Idempotent
-    /// for one `token`. Rejected as stale if `level` is below the cluster's.
-    Join {
-        address: String,
-        api_address: String,
-        level: u32,
-        token: u64,
+    /// Adds a node with an empty data directory. Idempotent for one `token`. Rejected as stale if `level` is below the
+    /// cluster's.
+    Join { address: String, api_address: String, level: u32, token: u64,
+        /// The member that the sender knows at `address`. The command is rejected if another member has joined from
+        /// there, so that a delayed command cannot replace the successor of its own node.
+        replaces: Option<MemberId>,
     },
     /// Records the values that a member has after a restart. Rejected as stale if `level` is below the cluster's.
     Update {

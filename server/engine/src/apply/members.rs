@@ -42,8 +42,7 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
             address,
             api_address,
             level,
-            token,
-        } => {
+            token, replaces, } => {
             let (id, state) = (next_id(&members)?, MemberState::Joined { token });
             join(
                 &members,
@@ -52,11 +51,7 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
                     address,
                     api_address,
                     level,
-                    state,
-                },
-            )
-        }
-        MemberCommand::Update {
+                    state, }, replaces, )? } MemberCommand::Update {
             id,
             api_address,
             level,
@@ -122,21 +117,24 @@ fn expect(members: &[Member], new: Member) -> Result<Vec<Member>, Rejection> {
 }
 
 /// Returns the records that a join changes.
-fn join(members: &[Member], new: Member) -> Vec<Member> {
+fn join(members: &[Member], new: Member, replaces: Option<MemberId>) -> Result<Vec<Member>, Rejection> {
     match at_address(members, &new.address) {
-        None => vec![new],
-        Some(existing) if existing.state == new.state => Vec::new(),
-        Some(existing) if existing.state == MemberState::Expected => vec![Member {
+        None => Ok(vec![new]),
+        Some(existing) if existing.state == new.state => Ok(Vec::new()),
+        Some(existing) if existing.state == MemberState::Expected => Ok(vec![Member {
             id: existing.id,
             ..new
-        }],
-        Some(existing) => vec![
-            Member {
+        }]),
+        Some(existing) if Some(existing.id) == replaces => {
+            let left = Member {
                 state: MemberState::Left,
                 ..existing.clone()
-            },
-            new,
-        ],
+            };
+            Ok(vec![left, new])
+        }
+        Some(existing) => Err(Rejection::Exists {
+            name: existing.id.to_string(),
+        }),
     }
 }
 

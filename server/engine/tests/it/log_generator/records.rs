@@ -171,7 +171,7 @@ impl LogGenerator {
                 address,
                 api_address,
                 level: 1,
-                token: self.random.below(9),
+                token: self.random.below(9), replaces: Some(id),
             },
             3 => MemberCommand::Update {
                 id,
