@@ -96,7 +96,11 @@ pub enum MemberCommand {
     },
     /// Adds a node with an empty data directory. Idempotent for one `token`. Rejected as stale if `level` is below the
     /// cluster's.
-    Join { address: String, api_address: String, level: u32, token: u64,
+    Join {
+        address: String,
+        api_address: String,
+        level: u32,
+        token: u64,
         /// The member that the sender knows at `address`. The command is rejected if another member has joined from
         /// there, so that a delayed command cannot replace the successor of its own node.
         replaces: Option<MemberId>,

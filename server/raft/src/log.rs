@@ -243,3 +243,28 @@ impl<E: Environment> RaftLogStorage<E::Types> for Log<E> {
         self.write(Change::Purge(log_id)).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Payload;
+
+    #[test]
+    fn i11_a_stored_entry_keeps_its_format() {
+        let entry = Entry {
+            log_id: Position {
+                term: 2,
+                leader: 3,
+                index: 4,
+            }
+            .into(),
+            payload: Payload::Blank,
+        };
+        let stored = StoredEntry {
+            stored_ms: 5,
+            total_bytes: 6,
+            entry: (&entry).into(),
+        };
+        records::tests::check(stored, b"\x93\x05\x06\x92\x93\x02\x03\x04\xa5Blank");
+    }
+}

@@ -327,3 +327,6 @@ impl AppliedState {
         })
     }
 }
+
+#[cfg(test)]
+pub(crate) mod tests;

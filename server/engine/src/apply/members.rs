@@ -42,7 +42,9 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
             address,
             api_address,
             level,
-            token, replaces, } => {
+            token,
+            replaces,
+        } => {
             let (id, state) = (next_id(&members)?, MemberState::Joined { token });
             join(
                 &members,
@@ -51,7 +53,12 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
                     address,
                     api_address,
                     level,
-                    state, }, replaces, )? } MemberCommand::Update {
+                    state,
+                },
+                replaces,
+            )?
+        }
+        MemberCommand::Update {
             id,
             api_address,
             level,
@@ -117,7 +124,11 @@ fn expect(members: &[Member], new: Member) -> Result<Vec<Member>, Rejection> {
 }
 
 /// Returns the records that a join changes.
-fn join(members: &[Member], new: Member, replaces: Option<MemberId>) -> Result<Vec<Member>, Rejection> {
+fn join(
+    members: &[Member],
+    new: Member,
+    replaces: Option<MemberId>,
+) -> Result<Vec<Member>, Rejection> {
     match at_address(members, &new.address) {
         None => Ok(vec![new]),
         Some(existing) if existing.state == new.state => Ok(Vec::new()),

@@ -16,13 +16,18 @@ fn expect(id: u32, address: &str) -> MemberCommand {
     }
 }
 
-fn join(address: &str, token: u64) -> MemberCommand { replace(None, address, token) }
+fn join(address: &str, token: u64) -> MemberCommand {
+    replace(None, address, token)
+}
 
 fn replace(id: Option<u32>, address: &str, token: u64) -> MemberCommand {
     MemberCommand::Join {
         address: address.to_owned(),
         api_address: String::new(),
-        level: 1, token, replaces: id.map(MemberId) }
+        level: 1,
+        token,
+        replaces: id.map(MemberId),
+    }
 }
 
 fn update(id: u32, level: u32) -> MemberCommand {
@@ -85,9 +90,19 @@ fn a_new_process_at_the_address_of_a_member_replaces_the_member() {
 
 #[test]
 fn a_delayed_join_does_not_replace_the_successor_of_its_node() {
-    let commands = [join("b", 2), replace(Some(2), "b", 4), replace(Some(2), "b", 3)];
-    let exists = Rejection::Exists { name: "3".to_owned() };
-    check(&commands, &[exists], "1 a joined, 2 b left, 3 b joined, level 1");
+    let commands = [
+        join("b", 2),
+        replace(Some(2), "b", 4),
+        replace(Some(2), "b", 3),
+    ];
+    let exists = Rejection::Exists {
+        name: "3".to_owned(),
+    };
+    check(
+        &commands,
+        &[exists],
+        "1 a joined, 2 b left, 3 b joined, level 1",
+    );
 }
 
 #[test]

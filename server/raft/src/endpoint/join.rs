@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::{
-    ApplyResult, ClusterId, Command, MemberCommand, MemberId, MemberState, MetaCommand, Rejection, };
+    ApplyResult, ClusterId, Command, MemberCommand, MemberId, MemberState, MetaCommand, Rejection,
+};
 use kalam_store::cluster_records::{Identity, MEMBERS};
 
 use super::Endpoint;
@@ -63,8 +64,12 @@ impl<E: Environment> Endpoint<E> {
             .zip(self.replica.get())
             .ok_or(Refusal::Starting)?;
         // Read before the probe, so that the member is older than the process that responds.
-        let members = MEMBERS.all(&self.store.snapshot()).map_err(Refusal::failed)?;
-        let replaced = members.iter().find(|member| member.is_joined() && member.address == address);
+        let members = MEMBERS
+            .all(&self.store.snapshot())
+            .map_err(Refusal::failed)?;
+        let replaced = members
+            .iter()
+            .find(|member| member.is_joined() && member.address == address);
         let replaces = replaced.map(|member| member.id);
         // A join replaces the member at that address, so a wrong `cluster.address` must not get this far.
         match self.probe(&address).await {
@@ -87,13 +92,26 @@ impl<E: Environment> Endpoint<E> {
             address,
             api_address,
             level,
-            token, replaces, }));
-        match replica.state().propose(command).await.map_err(Refusal::failed)? {
+            token,
+            replaces,
+        }));
+        match replica
+            .state()
+            .propose(command)
+            .await
+            .map_err(Refusal::failed)?
+        {
             ApplyResult::Done => {}
             ApplyResult::Rejected(Rejection::Stale) => {
-                return Err(Refusal::failed("the cluster needs a newer release of KalamDB"));
+                return Err(Refusal::failed(
+                    "the cluster needs a newer release of KalamDB",
+                ));
             }
-            _ => return Err(Refusal::failed("another node has just joined from this address")),
+            _ => {
+                return Err(Refusal::failed(
+                    "another node has just joined from this address",
+                ));
+            }
         }
         let members = MEMBERS
             .all(&self.store.snapshot())

@@ -171,7 +171,8 @@ impl LogGenerator {
                 address,
                 api_address,
                 level: 1,
-                token: self.random.below(9), replaces: Some(id),
+                token: self.random.below(9),
+                replaces: Some(id),
             },
             3 => MemberCommand::Update {
                 id,

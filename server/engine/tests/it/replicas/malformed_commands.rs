@@ -117,8 +117,16 @@ fn fuzz(generator: &mut LogGenerator) {
     while generator.log.len() < COMMANDS {
         let command = generator.next_command();
         // Writes are frequent, and the other commands need the rows that they produce.
-        let one_in = if matches!(command, Command::Write(_)) { 4 } else { 2 };
-        let attempts = if generator.random.below(one_in) == 0 { 8 } else { 0 };
+        let one_in = if matches!(command, Command::Write(_)) {
+            4
+        } else {
+            2
+        };
+        let attempts = if generator.random.below(one_in) == 0 {
+            8
+        } else {
+            0
+        };
         let damaged = (0..attempts).find_map(|_| damage(&command, &mut generator.random));
         generator.apply(damaged.unwrap_or(command));
     }

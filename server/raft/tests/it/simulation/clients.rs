@@ -149,7 +149,13 @@ impl Client {
     ///
     /// A logout does not wait for a member that has just been removed. That member can neither read nor write.
     async fn authenticate(&self) {
-        if self.world.hosts_with(Duty::Leaving).contains(&self.node.process.host) { return; }
+        if self
+            .world
+            .hosts_with(Duty::Leaving)
+            .contains(&self.node.process.host)
+        {
+            return;
+        }
         let Some(id) = self.world.history.lock().revoked_sessions.last().cloned() else {
             return;
         };

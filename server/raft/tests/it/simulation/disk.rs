@@ -60,8 +60,12 @@ impl Disk {
     /// Keeps the synced commits and a random prefix of the others.
     pub fn lose_power(&self) {
         let mut state = self.state.lock();
-        let kept_max = if random::one_in(2) { 0 } else { state.unsynced.len() };
- let kept = random::below(kept_max as u64 + 1) as usize;
+        let kept_max = if random::one_in(2) {
+            0
+        } else {
+            state.unsynced.len()
+        };
+        let kept = random::below(kept_max as u64 + 1) as usize;
         for (_, undo) in std::mem::take(&mut state.unsynced)
             .into_iter()
             .skip(kept)

@@ -63,7 +63,7 @@ enum Crash {
 
 impl World {
     /// Starts a fault. Half of the faults hit the leader.
- pub fn start_fault(self: &Arc<Self>, fault: Fault) {
+    pub fn start_fault(self: &Arc<Self>, fault: Fault) {
         let leader = self
             .nodes()
             .into_iter()
@@ -79,14 +79,14 @@ impl World {
             Fault::CrashAfterCommit => self.crash_after_commits(host, random::below(8)),
             Fault::Pause => self.pause(host),
             Fault::Partition => self.partition(host, self.fault_end()),
- Fault::PartitionWithPurge => {
-    let (world, end) = (Arc::clone(self), self.fault_end());
-    self.partition(host, end);
-    runtime::spawn(async move {
-        sleep((end - now()) * 3 / 4).await;
-        world.purge_logs();
-    });
- }
+            Fault::PartitionWithPurge => {
+                let (world, end) = (Arc::clone(self), self.fault_end());
+                self.partition(host, end);
+                runtime::spawn(async move {
+                    sleep((end - now()) * 3 / 4).await;
+                    world.purge_logs();
+                });
+            }
             Fault::ConnectionReset => {
                 tracing::info!("resetting the connections of host{host}");
                 self.network.reset_connections(host);
@@ -179,7 +179,7 @@ impl World {
         } else {
             host
         };
-        let (direction, is_partial) = ( random::below(4), random::one_in(4));
+        let (direction, is_partial) = (random::below(4), random::one_in(4));
         let mut links = Vec::new();
         for other in (0..HOSTS).filter(|other| ![host, second].contains(other)) {
             if is_partial && random::one_in(2) {

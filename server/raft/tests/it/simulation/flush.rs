@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use kalam_engine::PinSnapshots;
-use kalam_engine::cluster::{BoxFuture, Call, PrepareVoters, Target, Term};
+use kalam_engine::cluster::{BoxFuture, Call as _, PrepareVoters, Target, Term};
+use kalam_engine::{JobResult, PinSnapshots};
 use kalam_model::{
     ApplyResult, Command, MemberId, PendingSegment, Segment, SeqId, SeqRange, SliceDirectory,
     StorageLocation, versioned_msgpack,
@@ -18,38 +18,14 @@ use super::{Bug, random, tables};
 
 const COPY_FILES: &str = "copy_files";
 
-/// Makes the node accept copies of files, and flush whenever it leads until the faults have ended.
-pub fn start(world: &Arc<World>, node: &Node) {
-    let (shared, member) = (Arc::clone(world), node.cluster().member());
-    let copy_file =
-        move |_: MemberId, name: Vec<u8>| -> BoxFuture<'static, Result<Vec<u8>, String>> {
-            let name = SeqId(u64::from_be_bytes(name.try_into().unwrap()));
-            shared
-                .history
-                .lock()
-                .files
-                .entry(name)
-                .or_default()
-                .copies
-                .insert(member);
-            Box::pin(async { Ok(Vec::new()) })
-        };
-    node.cluster().serve_encoded(COPY_FILE, Arc::new(copy_file));
-    // The model checks a file only against the voters at the time of its flush, so it lets every change of voters pass.
-    let prepare_voters = |_: MemberId, _: Vec<u8>| -> BoxFuture<'static, Result<Vec<u8>, String>> {
-        Box::pin(async { Ok(versioned_msgpack::encode(&Ok::<(), String>(()))) })
-    };
-    node.cluster()
-        .serve_encoded(PrepareVoters::NAME, Arc::new(prepare_voters));
-    let world = Arc::clone(world);
-    drop(node.run(|node| async move {
-        while world.faults_end.lock().is_some() {
-            sleep(random::duration(1_500)).await;
-            if let Some(term) = node.proposer.leading_term() {
-                flush(&world, &node, term).await;
-            }
-        }
-    }));
+type Handling = BoxFuture<'static, Result<Vec<u8>, String>>;
+
+/// The cold tier of one node.
+struct ColdTier {
+    world: Arc<World>,
+    node: Node,
+    /// Held during a flush and while new voters are prepared, because one thread does both.
+    turn: tokio::sync::Mutex<()>,
 }
 
 /// Serves the cold tier's calls on the node, and flushes whenever the node leads, until the faults have ended.
@@ -62,10 +38,15 @@ pub fn start(world: &Arc<World>, node: &Node) {
     let (world, member) = (Arc::clone(world), node.cluster().member());
     let store_files = move |_: MemberId, request: Vec<u8>| -> Handling {
         let names: Vec<SeqId> = versioned_msgpack::decode(&request).unwrap();
-        world.history.lock().files.extend(names.into_iter().map(|name| (name, member)));
+        world
+            .history
+            .lock()
+            .files
+            .extend(names.into_iter().map(|name| (name, member)));
         Box::pin(async { Ok(Vec::new()) })
     };
-    node.cluster().serve_encoded(COPY_FILES, Arc::new(store_files));
+    node.cluster()
+        .serve_encoded(COPY_FILES, Arc::new(store_files));
     let preparing = Arc::clone(&tier);
     let prepare_voters = move |_: MemberId, request: Vec<u8>| -> Handling {
         let PrepareVoters { voters } = versioned_msgpack::decode(&request).unwrap();
@@ -75,7 +56,8 @@ pub fn start(world: &Arc<World>, node: &Node) {
             Ok(versioned_msgpack::encode(&response))
         })
     };
-    node.cluster().serve_encoded(PrepareVoters::NAME, Arc::new(prepare_voters));
+    node.cluster()
+        .serve_encoded(PrepareVoters::NAME, Arc::new(prepare_voters));
     node.process.spawn(async move {
         while tier.world.faults_end.lock().is_some() {
             sleep(random::duration(1_500)).await;
@@ -88,11 +70,17 @@ impl ColdTier {
     async fn flush(&self) -> Option<()> {
         let _turn = self.turn.lock().await;
         let term = self.node.proposer.leading_term()?;
-        let (ApplyResult::Begun(pending), snapshot) = self.propose(term, begin_segment(&self.node)).await? else {
+        let (ApplyResult::Begun(pending), snapshot) =
+            self.propose(term, begin_segment(&self.node)).await?
+        else {
             return None;
         };
         let (name, pinned) = (pending.name, tables::last_seq(&snapshot.unwrap()));
-        check!(Durability, pinned == name, "segment {name} is written from the rows at {pinned}");
+        check!(
+            Durability,
+            pinned == name,
+            "segment {name} is written from the rows at {pinned}"
+        );
         let voter_sets = match self.world.bug {
             Some(Bug::SegmentWithOneCopy) => vec![BTreeSet::from([self.node.cluster().member()])],
             _ => self.node.cluster().voter_sets(),
@@ -110,20 +98,26 @@ impl ColdTier {
         let _turn = self.turn.lock().await;
         let (table, scope) = (tables::ARCHIVE, tables::scope());
         let term = self.node.proposer.leading_term()?;
-        self.propose(term, Command::AbandonSegment { table, scope }).await?;
+        self.propose(term, Command::AbandonSegment { table, scope })
+            .await?;
         let segments = tables::segments(&self.node.store.snapshot());
         let names = Vec::from_iter(segments.iter().map(|segment| segment.name));
         self.copy_to_majority(voters, names).await
     }
 
     async fn propose(&self, term: Term, command: Command) -> Option<JobResult> {
-        let proposing = self.node.proposer.propose_as_leader(term, vec![command], PinSnapshots::Yes);
+        let proposing =
+            self.node
+                .proposer
+                .propose_as_leader(term, vec![command], PinSnapshots::Yes);
         proposing.await.ok()?.pop()
     }
 
     async fn copy_to_majority(&self, voters: &BTreeSet<MemberId>, names: Vec<SeqId>) -> Option<()> {
         let (cluster, request) = (self.node.cluster(), versioned_msgpack::encode(&names));
-        let copy_to = |voter: MemberId| cluster.call_encoded(Target::Member(voter), COPY_FILES, request.clone());
+        let copy_to = |voter: MemberId| {
+            cluster.call_encoded(Target::Member(voter), COPY_FILES, request.clone())
+        };
         let calls = Vec::from_iter(voters.iter().copied().map(copy_to));
         let copies = join_all(calls).await.iter().flatten().count();
         (copies > voters.len() / 2).then_some(())
@@ -139,7 +133,11 @@ fn begin_segment(node: &Node) -> Command {
         folder: "archive".to_owned(),
     };
     Command::BeginSegment {
-        folder: SliceDirectory { table, scope, place },
+        folder: SliceDirectory {
+            table,
+            scope,
+            place,
+        },
         seqs: SeqRange::new(first, tables::last_seq(&snapshot)),
     }
 }

@@ -18,7 +18,7 @@ pub struct History {
     /// The sessions whose revocation was acknowledged, oldest first.
     pub revoked_sessions: Vec<String>,
     /// The name of each segment file, with each member that has stored it.
- pub files: BTreeSet<(SeqId, MemberId)>,
+    pub files: BTreeSet<(SeqId, MemberId)>,
     /// The first host that has reached each applied index, and the checksum of its replicated keys.
     replicas: BTreeMap<u64, (usize, u64)>,
 }
@@ -66,8 +66,15 @@ impl History {
         }
         for segment in tables::segments(&store.snapshot()) {
             let name = segment.name;
-            let copies = voters.iter().filter(|voter| self.files.contains(&(name, **voter))).count();
-            check!(Durability, copies > voters.len() / 2, "{copies} of the voters {voters:?} have segment {name}");
+            let copies = voters
+                .iter()
+                .filter(|voter| self.files.contains(&(name, **voter)))
+                .count();
+            check!(
+                Durability,
+                copies > voters.len() / 2,
+                "{copies} of the voters {voters:?} have segment {name}"
+            );
         }
     }
 }

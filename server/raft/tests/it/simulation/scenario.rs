@@ -63,10 +63,19 @@ impl Simulator {
         executor.take_trace()
     }
 
-    fn run_on(&self, executor: &mut SimRuntime, seed: u64, bug: Option<Bug>, stopping: &[Check]) -> Report {
+    fn run_on(
+        &self,
+        executor: &mut SimRuntime,
+        seed: u64,
+        bug: Option<Bug>,
+        stopping: &[Check],
+    ) -> Report {
         random::set_seed(seed);
         let world = Arc::new(World::new(&self.stores, bug));
-        let must_stop = || stopping.iter().copied().any(report::is_violated) || report::is_violated(Check::NoFailure);
+        let must_stop = || {
+            stopping.iter().copied().any(report::is_violated)
+                || report::is_violated(Check::NoFailure)
+        };
         let running = async {
             tokio::select! {
                 biased;
@@ -119,7 +128,10 @@ async fn simulate(world: &Arc<World>) {
         "the databases differ at the end"
     );
     let voters = nodes[0].cluster().status().voters;
- world.history.lock().check_database(&nodes[0].store, &voters);
+    world
+        .history
+        .lock()
+        .check_database(&nodes[0].store, &voters);
 }
 
 async fn send_requests_under_faults(world: &Arc<World>) {

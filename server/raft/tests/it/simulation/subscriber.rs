@@ -159,7 +159,9 @@ impl Subscriber {
         };
         if !self.is_loading {
             let old_row = change.old_values.iter().flatten().next();
-            let old_seq = change.old_seq.or_else(|| old_row.map(|old| SeqId(number(old, "_seq"))));
+            let old_seq = change
+                .old_seq
+                .or_else(|| old_row.map(|old| SeqId(number(old, "_seq"))));
             check!(
                 Subscribers,
                 replaced == old_seq,

@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use futures::FutureExt as _;
 use kalam_engine::Applier;
 use kalam_model::{
-    ColumnDef, ColumnId, Command, DataType, GroupId, MetaCommand, Mutation, Namespace, Row, Scope, Segment, SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite,
+    ColumnDef, ColumnId, Command, DataType, GroupId, MetaCommand, Mutation, Namespace, Row, Scope,
+    Segment, SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite,
     Timestamp, UserId, Value, WriteCommand,
 };
 use kalam_store::system_records::LAST_SEQ;
-use kalam_store::{Batch, Direction, Slice, SliceReader, Snapshot, Store, cold_tier, hot_tier, key_encoding};
+use kalam_store::{
+    Batch, Direction, Slice, SliceReader, Snapshot, Store, cold_tier, hot_tier, key_encoding,
+};
 
 /// 2026-01-01T00:00:00Z.
 pub const START: Timestamp = Timestamp::from_unix_ms(1_767_225_600_000);

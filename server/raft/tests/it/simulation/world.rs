@@ -199,8 +199,10 @@ impl World {
         if let Some(process) = process {
             process.set_status(Status::Killed);
         }
-        if let Some(node) = node { node.proposer.close(); }
- self.network.close_port(host);
+        if let Some(node) = node {
+            node.proposer.close();
+        }
+        self.network.close_port(host);
         self.hosts[host].disk.store.unfreeze();
     }
 

@@ -1,0 +1,95 @@
+//! Pins what `apply` does at cluster level 1. During a rolling upgrade two releases apply the same log, so they must
+//! produce the same bytes. If a test here fails after level 1 was released, make the change depend on a new level.
+//!
+//! `KALAMDB_RECORD_LEVEL=1` records a new log and its checksums.
+
+use std::fs;
+use std::path::PathBuf;
+
+use kalam_model::topic::TopicDef;
+use kalam_model::{ApiKey, Command, QueryList};
+use kalam_store::{hot_tier, index, key_encoding};
+use sha2::{Digest as _, Sha256};
+
+use super::replicated_bytes;
+use crate::log_generator::LogGenerator;
+use crate::support::Fixture;
+
+const COMMANDS: usize = 600;
+
+/// The number of commands between two checksums. Later commands delete much of what earlier ones wrote.
+const COMMANDS_PER_CHECKSUM: usize = 25;
+
+fn path(name: &str) -> PathBuf {
+    let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap());
+    package.join("tests/fixtures/level_1").join(name)
+}
+
+/// Applies a log in which each encoded command follows its length. Returns one line per checksum.
+fn checksums(mut log: &[u8]) -> String {
+    let (mut fixture, mut lines, mut count) = (Fixture::of_cluster(), String::new(), 0);
+    while let Some((length, rest)) = log.split_first_chunk::<4>() {
+        let encoded;
+        (encoded, log) = rest.split_at(u32::from_be_bytes(*length) as usize);
+        let command = Command::decode(encoded).unwrap();
+        assert!(
+            command.encode() == encoded,
+            "the encoding has changed: {command:?}"
+        );
+        fixture.commit_with_follow_ups([command]);
+        count += 1;
+        if count % COMMANDS_PER_CHECKSUM == 0 {
+            let digest = Sha256::digest(replicated_bytes(&fixture.store).concat());
+            let checksum = u64::from_be_bytes(digest[..8].try_into().unwrap());
+            lines += &format!("{count} {checksum:016x}\n");
+        }
+    }
+    assert_eq!(count, COMMANDS);
+    lines
+}
+
+fn record() {
+    let mut log = Vec::new();
+    for command in LogGenerator::new(1, Fixture::of_cluster()).generate(COMMANDS) {
+        let encoded = command.encode();
+        log.extend((encoded.len() as u32).to_be_bytes());
+        log.extend(encoded);
+    }
+    fs::create_dir_all(path("")).unwrap();
+    fs::write(path("checksums.txt"), checksums(&log)).unwrap();
+    fs::write(path("commands.bin"), log).unwrap();
+}
+
+#[test]
+fn i11_the_recorded_log_produces_the_recorded_state() {
+    if std::env::var_os("KALAMDB_RECORD_LEVEL").is_some_and(|level| level == "1") {
+        record();
+    }
+    let expected = fs::read_to_string(path("checksums.txt")).unwrap();
+    assert_eq!(
+        checksums(&fs::read(path("commands.bin")).unwrap()),
+        expected
+    );
+}
+
+/// The recorded log is too small to reach these limits.
+#[test]
+fn i11_the_limits_of_apply_are_unchanged() {
+    let limits = [
+        (hot_tier::PURGE_KEYS_MAX, 10_000),
+        (key_encoding::KEY_BYTES_MAX, 4 << 10),
+        (index::VALUES_BYTES_MAX, 4 << 10),
+        (TopicDef::SOURCES_MAX, 256),
+        (TopicDef::SOURCES_OF_TABLE_MAX, 64),
+        (TopicDef::GROUPS_MAX, 256),
+        (TopicDef::MESSAGE_BYTES_MAX, 16 << 20),
+        (TopicDef::COMMAND_BYTES_MAX, 128 << 20),
+        (ApiKey::COUNT_MAX, 1_000),
+        (QueryList::ENTRIES_MAX, 200),
+        (QueryList::BYTES_MAX, 1 << 20),
+    ];
+    assert_eq!(
+        limits.map(|(limit, _)| limit),
+        limits.map(|(_, pinned)| pinned)
+    );
+}
