@@ -83,6 +83,11 @@ impl Error {
                     "check that the server is running, or use `--url` to connect to another one"
                         .to_owned()
                 }
+                kalam_link::Error::SignIn { status: 503, .. } => {
+                    "the credentials were not rejected: try again later, or pass an API key with `--token`, which \
+                     needs no sign-in"
+                        .to_owned()
+                }
                 kalam_link::Error::SignIn { .. } => {
                     "check `--user` and `--password`, or save a login with `kalam login`".to_owned()
                 }
