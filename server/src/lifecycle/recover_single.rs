@@ -36,7 +36,11 @@ pub fn recover_single(config: &Config, if_damaged: IfDamaged) -> Result<(), Erro
     }
     let store = open_database(&config)?;
     match block_on(Host::recover_single(&store))? {
-        Some(Recovered { member, last_term, last_index }) => tracing::warn!(
+        Some(Recovered {
+            member,
+            last_term,
+            last_index,
+        }) => tracing::warn!(
             node = member.0,
             last_term,
             last_index,

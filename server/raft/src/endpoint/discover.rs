@@ -182,7 +182,10 @@ impl<E: Environment> Endpoint<E> {
                 Ok(NodeKind::Member { cluster, .. }) if cluster != identity.cluster => {
                     // A running member without a leader asks every few seconds, so only its start logs this.
                     if self.replica.get().is_none() {
-                        tracing::warn!(address, "a node in cluster.peers belongs to another cluster");
+                        tracing::warn!(
+                            address,
+                            "a node in cluster.peers belongs to another cluster"
+                        );
                     }
                 }
                 Ok(NodeKind::Member {

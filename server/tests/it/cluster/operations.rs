@@ -4,6 +4,7 @@ mod membership;
 mod mistakes;
 mod recovery;
 mod snapshots;
+mod storage_format;
 mod writers;
 
 use std::path::Path;
@@ -58,7 +59,10 @@ fn open_database(node: &ClusterProcess) -> Store {
 
 /// Waits until the log contains `text` after the first `start` bytes.
 async fn wait_for_log(node: &ClusterProcess, start: usize, text: &str) {
-    eventually(text, async || node.log()[start..].contains(text).then_some(())).await;
+    eventually(text, async || {
+        node.log()[start..].contains(text).then_some(())
+    })
+    .await;
 }
 
 /// Starts a node that must exit with an error that contains `message`.
@@ -68,7 +72,9 @@ async fn assert_start_fails(node: &mut ClusterProcess, arguments: &[&str], messa
     assert_eq!(node.wait_for_exit().await.code(), Some(1), "{message}");
     let error = eventually("the error", async || {
         let log = node.log();
-        let line = log[start..].lines().find(|line| line.starts_with("error: "));
+        let line = log[start..]
+            .lines()
+            .find(|line| line.starts_with("error: "));
         line.map(str::to_owned)
     })
     .await;

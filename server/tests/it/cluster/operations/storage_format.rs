@@ -1,0 +1,84 @@
+//! Opens `tests/fixtures/format-6.tar.gz`, the data directory of a cluster member. `content-6.sql` describes it.
+
+use std::process::Command;
+
+use kalam_store::cluster_records::{Identity, MEMBERS};
+use kalam_store::{Family, Reader as _, Sync};
+use serde_json::{Value, json};
+
+use super::{assert_start_fails, open_database, recover_single, set, single_node};
+use crate::harness::{CLUSTER_SECRET, ClusterProcess, eventually, unused_address};
+use crate::package_dir;
+
+fn unpack(node: &ClusterProcess) {
+    std::fs::create_dir(node.data()).unwrap();
+    let status = Command::new("tar")
+        .arg("-xzf")
+        .arg(package_dir().join("tests/fixtures/format-6.tar.gz"))
+        .current_dir(node.data())
+        .status();
+    assert!(status.unwrap().success());
+}
+
+async fn assert_has_content(node: &ClusterProcess) {
+    let notes = node.rows("SELECT body FROM notes ORDER BY id").await;
+    assert_eq!(notes, json!([["cold"], ["only in the log"]]));
+    assert_eq!(node.rows("SELECT mood FROM moods").await, json!([["calm"]]));
+    eventually("the end of the presence row", async || {
+        (node.rows("SELECT name FROM online").await == json!([])).then_some(())
+    })
+    .await;
+
+    // Without the record of the request, this would be a duplicate key.
+    let sql = "INSERT INTO notes (id, body) VALUES (2, 'only in the log')";
+    let session = node.session();
+    let request = session.client.post(format!("{}/v1/api/sql", session.url));
+    let request = request.json(&json!({"sql": sql, "request_id": "logged"}));
+    let response = request.bearer_auth(&session.token).send().await.unwrap();
+    let response: Value = response.json().await.unwrap();
+    assert_eq!(response["status"], "success", "{response}");
+}
+
+#[tokio::test]
+async fn i11_a_member_of_format_6_starts_and_applies_its_log() {
+    let address = "127.0.0.1:9181".to_owned();
+    let mut node = ClusterProcess::new(&address, std::slice::from_ref(&address), &[]);
+    set(&mut node, "KALAMDB_CLUSTER_LISTEN", &unused_address());
+    set(&mut node, "KALAMDB_JWT_SECRET", CLUSTER_SECRET);
+    set(&mut node, "KALAMDB_STORAGE_KEY", CLUSTER_SECRET);
+    unpack(&node);
+    assert_start_fails(&mut node, &[], "is a copy of node 1's").await;
+
+    // A new identity makes the unpacked directory the original.
+    let store = open_database(&node);
+    let mut batch = store.batch();
+    let members = MEMBERS.all(&batch).unwrap();
+    let states = members
+        .iter()
+        .map(|member| (member.id.0, member.is_joined()));
+    assert_eq!(Vec::from_iter(states), [(1, true), (2, false)]);
+    for space in [50, 53, 60, 61, 67] {
+        let record = batch.first(Family::Meta, &[space]..&[space + 1]).unwrap();
+        assert!(
+            record.is_some(),
+            "the fixture has no record in space {space}"
+        );
+    }
+    let old = Identity::read(&batch).unwrap().unwrap();
+    let new = Identity::new(&store, old.cluster, old.member, old.address).unwrap();
+    new.write(&mut batch).unwrap();
+    batch.commit(Sync::Yes).unwrap();
+    drop(store);
+
+    node.start().await;
+    assert_has_content(&node).await;
+}
+
+#[tokio::test]
+async fn i11_a_backup_of_format_6_is_recovered() {
+    let mut node = single_node();
+    unpack(&node);
+    recover_single(&mut node).await;
+    node.start().await;
+    assert_has_content(&node).await;
+}
