@@ -260,10 +260,9 @@ impl Applier {
         }
         batch.use_cold_tier()?;
         system_records::STORAGES.put(batch, &storage.id, storage);
-        if let Some(buckets) = &mut self.cluster_buckets
-            && storage.kind != StorageKind::Filesystem
-        {
-            buckets.insert(storage.id.clone());
+        if let Some(buckets) = &mut self.cluster_buckets {
+            buckets.remove(&storage.id);
+            buckets.extend((storage.kind != StorageKind::Filesystem).then(|| storage.id.clone()));
         }
         Ok(ApplyResult::Done)
     }
