@@ -1,8 +1,8 @@
 //! Writes the audit record for a write inside `EXECUTE AS USER`.
 //!
-//! Committing the record first would cost each such write a second fsync. The record is instead queued directly before
-//! the write, so the two usually share a commit. The write is never committed without its record, and no response is
-//! sent before the record is committed.
+//! Committing the record first would cost each such write a second fsync. A single node instead queues the record
+//! directly before the write, so the two usually share a commit. The write is never committed without its record, and no
+//! response is sent before the record is committed.
 
 use kalam_engine::Engine;
 use kalam_model::AuditRecord;
@@ -33,6 +33,11 @@ impl PendingAudit {
         engine: &Engine,
         write: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
+        if engine.cluster().is_some() {
+            // In a cluster, a queued command can time out while a later one is still applied.
+            self.write(engine).await?;
+            return write.await;
+        }
         let (audited, written) = futures::future::join(self.write(engine), write).await;
         audited.and(written)
     }
