@@ -154,7 +154,7 @@ impl TopicConsumers {
 }
 
 /// A WebSocket connection in its role as a consumer. Dropping it releases its leased messages to other consumers. In
-/// a cluster, a second `Worker` on the leader stands in for the connection and holds its leases.
+/// a cluster, a second `Worker` on the leader represents the connection and holds its leases.
 pub struct Worker {
     number: u64,
     /// The topics in which it may hold leases.

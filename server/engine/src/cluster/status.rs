@@ -51,7 +51,7 @@ impl RaftRole {
     }
 }
 
-/// What the leader knows about another replica.
+/// The replication progress of another replica, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowerProgress {
     /// The last entry that the replica is known to have.

@@ -1,4 +1,4 @@
-//! What the leader knows about the sockets of all members, including its own. The knowledge lasts for one term.
+//! The leader's record of the sockets of all members, including its own. The record lasts for one term.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
