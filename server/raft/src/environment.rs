@@ -11,7 +11,7 @@ use openraft::{BasicNode, RaftTypeConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 
-use crate::records::Proposal;
+use crate::proposal::Proposal;
 use crate::types::{Entry, LeaderId, NodeId, Payload, Vote};
 
 /// Everything that a node needs and that is not deterministic.

@@ -25,6 +25,7 @@
 //! | `environment` | The trait for everything that is not deterministic. |
 //! | `records` | The formats on disk and on the wire. |
 //! | `types` | The openraft types of this crate. |
+//! | `proposal` | The commands of one log entry, and their origin. |
 //! | `watched` | A shared value whose changes can be awaited. |
 //! | `options` | The settings of a member, and the timeouts that follow from them. |
 //! | `error` | The error type of this crate. |
@@ -35,6 +36,7 @@ mod error;
 mod host;
 mod log;
 mod options;
+mod proposal;
 mod records;
 mod recover_single;
 mod replica;
@@ -49,6 +51,6 @@ pub use environment::{Environment, InjectedBug};
 pub use error::Error;
 pub use host::Host;
 pub use options::{ClusterOptions, Secrets};
-pub use records::Proposal;
+pub use proposal::Proposal;
 pub use recover_single::Recovered;
 pub use replica::Replica;

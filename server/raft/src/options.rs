@@ -54,13 +54,15 @@ impl ClusterOptions {
             election_timeout_min: self.heartbeat_ms * 5 / 2,
             election_timeout_max: self.heartbeat_ms * 7 / 2,
             enable_pre_vote: Some(true),
-            // A power failure can undo applied entries, and a restored leader would not notice (openraft issue 1511).
+            // A power failure can undo applied entries, and a restored leader would not notice.
+            // Upstream: <https://github.com/databendlabs/openraft/issues/1511>
             enable_leader_restore: Some(false),
             // Without it, a leader that can send but not receive keeps its followers from electing another.
             quorum_loss_probe_interval: Some(self.heartbeat_ms * 10),
             // By default the leader panics when a follower's disk was rolled back. This lets it repair the follower.
             allow_log_reversion: Some(true),
-            // openraft would purge during a snapshot transfer (openraft issue 1706), so `log_retention` purges instead.
+            // openraft would purge during a snapshot transfer, so `log_retention` purges instead.
+            // Upstream: <https://github.com/databendlabs/openraft/issues/1706>
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             backoff: "50ms 100ms ...400ms".to_owned(),

@@ -12,7 +12,7 @@ use kalam_store::Snapshot;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
-use crate::records::{Commands, ProposalId};
+use crate::proposal::{Commands, ProposalId};
 
 /// The size at which a proposal takes no further command.
 const PROPOSAL_BYTES_MAX: usize = 1 << 20;

@@ -3,7 +3,7 @@
 use kalam_model::MemberId;
 use openraft::BasicNode;
 
-use crate::records::Proposal;
+use crate::proposal::Proposal;
 
 /// A Raft node id. Its lower 32 bits are the member id, and its upper 32 bits are zero.
 pub(crate) type NodeId = u64;

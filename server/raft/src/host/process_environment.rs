@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::tls::{Tls, TlsStream};
 use crate::environment::Environment;
-use crate::records::Proposal;
+use crate::proposal::Proposal;
 
 /// The stack size of the threads. Applying an entry parses and evaluates topic conditions recursively. Only the used
 /// part of a stack takes memory.

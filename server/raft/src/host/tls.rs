@@ -22,7 +22,7 @@ const SERVER_NAME: &str = "kalamdb-cluster";
 /// The HKDF salt. Changing it would keep nodes of different releases from connecting.
 const SALT: &[u8] = b"kalamdb cluster key 1";
 
-/// The DER encoding of an Ed25519 private key in PKCS #8, up to its 32-byte seed (RFC 8410, section 7).
+/// The DER encoding of an Ed25519 private key in PKCS8, up to its 32-byte seed (RFC 8410, section 7).
 const PKCS8_PREFIX: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];

@@ -1,6 +1,9 @@
 //! Pins the bytes of the records on disk and of the messages between nodes (I11).
 
+use kalam_model::Timestamp;
+
 use super::*;
+use crate::proposal::{Commands, Sender};
 use crate::transport::messages::{
     AppendRequest, AppendResponse, FormingRequest, ForwardedProposal, Hello, NodeKind, Purpose,
     Refusal, Request, Response, SnapshotHeader, VoteReply,

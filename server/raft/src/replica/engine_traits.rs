@@ -11,7 +11,7 @@ use kalam_model::{Command, GroupId, MemberId};
 
 use super::Replica;
 use crate::environment::Environment;
-use crate::records::Commands;
+use crate::proposal::Commands;
 
 impl<E: Environment> Proposer for Replica<E> {
     fn propose(&self, group: GroupId, command: Command) -> Proposing<'_> {

@@ -85,7 +85,8 @@ impl<E: Environment> ReplicaState<E> {
     }
 
     /// Hands the leadership to a voter that responds and is up to date. A transfer to any other node would leave the
-    /// cluster without a leader until the next election (openraft issue 2088).
+    /// cluster without a leader until the next election.
+    /// Upstream: <https://github.com/databendlabs/openraft/issues/2088>
     pub async fn transfer_leadership(&self, to: Option<MemberId>) -> Result<Leader, Error> {
         let failed = |reason: String| Error::TransferFailed { reason };
         let current = self

@@ -42,7 +42,8 @@ impl<E: Environment> ReplicaState<E> {
     pub(super) async fn purge_log(&self, index: u64) -> io::Result<()> {
         let (applied, purged) =
             self.read_metrics(|metrics| (metrics.last_applied.index(), metrics.purged.index()));
-        // A purge that overtakes a pending apply panics (openraft issue 2116).
+        // A purge that overtakes a pending apply panics.
+        // Upstream: <https://github.com/databendlabs/openraft/issues/2116>
         let Some(index) = applied
             .and_then(|applied| applied.checked_sub(1))
             .map(|limit| limit.min(index))

@@ -11,7 +11,7 @@ use kalam_model::{ApplyResult, Command, MemberId, MetaCommand, Rejection};
 
 use super::ReplicaState;
 use crate::environment::{Environment, sleep, timeout};
-use crate::records::{Commands, Proposal, ProposalId, Sender};
+use crate::proposal::{Commands, Proposal, ProposalId, Sender};
 use crate::transport::messages::{ForwardedProposal, Purpose, Request};
 use crate::types::{LeaderId, node_id};
 

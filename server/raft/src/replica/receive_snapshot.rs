@@ -58,7 +58,8 @@ impl<E: Environment> ReplicaState<E> {
             };
             staged = self.on_disk(add).await?;
         }
-        // Installing purges the log, which panics if an apply is still pending (openraft issue 2116).
+        // Installing purges the log, which panics if an apply is still pending.
+        // Upstream: <https://github.com/databendlabs/openraft/issues/2116>
         let wait = self.raft.wait(None);
         wait.metrics(
             |metrics| metrics.last_applied >= metrics.local_committed,

@@ -11,7 +11,8 @@ use kalam_store::{Batch, Store};
 
 use super::Outputs;
 use crate::environment::{Environment, InjectedBug};
-use crate::records::{AppliedState, MembershipRecord, Position, Proposal, Sender};
+use crate::proposal::{Proposal, Sender};
+use crate::records::{AppliedState, MembershipRecord, Position};
 use crate::types::{Entry, Payload, node_id};
 
 /// The state of the `kalam-apply` thread.

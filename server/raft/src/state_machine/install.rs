@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::SnapshotData;
 use super::apply::Worker;
 use crate::environment::Environment;
+use crate::error::invalid_data;
 use crate::records::{self, AppliedState};
 
 /// A snapshot whose parts are stored in this node's database. It is also the value of the marker.
@@ -68,8 +69,7 @@ impl StagedSnapshot {
             let part = RaftKey::SnapshotPart(number)
                 .get(&batch)
                 .map_err(io::Error::other)?;
-            let part =
-                part.ok_or_else(|| records::invalid_data("a part of a snapshot is missing"))?;
+            let part = part.ok_or_else(|| invalid_data("a part of a snapshot is missing"))?;
             replicated_keys::write_part(&mut batch, &part).map_err(io::Error::other)?;
             environment.commit(batch)?;
         }

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::environment::Environment;
 use crate::options::Secrets;
-use crate::records::{AppliedState, Commands, EntryRecord, Position, ProposalId, VoteRecord};
+use crate::proposal::{Commands, ProposalId};
+use crate::records::{AppliedState, EntryRecord, Position, VoteRecord};
 use crate::types::{Entry, NodeId};
 
 /// The first frame of a connection. The response is a `Response<()>`.
