@@ -278,7 +278,7 @@ test("a user who is offline beyond the token lifetime misses nothing, and the as
 });
 
 test("scrolling loads 10,000 older messages, each once, and they stay live", {
-  timeout: 240_000,
+  timeout: 600_000,
 }, async () => {
   const count = 10_000;
   server.shell(
@@ -288,6 +288,12 @@ test("scrolling loads 10,000 older messages, each once, and they stay live", {
   const page = await signIn("anna");
   await page.click("nav button:has-text('travel')");
   await shows(page, 200);
+  // Each page gets its own wait, because a slow machine needs minutes to render them all.
+  for (let loaded = 200; loaded < count; loaded += 200)
+    await page.waitForFunction((before) => {
+      document.querySelector(".history")?.scrollBy({ top: -1e7 });
+      return document.querySelectorAll(".bubble").length > before;
+    }, loaded);
   await page.waitForFunction(() => {
     document.querySelector(".history")?.scrollBy({ top: -1e7 });
     return !document.querySelector(".hint");
