@@ -151,7 +151,7 @@ fn own_secrets(config: &Config) -> Result<Secrets, Error> {
     Ok(secrets)
 }
 
-/// What happens to a secret file that differs from the cluster's secret.
+/// The treatment of a secret file that differs from the cluster's secret.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OwnFiles {
     /// The node has no data, so its files protect nothing.

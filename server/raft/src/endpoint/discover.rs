@@ -27,7 +27,7 @@ pub(super) const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// The time limit for the response to a probe.
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// What a starting node must do next.
+/// The next step of a starting node.
 pub enum Discovery {
     /// Create a single node's database if there is none, and then call [`Endpoint::found`].
     Found,
