@@ -12,7 +12,7 @@ use kalam_link_core::SeqId;
 use kalam_model::{
     ApplyResult, Command, GroupId, RowKey, SnowflakeGenerator, Timestamp, WriteCommand,
 };
-use kalam_store::cluster_records::Identity;
+use kalam_store::cluster_records::{self, Identity};
 use kalam_store::{Slice, Snapshot, Store, system_records};
 
 pub use key_locks::KeyGuard;
@@ -144,6 +144,14 @@ impl Engine {
     #[must_use]
     pub fn cluster(&self) -> Option<&dyn Cluster> {
         self.proposer.cluster()
+    }
+
+    /// Fails if a member of the cluster may still run a release below `level`, which does not support `feature`.
+    pub fn require_level(&self, level: u32, feature: &'static str) -> Result<(), Error> {
+        if cluster_records::level(&self.store.snapshot())? < level {
+            return Err(Error::UpgradeIncomplete { feature });
+        }
+        Ok(())
     }
 
     /// Waits until this node has every write that was acknowledged more than `age_max` ago, on any node. Returns the

@@ -59,6 +59,8 @@ pub enum Error {
          --recover-single if the majority of the cluster is lost"
     )]
     MemberDirectory(MemberId),
+    #[error("{feature} is not available until every node of the cluster has been upgraded")]
+    UpgradeIncomplete { feature: &'static str },
 
     #[error("{kind} '{name}' already exists")]
     Exists { kind: &'static str, name: String },
@@ -213,6 +215,7 @@ impl Error {
             | Self::MemberUnreachable { .. }
             | Self::CallFailed { .. }
             | Self::TransferFailed { .. } => ErrorCode::ClusterUnavailable,
+            Self::UpgradeIncomplete { .. } => ErrorCode::Unsupported,
             Self::ShuttingDown => ErrorCode::ShuttingDown,
             Self::StatementTooLarge { .. } => ErrorCode::StatementTooLarge,
             Self::Topic(TopicRejection::MessagesTooLarge) => ErrorCode::StatementTooLarge,

@@ -1,6 +1,7 @@
 //! The system records of a cluster: the replicated records of the cluster and its members, and the records that
 //! identify this node as a member. [`raft_records`](crate::raft_records) has the Raft log.
 
+use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::{ClusterDef, ClusterId, Member, MemberId, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,12 @@ pub const RUN: Space<EmptyKey, u64> = Space::new(53, "run");
 /// The time after which this member's snowflake ids continue following a restart.
 pub const MEMBER_SNOWFLAKE_WATERMARK: Space<EmptyKey, Timestamp> =
     Space::new(54, "snowflake watermark");
+
+/// Returns the cluster level that every member supports. A single node has the highest level of its release.
+pub fn level(reader: &impl Reader) -> Result<u32, Error> {
+    let cluster = CLUSTER.get(reader, &EmptyKey)?;
+    Ok(cluster.map_or(CLUSTER_LEVEL, |cluster| cluster.level))
+}
 
 /// The cluster member that a data directory belongs to.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -31,7 +31,10 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 6;
+pub(crate) const FORMAT_VERSION: u32 = 7;
+
+/// The directory of a cluster member has this version until it stores a record of version 7.
+pub(crate) const FORMAT_WITH_CLUSTER: u32 = 6;
 
 /// A directory with records of version 5 has this version until it becomes part of a cluster.
 pub(crate) const FORMAT_WITHOUT_CLUSTER: u32 = 5;

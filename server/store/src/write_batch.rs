@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering;
 use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
 use crate::db::{
-    FORMAT_VERSION, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES, FORMAT_WITHOUT_CLUSTER,
-    FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState, Visit,
+    FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES,
+    FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState, Visit,
 };
 use crate::error::Error;
 use crate::{inspect_wal, system_records};
@@ -214,6 +214,12 @@ impl Batch {
     /// Raises the storage format to 6, so that servers without cluster support reject the directory. A cluster member
     /// has this format from the start, so that `apply` never depends on the format of its own node (I2).
     pub fn use_format_6(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITH_CLUSTER)
+    }
+
+    /// Raises the storage format to 7, so that servers that know only formats 1 to 6 reject the directory. Call it
+    /// before storing a record that they would misread.
+    pub fn use_format_7(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }
 

@@ -23,6 +23,10 @@ pub enum JobKind {
     Check,
     /// Builds an index, or removes its stale entries.
     Index,
+    Backup,
+    /// Stages a restore of the database, or restores one user's rows.
+    Restore,
+    UserExport,
 }
 
 impl JobKind {
@@ -33,6 +37,9 @@ impl JobKind {
             Self::Compact => "compact",
             Self::Check => "check",
             Self::Index => "index",
+            Self::Backup => "backup",
+            Self::Restore => "restore",
+            Self::UserExport => "user_export",
         }
     }
 
@@ -42,6 +49,9 @@ impl JobKind {
             Self::Compact => "CO",
             Self::Check => "CK",
             Self::Index => "IX",
+            Self::Backup => "BK",
+            Self::Restore => "RS",
+            Self::UserExport => "UE",
         }
     }
 }
