@@ -1,5 +1,6 @@
 //! Opens RocksDB, and defines its column families.
 
+mod disk_space;
 mod erasure;
 mod rocksdb_options;
 
@@ -15,6 +16,7 @@ use rocksdb::{
     Cache, ColumnFamily, DBWithThreadMode, Env, FlushOptions, Options, SingleThreaded, properties,
 };
 
+pub use self::disk_space::DiskSpace;
 use self::rocksdb_options::{
     MANIFEST_BYTES_MAX, cache, database_options, families, has_raft_family,
 };
@@ -206,6 +208,8 @@ pub(crate) struct StoreState {
     /// The `SYNCED` file. `None` if the database is in memory or read-only.
     synced: Option<SyncMarker>,
     files: OnceLock<StorageRegistry>,
+    /// The configured disk reserve. Without it, the reserve depends on the size of the file system.
+    reserve_bytes: OnceLock<u64>,
     /// Set before any snapshot can contain a segment. While it is false, readers skip looking for segments.
     pub(crate) may_have_segments: AtomicBool,
 }
@@ -329,6 +333,7 @@ impl Store {
                 cache,
                 synced,
                 files: OnceLock::new(),
+                reserve_bytes: OnceLock::new(),
                 may_have_segments: AtomicBool::new(false),
             }),
         }

@@ -76,6 +76,14 @@ pub enum Error {
     Write(#[source] rocksdb::Error),
     #[error("the disk is full")]
     DiskFull(#[source] rocksdb::Error),
+    #[error(
+        "not enough disk space to write {bytes} bytes: {free_bytes} bytes are free, and the reserve is {reserve_bytes} bytes"
+    )]
+    NoRoom {
+        bytes: u64,
+        free_bytes: u64,
+        reserve_bytes: u64,
+    },
     #[error("stored {what} is corrupt: {detail}")]
     Corrupt {
         what: &'static str,
@@ -108,7 +116,7 @@ impl Error {
                 _ => ErrorCode::StorageUnavailable,
             },
             Self::Files(error) => error.code(),
-            Self::DiskFull(_) => ErrorCode::DiskFull,
+            Self::DiskFull(_) | Self::NoRoom { .. } => ErrorCode::DiskFull,
             Self::CorruptLog { .. }
             | Self::MissingLog { .. }
             | Self::ShortLog { .. }

@@ -36,7 +36,7 @@ mod format_compatibility_tests;
 #[cfg(test)]
 mod testing;
 
-pub use db::{Entry, Family, Reader, Store, StoreOptions, StoreStatistics, Visit};
+pub use db::{DiskSpace, Entry, Family, Reader, Store, StoreOptions, StoreStatistics, Visit};
 pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};
 pub use key_encoding::Slice;
