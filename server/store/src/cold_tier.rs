@@ -26,7 +26,7 @@ use kalam_model::{
 use kalam_segment::Storage;
 
 pub use build_segment::{BuiltSegment, SegmentBuilder};
-pub use missing_files::missing_files;
+pub use missing_files::{missing_files, next_missing_files};
 
 use crate::db::{Family, Reader};
 use crate::error::Error;

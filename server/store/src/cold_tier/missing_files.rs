@@ -1,7 +1,6 @@
 //! Finds the segments whose files this node lacks. A cluster member may not have copied every file yet.
 
 use kalam_model::{Segment, StorageKind};
-use kalam_segment::file_names;
 
 use crate::error::Error;
 use crate::snapshot::Snapshot;
@@ -11,26 +10,35 @@ use crate::system_records::{SEGMENTS, STORAGES};
 const PAGE_RECORDS: usize = 1_024;
 
 /// Returns the segments in directory storages whose files are missing or truncated. Buckets are not checked, because
-/// all members share them.
+/// each file would cost a request.
 pub async fn missing_files(snapshot: &Snapshot) -> Result<Vec<Segment>, Error> {
     let (mut missing, mut cursor) = (Vec::new(), Vec::new());
-    loop {
-        let segments = SEGMENTS.next_page(snapshot, &mut cursor, PAGE_RECORDS)?;
-        if segments.is_empty() {
-            return Ok(missing);
+    while let Some(page) = next_missing_files(snapshot, &mut cursor).await? {
+        missing.extend(page);
+    }
+    Ok(missing)
+}
+
+/// Checks the next page of segments as [`missing_files`] does, and advances `cursor`. Start with an empty cursor.
+/// Returns `None` after the last segment.
+pub async fn next_missing_files(
+    snapshot: &Snapshot,
+    cursor: &mut Vec<u8>,
+) -> Result<Option<Vec<Segment>>, Error> {
+    let segments = SEGMENTS.next_page(snapshot, cursor, PAGE_RECORDS)?;
+    if segments.is_empty() {
+        return Ok(None);
+    }
+    let mut missing = Vec::new();
+    for segment in segments {
+        let def = STORAGES.get(snapshot, &segment.place.storage)?;
+        if def.is_some_and(|def| def.kind != StorageKind::Filesystem) {
+            continue;
         }
-        for segment in segments {
-            let def = STORAGES.get(snapshot, &segment.place.storage)?;
-            if def.is_some_and(|def| def.kind != StorageKind::Filesystem) {
-                continue;
-            }
-            let storage = super::storage(snapshot, &segment.place.storage)?;
-            let path = file_names::path(&segment.place, segment.name);
-            let last_byte = segment.bytes.saturating_sub(1)..segment.bytes;
-            let found = storage.get_range(&path, last_byte).await;
-            if !found.is_ok_and(|bytes| bytes.is_some_and(|bytes| !bytes.is_empty())) {
-                missing.push(segment);
-            }
+        let storage = super::storage(snapshot, &segment.place.storage)?;
+        if !kalam_segment::is_present(&storage, &segment).await {
+            missing.push(segment);
         }
     }
+    Ok(Some(missing))
 }
