@@ -97,6 +97,8 @@ error_codes! {
     ShuttingDown = "SHUTTING_DOWN",
     /// The disk is full. Reads still work.
     DiskFull = "DISK_FULL",
+    /// The export does not exist, has not completed or has expired.
+    ExportNotFound = "EXPORT_NOT_FOUND",
 }
 
 impl ErrorCode {
@@ -117,7 +119,10 @@ impl ErrorCode {
             | Self::TokenExpired
             | Self::InvalidSignature => 401,
             Self::PermissionDenied => 403,
-            Self::TableNotFound | Self::NamespaceNotFound | Self::NotFound => 404,
+            Self::TableNotFound
+            | Self::NamespaceNotFound
+            | Self::NotFound
+            | Self::ExportNotFound => 404,
             // Browsers retry after 408 and gateways after 504, which would run the request's earlier statements twice.
             Self::StatementTimeout => 422,
             Self::AlreadyExists | Self::Conflict => 409,

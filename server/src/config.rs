@@ -214,6 +214,15 @@ settings! {
         /// How long a dropped user's rows are kept. The user can be restored during this period.
         user_days: u32 = kalam_engine::EngineOptions::default().user_retention_days,
     }
+    /// The zip files that `EXPORT USER DATA` writes to `exports` in the data directory.
+    exports: ExportsConfig {
+        /// How long an export can be downloaded before it is deleted.
+        keep_seconds: u64 = 86_400,
+        /// Maximum total size of one user's exports on this node. A new export replaces older ones if necessary.
+        user_bytes_max: u64 = 2 << 30,
+        /// Maximum total size of all exports on this node.
+        bytes_max: u64 = 10 << 30,
+    }
     /// Logging. The log goes to standard error and never contains SQL literals, tokens or passwords.
     log: LogConfig {
         /// The lowest level that is logged: `error`, `warn`, `info`, `debug` or `trace`.
@@ -372,6 +381,11 @@ impl Config {
         )?;
         self.check_secrets()?;
         self.check_tokens()?;
+        reject_if(
+            self.exports.keep_seconds == 0,
+            "exports.keep_seconds",
+            "must be at least 1",
+        )?;
         self.check_cluster()?;
         reject_if(
             self.limits.body_bytes_max == 0,

@@ -7,6 +7,7 @@ mod cluster_health;
 pub(crate) mod cors;
 mod drain_body;
 mod error;
+mod exports;
 mod health;
 mod metrics;
 pub(crate) mod middleware;
@@ -30,7 +31,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::Response;
 use kalam_engine::Engine;
 use kalam_link_core::{ErrorCode, ServerError};
-use kalam_query::Executor;
+use kalam_query::{Executor, Exports};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -63,6 +64,7 @@ pub(crate) enum Exposure {
 pub(crate) struct RouteDependencies {
     pub engine: Arc<Engine>,
     pub executor: Executor,
+    pub exports: Arc<Exports>,
     pub auth: Arc<Auth>,
     pub rate: Option<Arc<RateLimit>>,
     pub metrics: Arc<Metrics>,
@@ -178,6 +180,7 @@ fn documented_routes(
         )
         .merge(auth_routes().with_state(auth))
         .merge(topics::routes(&dependencies.engine, sql))
+        .merge(exports::routes(dependencies))
         .merge(
             OpenApiRouter::new()
                 .routes(routes!(sql::run))

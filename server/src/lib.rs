@@ -5,6 +5,7 @@ mod auth;
 mod cluster_contact;
 pub mod config;
 mod error;
+mod file_monitors;
 mod http;
 mod lifecycle;
 mod local_discovery;

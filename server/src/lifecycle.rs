@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use kalam_engine::{Engine, SocketMonitor};
 use kalam_model::Timestamp;
-use kalam_query::{Executor, Limits, RingBuffer, ServerFacts, SettingRow};
+use kalam_query::{Executor, ExportOptions, Limits, RingBuffer, ServerFacts, SettingRow};
 use kalam_raft::Host;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -28,6 +28,7 @@ use crate::auth::rate_limit::RateLimit;
 use crate::cluster_contact;
 use crate::config::Config;
 use crate::error::Error;
+use crate::file_monitors::FileMonitors;
 use crate::http::serve::Server;
 use crate::http::{self, Exposure};
 use crate::metrics::{Metrics, Sampler, system_info};
@@ -51,6 +52,8 @@ pub struct Node {
     /// The replication of a cluster member.
     host: Option<Arc<Host>>,
     socket_monitor: Option<SocketMonitor>,
+    executor: Executor,
+    file_monitors: FileMonitors,
     server: Server,
     housekeeping: JoinHandle<()>,
     key_refresh: JoinHandle<()>,
@@ -153,8 +156,12 @@ impl Node {
         ));
         let key_refresh = tokio::spawn(Arc::clone(&auth).refresh_provider_keys());
         let cluster_contact = tokio::spawn(cluster_contact::watch(Arc::clone(&engine)));
+        let executor = Executor::new(Arc::clone(&engine), limits(config), facts);
+        let exports = executor.open_exports(export_options(config));
+        let file_monitors = FileMonitors::start(&engine, Arc::clone(&exports), &metrics)?;
         let parts = http::RouteDependencies {
-            executor: Executor::new(Arc::clone(&engine), limits(config), facts),
+            executor: executor.clone(),
+            exports,
             engine: Arc::clone(&engine),
             auth,
             rate,
@@ -172,6 +179,8 @@ impl Node {
             engine,
             host: None,
             socket_monitor,
+            executor,
+            file_monitors,
             server,
             housekeeping,
             key_refresh,
@@ -218,7 +227,9 @@ impl Node {
         } else {
             store_last_seen(&self.engine).await;
         }
+        self.file_monitors.stop().await;
         close(self.engine).await;
+        self.executor.join_jobs().await;
     }
 }
 
@@ -278,6 +289,15 @@ fn tokens(config: &Config) -> Result<TokenSigner, Error> {
         config.jwt.access_seconds,
         config.jwt.refresh_seconds,
     ))
+}
+
+fn export_options(config: &Config) -> ExportOptions {
+    ExportOptions {
+        dir: config.data.dir.join("exports"),
+        keep_seconds: config.exports.keep_seconds,
+        user_bytes_max: config.exports.user_bytes_max,
+        bytes_max: config.exports.bytes_max,
+    }
 }
 
 fn limits(config: &Config) -> Limits {

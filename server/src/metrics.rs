@@ -31,7 +31,7 @@ const SECONDS_BUCKETS: [f64; 14] = [
 ];
 
 /// The values of the `route` label. A request that matches no route is counted as `none`.
-const ROUTES: [&str; 21] = [
+const ROUTES: [&str; 22] = [
     "/livez",
     "/readyz",
     "/health",
@@ -50,6 +50,7 @@ const ROUTES: [&str; 21] = [
     "/v1/api/sql",
     "/v1/api/topics/consume",
     "/v1/api/topics/ack",
+    "/v1/exports/{user_id}/{export_id}",
     "/v1/ws",
     "none",
     // The Admin UI, and routes added by tests.
@@ -152,6 +153,14 @@ impl Metrics {
                     .expect("the bounds are valid"),
             ),
         }
+    }
+
+    /// Registers a gauge that its owner sets.
+    pub(crate) fn register_gauge(&self, name: &'static str, help: &'static str) -> Gauge {
+        with_local_recorder(&self.recorder, || {
+            describe_gauge!(name, help);
+            gauge!(name)
+        })
     }
 
     /// Records a completed HTTP request.

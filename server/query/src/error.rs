@@ -3,6 +3,7 @@
 mod datafusion_messages;
 pub(crate) mod from_datafusion;
 pub(crate) mod name_suggestions;
+pub(crate) mod user_data;
 
 use kalam_dialect::Error as DialectError;
 use kalam_link_core::{ErrorCode, ServerError};
@@ -19,6 +20,8 @@ pub enum Error {
     Store(#[from] kalam_store::Error),
     #[error(transparent)]
     Name(#[from] NameError),
+    #[error(transparent)]
+    UserData(#[from] user_data::UserDataError),
 
     // The request.
     #[error(
@@ -294,6 +297,7 @@ impl Error {
             }
             Self::Store(error) => error.code(),
             Self::Forwarded(error) => error.code,
+            Self::UserData(error) => error.code(),
             Self::InvalidValue { source, .. } => source.code(),
             Self::Statement { source, .. } => source.code(),
             Self::ParamsWithBatch { .. } => ErrorCode::ParamsWithBatch,
@@ -382,6 +386,7 @@ impl Error {
             Self::Engine(kalam_engine::Error::OutcomeUnknown) => {
                 Some("a write is safe to repeat with the same `request_id`, on any node".to_owned())
             }
+            Self::Job { id, .. } if id.starts_with("UE-") => Some("see SHOW EXPORT".to_owned()),
             Self::Job { id, .. } => Some(format!(
                 "see SELECT * FROM system.jobs WHERE job_id = '{id}'"
             )),
@@ -418,6 +423,16 @@ impl Error {
             message: self.to_string(),
             details: self.details(),
             hint: self.hint(),
+        }
+    }
+
+    /// Returns the code and message for a job that fails with this error. The message is worded for administrators.
+    pub(crate) fn for_job(&self) -> (ErrorCode, String) {
+        let ServerError { code, message, .. } = self.to_server_error();
+        match self {
+            Self::Engine(error) => (code, error.for_administrators()),
+            Self::Store(kalam_store::Error::Files(error)) => (code, error.for_administrators()),
+            _ => (code, message),
         }
     }
 

@@ -5,7 +5,7 @@ mod run_forwarded;
 use std::borrow::Cow;
 use std::mem::take;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arrow::datatypes::SchemaRef;
@@ -18,11 +18,13 @@ use kalam_link_core::{Field, ServerError};
 use kalam_model::{Caller, Namespace, Timestamp};
 use kalam_sql::ExpandedSql;
 use kalam_sql::statement::Statement;
+use tokio_util::task::TaskTracker;
 
 use crate::cluster::overview::ClusterOverview;
 use crate::context::id_generator::IdGenerator;
 use crate::context::server_facts::ServerFacts;
 use crate::error::Error;
+use crate::exports::{ExportOptions, Exports};
 use crate::limits::{Limits, ResultBudget};
 use crate::output::json_encoding;
 use crate::output::result::{self, StatementResult};
@@ -34,7 +36,7 @@ use crate::request::idempotency::RequestKey;
 use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, StatementEnv};
 use crate::statements::{
     api_keys, cluster, cold_tier, ddl, dml, forwarding, kill_query, live_queries, read_barrier,
-    routing, saved_queries, topics, transaction, users,
+    routing, saved_queries, topics, transaction, user_data, users,
 };
 
 /// The outcome of a request: one result per statement, up to the first statement that failed.
@@ -76,6 +78,8 @@ impl Executor {
                 limits,
                 planner,
                 ids,
+                exports: OnceLock::new(),
+                job_tasks: TaskTracker::new(),
                 unsent,
             }),
             cache: Arc::new(cache),
@@ -125,6 +129,18 @@ impl Executor {
                 .with_original_param_numbers(expanded.as_ref())
                 .to_server_error()
         })
+    }
+
+    /// Loads the exports of this node, which enables EXPORT USER DATA. Call it once.
+    pub fn open_exports(&self, options: ExportOptions) -> Arc<Exports> {
+        let open = || Exports::open(Arc::clone(&self.state.engine), options);
+        Arc::clone(self.state.exports.get_or_init(open))
+    }
+
+    /// Waits for the tasks of the jobs that work on one user's rows. Close the engine first, which stops those jobs.
+    pub async fn join_jobs(&self) {
+        self.state.job_tasks.close();
+        self.state.job_tasks.wait().await;
     }
 
     /// Describes the nodes of the cluster, as `system.cluster` does. Only administrators may see the result.
@@ -470,6 +486,7 @@ impl StatementEnv<'_> {
             Statement::DropUser { user, if_exists } => users::remove(self, user, *if_exists).await,
             Statement::RestoreUser { user } => users::restore(self, user).await,
             Statement::ApiKey(statement) => api_keys::run(self, statement).await,
+            Statement::UserData(statement) => Box::pin(user_data::run(self, statement)).await,
             Statement::KillLiveQuery { id } => live_queries::kill(self, id).await,
             Statement::KillQuery { id } => kill_query::kill(self, id).await,
             Statement::KillSession { id } => live_queries::kill_session(self, id).await,

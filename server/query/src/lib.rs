@@ -17,6 +17,7 @@
 //! | `planner` | Plans and runs queries with DataFusion. |
 //! | `names` | Resolves table and view names with the permissions of the caller. |
 //! | `system` | Builds the tables of `system` and `information_schema`. |
+//! | `exports` | Writes, expires and serves the files of EXPORT USER DATA. |
 //! | `cluster` | Asks the other nodes of a cluster for their state. |
 //! | `context` | Holds shared state: the read view, running queries and facts about the server. |
 //! | `output` | Encodes results as JSON or Arrow. |
@@ -30,6 +31,7 @@ mod cluster;
 mod context;
 mod error;
 mod executor;
+mod exports;
 mod limits;
 mod names;
 mod output;
@@ -46,6 +48,7 @@ pub use cluster::overview::{ClusterOverview, NodeOverview, NodeStatus};
 pub use context::server_facts::{LogLine, MetricsSample, RingBuffer, ServerFacts, SettingRow};
 pub use error::Error;
 pub use executor::{Executor, Outcome, RowStream};
+pub use exports::{Download, ExportOptions, Exports};
 pub use kalam_sql::RoundedParams;
 pub use limits::Limits;
 pub use output::json_encoding::ndjson_rows;

@@ -13,4 +13,5 @@ pub(crate) mod routing;
 pub(crate) mod saved_queries;
 pub(crate) mod topics;
 pub(crate) mod transaction;
+pub(crate) mod user_data;
 pub(crate) mod users;

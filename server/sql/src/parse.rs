@@ -14,6 +14,7 @@ mod text_params;
 pub mod topic;
 mod unsupported;
 mod user;
+pub mod user_data;
 
 use std::ops::{ControlFlow, Range};
 
@@ -332,6 +333,8 @@ fn statement_by_subject(input: &mut TokenReader<'_>) -> Result<Option<Statement>
         Some(Statement::Index(statement))
     } else if let Some(statement) = policy::statement(input)? {
         Some(Statement::Policy(statement))
+    } else if let Some(statement) = user_data::statement(input)? {
+        Some(Statement::UserData(statement))
     } else if let Some(statement) = topic::statement(input)? {
         Some(Statement::Topic(Box::new(statement)))
     } else {

@@ -13,6 +13,7 @@ use crate::parse::index::IndexStatement;
 use crate::parse::policy::PolicyStatement;
 use crate::parse::saved_query::SavedQueryStatement;
 use crate::parse::topic::TopicStatement;
+use crate::parse::user_data::UserDataStatement;
 use crate::subscribe::Subscription;
 
 /// The name of a table, view, index or topic. Unquoted names are folded to lower case. Without a namespace, the
@@ -124,6 +125,7 @@ pub enum Statement {
         user: String,
     },
     ApiKey(ApiKeyStatement),
+    UserData(UserDataStatement),
 
     // Live queries.
     Subscribe(Box<Subscription>),

@@ -19,6 +19,7 @@ mod sql_logic;
 mod startup_and_config;
 mod text_generator;
 mod topics;
+mod user_data;
 mod user_isolation;
 mod ws;
 

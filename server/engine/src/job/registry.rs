@@ -57,7 +57,7 @@ impl JobKind {
 }
 
 /// The state of a job, as shown in `system.jobs`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum JobStatus {
     Queued,
     Running,
@@ -159,7 +159,7 @@ impl Job {
         self.0.same_channel(&other.0)
     }
 
-    pub(super) fn is_finished(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.read(|info| info.finished_at.is_some())
     }
 
@@ -172,12 +172,12 @@ impl Job {
     }
 
     /// Modifies the job's info. If the job has finished, changes nothing and returns false.
-    pub(super) fn update(&self, change: impl FnOnce(&mut JobInfo)) -> bool {
+    pub fn update(&self, change: impl FnOnce(&mut JobInfo)) -> bool {
         self.0
             .send_if_modified(|info| info.finished_at.is_none().then(|| change(info)).is_some())
     }
 
-    pub(super) fn finish(&self, status: JobStatus, error: Option<(ErrorCode, String)>) -> bool {
+    pub fn finish(&self, status: JobStatus, error: Option<(ErrorCode, String)>) -> bool {
         self.update(|info| {
             (info.status, info.error, info.finished_at) = (status, error, Some(Timestamp::now()));
             if status == JobStatus::Completed {
@@ -186,7 +186,7 @@ impl Job {
         })
     }
 
-    pub(super) fn fail(&self, error: &Error) {
+    pub fn fail(&self, error: &Error) {
         self.finish(
             JobStatus::Failed,
             Some((error.code(), error.for_administrators())),
@@ -237,7 +237,7 @@ impl Jobs {
     }
 
     /// Fails if too many jobs are unfinished. Automatic jobs skip this check, because each table has at most two.
-    pub(super) fn check_capacity(&self) -> Result<(), Error> {
+    pub fn check_capacity(&self) -> Result<(), Error> {
         let unfinished = self
             .list
             .lock()
@@ -251,7 +251,7 @@ impl Jobs {
         }
     }
 
-    pub(super) fn add(&self, kind: JobKind, parameters: serde_json::Value) -> Result<Job, Error> {
+    pub fn add(&self, kind: JobKind, parameters: serde_json::Value) -> Result<Job, Error> {
         self.push(&mut self.list.lock(), kind, parameters)
     }
 
@@ -307,6 +307,15 @@ impl Jobs {
         }));
         jobs.push_back(job.clone());
         Ok(job)
+    }
+
+    /// Removes a job from the list, and cancels it if it is unfinished.
+    pub fn remove(&self, id: &str) {
+        let mut jobs = self.list.lock();
+        let position = jobs.iter().position(|job| job.read(|info| info.id == id));
+        if let Some(job) = position.and_then(|position| jobs.remove(position)) {
+            job.finish(JobStatus::Cancelled, None);
+        }
     }
 
     /// Returns the unfinished jobs of one type.

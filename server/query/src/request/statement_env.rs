@@ -4,7 +4,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -15,6 +15,7 @@ use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
 use kalam_sql::statement::IfExists;
 use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
 use serde_json::Value as Json;
+use tokio_util::task::TaskTracker;
 
 use super::idempotency::RequestKey;
 use super::impersonation_audit::PendingAudit;
@@ -23,6 +24,7 @@ use crate::context::read_view::ReadView;
 use crate::context::running_queries::SQL_CHARS_MAX;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
+use crate::exports::Exports;
 use crate::limits::{Limits, ResultBudget};
 use crate::output::result::{self, StatementResult};
 use crate::output::unsent_responses::UnsentResponses;
@@ -91,6 +93,10 @@ pub(crate) struct ExecutorState {
     pub limits: Limits,
     pub planner: Planner,
     pub ids: IdGenerator,
+    /// Unset until the server has supplied a directory.
+    pub exports: OnceLock<Arc<Exports>>,
+    /// The tasks of the jobs that can outlast their statements.
+    pub job_tasks: TaskTracker,
     pub unsent: UnsentResponses,
 }
 

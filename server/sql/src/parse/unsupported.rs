@@ -18,12 +18,7 @@ pub(crate) fn unsupported(input: &mut TokenReader<'_>, what: &str) -> Result<Sta
 pub(crate) fn unimplemented_statement(
     input: &mut TokenReader<'_>,
 ) -> Option<Result<Statement, Error>> {
-    const FORMS: [&str; 4] = [
-        "BACKUP DATABASE",
-        "RESTORE DATABASE",
-        "EXPORT USER DATA",
-        "SHOW BACKUPS",
-    ];
+    const FORMS: [&str; 3] = ["BACKUP DATABASE", "RESTORE DATABASE", "SHOW BACKUPS"];
     let form = FORMS.into_iter().find(|form| input.is(form))?;
     Some(unsupported(input, form))
 }

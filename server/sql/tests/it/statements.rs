@@ -566,7 +566,6 @@ fn unimplemented_statements_are_named() {
     for (text, what) in [
         ("BACKUP DATABASE TO '/x'", "BACKUP DATABASE"),
         ("RESTORE DATABASE FROM '/x'", "RESTORE DATABASE"),
-        ("EXPORT USER DATA FOR 'u'", "EXPORT USER DATA"),
         ("SHOW BACKUPS", "SHOW BACKUPS"),
     ] {
         check(

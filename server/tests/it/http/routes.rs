@@ -28,6 +28,7 @@ const ROUTES: &[(&str, &str)] = &[
     ("POST", "/v1/api/sql"),
     ("POST", "/v1/api/topics/consume"),
     ("POST", "/v1/api/topics/ack"),
+    ("GET", "/v1/exports/{user_id}/{export_id}"),
     ("GET", "/v1/ws"),
 ];
 

@@ -1,0 +1,159 @@
+//! Writes one user's rows from one snapshot into a zip file of Parquet files.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::sync::Arc;
+
+use arrow::array::{Array as _, ArrayRef};
+use arrow::datatypes::{Schema, SchemaRef};
+use chrono::{Datelike as _, Timelike as _};
+use kalam_engine::{Engine, Job, Table};
+use kalam_model::{Scope, SeqRange, Timestamp, UserId};
+use kalam_segment::{EncodedSegment, Writer, block_on};
+use kalam_store::arrow_types::{arrow_field, seq_field};
+use kalam_store::{BatchScan, Direction, ScanRequest, Slice, SliceReader};
+use zip::write::SimpleFileOptions;
+use zip::{CompressionMethod, ZipWriter};
+
+use crate::context::read_view::ReadView;
+use crate::error::Error;
+use crate::error::user_data::UserDataError;
+
+const BATCH_ROWS: usize = 4_096;
+
+/// The decoded size of the rows after which a table continues in another file. A file is encoded in memory, so this
+/// bounds the memory of an export.
+const PART_BYTES: usize = 16 << 20;
+
+/// An upper bound on the bytes that the zip format adds for one file.
+const ENTRY_OVERHEAD_BYTES: u64 = 512;
+
+/// The contents and the size of a finished zip file.
+#[derive(Default)]
+pub(super) struct Totals {
+    pub rows: u64,
+    pub tables: u64,
+    pub bytes: u64,
+}
+
+/// A zip file that is being written.
+struct Archive<'a> {
+    zip: ZipWriter<File>,
+    entry_options: SimpleFileOptions,
+    job: &'a Job,
+    reserve: &'a dyn Fn(u64) -> Result<(), Error>,
+}
+
+/// Writes and fsyncs the file. `reserve` is called before bytes are added, and may reject them. Blocks.
+pub(super) fn write(
+    engine: &Engine,
+    user: &UserId,
+    file: File,
+    job: &Job,
+    reserve: &dyn Fn(u64) -> Result<(), Error>,
+) -> Result<Totals, Error> {
+    let (view, now) = (ReadView::now(engine), Timestamp::now());
+    let mut archive = Archive {
+        zip: ZipWriter::new(file),
+        entry_options: entry_options(),
+        job,
+        reserve,
+    };
+    // Policies apply only to tables with one scope, so the user may read every row of these slices.
+    let tables = Vec::from_iter(
+        view.catalog
+            .tables()
+            .filter(|table| !table.def.has_one_scope()),
+    );
+    let (scope, mut totals) = (Scope::User(user.clone()), Totals::default());
+    for (index, table) in tables.iter().enumerate() {
+        let slice = Slice::new(table.def.number, &scope);
+        let reader = SliceReader::new(&view.snapshot, &table.layouts, slice, now);
+        let rows = archive.add_table(table, &reader)?;
+        totals.rows += rows;
+        totals.tables += u64::from(rows > 0);
+        job.update(|info| info.progress = (index + 1) as f64 / tables.len() as f64);
+    }
+    let file = archive.zip.finish().map_err(file_error)?;
+    file.sync_all().map_err(file_error)?;
+    totals.bytes = file.metadata().map_err(file_error)?.len();
+    Ok(totals)
+}
+
+impl Archive<'_> {
+    /// Adds the files of one table, and returns the number of rows.
+    fn add_table(&mut self, table: &Table, reader: &SliceReader) -> Result<u64, Error> {
+        let def = &table.def;
+        let fields = def.columns.iter().map(arrow_field).chain([seq_field()]);
+        let schema = Arc::new(Schema::new(Vec::from_iter(fields)));
+        let request = ScanRequest::everything(def);
+        let mut batches = reader.batches(request, None, SeqRange::ALL, Direction::Forward)?;
+        let (mut rows, mut number) = (0, 0_u64);
+        while let Some(part) = self.encode_part(&schema, &mut batches)? {
+            let name = format!(
+                "{}/{}/part-{number:05}.parquet",
+                def.id.namespace, def.id.name
+            );
+            let bytes = part.bytes.len() as u64;
+            (self.reserve)(bytes + ENTRY_OVERHEAD_BYTES)?;
+            self.zip
+                .start_file(name, self.entry_options)
+                .map_err(file_error)?;
+            self.zip.write_all(&part.bytes).map_err(file_error)?;
+            self.job.update(|info| {
+                info.files += 1;
+                info.bytes += bytes;
+            });
+            rows += part.rows;
+            number += 1;
+        }
+        Ok(rows)
+    }
+
+    /// Encodes the next rows as a Parquet file. Returns `None` if there are no more rows.
+    fn encode_part(
+        &self,
+        schema: &SchemaRef,
+        batches: &mut BatchScan,
+    ) -> Result<Option<EncodedSegment>, Error> {
+        let (mut writer, mut bytes) = (Writer::new(Arc::clone(schema))?, 0_usize);
+        while bytes < PART_BYTES
+            && let Some(batch) = block_on(batches.next(BATCH_ROWS, usize::MAX))?
+        {
+            if self.job.is_finished() {
+                return Err(UserDataError::Cancelled.into());
+            }
+            if batch.rows > 0 {
+                bytes += decoded_bytes(&batch.arrays)?;
+                writer.append(batch.arrays)?;
+            }
+        }
+        Ok(writer.finish()?)
+    }
+}
+
+/// Returns the options of the zip entries. Parquet files are already compressed.
+fn entry_options() -> SimpleFileOptions {
+    let now = chrono::Utc::now();
+    let modified = zip::DateTime::from_date_and_time(
+        now.year() as u16,
+        now.month() as u8,
+        now.day() as u8,
+        now.hour() as u8,
+        now.minute() as u8,
+        now.second() as u8,
+    );
+    SimpleFileOptions::default()
+        .compression_method(CompressionMethod::Stored)
+        .last_modified_time(modified.unwrap_or_default())
+}
+
+fn decoded_bytes(arrays: &[ArrayRef]) -> Result<usize, Error> {
+    let bytes = |array: &ArrayRef| array.to_data().get_slice_memory_size();
+    let total: Result<usize, _> = arrays.iter().map(bytes).sum();
+    total.map_err(Error::library)
+}
+
+pub(super) fn file_error(error: impl Into<io::Error>) -> Error {
+    UserDataError::ExportFile(error.into()).into()
+}
