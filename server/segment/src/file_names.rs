@@ -56,6 +56,20 @@ pub fn segment_of(path: &str) -> Option<SeqId> {
         .filter(|name| file(*name) == last)
 }
 
+/// Returns the file name of the manifest increment of a size class.
+#[must_use]
+pub fn increment(class: u32) -> String {
+    format!("dead-seqs-{class}.json")
+}
+
+/// Returns the size class of the manifest increment with this file name.
+#[must_use]
+pub fn increment_of(file: &str) -> Option<u32> {
+    let digits = file.strip_prefix("dead-seqs-")?.strip_suffix(".json")?;
+    let class = digits.parse().ok()?;
+    (increment(class) == file).then_some(class)
+}
+
 /// Returns the directory of a slice. No component ends with a dot, because Azure removes trailing dots.
 #[must_use]
 pub fn directory(templates: &PathTemplates, table: &TableId, scope: &Scope) -> String {

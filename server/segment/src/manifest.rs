@@ -1,12 +1,15 @@
 //! `manifest.json`: a copy of the database's records for the segments in one directory. It exists for people and for
 //! recovery, and queries never read it.
 
+mod increments;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kalam_model::{Scope, Segment, SeqId, TableDef, UserId, versioned_msgpack};
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize, Serializer};
 
+pub use self::increments::Increments;
 use crate::file_names;
 
 const VERSION: u32 = 1;

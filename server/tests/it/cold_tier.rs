@@ -6,6 +6,7 @@ mod client_compatibility;
 mod fault_proxy;
 mod format_versions;
 mod index_builds;
+mod manifest_increments;
 pub mod mock_bucket;
 mod storage_leases;
 

@@ -128,6 +128,12 @@ async fn a_segment_imports_with_every_type() {
         .import(&segment, &content)
         .succeeds_with_rows(&rows)
         .prints("1 in `dead_seqs`");
+    let increment = format!(r#"{{"{segment}": [8, 9]}}"#);
+    std::fs::write(table.node.path("dead-seqs-0.json"), increment).unwrap();
+    table
+        .import(&segment, &content)
+        .succeeds_with_rows(&rows)
+        .prints("3 in `dead_seqs`");
 
     std::fs::remove_file(manifest).unwrap();
     table.import(&segment, &content).succeeds_with_rows(&rows);

@@ -9,11 +9,12 @@ use kalam_model::{
     GroupId, ReplacedFile, Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation,
     TableDef, TableNumber, Timestamp,
 };
-use kalam_segment::manifest::Manifest;
+use kalam_segment::manifest::{Increments, Manifest};
 use kalam_segment::{Storage, file_names};
 
 use super::file_records::Maintainer;
 use super::read_segment::version_of;
+use crate::cluster_records;
 use crate::error::Error;
 use crate::key_encoding::Slice;
 use crate::row_layout::Layouts;
@@ -151,19 +152,19 @@ pub async fn write_manifest(
             storage.rename(&file_names::replaced(&path), &path).await?;
         }
     }
-    let path = manifest_path(location);
     match layouts.filter(|_| !listed.is_empty()) {
         Some(layouts) => {
-            let manifest = manifest(snapshot, &layouts, directory, segments)?.encode();
-            if storage
-                .get(&path)
-                .await?
-                .is_none_or(|stored| stored != manifest)
-            {
-                storage.put(&path, manifest.into()).await?;
-            }
+            // A leader of an older release would never remove the increments from a bucket.
+            let increments = if cluster_records::level(snapshot)? < 2 {
+                Increments::Forbidden
+            } else {
+                Increments::Allowed
+            };
+            manifest(snapshot, &layouts, directory, segments)?
+                .store(storage, &location.folder, &files, increments)
+                .await?;
         }
-        None => storage.remove(&path).await?,
+        None => Manifest::remove(storage, &location.folder, &files).await?,
     }
     for file in files
         .iter()

@@ -113,6 +113,23 @@ fn read(path: &Path) -> Result<Manifest, Error> {
     Manifest::decode(&json).map_err(|error| unrecoverable(path, &error))
 }
 
+/// Reads a manifest, and adds the dead rows of the increments in its directory.
+fn read_with_increments(path: &Path) -> Result<Manifest, Error> {
+    let (mut manifest, directory) = (read(path)?, path.with_file_name(""));
+    let unreadable = |source| directory_error(&directory, source);
+    for entry in fs::read_dir(&directory).map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        if file_names::increment_of(&entry.file_name().to_string_lossy()).is_some() {
+            let path = entry.path();
+            let json = fs::read(&path).map_err(|error| unrecoverable(&path, &error))?;
+            manifest
+                .add_increment(&json)
+                .map_err(|error| unrecoverable(&path, &error))?;
+        }
+    }
+    Ok(manifest)
+}
+
 fn unrecoverable(path: &Path, reason: &impl ToString) -> Error {
     Error::Unrecoverable {
         path: path.to_owned(),
@@ -268,7 +285,7 @@ impl Recovery<'_> {
             versions,
             scope,
             segments,
-        } = read(path)?;
+        } = read_with_increments(path)?;
         let location = location_of(path, self.local)
             .ok_or_else(|| unrecoverable(path, &"it must be in its own directory"))?;
         let directory = SliceDirectory {

@@ -1,7 +1,9 @@
 //! Recognizes KalamDB's own segment files. They store JSON and UUID as text and an EMBEDDING as a plain list, so the
 //! exact types come from the `manifest.json` in their directory.
 
-use std::io::ErrorKind;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::Path;
 
 use kalam_link::DataType;
 use serde::Deserialize;
@@ -60,10 +62,14 @@ impl Manifest {
         let Some(listed) = files.find(|listed| segment.ends_with(&listed.file)) else {
             return Ok(Self::default());
         };
-        if !listed.dead_seqs.is_empty() {
+        let added = count_in_increments(&path, &listed.file).map_err(|source| Error::Read {
+            name: path.with_file_name("dead-seqs-*.json").display().to_string(),
+            source,
+        })?;
+        let dead_rows = listed.dead_seqs.len() + added;
+        if dead_rows > 0 {
             notices.warn(format_args!(
-                "this segment has rows that were later updated or deleted ({} in `dead_seqs` of {}); they are imported too",
-                listed.dead_seqs.len(),
+                "this segment has rows that were later updated or deleted ({dead_rows} in `dead_seqs` of {} and its increments); they are imported too",
                 path.display()
             ));
         }
@@ -82,4 +88,19 @@ impl Manifest {
             }
         }
     }
+}
+
+/// Counts the dead rows of a segment that the `dead-seqs-*.json` files next to the manifest list.
+fn count_in_increments(manifest: &Path, segment: &str) -> io::Result<usize> {
+    let mut count = 0;
+    for entry in std::fs::read_dir(manifest.with_file_name("."))? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with("dead-seqs-") && name.ends_with(".json") {
+            let dead: BTreeMap<String, Vec<u64>> =
+                serde_json::from_slice(&std::fs::read(entry.path())?)?;
+            count += dead.get(segment).map_or(0, Vec::len);
+        }
+    }
+    Ok(count)
 }
