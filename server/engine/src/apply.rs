@@ -85,6 +85,9 @@ pub struct Applier {
     pending_segments: BTreeMap<Slice, PendingSegment>,
     /// The ids of the storages that are buckets. `None` on a single node, which maintains all storages alike.
     cluster_buckets: Option<BTreeSet<String>>,
+    /// The last tombstone that an unfinished purge has removed from each slice. The purge resumes there instead of
+    /// skipping its own deletes. No result depends on it, because a slice never gets a tombstone with a lower seq.
+    purged_until: BTreeMap<Slice, SeqId>,
     /// The data group's newest sequence number (I1).
     last_seq: SeqId,
     last_seq_stored: SeqId,
@@ -133,6 +136,7 @@ impl Applier {
                 .map(|pending| (Slice::of(&pending.folder), pending))
                 .collect(),
             cluster_buckets: segments_and_storages::cluster_buckets(snapshot)?,
+            purged_until: BTreeMap::new(),
             last_seq,
             last_seq_stored: last_seq,
             seq_before_command: last_seq,
@@ -367,11 +371,14 @@ impl Applier {
         let Some(schema) = self.schemas.get(&table) else {
             return Ok(ApplyResult::Done);
         };
-        let mut removed = 0;
+        let (mut removed, mut reached) = (0, Vec::new());
         for scope in scopes {
             let slice = Slice::new(table, scope);
             let left = hot_tier::PURGE_KEYS_MAX - removed;
-            removed += hot_tier::purge_tombstones(batch, &slice, below, left)?;
+            let from = self.purged_until.get(&slice).map_or(0, |seq| seq.0 + 1);
+            let seqs = hot_tier::purge_tombstones(batch, &slice, SeqId(from)..below, left)?;
+            removed += seqs.len();
+            reached.extend(seqs.last().map(|last| (slice, *last)));
             if removed == hot_tier::PURGE_KEYS_MAX {
                 break;
             }
@@ -387,7 +394,13 @@ impl Applier {
             };
             store_meta::TABLE_FLOORS.put(batch, &key, &floors);
         }
-        Ok(purge_result(removed))
+        let result = purge_result(removed);
+        if result == ApplyResult::Done {
+            self.purged_until.clear();
+        } else {
+            self.purged_until.extend(reached);
+        }
+        Ok(result)
     }
 
     /// Removes expired rows of a STREAM table. This needs no fsync: rows that reappear after a power failure expire

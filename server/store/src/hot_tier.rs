@@ -266,18 +266,19 @@ pub fn scopes_with_tombstones(
     Ok(scopes)
 }
 
-/// Removes up to `limit` of a slice's oldest tombstones below a sequence number, and returns the number removed.
+/// Removes up to `limit` of a slice's oldest tombstones in a range, and returns their sequence numbers in order.
 pub fn purge_tombstones(
     batch: &mut Batch,
     slice: &Slice,
-    below: SeqId,
+    seqs: impl RangeBounds<SeqId>,
     limit: usize,
-) -> Result<usize, Error> {
-    let old = tombstones(batch, slice, ..below, limit)?;
-    for tombstone in &old {
-        batch.delete(Family::Tombstones, slice.seq_key(tombstone.seq));
+) -> Result<Vec<SeqId>, Error> {
+    let old = tombstones(batch, slice, seqs, limit)?;
+    if let (Some(first), Some(last)) = (old.first(), old.last()) {
+        let (from, to) = seq_bounds(slice, first.seq..=last.seq);
+        batch.clear(Family::Tombstones, from..to)?;
     }
-    Ok(old.len())
+    Ok(old.iter().map(|tombstone| tombstone.seq).collect())
 }
 
 /// Removes every row, key, tombstone and stream row of a table. Slots without data are skipped.
