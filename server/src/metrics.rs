@@ -274,6 +274,7 @@ impl Metrics {
         set("kalamdb_store_stream_rows_estimate", store.stream_rows);
         set("kalamdb_store_tombstones_estimate", store.tombstones);
         set("kalamdb_store_snapshots", store.snapshots);
+        counter!("kalamdb_store_skipped_deletes_total").absolute(store.skipped_deletes);
         if let Some(bytes) = system_info::resident_bytes() {
             set("process_resident_memory_bytes", bytes);
         }
@@ -383,6 +384,10 @@ fn describe() {
     describe_counter!(
         "kalamdb_panics_total",
         "Requests that failed because of a panic in the server"
+    );
+    describe_counter!(
+        "kalamdb_store_skipped_deletes_total",
+        "RocksDB deletion markers that reads have skipped"
     );
     describe_gauge!(
         "kalamdb_accepting_writes",

@@ -13,7 +13,7 @@ use kalam_model::{
     ApplyResult, Command, GroupId, RowKey, SnowflakeGenerator, Timestamp, WriteCommand,
 };
 use kalam_store::cluster_records::{self, Identity};
-use kalam_store::{Slice, Snapshot, Store, system_records};
+use kalam_store::{Reclaimer, Slice, Snapshot, Store, system_records};
 
 pub use key_locks::KeyGuard;
 
@@ -44,6 +44,7 @@ pub struct Engine {
     pub(crate) sockets: ClusterSockets,
     live: Arc<Live>,
     retention: Retention,
+    reclaimer: Reclaimer,
     cold: ColdTier,
     indexer: Indexer,
     users: Users,
@@ -95,6 +96,7 @@ impl Engine {
         let used_until = snowflake_watermark.get().max(last_change);
         let state = Arc::new(NodeState::new(applier.catalog(), applier.last_seq()));
         let live = Live::start(store.clone(), Arc::clone(&state))?;
+        let reclaimer = Reclaimer::start(store.clone()).map_err(Error::Thread)?;
         let proposer = start_proposer(applier, Arc::clone(&live))?;
         let for_job = || JobProposer::new(Arc::clone(&proposer));
         let retention = Retention::start(store.clone(), for_job(), Arc::clone(&state), options)?;
@@ -113,6 +115,7 @@ impl Engine {
             sockets: ClusterSockets::default(),
             live,
             retention,
+            reclaimer,
             cold,
             indexer,
             users,
@@ -290,6 +293,7 @@ impl Engine {
         }
         self.indexer.close(|| self.cold.close());
         self.retention.close();
+        self.reclaimer.close();
         self.proposer.close();
         self.live.close();
     }

@@ -2,6 +2,7 @@
 
 mod disk_space;
 mod erasure;
+pub(crate) mod reclaim;
 mod rocksdb_options;
 
 use std::io;
@@ -15,8 +16,11 @@ use kalam_segment::{FileOptions, StorageRegistry};
 use rocksdb::{
     Cache, ColumnFamily, DBWithThreadMode, Env, FlushOptions, Options, SingleThreaded, properties,
 };
+use serde::{Deserialize, Serialize};
 
 pub use self::disk_space::DiskSpace;
+pub use self::reclaim::Reclaimer;
+use self::reclaim::garbage::Garbage;
 use self::rocksdb_options::{
     MANIFEST_BYTES_MAX, cache, database_options, families, has_raft_family,
 };
@@ -54,7 +58,7 @@ pub(crate) const FORMAT_WITHOUT_INDEXES: u32 = 2;
 const FORMAT_WITHOUT_SEGMENTS: u32 = 1;
 
 /// A RocksDB column family. Each holds one kind of record for all tables.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Family {
     /// Live rows in commit order.
     Rows,
@@ -151,6 +155,8 @@ pub struct StoreStatistics {
     pub stream_rows: u64,
     /// The number of open snapshots.
     pub snapshots: u64,
+    /// The number of deletion markers that scans have skipped since startup. Long scans count only their first steps.
+    pub skipped_deletes: u64,
 }
 
 /// A callback that receives each key and value of a scan.
@@ -205,6 +211,7 @@ pub struct Store {
 pub(crate) struct StoreState {
     pub(crate) database: Database,
     cache: Cache,
+    pub(crate) garbage: Garbage,
     /// The `SYNCED` file. `None` if the database is in memory or read-only.
     synced: Option<SyncMarker>,
     files: OnceLock<StorageRegistry>,
@@ -331,6 +338,7 @@ impl Store {
             inner: Arc::new(StoreState {
                 database,
                 cache,
+                garbage: Garbage::default(),
                 synced,
                 files: OnceLock::new(),
                 reserve_bytes: OnceLock::new(),
@@ -530,6 +538,7 @@ impl Store {
             tombstones: of(Family::Tombstones, properties::ESTIMATE_NUM_KEYS),
             stream_rows: of(Family::Stream, properties::ESTIMATE_NUM_KEYS),
             snapshots: of(Family::Meta, properties::NUM_SNAPSHOTS),
+            skipped_deletes: self.inner.garbage.skipped_markers(),
         }
     }
 }

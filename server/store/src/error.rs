@@ -70,6 +70,8 @@ pub enum Error {
     Filter(#[source] crate::slice::FilterError),
     #[error("RocksDB rejected an option: {message}")]
     Options { message: String },
+    #[error("compacting the database failed: {message}")]
+    Compaction { message: String },
     #[error("reading from storage failed")]
     Read(#[source] rocksdb::Error),
     #[error("writing to storage failed")]
@@ -110,6 +112,7 @@ impl Error {
             | Self::NewerVersion { .. }
             | Self::Directory { .. }
             | Self::Options { .. }
+            | Self::Compaction { .. }
             | Self::Open { .. } => ErrorCode::StorageUnavailable,
             Self::Read(source) | Self::Write(source) => match source.kind() {
                 rocksdb::ErrorKind::Corruption => ErrorCode::DataCorrupt,

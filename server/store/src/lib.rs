@@ -36,7 +36,9 @@ mod format_compatibility_tests;
 #[cfg(test)]
 mod testing;
 
-pub use db::{DiskSpace, Entry, Family, Reader, Store, StoreOptions, StoreStatistics, Visit};
+pub use db::{
+    DiskSpace, Entry, Family, Reader, Reclaimer, Store, StoreOptions, StoreStatistics, Visit,
+};
 pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};
 pub use key_encoding::Slice;

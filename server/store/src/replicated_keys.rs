@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use crate::cluster_records::{IDENTITY, MEMBER_SNOWFLAKE_WATERMARK, RUN};
 use crate::db::Family;
+use crate::db::reclaim::garbage::DELETED_RANGES;
 use crate::erased_users::ERASED_USERS;
 use crate::error::Error;
 use crate::key_encoding::{self, KeyParser};
@@ -30,6 +31,7 @@ fn node_prefixes() -> Vec<Vec<u8>> {
         FILE_TASKS.key(&EmptyKey),
         REPLACED.key(&EmptyKey),
         LEASES.key(&EmptyKey),
+        DELETED_RANGES.key(&EmptyKey),
         ERASED_USERS.key(&EmptyKey),
         STORAGE_OWNERS.key(&EmptyKey),
         IDENTITY.key(&EmptyKey),

@@ -7,8 +7,10 @@ use std::sync::atomic::Ordering;
 use kalam_segment::StorageRegistry;
 use rocksdb::{DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
 
+use crate::db::reclaim::garbage::{Garbage, MarkerCounter};
 use crate::db::{Database, Family, Reader, StoreState, Visit};
 use crate::error::Error;
+use crate::hot_tier::Direction;
 
 /// The state of the database at one point in time. Cheap to clone. Its files and memory stay pinned until the last
 /// clone is dropped.
@@ -47,6 +49,10 @@ impl Snapshot {
         self.pinned.inner.files()
     }
 
+    fn garbage(&self) -> &Garbage {
+        &self.pinned.inner.garbage
+    }
+
     /// Returns the values of several keys, in the order of the keys. One multi-get is cheaper than separate reads.
     pub(crate) fn get_many(
         &self,
@@ -77,6 +83,7 @@ impl Snapshot {
     fn cursor_with(&self, mut options: ReadOptions, family: Family, range: Range<&[u8]>) -> Cursor {
         options.set_iterate_lower_bound(range.start);
         options.set_iterate_upper_bound(range.end);
+        let counter = MarkerCounter::new(family, range.start.to_vec()..range.end.to_vec());
         let family = self.pinned.inner.family(family);
         let iterator = self.pinned.snapshot.raw_iterator_cf_opt(family, options);
         // SAFETY: the iterator borrows the snapshot and the database. Both are owned by `pinned`, which the cursor
@@ -89,7 +96,8 @@ impl Snapshot {
         };
         Cursor {
             iterator,
-            _snapshot: self.clone(),
+            counter,
+            snapshot: self.clone(),
         }
     }
 }
@@ -123,9 +131,9 @@ impl Reader for Snapshot {
         range: Range<&[u8]>,
         visit: &mut Visit<'_>,
     ) -> Result<(), Error> {
-        let start = range.start.to_vec();
+        let start = range.start;
         let mut cursor = self.cursor(family, range);
-        cursor.seek(&start);
+        cursor.seek(start);
         while let Some((key, value)) = cursor.item()? {
             if visit(key, value)?.is_break() {
                 break;
@@ -141,28 +149,37 @@ pub(crate) type Item<'a> = (&'a [u8], &'a [u8]);
 
 /// A cursor over a key range in a snapshot.
 pub(crate) struct Cursor {
-    /// The iterator borrows from `_snapshot`. It is declared first, so that it is dropped first.
+    /// The iterator borrows from `snapshot`. It is declared first, so that it is dropped first.
     iterator: DBRawIteratorWithThreadMode<'static, Database>,
-    _snapshot: Snapshot,
+    counter: MarkerCounter<Vec<u8>>,
+    snapshot: Snapshot,
 }
 
 impl Cursor {
     /// Moves to the first key at or after `key`.
     pub(crate) fn seek(&mut self, key: &[u8]) {
-        self.iterator.seek(key);
+        let garbage = self.snapshot.garbage();
+        self.counter
+            .seek(garbage, &mut self.iterator, Direction::Forward, key);
     }
 
     /// Moves to the last key at or before `key`.
     pub(crate) fn seek_back(&mut self, key: &[u8]) {
-        self.iterator.seek_for_prev(key);
+        let garbage = self.snapshot.garbage();
+        self.counter
+            .seek(garbage, &mut self.iterator, Direction::Reverse, key);
     }
 
     pub(crate) fn next(&mut self) {
-        self.iterator.next();
+        let garbage = self.snapshot.garbage();
+        self.counter
+            .step(garbage, &mut self.iterator, Direction::Forward);
     }
 
     pub(crate) fn previous(&mut self) {
-        self.iterator.prev();
+        let garbage = self.snapshot.garbage();
+        self.counter
+            .step(garbage, &mut self.iterator, Direction::Reverse);
     }
 
     /// Returns the current key and value, or `None` if the cursor is outside the range.

@@ -10,16 +10,21 @@ use std::sync::atomic::Ordering;
 
 use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
+use crate::db::reclaim::garbage::{DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter};
 use crate::db::{
     FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES,
     FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState, Visit,
 };
 use crate::error::Error;
+use crate::hot_tier::Direction;
 use crate::{inspect_wal, system_records};
 
 /// Up to this many keys are deleted individually instead of with a range delete. With 2,000 range deletes in memory, a
 /// read takes 30 times as long.
 const SINGLE_DELETES_MAX: usize = 1_024;
+
+/// More data than this gets a range delete even if it has few keys, because only then is its space reclaimed promptly.
+const SINGLE_DELETES_BYTES_MAX: usize = 256 << 10;
 
 /// The choice of whether a commit waits for an fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,18 +174,20 @@ impl Batch {
         Ok(())
     }
 
-    /// Deletes every key in a range, individually if there are only a few.
+    /// Deletes every key in a range, individually if there are only a few small ones.
     pub(crate) fn clear(&mut self, family: Family, range: Range<Vec<u8>>) -> Result<(), Error> {
-        let mut keys = Vec::new();
-        self.scan(family, &range.start..&range.end, &mut |key, _| {
+        let (mut keys, mut bytes, mut is_large) = (Vec::new(), 0, false);
+        self.scan(family, &range.start..&range.end, &mut |key, value| {
             keys.push(key.to_vec());
-            Ok(if keys.len() > SINGLE_DELETES_MAX {
+            bytes += key.len() + value.len();
+            is_large = keys.len() > SINGLE_DELETES_MAX || bytes > SINGLE_DELETES_BYTES_MAX;
+            Ok(if is_large {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
             })
         })?;
-        if keys.len() > SINGLE_DELETES_MAX {
+        if is_large {
             self.delete_range(family, keys.swap_remove(0)..range.end);
         } else {
             keys.into_iter().for_each(|key| self.delete(family, key));
@@ -232,10 +239,11 @@ impl Batch {
     }
 
     /// Commits all writes atomically. An empty batch writes nothing.
-    pub fn commit(self, sync: Sync) -> Result<(), Error> {
+    pub fn commit(mut self, sync: Sync) -> Result<(), Error> {
         if self.is_empty() {
             return Ok(());
         }
+        let has_garbage = self.record_deleted_ranges();
         let mut writes = WriteBatch::default();
         if sync == Sync::Yes {
             inspect_wal::mark_synced(&mut writes);
@@ -265,7 +273,26 @@ impl Batch {
         if sync == Sync::Yes {
             self.inner.record_synced(reached);
         }
+        if has_garbage {
+            self.inner.garbage.wake();
+        }
         Ok(())
+    }
+
+    /// Adds a record of the range deletes, so that their space is reclaimed even after a restart. Returns whether it
+    /// added one. The Raft log reclaims its own space.
+    fn record_deleted_ranges(&mut self) -> bool {
+        let mut spans = Vec::new();
+        for family in Family::ALL {
+            let deleted = self.overlays[family as usize].deleted.iter();
+            spans.extend(deleted.map(|range| KeySpan::of_deleted(family, range)));
+        }
+        let is_recorded = !spans.is_empty() && self.inner.garbage.has_thread();
+        if is_recorded {
+            let sequence = self.inner.database.latest_sequence_number() + 1;
+            DELETED_RANGES.put(self, &sequence, &DeletedRanges { sequence, spans });
+        }
+        is_recorded
     }
 
     /// Returns the writes instead of committing them, so that a simulated disk can record and undo them. A range delete
@@ -357,7 +384,9 @@ impl Reader for Batch {
             .inner
             .database
             .raw_iterator_cf_opt(self.inner.family(family), options);
-        stored.seek(range.start);
+        let garbage = &self.inner.garbage;
+        let mut counter = MarkerCounter::new(family, range.clone());
+        counter.seek(garbage, &mut stored, Direction::Forward, range.start);
         while let Some((key, value)) = stored.item() {
             while let Some((own, entry)) = pending.next_if(|(own, _)| own.as_slice() < key) {
                 if visit_entry(own, entry.as_deref(), visit)?.is_break() {
@@ -374,8 +403,8 @@ impl Reader for Batch {
                 return Ok(());
             }
             match hidden_until {
-                Some(end) => stored.seek(end),
-                None => stored.next(),
+                Some(end) => counter.seek(garbage, &mut stored, Direction::Forward, end),
+                None => counter.step(garbage, &mut stored, Direction::Forward),
             }
         }
         stored.status().map_err(Error::Read)?;

@@ -229,14 +229,17 @@ pub fn add_segment(snapshot: &Snapshot, pending: PendingSegment) -> Command {
     }
 }
 
-/// Returns the entire database as text.
+/// Returns the entire database as text, except the records of deleted ranges, which a background thread removes.
 pub fn dump(store: &Store) -> String {
+    const DELETED_RANGES: u8 = 96;
     let snapshot = store.snapshot();
     let mut text = String::new();
     for family in Family::ALL {
         snapshot
             .scan(family, &[][..]..&[0xff; 300][..], &mut |key, value| {
-                writeln!(text, "{} {} {}", family.name(), hex(key), hex(value)).unwrap();
+                if (family, key[0]) != (Family::Meta, DELETED_RANGES) {
+                    writeln!(text, "{} {} {}", family.name(), hex(key), hex(value)).unwrap();
+                }
                 Ok(ControlFlow::Continue(()))
             })
             .unwrap();

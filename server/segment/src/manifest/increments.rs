@@ -153,7 +153,9 @@ async fn remove_increments(
 }
 
 fn classes_in(files: &[String]) -> Vec<u32> {
-    let classes = files.iter().filter_map(|file| file_names::increment_of(file));
+    let classes = files
+        .iter()
+        .filter_map(|file| file_names::increment_of(file));
     classes.collect()
 }
 

@@ -248,7 +248,11 @@ fn old_tombstones_are_found_and_purged_and_others_stay() {
     assert_eq!(found(20), [Scope::Shared, ann.clone()]);
     assert_eq!(found(21), [Scope::Shared, ann.clone(), bob.clone()]);
     commit(&store, |batch| {
-        let mut purge = |limit| purge_tombstones(batch, &slice(&ann), ..SeqId(30), limit).unwrap().len();
+        let mut purge = |limit| {
+            purge_tombstones(batch, &slice(&ann), ..SeqId(30), limit)
+                .unwrap()
+                .len()
+        };
         assert_eq!([purge(1), purge(5), purge(5)], [1, 1, 0]);
     });
     assert_eq!(found(21), [Scope::Shared, bob.clone()]);

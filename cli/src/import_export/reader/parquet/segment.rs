@@ -63,7 +63,10 @@ impl Manifest {
             return Ok(Self::default());
         };
         let added = count_in_increments(&path, &listed.file).map_err(|source| Error::Read {
-            name: path.with_file_name("dead-seqs-*.json").display().to_string(),
+            name: path
+                .with_file_name("dead-seqs-*.json")
+                .display()
+                .to_string(),
             source,
         })?;
         let dead_rows = listed.dead_seqs.len() + added;
