@@ -4,7 +4,7 @@
 pub mod consumer_progress;
 pub mod dropped_group_fence;
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use kalam_link_core::UserId;
 use kalam_model::topic::{GroupName, Message, Partition, TopicDef, TopicNumber};
@@ -24,7 +24,7 @@ pub const TOPICS: Space<TableId, TopicDef> = Space::new(30, "topic");
 pub const COPIES: Space<(GroupId, TopicNumber), TopicDef> = Space::new(31, "topic copy");
 const EXTENTS: Space<Partition, PartitionExtent> = Space::new(32, "partition extent");
 const MESSAGES: Space<(Partition, u64), Message> = Space::new(33, "message");
-/// The offsets of each user's messages, used to purge an account.
+/// The offsets of each user's messages, used to read one user's backlog and to purge an account.
 const USER_OFFSETS: Space<(TopicNumber, UserId, u64), u64> = Space::new(34, "user message offset");
 
 /// The entry in [`system_records::COUNTERS`] for the next topic number.
@@ -75,6 +75,38 @@ pub fn message(
     offset: u64,
 ) -> Result<Option<Message>, Error> {
     MESSAGES.get(reader, &(partition, offset))
+}
+
+/// Returns the offset of a user's first message in a range of offsets.
+pub fn first_offset_of(
+    reader: &impl Reader,
+    topic: TopicNumber,
+    user: &UserId,
+    offsets: Range<u64>,
+) -> Result<Option<u64>, Error> {
+    if offsets.is_empty() {
+        return Ok(None);
+    }
+    let key = |offset: u64| USER_OFFSETS.key(&(topic, user, offset));
+    let (start, end) = (key(offsets.start), key(offsets.end));
+    let mut first: Option<u64> = None;
+    reader.scan(Family::Meta, &start..&end, &mut |_, record| {
+        first = Some(system_records::decode("user message offset", record)?);
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(first)
+}
+
+/// Returns the header of a message, if the message exists.
+pub fn header(
+    reader: &impl Reader,
+    partition: Partition,
+    offset: u64,
+) -> Result<Option<MessageHeader>, Error> {
+    let record = reader.get(Family::Meta, &MESSAGES.key(&(partition, offset)))?;
+    record
+        .map(|bytes| system_records::decode("message", &bytes))
+        .transpose()
 }
 
 /// Returns up to `limit` message headers starting at offset `from`, and fewer if the messages are large. The result is

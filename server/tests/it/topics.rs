@@ -2,6 +2,7 @@
 //! `tests/sql/topics`.
 
 mod access_control;
+mod backlog;
 mod chaos;
 mod consumer_groups;
 mod retention;

@@ -1,9 +1,12 @@
 //! Assigns each user's pending messages to one consumer of a group, which keeps them in order (I17). It covers one
 //! partition, does no I/O, and takes the time as an argument.
 //!
-//! A message is *open* from the time the group reads its header until it is acknowledged. Each user has a queue of open
-//! messages. The oldest ones are leased, all to the same holder, and the rest wait behind them. Messages of different
-//! users may overtake each other.
+//! Each user has a queue of pending messages. The oldest ones are leased, all to the same holder, and the rest wait
+//! behind them. Messages of different users may overtake each other.
+//!
+//! Only the front of a queue is in memory. Those messages are *open*. The rest of the queue is *deferred*: the group
+//! reads past those messages, remembers the offset of the first, and opens them one by one when they can be delivered.
+//! A backlog of any length therefore takes constant memory, and does not hide the messages of other users behind it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -11,9 +14,20 @@ use kalam_model::UserId;
 use kalam_model::topic::{AckedOffsets, Incarnation};
 use tokio::time::Instant;
 
-/// The maximum number of open messages per consumer group and partition, at about 100 bytes each. At the limit, reading
-/// pauses until some are acknowledged.
-const OPEN_MAX: usize = 100_000;
+/// The maximum number of queues. At the limit, reading pauses until a queue is empty.
+const QUEUES_MAX: usize = 100_000;
+
+/// The maximum number of open messages in one queue.
+const QUEUE_OPEN_MAX: usize = 100_000;
+
+/// The maximum number of open messages, at about 100 bytes each. A queue without open messages may always open one.
+const OPEN_MAX: usize = 2 * QUEUE_OPEN_MAX;
+
+/// A newly read message is deferred if its queue has this many waiting messages.
+const QUEUE_READ_AHEAD_MAX: usize = 256;
+
+/// A newly read message is deferred if this many messages are open, which keeps the rest of [`OPEN_MAX`] for leases.
+const READ_AHEAD_MAX: usize = 50_000;
 
 /// The holder of the leased messages in a user's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +39,7 @@ pub(crate) enum LeaseHolder {
     Delay,
 }
 
-/// The open messages of one consumer group in one partition, and their leases.
+/// The pending messages of one consumer group in one partition, and their leases.
 pub(crate) struct Assignment {
     /// The incarnation of the consumer group.
     pub(crate) incarnation: Incarnation,
@@ -36,8 +50,8 @@ pub(crate) struct Assignment {
     open: BTreeMap<u64, OpenMessage>,
     /// The queue of each user. No queue is empty.
     queues: HashMap<UserId, UserQueue>,
-    /// The first waiting message of each queue.
-    heads: BTreeSet<u64>,
+    /// The [head](UserQueue::head) of each queue.
+    heads: BTreeMap<u64, UserId>,
     /// The leased messages, ordered by lease expiry.
     expiries: BTreeSet<(Instant, u64)>,
 }
@@ -53,14 +67,23 @@ struct OpenMessage {
     until: Option<Instant>,
 }
 
-/// The open messages of one user.
+/// The pending messages of one user.
 #[derive(Default)]
 struct UserQueue {
     leased: BTreeSet<u64>,
     /// The lease holder. It is set exactly if `leased` is not empty.
     holder: Option<LeaseHolder>,
-    /// The messages that are not leased. Their offsets are above all leased ones.
+    /// The open messages that are not leased. Their offsets are above all leased ones.
     waiting: BTreeSet<u64>,
+    /// The first deferred message. It is above all open ones, and below [`Assignment::unread`].
+    deferred: Option<u64>,
+}
+
+impl UserQueue {
+    /// Returns the first message that is not leased.
+    fn head(&self) -> Option<u64> {
+        self.waiting.first().copied().or(self.deferred)
+    }
 }
 
 impl Assignment {
@@ -71,17 +94,34 @@ impl Assignment {
             skipped: BTreeSet::new(),
             open: BTreeMap::new(),
             queues: HashMap::new(),
-            heads: BTreeSet::new(),
+            heads: BTreeMap::new(),
             expiries: BTreeSet::new(),
         }
     }
 
-    /// Returns how many more messages may be opened.
+    /// Returns how many more messages may be read. Each of them may start a queue.
     pub(crate) fn remaining_capacity(&self) -> usize {
-        OPEN_MAX.saturating_sub(self.open.len())
+        QUEUES_MAX.saturating_sub(self.queues.len())
     }
 
-    /// Opens a message, whose offset must be above those of all open messages.
+    /// Returns whether the user has deferred messages. The user's later messages are then deferred too.
+    pub(crate) fn is_deferring(&self, user: &UserId) -> bool {
+        let queue = self.queues.get(user);
+        queue.is_some_and(|queue| queue.deferred.is_some())
+    }
+
+    /// Opens or defers a newly read message of a user who has no deferred messages.
+    pub(crate) fn enqueue(&mut self, offset: u64, user: UserId, is_shared: bool) {
+        let queue = self.queues.get(&user);
+        let waiting = queue.map_or(0, |queue| queue.waiting.len());
+        if waiting < QUEUE_READ_AHEAD_MAX && self.open.len() < READ_AHEAD_MAX {
+            self.open(offset, user, is_shared);
+        } else {
+            self.defer_from(&user, Some(offset));
+        }
+    }
+
+    /// Opens a message, whose offset must be above those of the user's open messages.
     pub(crate) fn open(&mut self, offset: u64, user: UserId, is_shared: bool) {
         self.update_queue(&user, |queue| queue.waiting.insert(offset));
         let open = OpenMessage {
@@ -103,13 +143,32 @@ impl Assignment {
     /// Returns the lowest deliverable offset at or after `from`. A message is deliverable if its queue has no holder,
     /// or is held by `allowed_holder`.
     pub(crate) fn next(&self, from: u64, allowed_holder: Option<LeaseHolder>) -> Option<u64> {
-        self.heads.range(from..).copied().find(|&offset| {
-            let holder = self.queue_of(offset).and_then(|queue| queue.holder);
+        let head = self.heads.range(from..).find(|&(_, user)| {
+            let holder = self.queues.get(user).and_then(|queue| queue.holder);
             holder.is_none() || holder == allowed_holder
-        })
+        });
+        head.map(|(offset, _)| *offset)
     }
 
-    /// Leases the message that [`next`](Self::next) returned, and returns its delivery count.
+    /// Returns the user of a message that [`next`](Self::next) returned, if the message is deferred.
+    pub(crate) fn deferred_user(&self, offset: u64) -> Option<&UserId> {
+        let user = self.heads.get(&offset)?;
+        (!self.open.contains_key(&offset)).then_some(user)
+    }
+
+    /// Returns whether the user's first deferred message may be opened.
+    pub(crate) fn may_open_deferred(&self, user: &UserId) -> bool {
+        let queue = self.queues.get(user);
+        let open = queue.map_or(0, |queue| queue.leased.len() + queue.waiting.len());
+        open == 0 || (open < QUEUE_OPEN_MAX && self.open.len() < OPEN_MAX)
+    }
+
+    /// Sets or clears the user's first deferred message.
+    pub(crate) fn defer_from(&mut self, user: &UserId, offset: Option<u64>) {
+        self.update_queue(user, |queue| queue.deferred = offset);
+    }
+
+    /// Leases an open message that [`next`](Self::next) returned, and returns its delivery count.
     pub(crate) fn lease(&mut self, offset: u64, holder: LeaseHolder, until: Instant) -> u32 {
         self.hold(offset, holder, until);
         self.open.get_mut(&offset).map_or(0, |open| {
@@ -280,17 +339,24 @@ impl Assignment {
     /// Modifies a user's queue and keeps `heads` consistent with it. No other function modifies a queue.
     fn update_queue<T>(&mut self, user: &UserId, change: impl FnOnce(&mut UserQueue) -> T) -> T {
         let queue = self.queues.entry(user.clone()).or_default();
-        if let Some(head) = queue.waiting.first() {
-            self.heads.remove(head);
-        }
+        let old_head = queue.head();
         let outcome = change(queue);
-        self.heads.extend(queue.waiting.first());
+        let head = queue.head();
+        if head != old_head {
+            if let Some(old_head) = old_head {
+                self.heads.remove(&old_head);
+            }
+            self.heads.extend(head.map(|head| (head, user.clone())));
+        }
         if queue.leased.is_empty() {
             queue.holder = None;
-            if queue.waiting.is_empty() {
+            if head.is_none() {
                 self.queues.remove(user);
             }
         }
         outcome
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,11 +10,11 @@ use kalam_model::topic::{
     GroupName, Incarnation, Message, Partition, StartPosition, TopicCommand, TopicDef,
     TopicRejection,
 };
-use kalam_model::{Caller, Timestamp};
+use kalam_model::{Caller, Timestamp, UserId};
 use kalam_sql::parse::topic::{Consume, KEEP_SECONDS_DEFAULT, ReportTarget};
 use kalam_store::Snapshot;
-use kalam_store::topic;
 use kalam_store::topic::consumer_progress::{self, GroupPosition};
+use kalam_store::topic::{self, MessageHeader};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -31,8 +31,8 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The number of message headers that are read at a time.
 const PAGE_MESSAGES: usize = 256;
 
-/// The number of steps after which a poll yields to other tasks. A step is a page read, or a message that no longer
-/// exists.
+/// The number of steps after which a poll yields to other tasks. A step is a page read, as many deferred
+/// messages as a page holds, or a message that no longer exists.
 const POLL_STEPS_MAX: usize = 16;
 
 /// The result of a CONSUME.
@@ -67,6 +67,8 @@ struct PollAttempt<'a> {
     consumed: ConsumeResult,
     bytes: usize,
     steps: usize,
+    /// The number of deferred messages that were read.
+    deferred_reads: usize,
     /// The time at which the next lease expires and its message can be redelivered.
     due_at: Option<Instant>,
     /// The partitions that the consumer group has not joined yet.
@@ -185,6 +187,7 @@ impl Engine {
             consumed: ConsumeResult::default(),
             bytes: 0,
             steps: 0,
+            deferred_reads: 0,
             due_at: None,
             unjoined: Vec::new(),
             skips: Vec::new(),
@@ -368,6 +371,16 @@ impl PollAttempt<'_> {
                 self.open_next_page(position, assignment, end)?;
                 continue;
             };
+            if let Some(user) = assignment.deferred_user(offset).cloned() {
+                // This holder must acknowledge some of the user's messages first. It gets no later message instead,
+                // because `ACK … UPTO OFFSET` for that message would also acknowledge the deferred ones.
+                if !assignment.may_open_deferred(&user) {
+                    break;
+                }
+                from = offset;
+                self.open_deferred(position, assignment, &user, offset)?;
+                continue;
+            }
             from = offset + 1;
             if let Some(owner) = assignment.owner(offset)
                 && !self.access.may_read_rows_of(owner)?
@@ -388,7 +401,7 @@ impl PollAttempt<'_> {
         Ok(())
     }
 
-    /// Reads the next page of message headers and opens those messages.
+    /// Reads the next page of message headers and adds those messages to their users' queues.
     fn open_next_page(
         &mut self,
         position: &GroupPosition,
@@ -401,16 +414,43 @@ impl PollAttempt<'_> {
             assignment.unread = end;
         }
         for header in page {
-            if header.at >= self.retention_cutoff
-                && !position.has_acknowledged(&self.snapshot, header.offset)?
-            {
+            if !assignment.is_deferring(&header.user) && self.is_pending(position, &header)? {
                 let is_shared = self.access.is_shared(header.is_shared, &header.table);
-                assignment.open(header.offset, header.user, is_shared);
+                assignment.enqueue(header.offset, header.user, is_shared);
             }
             assignment.unread = header.offset + 1;
         }
         self.steps += 1;
         Ok(())
+    }
+
+    /// Opens the user's first deferred message if it is still pending, and finds the next deferred message.
+    fn open_deferred(
+        &mut self,
+        position: &GroupPosition,
+        assignment: &mut Assignment,
+        user: &UserId,
+        offset: u64,
+    ) -> Result<(), Error> {
+        let partition = position.partition;
+        let rest = position.next.max(offset + 1)..assignment.unread;
+        let next = topic::first_offset_of(&self.snapshot, partition.topic, user, rest)?;
+        if let Some(header) = topic::header(&self.snapshot, partition, offset)?
+            && self.is_pending(position, &header)?
+        {
+            let is_shared = self.access.is_shared(header.is_shared, &header.table);
+            assignment.open(offset, header.user, is_shared);
+        }
+        assignment.defer_from(user, next);
+        self.deferred_reads += 1;
+        self.steps += usize::from(self.deferred_reads.is_multiple_of(PAGE_MESSAGES));
+        Ok(())
+    }
+
+    /// Returns whether a message has neither expired nor been acknowledged.
+    fn is_pending(&self, position: &GroupPosition, header: &MessageHeader) -> Result<bool, Error> {
+        Ok(header.at >= self.retention_cutoff
+            && !position.has_acknowledged(&self.snapshot, header.offset)?)
     }
 
     /// Returns the message, unless it was acknowledged, expired or removed since it was opened.

@@ -1,0 +1,50 @@
+//! Tests of the memory bounds. `server/tests/it/topics/backlog.rs` tests delivery.
+
+use std::time::Duration;
+
+use kalam_model::Timestamp;
+
+use super::*;
+
+fn user(number: u64) -> UserId {
+    UserId::new(format!("user{number}")).unwrap()
+}
+
+/// Reads `messages` messages, whose users take turns.
+fn read(messages: u64, users: u64) -> Assignment {
+    let mut assignment = Assignment::new(Incarnation(Timestamp::default()));
+    for offset in 0..messages {
+        let user = user(offset % users);
+        if !assignment.is_deferring(&user) {
+            assignment.enqueue(offset, user, false);
+        }
+    }
+    assignment
+}
+
+#[test]
+fn backlogs_take_bounded_memory() {
+    assert_eq!(read(10_000, 1).open.len(), QUEUE_READ_AHEAD_MAX);
+    let many = read(300_000, 1_000);
+    assert_eq!((many.open.len(), many.heads.len()), (READ_AHEAD_MAX, 1_000));
+}
+
+#[test]
+fn a_user_at_the_limit_of_leases_leaves_room_for_others() {
+    let mut assignment = read(0, 1);
+    let until = Instant::now() + Duration::from_secs(30);
+    let mut offsets = 0_u64..;
+    let mut lease_all = |user: UserId| {
+        let mut leased = 0_usize;
+        while assignment.may_open_deferred(&user) {
+            let offset = offsets.next().unwrap();
+            assignment.open(offset, user.clone(), false);
+            assignment.lease(offset, LeaseHolder::Http, until);
+            leased += 1;
+        }
+        leased
+    };
+    assert_eq!(lease_all(user(0)), QUEUE_OPEN_MAX);
+    assert_eq!(lease_all(user(1)), QUEUE_OPEN_MAX);
+    assert_eq!(lease_all(user(2)), 1);
+}
