@@ -91,11 +91,6 @@ pub enum Error {
         "policy '{policy}' on `{table}` depends on an object that this statement would change or drop"
     )]
     NeededByPolicy { policy: String, table: TableId },
-    #[error(
-        "a policy subquery returns more than {} rows for this user",
-        kalam_store::LISTED_ROWS_MAX
-    )]
-    TooManyMemberships,
     #[error("namespace '{0}' is not empty")]
     NamespaceNotEmpty(Namespace),
     #[error("namespace '{0}' cannot be dropped")]
@@ -233,7 +228,6 @@ impl Error {
             | Self::JobNotFound(_)
             | Self::ViewNotFound(_)
             | Self::UserNotFound(_) => ErrorCode::NotFound,
-            Self::TooManyMemberships => ErrorCode::ResultTooLarge,
             Self::NamespaceNotEmpty(_)
             | Self::NeededByPolicy { .. }
             | Self::NamespaceRequired(_)

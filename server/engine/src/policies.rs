@@ -3,22 +3,27 @@
 //!
 //! A user's memberships are read once and cached for all tables, statements and subscriptions. `apply` records when
 //! each user's memberships last changed, so a single read shows whether a cached value is valid for a snapshot.
+//!
+//! Memberships that are too many to list are tested through [`large_sets`].
 
+mod large_sets;
 mod memberships;
 
 use std::hash::Hash;
 use std::sync::Arc;
 
 use kalam_model::{
-    AllowedValues, Caller, Condition, DataType, MemberQuery, PolicyFilter, PolicyPurpose,
+    AllowedValues, Caller, Condition, DataType, LargeSet, MemberQuery, PolicyFilter, PolicyPurpose,
     PolicyRule, SeqId, TableDef, TableNumber, Timestamp, UserId, ValueSet,
 };
 use kalam_store::{Slice, SliceReader, Snapshot};
-use quick_cache::sync::Cache;
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{DefaultHashBuilder, OptionsBuilder};
 
 pub use memberships::PendingRows;
 pub(crate) use memberships::as_type;
 
+use self::memberships::{Members, Usage};
 use crate::apply::membership_changes::changed_at;
 use crate::catalog::{Catalog, Table};
 use crate::error::Error;
@@ -32,7 +37,7 @@ const CACHE_ENTRIES: usize = 1_024;
 /// The cached policy filters and memberships of recently active users.
 pub struct PolicyCache {
     filters: VersionedCache<(UserId, TableNumber, u32, PolicyPurpose), Option<Arc<PolicyFilter>>>,
-    memberships: VersionedCache<(UserId, MemberQuery, DataType), ValueSet>,
+    memberships: VersionedCache<(UserId, MemberQuery, DataType, Usage), Members>,
 }
 
 /// The permissions of one caller in one snapshot. The catalog must be at least as new as the snapshot.
@@ -48,7 +53,7 @@ impl PolicyCache {
     pub(crate) fn new() -> Self {
         Self {
             filters: VersionedCache::new(),
-            memberships: VersionedCache::new(),
+            memberships: VersionedCache::unsharded(),
         }
     }
 }
@@ -64,7 +69,8 @@ impl Permissions<'_> {
         Ok(reader.with_policy_filter(self.policy_filter(&table.def, PolicyPurpose::Read).await?))
     }
 
-    /// Returns the caller's policy filter for a table, or `None` if all rows are allowed.
+    /// Returns the caller's policy filter for a table, or `None` if all rows are allowed. A filter with large sets may
+    /// keep the snapshot open, so it must not outlive the statement.
     pub async fn policy_filter(
         self,
         table: &TableDef,
@@ -80,6 +86,10 @@ impl Permissions<'_> {
         }
         let policy_filter =
             Box::pin(self.policy_filter_with(table, purpose, &PendingRows::new())).await?;
+        // A cached filter would keep its snapshot open.
+        if policy_filter.as_deref().is_some_and(PolicyFilter::has_large_sets) {
+            return Ok(policy_filter);
+        }
         let bytes = policy_filter
             .as_ref()
             .map_or(0, |policy_filter| policy_filter.memory_bytes());
@@ -96,6 +106,25 @@ impl Permissions<'_> {
         purpose: PolicyPurpose,
         pending: &PendingRows<'_>,
     ) -> Result<Option<Arc<PolicyFilter>>, Error> {
+        self.build(table, purpose, pending, Usage::Statement).await
+    }
+
+    /// Returns a policy filter for reads that never accesses storage.
+    pub(crate) async fn in_memory_policy_filter(
+        self,
+        table: &TableDef,
+    ) -> Result<Option<Arc<PolicyFilter>>, Error> {
+        let pending = PendingRows::new();
+        self.build(table, PolicyPurpose::Read, &pending, Usage::Feed).await
+    }
+
+    async fn build(
+        self,
+        table: &TableDef,
+        purpose: PolicyPurpose,
+        pending: &PendingRows<'_>,
+        usage: Usage,
+    ) -> Result<Option<Arc<PolicyFilter>>, Error> {
         let conditions = Vec::from_iter(table.conditions(purpose));
         let allows_all = |one: &&Condition| one.filter.is_none() && one.memberships.is_empty();
         if !self.caller.is_subject_to_policies(table) || conditions.iter().any(allows_all) {
@@ -103,7 +132,7 @@ impl Permissions<'_> {
         }
         let (mut rules, mut columns) = (Vec::new(), Vec::new());
         for condition in conditions {
-            rules.extend(self.rule(table, condition, pending).await?);
+            rules.extend(self.rule(table, condition, pending, usage).await?);
             columns.extend(condition.columns().filter_map(|id| table.position_of(id)));
         }
         Ok(Some(Arc::new(PolicyFilter::new(rules, columns))))
@@ -125,6 +154,7 @@ impl Permissions<'_> {
         table: &TableDef,
         condition: &Condition,
         pending: &PendingRows<'_>,
+        usage: Usage,
     ) -> Result<Option<PolicyRule>, Error> {
         let mut rule = PolicyRule::default();
         for membership in &condition.memberships {
@@ -132,8 +162,14 @@ impl Permissions<'_> {
                 return Ok(None);
             };
             let data_type = table.columns[column].data_type;
-            let values = self.members(&membership.query, data_type, pending).await?;
-            rule.lists.push((column, values));
+            match self.members(&membership.query, data_type, pending, usage).await? {
+                Members::Listed(values) => rule.lists.push((column, values)),
+                Members::Hashed(set) => {
+                    let set: Arc<dyn LargeSet> = set;
+                    rule.large_sets.push((column, set));
+                }
+                Members::Stored(keys) => rule.large_sets.push((column, keys.in_snapshot(self.snapshot))),
+            }
         }
         let Some(filter) = &condition.filter else {
             return Ok(Some(rule));
@@ -160,21 +196,22 @@ impl Permissions<'_> {
         query: &MemberQuery,
         data_type: DataType,
         pending: &PendingRows<'_>,
-    ) -> Result<ValueSet, Error> {
+        usage: Usage,
+    ) -> Result<Members, Error> {
         if pending.contains_key(&query.table) {
-            return memberships::read(self, query, data_type, pending).await;
+            return memberships::read(self, query, data_type, pending, usage).await;
         }
         let as_of = changed_at(self.snapshot, query.table, &self.caller.user)?;
-        let key = (self.caller.user.clone(), query.clone(), data_type);
+        let key = (self.caller.user.clone(), query.clone(), data_type, usage);
         if let Some(known) = self.policy_cache.memberships.get(&key, as_of) {
             return Ok(known);
         }
-        let values = memberships::read(self, query, data_type, pending).await?;
-        let bytes = values.memory_bytes();
+        let members = memberships::read(self, query, data_type, pending, usage).await?;
+        let bytes = members.memory_bytes();
         Ok(self
             .policy_cache
             .memberships
-            .insert(key, as_of, values, bytes))
+            .insert(key, as_of, members, bytes))
     }
 }
 
@@ -207,6 +244,23 @@ impl<K: Eq + Hash, V: Clone> VersionedCache<K, V> {
             CACHE_ENTRIES,
             CACHE_BYTES_MAX,
             ByBytes,
+        ))
+    }
+
+    /// Creates a cache in which one value may take nearly all the memory. A sharded cache rejects a value that exceeds
+    /// its shard.
+    fn unsharded() -> Self {
+        let options = OptionsBuilder::new()
+            .shards(1)
+            .estimated_items_capacity(CACHE_ENTRIES)
+            .weight_capacity(CACHE_BYTES_MAX)
+            .build()
+            .expect("both capacities are set");
+        Self(Cache::with_options(
+            options,
+            ByBytes,
+            DefaultHashBuilder::default(),
+            DefaultLifecycle::default(),
         ))
     }
 

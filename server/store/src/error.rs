@@ -68,6 +68,8 @@ pub enum Error {
     /// An error from a scan's filter, passed back to the code that supplied the filter.
     #[error("a filter failed")]
     Filter(#[source] crate::slice::FilterError),
+    #[error(transparent)]
+    Memberships(#[from] kalam_model::LookupError),
     #[error("RocksDB rejected an option: {message}")]
     Options { message: String },
     #[error("compacting the database failed: {message}")]
@@ -119,6 +121,7 @@ impl Error {
                 _ => ErrorCode::StorageUnavailable,
             },
             Self::Files(error) => error.code(),
+            Self::Memberships(error) => error.code,
             Self::DiskFull(_) | Self::NoRoom { .. } => ErrorCode::DiskFull,
             Self::CorruptLog { .. }
             | Self::MissingLog { .. }

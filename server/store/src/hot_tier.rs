@@ -48,6 +48,18 @@ pub fn live_seq(reader: &impl Reader, slice: &Slice, key: &RowKey) -> Result<Opt
     reader.read(Family::Keys, &slice.index_key(key), decode_seq)
 }
 
+/// Returns the sequence numbers of the live rows whose keys start with `prefix`.
+pub fn live_seqs_under(
+    snapshot: &Snapshot,
+    slice: &Slice,
+    prefix: &RowKey,
+) -> impl Iterator<Item = Result<SeqId, Error>> + use<> {
+    let mut range = KeyRange::default();
+    range.at_least(prefix);
+    range.at_most(prefix);
+    KeyScan::new(snapshot, slice.prefix(), &range, Direction::Forward)
+}
+
 /// A range of keys. Each bound is an encoded key or a prefix of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyRange {

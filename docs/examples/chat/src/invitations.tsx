@@ -3,11 +3,11 @@ import { accept, decline } from "./membership";
 import type { Invitations as Invitation } from "./schema";
 import { useAction } from "./use-action";
 
-/** Lists the user's pending invitations. */
+/** Lists the first few pending invitations. Other users decide how many there are. */
 export function Invitations(props: { onJoined: (room: string) => void }) {
   const client = useKalam();
   const { rows } = useLiveQuery<Invitation>(
-    "SELECT * FROM chat_app.invitations WHERE guest = CURRENT_USER()",
+    "SELECT * FROM chat_app.invitations WHERE guest = CURRENT_USER() ORDER BY room LIMIT 10",
   );
   const { run, isBusy, failure } = useAction();
   const join = async (room: string) => {

@@ -308,9 +308,10 @@ impl Feed {
 
     /// Returns whether a row is in the result. The query's filter never sees a row that the policies hide (I16).
     pub(crate) fn matches(&self, row: &Row, seq: SeqId) -> Result<bool, kalam_sql::Error> {
+        // A feed's policy filter is in memory, so it cannot fail.
         if self
             .policy_filter()
-            .is_some_and(|policy_filter| !policy_filter.allows(&row.0))
+            .is_some_and(|policy_filter| !matches!(policy_filter.allows(&row.0), Ok(true)))
         {
             return Ok(false);
         }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{LiveErrorCode, Protocol, ResyncReason, SubscribeOptions};
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId};
-use kalam_model::{Caller, PolicyFilter, PolicyPurpose, SeqId, TableDef, Timestamp};
+use kalam_model::{Caller, SeqId, Timestamp};
 use kalam_store::Snapshot;
 
 use super::Live;
@@ -304,28 +304,16 @@ impl JobContext<'_> {
         })?)
     }
 
-    /// Returns the caller's policy filter for reads, with the seq of the last membership change that it reflects.
-    fn policy_filter(
-        &self,
-        table: &TableDef,
-        snapshot: &Snapshot,
-    ) -> Result<Option<(Arc<PolicyFilter>, SeqId)>, LoadError> {
-        self.with_permissions(snapshot, |permissions| {
-            let policy_filter = self
-                .scan_control
-                .wait(permissions.policy_filter(table, PolicyPurpose::Read))?;
-            Ok(policy_filter.zip(Some(permissions.changed_at(table, PolicyPurpose::Read)?)))
-        })
-    }
-
     /// Returns whether the feed's policy filter is still valid for this snapshot. The router may not have processed a
     /// membership change yet.
     fn is_policy_current(&self, feed: &Feed, view: &TableSnapshot) -> Result<bool, LoadError> {
         let (Some(policy), TableSnapshot::Stored(snapshot)) = (&feed.policy, view) else {
             return Ok(true);
         };
-        let policy_filter = self.policy_filter(&feed.table().def, snapshot)?;
-        Ok(policy_filter.is_some_and(|(policy_filter, _)| policy.agrees_with(policy_filter)))
+        self.with_permissions(snapshot, |permissions| {
+            self.scan_control
+                .wait(policy.agrees_with(permissions, &feed.table().def))
+        })
     }
 
     /// Returns a current snapshot of the feed's table.

@@ -13,12 +13,14 @@ use kalam_model::{
 use kalam_sql::Predicate;
 
 use crate::apply::membership_changes::MembershipChange;
-use crate::policies::as_type;
+use crate::error::Error;
+use crate::policies::{Permissions, as_type};
 
 /// The user and policy filter of a feed on a table with policies.
 pub(crate) struct FeedPolicy {
     pub(crate) user: UserId,
-    /// The policy filter. All of the user's feeds and statements share it, unless this feed is pinned.
+    /// The policy filter. It never accesses storage. All of the user's feeds and statements share it, unless this feed
+    /// is pinned or the filter has large sets.
     pub(crate) filter: Arc<PolicyFilter>,
     /// A column for which the policy filter lists values, and the single value that the query selects in it, such as
     /// one chat room. Such a feed is called pinned. Membership changes for other values do not affect it.
@@ -29,12 +31,15 @@ pub(crate) struct FeedPolicy {
 }
 
 impl FeedPolicy {
-    pub(crate) fn new(
-        user: UserId,
-        (filter, as_of): (Arc<PolicyFilter>, SeqId),
+    /// Evaluates the table's policies for a query. Returns `None` if the caller may read all rows.
+    pub(crate) async fn load(
+        permissions: Permissions<'_>,
         predicate: Option<&Predicate>,
         table: &TableDef,
-    ) -> Self {
+    ) -> Result<Option<Self>, Error> {
+        let Some(filter) = permissions.policy_filter(table, PolicyPurpose::Read).await? else {
+            return Ok(None);
+        };
         let restrictions = predicate.map(|predicate| predicate.restrictions(table));
         let single = |restriction: Restriction| match restriction.allowed {
             AllowedValues::OneOf(mut values)
@@ -45,18 +50,37 @@ impl FeedPolicy {
             _ => None,
         };
         let pinned = restrictions.into_iter().flatten().find_map(single);
-        Self {
-            user,
-            filter: narrowed(filter, pinned.as_ref()),
-            pinned,
-            as_of,
-            is_outdated: AtomicBool::new(false),
+        let mut filter = narrowed(filter, pinned.as_ref())?;
+        if filter.has_large_sets() {
+            let Some(in_memory) = permissions.in_memory_policy_filter(table).await? else {
+                return Ok(None);
+            };
+            filter = narrowed(in_memory, pinned.as_ref())?;
         }
+        Ok(Some(Self {
+            user: permissions.caller.user.clone(),
+            filter,
+            pinned,
+            as_of: permissions.changed_at(table, PolicyPurpose::Read)?,
+            is_outdated: AtomicBool::new(false),
+        }))
     }
 
-    /// Returns whether a newer policy filter of the user allows the same rows for this feed.
-    pub(crate) fn agrees_with(&self, filter: Arc<PolicyFilter>) -> bool {
-        narrowed(filter, self.pinned.as_ref()).has_same_lists(&self.filter)
+    /// Returns whether newer permissions of the user are known to allow the same rows for this feed.
+    pub(crate) async fn agrees_with(
+        &self,
+        permissions: Permissions<'_>,
+        table: &TableDef,
+    ) -> Result<bool, Error> {
+        if permissions.caller.is_subject_to_policies(table)
+            && permissions.changed_at(table, PolicyPurpose::Read)? == self.as_of
+        {
+            return Ok(true);
+        }
+        let Some(filter) = permissions.policy_filter(table, PolicyPurpose::Read).await? else {
+            return Ok(false);
+        };
+        Ok(narrowed(filter, self.pinned.as_ref())?.has_same_lists(&self.filter))
     }
 
     /// Returns whether a change to this user's memberships, or to those of all users, may change the feed's rows.
@@ -86,9 +110,12 @@ impl FeedPolicy {
     }
 }
 
-fn narrowed(filter: Arc<PolicyFilter>, pinned: Option<&(usize, Value)>) -> Arc<PolicyFilter> {
-    match pinned {
-        Some((column, value)) => Arc::new(filter.restricted_to(*column, value)),
+fn narrowed(
+    filter: Arc<PolicyFilter>,
+    pinned: Option<&(usize, Value)>,
+) -> Result<Arc<PolicyFilter>, kalam_store::Error> {
+    Ok(match pinned {
+        Some((column, value)) => Arc::new(filter.restricted_to(*column, value)?),
         None => filter,
-    }
+    })
 }

@@ -1,6 +1,7 @@
 //! Runs a policy's membership subquery for one user. The policies of the table that the subquery reads are not applied.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use kalam_model::{
     AllowedValues, DataType, MemberQuery, Restriction, Row, RowFilter, RowKey, Scope, SeqId,
@@ -8,18 +9,48 @@ use kalam_model::{
 };
 use kalam_segment::yield_now;
 use kalam_sql::Predicate;
-use kalam_store::{Direction, IndexSelector, LISTED_ROWS_MAX, Slice, SliceReader};
+use kalam_store::{CandidateRows, Direction, IndexSelector, LISTED_ROWS_MAX, Slice, SliceReader};
 
 use super::Permissions;
+use super::large_sets::{HashedSet, MembershipKeys};
 use crate::catalog::Table;
 use crate::error::Error;
 
 /// The number of rows after which the scan yields to other tasks.
 const ROWS_PER_YIELD: usize = 1_024;
 
+/// The maximum number of a user's rows that are found through a key or an index. Beyond that, the table is scanned.
+const CANDIDATE_ROWS_MAX: usize = 1 << 20;
+
 /// A transaction's uncommitted writes to membership tables: each key with its new row, or with `None` if it was
 /// deleted.
 pub type PendingRows<'a> = BTreeMap<TableNumber, HashMap<&'a RowKey, Option<&'a Row>>>;
+
+/// The user of a policy filter, which decides whether the filter may read from storage.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Usage {
+    Statement,
+    /// A live query. It must not keep a snapshot open, and the router must not wait for storage.
+    Feed,
+}
+
+/// The result of a subquery for one user. Cheap to clone.
+#[derive(Clone)]
+pub(super) enum Members {
+    Listed(ValueSet),
+    Hashed(Arc<HashedSet>),
+    Stored(Arc<MembershipKeys>),
+}
+
+impl Members {
+    pub(super) fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Listed(values) => values.memory_bytes(),
+            Self::Hashed(set) => set.memory_bytes(),
+            Self::Stored(_) => size_of::<MembershipKeys>(),
+        }
+    }
+}
 
 /// Returns the values that the subquery selects, converted to the type of the column that they are compared with. The
 /// set is empty if the subquery's table no longer exists.
@@ -28,33 +59,57 @@ pub(super) async fn read(
     query: &MemberQuery,
     data_type: DataType,
     pending: &PendingRows<'_>,
-) -> Result<ValueSet, Error> {
+    usage: Usage,
+) -> Result<Members, Error> {
     let table = permissions.catalog.table_by_number(query.table);
     let table = table.filter(|table| query.reads(&table.def));
     let bound = |table| BoundSubquery::new(table, query, &permissions.caller.user);
     let Some(bound) = table.map(AsRef::as_ref).and_then(bound) else {
-        return Ok(ValueSet::default());
+        return Ok(Members::Listed(ValueSet::default()));
     };
-    let (pending, mut values) = (pending.get(&query.table), Vec::new());
+    let (pending, reader) = (pending.get(&query.table), bound.reader(permissions, query));
+    let mut values = Vec::new();
+    for row in pending.iter().flat_map(|rows| rows.values()).flatten() {
+        values.extend(bound.selected(row));
+    }
+    let mut candidates = bound.candidates(&reader, LISTED_ROWS_MAX)?;
+    if candidates.is_none() {
+        if usage == Usage::Statement
+            && query.filter.is_none()
+            && let Some(mut keys) = MembershipKeys::new(&bound.table.def, query, &bound.user)
+        {
+            keys.added = ValueSet::new(values);
+            for key in pending.iter().flat_map(|rows| rows.keys()) {
+                keys.replaced.extend(reader.seq_of(key)?);
+            }
+            return Ok(Members::Stored(Arc::new(keys)));
+        }
+        candidates = bound.candidates(&reader, CANDIDATE_ROWS_MAX)?;
+    }
     let is_replaced = |row: &Row| {
         pending.is_some_and(|pending| {
             let key = bound.table.layouts.key_of(row);
             key.is_some_and(|key| pending.contains_key(&key))
         })
     };
-    let (mut rows, mut count) = (bound.stored_rows(permissions, query)?, 0_usize);
+    let mut rows = reader.rows_among(candidates.as_ref(), SeqRange::ALL, Direction::Forward)?;
+    let (mut hashed, mut count) = (HashedSet::new(data_type), 0_usize);
     while let Some((_, row)) = rows.next().await? {
         values.extend(bound.selected(&row).filter(|_| !is_replaced(&row)));
+        if values.len() > LISTED_ROWS_MAX {
+            hashed.add(std::mem::take(&mut values));
+        }
         count += 1;
         if count.is_multiple_of(ROWS_PER_YIELD) {
             yield_now().await;
         }
     }
-    for row in pending.iter().flat_map(|rows| rows.values()).flatten() {
-        values.extend(bound.selected(row));
+    if hashed.is_empty() {
+        let values = values.into_iter().map(|value| as_type(value, data_type));
+        return Ok(Members::Listed(ValueSet::new(values.collect())));
     }
-    let values = values.into_iter().map(|value| as_type(value, data_type));
-    Ok(ValueSet::new(values.collect()))
+    hashed.add(values);
+    Ok(Members::Hashed(Arc::new(hashed.finish())))
 }
 
 /// Binds a policy's filter for one user. Returns `None` if binding fails, in which case no row satisfies the filter.
@@ -103,34 +158,35 @@ impl<'a> BoundSubquery<'a> {
         })
     }
 
-    /// Returns the user's rows, found by primary key or index. The whole table is scanned only after `--recover`, which
-    /// loses indexes.
-    fn stored_rows(
-        &self,
-        permissions: Permissions<'_>,
-        query: &MemberQuery,
-    ) -> Result<kalam_store::RowScan, Error> {
+    /// Returns a reader for the columns that the subquery needs.
+    fn reader(&self, permissions: Permissions<'_>, query: &MemberQuery) -> SliceReader {
         let def = &self.table.def;
         let mut columns = Vec::from_iter(query.columns().filter_map(|id| def.position_of(id)));
         columns.extend(def.key_indexes());
         columns.sort_unstable();
         columns.dedup();
         let (slice, layouts) = (Slice::new(def.number, &Scope::Shared), &self.table.layouts);
-        let reader = SliceReader::new(permissions.snapshot, layouts, slice, Timestamp::default())
-            .of_columns(columns.into());
+        SliceReader::new(permissions.snapshot, layouts, slice, Timestamp::default())
+            .of_columns(columns.into())
+    }
+
+    /// Finds the user's rows by primary key or index. Returns `None` if there are more than `rows_max`, and after
+    /// `--recover`, which loses indexes.
+    fn candidates(
+        &self,
+        reader: &SliceReader,
+        rows_max: usize,
+    ) -> Result<Option<CandidateRows>, Error> {
+        let restrictions = [Restriction {
+            column: self.user_column,
+            allowed: AllowedValues::only(self.user.clone()),
+        }];
         let selector = IndexSelector {
-            reader: &reader,
+            reader,
             indexes: &self.table.indexes,
-            restrictions: &[Restriction {
-                column: self.user_column,
-                allowed: AllowedValues::only(self.user.clone()),
-            }],
+            restrictions: &restrictions,
         };
-        let listed = selector.list(LISTED_ROWS_MAX)?;
-        if listed.is_none() && selector.serving(self.user_column)?.is_some() {
-            return Err(Error::TooManyMemberships);
-        }
-        Ok(reader.rows_among(listed.as_ref(), SeqRange::ALL, Direction::Forward)?)
+        Ok(selector.list(rows_max)?)
     }
 
     fn selected(&self, row: &Row) -> Option<Value> {

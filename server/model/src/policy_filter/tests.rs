@@ -32,11 +32,11 @@ fn rules_are_combined_with_or_and_their_parts_with_and() {
         rule(&[(ROOM, &[3, 1])]),
         rule(&[(ROOM, &[2]), (AUTHOR, &[7])]),
     ]);
-    assert!(filter.allows(&numbers(&[1, 0])));
-    assert!(filter.allows(&numbers(&[2, 7])));
-    assert!(!filter.allows(&numbers(&[2, 0])));
-    assert!(!filter.allows(&[Value::Null, Value::BigInt(7)]));
-    assert!(!PolicyFilter::new(Vec::new(), Vec::new()).allows(&numbers(&[1, 0])));
+    assert!(filter.allows(&numbers(&[1, 0])).unwrap());
+    assert!(filter.allows(&numbers(&[2, 7])).unwrap());
+    assert!(!filter.allows(&numbers(&[2, 0])).unwrap());
+    assert!(!filter.allows(&[Value::Null, Value::BigInt(7)]).unwrap());
+    assert!(!PolicyFilter::new(Vec::new(), Vec::new()).allows(&numbers(&[1, 0])).unwrap());
 }
 
 #[test]
@@ -56,8 +56,61 @@ fn a_query_reads_only_the_rooms_that_policies_allow() {
 #[test]
 fn the_filter_for_one_room_is_independent_of_other_rooms() {
     let of_room = |rooms: &[i64]| {
-        policy_filter(vec![rule(&[(ROOM, rooms)])]).restricted_to(ROOM, &Value::BigInt(2))
+        policy_filter(vec![rule(&[(ROOM, rooms)])]).restricted_to(ROOM, &Value::BigInt(2)).unwrap()
     };
     assert!(of_room(&[1, 2]).has_same_lists(&of_room(&[2, 3])));
     assert!(!of_room(&[1, 2]).has_same_lists(&of_room(&[1, 3])));
+}
+
+/// The even numbers. The lookup of zero fails.
+struct Even;
+
+impl LargeSet for Even {
+    fn contains(&self, value: &Value) -> Result<bool, LookupError> {
+        match value {
+            Value::BigInt(0) => Err(LookupError {
+                code: ErrorCode::DataCorrupt,
+                source: "unreadable".into(),
+            }),
+            _ => Ok(matches!(value, Value::BigInt(number) if number % 2 == 0)),
+        }
+    }
+}
+
+fn even_rooms() -> PolicyRule {
+    let set: Arc<dyn LargeSet> = Arc::new(Even);
+    PolicyRule {
+        large_sets: vec![(ROOM, set)],
+        ..PolicyRule::default()
+    }
+}
+
+#[test]
+fn a_large_set_narrows_only_the_values_that_a_query_names() {
+    let filter = policy_filter(vec![even_rooms()]);
+    assert!(filter.narrow(&[])[0].restrictions.is_empty());
+    assert_eq!(filter.narrow(&rooms(&[1, 2]))[0].restrictions, rooms(&[2]));
+    assert!(filter.narrow(&rooms(&[1])).is_empty());
+}
+
+#[test]
+fn i13_a_failed_lookup_is_an_error_unless_another_rule_allows_the_row() {
+    let filter = policy_filter(vec![even_rooms(), rule(&[(AUTHOR, &[7])])]);
+    assert!(filter.allows(&numbers(&[0, 7])).unwrap());
+    assert!(filter.allows(&numbers(&[0, 1])).is_err());
+    let alone = policy_filter(vec![even_rooms()]);
+    assert_eq!(alone.narrow(&rooms(&[0]))[0].restrictions, rooms(&[0]));
+}
+
+#[test]
+fn i16_rules_are_compared_by_policy_even_if_a_set_was_large() {
+    let of_room = |rules: Vec<PolicyRule>| {
+        policy_filter(rules)
+            .restricted_to(ROOM, &Value::BigInt(2))
+            .unwrap()
+    };
+    let (member, stranger) = (|| rule(&[(ROOM, &[2])]), || rule(&[(ROOM, &[3])]));
+    let before = of_room(vec![even_rooms(), stranger()]);
+    assert!(before.has_same_lists(&of_room(vec![member(), stranger()])));
+    assert!(!before.has_same_lists(&of_room(vec![stranger(), member()])));
 }

@@ -62,8 +62,10 @@ impl RowSource<'_> {
         match self {
             Self::Stored(lookup) => Ok(lookup.by_key(key, upcoming).await?.map(FoundRow::stored)),
             Self::Pending(write_set, id, required) => {
-                let found = write_set.find(*id, key, upcoming).await?;
-                Ok(found.filter(|found| required.allows(&found.row)))
+                let Some(found) = write_set.find(*id, key, upcoming).await? else {
+                    return Ok(None);
+                };
+                Ok(required.allows(&found.row)?.then_some(found))
             }
         }
     }

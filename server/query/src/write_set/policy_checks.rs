@@ -42,13 +42,18 @@ impl RequiredPolicies {
         Ok(Self(filters))
     }
 
-    pub fn allows(&self, row: &Row) -> bool {
-        self.0.iter().all(|filter| filter.allows(&row.0))
+    pub fn allows(&self, row: &Row) -> Result<bool, Error> {
+        for filter in &self.0 {
+            if !filter.allows(&row.0).map_err(kalam_store::Error::from)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Fails if the policies reject a row that the statement creates or names explicitly.
     pub fn check(&self, table: &Table, row: &Row) -> Result<(), Error> {
-        if self.allows(row) {
+        if self.allows(row)? {
             return Ok(());
         }
         Err(Error::PermissionDenied {

@@ -25,12 +25,12 @@ impl PolicyCheck {
         for (column, value) in self.layouts.key_indexes().iter().zip(values) {
             row[*column] = value;
         }
-        Ok(self.filter.allows(&row))
+        Ok(self.filter.allows(&row)?)
     }
 
     pub fn allows_stored(&self, bytes: &[u8]) -> Result<bool, Error> {
         let row = row_codec::decode_partly(&self.layouts, bytes, self.filter.columns())?;
-        Ok(self.filter.allows(&row.0))
+        Ok(self.filter.allows(&row.0)?)
     }
 
     /// Returns a mask of the allowed rows. `arrays` holds the filter's columns for `rows` rows.
@@ -48,7 +48,7 @@ impl PolicyCheck {
             for (column, values) in &mut columns {
                 row[*column] = values.next().unwrap_or(Ok(Value::Null))?;
             }
-            allowed.push(self.filter.allows(&row));
+            allowed.push(self.filter.allows(&row)?);
         }
         Ok(allowed.into())
     }

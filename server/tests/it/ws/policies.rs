@@ -1,6 +1,7 @@
 //! Live queries with row-level security (I16). Users join and leave rooms, and never receive rows of other rooms.
 
 mod hidden_row_leaks;
+mod many_memberships;
 mod random_workloads;
 mod reference_model;
 
@@ -208,23 +209,6 @@ async fn the_rooms_of_a_user_are_ranges_of_the_key() {
         .to_string();
     assert!(plan.contains("columns=[n], keys=range"), "{plan}");
     assert!(plan.contains("keys=range, rows_read=3"), "{plan}");
-    node.stop().await;
-}
-
-#[tokio::test]
-async fn too_many_memberships_are_an_error_only_for_their_user() {
-    let node = chat().await;
-    let many = "INSERT INTO app.members SELECT 'bob', value, 0 FROM generate_series(1, 32768)";
-    node.sql_ok("root", many).await;
-    node.create_user("bob", "user").await;
-    assert_eq!(node.sql_ok("bob", ALL).await["results"][0]["row_count"], 6);
-    node.sql_ok("root", "INSERT INTO app.members VALUES ('bob', 0, 0)")
-        .await;
-    assert_eq!(
-        node.sql("bob", ALL).await["error"]["code"],
-        "RESULT_TOO_LARGE"
-    );
-    node.sql_ok("alice", ALL).await;
     node.stop().await;
 }
 

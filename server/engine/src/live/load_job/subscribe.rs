@@ -80,20 +80,15 @@ impl JobContext<'_> {
             .map_err(|_| not_found(parsed))?;
         let query = parsed.bind(&table.def, params, &self.client.caller.user)?;
         let limit = check_limit(&query)?;
-        let caller = &self.client.caller;
-        let snapshot = caller
-            .is_subject_to_policies(&table.def)
-            .then(|| self.live.store.snapshot());
-        let policy_filter = snapshot.map(|snapshot| self.policy_filter(&table.def, &snapshot));
-        let policy = policy_filter.transpose()?.flatten().map(|policy_filter| {
-            let predicate = query.predicate.as_ref();
-            Box::new(FeedPolicy::new(
-                caller.user.clone(),
-                policy_filter,
-                predicate,
-                &table.def,
-            ))
-        });
+        let policy = if self.client.caller.is_subject_to_policies(&table.def) {
+            let loaded = self.with_permissions(&self.live.store.snapshot(), |permissions| {
+                let loading = FeedPolicy::load(permissions, query.predicate.as_ref(), &table.def);
+                self.scan_control.wait(loading)
+            });
+            loaded?.map(Box::new)
+        } else {
+            None
+        };
         let key = FeedKey {
             slice: Arc::new(Slice::new(table.def.number, &scope)),
             schema_version: table.def.schema_version,

@@ -261,8 +261,9 @@ async fn by_key<T>(
         let found = env
             .read_with_deadline(write_set.find(id, &key, keys.as_slice()))
             .await?;
-        let Some(found) = found.filter(|found| required.allows(&found.row)) else {
-            continue;
+        let found = match found {
+            Some(found) if required.allows(&found.row)? => found,
+            _ => continue,
         };
         match filter.accepts(&found, &context) {
             Ok(true) => rows.push(each(key, found)?),
@@ -337,7 +338,7 @@ impl TargetQuery<'_> {
                 row[*index] = value;
             }
             let row = Row(row);
-            if self.required.allows(&row) {
+            if self.required.allows(&row)? {
                 rows.push(ScannedRow { seq, row, extra });
             }
         }
