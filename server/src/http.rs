@@ -156,6 +156,7 @@ fn documented_routes(
         lifecycle: dependencies.lifecycle.clone(),
     };
     let metrics = metrics::MetricsState {
+        engine_metrics: Arc::default(),
         engine: Arc::clone(&dependencies.engine),
         auth: Arc::clone(&dependencies.auth),
         metrics: Arc::clone(&dependencies.metrics),

@@ -3,9 +3,11 @@
 //!
 //! The recorder belongs to a node rather than the process, so several nodes in one process have separate metrics.
 
+mod engine_state;
 mod raft;
 mod sampler;
 pub(crate) mod system_info;
+mod text_format;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,6 +22,7 @@ use metrics::{
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 use parking_lot::Mutex;
 
+pub(crate) use engine_state::EngineMetrics;
 pub(crate) use sampler::Sampler;
 
 /// One hour. Longer requests are recorded as one hour.

@@ -38,6 +38,15 @@ pub struct Delivery {
 /// The number of leased messages by topic and consumer group.
 pub type InFlight = BTreeMap<(TopicNumber, GroupName), usize>;
 
+/// The leases that this node has granted to consumers. In a cluster, only the leader grants them.
+pub struct LeaseStatistics {
+    pub in_flight: InFlight,
+    /// The number of messages that were leased since startup.
+    pub deliveries: u64,
+    /// The number of those deliveries that were not the message's first attempt.
+    pub redeliveries: u64,
+}
+
 /// The consumer state of all topics.
 #[derive(Default)]
 pub(crate) struct ConsumerRegistry {
@@ -45,6 +54,8 @@ pub(crate) struct ConsumerRegistry {
     is_shutting_down: AtomicBool,
     /// The number that the next worker gets.
     next_worker: AtomicU64,
+    deliveries: AtomicU64,
+    redeliveries: AtomicU64,
 }
 
 /// The state that all consumers of one topic share.
@@ -112,6 +123,22 @@ impl ConsumerRegistry {
             }
         }
         counts
+    }
+
+    pub(crate) fn count_leases(&self, leased: &[Delivery]) {
+        let repeated = leased.iter().filter(|one| one.attempt > 1).count();
+        self.deliveries
+            .fetch_add(leased.len() as u64, Ordering::Relaxed);
+        self.redeliveries
+            .fetch_add(repeated as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn lease_statistics(&self) -> LeaseStatistics {
+        LeaseStatistics {
+            in_flight: self.in_flight(),
+            deliveries: self.deliveries.load(Ordering::Relaxed),
+            redeliveries: self.redeliveries.load(Ordering::Relaxed),
+        }
     }
 
     pub(crate) fn is_shutting_down(&self) -> bool {

@@ -87,7 +87,10 @@ impl Permissions<'_> {
         let policy_filter =
             Box::pin(self.policy_filter_with(table, purpose, &PendingRows::new())).await?;
         // A cached filter would keep its snapshot open.
-        if policy_filter.as_deref().is_some_and(PolicyFilter::has_large_sets) {
+        if policy_filter
+            .as_deref()
+            .is_some_and(PolicyFilter::has_large_sets)
+        {
             return Ok(policy_filter);
         }
         let bytes = policy_filter
@@ -115,7 +118,8 @@ impl Permissions<'_> {
         table: &TableDef,
     ) -> Result<Option<Arc<PolicyFilter>>, Error> {
         let pending = PendingRows::new();
-        self.build(table, PolicyPurpose::Read, &pending, Usage::Feed).await
+        self.build(table, PolicyPurpose::Read, &pending, Usage::Feed)
+            .await
     }
 
     async fn build(
@@ -162,13 +166,18 @@ impl Permissions<'_> {
                 return Ok(None);
             };
             let data_type = table.columns[column].data_type;
-            match self.members(&membership.query, data_type, pending, usage).await? {
+            match self
+                .members(&membership.query, data_type, pending, usage)
+                .await?
+            {
                 Members::Listed(values) => rule.lists.push((column, values)),
                 Members::Hashed(set) => {
                     let set: Arc<dyn LargeSet> = set;
                     rule.large_sets.push((column, set));
                 }
-                Members::Stored(keys) => rule.large_sets.push((column, keys.in_snapshot(self.snapshot))),
+                Members::Stored(keys) => rule
+                    .large_sets
+                    .push((column, keys.in_snapshot(self.snapshot))),
             }
         }
         let Some(filter) = &condition.filter else {

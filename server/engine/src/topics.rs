@@ -29,7 +29,7 @@ pub use kalam_sql::parse::topic::{
     Consume, LIMIT_DEFAULT, LIMIT_MAX, Report, ReportTarget, WAIT_SECONDS_MAX,
 };
 
-pub use crate::consumers::{Delivery, InFlight, Worker};
+pub use crate::consumers::{Delivery, InFlight, LeaseStatistics, Worker};
 
 use crate::engine::Engine;
 use crate::error::Error;
@@ -167,6 +167,12 @@ impl Engine {
             Some(cluster) => self.in_flight_on_leader(cluster),
             None => Some(self.state.consumers.in_flight()),
         }
+    }
+
+    /// Returns the statistics of this node's topic leases, without calling the leader.
+    #[must_use]
+    pub fn topic_leases(&self) -> LeaseStatistics {
+        self.state.consumers.lease_statistics()
     }
 
     /// Makes all current and future CONSUME statements return without waiting, because a graceful shutdown waits for

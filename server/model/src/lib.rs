@@ -43,7 +43,9 @@ pub use object_name::{NameError, Namespace, TableId, check_identifier};
 pub use policy::{
     Condition, MemberQuery, Membership, Policy, PolicyCommand, PolicyPurpose, RowFilter,
 };
-pub use policy_filter::{LargeSet, LookupError, PolicyFilter, PolicyRule, RuleRestrictions, ValueSet};
+pub use policy_filter::{
+    LargeSet, LookupError, PolicyFilter, PolicyRule, RuleRestrictions, ValueSet,
+};
 pub use presence::{PresenceCommand, SocketId};
 pub use refresh_token::RefreshFamily;
 pub use replication_group::{GroupId, SLOTS, Slot, slot_of};

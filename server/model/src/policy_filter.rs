@@ -115,7 +115,10 @@ impl PolicyFilter {
                     *set = ValueSet::new(set.intersect(std::slice::from_ref(value)));
                 }
             }
-            for (_, set) in rule.large_sets.extract_if(.., |(listed, _)| *listed == column) {
+            for (_, set) in rule
+                .large_sets
+                .extract_if(.., |(listed, _)| *listed == column)
+            {
                 let values = Vec::from_iter(set.contains(value)?.then(|| value.clone()));
                 rule.lists.push((column, ValueSet::new(values)));
             }

@@ -19,7 +19,7 @@ use super::error::RequestError;
 use super::serve::Peer;
 use crate::auth::Auth;
 use crate::auth::credentials::{Authorization, authorization};
-use crate::metrics::Metrics;
+use crate::metrics::{EngineMetrics, Metrics};
 
 /// The state of the metrics route.
 #[derive(Clone)]
@@ -27,6 +27,7 @@ pub(crate) struct MetricsState {
     pub engine: Arc<Engine>,
     pub auth: Arc<Auth>,
     pub metrics: Arc<Metrics>,
+    pub engine_metrics: Arc<EngineMetrics>,
     pub token: Option<Arc<str>>,
     pub exposure: Exposure,
 }
@@ -48,7 +49,7 @@ pub(crate) async fn show(
     let text = state.metrics.render(&state.engine);
     (
         [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")],
-        text,
+        text + state.engine_metrics.render(&state.engine).await.as_str(),
     )
         .into_response()
 }

@@ -104,13 +104,5 @@ pub(super) fn render(status: &ReplicaStatus, text: &mut String) {
 }
 
 fn describe(text: &mut String, name: &str, help: &str) {
-    let kind = if name.ends_with("_total") {
-        "counter"
-    } else {
-        "gauge"
-    };
-    let _ = writeln!(
-        text,
-        "# HELP kalamdb_raft_{name} {help}\n# TYPE kalamdb_raft_{name} {kind}"
-    );
+    super::text_format::describe(text, &format!("kalamdb_raft_{name}"), help);
 }

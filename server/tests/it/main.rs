@@ -14,6 +14,7 @@ mod http;
 mod index_build_crash;
 mod malformed_input;
 mod many_users;
+mod monitoring;
 mod schema_change_warnings;
 mod space_reclamation;
 mod sql_coverage;

@@ -30,11 +30,12 @@ mod storage_admin;
 mod worker;
 mod write_segments;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use kalam_model::TableNumber;
+use kalam_model::{TableNumber, Timestamp};
 use kalam_segment::{Probe, storage_lease};
 use kalam_store::Store;
 use kalam_store::cold_tier::file_records::Maintainer;
@@ -44,6 +45,7 @@ use parking_lot::Mutex;
 pub use job_progress::JobRequest;
 
 use self::handles::ColdTierHandles;
+use self::leases::LeaseStates;
 use self::member_calls::NodePart;
 use self::peers::Peers;
 use self::requests::Requests;
@@ -59,6 +61,7 @@ use crate::propose::{JobProposer, Proposer};
 pub struct ColdTier {
     store: Store,
     jobs: Arc<Jobs>,
+    leases: LeaseStates,
     requests: Requests,
     /// `None` on a single node.
     peers: Option<Arc<Peers>>,
@@ -95,6 +98,7 @@ impl ColdTier {
             options,
             Arc::clone(&closing),
         )?;
+        let leases = handles.leases.states.clone();
         let worker = ColdTierWorker::new(handles, Arc::clone(&jobs));
         let thread = std::thread::Builder::new()
             .name("kalam-cold".to_owned())
@@ -103,6 +107,7 @@ impl ColdTier {
         Ok(Self {
             store,
             jobs,
+            leases,
             requests,
             peers,
             closing,
@@ -113,6 +118,12 @@ impl ColdTier {
     #[must_use]
     pub fn jobs(&self) -> &Arc<Jobs> {
         &self.jobs
+    }
+
+    /// Returns whether this node holds the write lease of each storage for which it has requested one.
+    #[must_use]
+    pub fn leases(&self) -> BTreeMap<String, bool> {
+        self.leases.held(Timestamp::now())
     }
 
     /// Starts a job over all slices of `tables`. `parameters` is shown in `system.jobs`.

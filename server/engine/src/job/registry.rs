@@ -2,6 +2,7 @@
 //! remaining work is derived from the data.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use kalam_model::{ErrorCode, MemberId, SeqId, TableId, Timestamp};
 use parking_lot::Mutex;
@@ -30,6 +31,16 @@ pub enum JobKind {
 }
 
 impl JobKind {
+    pub const ALL: [Self; 7] = [
+        Self::Flush,
+        Self::Compact,
+        Self::Check,
+        Self::Index,
+        Self::Backup,
+        Self::Restore,
+        Self::UserExport,
+    ];
+
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -129,9 +140,12 @@ pub struct NodeProgress {
     pub finished_at: Option<Timestamp>,
 }
 
+/// The number of jobs that have finished since startup, by the names of their type and status.
+type FinishedCounts = Arc<Mutex<BTreeMap<(&'static str, &'static str), u64>>>;
+
 /// A handle to a job. Clones refer to the same job.
 #[derive(Clone)]
-pub struct Job(watch::Sender<JobInfo>);
+pub struct Job(watch::Sender<JobInfo>, FinishedCounts);
 
 impl Job {
     #[must_use]
@@ -183,6 +197,8 @@ impl Job {
             if status == JobStatus::Completed {
                 info.progress = 1.0;
             }
+            let key = (info.kind.as_str(), status.as_str());
+            *self.1.lock().entry(key).or_default() += 1;
         })
     }
 
@@ -197,6 +213,7 @@ impl Job {
 /// The most recent jobs, oldest first.
 pub struct Jobs {
     list: Mutex<VecDeque<Job>>,
+    finished: FinishedCounts,
     /// The id of this node, if it is a cluster member.
     member: Option<MemberId>,
 }
@@ -205,8 +222,22 @@ impl Jobs {
     pub(super) fn new(member: Option<MemberId>) -> Self {
         Self {
             list: Mutex::default(),
+            finished: Arc::default(),
             member,
         }
+    }
+
+    /// Returns the number of jobs with this type and status. For a final status, it counts all jobs since startup,
+    /// including those that have left the list.
+    #[must_use]
+    pub fn count(&self, kind: JobKind, status: JobStatus) -> u64 {
+        let key = (kind.as_str(), status.as_str());
+        if let Some(finished) = self.finished.lock().get(&key) {
+            return *finished;
+        }
+        let matches = |info: &JobInfo| info.kind == kind && info.status == status;
+        let jobs = self.list.lock();
+        jobs.iter().filter(|job| job.read(matches)).count() as u64
     }
 
     /// Returns the node that a job id from a cluster names.
@@ -288,7 +319,7 @@ impl Jobs {
             Some(member) => format!("{:03x}{:09x}", member.0, random >> (64 - 4 * RANDOM_DIGITS)),
             None => format!("{:012x}", random >> 16),
         };
-        let job = Job(watch::Sender::new(JobInfo {
+        let info = watch::Sender::new(JobInfo {
             id: format!("{}-{digits}", kind.prefix()),
             kind,
             status: JobStatus::Queued,
@@ -304,7 +335,8 @@ impl Jobs {
             created_at: Timestamp::now(),
             started_at: None,
             finished_at: None,
-        }));
+        });
+        let job = Job(info, Arc::clone(&self.finished));
         jobs.push_back(job.clone());
         Ok(job)
     }

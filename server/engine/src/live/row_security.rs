@@ -37,7 +37,10 @@ impl FeedPolicy {
         predicate: Option<&Predicate>,
         table: &TableDef,
     ) -> Result<Option<Self>, Error> {
-        let Some(filter) = permissions.policy_filter(table, PolicyPurpose::Read).await? else {
+        let Some(filter) = permissions
+            .policy_filter(table, PolicyPurpose::Read)
+            .await?
+        else {
             return Ok(None);
         };
         let restrictions = predicate.map(|predicate| predicate.restrictions(table));
@@ -77,7 +80,10 @@ impl FeedPolicy {
         {
             return Ok(true);
         }
-        let Some(filter) = permissions.policy_filter(table, PolicyPurpose::Read).await? else {
+        let Some(filter) = permissions
+            .policy_filter(table, PolicyPurpose::Read)
+            .await?
+        else {
             return Ok(false);
         };
         Ok(narrowed(filter, self.pinned.as_ref())?.has_same_lists(&self.filter))

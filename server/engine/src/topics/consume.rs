@@ -145,8 +145,11 @@ impl Engine {
                 skipped,
                 ..poll.consumed
             };
-            if let (Some(worker), Some(group)) = (worker, &consume.group) {
-                worker.record_deliveries(def, group, &consumed.deliveries);
+            if let Some(group) = &consume.group {
+                registry.count_leases(&consumed.deliveries);
+                if let Some(worker) = worker {
+                    worker.record_deliveries(def, group, &consumed.deliveries);
+                }
             }
             for skips in poll.skips {
                 self.store_skips(def, &consumers, skips).await?;

@@ -36,7 +36,11 @@ fn rules_are_combined_with_or_and_their_parts_with_and() {
     assert!(filter.allows(&numbers(&[2, 7])).unwrap());
     assert!(!filter.allows(&numbers(&[2, 0])).unwrap());
     assert!(!filter.allows(&[Value::Null, Value::BigInt(7)]).unwrap());
-    assert!(!PolicyFilter::new(Vec::new(), Vec::new()).allows(&numbers(&[1, 0])).unwrap());
+    assert!(
+        !PolicyFilter::new(Vec::new(), Vec::new())
+            .allows(&numbers(&[1, 0]))
+            .unwrap()
+    );
 }
 
 #[test]
@@ -56,7 +60,9 @@ fn a_query_reads_only_the_rooms_that_policies_allow() {
 #[test]
 fn the_filter_for_one_room_is_independent_of_other_rooms() {
     let of_room = |rooms: &[i64]| {
-        policy_filter(vec![rule(&[(ROOM, rooms)])]).restricted_to(ROOM, &Value::BigInt(2)).unwrap()
+        policy_filter(vec![rule(&[(ROOM, rooms)])])
+            .restricted_to(ROOM, &Value::BigInt(2))
+            .unwrap()
     };
     assert!(of_room(&[1, 2]).has_same_lists(&of_room(&[2, 3])));
     assert!(!of_room(&[1, 2]).has_same_lists(&of_room(&[1, 3])));

@@ -13,6 +13,7 @@ use kalam_store::cluster_records::Identity;
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::storage_owner;
 use kalam_store::{Store, system_records};
+use parking_lot::Mutex;
 
 use super::handles::ColdTierHandles;
 use crate::error::Error;
@@ -26,9 +27,40 @@ pub(super) struct Leases {
     /// of its data directory cannot start.
     node_holder: u64,
     cluster_holder: u64,
-    /// The last known lease state of each storage. It is timed by the wall clock, which keeps running while the machine
-    /// sleeps.
-    states: BTreeMap<String, (Timestamp, LeaseState)>,
+    pub states: LeaseStates,
+}
+
+/// The last known lease state of each storage. It is timed by the wall clock, which keeps running while the machine
+/// sleeps. Clones share the states.
+#[derive(Clone, Default)]
+pub(super) struct LeaseStates(Arc<Mutex<BTreeMap<String, (Timestamp, LeaseState)>>>);
+
+impl LeaseStates {
+    /// Returns whether each lease is held: its last renewal succeeded and has not expired.
+    pub fn held(&self, now: Timestamp) -> BTreeMap<String, bool> {
+        let mut held = BTreeMap::new();
+        for (id, (since, state)) in self.0.lock().iter() {
+            let is_current = now < since.plus_ms(storage_lease::DURATION_MS);
+            held.insert(id.clone(), is_current && matches!(state, LeaseState::Held));
+        }
+        held
+    }
+
+    fn get(&self, id: &str) -> Option<(Timestamp, LeaseState)> {
+        self.0.lock().get(id).cloned()
+    }
+
+    fn set(&self, id: &str, now: Timestamp, state: LeaseState) {
+        self.0.lock().insert(id.to_owned(), (now, state));
+    }
+
+    fn remove(&self, id: &str) {
+        self.0.lock().remove(id);
+    }
+
+    fn take_all(&self) -> BTreeMap<String, (Timestamp, LeaseState)> {
+        std::mem::take(&mut *self.0.lock())
+    }
 }
 
 impl Leases {
@@ -42,13 +74,13 @@ impl Leases {
         Ok(Self {
             node_holder,
             cluster_holder,
-            states: BTreeMap::new(),
+            states: LeaseStates::default(),
         })
     }
 
     /// Drops all cached lease states, so that the next use queries each storage again.
     pub fn invalidate_all(&mut self) {
-        self.states.clear();
+        self.states.take_all();
     }
 }
 
@@ -73,7 +105,7 @@ impl ColdTierHandles {
         let is_mounted = || {
             storage.is_bucket() || matches!(block_on(storage.get(storage_lease::FILE)), Ok(Some(_)))
         };
-        match self.leases.states.get(id).cloned() {
+        match self.leases.states.get(id) {
             _ if id == TableOptions::LOCAL_STORAGE => {}
             Some((since, LeaseState::Held))
                 if is_within(since, storage_lease::RENEWAL_MS) && is_mounted() => {}
@@ -132,7 +164,7 @@ impl ColdTierHandles {
     /// Releases all leases, so that the next start does not have to wait for them to expire. A cluster keeps its leases
     /// on buckets for the next leader.
     pub fn release_leases(&mut self) {
-        for (id, (_, lease)) in std::mem::take(&mut self.leases.states) {
+        for (id, (_, lease)) in self.leases.states.take_all() {
             if matches!(lease, LeaseState::Held | LeaseState::Unavailable(_))
                 && matches!(
                     self.maintainer_of(&id),
@@ -186,9 +218,7 @@ impl ColdTierHandles {
                 ..tokens
             },
         )?;
-        self.leases
-            .states
-            .insert(id.to_owned(), (now, LeaseState::Held));
+        self.leases.states.set(id, now, LeaseState::Held);
         Ok(())
     }
 
@@ -200,7 +230,7 @@ impl ColdTierHandles {
             }
             _ => return,
         };
-        self.leases.states.insert(id.to_owned(), (now, lease));
+        self.leases.states.set(id, now, lease);
     }
 
     fn store_lease_tokens(

@@ -1,0 +1,171 @@
+# Prometheus alert rules for KalamDB, described in docs/guides/monitoring.md.
+# Each database needs its own scrape job, whose name starts with "kalamdb".
+groups:
+  - name: kalamdb-server
+    rules:
+      - alert: KalamDBDown
+        expr: up{job=~"kalamdb.*"} == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} does not respond to scrapes."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/lost-node.md
+      - alert: KalamDBWritesStopped
+        expr: kalamdb_accepting_writes == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} rejects all writes after a storage failure."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/full-disk.md
+      - alert: KalamDBInternalErrors
+        expr: increase(kalamdb_statements_total{code="INTERNAL_ERROR"}[15m]) > 0 or increase(kalamdb_panics_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} had an internal error. Its log has the details."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/errors.md
+      - alert: KalamDBCertificateExpiring
+        expr: kalamdb_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The TLS certificate of {{ $labels.instance }} has expired, or expires within 7 days."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/guides/tls.md
+      - alert: KalamDBSlowQueries
+        expr: rate(kalamdb_slow_queries_total[10m]) > 0.1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} logs more than 6 slow queries per minute."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/slow-query.md
+
+  - name: kalamdb-storage
+    rules:
+      - alert: KalamDBDiskLow
+        expr: (kalamdb_disk_free_bytes - kalamdb_disk_reserve_bytes) / kalamdb_disk_total_bytes < 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has less than 10 % of its disk left above the reserve."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/full-disk.md
+      - alert: KalamDBDiskFull
+        expr: kalamdb_disk_full == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} rejects writes that add data, because a disk is full."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/full-disk.md
+      - alert: KalamDBDataCorrupt
+        expr: increase(kalamdb_statements_total{code="DATA_CORRUPT"}[15m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A statement on {{ $labels.instance }} read corrupt data."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/restore.md
+      - alert: KalamDBSegmentsMissing
+        expr: kalamdb_missing_segment_files > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} segment files are missing on {{ $labels.instance }}."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/restore.md
+      - alert: KalamDBStorageLeaseLost
+        expr: kalamdb_storage_lease_lost == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to the storage {{ $labels.storage }}."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/hot-and-cold.md#one-writer
+      - alert: KalamDBJobFailed
+        expr: increase(kalamdb_jobs_finished_total{status="failed", type=~"flush|compact|check|restore"}[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A {{ $labels.type }} job failed on {{ $labels.instance }}. system.jobs has the error."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/storages.md#jobs
+      - alert: KalamDBJobStuck
+        expr: kalamdb_jobs{status="retrying"} > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A {{ $labels.type }} job on {{ $labels.instance }} is waiting for an unavailable storage."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/hot-and-cold.md#storage-failures
+
+  - name: kalamdb-backups
+    rules:
+      - alert: KalamDBBackupTooOld
+        expr: time() - max by (job) (kalamdb_backup_last_success_timestamp_seconds) > 26 * 3600
+        for: 1h
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has no backup from the last 26 hours."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/back-up.md
+      - alert: KalamDBBackupFailed
+        expr: increase(kalamdb_backup_failures_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A backup failed on {{ $labels.instance }}. system.jobs has the error."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/back-up.md
+
+  - name: kalamdb-topics
+    rules:
+      - alert: KalamDBTopicLag
+        expr: max by (job, topic, group) (kalamdb_topic_lag_seconds) > 900
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The consumer group {{ $labels.group }} of {{ $labels.topic }} has a message that is older than 15 minutes."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/topics.md#monitor-consumer-lag
+      - alert: KalamDBTopicMessagesMissed
+        expr: max by (job, topic, group) (increase(kalamdb_topic_missed_messages_total[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Messages were removed before the consumer group {{ $labels.group }} of {{ $labels.topic }} acknowledged them."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/reference/topics.md#monitor-consumer-lag
+
+  - name: kalamdb-cluster
+    rules:
+      - alert: KalamDBNoLeader
+        expr: kalamdb_raft_has_leader == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/lost-node.md
+      - alert: KalamDBNodeSilent
+        expr: kalamdb_raft_follower_silence_seconds > 30
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.job }} does not respond to the leader."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/lost-node.md
+      - alert: KalamDBReplicationLag
+        expr: kalamdb_raft_replication_lag_entries > 10000
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.job }} is {{ $value }} log entries behind the leader."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/runbooks/lost-node.md
+      - alert: KalamDBFrequentElections
+        expr: max by (job) (increase(kalamdb_raft_leader_changes_total[30m])) > 5
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader of {{ $labels.job }} changed more than 5 times in 30 minutes."
+          runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/guides/cluster.md#monitor-a-cluster
