@@ -10,8 +10,11 @@ use crate::error::Error;
 pub const MANIFEST: &str = "manifest.json";
 
 /// The directory in which replaced files await deletion, so that a slice's directory contains each row only once. No
-/// other name starts with a dot.
+/// slice's directory starts with a dot.
 pub const REPLACED: &str = ".replaced";
+
+/// The directory that holds the backups in a storage.
+pub const BACKUPS: &str = ".backups";
 
 /// The suffix of a file that is still being written.
 pub const UNFINISHED: &str = ".tmp";

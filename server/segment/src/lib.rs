@@ -21,7 +21,7 @@ mod write;
 pub use block_on::{block_on, block_on_all, yield_now};
 pub use error::Error;
 pub use footer::{ColumnBounds, NullPresence, RowRun};
-pub use read::{Reader, SelectedRows, is_present, read_stored, restore, verify};
+pub use read::{Reader, SelectedRows, is_present, read_in_parts, read_stored, restore, verify};
 pub use replicas::Replicas;
 pub use storage::{Probe, Storage, Warning};
 pub use storage_registry::{FileOptions, StorageRegistry};

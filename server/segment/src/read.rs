@@ -268,6 +268,37 @@ pub async fn restore(storage: &Storage, segment: &Segment) -> Result<(), Error> 
         .await
 }
 
+/// Passes the whole file to `visit` in consecutive parts of about `part_bytes`, bypassing the cache. Every part is
+/// verified first.
+pub async fn read_in_parts<E: From<Error>>(
+    storage: &Storage,
+    segment: &Segment,
+    part_bytes: u64,
+    mut visit: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    if segment.bytes <= part_bytes {
+        let check = |file: Bytes| check_file(segment, file);
+        let file = fetch(storage, segment, 0..segment.bytes, check).await?;
+        return visit(&file);
+    }
+    let end = data_bytes(segment);
+    let parse_tail = |tail: Bytes| -> Result<(Bytes, Vec<u32>), Error> {
+        verify_checksum(segment, segment.tail_crc, &tail)?;
+        let (_, checksums) =
+            footer::parse(&tail, segment.bytes).map_err(|error| corrupt(segment, error))?;
+        Ok((tail, checksums))
+    };
+    let (tail, checksums) = fetch(storage, segment, end..segment.bytes, parse_tail).await?;
+    let step = (part_bytes as usize / BLOCK_BYTES).max(1) * BLOCK_BYTES;
+    for start in (0..end).step_by(step) {
+        let checksums = &checksums[start as usize / BLOCK_BYTES..];
+        let check = |data: Bytes| check_blocks(segment, checksums, &data).map(|()| data);
+        let data = fetch(storage, segment, start..end.min(start + step as u64), check).await?;
+        visit(&data)?;
+    }
+    visit(&tail)
+}
+
 /// Returns whether the file can be read and has its full length. No checksum is verified.
 pub async fn is_present(storage: &Storage, segment: &Segment) -> bool {
     let last_byte = segment.bytes.saturating_sub(1)..segment.bytes;

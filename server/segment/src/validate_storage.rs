@@ -42,9 +42,11 @@ pub(crate) fn check_filesystem(def: &StorageDef, local: Option<&Path>) -> Result
         "PATH must not be inside `db`, which a restore replaces",
     )?;
     let is_empty = match std::fs::read_dir(path) {
-        Ok(entries) => entries
-            .flatten()
-            .all(|entry| entry.file_name() == "lost+found" || entry.file_name() == ".lock"),
+        Ok(entries) => entries.flatten().all(|entry| {
+            ["lost+found", ".lock", file_names::BACKUPS]
+                .iter()
+                .any(|name| entry.file_name() == *name)
+        }),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => true,
         Err(error) => return Err(Error::definition(format!("PATH cannot be read: {error}"))),
     };

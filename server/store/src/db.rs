@@ -1,5 +1,6 @@
 //! Opens RocksDB, and defines its column families.
 
+mod checkpoint;
 mod disk_space;
 mod erasure;
 pub(crate) mod reclaim;
@@ -18,6 +19,7 @@ use rocksdb::{
 };
 use serde::{Deserialize, Serialize};
 
+pub use self::checkpoint::{Checkpoint, CheckpointFile};
 pub use self::disk_space::DiskSpace;
 pub use self::reclaim::Reclaimer;
 use self::reclaim::garbage::Garbage;
@@ -219,6 +221,9 @@ pub(crate) struct StoreState {
     reserve_bytes: OnceLock<u64>,
     /// Set before any snapshot can contain a segment. While it is false, readers skip looking for segments.
     pub(crate) may_have_segments: AtomicBool,
+    /// Every commit holds it for reading. A checkpoint holds it for writing while it lists the files.
+    pub(crate) commit_gate: RwLock<()>,
+    has_checkpoint: AtomicBool,
 }
 
 impl StoreState {
@@ -343,6 +348,8 @@ impl Store {
                 files: OnceLock::new(),
                 reserve_bytes: OnceLock::new(),
                 may_have_segments: AtomicBool::new(false),
+                commit_gate: RwLock::new(()),
+                has_checkpoint: AtomicBool::new(false),
             }),
         }
     }
@@ -361,7 +368,8 @@ impl Store {
     }
 
     /// Returns the database directory, or `None` for an in-memory database.
-    pub(crate) fn directory(&self) -> Option<&Path> {
+    #[must_use]
+    pub fn directory(&self) -> Option<&Path> {
         let StoreState {
             database, synced, ..
         } = &*self.inner;
@@ -390,6 +398,7 @@ impl Store {
 
     fn open_in(dir: &Path, options: &StoreOptions, settings: &Options) -> Result<Self, Error> {
         let (database, cache) = open_database(dir, options, settings)?;
+        checkpoint::remove_leftover(dir)?;
         let synced = SyncMarker::begin(dir, database.latest_sequence_number())
             .map_err(|source| directory_error(dir, source))?;
         let store = Self::new(database, cache, Some(synced));

@@ -74,6 +74,8 @@ pub enum Error {
     Options { message: String },
     #[error("compacting the database failed: {message}")]
     Compaction { message: String },
+    #[error("cannot create a checkpoint: {message}")]
+    Checkpoint { message: String },
     #[error("reading from storage failed")]
     Read(#[source] rocksdb::Error),
     #[error("writing to storage failed")]
@@ -114,6 +116,7 @@ impl Error {
             | Self::NewerVersion { .. }
             | Self::Directory { .. }
             | Self::Options { .. }
+            | Self::Checkpoint { .. }
             | Self::Compaction { .. }
             | Self::Open { .. } => ErrorCode::StorageUnavailable,
             Self::Read(source) | Self::Write(source) => match source.kind() {

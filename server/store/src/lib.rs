@@ -21,6 +21,7 @@ pub mod list_slices;
 pub mod presence_records;
 pub mod raft_records;
 pub mod replicated_keys;
+pub mod restored_database;
 pub mod row_codec;
 mod row_layout;
 mod slice;
@@ -36,7 +37,7 @@ mod format_compatibility_tests;
 #[cfg(test)]
 mod testing;
 
-pub use db::{
+pub use db::{Checkpoint, CheckpointFile, 
     DiskSpace, Entry, Family, Reader, Reclaimer, Store, StoreOptions, StoreStatistics, Visit,
 };
 pub use error::Error;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, Range};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
@@ -264,6 +264,8 @@ impl Batch {
         let mut options = WriteOptions::default();
         options.set_sync(sync == Sync::Yes);
         let database = &self.inner.database;
+        let gate = &self.inner.commit_gate;
+        let _committing = gate.read().unwrap_or_else(PoisonError::into_inner);
         // Read this before the write. Afterwards it could include a later commit from another thread, which is not
         // synced.
         let reached = database.latest_sequence_number() + writes.len() as u64;

@@ -85,7 +85,7 @@ pub async fn avoid_collision(
     }
 }
 
-fn suffix(table: TableNumber) -> String {
+pub(crate) fn suffix(table: TableNumber) -> String {
     format!("~{}", table.0)
 }
 

@@ -19,7 +19,7 @@ use crate::write_batch::{Batch, Sync};
 
 /// The file system's identity of a database directory. The default stands for a database in memory.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct DirectoryId {
+pub struct DirectoryId {
     inode: u64,
     /// The birth time since the Unix epoch. It distinguishes the directory from an earlier one with the same inode
     /// number. Some file systems do not record it.
@@ -27,7 +27,7 @@ pub(crate) struct DirectoryId {
 }
 
 impl DirectoryId {
-    pub(crate) fn of(store: &Store) -> Result<Self, Error> {
+    pub fn of(store: &Store) -> Result<Self, Error> {
         let Some(directory) = store.directory() else {
             return Ok(Self::default());
         };
@@ -45,7 +45,8 @@ impl DirectoryId {
 
     /// Compares birth times only if both are known, because their availability also depends on the kernel and the
     /// container runtime, which may change.
-    pub(crate) fn matches(self, other: Self) -> bool {
+    #[must_use]
+    pub fn matches(self, other: Self) -> bool {
         self.inode == other.inode && self.born.zip(other.born).is_none_or(|(a, b)| a == b)
     }
 }

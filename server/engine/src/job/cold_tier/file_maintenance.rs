@@ -203,7 +203,8 @@ impl MaintenancePass {
         let is_last = page.len() < CONCURRENCY;
         let mut unused = Vec::new();
         for file in page {
-            if handles.store.has_snapshot_before(file.sequence)? {
+            // The record of a file in a cluster's bucket has no sequence number, so no snapshot protects that file.
+            if handles.store.has_checkpoint() || handles.store.has_snapshot_before(file.sequence)? {
                 self.has_files_in_use = true;
             } else if self.includes_storage(handles, &file.place.storage) {
                 unused.push(file);
