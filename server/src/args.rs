@@ -14,7 +14,7 @@ use crate::config::Overrides;
 )]
 pub struct Args {
     /// Path of the TOML configuration file.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", global = true)]
     pub config: Option<PathBuf>,
     /// IP address or host name to listen on.
     #[arg(long)]
@@ -23,7 +23,7 @@ pub struct Args {
     #[arg(long)]
     pub port: Option<u16>,
     /// Directory in which all data is stored.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", global = true)]
     pub data_dir: Option<PathBuf>,
     /// Print the effective configuration and exit.
     #[arg(long)]
@@ -35,10 +35,32 @@ pub struct Args {
     /// is missing, rebuild it from the rows in its segments.
     #[arg(long)]
     pub recover: bool,
-    /// Turn the data directory of a cluster member, or a backup of it, into a single node's, and exit. Use it only if
+    /// Turn the data directory of a cluster member, or a copy of it, into a single node's, and exit. Use it only if
     /// the cluster has lost its majority for good. It cannot be undone.
     #[arg(long)]
     pub recover_single: bool,
+    #[command(subcommand)]
+    pub command: Option<Command>,
+}
+
+/// A command that runs instead of the server.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Restore a backup into an empty data directory, and exit.
+    Restore(BackupArgs),
+    /// Check every file of the backups against its checksum, and exit.
+    Verify(BackupArgs),
+}
+
+// The arguments that select a backup. A doc comment would replace the help text of the commands.
+#[derive(Debug, clap::Args)]
+pub struct BackupArgs {
+    /// Directory that contains the backups, or s3://bucket/prefix. A bucket is accessed with AWS_ACCESS_KEY_ID,
+    /// AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION and AWS_ENDPOINT_URL.
+    pub source: String,
+    /// Id of one backup. Without it, restore uses the newest backup, and verify checks all backups.
+    #[arg(long, value_name = "ID")]
+    pub backup: Option<String>,
 }
 
 impl Args {

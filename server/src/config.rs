@@ -3,6 +3,7 @@
 //! Every setting is declared once, in `settings!` below. The reference page, `--print-config`, the environment
 //! variables and `system.settings` are derived from that declaration.
 
+mod backup_schedule;
 mod cluster_addresses;
 mod display_setting;
 mod generate_reference;
@@ -194,7 +195,7 @@ settings! {
         write_buffer_bytes: usize = kalam_store::StoreOptions::default().write_buffer_bytes,
         /// Size of the cache for segment blocks and footers.
         segment_cache_bytes: usize = kalam_segment::FileOptions::default().cache_bytes,
-        /// How long a segment file is kept after it is replaced or its table is dropped. A backup of `db` that is
+        /// How long a segment file is kept after it is replaced or its table is dropped. A copy of `db` that is
         /// younger than this can still find all the files that it refers to.
         keep_replaced_hours: u32 = kalam_engine::EngineOptions::default().keep_replaced_hours,
         /// Time limit for a request to a bucket, including retries. One second is added per 256 KB.
@@ -204,6 +205,17 @@ settings! {
         /// Key that encrypts storage credentials; at least 32 bytes. If unset, a random key is generated and stored in
         /// `storage-key` in the data directory.
         key: Option<Secret> = None,
+    }
+    /// Scheduled [backups](backups.md). Set `directory` or `storage` to turn them on. In a cluster, the leader creates them.
+    backup: BackupConfig {
+        /// The absolute path of the directory that receives the backups. It must be outside the data directory.
+        directory: String = String::new(),
+        /// The id of the storage that receives the backups.
+        storage: String = String::new(),
+        /// The time between two scheduled backups.
+        interval_seconds: u64 = 86_400,
+        /// The number of scheduled backups that are kept. Backups that `BACKUP DATABASE` creates are never deleted.
+        keep: usize = 7,
     }
     /// Retention periods of data that the server deletes automatically.
     retention: RetentionConfig {
@@ -387,6 +399,7 @@ impl Config {
             "must be at least 1",
         )?;
         self.check_cluster()?;
+        self.check_backup()?;
         reject_if(
             self.limits.body_bytes_max == 0,
             "limits.body_bytes_max",

@@ -57,6 +57,10 @@ pub enum Error {
     MemberRecovery,
     #[error("the data directory {} contains no database to recover", path.display())]
     NoDatabase { path: PathBuf },
+    #[error(transparent)]
+    Backup(#[from] kalam_backup::Error),
+    #[error("the verification failed:\n{}", problems.join("\n"))]
+    DamagedBackups { problems: Vec<String> },
     #[error("the initial root password was rejected: {0}")]
     RootPassword(#[source] kalam_engine::Error),
     #[error("cannot use the file {}: {source}", path.display())]

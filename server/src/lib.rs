@@ -2,6 +2,7 @@
 
 pub mod args;
 mod auth;
+pub mod backup_commands;
 mod cluster_contact;
 pub mod config;
 mod error;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
+use kalam_backup::Scheduler;
 use kalam_engine::{Engine, SocketMonitor};
 use kalam_model::Timestamp;
 use kalam_query::{Executor, ExportOptions, Limits, RingBuffer, ServerFacts, SettingRow};
@@ -53,6 +54,7 @@ pub struct Node {
     host: Option<Arc<Host>>,
     socket_monitor: Option<SocketMonitor>,
     executor: Executor,
+    backup_scheduler: Option<Scheduler>,
     file_monitors: FileMonitors,
     server: Server,
     housekeeping: JoinHandle<()>,
@@ -159,6 +161,12 @@ impl Node {
         let executor = Executor::new(Arc::clone(&engine), limits(config), facts);
         let exports = executor.open_exports(export_options(config));
         let file_monitors = FileMonitors::start(&engine, Arc::clone(&exports), &metrics)?;
+        metrics.include_backups(executor.backups());
+        let backup_scheduler = config
+            .backup_schedule()
+            .map(|schedule| Scheduler::start(Arc::clone(executor.backups()), schedule))
+            .transpose()
+            .map_err(Error::Thread)?;
         let parts = http::RouteDependencies {
             executor: executor.clone(),
             exports,
@@ -180,6 +188,7 @@ impl Node {
             host: None,
             socket_monitor,
             executor,
+            backup_scheduler,
             file_monitors,
             server,
             housekeeping,
@@ -210,6 +219,7 @@ impl Node {
 
     /// Shuts down gracefully: lets requests in flight finish, then syncs and closes the database.
     pub async fn stop(self) {
+        let scheduler_thread = self.backup_scheduler.map(Scheduler::stop);
         hand_over_leadership(&self.engine).await;
         self.engine.stop_waiting_for_messages();
         self.server.stop().await;
@@ -230,6 +240,12 @@ impl Node {
         self.file_monitors.stop().await;
         close(self.engine).await;
         self.executor.join_jobs().await;
+        let backups = Arc::clone(self.executor.backups());
+        let stopping = tokio::task::spawn_blocking(move || {
+            backups.close();
+            scheduler_thread.map(std::thread::JoinHandle::join)
+        });
+        let _ = stopping.await;
     }
 }
 

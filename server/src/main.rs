@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser as _;
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, Parser as _};
 use kalam_server::args::Args;
 use kalam_server::config::Config;
 use kalam_server::shutdown::Signals;
-use kalam_server::{DiscoveryFile, Error, IfDamaged, Node, logging};
+use kalam_server::{DiscoveryFile, Error, IfDamaged, Node, backup_commands, logging};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -19,7 +20,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const STACK_BYTES: usize = 8 << 20;
 
 fn main() -> ExitCode {
-    match run(&Args::parse()) {
+    let args = Args::parse();
+    if args.command.is_some() && (args.recover || args.recover_single) {
+        let message = "--recover and --recover-single cannot be combined with a command";
+        Args::command()
+            .error(ErrorKind::ArgumentConflict, message)
+            .exit();
+    }
+    match run(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "error: {error}");
@@ -100,6 +108,9 @@ fn run(args: &Args) -> Result<(), Error> {
     logging::start(&config.log);
     for name in unknown {
         tracing::warn!(name, "this environment variable is not a known setting");
+    }
+    if let Some(command) = &args.command {
+        return backup_commands::run(command, &config, print_line);
     }
     // The server does not start afterwards. If it did, a flag left in a service file would remove the node from its new
     // cluster at the next restart.

@@ -10,9 +10,10 @@ pub(crate) mod system_info;
 mod text_format;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use kalam_backup::Backups;
 use kalam_engine::Engine;
 use kalam_link_core::ErrorCode;
 use metrics::{
@@ -68,6 +69,7 @@ pub(crate) struct Metrics {
     recorder: PrometheusRecorder,
     handle: PrometheusHandle,
     started: Instant,
+    backups: OnceLock<Arc<Backups>>,
     counters: Counters,
     /// The latencies of the SQL requests since the last sample.
     latencies_us: Mutex<hdrhistogram::Histogram<u32>>,
@@ -150,6 +152,7 @@ impl Metrics {
             handle: recorder.handle(),
             recorder,
             started: Instant::now(),
+            backups: OnceLock::new(),
             counters,
             latencies_us: Mutex::new(
                 hdrhistogram::Histogram::new_with_max(LATENCY_US_MAX, 2)
@@ -164,6 +167,11 @@ impl Metrics {
             describe_gauge!(name, help);
             gauge!(name)
         })
+    }
+
+    /// Adds the metrics of backups. Only the first call has an effect.
+    pub(crate) fn include_backups(&self, backups: &Arc<Backups>) {
+        self.backups.get_or_init(|| Arc::clone(backups));
     }
 
     /// Records a completed HTTP request.
@@ -259,6 +267,14 @@ impl Metrics {
             "kalamdb_accepting_writes",
             u64::from(engine.is_accepting_writes()),
         );
+        if let Some(backups) = self.backups.get() {
+            let last_ms = backups.last_success().unwrap_or_default().unix_ms();
+            set(
+                "kalamdb_backup_last_success_timestamp_seconds",
+                last_ms / 1_000,
+            );
+            counter!("kalamdb_backup_failures_total").absolute(backups.failures());
+        }
         set("kalamdb_tables", engine.catalog().tables().count() as u64);
         set("kalamdb_sockets", engine.live().connections() as u64);
         set(
@@ -365,6 +381,11 @@ fn describe() {
         "kalamdb_streams_broken_total",
         "Streamed results that ended with an error"
     );
+    describe_gauge!(
+        "kalamdb_backup_last_success_timestamp_seconds",
+        "Unix time of the last backup that this node completed, or 0"
+    );
+    describe_counter!("kalamdb_backup_failures_total", "Backups that failed");
     describe_counter!("kalamdb_logins_total", "Logins by result");
     describe_gauge!("kalamdb_connections", "Open connections");
     describe_counter!(

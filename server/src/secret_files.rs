@@ -4,14 +4,10 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+pub(crate) use kalam_backup::{JWT_SECRET, STORAGE_KEY};
+
 use crate::config::Secret;
 use crate::error::Error;
-
-/// The file with the secret that signs tokens.
-pub(crate) const JWT_SECRET: &str = "jwt-secret";
-
-/// The file with the key that encrypts storage credentials.
-pub(crate) const STORAGE_KEY: &str = "storage-key";
 
 /// The file with the initial root password.
 const ROOT_CREDENTIAL: &str = "root-credential";

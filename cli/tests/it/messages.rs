@@ -198,7 +198,7 @@ fn every_class_of_error() {
         vec!["-c", "SELECT $1", "-p", "1", "-p", "2"],
         vec!["-c", "SELECT $2", "-p", "1"],
         vec!["-c", "SELECT 1 / 0"],
-        vec!["-c", "SHOW BACKUPS"],
+        vec!["-c", "VACUUM"],
         vec!["-c", "SELECT :nothing"],
         vec!["-c", "BEGIN; SELECT 1"],
         vec!["-c", ""],

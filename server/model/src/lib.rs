@@ -2,6 +2,7 @@
 
 pub mod api_key;
 pub mod audit_log;
+pub mod backup_location;
 pub mod caller;
 pub mod column_restriction;
 pub mod command;
@@ -30,6 +31,7 @@ mod view;
 
 pub use api_key::{ApiKey, ApiKeyStatus};
 pub use audit_log::AuditRecord;
+pub use backup_location::{BackupLocation, BackupSource};
 pub use caller::{AccessDenied, Action, Caller};
 pub use column_restriction::{AllowedValues, OrderColumn, Restriction};
 pub use command::{

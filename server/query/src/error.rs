@@ -162,6 +162,8 @@ pub enum Error {
     /// A storage error that includes the backend's full response. Only statements for administrators return it.
     #[error("{}", .0.for_administrators())]
     Storage(kalam_engine::Error),
+    #[error(transparent)]
+    Backup(#[from] kalam_backup::Error),
     #[error("job '{id}' {state}")]
     Job {
         id: String,
@@ -296,6 +298,7 @@ impl Error {
                 *code
             }
             Self::Store(error) => error.code(),
+            Self::Backup(error) => error.code(),
             Self::Forwarded(error) => error.code,
             Self::UserData(error) => error.code(),
             Self::InvalidValue { source, .. } => source.code(),

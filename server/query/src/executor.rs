@@ -11,6 +11,7 @@ use std::time::Duration;
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
 use futures::{Stream, StreamExt, stream};
+use kalam_backup::Backups;
 use kalam_engine::Engine;
 use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::http::SqlRequest;
@@ -35,8 +36,8 @@ use crate::read;
 use crate::request::idempotency::RequestKey;
 use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, StatementEnv};
 use crate::statements::{
-    api_keys, cluster, cold_tier, ddl, dml, forwarding, kill_query, live_queries, read_barrier,
-    routing, saved_queries, topics, transaction, user_data, users,
+    api_keys, backups, cluster, cold_tier, ddl, dml, forwarding, kill_query, live_queries,
+    read_barrier, routing, saved_queries, topics, transaction, user_data, users,
 };
 
 /// The outcome of a request: one result per statement, up to the first statement that failed.
@@ -74,6 +75,7 @@ impl Executor {
         let unsent = UnsentResponses::new(limits.unsent_answers_bytes);
         let executor = Self {
             state: Arc::new(ExecutorState {
+                backups: Arc::new(Backups::new(Arc::clone(&engine))),
                 engine,
                 limits,
                 planner,
@@ -141,6 +143,12 @@ impl Executor {
     pub async fn join_jobs(&self) {
         self.state.job_tasks.close();
         self.state.job_tasks.wait().await;
+    }
+
+    /// Returns the backup jobs of this server.
+    #[must_use]
+    pub fn backups(&self) -> &Arc<Backups> {
+        &self.state.backups
     }
 
     /// Describes the nodes of the cluster, as `system.cluster` does. Only administrators may see the result.
@@ -481,6 +489,7 @@ impl StatementEnv<'_> {
             Statement::Policy(statement) => ddl::policies::run(self, statement).await,
             Statement::Storage(statement) => cold_tier::run(self, statement).await,
             Statement::Cluster(statement) => Box::pin(cluster::run(self, statement)).await,
+            Statement::Backup(statement) => Box::pin(backups::run(self, statement)).await,
             Statement::CreateUser(create) => users::create(self, create).await,
             Statement::AlterUser { user, change } => users::alter(self, user, change).await,
             Statement::DropUser { user, if_exists } => users::remove(self, user, *if_exists).await,
@@ -492,7 +501,6 @@ impl StatementEnv<'_> {
             Statement::KillSession { id } => live_queries::kill_session(self, id).await,
             Statement::SavedQuery(statement) => saved_queries::run(self, statement).await,
             Statement::Topic(statement) => topics::run(self, statement).await,
-            Statement::Unsupported { what } => Err(Error::unsupported(what.clone())),
             Statement::Commit => Err(Error::NoTransaction { word: "COMMIT" }),
             Statement::Rollback => Err(Error::NoTransaction { word: "ROLLBACK" }),
             Statement::UseNamespace { .. } => Err(Error::unsupported("USE inside EXECUTE AS USER")),

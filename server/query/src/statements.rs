@@ -1,6 +1,7 @@
 //! Executes every statement other than SELECT and EXPLAIN.
 
 pub(crate) mod api_keys;
+pub(crate) mod backups;
 pub(crate) mod cluster;
 pub(crate) mod cold_tier;
 pub(crate) mod ddl;

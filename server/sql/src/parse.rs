@@ -1,6 +1,7 @@
 //! The parser's entry points. Splits a request into statements and dispatches each one on its leading keywords.
 
 pub mod api_key;
+pub mod backup;
 pub mod cluster;
 pub mod cold_tier;
 pub(crate) mod ddl;
@@ -251,9 +252,6 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         return checked_query(input).map(Statement::Select);
     }
     unsupported::reject_obsolete(input)?;
-    if let Some(unimplemented) = unsupported::unimplemented_statement(input) {
-        return unimplemented;
-    }
     if let Some(statement) = statement_by_subject(input)? {
         return Ok(statement);
     }
@@ -327,6 +325,8 @@ fn statement_by_subject(input: &mut TokenReader<'_>) -> Result<Option<Statement>
         Some(Statement::Storage(Box::new(statement)))
     } else if let Some(statement) = api_key::statement(input)? {
         Some(Statement::ApiKey(statement))
+    } else if let Some(statement) = backup::statement(input)? {
+        Some(Statement::Backup(statement))
     } else if let Some(statement) = cluster::statement(input)? {
         Some(Statement::Cluster(statement))
     } else if let Some(statement) = index::statement(input)? {
@@ -540,7 +540,6 @@ fn execute_as(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
                 "EXECUTE AS USER cannot contain this statement",
             ));
         }
-        Statement::Unsupported { .. } => return Ok(inner),
         _ => {}
     }
     input.expect_token(&Token::RParen)?;

@@ -7,6 +7,7 @@ use kalam_model::{AccessLevel, FlushPolicy, Impersonation, TableKind, WriteLevel
 use sqlparser::ast;
 
 use crate::parse::api_key::ApiKeyStatement;
+use crate::parse::backup::BackupStatement;
 use crate::parse::cluster::ClusterStatement;
 use crate::parse::cold_tier::StorageStatement;
 use crate::parse::index::IndexStatement;
@@ -110,6 +111,7 @@ pub enum Statement {
     /// Storages, segments and jobs.
     Storage(Box<StorageStatement>),
     Cluster(ClusterStatement),
+    Backup(BackupStatement),
 
     // Users.
     CreateUser(CreateUser),
@@ -142,11 +144,6 @@ pub enum Statement {
     SavedQuery(SavedQueryStatement),
     /// Topics and their consumers.
     Topic(Box<TopicStatement>),
-
-    /// A KalamDB statement that this server does not implement. Executing it fails with UNSUPPORTED and names `what`.
-    Unsupported {
-        what: String,
-    },
 }
 
 /// A parsed INSERT statement.

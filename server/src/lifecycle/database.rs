@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+pub(super) use kalam_backup::DATABASE_DIR;
+use kalam_backup::STORAGE_DIR;
 use kalam_engine::{Durability, EngineOptions};
 use kalam_model::Timestamp;
 use kalam_segment::FileOptions;
@@ -11,12 +13,6 @@ use kalam_store::{Store, StoreOptions};
 use crate::config::{Config, DurabilitySetting};
 use crate::error::Error;
 use crate::secret_files;
-
-/// The subdirectory of the data directory that holds RocksDB.
-pub(super) const DATABASE_DIR: &str = "db";
-
-/// The subdirectory of the data directory that holds the `local` storage.
-const STORAGE_DIR: &str = "storage";
 
 pub(super) fn engine_options(config: &Config) -> EngineOptions {
     EngineOptions {
@@ -32,9 +28,10 @@ pub(super) fn engine_options(config: &Config) -> EngineOptions {
     }
 }
 
-/// Opens RocksDB. The store can read segments only after [`with_storages`].
+/// Installs a staged restore, and opens RocksDB. The store can read segments only after [`with_storages`].
 pub(super) fn open_database(config: &Config) -> Result<Store, Error> {
     let (database, local) = prepare_data_dir(config)?;
+    kalam_backup::finish_restore(&config.data.dir)?;
     let opened = if segments::is_database_lost(&database, &local)? {
         Err(kalam_store::Error::DatabaseLost { path: local })
     } else {
@@ -127,6 +124,7 @@ pub fn recover(config: &Config) -> Result<(), Error> {
 
 pub(super) fn repair(config: &Config) -> Result<(), Error> {
     let (database, local) = prepare_data_dir(config)?;
+    kalam_backup::finish_restore(&config.data.dir)?;
     if segments::is_database_lost(&database, &local)? {
         let segments::RecoveryReport { tables, rows } = segments::rebuild(
             &database,

@@ -37,8 +37,9 @@ mod format_compatibility_tests;
 #[cfg(test)]
 mod testing;
 
-pub use db::{Checkpoint, CheckpointFile, 
-    DiskSpace, Entry, Family, Reader, Reclaimer, Store, StoreOptions, StoreStatistics, Visit,
+pub use db::{
+    Checkpoint, CheckpointFile, DiskSpace, Entry, Family, Reader, Reclaimer, Store, StoreOptions,
+    StoreStatistics, Visit,
 };
 pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};

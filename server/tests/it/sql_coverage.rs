@@ -237,6 +237,7 @@ const SUPPORTED: &[&str] = &[
     "STORAGE FLUSH ALL IN NAMESPACE _",
     "STORAGE COMPACT TABLE _",
     "STORAGE COMPACT ALL",
+    "SHOW BACKUPS",
     "SYSTEM . JOBS",
     "SYSTEM . MANIFEST",
     // The cluster.
@@ -255,6 +256,8 @@ const WITHOUT_OBJECT: &[(&str, ErrorCode)] = &[
     ("KILL LIVE QUERY _", ErrorCode::NotFound),
     ("KILL QUERY _", ErrorCode::NotFound),
     ("KILL JOB _", ErrorCode::NotFound),
+    ("BACKUP DATABASE TO STORAGE _", ErrorCode::NotFound),
+    ("SHOW BACKUPS FROM _", ErrorCode::NotFound),
     ("ALTER STORAGE _ TAKE LEASE", ErrorCode::NotFound),
     ("STORAGE DISCARD _ FILE _", ErrorCode::NotFound),
     ("CLUSTER LEAVE _", ErrorCode::NotFound),
@@ -267,13 +270,6 @@ const CHANGING_CLUSTER: &[&str] = &[
     "CLUSTER JOIN _ RPC _ API _",
     "CLUSTER STEPDOWN",
     "CLUSTER TRIGGER ELECTION",
-];
-
-/// The forms that fail with `UNSUPPORTED`.
-const UNSUPPORTED: &[&str] = &[
-    "BACKUP DATABASE TO _",
-    "RESTORE DATABASE FROM _",
-    "SHOW BACKUPS",
 ];
 
 /// Forms from older versions, which are rejected with a hint that names their replacement.
@@ -393,7 +389,6 @@ fn every_documented_form_has_a_record() {
         );
     };
     look_for(SUPPORTED, Ok(()));
-    look_for(UNSUPPORTED, rejected(ErrorCode::Unsupported));
     look_for(CHANGING_CLUSTER, rejected(ErrorCode::PermissionDenied));
     look_for(REPLACED, rejected(ErrorCode::InvalidSql));
     for (form, code) in WITHOUT_OBJECT {

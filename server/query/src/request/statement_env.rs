@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
+use kalam_backup::Backups;
 use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Permissions, Presence};
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
@@ -90,6 +91,7 @@ impl Display for WsOrigin<'_> {
 /// The state that all statements on a server share.
 pub(crate) struct ExecutorState {
     pub engine: Arc<Engine>,
+    pub backups: Arc<Backups>,
     pub limits: Limits,
     pub planner: Planner,
     pub ids: IdGenerator,

@@ -2,6 +2,7 @@
 
 use kalam_engine::Jobs;
 use kalam_engine::cluster::Target;
+use kalam_sql::parse::backup::BackupStatement;
 use kalam_sql::parse::cold_tier::StorageStatement;
 use kalam_sql::statement::Statement;
 use kalam_store::cluster_records::MEMBERS;
@@ -40,6 +41,10 @@ fn required_node(statement: &Statement) -> Option<Target> {
             S::KillJob { id } => Jobs::node_of(id).map(Target::Member),
             _ => None,
         },
+        // A directory is then always the leader's, whichever node receives the statement.
+        Statement::Backup(BackupStatement::Backup(_) | BackupStatement::Show(_)) => {
+            Some(Target::Leader)
+        }
         Statement::KillSession { id }
         | Statement::KillLiveQuery { id }
         | Statement::KillQuery { id } => node_of(id).map(Target::Member),

@@ -145,7 +145,6 @@ fn check_kind(statement: &Statement) -> Result<(), Error> {
         | Statement::Update(_)
         | Statement::Delete(_)
         | Statement::UseNamespace { .. } => Ok(()),
-        Statement::Unsupported { what } => Err(Error::unsupported(what.clone())),
         _ => Err(Error::Unsupported {
             what: "this statement inside a transaction".to_owned(),
             hint: Some(

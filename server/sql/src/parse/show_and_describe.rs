@@ -3,7 +3,6 @@
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
-use crate::parse::unsupported::unsupported;
 use crate::statement::Statement;
 use crate::token_reader::TokenReader;
 
@@ -23,12 +22,7 @@ pub(crate) fn show(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
             table: input.table("the name of a table")?,
         })
     } else {
-        let known = ["BACKUPS"];
-        match known.into_iter().find(|words| input.eat(words)) {
-            Some(what) => unsupported(input, &format!("SHOW {what}")),
-            None => Err(input
-                .expected("NAMESPACES, TABLES, INDEXES, STORAGES, MANIFEST or STATS FOR TABLE")),
-        }
+        Err(input.expected("NAMESPACES, TABLES, INDEXES, STORAGES, MANIFEST or STATS FOR TABLE"))
     }
 }
 

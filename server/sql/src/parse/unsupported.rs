@@ -1,27 +1,7 @@
 //! Recognizes the statements that the server rejects as unsupported or obsolete.
 
 use crate::error::Error;
-use crate::statement::Statement;
 use crate::token_reader::TokenReader;
-
-/// Skips the rest of a statement that this server does not implement, and returns [`Statement::Unsupported`].
-pub(crate) fn unsupported(input: &mut TokenReader<'_>, what: &str) -> Result<Statement, Error> {
-    while !input.is_at_end() {
-        input.parser.advance_token();
-    }
-    Ok(Statement::Unsupported {
-        what: what.to_owned(),
-    })
-}
-
-/// Recognizes KalamDB statements that are not implemented yet. Returns `None` for any other statement.
-pub(crate) fn unimplemented_statement(
-    input: &mut TokenReader<'_>,
-) -> Option<Result<Statement, Error>> {
-    const FORMS: [&str; 3] = ["BACKUP DATABASE", "RESTORE DATABASE", "SHOW BACKUPS"];
-    let form = FORMS.into_iter().find(|form| input.is(form))?;
-    Some(unsupported(input, form))
-}
 
 /// Rejects statements from earlier KalamDB versions, with a hint that names the replacement.
 pub(crate) fn reject_obsolete(input: &TokenReader<'_>) -> Result<(), Error> {

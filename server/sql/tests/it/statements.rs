@@ -562,19 +562,35 @@ fn live_queries() {
 }
 
 #[test]
-fn unimplemented_statements_are_named() {
-    for (text, what) in [
-        ("BACKUP DATABASE TO '/x'", "BACKUP DATABASE"),
-        ("RESTORE DATABASE FROM '/x'", "RESTORE DATABASE"),
-        ("SHOW BACKUPS", "SHOW BACKUPS"),
+fn backup_statements_name_a_directory_or_a_storage() {
+    use kalam_model::{BackupLocation, BackupSource};
+    use kalam_sql::parse::backup::BackupStatement;
+
+    let directory = BackupLocation::Directory("/x".to_owned());
+    let storage = BackupLocation::Storage("far".to_owned());
+    let source = BackupSource {
+        location: storage.clone(),
+        id: Some("b".to_owned()),
+    };
+    for (text, statement) in [
+        (
+            "BACKUP DATABASE TO '/x'",
+            BackupStatement::Backup(directory),
+        ),
+        (
+            "RESTORE DATABASE FROM STORAGE Far BACKUP 'b'",
+            BackupStatement::Restore(source),
+        ),
+        ("SHOW BACKUPS", BackupStatement::Show(None)),
+        (
+            "SHOW BACKUPS FROM STORAGE far",
+            BackupStatement::Show(Some(storage)),
+        ),
     ] {
-        check(
-            text,
-            Statement::Unsupported {
-                what: what.to_owned(),
-            },
-        );
+        check(text, Statement::Backup(statement));
     }
+    rejected("BACKUP DATABASE");
+    rejected("BACKUP DATABASE TO '/x' BACKUP 'b'");
 }
 
 #[test]

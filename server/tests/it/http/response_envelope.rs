@@ -207,7 +207,7 @@ async fn the_error_code_determines_the_status() {
         ),
         ("root", sql("DROP USER 'nobody'"), 404, "NOT_FOUND"),
         ("root", sql("CREATE NAMESPACE app"), 409, "ALREADY_EXISTS"),
-        ("root", sql("BACKUP DATABASE TO 'file'"), 501, "UNSUPPORTED"),
+        ("root", sql("VACUUM"), 501, "UNSUPPORTED"),
     ] {
         let response = node.sql_response(user, &body).await;
         assert_eq!(

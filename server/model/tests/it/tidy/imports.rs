@@ -11,7 +11,7 @@ struct AllowedImports {
     heavy: &'static [&'static str],
 }
 
-const TABLE: [AllowedImports; 16] = [
+const TABLE: [AllowedImports; 17] = [
     AllowedImports {
         package: "kalam-link-core",
         workspace: &[],
@@ -76,6 +76,16 @@ const TABLE: [AllowedImports; 16] = [
         heavy: &["openraft", "tokio", "futures"],
     },
     AllowedImports {
+        package: "kalam-backup",
+        workspace: &[
+            "kalam-model",
+            "kalam-segment",
+            "kalam-store",
+            "kalam-engine",
+        ],
+        heavy: &[],
+    },
+    AllowedImports {
         package: "kalam-dialect",
         workspace: &["kalam-link-core", "kalam-model", "kalam-sql", "kalam-store"],
         heavy: &["datafusion", "arrow", "futures"],
@@ -89,6 +99,7 @@ const TABLE: [AllowedImports; 16] = [
             "kalam-segment",
             "kalam-store",
             "kalam-engine",
+            "kalam-backup",
             "kalam-dialect",
         ],
         heavy: &["datafusion", "arrow", "tokio", "futures"],
@@ -103,6 +114,7 @@ const TABLE: [AllowedImports; 16] = [
             "kalam-store",
             "kalam-engine",
             "kalam-raft",
+            "kalam-backup",
             "kalam-query",
         ],
         heavy: &[

@@ -8,7 +8,8 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use super::{File, check, files};
 
-const LAYERED_CRATES: [&str; 4] = [
+const LAYERED_CRATES: [&str; 5] = [
+    "server/backup/src/",
     "server/dialect/src/",
     "server/engine/src/",
     "server/query/src/",

@@ -1,0 +1,250 @@
+//! Creates a backup: copies a checkpoint, its segments and the keys into a repository, and writes the manifest last.
+//!
+//! The owner's previous backup supplies the parts that have not changed. An SST file or a segment never changes, and is
+//! recognised by its fingerprint without being read. The write-ahead log and RocksDB's MANIFEST grow at their end, so
+//! their earlier parts are recognised by their checksums.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+use kalam_model::{GroupId, Segment, Timestamp};
+use kalam_segment::{block_on, file_names};
+use kalam_store::system_records::LAST_SEQ;
+use kalam_store::{Checkpoint, Snapshot, Store, cold_tier, restored_database};
+
+use crate::data_directory::KEYS;
+use crate::error::{Error, at};
+use crate::manifest::{self, BackupFile, BackupInfo, FileKind, Manifest, Part};
+use crate::private_files;
+use crate::prune::Marker;
+use crate::repository::{FILES, MANIFEST_SUFFIX, MANIFESTS, PART_BYTES, Repository};
+use crate::transfer::{Transfer, in_parallel};
+
+/// The number of parts above which a growing file is copied anew. Each backup adds a part to such a file.
+const REUSED_PARTS_MAX: usize = 64;
+
+/// Returns the id for a new backup. It sorts after the existing ids, even if the clock has been set back.
+pub(crate) fn next_id(repository: &Repository) -> Result<String, Error> {
+    let newest = repository.ids()?.with_manifest.pop_last();
+    let newest = newest.and_then(|id| manifest::time_of(&id));
+    manifest::new_id(Timestamp::now().max(newest.unwrap_or_default().plus_ms(1)))
+}
+
+/// Copies the files of the backup that `info` names, and returns its manifest. The backup is complete only after
+/// [`commit`].
+pub(crate) fn copy_files(
+    repository: &Repository,
+    mut info: BackupInfo,
+    store: &Store,
+    data: &Path,
+    transfer: &Transfer<'_>,
+) -> Result<Manifest, Error> {
+    repository.create_directories()?;
+    let marker = Marker::create(repository, &info.id, &info.node)?;
+    let previous = previous_files(repository, &info)?;
+    let checkpoint = store.checkpoint()?;
+    info.created_at = Timestamp::now();
+    let last_seq = LAST_SEQ.get(&checkpoint.snapshot, &GroupId::LOCAL)?;
+    info.last_seq = last_seq.unwrap_or_default();
+
+    let sources = list_sources(&checkpoint, data)?;
+    transfer.report_progress(sources.iter().map(|source| source.bytes).sum());
+    let upload = Upload {
+        repository,
+        id: &info.id,
+        snapshot: &checkpoint.snapshot,
+        previous,
+        marker: &marker,
+        transfer,
+    };
+    let files = in_parallel(&sources, |source| upload.copy(source))?;
+    let parts = files.iter().flat_map(|file| &file.parts);
+    let new_parts = Vec::from_iter(parts.filter(|part| part.file.starts_with(&info.id)));
+    repository.sync_parts(&new_parts)?;
+    marker.check_present()?;
+    transfer.check_running()?;
+
+    info.finished_at = Timestamp::now();
+    let manifest = Manifest::new(info, files);
+    manifest.check(&repository.describe_manifest(&manifest.info.id))?;
+    Ok(manifest)
+}
+
+/// Writes the manifest atomically and durably, which completes the backup.
+pub(crate) fn commit(repository: &Repository, manifest: &Manifest) -> Result<(), Error> {
+    let name = format!("{}{MANIFEST_SUFFIX}", manifest.info.id);
+    repository.write_record(&name, manifest.encode())?;
+    repository.sync_directory(MANIFESTS)
+}
+
+/// A file that the backup must contain.
+struct Source {
+    kind: FileKind,
+    name: String,
+    bytes: u64,
+    fingerprint: Option<String>,
+    origin: Origin,
+}
+
+/// The place from which a [`Source`] is read.
+enum Origin {
+    File(PathBuf),
+    Segment(Box<Segment>),
+}
+
+/// Lists the files of a backup, largest first, so that the threads finish at about the same time.
+fn list_sources(checkpoint: &Checkpoint, data: &Path) -> Result<Vec<Source>, Error> {
+    let mut sources = Vec::new();
+    for file in &checkpoint.files {
+        let path = checkpoint.path_of(file);
+        let metadata = fs::metadata(&path).map_err(at(&path))?;
+        // After a power failure, RocksDB can use the number of a lost file again.
+        let written_at = format!("{}.{:09}", metadata.mtime(), metadata.mtime_nsec());
+        sources.push(Source {
+            kind: FileKind::Database,
+            name: file.name.clone(),
+            bytes: file.bytes,
+            fingerprint: file.name.ends_with(".sst").then_some(written_at),
+            origin: Origin::File(path),
+        });
+    }
+    for live in restored_database::live_segments(&checkpoint.snapshot)? {
+        sources.push(Source {
+            kind: FileKind::Segment,
+            name: file_names::file(live.segment.name),
+            bytes: live.segment.bytes,
+            // The tail contains the checksums of the rest of the file.
+            fingerprint: Some(format!("{:08x}", live.segment.tail_crc)),
+            origin: Origin::Segment(Box::new(live.segment)),
+        });
+    }
+    for name in KEYS {
+        let path = data.join(name);
+        if let Some(metadata) = private_files::unless_missing(fs::metadata(&path), &path)? {
+            sources.push(Source {
+                kind: FileKind::Key,
+                name: name.to_owned(),
+                bytes: metadata.len(),
+                fingerprint: None,
+                origin: Origin::File(path),
+            });
+        }
+    }
+    sources.sort_by_key(|source| std::cmp::Reverse(source.bytes));
+    Ok(sources)
+}
+
+/// Returns the reusable files of the owner's newest intact manifest, by name.
+fn previous_files(
+    repository: &Repository,
+    info: &BackupInfo,
+) -> Result<BTreeMap<String, BackupFile>, Error> {
+    for id in repository.ids()?.with_manifest.iter().rev() {
+        let previous = match repository.read_manifest(id) {
+            Ok(Some(previous)) if previous.info.owner == info.owner => previous,
+            Ok(_) | Err(Error::Damaged { .. } | Error::NewerVersion { .. }) => continue,
+            Err(error) => return Err(error),
+        };
+        let present = BTreeSet::from_iter(repository.list(FILES)?);
+        let is_same_node = previous.info.node == info.node;
+        let files = previous.files.into_iter().filter(|file| {
+            let is_comparable = match file.kind {
+                FileKind::Database => is_same_node,
+                FileKind::Segment => true,
+                FileKind::Key => false,
+            };
+            is_comparable && file.parts.iter().all(|part| present.contains(&part.file))
+        });
+        return Ok(files.map(|file| (file.name.clone(), file)).collect());
+    }
+    Ok(BTreeMap::new())
+}
+
+/// The copying of one backup's files.
+struct Upload<'a> {
+    repository: &'a Repository,
+    id: &'a str,
+    snapshot: &'a Snapshot,
+    previous: BTreeMap<String, BackupFile>,
+    marker: &'a Marker<'a>,
+    transfer: &'a Transfer<'a>,
+}
+
+impl Upload<'_> {
+    fn copy(&self, source: &Source) -> Result<BackupFile, Error> {
+        let previous = self.previous.get(&source.name);
+        let previous = previous.filter(|file| file.fingerprint == source.fingerprint);
+        let parts = match (previous, &source.origin) {
+            (Some(file), _) if file.fingerprint.is_some() && file.bytes() == source.bytes => {
+                self.transfer.advance(source.bytes)?;
+                file.parts.clone()
+            }
+            (_, Origin::Segment(segment)) => self.copy_segment(source, segment)?,
+            (Some(file), Origin::File(path)) if file.parts.len() <= REUSED_PARTS_MAX => {
+                self.copy_file(source, path, &file.parts)?
+            }
+            (_, Origin::File(path)) => self.copy_file(source, path, &[])?,
+        };
+        Ok(BackupFile {
+            kind: source.kind,
+            name: source.name.clone(),
+            fingerprint: source.fingerprint.clone(),
+            parts,
+        })
+    }
+
+    /// Copies a segment after verifying its own checksums, so that a backup never preserves corrupt rows.
+    fn copy_segment(&self, source: &Source, segment: &Segment) -> Result<Vec<Part>, Error> {
+        let storage = cold_tier::storage(self.snapshot, &segment.place.storage)?;
+        let mut parts = Vec::new();
+        let store_part = |bytes: &[u8]| self.add_part(source, bytes, &mut parts);
+        let reading = kalam_segment::read_in_parts(&storage, segment, PART_BYTES, store_part);
+        block_on(reading)?;
+        Ok(parts)
+    }
+
+    /// Copies a local file, except for the `earlier` parts with which it starts.
+    fn copy_file(
+        &self,
+        source: &Source,
+        path: &Path,
+        earlier: &[Part],
+    ) -> Result<Vec<Part>, Error> {
+        let file = File::open(path).map_err(at(path))?;
+        let mut buffer = vec![0; source.bytes.min(PART_BYTES) as usize];
+        let (mut parts, mut offset) = (Vec::new(), 0);
+        for part in earlier {
+            if part.bytes > (source.bytes - offset).min(PART_BYTES) {
+                break;
+            }
+            let bytes = &mut buffer[..part.bytes as usize];
+            file.read_exact_at(bytes, offset).map_err(at(path))?;
+            if crc32c::crc32c(bytes) != part.crc32c {
+                break;
+            }
+            self.transfer.advance(part.bytes)?;
+            parts.push(part.clone());
+            offset += part.bytes;
+        }
+        while offset < source.bytes {
+            let length = (source.bytes - offset).min(PART_BYTES);
+            let bytes = &mut buffer[..length as usize];
+            file.read_exact_at(bytes, offset).map_err(at(path))?;
+            self.add_part(source, bytes, &mut parts)?;
+            offset += length;
+        }
+        Ok(parts)
+    }
+
+    fn add_part(&self, source: &Source, bytes: &[u8], parts: &mut Vec<Part>) -> Result<(), Error> {
+        let file = match parts.len() {
+            0 => format!("{}-{}", self.id, source.name),
+            number => format!("{}-{}.{number}", self.id, source.name),
+        };
+        parts.push(self.repository.write_part(file, bytes, self.transfer)?);
+        self.marker.renew()?;
+        self.transfer.advance(bytes.len() as u64)
+    }
+}

@@ -1,0 +1,107 @@
+//! Errors from backups and restores. Only administrators see them, so the messages include paths and causes.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use kalam_model::ErrorCode;
+
+/// A failed backup, restore or verification.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot access {}: {source}", path.display())]
+    Io { path: PathBuf, source: io::Error },
+    #[error("{}", .0.for_administrators())]
+    Storage(#[from] kalam_segment::Error),
+    #[error("{}", with_cause(.0))]
+    Store(#[from] kalam_store::Error),
+    #[error("{}", .0.for_administrators())]
+    Engine(#[from] kalam_engine::Error),
+
+    #[error("the backup is damaged: {file} {problem}")]
+    Damaged { file: String, problem: &'static str },
+    #[error("the backup is incomplete: {file} is missing")]
+    Incomplete { file: String },
+    #[error("{file} was written by a newer version of KalamDB")]
+    NewerVersion { file: String },
+    #[error("directory not found: {}", path.display())]
+    NoDirectory { path: PathBuf },
+    #[error("{repository} contains no backup")]
+    NoBackup { repository: String },
+    #[error("backup not found: `{id}` in {repository}")]
+    BackupNotFound { id: String, repository: String },
+    #[error(
+        "{repository} contains backups of several databases: choose one by its id, with --backup ID or BACKUP 'id'"
+    )]
+    SeveralDatabases { repository: String },
+    #[error("invalid backup location `{location}`: {reason}")]
+    Location {
+        location: String,
+        reason: &'static str,
+    },
+    #[error(
+        "another server treated this backup as abandoned, because it made no progress for an hour"
+    )]
+    Abandoned,
+
+    #[error("the data directory {} is not empty: restore into an empty or new directory", path.display())]
+    NotEmpty { path: PathBuf },
+    #[error("the data directory {} is in use by another restore", path.display())]
+    InUse { path: PathBuf },
+    #[error("a restore into {} was interrupted: run `kalamdb-server restore` again", path.display())]
+    Interrupted { path: PathBuf },
+    #[error(
+        "{} is a mount point, which a restore cannot move aside: use `kalamdb-server restore`",
+        path.display()
+    )]
+    MountPoint { path: PathBuf },
+    #[error("backups need a data directory, but the database is in memory")]
+    InMemory,
+    #[error("the job was cancelled")]
+    Cancelled,
+}
+
+impl Error {
+    /// Returns the error code that clients receive.
+    #[must_use]
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Io { source, .. } => match source.kind() {
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorCode::DiskFull,
+                _ => ErrorCode::StorageUnavailable,
+            },
+            Self::Storage(error) => error.code(),
+            Self::Store(error) => error.code(),
+            Self::Engine(error) => error.code(),
+            Self::Damaged { .. } | Self::Incomplete { .. } => ErrorCode::DataCorrupt,
+            Self::NoDirectory { .. } | Self::NoBackup { .. } | Self::BackupNotFound { .. } => {
+                ErrorCode::NotFound
+            }
+            Self::SeveralDatabases { .. } | Self::Location { .. } | Self::NotEmpty { .. } => {
+                ErrorCode::InvalidInput
+            }
+            Self::Abandoned | Self::InUse { .. } | Self::Interrupted { .. } => {
+                ErrorCode::StorageUnavailable
+            }
+            Self::NewerVersion { .. } | Self::MountPoint { .. } | Self::InMemory => {
+                ErrorCode::Unsupported
+            }
+            Self::Cancelled => ErrorCode::SqlExecutionError,
+        }
+    }
+}
+
+/// Returns a function that adds `path` to an I/O error.
+pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Error + '_ {
+    move |source| Error::Io {
+        path: path.to_owned(),
+        source,
+    }
+}
+
+fn with_cause(error: &kalam_store::Error) -> String {
+    match (error, std::error::Error::source(error)) {
+        (kalam_store::Error::Files(error), _) => error.for_administrators(),
+        (_, Some(cause)) => format!("{error}: {cause}"),
+        (_, None) => error.to_string(),
+    }
+}

@@ -1,0 +1,50 @@
+//! Backups of the whole database: creating, listing, verifying and restoring them. `docs/reference/backups.md` describes
+//! the format.
+//!
+//! Everything here blocks. A running server uses [`Backups`], which runs the work as jobs. The commands `restore` and
+//! `verify` use a [`Repository`] directly. The modules are layers, listed from top to bottom. A module may use only the
+//! modules below it, and a test checks the code against this table.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `schedule` | Starts backups at a fixed interval. |
+//! | `jobs` | `Backups`: the backup and restore jobs of a running server. |
+//! | `create` | Copies a checkpoint and its segments into a repository. |
+//! | `restore` | Builds a data directory from a backup. |
+//! | `verify` | Checks the files of backups against their checksums. |
+//! | `prune` | Deletes expired backups, and the files that no backup uses. |
+//! | `node_record` | The file in which a node keeps its id and its last backup. |
+//! | `data_directory` | The layout of a data directory, and the crash-safe swap that installs a restore. |
+//! | `listing` | Finds the backups in a repository. |
+//! | `repository` | The directory or bucket that holds backups. |
+//! | `manifest` | The description of one backup. |
+//! | `transfer` | Parallel copying, with progress and cancellation. |
+//! | `private_files` | File operations that keep files private to their owner. |
+//! | `error` | The error type of this crate. |
+
+mod create;
+mod data_directory;
+mod error;
+mod jobs;
+mod listing;
+mod manifest;
+mod node_record;
+mod private_files;
+mod prune;
+mod repository;
+mod restore;
+mod schedule;
+mod transfer;
+mod verify;
+
+pub use data_directory::{
+    DATABASE_DIR, JWT_SECRET, STORAGE_DIR, STORAGE_KEY, check_destination, finish_restore,
+};
+pub use error::Error;
+pub use jobs::{BackupJob, Backups, PreparedRestore};
+pub use listing::ListedBackup;
+pub use manifest::BackupInfo;
+pub use repository::Repository;
+pub use restore::{OpenBackup, Restored, restore_into_empty};
+pub use schedule::{Schedule, Scheduler};
+pub use verify::{Verified, verify};

@@ -1,0 +1,203 @@
+//! Builds a data directory from a backup. Every part is verified as it is read.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Write as _;
+use std::path::Path;
+
+use kalam_model::{Scope, UserId};
+use kalam_segment::{FileOptions, file_names};
+use kalam_store::restored_database::{self, LiveSegment};
+use kalam_store::{Store, StoreOptions};
+
+use crate::data_directory::{self, DATABASE_DIR, KEYS, STORAGE_DIR, ScratchDirectory};
+use crate::error::{Error, at};
+use crate::manifest::{BackupFile, BackupInfo, FileKind, Manifest};
+use crate::private_files;
+use crate::repository::Repository;
+use crate::transfer::{Transfer, in_parallel};
+
+/// The size of each cache of a backup's database. That database can be open next to the server's own.
+const CACHE_BYTES: usize = 16 << 20;
+
+/// The result of a restore.
+#[derive(Debug)]
+pub struct Restored {
+    pub backup: BackupInfo,
+    /// The ids of the original's storages. Their segments are now in the storage `local`.
+    pub dropped_storages: Vec<String>,
+}
+
+/// A temporary copy of a backup, from which one user's rows can be read. Dropping it deletes the copy.
+pub struct OpenBackup {
+    id: String,
+    /// It is declared before its directory, so that it is closed first.
+    store: Store,
+    _directory: ScratchDirectory,
+}
+
+impl OpenBackup {
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Returns the backup's database. Only the segments of the requested user have files.
+    #[must_use]
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+}
+
+/// Restores the backup `id`, or the newest backup, into an empty or new data directory. After a failure, the directory
+/// is as it was.
+pub fn restore_into_empty(
+    repository: &Repository,
+    id: Option<&str>,
+    data: &Path,
+) -> Result<Restored, Error> {
+    let manifest = repository.choose(id)?;
+    let is_new = !data.exists();
+    private_files::create_directory(data)?;
+    let _lock = data_directory::lock(data)?;
+    data_directory::check_empty(data)?;
+    let restored = stage(repository, &manifest, data, &Transfer::default()).inspect_err(|_| {
+        if is_new {
+            let _ = fs::remove_dir(data);
+        }
+    })?;
+    data_directory::install(data)?;
+    Ok(restored)
+}
+
+/// Restores a backup next to the current data, which it replaces at the next start.
+pub(crate) fn stage(
+    repository: &Repository,
+    manifest: &Manifest,
+    data: &Path,
+    transfer: &Transfer<'_>,
+) -> Result<Restored, Error> {
+    transfer.check_room(data, manifest.info.bytes)?;
+    transfer.report_progress(manifest.info.bytes);
+    data_directory::stage(data, |target| {
+        let download = Download {
+            repository,
+            manifest,
+            target,
+            transfer,
+        };
+        let detached = restored_database::detach(&download.database()?)?;
+        download.segments(&detached.segments)?;
+        download.keys()?;
+        transfer.check_running()?;
+        Ok(Restored {
+            backup: manifest.info.clone(),
+            dropped_storages: detached.dropped_storages,
+        })
+    })
+}
+
+/// Copies a backup's database and the segments of one user into a temporary directory, and opens the copy.
+pub(crate) fn open_for_user(
+    repository: &Repository,
+    manifest: &Manifest,
+    user: &UserId,
+    data: &Path,
+    transfer: &Transfer<'_>,
+) -> Result<OpenBackup, Error> {
+    let directory = ScratchDirectory::create(data)?;
+    let download = Download {
+        repository,
+        manifest,
+        target: directory.path(),
+        transfer,
+    };
+    let store = download.database()?;
+    let (mut segments, scope) = (
+        restored_database::detach(&store)?.segments,
+        Scope::User(user.clone()),
+    );
+    segments.retain(|live| live.scope == scope);
+    download.segments(&segments)?;
+    let store = store.with_files(FileOptions {
+        local: Some(directory.path().join(STORAGE_DIR)),
+        cache_bytes: CACHE_BYTES,
+        ..FileOptions::default()
+    });
+    Ok(OpenBackup {
+        id: manifest.info.id.clone(),
+        store,
+        _directory: directory,
+    })
+}
+
+/// The copying of one backup into the directory `target`. Each method returns once its files are durable.
+struct Download<'a> {
+    repository: &'a Repository,
+    manifest: &'a Manifest,
+    target: &'a Path,
+    transfer: &'a Transfer<'a>,
+}
+
+impl Download<'_> {
+    /// Writes RocksDB's files, and opens them.
+    fn database(&self) -> Result<Store, Error> {
+        let directory = self.target.join(DATABASE_DIR);
+        private_files::create_directory(&directory)?;
+        let files = Vec::from_iter(self.files_of(FileKind::Database));
+        in_parallel(&files, |file| self.write(file, &directory))?;
+        let options = StoreOptions {
+            block_cache_bytes: CACHE_BYTES,
+            ..StoreOptions::default()
+        };
+        Ok(Store::open_checkpoint_copy(&directory, &options)?)
+    }
+
+    fn segments(&self, segments: &[LiveSegment]) -> Result<(), Error> {
+        let files = self.files_of(FileKind::Segment);
+        let files = BTreeMap::from_iter(files.map(|file| (file.name.as_str(), file)));
+        let local = self.target.join(STORAGE_DIR);
+        let write = |live: &LiveSegment| -> Result<(), Error> {
+            let name = file_names::file(live.segment.name);
+            let file = files.get(name.as_str()).ok_or_else(|| Error::Damaged {
+                file: name.clone(),
+                problem: "is not listed in the manifest",
+            })?;
+            let directory = local.join(&live.segment.place.folder);
+            private_files::create_directory(&directory)?;
+            self.write(file, &directory)
+        };
+        in_parallel(segments, write).map(drop)
+    }
+
+    fn keys(&self) -> Result<(), Error> {
+        for file in self.files_of(FileKind::Key) {
+            if !KEYS.contains(&file.name.as_str()) {
+                return Err(Error::Damaged {
+                    file: self.repository.describe_manifest(&self.manifest.info.id),
+                    problem: "lists an unknown key",
+                });
+            }
+            self.write(file, self.target)?;
+        }
+        Ok(())
+    }
+
+    fn files_of(&self, kind: FileKind) -> impl Iterator<Item = &BackupFile> {
+        let files = self.manifest.files.iter();
+        files.filter(move |file| file.kind == kind)
+    }
+
+    fn write(&self, file: &BackupFile, directory: &Path) -> Result<(), Error> {
+        let path = directory.join(&file.name);
+        let mut output = private_files::create_file(&path)?;
+        for part in &file.parts {
+            self.transfer.check_room(&path, part.bytes)?;
+            let bytes = self.repository.read_part(part)?;
+            output.write_all(&bytes).map_err(at(&path))?;
+            self.transfer.advance(part.bytes)?;
+        }
+        output.sync_all().map_err(at(&path))?;
+        private_files::sync(directory)
+    }
+}

@@ -1,0 +1,85 @@
+//! Checks every file of one backup, or of all backups in a repository, against its checksum.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::error::Error;
+use crate::manifest::{BackupInfo, Manifest, Part};
+use crate::repository::Repository;
+use crate::transfer::in_parallel;
+
+/// The outcome of verifying one backup.
+#[derive(Debug)]
+pub enum Verified {
+    Intact(Box<BackupInfo>),
+    /// Each problem names a file.
+    Damaged {
+        id: String,
+        problems: Vec<String>,
+    },
+    /// The backup is being written, or was interrupted.
+    Incomplete {
+        id: String,
+    },
+}
+
+/// Verifies the backup `id`, or all backups, oldest first. A part that several backups share is read once.
+///
+/// # Errors
+///
+/// Fails if the repository cannot be read, or has no such finished backup. Damage is reported in the result.
+pub fn verify(repository: &Repository, id: Option<&str>) -> Result<Vec<Verified>, Error> {
+    let all = repository.ids()?;
+    let ids = match id {
+        Some(id) => BTreeSet::from([id.to_owned()]),
+        None if all.with_manifest.is_empty() => BTreeSet::from([repository.choose(None)?.info.id]),
+        None => &all.with_manifest | &all.with_marker,
+    };
+    let (is_only_one, mut checked, mut outcomes) = (ids.len() == 1, BTreeMap::new(), Vec::new());
+    for id in ids {
+        let verified = repository
+            .require_manifest(&id)
+            .and_then(|manifest| verify_parts(repository, manifest, &mut checked));
+        outcomes.push(match verified {
+            Ok(outcome) => outcome,
+            // The backup has expired or was cancelled since the listing.
+            Err(Error::BackupNotFound { .. }) if !is_only_one => continue,
+            Err(Error::Incomplete { .. }) if !is_only_one => Verified::Incomplete { id },
+            Err(error) => {
+                let problems = vec![problem_of(error)?];
+                Verified::Damaged { id, problems }
+            }
+        });
+    }
+    Ok(outcomes)
+}
+
+/// Verifies the parts of one backup. `checked` has the parts that were already read, each with its problem.
+fn verify_parts(
+    repository: &Repository,
+    manifest: Manifest,
+    checked: &mut BTreeMap<Part, Option<String>>,
+) -> Result<Verified, Error> {
+    let unchecked = manifest.parts().filter(|part| !checked.contains_key(*part));
+    let unchecked = Vec::from_iter(unchecked.cloned());
+    let found = in_parallel(&unchecked, |part| {
+        repository.read_part(part).err().map(problem_of).transpose()
+    })?;
+    checked.extend(unchecked.into_iter().zip(found));
+    let problems = Vec::from_iter(manifest.parts().filter_map(|part| checked[part].clone()));
+    Ok(if problems.is_empty() {
+        Verified::Intact(Box::new(manifest.info))
+    } else {
+        let id = manifest.info.id;
+        // The parts of a backup that has expired in the meantime are missing, but that is not damage.
+        repository.require_manifest(&id)?;
+        Verified::Damaged { id, problems }
+    })
+}
+
+/// Describes the damage that an error reports, and returns any other error.
+fn problem_of(error: Error) -> Result<String, Error> {
+    match error {
+        Error::Damaged { file, problem } => Ok(format!("{file} {problem}")),
+        other => Err(other),
+    }
+}
