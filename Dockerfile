@@ -39,6 +39,7 @@ USER 10001:10001
 WORKDIR /data
 VOLUME /data
 EXPOSE 8080
+# The probes respond to plain HTTP even if the server uses TLS.
 HEALTHCHECK --interval=5s --timeout=3s --start-period=60s \
     CMD ["sh", "-c", "wget -q -Y off -O /dev/null http://127.0.0.1:${KALAMDB_SERVER_PORT:-8080}/readyz"]
 ENTRYPOINT ["kalamdb-server"]

@@ -44,6 +44,9 @@ missing_packages() {
         has_libclang || echo libclang-dev
         # The durability tests use strace to make system calls fail.
         has strace || echo strace
+        # The TLS tests create their certificates with openssl, and the runbooks use curl.
+        has openssl || echo openssl
+        has curl || echo curl
     fi
     if wants js || wants ui; then
         has node || echo nodejs

@@ -7,6 +7,7 @@ mod directories;
 mod local_servers;
 mod password_prompt;
 mod saved_logins;
+mod trust;
 
 use std::io::{IsTerminal as _, Write as _};
 
@@ -18,6 +19,7 @@ pub use args::ConnectionArgs;
 pub use directories::{UserDirectories, touch_private};
 pub use local_servers::LocalServer;
 pub use saved_logins::{Login, Logins, TokenCache};
+pub use trust::Trust;
 
 use password_prompt::ask_password;
 
@@ -32,6 +34,7 @@ pub struct Target {
     /// One URL, or a comma-separated list of the URLs of a cluster's nodes.
     pub url: String,
     pub identity: Identity,
+    pub trust: Trust,
 }
 
 impl Target {
@@ -132,15 +135,16 @@ pub fn resolve(
         connection.host.is_some() || connection.port.is_some(),
     ) {
         (Some(url), _) => Vec::from_iter(split_urls(url)).join(","),
-        (None, true) => address(connection),
+        (None, true) => address(connection, defaults),
         (None, false) => match &login {
             Some(login) => login.url.clone(),
             None => local_servers::default_server(&defaults.servers)?
-                .map_or_else(|| address(connection), |server| server.url.clone()),
+                .map_or_else(|| address(connection, defaults), |server| server.url.clone()),
         },
     };
     let identity = identity(connection, defaults, &url);
-    Ok(Target { url, identity })
+    let trust = Trust::resolve(connection, defaults, &url);
+    Ok(Target { url, identity, trust })
 }
 
 /// Returns the login named by `--instance`, or the default login if no option selects a server.
@@ -163,13 +167,24 @@ fn chosen_login(
         .cloned())
 }
 
-fn address(connection: &ConnectionArgs) -> String {
+/// Builds the URL from `--host` and `--port`. The scheme is that of the local server at this address. For any other
+/// server, it is `https` if a CA is given.
+fn address(connection: &ConnectionArgs, defaults: &ConnectionDefaults) -> String {
     let host = connection.host.as_deref().unwrap_or(DEFAULT_HOST);
     let port = connection.port.unwrap_or(DEFAULT_PORT);
-    if host.contains(':') && !host.starts_with('[') {
-        return format!("http://[{host}]:{port}");
+    let [plain, secure] = ["http", "https"].map(|scheme| {
+        if host.contains(':') && !host.starts_with('[') {
+            format!("{scheme}://[{host}]:{port}")
+        } else {
+            format!("{scheme}://{host}:{port}")
+        }
+    });
+    let is_local = |url: &str| defaults.servers.iter().any(|server| server.is_at(url));
+    if is_local(&secure) || (connection.ca_cert.is_some() && !is_local(&plain)) {
+        secure
+    } else {
+        plain
     }
-    format!("http://{host}:{port}")
 }
 
 fn identity(connection: &ConnectionArgs, defaults: &ConnectionDefaults, url: &str) -> Identity {
@@ -315,7 +330,7 @@ fn build(target: Target, directories: &UserDirectories) -> Result<(Client, Targe
     let first = split_urls(&target.url).next().unwrap_or_default();
     let others = split_urls(&target.url).skip(1);
     let builder = others.fold(Client::builder(first), |builder, url| builder.url(url));
-    let client = builder.auth(auth).build()?;
+    let client = target.trust.build_client(builder.auth(auth))?;
     Ok((client, Target { identity, ..target }))
 }
 

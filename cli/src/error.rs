@@ -4,6 +4,8 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use kalam_cli_common::text::with_causes;
+
 /// Exit code when a statement or a command failed.
 pub const FAILED: u8 = 1;
 /// Exit code when the server is unreachable or rejects the credentials.
@@ -79,18 +81,17 @@ impl Error {
     pub fn hint(&self) -> Option<String> {
         if let Some(error) = self.link() {
             return Some(match error {
-                kalam_link::Error::Unreachable { .. } => {
-                    "check that the server is running, or use `--url` to connect to another one"
-                        .to_owned()
-                }
+                kalam_link::Error::Unreachable { .. } => tls_hint(error)
+                    .unwrap_or("check that the server is running, or use `--url` to connect to another one")
+                    .to_owned(),
                 kalam_link::Error::SignIn { status: 503, .. } => {
                     "the credentials were not rejected: try again later, or pass an API key with `--token`, which \
                      needs no sign-in"
                         .to_owned()
                 }
-                kalam_link::Error::SignIn { .. } => {
-                    "check `--user` and `--password`, or save a login with `kalam login`".to_owned()
-                }
+                kalam_link::Error::SignIn { .. } => tls_hint(error)
+                    .unwrap_or("check `--user` and `--password`, or save a login with `kalam login`")
+                    .to_owned(),
                 error => error.hint()?.to_owned(),
             });
         }
@@ -174,6 +175,21 @@ pub fn is_connection_error(error: &kalam_link::Error) -> bool {
         | E::Session(_) => true,
         _ => false,
     }
+}
+
+/// Returns advice for an error that TLS caused. The HTTP client exposes such causes only as text.
+#[must_use]
+pub fn tls_hint(error: &kalam_link::Error) -> Option<&'static str> {
+    const HINTS: [(&str, &str); 5] = [
+        ("not valid for name", "use a host name that the server's certificate lists"),
+        ("certificate expired", "renew the server's certificate"),
+        ("invalid peer certificate", "pass the certificate of the server's CA with `--ca-cert FILE`"),
+        ("InvalidContentType", "the server does not use TLS on this port: use an http:// URL"),
+        ("requires TLS", "pass the server's https:// URL with `--url`"),
+    ];
+    let message = with_causes(error);
+    let (_, hint) = HINTS.iter().find(|(cause, _)| message.contains(cause))?;
+    Some(*hint)
 }
 
 /// Returns the start of a statement on a single line.

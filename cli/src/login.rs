@@ -51,6 +51,7 @@ pub async fn save(connection: &ConnectionArgs, name: &str) -> Result<ExitCode, E
         url: target.url,
         user,
         password,
+        ca_cert: target.trust.absolute_ca_path()?,
     };
     let message = format!(
         "saved the login for {} at {} as `{name}`",

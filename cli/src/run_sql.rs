@@ -82,6 +82,7 @@ async fn start(script: SqlArgs, connection: &ConnectionArgs, prompt: bool) -> Re
     Ok(Shell {
         client,
         target,
+        ca_cert: connection.ca_cert.clone(),
         directories,
         namespace: script.namespace,
         params: script.params.iter().map(|value| parameter(value)).collect(),

@@ -47,6 +47,8 @@ pub enum OnError {
 pub struct Shell {
     pub client: Client,
     pub target: Target,
+    /// The `--ca-cert` file, which also applies to the URLs of `\connect`.
+    pub ca_cert: Option<std::path::PathBuf>,
     pub directories: UserDirectories,
     /// The namespace for unqualified names, or `None` for the server's default.
     pub namespace: Option<String>,

@@ -9,6 +9,7 @@ mod display_setting;
 mod generate_reference;
 mod load;
 mod oidc_providers;
+mod scheme;
 mod trusted_proxies;
 mod value_types;
 
@@ -17,6 +18,7 @@ pub use display_setting::{Entry, Origin};
 pub use generate_reference::reference;
 pub use load::{ConfigError, Overrides};
 pub use oidc_providers::ProviderList;
+pub use scheme::Scheme;
 pub use trusted_proxies::Proxies;
 pub use value_types::{DurabilitySetting, LogFormat, LogLevel, Origins, Secret};
 
@@ -154,6 +156,17 @@ settings! {
         body_timeout_ms: u64 = 30_000,
         /// How long a graceful shutdown waits for requests in flight. `docker stop` allows 10 s in total.
         drain_timeout_ms: u64 = 5_000,
+    }
+    /// [TLS](../guides/tls.md) for HTTP and WebSocket. Without `certificate_file`, the server speaks plain HTTP.
+    tls: TlsConfig {
+        /// PEM file with the server's certificate and its intermediate certificates. The file is reloaded when it
+        /// changes.
+        certificate_file: std::path::PathBuf = std::path::PathBuf::new(),
+        /// PEM file with the certificate's unencrypted private key. If empty, the key is read from
+        /// `tls.certificate_file`.
+        key_file: std::path::PathBuf = std::path::PathBuf::new(),
+        /// Time limit for a client to complete the handshake after it connects.
+        handshake_timeout_ms: u64 = 10_000,
     }
     /// The location of the data.
     data: DataConfig {
@@ -375,6 +388,7 @@ impl Config {
             "server.header_bytes_max",
             "must be at least 8192",
         )?;
+        self.check_tls()?;
         self.check_websocket()?;
         reject_if(
             !(1..=3_600_000).contains(&self.storage.bucket_timeout_ms),

@@ -14,6 +14,8 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    #[error(transparent)]
+    Certificate(#[from] crate::tls::CertificateError),
     #[error("cannot use the data directory {}: {source}", path.display())]
     DataDirectory {
         path: PathBuf,

@@ -3,6 +3,7 @@
 mod accept_header;
 pub(crate) mod auth;
 mod client_ip;
+pub(crate) mod client_stream;
 mod cluster_health;
 pub(crate) mod cors;
 mod drain_body;
@@ -41,6 +42,7 @@ use crate::config::{Config, Secret};
 use crate::metrics::Metrics;
 use crate::shutdown::Lifecycle;
 use crate::statement_runner::StatementRunner;
+use crate::tls::Tls;
 use crate::ws::{self, SocketContext};
 
 pub(crate) use error::RequestError;
@@ -70,6 +72,7 @@ pub(crate) struct RouteDependencies {
     pub metrics: Arc<Metrics>,
     pub lifecycle: Lifecycle,
     pub exposure: Exposure,
+    pub tls: Option<Arc<Tls>>,
 }
 
 /// Builds the dispatcher for all routes. The routes in `extra` are served too, behind the same middleware.
@@ -87,6 +90,7 @@ pub(crate) fn dispatcher(
         },
         auth: Arc::clone(&dependencies.auth),
         body_limits: body_limits(config),
+        scheme: config.scheme(),
     };
     let (routes, api) =
         documented_routes(&dependencies, &sql, config, &description).split_for_parts();
@@ -150,6 +154,7 @@ fn documented_routes(
         rate: dependencies.rate.clone(),
         origins: Arc::new(config.security.allowed_origins.clone()),
         exposure: dependencies.exposure,
+        scheme: config.scheme(),
     };
     let health = health::HealthState {
         engine: Arc::clone(&dependencies.engine),
@@ -165,6 +170,7 @@ fn documented_routes(
             .token
             .clone()
             .map(|token: Secret| Arc::from(token.expose())),
+        tls: dependencies.tls.clone(),
         exposure: dependencies.exposure,
     };
     OpenApiRouter::with_openapi(openapi::base())

@@ -16,9 +16,11 @@ mod open_file_limit;
 mod secret_files;
 pub mod shutdown;
 mod statement_runner;
+mod tls;
 mod ui;
 mod ws;
 
 pub use error::Error;
 pub use lifecycle::{FirstPassword, IfDamaged, Node, recover, recover_single};
 pub use local_discovery::DiscoveryFile;
+pub use tls::{CertificateError, check_certificate};

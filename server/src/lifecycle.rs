@@ -30,11 +30,13 @@ use crate::cluster_contact;
 use crate::config::Config;
 use crate::error::Error;
 use crate::file_monitors::FileMonitors;
+use crate::http::client_stream::Listener;
 use crate::http::serve::Server;
 use crate::http::{self, Exposure};
 use crate::metrics::{Metrics, Sampler, system_info};
 use crate::secret_files;
 use crate::shutdown::Lifecycle;
+use crate::tls::Tls;
 
 /// How often caches and histograms are cleaned up and the load is sampled.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(5);
@@ -87,8 +89,11 @@ impl Node {
             address: address.clone(),
             source,
         };
-        let listener = TcpListener::bind(&address).await.map_err(listen)?;
-        let local = listener.local_addr().map_err(listen)?;
+        let listener = Listener {
+            tls: Tls::start(&config)?,
+            tcp: TcpListener::bind(&address).await.map_err(listen)?,
+        };
+        let local = listener.tcp.local_addr().map_err(listen)?;
         let exposure = if local.ip().is_loopback() && !config.server.behind_proxy {
             Exposure::Loopback
         } else {
@@ -127,7 +132,7 @@ impl Node {
         config: &Config,
         extra: Router,
         engine: Arc<Engine>,
-        listener: TcpListener,
+        listener: Listener,
         (address, exposure): (SocketAddr, Exposure),
         started_at: Timestamp,
     ) -> Result<Self, Error> {
@@ -176,6 +181,7 @@ impl Node {
             metrics: Arc::clone(&metrics),
             lifecycle: lifecycle.clone(),
             exposure,
+            tls: listener.tls.clone(),
         };
         let socket_monitor = SocketMonitor::start(&engine);
         let dispatcher = http::dispatcher(parts, config, extra);
@@ -349,7 +355,7 @@ fn server_facts(config: &Config, address: SocketAddr, started_at: Timestamp) -> 
     ServerFacts {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started_at,
-        url: format!("http://{address}"),
+        url: format!("{}://{address}", config.scheme()),
         hostname: system_info::hostname(),
         machine_memory_bytes: system_info::machine_memory_bytes(),
         settings: config.entries().into_iter().map(row).collect(),

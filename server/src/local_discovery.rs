@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
+use crate::config::{Config, Scheme};
+
 const DISCOVERY_DIR: &str = "kalamdb/servers";
 
 /// A guard that removes the discovery file when it is dropped.
@@ -25,15 +27,18 @@ struct Contents<'a> {
     port: u16,
     data_dir: &'a Path,
     pid: u32,
+    /// The CLI trusts this certificate, which usually does not name the loopback address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificate_file: Option<PathBuf>,
 }
 
 impl DiscoveryFile {
     /// Writes the discovery file. On failure, logs a warning and returns `None`; the server runs without the file.
     #[must_use]
-    pub fn publish(address: SocketAddr, data_dir: &Path) -> Option<Self> {
+    pub fn publish(address: SocketAddr, config: &Config) -> Option<Self> {
         let dir = config_dir()?.join(DISCOVERY_DIR);
         let path = dir.join(format!("{}.json", address.port()));
-        match write(&dir, &path, address, data_dir) {
+        match write(&dir, &path, address, config) {
             Ok(()) => Some(Self { path }),
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "failed to write the discovery file: the CLI will not find this server automatically");
@@ -57,13 +62,18 @@ fn config_dir() -> Option<PathBuf> {
     variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))
 }
 
-fn write(dir: &Path, path: &Path, address: SocketAddr, data_dir: &Path) -> io::Result<()> {
-    let data_dir = std::fs::canonicalize(data_dir)?;
+fn write(dir: &Path, path: &Path, address: SocketAddr, config: &Config) -> io::Result<()> {
+    let data_dir = std::fs::canonicalize(&config.data.dir)?;
     let contents = Contents {
-        url: format!("http://{}", reachable(address)),
+        url: format!("{}://{}", config.scheme(), reachable(address)),
         port: address.port(),
         data_dir: &data_dir,
         pid: std::process::id(),
+        certificate_file: match config.scheme() {
+            Scheme::Http => None,
+            // Symbolic links are kept, because a renewal may change their targets.
+            Scheme::Https => Some(std::path::absolute(&config.tls.certificate_file)?),
+        },
     };
     std::fs::create_dir_all(dir)?;
     let temp_path = path.with_extension("new");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser as _};
 use kalam_server::args::Args;
-use kalam_server::config::Config;
+use kalam_server::config::{Config, Scheme};
 use kalam_server::shutdown::Signals;
 use kalam_server::{DiscoveryFile, Error, IfDamaged, Node, backup_commands, logging};
 
@@ -97,6 +97,7 @@ fn run(args: &Args) -> Result<(), Error> {
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
     let unknown = Config::unknown_variables(names);
     if args.check_config {
+        kalam_server::check_certificate(&config)?;
         for name in unknown {
             print_line(&format!(
                 "the environment variable {name} is not a known setting"
@@ -143,14 +144,14 @@ fn run(args: &Args) -> Result<(), Error> {
 }
 
 async fn serve(config: Config) -> Result<(), Error> {
-    let data_dir = config.data.dir.clone();
+    let scheme = config.scheme();
     // A cluster member can wait for other nodes indefinitely, so its start must be interruptible.
     let mut signals = Signals::catch().map_err(Error::Thread)?;
     let mut node = tokio::select! {
-        node = Node::start(config) => node?,
+        node = Node::start(config.clone()) => node?,
         () = signals.wait() => return Ok(()),
     };
-    let _announcement = DiscoveryFile::publish(node.address(), &data_dir);
+    let _announcement = DiscoveryFile::publish(node.address(), &config);
     if let Some(first) = node.take_first_password() {
         print_line(&format!(
             "root's password, shown only once and stored in {}: {}",
@@ -159,11 +160,11 @@ async fn serve(config: Config) -> Result<(), Error> {
         ));
     }
     print_line(&format!(
-        "KalamDB {} is ready at http://{}",
+        "KalamDB {} is ready at {scheme}://{}",
         env!("CARGO_PKG_VERSION"),
         node.address()
     ));
-    print_line(&format!("The Admin UI is at {}", ui_url(node.address())));
+    print_line(&format!("The Admin UI is at {}", ui_url(scheme, node.address())));
     // Release the 19 MiB that hashing root's password used.
     return_memory(true);
     tokio::spawn(keep_returning_memory());
@@ -187,10 +188,10 @@ fn print_line(line: &str) {
 }
 
 /// Returns the URL of the Admin UI. A wildcard address becomes `localhost`, because browsers do not open `0.0.0.0`.
-fn ui_url(address: SocketAddr) -> String {
+fn ui_url(scheme: Scheme, address: SocketAddr) -> String {
     if address.ip().is_unspecified() {
-        format!("http://localhost:{}/ui", address.port())
+        format!("{scheme}://localhost:{}/ui", address.port())
     } else {
-        format!("http://{address}/ui")
+        format!("{scheme}://{address}/ui")
     }
 }

@@ -1,8 +1,8 @@
 //! The WebSocket transport at `/v1/ws`, which drives the engine's live query connections.
 //!
 //! ```text
-//! upgrade ─ PendingSocket ─> http::serve ─ TcpStream ─> Socket ── Reader ──> Conn ──> Outbox
-//!                                                         └── BackgroundTasks: logins, loads, statements
+//! upgrade ─ PendingSocket ─> http::serve ─ ClientStream ─> Socket ── Reader ──> Conn ──> Outbox
+//!                                                            └── BackgroundTasks: logins, loads, statements
 //! ```
 //!
 //! The engine's `Conn` interprets messages. This module only converts between bytes and messages. Each socket has one
@@ -22,7 +22,7 @@ use kalam_engine::Engine;
 use kalam_engine::live::ConnOptions;
 
 use crate::auth::Auth;
-use crate::config::{Config, Origins};
+use crate::config::{Config, Origins, Scheme};
 use crate::http::Exposure;
 use crate::metrics::Metrics;
 use crate::shutdown::Lifecycle;
@@ -44,6 +44,7 @@ pub(crate) struct SocketContext {
     unauthenticated_bytes_max: usize,
     origins: Origins,
     exposure: Exposure,
+    scheme: Scheme,
 }
 
 /// The components that sockets depend on.
@@ -70,6 +71,7 @@ impl SocketContext {
             unauthenticated_bytes_max: config.websocket.unauthenticated_bytes_max,
             origins: config.security.allowed_origins.clone(),
             exposure: parts.exposure,
+            scheme: config.scheme(),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The connection options that every command accepts, and their precedence over environment variables.
 
+use std::path::PathBuf;
+
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as ClapArgs};
 
@@ -52,6 +54,9 @@ pub struct ConnectionArgs {
         value_name = "NAME"
     )]
     pub instance: Option<String>,
+    /// PEM file of the CA to trust [env: KALAM_CA_CERT]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub ca_cert: Option<PathBuf>,
 }
 
 /// Each option with the options that it conflicts with.
@@ -85,6 +90,11 @@ impl ConnectionArgs {
         keep(&mut self.user, "user", &["instance"]);
         keep(&mut self.password, "password", &["instance"]);
         keep(&mut self.token, "token", &["instance", "user", "password"]);
+        // clap would reject an empty variable, because it is not a path.
+        if self.ca_cert.is_none() && !typed("instance") {
+            let variable = std::env::var_os("KALAM_CA_CERT").filter(|path| !path.is_empty());
+            self.ca_cert = variable.map(PathBuf::from);
+        }
         Ok(())
     }
 }

@@ -21,6 +21,8 @@ pub struct LocalServer {
     pub port: u16,
     pub data_dir: PathBuf,
     pub pid: u32,
+    /// The server's certificate, if it uses TLS.
+    pub certificate_file: Option<PathBuf>,
 }
 
 impl LocalServer {
@@ -30,7 +32,14 @@ impl LocalServer {
         self.url == url
             || LOOPBACK_HOSTS
                 .iter()
-                .any(|name| url == format!("http://{name}:{}", self.port))
+                .any(|name| url == format!("{}://{name}:{}", self.scheme(), self.port))
+    }
+
+    fn scheme(&self) -> &'static str {
+        match self.certificate_file {
+            Some(_) => "https",
+            None => "http",
+        }
     }
 
     /// Returns root's initial password, if the credential file still exists and is readable.
@@ -77,6 +86,7 @@ pub fn root_password(servers: &[LocalServer], urls: &str) -> Option<String> {
     let is_loopback = |url: &str| {
         let address = url
             .strip_prefix("http://")
+            .or_else(|| url.strip_prefix("https://"))
             .and_then(|rest| rest.rsplit_once(':'));
         address.is_some_and(|(host, _)| LOOPBACK_HOSTS.contains(&host))
     };
@@ -114,6 +124,7 @@ mod tests {
             port: DEFAULT_PORT,
             data_dir: PathBuf::new(),
             pid,
+            certificate_file: None,
         };
         server.is_running()
     }

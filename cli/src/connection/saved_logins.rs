@@ -21,6 +21,9 @@ pub struct Login {
     pub url: String,
     pub user: String,
     pub password: String,
+    /// The absolute path of the `--ca-cert` file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_cert: Option<PathBuf>,
 }
 
 impl Login {

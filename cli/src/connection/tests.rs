@@ -5,6 +5,7 @@ fn login(url: &str, user: &str) -> Login {
         url: url.into(),
         user: user.into(),
         password: "saved".into(),
+        ca_cert: None,
     }
 }
 
@@ -14,6 +15,7 @@ fn server(port: u16) -> LocalServer {
         port,
         data_dir: "/nowhere".into(),
         pid: 1,
+        certificate_file: None,
     }
 }
 

@@ -72,7 +72,7 @@ pub fn encryption(address: &str) -> Finding {
     if is_loopback(address) {
         return Finding::ok("encryption", "none, which is fine on loopback");
     }
-    let hint = "put a TLS proxy in front of the server and use its https:// URL";
+    let hint = "set tls.certificate_file on the server, or put a TLS proxy in front of it, and use an https:// URL";
     Finding::fail(
         "encryption",
         "passwords and data are sent over the network in plain text",

@@ -308,6 +308,7 @@ async fn connect(shell: &mut Shell, to: String, user: Option<String>) -> Result<
     };
     if to.contains("://") {
         connection.url = Some(to);
+        connection.ca_cert.clone_from(&shell.ca_cert);
     } else {
         connection.instance = Some(to);
     }

@@ -16,3 +16,4 @@ mod pseudo_terminal;
 mod repl;
 mod scripts;
 mod test_server;
+mod tls;

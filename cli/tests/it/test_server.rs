@@ -55,7 +55,8 @@ impl Server {
         starting.map(|thread| thread.join().unwrap())
     }
 
-    fn launch(settings: Settings) -> Self {
+    /// Starts a server with these environment variables.
+    pub fn launch(settings: Settings) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let (child, url) = spawn(&directory, "0", &settings);
         Self {

@@ -16,7 +16,7 @@ use crate::driver::Parts;
 use crate::error::Error;
 use crate::http::{Http, millis};
 use crate::server_url::Address;
-use crate::tls::{self, Trust};
+use crate::tls::{self, Pem, Trust};
 use crate::transport::{HttpTransport, Timeouts};
 
 // Longer than the server's default statement timeout.
@@ -37,7 +37,7 @@ pub struct ClientBuilder {
     backoff: BackoffOptions,
     heartbeat: Option<HeartbeatOptions>,
     buffer_rows: usize,
-    tls: Option<ClientConfig>,
+    trust: Trust,
 }
 
 impl ClientBuilder {
@@ -55,7 +55,7 @@ impl ClientBuilder {
             backoff: BackoffOptions::default(),
             heartbeat: None,
             buffer_rows: BUFFER_ROWS,
-            tls: None,
+            trust: Trust::System,
         }
     }
 
@@ -123,16 +123,33 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the TLS configuration, for custom root certificates or a client certificate. By default, the client trusts
-    /// the operating system's certificates.
+    /// Trusts the certificate authorities in a PEM file's contents, instead of the operating system's. A server's
+    /// self-signed certificate works too.
+    ///
+    /// Only the last call of this method, [`pinned_certificates`](Self::pinned_certificates) or [`tls`](Self::tls)
+    /// takes effect.
+    pub fn ca_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
+        self.trust = Trust::Authorities(Pem(pem.into()));
+        self
+    }
+
+    /// Trusts only servers that present one of the certificates in a PEM file's contents. The certificate's host names,
+    /// issuer and expiry are not checked, so this works under any URL, but only until the certificate is renewed.
+    pub fn pinned_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
+        self.trust = Trust::Pinned(Pem(pem.into()));
+        self
+    }
+
+    /// Sets the whole TLS configuration, for example to send a client certificate. By default, the client trusts the
+    /// operating system's certificates.
     pub fn tls(mut self, config: ClientConfig) -> Self {
-        self.tls = Some(config);
+        self.trust = Trust::Custom(Box::new(config));
         self
     }
 
     /// Creates the client on the current tokio runtime. The WebSocket opens on first use.
     ///
-    /// Fails if a URL is invalid, or if it is called outside a runtime.
+    /// Fails if a URL or a certificate is invalid, or if it is called outside a runtime.
     pub fn build(self) -> Result<Client, Error> {
         let runtime = Handle::try_current().map_err(|_| Error::NoRuntime)?;
         let addresses: Vec<Address> = self
@@ -140,10 +157,9 @@ impl ClientBuilder {
             .iter()
             .map(|url| Address::parse(url))
             .collect::<Result<_, _>>()?;
-        let tls = match &self.tls {
-            Some(config) => config.clone(),
-            None if addresses.iter().any(Address::is_encrypted) => tls::config(Trust::System)?,
-            None => tls::config(Trust::NoRoots)?,
+        let tls = match &self.trust {
+            Trust::System if !addresses.iter().any(Address::is_encrypted) => tls::config(&Trust::NoRoots)?,
+            trust => tls::config(trust)?,
         };
         let bases = addresses.iter().map(|address| address.http.clone());
         let transport = HttpTransport::new(bases.collect(), self.timeouts, tls.clone())?;

@@ -23,6 +23,10 @@ pub enum Error {
     /// The default TLS configuration could not be created.
     #[error("cannot set up TLS")]
     Tls(#[source] Arc<rustls::Error>),
+    /// The PEM text passed to [`ca_certificates`](crate::ClientBuilder::ca_certificates) or
+    /// [`pinned_certificates`](crate::ClientBuilder::pinned_certificates) is unusable.
+    #[error("invalid certificates: {problem}")]
+    Certificates { problem: String },
     /// The HTTP client could not be created.
     #[error("cannot set up the HTTP client")]
     Setup(#[source] Arc<reqwest::Error>),
@@ -134,6 +138,7 @@ impl Error {
             Self::Subscription(SubscriptionError::Server { code, .. }) => Some(code.as_str()),
             Self::Address { .. }
             | Self::Tls(_)
+            | Self::Certificates { .. }
             | Self::Setup(_)
             | Self::Random(_)
             | Self::NoRuntime

@@ -25,7 +25,7 @@ use crate::auth::credentials::{Authorization, authorization, cookie};
 use crate::auth::jwt::IssuedToken;
 use crate::auth::rate_limit::RateLimit;
 use crate::auth::{Auth, Authenticated, Session};
-use crate::config::Origins;
+use crate::config::{Origins, Scheme};
 use crate::metrics::Metrics;
 
 pub(super) const ACCESS_COOKIE: &str = "kalamdb_access";
@@ -43,6 +43,7 @@ pub(crate) struct AuthState {
     pub rate: Option<Arc<RateLimit>>,
     pub origins: Arc<Origins>,
     pub exposure: Exposure,
+    pub scheme: Scheme,
 }
 
 /// Logs in with a user name and password, and returns an access token and a refresh token.
@@ -166,7 +167,7 @@ pub(crate) async fn logout(State(state): State<AuthState>, headers: HeaderMap) -
         Ok(()) => {
             let mut response = json(StatusCode::OK, &object!({"message": "Logged out"}));
             for name in [ACCESS_COOKIE, REFRESH_COOKIE] {
-                set_cookie(&mut response, name, "", 0, state.exposure);
+                set_cookie(&mut response, name, "", 0, &state);
             }
             response
         }
@@ -263,7 +264,7 @@ fn session_response(state: &AuthState, session: Result<Session, RequestError>) -
             name,
             &issued.token,
             seconds_left(issued),
-            state.exposure,
+            state,
         );
     }
     response
@@ -299,11 +300,11 @@ fn set_cookie(
     name: &str,
     value: &str,
     max_age_s: u64,
-    exposure: Exposure,
+    state: &AuthState,
 ) {
-    let secure = match exposure {
-        Exposure::Loopback => "",
-        Exposure::Network => "; Secure",
+    let secure = match (state.exposure, state.scheme) {
+        (Exposure::Loopback, Scheme::Http) => "",
+        (Exposure::Network, _) | (_, Scheme::Https) => "; Secure",
     };
     let cookie = format!(
         "{name}={value}; Path=/v1/api/auth; Max-Age={max_age_s}; HttpOnly; SameSite=Strict{secure}"

@@ -20,6 +20,7 @@ use super::serve::Peer;
 use crate::auth::Auth;
 use crate::auth::credentials::{Authorization, authorization};
 use crate::metrics::{EngineMetrics, Metrics};
+use crate::tls::Tls;
 
 /// The state of the metrics route.
 #[derive(Clone)]
@@ -29,6 +30,7 @@ pub(crate) struct MetricsState {
     pub metrics: Arc<Metrics>,
     pub engine_metrics: Arc<EngineMetrics>,
     pub token: Option<Arc<str>>,
+    pub tls: Option<Arc<Tls>>,
     pub exposure: Exposure,
 }
 
@@ -46,7 +48,10 @@ pub(crate) async fn show(
     if let Err(failure) = check(&state, &headers, peer.ip()).await {
         return failure.into_sql_response(0.0);
     }
-    let text = state.metrics.render(&state.engine);
+    let mut text = state.metrics.render(&state.engine);
+    if let Some(tls) = &state.tls {
+        tls.render_metrics(&mut text);
+    }
     (
         [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")],
         text + state.engine_metrics.render(&state.engine).await.as_str(),

@@ -3,27 +3,33 @@
 //!
 //! A connection that is upgraded to a WebSocket still counts as the same connection for limits, metrics and shutdown.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use futures::future::Either;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::upgrade::{OnUpgrade, Parts};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
 use crate::config::ServerConfig;
 use crate::http::Dispatcher;
+use crate::http::client_stream::{AllowedRoutes, ClientStream, Listener};
 use crate::metrics::Metrics;
 use crate::open_file_limit::connections_max;
 use crate::shutdown::{Lifecycle, Signal};
+use crate::tls::Tls;
 use crate::ws::PendingSocket;
 
 /// The `TCP_USER_TIMEOUT`: how long a peer may leave data unacknowledged or keep its receive window closed. Without it,
@@ -73,7 +79,7 @@ struct Connections {
 
 impl Server {
     pub(crate) fn start(
-        listener: TcpListener,
+        listener: Listener,
         dispatcher: Dispatcher,
         config: &ServerConfig,
         lifecycle: Lifecycle,
@@ -132,7 +138,7 @@ fn protocol(config: &ServerConfig) -> http1::Builder {
 
 /// The accept loop. Its semaphore enforces `server.connections_max`.
 struct Acceptor {
-    listener: TcpListener,
+    listener: Listener,
     permits: Arc<Semaphore>,
     connections: Connections,
     protocol: Arc<http1::Builder>,
@@ -148,7 +154,7 @@ impl Acceptor {
                 .acquire_owned()
                 .await
                 .expect("the semaphore is never closed");
-            match self.listener.accept().await {
+            match self.listener.tcp.accept().await {
                 Ok((stream, peer)) => self.serve(stream, peer, permit),
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
@@ -164,6 +170,7 @@ impl Acceptor {
             dispatcher: Arc::clone(&self.dispatcher),
             protocol: Arc::clone(&self.protocol),
             lifecycle: self.lifecycle.clone(),
+            tls: self.listener.tls.clone(),
         };
         let late = self.lifecycle.is_stopping();
         let tracker = if late {
@@ -213,11 +220,12 @@ struct Connection {
     dispatcher: Arc<Dispatcher>,
     protocol: Arc<http1::Builder>,
     lifecycle: Lifecycle,
+    tls: Option<Arc<Tls>>,
 }
 
 /// A connection that has been upgraded to a WebSocket.
 struct UpgradedConnection {
-    stream: TcpStream,
+    stream: ClientStream,
     pending: PendingSocket,
     /// The bytes that were already read after the upgrade request.
     read: bytes::Bytes,
@@ -242,9 +250,12 @@ impl Connection {
         peer: SocketAddr,
         late: bool,
     ) -> Option<UpgradedConnection> {
+        let (stream, routes) = self.open(stream, late).await?;
         let upgrade_slot = UpgradeSlot::default();
-        let service =
-            service_fn(|request| self.dispatcher.dispatch(request, Peer(peer), &upgrade_slot));
+        let service = service_fn(|request: Request<Incoming>| match routes.reject(request.uri().path()) {
+            None => Either::Left(self.dispatcher.dispatch(request, Peer(peer), &upgrade_slot)),
+            Some(response) => Either::Right(std::future::ready(Ok::<_, Infallible>(response))),
+        });
         let mut connection = pin!(
             self.protocol
                 .serve_connection(TokioIo::new(stream), service)
@@ -269,13 +280,29 @@ impl Connection {
         }
         upgraded(upgrade_slot.take()?).await
     }
+
+    /// Performs the TLS handshake, if any. A shutdown does not wait for it, because it has no request in flight.
+    async fn open(&self, stream: TcpStream, late: bool) -> Option<(ClientStream, AllowedRoutes)> {
+        let shutdown = if late {
+            self.lifecycle.aborted()
+        } else {
+            self.lifecycle.stopping()
+        };
+        tokio::select! {
+            biased;
+            opened = ClientStream::open(stream, self.tls.as_deref()) => {
+                opened.inspect_err(|error| tracing::debug!(%error, "a TLS handshake failed")).ok()
+            }
+            () = shutdown => None,
+        }
+    }
 }
 
 async fn upgraded((on_upgrade, pending): (OnUpgrade, PendingSocket)) -> Option<UpgradedConnection> {
     // The HTTP connection has finished, so this resolves immediately. If the upgrade failed, the stream is already
     // closed.
     let upgraded = on_upgrade.await.ok()?;
-    let Parts { io, read_buf, .. } = upgraded.downcast::<TokioIo<TcpStream>>().ok()?;
+    let Parts { io, read_buf, .. } = upgraded.downcast::<TokioIo<ClientStream>>().ok()?;
     Some(UpgradedConnection {
         stream: io.into_inner(),
         pending,

@@ -31,6 +31,7 @@ use super::staleness::{self, StaleResponse};
 use super::stream_result::{self, Format};
 use crate::auth::Auth;
 use crate::auth::credentials::authorization;
+use crate::config::Scheme;
 use crate::metrics::RunningSql;
 use crate::statement_runner::{
     EncodedResponse, StatementRunner, milliseconds, rows_bytes, take_unsent,
@@ -47,6 +48,7 @@ pub(crate) struct SqlState {
     pub statements: StatementRunner,
     pub auth: Arc<Auth>,
     pub body_limits: BodyLimits,
+    pub scheme: Scheme,
 }
 
 /// A request that may run.
@@ -114,7 +116,7 @@ pub(super) async fn handle(
     let meta = RequestMeta {
         x_request_id: Some(id.as_str()),
         client_ip: Some(peer.ip()),
-        ws_origin: ws_origin(parts),
+        ws_origin: ws_origin(parts, state.scheme),
         rounded: admitted.rounded.as_deref(),
         presence: None,
         bytes: admitted.bytes,
@@ -133,13 +135,14 @@ pub(super) async fn handle(
     )
 }
 
-/// Returns the host at which the client can open a WebSocket, and whether a proxy reports that the client uses TLS.
-fn ws_origin(parts: &Parts) -> Option<WsOrigin<'_>> {
+/// Returns the host at which the client can open a WebSocket, and whether the client uses TLS, to this server or to a
+/// proxy.
+fn ws_origin(parts: &Parts, scheme: Scheme) -> Option<WsOrigin<'_>> {
     let host = match parts.headers.get(HOST) {
         Some(host) => host.to_str().ok()?,
         None => parts.uri.authority()?.as_str(),
     };
-    let is_secure = parts
+    let is_secure = scheme == Scheme::Https || parts
         .headers
         .get(FORWARDED_PROTO)
         .is_some_and(|scheme| scheme.as_bytes().eq_ignore_ascii_case(b"https"));

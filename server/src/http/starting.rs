@@ -1,19 +1,24 @@
 //! Responds to HTTP requests while a cluster member is starting, which can take until other nodes are up.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::Response;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use kalam_link_core::ErrorCode;
 use serde_json::json as object;
-use tokio::net::TcpListener;
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
+use super::client_stream::{ClientStream, Listener};
 use super::error::{RequestError, json};
+use crate::tls::Tls;
 
 /// The time limit for a connection, which carries a single request.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);
@@ -26,7 +31,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs `starting`, and meanwhile responds to every request with 503 and the reason that `waiting_for` returns.
 pub(crate) async fn reject_requests_during<T>(
-    listener: &TcpListener,
+    listener: &Listener,
     waiting_for: impl Fn() -> String,
     starting: impl Future<Output = T>,
 ) -> T {
@@ -37,17 +42,11 @@ pub(crate) async fn reject_requests_during<T>(
             if connections.len() >= CONNECTIONS_MAX {
                 connections.join_next().await;
             }
-            let Ok((socket, _)) = listener.accept().await else {
+            let Ok((socket, _)) = listener.tcp.accept().await else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            let reason = waiting_for();
-            let service = service_fn(move |request| {
-                std::future::ready(Ok::<_, Infallible>(respond(request.uri().path(), &reason)))
-            });
-            let serving = http1::Builder::new()
-                .keep_alive(false)
-                .serve_connection(TokioIo::new(socket), service);
+            let serving = serve(socket, listener.tls.clone(), waiting_for());
             connections.spawn(tokio::time::timeout(CONNECTION_TIME_MAX, serving));
         }
     };
@@ -58,6 +57,22 @@ pub(crate) async fn reject_requests_during<T>(
     // The connections end by themselves, and aborting them would lose their responses.
     connections.detach_all();
     output
+}
+
+/// Responds to one request. A failure concerns only this client, which will try again.
+async fn serve(socket: TcpStream, tls: Option<Arc<Tls>>, reason: String) {
+    let Ok((stream, routes)) = ClientStream::open(socket, tls.as_deref()).await else {
+        return;
+    };
+    let service = service_fn(move |request: Request<Incoming>| {
+        let path = request.uri().path();
+        let response = routes.reject(path).unwrap_or_else(|| respond(path, &reason));
+        std::future::ready(Ok::<_, Infallible>(response))
+    });
+    let serving = http1::Builder::new()
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(stream), service);
+    let _ = serving.await;
 }
 
 fn respond(path: &str, reason: &str) -> Response {

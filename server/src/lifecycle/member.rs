@@ -6,12 +6,12 @@ use std::sync::Arc;
 use kalam_engine::{Engine, EngineOptions};
 use kalam_raft::{ClusterOptions, Discovery, Host, Secrets};
 use kalam_store::Store;
-use tokio::net::TcpListener;
 
 use super::database::{engine_options, open_database, with_storages};
 use super::{FirstPassword, blocking, close, first_start};
 use crate::config::{Config, Secret, parse_address, without_port};
 use crate::error::Error;
+use crate::http::client_stream::Listener;
 use crate::http::starting::reject_requests_during;
 use crate::secret_files::{self, JWT_SECRET, STORAGE_KEY};
 
@@ -28,7 +28,7 @@ pub(super) struct Member {
 /// Starts a member whose HTTP server is bound to `address`. Requests on `listener` get a 503 until this returns.
 pub(super) async fn open(
     config: &Config,
-    listener: &TcpListener,
+    listener: &Listener,
     address: SocketAddr,
 ) -> Result<Member, Error> {
     let owned = config.clone();
@@ -46,7 +46,7 @@ fn listen(config: &Config, http: SocketAddr) -> Result<(Store, Arc<Host>), Error
     let address = parse_address(&settings.address).expect("the configuration was checked");
     let options = ClusterOptions {
         api_address: match settings.api_address.as_str() {
-            "" => format!("http://{}:{}", without_port(&address), http.port()),
+            "" => format!("{}://{}:{}", config.scheme(), without_port(&address), http.port()),
             url => url.trim_end_matches('/').to_owned(),
         },
         peers: settings.peers.0.clone(),

@@ -19,8 +19,7 @@ use kalam_link_core::{BytesEncoding, ErrorCode};
 use kalam_model::{Timestamp, UserId};
 use kalam_query::{RoundedParams, rounded_params, write_out_rounded};
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::WaitForCancellationFuture;
@@ -33,6 +32,7 @@ use super::send_queue::{Outbox, SLICES_MAX};
 use super::{PendingSocket, SocketContext};
 use crate::auth::{ConnectionAuth, Grantor, SocketCredentials};
 use crate::http::RequestError;
+use crate::http::client_stream::ClientStream;
 use crate::shutdown::Lifecycle;
 
 /// The outbox size at which backpressure starts. A congested socket starts no new work, so a slow reader delays only
@@ -59,7 +59,7 @@ const TIMER_MIN: Duration = Duration::from_millis(1);
 
 /// The I/O state of one WebSocket, around its protocol state machine `conn`.
 struct Socket {
-    stream: TcpStream,
+    stream: ClientStream,
     reader: Reader,
     outbox: Outbox,
     conn: Conn,
@@ -79,7 +79,7 @@ struct Socket {
     presence: Option<Arc<Presence>>,
     /// Whether all buffered input has been parsed.
     needs_input: bool,
-    /// Whether the last write returned `WouldBlock`.
+    /// Whether the last write found the send buffer full.
     blocked: bool,
     /// Whether the connection's queue has signalled events that have not been processed yet.
     has_events: bool,
@@ -114,7 +114,7 @@ impl PendingSocket {
     /// request.
     pub(crate) fn run(
         self,
-        stream: TcpStream,
+        stream: ClientStream,
         read: &[u8],
     ) -> impl Future<Output = ()> + Send + use<> {
         let mut socket = self.socket(stream);
@@ -139,7 +139,7 @@ impl PendingSocket {
         }
     }
 
-    fn socket(self, stream: TcpStream) -> Socket {
+    fn socket(self, stream: ClientStream) -> Socket {
         let now = Timestamp::now();
         let client_addr = match self.peer.port() {
             // A proxy does not report the client's port.
@@ -183,15 +183,12 @@ impl PendingSocket {
 
 /// Flushes the outbox and waits for the peer to close its end. Closing while data is still arriving would reset the
 /// connection, and the peer would lose what it has not read yet.
-async fn finish(mut stream: TcpStream, mut outbox: Outbox) -> io::Result<()> {
+async fn finish(mut stream: ClientStream, mut outbox: Outbox) -> io::Result<()> {
     while !outbox.is_empty() {
-        stream.writable().await?;
-        match write_some(&stream, &mut outbox) {
-            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
-            _ => {}
-        }
+        std::future::poll_fn(|cx| poll_write(&mut stream, &mut outbox, cx)).await?;
     }
     stream.shutdown().await?;
+    let stream = stream.tcp();
     let mut discarded = 0;
     while discarded < DISCARD_BYTES_MAX {
         stream.readable().await?;
@@ -207,20 +204,20 @@ async fn finish(mut stream: TcpStream, mut outbox: Outbox) -> io::Result<()> {
 }
 
 /// Performs one vectored write. On success, at least one byte was written.
-fn write_some(stream: &TcpStream, outbox: &mut Outbox) -> io::Result<usize> {
+fn poll_write(stream: &mut ClientStream, outbox: &mut Outbox, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
     let mut slices = [IoSlice::new(&[]); SLICES_MAX];
     let count = outbox.slices(&mut slices);
-    let written = stream.try_write_vectored(&slices[..count])?;
+    let written = ready!(stream.poll_send(cx, &slices[..count]))?;
     if written == 0 {
-        return Err(io::ErrorKind::WriteZero.into());
+        return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
     }
     outbox.advance(written);
-    Ok(written)
+    Poll::Ready(Ok(written))
 }
 
 impl Socket {
     /// Returns the stream and the unsent frames. Dropping the rest cancels the subscriptions and background tasks.
-    fn into_stream_and_outbox(self) -> (TcpStream, Outbox) {
+    fn into_stream_and_outbox(self) -> (ClientStream, Outbox) {
         (self.stream, self.outbox)
     }
 
@@ -387,8 +384,8 @@ impl Socket {
     fn flush(&mut self, cx: &mut Context<'_>) -> bool {
         let was_congested = self.is_congested();
         while !self.outbox.is_empty() {
-            match write_some(&self.stream, &mut self.outbox) {
-                Ok(written) => {
+            match poll_write(&mut self.stream, &mut self.outbox, cx) {
+                Poll::Ready(Ok(written)) => {
                     self.sockets.metrics.socket_bytes_out(written);
                     if std::mem::take(&mut self.blocked) {
                         // The send buffer has space again, so the peer has acknowledged earlier data. It is slow but
@@ -396,19 +393,21 @@ impl Socket {
                         self.conn.frame_received(Timestamp::now());
                     }
                 }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                Poll::Pending => {
                     self.blocked = true;
-                    match self.stream.poll_write_ready(cx) {
-                        Poll::Ready(Ok(())) => {}
-                        Poll::Ready(Err(_)) => self.end_reason = Some(SocketEnd::Gone),
-                        Poll::Pending => break,
-                    }
+                    break;
                 }
-                Err(_) => self.end_reason = Some(SocketEnd::Gone),
+                Poll::Ready(Err(_)) => self.end_reason = Some(SocketEnd::Gone),
             }
             if self.end_reason == Some(SocketEnd::Gone) {
                 break;
             }
+        }
+        // TLS may still hold the end of the last frame.
+        if self.outbox.is_empty()
+            && let Poll::Ready(Err(_)) = Pin::new(&mut self.stream).poll_flush(cx)
+        {
+            self.end_reason = Some(SocketEnd::Gone);
         }
         was_congested && !self.is_congested()
     }

@@ -19,6 +19,7 @@ use tungstenite::handshake::server::create_response_with_body;
 use super::SocketContext;
 use crate::auth::ConnectionAuth;
 use crate::auth::credentials::{Authorization, authorization};
+use crate::config::Scheme;
 use crate::http::RequestError;
 use crate::http::cors::{is_allowed, origin_not_allowed};
 use crate::http::openapi;
@@ -128,7 +129,7 @@ fn check_origin(sockets: &SocketContext, headers: &HeaderMap) -> Result<(), Requ
         return Ok(());
     };
     let allowed = origin.to_str().is_ok_and(|origin| {
-        is_allowed(origin, &sockets.origins, sockets.exposure) || is_same_origin(origin, headers)
+        is_allowed(origin, &sockets.origins, sockets.exposure) || is_same_origin(origin, headers, sockets.scheme)
     });
     if allowed {
         Ok(())
@@ -137,10 +138,12 @@ fn check_origin(sockets: &SocketContext, headers: &HeaderMap) -> Result<(), Requ
     }
 }
 
-/// Returns whether the origin is this server itself, under whichever host name the browser used.
-fn is_same_origin(origin: &str, headers: &HeaderMap) -> bool {
+/// Returns whether the origin is this server itself, under whichever host name the browser used. A server without
+/// TLS may be behind a proxy that has it.
+fn is_same_origin(origin: &str, headers: &HeaderMap, scheme: Scheme) -> bool {
     let Some(authority) = origin
         .strip_prefix("http://")
+        .filter(|_| scheme == Scheme::Http)
         .or_else(|| origin.strip_prefix("https://"))
     else {
         return false;
@@ -253,8 +256,9 @@ mod tests {
     #[test]
     fn same_origin_is_detected_from_the_host_header() {
         let headers = HeaderMap::from_iter([(HOST, HeaderValue::from_static("Db.example:8080"))]);
-        assert!(is_same_origin("http://db.example:8080", &headers));
-        assert!(is_same_origin("https://db.example:8080", &headers));
+        assert!(is_same_origin("http://db.example:8080", &headers, Scheme::Http));
+        assert!(!is_same_origin("http://db.example:8080", &headers, Scheme::Https));
+        assert!(is_same_origin("https://db.example:8080", &headers, Scheme::Http));
         for origin in [
             "http://db.example",
             "http://evil.example:8080",
@@ -263,8 +267,8 @@ mod tests {
             "null",
             "",
         ] {
-            assert!(!is_same_origin(origin, &headers), "{origin}");
+            assert!(!is_same_origin(origin, &headers, Scheme::Http), "{origin}");
         }
-        assert!(!is_same_origin("http://", &HeaderMap::new()));
+        assert!(!is_same_origin("http://", &HeaderMap::new(), Scheme::Http));
     }
 }

@@ -1,0 +1,171 @@
+//! A client's connection, with or without TLS, and the listener that accepts it.
+//!
+//! A listener with TLS also accepts plain HTTP, but only for the probes. Health checks therefore need neither the CA
+//! nor the certificate's host name, and a client with the wrong scheme gets an error that it can read.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::response::Response;
+use kalam_link_core::ErrorCode;
+use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::server::TlsStream;
+
+use super::RequestError;
+use crate::tls::Tls;
+
+/// The first byte of a TLS handshake record. No HTTP method starts with it.
+const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// The HTTP port.
+pub(crate) struct Listener {
+    pub tcp: TcpListener,
+    pub tls: Option<Arc<Tls>>,
+}
+
+/// The byte stream of one client.
+pub(crate) enum ClientStream {
+    Plain(TcpStream),
+    /// Boxed, so that a plain connection does not reserve memory for the TLS state.
+    Tls(Box<TlsStream<TcpStream>>),
+}
+
+/// The routes that a connection may request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AllowedRoutes {
+    All,
+    /// The connection is plain HTTP, but the listener has TLS.
+    Probes,
+}
+
+impl AllowedRoutes {
+    /// Returns the error response if `path` is not allowed.
+    pub(super) fn reject(self, path: &str) -> Option<Response> {
+        if self == Self::All || matches!(path, "/livez" | "/readyz") {
+            return None;
+        }
+        let message = "this port requires TLS: use an https:// or wss:// URL";
+        Some(RequestError::new(ErrorCode::InvalidInput, message).into_response_for(path))
+    }
+}
+
+impl ClientStream {
+    /// Performs the TLS handshake if the listener has TLS and the client starts one.
+    pub(super) async fn open(
+        stream: TcpStream,
+        tls: Option<&Tls>,
+    ) -> io::Result<(Self, AllowedRoutes)> {
+        match tls {
+            None => Ok((Self::Plain(stream), AllowedRoutes::All)),
+            // Boxed, because the future is large and the connection's task would keep its memory.
+            Some(tls) => {
+                let opening = Self::open_with_tls(stream, tls);
+                Box::pin(tokio::time::timeout(tls.handshake_timeout, opening)).await?
+            }
+        }
+    }
+
+    async fn open_with_tls(stream: TcpStream, tls: &Tls) -> io::Result<(Self, AllowedRoutes)> {
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        if first != [HANDSHAKE_RECORD] {
+            return Ok((Self::Plain(stream), AllowedRoutes::Probes));
+        }
+        let stream = tls.handshake(stream).await?;
+        Ok((Self::Tls(Box::new(stream)), AllowedRoutes::All))
+    }
+
+    /// Returns the TCP connection. With TLS, its bytes are encrypted.
+    pub(crate) fn tcp(&self) -> &TcpStream {
+        match self {
+            Self::Plain(stream) => stream,
+            Self::Tls(stream) => stream.get_ref().0,
+        }
+    }
+
+    /// Waits until a read is likely to make progress, so that the caller needs no buffer before then.
+    pub(crate) fn poll_read_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self {
+            Self::Plain(stream) => stream.poll_read_ready(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_fill_buf(cx).map_ok(|_| ()),
+        }
+    }
+
+    /// Writes as `poll_write_vectored` does, but returns `Pending` only if a send buffer is full. With TLS, the last
+    /// bytes may stay buffered until `poll_flush` succeeds.
+    pub(crate) fn poll_send(
+        &mut self,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self {
+            Self::Plain(stream) => loop {
+                match stream.try_write_vectored(slices) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        ready!(stream.poll_write_ready(cx))?;
+                    }
+                    result => return Poll::Ready(result),
+                }
+            },
+            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+        }
+    }
+}
+
+impl AsyncRead for ClientStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for ClientStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+        }
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
+        }
+    }
+}
