@@ -14,6 +14,9 @@ mod messages;
 mod parquet_types;
 mod pseudo_terminal;
 mod repl;
+// The runbooks are written for Linux.
+#[cfg(target_os = "linux")]
+mod runbooks;
 mod scripts;
 mod test_server;
 mod tls;

@@ -131,7 +131,8 @@ impl Drop for Server {
     }
 }
 
-fn set_up(command: &mut Command, directory: &Path) {
+/// Isolates a command from the environment, and puts its home and configuration into `directory`.
+pub fn set_up(command: &mut Command, directory: &Path) {
     for (name, _) in std::env::vars_os() {
         // This covers both the CLI's KALAM_… and the server's KALAMDB_… variables.
         if name.to_string_lossy().starts_with("KALAM") {
