@@ -1,5 +1,6 @@
 // Runs docs/examples/chat as its README describes, with two participants and an outsider.
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
+import { createHash, X509Certificate } from "node:crypto";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -19,6 +20,8 @@ const people = {
   ben: "Builder-1999",
   cleo: "Alexandria-0069",
 };
+
+const tls = { cert: join(dist, "server.crt"), key: join(dist, "server.key") };
 
 let server: TestServer;
 let pages: Pages;
@@ -47,9 +50,26 @@ beforeAll(async () => {
   });
   pages = new Pages(dist, { "/link.js": readFileSync(link, "utf8") });
   await pages.start();
-  browser = await launch();
+  browser = await launch(
+    `--ignore-certificate-errors-spki-list=${createCertificate()}`,
+  );
   startAssistant();
 });
+
+/** Creates a self-signed certificate, and returns the hash of its key, with which Chromium trusts only that key. */
+function createCertificate(): string {
+  const request =
+    "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=chat -addext subjectAltName=IP:127.0.0.1";
+  execFileSync(
+    "openssl",
+    [...request.split(" "), "-keyout", tls.key, "-out", tls.cert],
+    { stdio: "pipe" },
+  );
+  const { publicKey } = new X509Certificate(readFileSync(tls.cert));
+  return createHash("sha256")
+    .update(publicKey.export({ type: "spki", format: "der" }))
+    .digest("base64");
+}
 
 function startAssistant(): void {
   assistant = spawn(
@@ -80,6 +100,7 @@ async function signIn(
   user: keyof typeof people,
   url = server.url,
   watch: (page: Page) => void = () => {},
+  site = pages,
 ): Promise<Page> {
   const context = await browser.newContext({
     viewport: { width: 1100, height: 640 },
@@ -91,7 +112,7 @@ async function signIn(
   page.on("pageerror", (error) => errors.push(error));
   onTestFinished(() => expect(errors).toEqual([]));
   watch(page);
-  await page.goto(`${pages.url}/?server=${encodeURIComponent(url)}`);
+  await page.goto(`${site.url}/?server=${encodeURIComponent(url)}`);
   await page.fill("input[name=user]", user);
   await page.fill("input[name=password]", people[user]);
   await page.click("button[type=submit]");
@@ -275,6 +296,39 @@ test("a user who is offline beyond the token lifetime misses nothing, and the as
   await screenshot(anna, "chat-assistant");
   await anna.close();
   await sees("assistant, ben");
+});
+
+test("two users chat over https and wss", async () => {
+  const secure = await TestServer.start({
+    KALAMDB_TLS_CERTIFICATE_FILE: tls.cert,
+    KALAMDB_TLS_KEY_FILE: tls.key,
+  });
+  onTestFinished(() => secure.dispose());
+  secure.shell("-f", join(example, "setup.sql"), "--ca-cert", tls.cert);
+  const site = new Pages(
+    dist,
+    {},
+    { cert: readFileSync(tls.cert), key: readFileSync(tls.key) },
+  );
+  await site.start();
+  onTestFinished(() => site.stop());
+  const protocols = new Set<string>();
+  const record = (to: { url: () => string }) =>
+    protocols.add(new URL(to.url()).protocol);
+  const watch = (page: Page) =>
+    page.on("request", record).on("websocket", record);
+
+  const anna = await signIn("anna", secure.url, watch, site);
+  const ben = await signIn("ben", secure.url, watch, site);
+  await say(anna, "Can anyone else read this?");
+  await shows(ben, 1);
+  await say(ben, "Not on the network");
+  await shows(anna, 2);
+  expect(await lines(anna)).toEqual([
+    "Can anyone else read this?",
+    "Not on the network",
+  ]);
+  expect([...protocols].sort()).toEqual(["https:", "wss:"]);
 });
 
 test("scrolling loads 10,000 older messages, each once, and they stay live", {

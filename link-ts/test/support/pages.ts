@@ -1,6 +1,10 @@
 // Launches Chromium and serves test pages to it.
 import { existsSync, readFileSync } from "node:fs";
-import { createServer, type Server } from "node:http";
+import { createServer, type RequestListener, type Server } from "node:http";
+import {
+  createServer as createSecureServer,
+  type ServerOptions,
+} from "node:https";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { type Browser, chromium, type Page } from "playwright-core";
@@ -18,7 +22,7 @@ const TYPES: Record<string, string> = {
   wasm: "application/wasm",
 };
 
-export function launch(): Promise<Browser> {
+export function launch(...args: string[]): Promise<Browser> {
   const executablePath = BROWSERS.find(existsSync);
   if (!executablePath) throw new Error("there is no Chromium: make setup");
   return chromium.launch({
@@ -28,17 +32,23 @@ export function launch(): Promise<Browser> {
       "--disable-gpu",
       "--disable-background-networking",
       "--disable-sync",
+      ...args,
     ],
   });
 }
 
-/** A static file server for one directory. In-memory files take precedence. */
+/** A static file server for one directory. In-memory files take precedence. With `tls`, it serves HTTPS. */
 export class Pages {
   readonly #server: Server;
+  readonly #scheme: string;
   url = "";
 
-  constructor(directory: string, texts: Record<string, string> = {}) {
-    this.#server = createServer((request, response) => {
+  constructor(
+    directory: string,
+    texts: Record<string, string> = {},
+    tls?: ServerOptions,
+  ) {
+    const serve: RequestListener = (request, response) => {
       const path = new URL(request.url ?? "/", "http://pages").pathname;
       const name = path === "/" ? "/index.html" : path;
       const file = join(directory, name);
@@ -48,14 +58,16 @@ export class Pages {
         "content-type": TYPES[name.split(".").at(-1) ?? ""] ?? "text/plain",
       });
       response.end(body);
-    });
+    };
+    this.#server = tls ? createSecureServer(tls, serve) : createServer(serve);
+    this.#scheme = tls ? "https" : "http";
   }
 
   async start(): Promise<void> {
     await new Promise<void>((resolve) =>
       this.#server.listen(0, "127.0.0.1", resolve),
     );
-    this.url = `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
+    this.url = `${this.#scheme}://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
   }
 
   async stop(): Promise<void> {

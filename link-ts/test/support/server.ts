@@ -52,7 +52,7 @@ export class TestServer {
     this.url = await new Promise<string>((resolve, reject) => {
       const onOutput = (chunk: Buffer) => {
         output += chunk.toString();
-        const found = /ready at (http:\S+)/.exec(output);
+        const found = /ready at (https?:\S+)/.exec(output);
         if (found?.[1]) resolve(found[1]);
       };
       child.stdout?.on("data", onOutput);
