@@ -172,7 +172,7 @@ test("a regular user sees only their own rows and no admin screens, including on
   await alice.sees("Screen not found or not available to your role");
   expect(
     await alice.field("Screens").getByRole("link").allInnerTexts(),
-  ).toEqual(["SQL Studio", "Live", "Data", "Sessions", "API"]);
+  ).toEqual(["SQL Studio", "Live", "Data", "Sessions", "Exports", "API"]);
   await alice.page.setViewportSize({ width: 390, height: 800 });
   await alice.press("Menu");
   await alice.press("Data", "link");

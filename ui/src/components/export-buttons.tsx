@@ -3,11 +3,11 @@ import type { ReactNode } from "react";
 import { useCommands } from "~/lib/commands";
 import type { ExportFormat } from "~/lib/export";
 import type { RowSet } from "~/lib/format-cells";
+import { saveFile } from "~/lib/save-file";
 import { notify } from "~/lib/toasts";
 import { Button } from "./button";
 
 const FORMATS: ExportFormat[] = ["CSV", "JSON", "Parquet"];
-const DOWNLOAD_BEGINS_WITHIN_MS = 60_000;
 
 async function download(
   set: RowSet,
@@ -15,12 +15,7 @@ async function download(
   format: ExportFormat,
 ): Promise<void> {
   const { exportRows } = await import("~/lib/export");
-  const href = URL.createObjectURL(exportRows(set, format));
-  Object.assign(document.createElement("a"), {
-    href,
-    download: `${name}.${format.toLowerCase()}`,
-  }).click();
-  setTimeout(() => URL.revokeObjectURL(href), DOWNLOAD_BEGINS_WITHIN_MS);
+  saveFile(exportRows(set, format), `${name}.${format.toLowerCase()}`);
 }
 
 export function ExportButtons({

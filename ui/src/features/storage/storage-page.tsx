@@ -2,6 +2,7 @@ import type { ReactNode } from "react";
 import { Link } from "wouter";
 import { Button } from "~/components/button";
 import { SearchField } from "~/components/fields";
+import { JobButton, Jobs } from "~/components/jobs";
 import { List } from "~/components/list";
 import { PageHeader, Section } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
@@ -10,7 +11,6 @@ import { bytes, count, matches, plural } from "~/lib/format";
 import { useDraft } from "~/lib/input-drafts";
 import { useRows } from "~/lib/query-hooks";
 import { tableName } from "~/lib/sql-text";
-import { JobButton, Jobs } from "./jobs";
 import { Storages } from "./storages";
 
 type Sizes = Record<
@@ -99,7 +99,7 @@ export function Page(): ReactNode {
           </QueryContent>
         </Section>
         <Storages />
-        <Jobs />
+        <Jobs empty="No jobs have run since the server started. Flush a table to start one." />
       </div>
     </>
   );

@@ -1,13 +1,13 @@
 import type { KalamError } from "kalam-link";
 import type { ReactNode } from "react";
-import { Button } from "~/components/button";
-import { List } from "~/components/list";
-import { Badge, Section, type Tone } from "~/components/page-elements";
-import { QueryContent } from "~/components/placeholders";
 import { formatDateTime } from "~/lib/format";
 import { useRows, useSqlMutation } from "~/lib/query-hooks";
 import { quoted } from "~/lib/sql-text";
 import { notify } from "~/lib/toasts";
+import { Button } from "./button";
+import { List } from "./list";
+import { Badge, Section, type Tone } from "./page-elements";
+import { QueryContent } from "./placeholders";
 
 type Job = Record<
   "job_id" | "job_type" | "status" | "parameters" | "message" | "created_at",
@@ -29,10 +29,17 @@ const TONES: Record<string, Tone> = {
 function subjectOf(job: Job): string {
   return Object.entries(JSON.parse(job.parameters))
     .filter(([key]) => key !== "table_id" && key !== "table_name")
-    .map(([, value]) => value)
+    .map(([key, value]) =>
+      typeof value === "boolean" ? (value ? key : "") : value,
+    )
     .join(" ");
 }
 
+export function JobStatus({ status }: { status: string }): ReactNode {
+  return <Badge tone={TONES[status]}>{status}</Badge>;
+}
+
+/** A button that starts a job. The job continues if its statement times out. */
 export function JobButton({
   verb,
   subject,
@@ -46,7 +53,7 @@ export function JobButton({
   const onError = (error: Error) =>
     notify(
       (error as KalamError).code === "STATEMENT_TIMEOUT"
-        ? "The job is still running. Follow its progress under Recent jobs."
+        ? "The job is still running. Follow its progress on this screen."
         : error,
     );
   return (
@@ -62,9 +69,19 @@ export function JobButton({
   );
 }
 
-export function Jobs(): ReactNode {
+/** Lists the recent jobs with their progress: all of them, or those of the given types. */
+export function Jobs({
+  types,
+  empty,
+}: {
+  types?: string[];
+  empty: string;
+}): ReactNode {
+  const filter = types
+    ? `WHERE job_type IN (${types.map(quoted).join(", ")})`
+    : "";
   const jobs = useRows<Job>(
-    "SELECT * FROM system.jobs ORDER BY finished_at IS NULL DESC, created_at DESC LIMIT 50",
+    `SELECT * FROM system.jobs ${filter} ORDER BY finished_at IS NULL DESC, created_at DESC LIMIT 50`,
     { everyMs: 1_000 },
   );
   return (
@@ -75,16 +92,14 @@ export function Jobs(): ReactNode {
             label="Jobs"
             items={items}
             keyOf={(job) => job.job_id}
-            empty="No jobs have run since the server started. Flush a table to start one."
+            empty={empty}
             columns={{
               job: (job) => (
                 <span title={job.job_id}>
                   <strong>{job.job_type}</strong> {subjectOf(job)}
                 </span>
               ),
-              status: ({ status }) => (
-                <Badge tone={TONES[status]}>{status}</Badge>
-              ),
+              status: ({ status }) => <JobStatus status={status} />,
               progress: (job) => (
                 <progress
                   aria-label={`Progress of ${job.job_id}`}
