@@ -138,13 +138,19 @@ pub fn resolve(
         (None, true) => address(connection, defaults),
         (None, false) => match &login {
             Some(login) => login.url.clone(),
-            None => local_servers::default_server(&defaults.servers)?
-                .map_or_else(|| address(connection, defaults), |server| server.url.clone()),
+            None => local_servers::default_server(&defaults.servers)?.map_or_else(
+                || address(connection, defaults),
+                |server| server.url.clone(),
+            ),
         },
     };
     let identity = identity(connection, defaults, &url);
     let trust = Trust::resolve(connection, defaults, &url);
-    Ok(Target { url, identity, trust })
+    Ok(Target {
+        url,
+        identity,
+        trust,
+    })
 }
 
 /// Returns the login named by `--instance`, or the default login if no option selects a server.

@@ -132,7 +132,8 @@ async fn check_reachable(client: &Client, findings: &mut Vec<Finding>) -> Option
         match client.health().await {
             Ok(response) => health = Some(response),
             Err(error) => {
-                let hint = crate::error::tls_hint(&error).unwrap_or("check that the server is running and that the URL is correct");
+                let hint = crate::error::tls_hint(&error)
+                    .unwrap_or("check that the server is running and that the URL is correct");
                 findings.push(Finding::fail("reachable", error_chain(&error), hint));
                 return None;
             }

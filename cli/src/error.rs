@@ -181,11 +181,23 @@ pub fn is_connection_error(error: &kalam_link::Error) -> bool {
 #[must_use]
 pub fn tls_hint(error: &kalam_link::Error) -> Option<&'static str> {
     const HINTS: [(&str, &str); 5] = [
-        ("not valid for name", "use a host name that the server's certificate lists"),
+        (
+            "not valid for name",
+            "use a host name that the server's certificate lists",
+        ),
         ("certificate expired", "renew the server's certificate"),
-        ("invalid peer certificate", "pass the certificate of the server's CA with `--ca-cert FILE`"),
-        ("InvalidContentType", "the server does not use TLS on this port: use an http:// URL"),
-        ("requires TLS", "pass the server's https:// URL with `--url`"),
+        (
+            "invalid peer certificate",
+            "pass the certificate of the server's CA with `--ca-cert FILE`",
+        ),
+        (
+            "InvalidContentType",
+            "the server does not use TLS on this port: use an http:// URL",
+        ),
+        (
+            "requires TLS",
+            "pass the server's https:// URL with `--url`",
+        ),
     ];
     let message = with_causes(error);
     let (_, hint) = HINTS.iter().find(|(cause, _)| message.contains(cause))?;

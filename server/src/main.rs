@@ -164,7 +164,10 @@ async fn serve(config: Config) -> Result<(), Error> {
         env!("CARGO_PKG_VERSION"),
         node.address()
     ));
-    print_line(&format!("The Admin UI is at {}", ui_url(scheme, node.address())));
+    print_line(&format!(
+        "The Admin UI is at {}",
+        ui_url(scheme, node.address())
+    ));
     // Release the 19 MiB that hashing root's password used.
     return_memory(true);
     tokio::spawn(keep_returning_memory());

@@ -26,7 +26,10 @@ impl Trust {
         defaults: &ConnectionDefaults,
         url: &str,
     ) -> Self {
-        let named = connection.instance.as_deref().and_then(|name| defaults.logins.get(name));
+        let named = connection
+            .instance
+            .as_deref()
+            .and_then(|name| defaults.logins.get(name));
         let saved = named
             .into_iter()
             .chain(defaults.logins.iter().map(|(_, login)| login))
@@ -66,10 +69,12 @@ impl Trust {
         let Self::Authorities(path) = self else {
             return Ok(None);
         };
-        std::path::absolute(path).map(Some).map_err(|source| Error::Read {
-            path: path.clone(),
-            source,
-        })
+        std::path::absolute(path)
+            .map(Some)
+            .map_err(|source| Error::Read {
+                path: path.clone(),
+                source,
+            })
     }
 }
 

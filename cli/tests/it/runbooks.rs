@@ -28,7 +28,11 @@ fn check(page: &str) {
         .spawn()
         .unwrap();
     let status = child.wait().unwrap();
-    assert!(status.success(), "{}", std::fs::read_to_string(transcript).unwrap());
+    assert!(
+        status.success(),
+        "{}",
+        std::fs::read_to_string(transcript).unwrap()
+    );
 }
 
 #[test]
@@ -36,8 +40,15 @@ fn every_runbook_has_a_scenario() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     for entry in std::fs::read_dir(package.join("../docs/runbooks")).unwrap() {
         let name = entry.unwrap().file_name();
-        let scenario = package.join("tests/runbooks").join(&name).with_extension("sh");
-        assert!(name == "README.md" || scenario.exists(), "{}", scenario.display());
+        let scenario = package
+            .join("tests/runbooks")
+            .join(&name)
+            .with_extension("sh");
+        assert!(
+            name == "README.md" || scenario.exists(),
+            "{}",
+            scenario.display()
+        );
     }
 }
 

@@ -12,7 +12,11 @@ fn start(directory: &Path) -> Server {
     let guide = std::fs::read_to_string(guide).unwrap();
     let (_, rest) = guide.split_once("```bash\n").unwrap();
     let (script, _) = rest.split_once("```").unwrap();
-    let created = Command::new("sh").args(["-ec", script]).current_dir(directory).output().unwrap();
+    let created = Command::new("sh")
+        .args(["-ec", script])
+        .current_dir(directory)
+        .output()
+        .unwrap();
     assert!(created.status.success(), "{created:?}");
     let path = |name: &str| directory.join(name).display().to_string();
     Server::launch(vec![
@@ -32,13 +36,18 @@ fn every_command_trusts_the_given_ca_and_errors_say_what_to_change() {
     let remote = || {
         let mut command = server.kalam();
         command.env("XDG_CONFIG_HOME", directory.path().join("config"));
-        command.env("KALAM_PASSWORD", PASSWORD).current_dir(directory.path());
+        command
+            .env("KALAM_PASSWORD", PASSWORD)
+            .current_dir(directory.path());
         command
     };
     let check = |command: &mut Command, code: i32, expected: &str| {
         let output = command.output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(output.status.code() == Some(code) && text.contains(expected), "{command:?}: {text}");
+        assert!(
+            output.status.code() == Some(code) && text.contains(expected),
+            "{command:?}: {text}"
+        );
     };
 
     let create = "CREATE SHARED TABLE notes (id INT PRIMARY KEY)";
@@ -53,23 +62,66 @@ fn every_command_trusts_the_given_ca_and_errors_say_what_to_change() {
         (vec!["gen", "ts", "--namespace", "default"], "notes"),
         (vec!["doctor"], "TLS"),
     ] {
-        check(remote().args(arguments).args(["--url", &url, "--ca-cert", "server.crt"]), 0, expected);
+        check(
+            remote()
+                .args(arguments)
+                .args(["--url", &url, "--ca-cert", "server.crt"]),
+            0,
+            expected,
+        );
     }
     let select = ["-c", "SELECT id FROM notes"];
     let by_host = ["--host", "localhost", "--port", port];
-    check(remote().env("KALAM_CA_CERT", "server.crt").args(by_host).args(select), 0, "4711");
+    check(
+        remote()
+            .env("KALAM_CA_CERT", "server.crt")
+            .args(by_host)
+            .args(select),
+        0,
+        "4711",
+    );
 
     let plain = url.replace("https:", "http:");
     for (arguments, code, expected) in [
         (vec!["--url", &url], 3, "--ca-cert FILE"),
         (vec!["--url", &plain], 3, "https:// URL with `--url`"),
-        (vec!["--url", &server.url, "--ca-cert", "server.crt"], 3, "use a host name"),
-        (vec!["--url", &url, "--ca-cert", "none.crt"], 1, "cannot read none.crt"),
-        (vec!["--url", &url, "--ca-cert", "server.key"], 1, "server.key is not valid"),
+        (
+            vec!["--url", &server.url, "--ca-cert", "server.crt"],
+            3,
+            "use a host name",
+        ),
+        (
+            vec!["--url", &url, "--ca-cert", "none.crt"],
+            1,
+            "cannot read none.crt",
+        ),
+        (
+            vec!["--url", &url, "--ca-cert", "server.key"],
+            1,
+            "server.key is not valid",
+        ),
     ] {
-        check(remote().env("KALAM_CA_CERT", "").args(arguments).args(select), code, expected);
+        check(
+            remote()
+                .env("KALAM_CA_CERT", "")
+                .args(arguments)
+                .args(select),
+            code,
+            expected,
+        );
     }
 
-    check(remote().args(["login", "--url", &url, "--ca-cert", "server.crt"]), 0, "saved");
-    check(remote().current_dir("/").args(["-c", &connect]).args(select), 0, "4711");
+    check(
+        remote().args(["login", "--url", &url, "--ca-cert", "server.crt"]),
+        0,
+        "saved",
+    );
+    check(
+        remote()
+            .current_dir("/")
+            .args(["-c", &connect])
+            .args(select),
+        0,
+        "4711",
+    );
 }

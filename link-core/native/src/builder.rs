@@ -158,7 +158,9 @@ impl ClientBuilder {
             .map(|url| Address::parse(url))
             .collect::<Result<_, _>>()?;
         let tls = match &self.trust {
-            Trust::System if !addresses.iter().any(Address::is_encrypted) => tls::config(&Trust::NoRoots)?,
+            Trust::System if !addresses.iter().any(Address::is_encrypted) => {
+                tls::config(&Trust::NoRoots)?
+            }
             trust => tls::config(trust)?,
         };
         let bases = addresses.iter().map(|address| address.http.clone());

@@ -56,7 +56,9 @@ pub(crate) fn config(trust: &Trust) -> Result<ClientConfig, Error> {
                 is_pinned: matches!(trust, Trust::Pinned(_)),
                 ..Verifier::new(pem, provider)?
             };
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(verifier))
         }
     };
     Ok(builder.with_no_client_auth())
@@ -110,13 +112,22 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let is_listed = self.certificates.iter().any(|listed| listed[..] == end_entity[..]);
+        let is_listed = self
+            .certificates
+            .iter()
+            .any(|listed| listed[..] == end_entity[..]);
         if self.is_pinned {
             return is_listed
                 .then(ServerCertVerified::assertion)
                 .ok_or_else(|| CertificateError::UnknownIssuer.into());
         }
-        match self.webpki.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
+        match self.webpki.verify_server_cert(
+            end_entity,
+            intermediates,
+            server_name,
+            ocsp_response,
+            now,
+        ) {
             // `openssl req -x509` marks a self-signed certificate as a CA, and webpki rejects a CA as a server's
             // certificate. It has checked the validity period by then, but not the name.
             Err(rustls::Error::InvalidCertificate(CertificateError::Other(cause)))
@@ -135,7 +146,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.webpki.verify_tls12_signature(message, certificate, signature)
+        self.webpki
+            .verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -144,7 +156,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.webpki.verify_tls13_signature(message, certificate, signature)
+        self.webpki
+            .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -295,13 +295,7 @@ fn seconds_left(issued: &IssuedToken) -> u64 {
         / 1_000
 }
 
-fn set_cookie(
-    response: &mut Response,
-    name: &str,
-    value: &str,
-    max_age_s: u64,
-    state: &AuthState,
-) {
+fn set_cookie(response: &mut Response, name: &str, value: &str, max_age_s: u64, state: &AuthState) {
     let secure = match (state.exposure, state.scheme) {
         (Exposure::Loopback, Scheme::Http) => "",
         (Exposure::Network, _) | (_, Scheme::Https) => "; Secure",

@@ -252,10 +252,17 @@ impl Connection {
     ) -> Option<UpgradedConnection> {
         let (stream, routes) = self.open(stream, late).await?;
         let upgrade_slot = UpgradeSlot::default();
-        let service = service_fn(|request: Request<Incoming>| match routes.reject(request.uri().path()) {
-            None => Either::Left(self.dispatcher.dispatch(request, Peer(peer), &upgrade_slot)),
-            Some(response) => Either::Right(std::future::ready(Ok::<_, Infallible>(response))),
-        });
+        let service =
+            service_fn(
+                |request: Request<Incoming>| match routes.reject(request.uri().path()) {
+                    None => {
+                        Either::Left(self.dispatcher.dispatch(request, Peer(peer), &upgrade_slot))
+                    }
+                    Some(response) => {
+                        Either::Right(std::future::ready(Ok::<_, Infallible>(response)))
+                    }
+                },
+            );
         let mut connection = pin!(
             self.protocol
                 .serve_connection(TokioIo::new(stream), service)

@@ -142,10 +142,11 @@ fn ws_origin(parts: &Parts, scheme: Scheme) -> Option<WsOrigin<'_>> {
         Some(host) => host.to_str().ok()?,
         None => parts.uri.authority()?.as_str(),
     };
-    let is_secure = scheme == Scheme::Https || parts
-        .headers
-        .get(FORWARDED_PROTO)
-        .is_some_and(|scheme| scheme.as_bytes().eq_ignore_ascii_case(b"https"));
+    let is_secure = scheme == Scheme::Https
+        || parts
+            .headers
+            .get(FORWARDED_PROTO)
+            .is_some_and(|scheme| scheme.as_bytes().eq_ignore_ascii_case(b"https"));
     Some(WsOrigin { host, is_secure })
 }
 

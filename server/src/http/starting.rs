@@ -66,7 +66,9 @@ async fn serve(socket: TcpStream, tls: Option<Arc<Tls>>, reason: String) {
     };
     let service = service_fn(move |request: Request<Incoming>| {
         let path = request.uri().path();
-        let response = routes.reject(path).unwrap_or_else(|| respond(path, &reason));
+        let response = routes
+            .reject(path)
+            .unwrap_or_else(|| respond(path, &reason));
         std::future::ready(Ok::<_, Infallible>(response))
     });
     let serving = http1::Builder::new()

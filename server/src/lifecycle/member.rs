@@ -46,7 +46,12 @@ fn listen(config: &Config, http: SocketAddr) -> Result<(Store, Arc<Host>), Error
     let address = parse_address(&settings.address).expect("the configuration was checked");
     let options = ClusterOptions {
         api_address: match settings.api_address.as_str() {
-            "" => format!("{}://{}:{}", config.scheme(), without_port(&address), http.port()),
+            "" => format!(
+                "{}://{}:{}",
+                config.scheme(),
+                without_port(&address),
+                http.port()
+            ),
             url => url.trim_end_matches('/').to_owned(),
         },
         peers: settings.peers.0.clone(),

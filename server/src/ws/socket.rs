@@ -204,7 +204,11 @@ async fn finish(mut stream: ClientStream, mut outbox: Outbox) -> io::Result<()> 
 }
 
 /// Performs one vectored write. On success, at least one byte was written.
-fn poll_write(stream: &mut ClientStream, outbox: &mut Outbox, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+fn poll_write(
+    stream: &mut ClientStream,
+    outbox: &mut Outbox,
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<usize>> {
     let mut slices = [IoSlice::new(&[]); SLICES_MAX];
     let count = outbox.slices(&mut slices);
     let written = ready!(stream.poll_send(cx, &slices[..count]))?;

@@ -129,7 +129,8 @@ fn check_origin(sockets: &SocketContext, headers: &HeaderMap) -> Result<(), Requ
         return Ok(());
     };
     let allowed = origin.to_str().is_ok_and(|origin| {
-        is_allowed(origin, &sockets.origins, sockets.exposure) || is_same_origin(origin, headers, sockets.scheme)
+        is_allowed(origin, &sockets.origins, sockets.exposure)
+            || is_same_origin(origin, headers, sockets.scheme)
     });
     if allowed {
         Ok(())
@@ -256,9 +257,21 @@ mod tests {
     #[test]
     fn same_origin_is_detected_from_the_host_header() {
         let headers = HeaderMap::from_iter([(HOST, HeaderValue::from_static("Db.example:8080"))]);
-        assert!(is_same_origin("http://db.example:8080", &headers, Scheme::Http));
-        assert!(!is_same_origin("http://db.example:8080", &headers, Scheme::Https));
-        assert!(is_same_origin("https://db.example:8080", &headers, Scheme::Http));
+        assert!(is_same_origin(
+            "http://db.example:8080",
+            &headers,
+            Scheme::Http
+        ));
+        assert!(!is_same_origin(
+            "http://db.example:8080",
+            &headers,
+            Scheme::Https
+        ));
+        assert!(is_same_origin(
+            "https://db.example:8080",
+            &headers,
+            Scheme::Http
+        ));
         for origin in [
             "http://db.example",
             "http://evil.example:8080",

@@ -51,7 +51,10 @@ async fn statements_and_live_queries_work_over_tls() {
     // The row is larger than the buffers of TLS, and the result is larger than those of TCP.
     let body = "x".repeat(500_000);
     let insert = "INSERT INTO t VALUES (1, $1)";
-    client.query_over_socket(insert, &[json!(body)]).await.unwrap();
+    client
+        .query_over_socket(insert, &[json!(body)])
+        .await
+        .unwrap();
     loop {
         let event: SubscriptionEvent = events.next().await.unwrap().unwrap();
         if format!("{event:?}").len() > body.len() {
@@ -59,7 +62,10 @@ async fn statements_and_live_queries_work_over_tls() {
         }
     }
     let large = "SELECT body FROM t, generate_series(1, 16)";
-    for response in [client.query(large, &[]).await, client.query_over_socket(large, &[]).await] {
+    for response in [
+        client.query(large, &[]).await,
+        client.query_over_socket(large, &[]).await,
+    ] {
         let rows = response.unwrap().results.remove(0).rows.unwrap();
         assert!(rows == vec![vec![json!(body)]; 16]);
     }
@@ -73,11 +79,17 @@ async fn urls_cookies_and_origins_follow_the_scheme() {
     let (node, url) = start(&files, "server", &[]).await;
     let client = files.http_client();
     let credentials = json!({"user": "root", "password": ROOT_PASSWORD});
-    let request = client.post(format!("{url}/v1/api/auth/login")).json(&credentials);
+    let request = client
+        .post(format!("{url}/v1/api/auth/login"))
+        .json(&credentials);
     let response = request.send().await.unwrap();
     let cookies = Vec::from_iter(response.headers().get_all("set-cookie"));
     assert_eq!(cookies.len(), 2);
-    assert!(cookies.iter().all(|cookie| cookie.to_str().unwrap().ends_with("; Secure")));
+    assert!(
+        cookies
+            .iter()
+            .all(|cookie| cookie.to_str().unwrap().ends_with("; Secure"))
+    );
 
     let token = login(&client, &url, "root", ROOT_PASSWORD).await;
     let sql = "SELECT api_addr FROM system.cluster; CREATE SHARED TABLE t (id INT PRIMARY KEY); SUBSCRIBE TO t";
@@ -85,7 +97,11 @@ async fn urls_cookies_and_origins_follow_the_scheme() {
     let response = TestResponse::of(request.json(&json!({"sql": sql}))).await;
     let socket_url = url.replace("https:", "wss:") + "/v1/ws";
     for expected in [&url, &socket_url] {
-        assert!(response.text().contains(expected.as_str()), "{}", response.text());
+        assert!(
+            response.text().contains(expected.as_str()),
+            "{}",
+            response.text()
+        );
     }
 
     for (origin, status) in [("https://db.example", 101), ("http://db.example", 403)] {
@@ -103,7 +119,11 @@ async fn urls_cookies_and_origins_follow_the_scheme() {
     for probe in ["/livez", "/readyz"] {
         assert_eq!(node.get(probe).send().await.unwrap().status(), 200);
     }
-    for request in [node.get("/metrics"), node.get("/ui"), node.post("/v1/api/sql")] {
+    for request in [
+        node.get("/metrics"),
+        node.get("/ui"),
+        node.post("/v1/api/sql"),
+    ] {
         let response = request.send().await.unwrap();
         assert_eq!(response.status(), 400);
         assert!(response.text().await.unwrap().contains("requires TLS"));
@@ -116,7 +136,9 @@ async fn a_stalled_handshake_delays_neither_other_clients_nor_a_shutdown() {
     let files = Certificates::new();
     files.issue("server", "127.0.0.1", 30);
     let stall = async |url: &str, bytes: &[u8]| {
-        let mut stream = TcpStream::connect(url.trim_start_matches("https://")).await.unwrap();
+        let mut stream = TcpStream::connect(url.trim_start_matches("https://"))
+            .await
+            .unwrap();
         stream.write_all(bytes).await.unwrap();
         stream
     };
@@ -128,10 +150,18 @@ async fn a_stalled_handshake_delays_neither_other_clients_nor_a_shutdown() {
     ];
     let (node, url) = start(&files, "server", &hour).await;
     let _stalled = [stall(&url, &[]).await, stall(&url, &record_header).await];
-    assert_eq!(failure(root(&url).ca_certificates(files.read("ca.crt"))).await, None);
+    assert_eq!(
+        failure(root(&url).ca_certificates(files.read("ca.crt"))).await,
+        None
+    );
     node.stop().await;
 
-    let (node, url) = start(&files, "server", &[("KALAMDB_TLS_HANDSHAKE_TIMEOUT_MS", "200")]).await;
+    let (node, url) = start(
+        &files,
+        "server",
+        &[("KALAMDB_TLS_HANDSHAKE_TIMEOUT_MS", "200")],
+    )
+    .await;
     for mut stream in [stall(&url, &[]).await, stall(&url, &record_header).await] {
         assert_eq!(stream.read(&mut [0; 16]).await.unwrap_or(0), 0);
     }
@@ -147,18 +177,38 @@ async fn the_client_checks_the_issuer_the_name_and_the_expiry() {
 
     let (node, url) = start(&files, "own", &[]).await;
     assert_eq!(failure(trusting(&url, "own.crt")).await, None);
-    assert!(failure(trusting(&url, "ca.crt")).await.unwrap().contains("InvalidCertificate"));
+    assert!(
+        failure(trusting(&url, "ca.crt"))
+            .await
+            .unwrap()
+            .contains("InvalidCertificate")
+    );
     let unlisted = url.replace("127.0.0.1", "localhost");
-    assert!(failure(trusting(&unlisted, "own.crt")).await.unwrap().contains("NotValidForName"));
+    assert!(
+        failure(trusting(&unlisted, "own.crt"))
+            .await
+            .unwrap()
+            .contains("NotValidForName")
+    );
     let pinning = |name: &str| root(&unlisted).pinned_certificates(files.read(name));
     assert_eq!(failure(pinning("own.crt")).await, None);
-    assert!(failure(pinning("expired.crt")).await.unwrap().contains("UnknownIssuer"));
+    assert!(
+        failure(pinning("expired.crt"))
+            .await
+            .unwrap()
+            .contains("UnknownIssuer")
+    );
     let error = trusting(&url, "own.key").build().err().unwrap();
     assert!(error.to_string().contains("no certificate"), "{error}");
     node.stop().await;
 
     let (node, url) = start(&files, "expired", &[]).await;
-    assert!(failure(trusting(&url, "ca.crt")).await.unwrap().contains("Expired"));
+    assert!(
+        failure(trusting(&url, "ca.crt"))
+            .await
+            .unwrap()
+            .contains("Expired")
+    );
     node.stop().await;
 }
 
@@ -185,7 +235,10 @@ async fn a_cluster_member_uses_tls_while_it_starts_and_advertises_https() {
     wait_for(format!("{}/health", nodes[0].url()), 400).await;
     nodes[1].spawn(&[]);
     wait_for(format!("{}/readyz", urls[1]), 200).await;
-    let link = root(&urls[1]).ca_certificates(files.read("ca.crt")).build().unwrap();
+    let link = root(&urls[1])
+        .ca_certificates(files.read("ca.crt"))
+        .build()
+        .unwrap();
     let query = link.query("SELECT api_addr FROM system.cluster ORDER BY node_id", &[]);
     let rows = query.await.unwrap().results.remove(0).rows.unwrap();
     assert_eq!(rows, urls.map(|url| vec![json!(url)]));

@@ -43,6 +43,14 @@ fn versions_agree() {
             format!("\"version\": \"{version}\""),
         ),
         ("CHANGELOG.md", format!("\n## {version}")),
+        (
+            "packaging/kubernetes/base/stateful-set.yaml",
+            format!(":{version}\n"),
+        ),
+        (
+            "packaging/kubernetes/restore-job.yaml",
+            format!(":{version}\n"),
+        ),
         ("Dockerfile", format!("/rust:{rust}-")),
     ] {
         assert!(read(path).contains(&text), "{path} lacks {text}");

@@ -58,8 +58,16 @@ impl Certificates {
     /// Runs a shell script in the directory.
     pub fn run(&self, script: &str) {
         let mut command = Command::new("sh");
-        let output = command.args(["-ec", script]).current_dir(self.dir.path()).output().unwrap();
-        assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        let output = command
+            .args(["-ec", script])
+            .current_dir(self.dir.path())
+            .output()
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{script}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 
     pub fn path(&self, name: &str) -> String {
@@ -77,9 +85,17 @@ impl Certificates {
     /// Returns an HTTP client that trusts only the root CA.
     pub fn http_client(&self) -> reqwest::Client {
         let mut roots = rustls::RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_file(self.path("ca.crt")).unwrap()).unwrap();
+        roots
+            .add(CertificateDer::from_pem_file(self.path("ca.crt")).unwrap())
+            .unwrap();
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let tls = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-        reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().build().unwrap()
+        let tls = rustls::ClientConfig::builder()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        reqwest::Client::builder()
+            .tls_backend_preconfigured(tls)
+            .no_proxy()
+            .build()
+            .unwrap()
     }
 }

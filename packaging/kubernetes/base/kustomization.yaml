@@ -1,0 +1,7 @@
+# A cluster of three nodes. Create the Secret `kalamdb` first: see docs/guides/kubernetes.md.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - services.yaml
+  - stateful-set.yaml
+  - disruption-budget.yaml
