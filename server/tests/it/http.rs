@@ -10,7 +10,7 @@ mod middleware;
 mod response_envelope;
 mod routes;
 mod streamed_results;
-mod tls;
+pub(crate) mod tls;
 
 use serde_json::Value;
 

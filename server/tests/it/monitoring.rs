@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::harness::{TestNode, TestResponse, eventually};
+use crate::http::tls::metrics_with_tls;
 
 /// Flushes two rows to the storage `local`, and leases one of the two messages that they produce.
 async fn work(node: &TestNode) {
@@ -151,13 +152,15 @@ fn queries() -> Vec<String> {
     queries
 }
 
-/// Returns the samples of a single node and of a cluster's members, one per line.
+/// Returns the samples of a single node, of a node with TLS and of a cluster's leader, one per line.
 async fn exported_samples() -> Vec<String> {
     let (node, disk) = (TestNode::start().await, tempfile::tempdir().unwrap());
     work(&node).await;
     use_storage(&node, disk.path()).await;
     let mut text = scrape(&node).await;
     node.stop().await;
+
+    text += &metrics_with_tls().await;
 
     let members = TestNode::start_cluster(&[]).await;
     text += &eventually("the metrics of a leader", async || {

@@ -26,6 +26,16 @@ async fn start(files: &Certificates, name: &str, extra: &[(&str, &str)]) -> (Tes
     (node, url)
 }
 
+/// Returns the response to `/metrics` of a new server that uses TLS.
+pub(crate) async fn metrics_with_tls() -> String {
+    let files = Certificates::new();
+    files.issue("server", "127.0.0.1", 30);
+    let (node, url) = start(&files, "server", &[]).await;
+    let response = TestResponse::of(files.http_client().get(format!("{url}/metrics"))).await;
+    node.stop().await;
+    response.text().to_owned()
+}
+
 fn root(url: &str) -> ClientBuilder {
     Client::builder(url).auth(Auth::basic("root", ROOT_PASSWORD))
 }
