@@ -8,5 +8,7 @@ mod retention;
 
 pub use cold_tier::{ColdTier, JobRequest};
 pub(crate) use indexer::Indexer;
-pub use registry::{Job, JobInfo, JobKind, JobStatus, Jobs, NodeProgress, table_job_parameters};
+pub use registry::{
+    Job, JobInfo, JobKind, JobStatus, JobSummary, Jobs, NodeProgress, table_job_parameters,
+};
 pub(crate) use retention::Retention;

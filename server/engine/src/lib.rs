@@ -51,7 +51,7 @@ pub use catalog::{Catalog, Table, TopicCatalog};
 pub use engine::{COMMAND_BYTES_MAX, Engine, KeyGuard};
 pub use error::Error;
 pub use job::{
-    ColdTier, Job, JobInfo, JobKind, JobRequest, JobStatus, Jobs, NodeProgress,
+    ColdTier, Job, JobInfo, JobKind, JobRequest, JobStatus, JobSummary, Jobs, NodeProgress,
     table_job_parameters,
 };
 pub use node_state::LAST_SEEN_RESOLUTION_MS;

@@ -39,6 +39,7 @@ use crate::statements::{
     api_keys, backups, cluster, cold_tier, ddl, dml, forwarding, kill_query, live_queries,
     read_barrier, routing, saved_queries, topics, transaction, user_data, users,
 };
+use crate::user_restore::UserRestores;
 
 /// The outcome of a request: one result per statement, up to the first statement that failed.
 #[derive(Debug)]
@@ -81,6 +82,7 @@ impl Executor {
                 planner,
                 ids,
                 exports: OnceLock::new(),
+                user_restores: UserRestores::new(),
                 job_tasks: TaskTracker::new(),
                 unsent,
             }),

@@ -17,6 +17,7 @@
 //! | `planner` | Plans and runs queries with DataFusion. |
 //! | `names` | Resolves table and view names with the permissions of the caller. |
 //! | `system` | Builds the tables of `system` and `information_schema`. |
+//! | `user_restore` | Restores one user's rows from a backup. |
 //! | `exports` | Writes, expires and serves the files of EXPORT USER DATA. |
 //! | `cluster` | Asks the other nodes of a cluster for their state. |
 //! | `context` | Holds shared state: the read view, running queries and facts about the server. |
@@ -41,6 +42,7 @@ mod read;
 mod request;
 mod statements;
 mod system;
+mod user_restore;
 mod write_set;
 
 pub use cluster::node_report::NodeReport;

@@ -45,7 +45,7 @@ pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};
 pub use key_encoding::Slice;
 pub use row_codec::ColumnBuilders;
-pub use row_layout::{Layouts, widens};
+pub use row_layout::{Layouts, widen, widens};
 pub use slice::{
     AccessMethod, BatchScan, CandidateRows, ColdPart, ColumnBatch, FilterError, IndexSelector,
     LISTED_ROWS_MAX, Lookup, PruningBounds, RowScan, RowSearch, ScanFilter, ScanRequest,

@@ -246,7 +246,8 @@ pub fn widens(from: DataType, to: DataType) -> bool {
 }
 
 /// Converts a value to a wider type. Returns `None` if `to` cannot represent it.
-pub(crate) fn widen(value: Value, to: DataType) -> Option<Value> {
+#[must_use]
+pub fn widen(value: Value, to: DataType) -> Option<Value> {
     Some(match (value, to) {
         (Value::SmallInt(number), DataType::Int) => Value::Int(number.into()),
         (Value::SmallInt(number), DataType::BigInt) => Value::BigInt(number.into()),

@@ -2,6 +2,7 @@
 
 mod export;
 mod missing_files;
+mod restore;
 
 use serde_json::Value;
 

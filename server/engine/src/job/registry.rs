@@ -119,6 +119,8 @@ pub struct JobInfo {
     /// The number of files written or checked. `bytes` is their total size.
     pub files: u64,
     pub bytes: u64,
+    /// The outcome so far, for a job that the counters above do not describe.
+    pub summary: Option<JobSummary>,
     /// The path and error of each unreadable segment, by segment name.
     pub damaged: BTreeMap<SeqId, (String, String)>,
     /// The reason why the job failed or is waiting, worded for administrators.
@@ -128,6 +130,13 @@ pub struct JobInfo {
     pub created_at: Timestamp,
     pub started_at: Option<Timestamp>,
     pub finished_at: Option<Timestamp>,
+}
+
+/// The `result` and `message` of a job in `system.jobs`.
+#[derive(Clone, Debug)]
+pub struct JobSummary {
+    pub result: serde_json::Value,
+    pub message: String,
 }
 
 /// The state of one member's part of a job, as shown in `system.job_nodes`.
@@ -329,6 +338,7 @@ impl Jobs {
             entries: 0,
             files: 0,
             bytes: 0,
+            summary: None,
             damaged: BTreeMap::new(),
             error: None,
             nodes: BTreeMap::new(),

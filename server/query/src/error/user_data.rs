@@ -1,7 +1,7 @@
 //! The errors of the jobs that work on all rows of one user.
 
 use kalam_link_core::{ErrorCode, UserId};
-use kalam_model::MemberId;
+use kalam_model::{MemberId, TableId};
 
 /// The reason why a user's rows could not be exported or restored.
 #[derive(Debug, thiserror::Error)]
@@ -22,6 +22,14 @@ pub enum UserDataError {
     ExportFile(#[source] std::io::Error),
     #[error("node {node}, which stores the export, does not respond")]
     ExportUnreachable { node: MemberId },
+    #[error("the backup has no user '{user}'")]
+    NotInBackup { user: UserId },
+    #[error("user '{user}' is dropped: restore the account with RESTORE USER before its rows")]
+    UserDropped { user: UserId },
+    #[error("cannot restore the rows of `{table}`: {reason}")]
+    Violation { table: TableId, reason: String },
+    #[error("`{table}` was altered or dropped during the restore: repeat the statement")]
+    TableChanged { table: TableId },
     #[error("the job was cancelled")]
     Cancelled,
 }
@@ -38,6 +46,10 @@ impl UserDataError {
             }
             Self::ExportFile(_) => ErrorCode::StorageUnavailable,
             Self::ExportUnreachable { .. } => ErrorCode::ClusterUnavailable,
+            Self::NotInBackup { .. } => ErrorCode::NotFound,
+            Self::UserDropped { .. } => ErrorCode::InvalidInput,
+            Self::Violation { .. } => ErrorCode::ConstraintViolation,
+            Self::TableChanged { .. } => ErrorCode::Conflict,
             Self::Cancelled => ErrorCode::SqlExecutionError,
         }
     }

@@ -30,6 +30,7 @@ use crate::limits::{Limits, ResultBudget};
 use crate::output::result::{self, StatementResult};
 use crate::output::unsent_responses::UnsentResponses;
 use crate::planner::Planner;
+use crate::user_restore::UserRestores;
 
 /// The context of a request that is not part of its body.
 #[derive(Clone, Copy, Debug, Default)]
@@ -97,6 +98,7 @@ pub(crate) struct ExecutorState {
     pub ids: IdGenerator,
     /// Unset until the server has supplied a directory.
     pub exports: OnceLock<Arc<Exports>>,
+    pub user_restores: UserRestores,
     /// The tasks of the jobs that can outlast their statements.
     pub job_tasks: TaskTracker,
     pub unsent: UnsentResponses,

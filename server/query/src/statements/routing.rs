@@ -4,6 +4,7 @@ use kalam_engine::Jobs;
 use kalam_engine::cluster::Target;
 use kalam_sql::parse::backup::BackupStatement;
 use kalam_sql::parse::cold_tier::StorageStatement;
+use kalam_sql::parse::user_data::UserDataStatement;
 use kalam_sql::statement::Statement;
 use kalam_store::cluster_records::MEMBERS;
 
@@ -45,6 +46,7 @@ fn required_node(statement: &Statement) -> Option<Target> {
         Statement::Backup(BackupStatement::Backup(_) | BackupStatement::Show(_)) => {
             Some(Target::Leader)
         }
+        Statement::UserData(UserDataStatement::Restore { .. }) => Some(Target::Leader),
         Statement::KillSession { id }
         | Statement::KillLiveQuery { id }
         | Statement::KillQuery { id } => node_of(id).map(Target::Member),

@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use kalam_engine::JobStatus;
 use kalam_link_core::{DataType, Value};
-use kalam_model::UserRecord;
+use kalam_model::{BackupSource, UserId, UserRecord};
 use kalam_sql::parse::user_data::UserDataStatement;
 
 use super::users;
 use crate::error::Error;
+use crate::error::user_data::UserDataError;
 use crate::exports::{ExportFilter, ExportRecord, Exports};
 use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
 use crate::system::unsigned;
+use crate::user_restore::UserRestore;
 
 const EXPORT_COLUMNS: &[(&str, DataType)] = &[
     ("job_id", DataType::Text),
@@ -25,6 +27,14 @@ const EXPORT_COLUMNS: &[(&str, DataType)] = &[
     ("expires_at", DataType::DateTime),
 ];
 
+const RESTORE_COLUMNS: &[(&str, DataType)] = &[
+    ("job_id", DataType::Text),
+    ("inserted", DataType::BigInt),
+    ("updated", DataType::BigInt),
+    ("deleted", DataType::BigInt),
+    ("skipped_tables", DataType::Text),
+];
+
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
     statement: &UserDataStatement,
@@ -32,6 +42,7 @@ pub(crate) async fn run(
     match statement {
         UserDataStatement::Export { user } => export(env, user.as_deref()).await,
         UserDataStatement::ShowExports { user } => show_exports(env, user.as_deref()).await,
+        UserDataStatement::Restore { user, source } => restore(env, user, source).await,
     }
 }
 
@@ -81,6 +92,63 @@ async fn show_exports(
         }),
         ..export_rows(env, records)
     })
+}
+
+async fn restore(
+    env: &StatementEnv<'_>,
+    name: &str,
+    source: &BackupSource,
+) -> Result<StatementResult, Error> {
+    users::require_admin(env, "restore a user's rows")?;
+    let user = restorable_user(env, name)?;
+    env.audit("RESTORE_USER_DATA", name, "allowed").await?;
+    let restore = UserRestore {
+        engine: Arc::clone(&env.state.engine),
+        backups: Arc::clone(&env.state.backups),
+        user,
+        source: source.clone(),
+    };
+    let job = env
+        .state
+        .user_restores
+        .start(restore, &env.state.job_tasks)?;
+    let info = env.wait_for_job(&job).await?;
+    let summary = info
+        .summary
+        .ok_or(Error::internal("a completed restore has no summary"))?;
+    let count = |name: &str| unsigned(summary.result[name].as_u64().unwrap_or_default());
+    let skipped = summary.result["skipped_tables"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    let row = vec![
+        Value::Text(info.id.clone()),
+        count("inserted"),
+        count("updated"),
+        count("deleted"),
+        Value::Text(Vec::from_iter(skipped.filter_map(|table| table.as_str())).join(", ")),
+    ];
+    let (changes, id) = (&summary.message, &info.id);
+    Ok(StatementResult {
+        message: Some(format!("Restored user '{name}': {changes}. Job ID: {id}")),
+        ..result::rows(&env.caller.user, result::fields(RESTORE_COLUMNS), &[row])
+    })
+}
+
+/// Checks that the account is active. A restore must never undo a purge.
+fn restorable_user(env: &StatementEnv<'_>, name: &str) -> Result<UserId, Error> {
+    let user = users::user_id(name)?;
+    let Some(account) = env.state.engine.users().get(&user)? else {
+        return Err(kalam_engine::Error::UserNotFound(user).into());
+    };
+    users::require_rank(env, account.role)?;
+    if account.purged_at.is_some() {
+        Err(kalam_engine::Error::UserPurged(user).into())
+    } else if account.deleted_at.is_some() {
+        Err(UserDataError::UserDropped { user }.into())
+    } else {
+        Ok(user)
+    }
 }
 
 fn exports_of<'a>(env: &StatementEnv<'a>) -> Result<&'a Arc<Exports>, Error> {

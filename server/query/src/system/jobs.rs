@@ -45,7 +45,9 @@ fn rows(context: &NodeContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
 fn row(job: JobInfo, context: &NodeContext<'_>) -> Vec<Value> {
     let node = text(own_id(context.engine).to_string());
     let damaged: Vec<_> = job.damaged.values().map(|(file, _)| file).collect();
-    let (result, message) = if job.kind == JobKind::Index {
+    let (result, message) = if let Some(summary) = job.summary {
+        (summary.result, summary.message)
+    } else if job.kind == JobKind::Index {
         (
             json!({"entries": job.entries}),
             format!("{} entries", job.entries),

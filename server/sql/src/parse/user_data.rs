@@ -1,13 +1,16 @@
 //! Parses the statements that work on all rows of one user.
 
+use kalam_model::BackupSource;
+
 use crate::error::Error;
 use crate::token_reader::TokenReader;
 
-/// A statement about all rows of one user. Without `user`, it is about the caller.
+/// A statement about all rows of one user. If `user` is `None`, it is about the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UserDataStatement {
     Export { user: Option<String> },
     ShowExports { user: Option<String> },
+    Restore { user: String, source: BackupSource },
 }
 
 /// Parses a statement about a user's rows. Returns `None` for any other statement.
@@ -21,6 +24,13 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<UserDataSt
         UserDataStatement::ShowExports {
             user: for_user(input)?,
         }
+    } else if input.is("RESTORE USER") && input.word(3).is_some_and(|word| word == "FROM") {
+        // Without FROM, the statement restores a dropped account.
+        input.expect("RESTORE USER")?;
+        let user = input.user()?;
+        input.expect("FROM")?;
+        let source = super::backup::source(input)?;
+        UserDataStatement::Restore { user, source }
     } else {
         return Ok(None);
     }))

@@ -125,7 +125,8 @@ async fn an_export_has_the_live_hot_and_cold_rows_of_one_user() {
             ["id=1 content=cold stars=5", "id=2 content=new stars=5", "id=4 content=hot stars=1"],
     });
     assert_eq!(json!(contents(&response)), expected);
-    let jobs = "SELECT job_type, status FROM system.jobs WHERE job_type <> 'compact' ORDER BY created_at";
+    let jobs =
+        "SELECT job_type, status FROM system.jobs WHERE job_type <> 'compact' ORDER BY created_at";
     let expected = json!([["flush", "completed"], ["user_export", "completed"]]);
     assert_eq!(rows(&node, "root", jobs).await, expected);
     assert!(!node.data().join("storage/user/bob").exists());
@@ -344,6 +345,9 @@ async fn a_restart_keeps_completed_exports_but_not_those_of_purged_users() {
         .await;
     assert_eq!(download(&node, "root", &of_ann).await.status, 404);
     rejected(&node, "root", "EXPORT USER DATA FOR 'ann'", "NOT_FOUND").await;
+    let restore = "RESTORE USER 'ann' FROM STORAGE local";
+    let message = rejected(&node, "root", restore, "INVALID_INPUT").await;
+    assert!(message.contains("purged"), "{message}");
     eventually("the erasure", async || {
         (file_count(&node) == 2).then_some(())
     })

@@ -1,0 +1,122 @@
+//! Runs the jobs of RESTORE USER … FROM, which make one user's rows of USER tables equal to those in a backup.
+//!
+//! `table_pair` matches a table with its version in the backup. `check_rows` reads all of the user's rows in the backup
+//! before anything changes. `write_differences` then changes the rows that differ, with ordinary write commands.
+
+mod check_rows;
+mod plan_command;
+mod table_pair;
+mod write_differences;
+
+use std::sync::Arc;
+
+use kalam_backup::Backups;
+use kalam_engine::{Engine, Job, JobKind, JobStatus, JobSummary};
+use kalam_model::{BackupSource, Timestamp, UserId};
+use kalam_store::Snapshot;
+use kalam_store::system_records::USERS;
+use serde_json::json;
+use tokio::sync::Semaphore;
+use tokio_util::task::TaskTracker;
+
+use self::plan_command::RowCounts;
+use self::write_differences::DifferenceWriter;
+use crate::error::Error;
+use crate::error::user_data::UserDataError;
+
+/// The queue of a node's restores. They run one at a time, because each needs disk space for a copy of its backup.
+pub(crate) struct UserRestores {
+    turn: Arc<Semaphore>,
+}
+
+/// One restore of a user's rows.
+pub(crate) struct UserRestore {
+    pub engine: Arc<Engine>,
+    pub backups: Arc<Backups>,
+    pub user: UserId,
+    pub source: BackupSource,
+}
+
+impl UserRestores {
+    pub fn new() -> Self {
+        Self {
+            turn: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    /// Queues a restore, and returns its job.
+    pub fn start(&self, restore: UserRestore, tasks: &TaskTracker) -> Result<Job, Error> {
+        let jobs = restore.engine.cold().jobs();
+        jobs.check_capacity()?;
+        let parameters =
+            json!({"user": restore.user, "source": restore.source.location.to_string()});
+        let job = jobs.add(JobKind::Restore, parameters)?;
+        tasks.spawn(run_in_turn(restore, job.clone(), Arc::clone(&self.turn)));
+        Ok(job)
+    }
+}
+
+async fn run_in_turn(restore: UserRestore, job: Job, turn: Arc<Semaphore>) {
+    let _turn = turn.acquire_owned().await;
+    let running = job.clone();
+    let outcome = tokio::task::spawn_blocking(move || restore.run(&running)).await;
+    match outcome.unwrap_or_else(|error| Err(Error::library(error))) {
+        Ok(()) => job.finish(JobStatus::Completed, None),
+        Err(error) => job.finish(JobStatus::Failed, Some(error.for_job())),
+    };
+}
+
+impl UserRestore {
+    /// Blocks until the rows are restored.
+    fn run(&self, job: &Job) -> Result<(), Error> {
+        let is_started = job.update(|info| {
+            (info.status, info.started_at) = (JobStatus::Running, Some(Timestamp::now()));
+        });
+        if !is_started {
+            return Err(UserDataError::Cancelled.into());
+        }
+        let backup = self.backups.open_for_user(&self.source, &self.user, job)?;
+        job.update(|info| info.parameters["backup_id"] = backup.id().into());
+        let snapshot = backup.store().snapshot();
+        self.restore_from(&snapshot, job)
+    }
+
+    fn restore_from(&self, backup: &Snapshot, job: &Job) -> Result<(), Error> {
+        // Without this check, a backup from before the account existed would delete all of its rows.
+        let account = USERS.get(backup, &self.user)?;
+        if account.is_none_or(|account| account.purged_at.is_some()) {
+            let user = self.user.clone();
+            return Err(UserDataError::NotInBackup { user }.into());
+        }
+        let (pairs, skipped) = table_pair::match_tables(&self.engine, backup, &self.user)?;
+        let mut total_rows = 0_u64;
+        for pair in &pairs {
+            total_rows += check_rows::check(pair, &self.engine.snapshot(), job)?;
+        }
+        let report = |counts: &RowCounts, compared_rows: u64| {
+            job.update(|info| {
+                info.progress = compared_rows as f64 / total_rows.max(1) as f64;
+                info.summary = Some(summary(counts, &skipped));
+            });
+        };
+        report(&RowCounts::default(), 0);
+        let mut writer = DifferenceWriter::new(&self.engine, job, &report);
+        pairs.iter().try_for_each(|pair| writer.restore_table(pair))
+    }
+}
+
+fn summary(counts: &RowCounts, skipped: &[String]) -> JobSummary {
+    let RowCounts {
+        inserted,
+        updated,
+        deleted,
+    } = *counts;
+    let mut message = format!("{inserted} row(s) inserted, {updated} updated, {deleted} deleted");
+    if !skipped.is_empty() {
+        message += &format!("; skipped {}", skipped.join(", "));
+    }
+    JobSummary {
+        result: json!({"inserted": inserted, "updated": updated, "deleted": deleted, "skipped_tables": skipped}),
+        message,
+    }
+}

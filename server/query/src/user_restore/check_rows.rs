@@ -1,0 +1,55 @@
+//! Checks a user's rows in a backup against the current constraints, so that a restore that cannot succeed changes
+//! nothing.
+
+use std::collections::HashSet;
+use std::hash::Hasher as _;
+
+use kalam_engine::Job;
+use kalam_model::SeqRange;
+use kalam_segment::block_on;
+use kalam_store::index::{VALUES_BYTES_MAX, values_of};
+use kalam_store::{Direction, Snapshot};
+use twox_hash::XxHash64;
+
+use super::table_pair::TablePair;
+use crate::error::Error;
+use crate::error::user_data::UserDataError;
+
+/// Reads and checks the rows of one table, and returns their number. Blocks.
+///
+/// Added columns are NULL here, so an index on such a column is checked only when the rows are written.
+pub(super) fn check(pair: &TablePair, current: &Snapshot, job: &Job) -> Result<u64, Error> {
+    let (current, is_insertable) = (pair.current(current), pair.check_insertable().is_ok());
+    let mut seen = vec![HashSet::<[u64; 2]>::new(); pair.new_indexes.len()];
+    let mut saved = pair.backup.rows(SeqRange::ALL, Direction::Forward)?;
+    let mut rows = 0;
+    while let Some((_, row)) = block_on(saved.next())? {
+        if job.is_finished() {
+            return Err(UserDataError::Cancelled.into());
+        }
+        let (key, row) = pair.convert(row)?;
+        if !is_insertable && current.seq_of(&key)?.is_none() {
+            pair.check_insertable()?;
+        }
+        for (index, seen) in pair.new_indexes.iter().zip(&mut seen) {
+            let values = values_of(index, &pair.table.def, &row);
+            if values.bytes.len() > VALUES_BYTES_MAX {
+                return Err(pair.values_too_long(&index.name));
+            }
+            if values.is_exclusive && !seen.insert(fingerprint(&values.bytes)) {
+                return Err(pair.duplicate_values(&index.name));
+            }
+        }
+        rows += 1;
+    }
+    Ok(rows)
+}
+
+/// Returns a 128-bit hash, which stands for indexed values of any length.
+fn fingerprint(bytes: &[u8]) -> [u64; 2] {
+    [0, 1].map(|seed| {
+        let mut hasher = XxHash64::with_seed(seed);
+        hasher.write(bytes);
+        hasher.finish()
+    })
+}

@@ -1,0 +1,245 @@
+//! Matches the USER tables of the running database with those of a backup, and converts rows to the current columns.
+
+use std::sync::Arc;
+
+use kalam_engine::{Engine, Table};
+use kalam_model::{
+    ColumnDef, IndexDef, IndexState, Row, RowKey, Scope, TableDef, TableKind, Timestamp, UserId,
+    Value,
+};
+use kalam_sql::{EvalContext, Expr, RowValues};
+use kalam_store::system_records::{INDEXES, TABLES};
+use kalam_store::{Layouts, Slice, SliceReader, Snapshot, cold_tier, widen, widens};
+
+use crate::error::Error;
+use crate::error::user_data::UserDataError;
+
+/// A table, and the user's rows of the table with the same name in the backup.
+pub(super) struct TablePair {
+    pub table: Arc<Table>,
+    pub user: UserId,
+    pub backup: SliceReader,
+    /// The indexes whose rules the rows in the backup are not known to satisfy.
+    pub new_indexes: Vec<Arc<IndexDef>>,
+    /// The source of each current column.
+    sources: Vec<ColumnSource>,
+}
+
+/// The origin of a current column's values.
+enum ColumnSource {
+    /// The column at this position in the backup.
+    Backup(usize),
+    /// The backup does not have the column.
+    Added { default: Option<Expr> },
+}
+
+/// Returns the tables to restore, and a description of each skipped table in which the user has or had rows.
+pub(super) fn match_tables(
+    engine: &Engine,
+    backup: &Snapshot,
+    user: &UserId,
+) -> Result<(Vec<TablePair>, Vec<String>), Error> {
+    let (snapshot, catalog) = (engine.snapshot(), engine.catalog());
+    let is_user_table = |table: &&Arc<Table>| table.def.kind == TableKind::User;
+    let (mut pairs, mut skipped) = (Vec::new(), Vec::new());
+    let mut saved = TABLES.all(backup)?;
+    saved.retain(|def| def.kind == TableKind::User);
+    for def in &saved {
+        let Some(layouts) = cold_tier::layouts(backup, def.number)? else {
+            continue;
+        };
+        let rows = reader(backup, &layouts, user);
+        let Some(table) = catalog.table(&def.id).filter(is_user_table) else {
+            if has_rows(&rows)? {
+                skipped.push(format!("{} (dropped)", def.id));
+            }
+            continue;
+        };
+        if let Some(sources) = column_sources(table, layouts.current())? {
+            pairs.push(TablePair {
+                table: Arc::clone(table),
+                user: user.clone(),
+                backup: rows,
+                new_indexes: new_indexes(table, backup)?,
+                sources,
+            });
+        } else if has_rows(&rows)? || has_rows(&reader(&snapshot, &table.layouts, user))? {
+            skipped.push(format!("{} (different key or column types)", def.id));
+        }
+    }
+    for table in catalog.tables().filter(is_user_table) {
+        if saved.iter().all(|def| def.id != table.def.id)
+            && has_rows(&reader(&snapshot, &table.layouts, user))?
+        {
+            skipped.push(format!("{} (not in the backup)", table.def.id));
+        }
+    }
+    Ok((pairs, skipped))
+}
+
+impl TablePair {
+    /// Returns a reader for the user's rows in the running database.
+    pub fn current(&self, snapshot: &Snapshot) -> SliceReader {
+        reader(snapshot, &self.table.layouts, &self.user)
+    }
+
+    /// Converts a row of the backup to the current columns, and returns it with its key. Added columns are NULL.
+    pub fn convert(&self, mut saved: Row) -> Result<(RowKey, Row), Error> {
+        let mut values = Vec::with_capacity(self.sources.len());
+        for (source, column) in self.sources.iter().zip(&self.table.def.columns) {
+            let ColumnSource::Backup(position) = source else {
+                values.push(Value::Null);
+                continue;
+            };
+            let value = std::mem::replace(&mut saved.0[*position], Value::Null);
+            let value = widen(value, column.data_type)
+                .ok_or(Error::internal("a value does not fit its widened column"))?;
+            values.push(self.require_value(column, value)?);
+        }
+        let row = Row(values);
+        Ok((self.key_of(&row)?, row))
+    }
+
+    /// Fills the added columns of a converted row. They keep the values of `current`. Without a current row, they get
+    /// their defaults.
+    pub fn fill_added(
+        &self,
+        row: &mut Row,
+        current: Option<&Row>,
+        context: &EvalContext<'_>,
+    ) -> Result<(), Error> {
+        for (position, column) in self.table.def.columns.iter().enumerate() {
+            let ColumnSource::Added { default } = &self.sources[position] else {
+                continue;
+            };
+            let value = match (current, default) {
+                (Some(current), _) => current.0[position].clone(),
+                (None, Some(default)) => default.assign(&RowValues::NONE, context, column)?,
+                (None, None) => column.initial.clone(),
+            };
+            row.0[position] = self.require_value(column, value)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a deleted row cannot be inserted again, because an added column needs a value and has no default.
+    pub fn check_insertable(&self) -> Result<(), Error> {
+        for (source, column) in self.sources.iter().zip(&self.table.def.columns) {
+            if matches!(source, ColumnSource::Added { default: None }) {
+                self.require_value(column, column.initial.clone())?;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn key_of(&self, row: &Row) -> Result<RowKey, Error> {
+        let key = self.table.layouts.key_of(row);
+        key.ok_or(Error::internal("a row has no primary key"))
+    }
+
+    /// Returns the error for rows that the table does not accept.
+    pub fn violation(&self, reason: String) -> Error {
+        let table = self.table.def.id.clone();
+        UserDataError::Violation { table, reason }.into()
+    }
+
+    pub fn duplicate_values(&self, index: &str) -> Error {
+        self.violation(format!(
+            "two rows have the same values in the unique index '{index}'"
+        ))
+    }
+
+    pub fn values_too_long(&self, index: &str) -> Error {
+        self.violation(format!(
+            "the values of a row are too long for the index '{index}'"
+        ))
+    }
+
+    fn require_value(&self, column: &ColumnDef, value: Value) -> Result<Value, Error> {
+        if value.is_null() && !self.table.def.accepts_null(column) {
+            let name = &column.name;
+            return Err(self.violation(format!(
+                "a row has no value for the NOT NULL column '{name}'"
+            )));
+        }
+        Ok(value)
+    }
+}
+
+fn reader(snapshot: &Snapshot, layouts: &Arc<Layouts>, user: &UserId) -> SliceReader {
+    let slice = Slice::new(layouts.current().number, &Scope::User(user.clone()));
+    // The time matters only for STREAM tables.
+    SliceReader::new(snapshot, layouts, slice, Timestamp::default())
+}
+
+fn has_rows(reader: &SliceReader) -> Result<bool, Error> {
+    Ok(reader.count_rows_up_to(0)?.is_none())
+}
+
+/// Finds each current column in the backup's definition. Returns `None` if the keys differ, or a column cannot hold
+/// every value of its source.
+///
+/// If that definition is in the table's history, columns are matched by id, which follows renames. Otherwise the table
+/// was created again, and they are matched by name.
+fn column_sources(table: &Table, saved: &TableDef) -> Result<Option<Vec<ColumnSource>>, Error> {
+    let version = |def: &TableDef| {
+        (
+            def.number,
+            def.created_at,
+            def.schema_version,
+            def.updated_at,
+        )
+    };
+    let is_ancestor = table
+        .history
+        .iter()
+        .any(|def| version(def) == version(saved));
+    let source_of = |column: &ColumnDef| {
+        if is_ancestor {
+            saved.position_of(column.id)
+        } else {
+            saved.column_index(&column.name)
+        }
+    };
+    let columns = &table.def.columns;
+    let key_sources = table
+        .def
+        .key_indexes()
+        .map(|key| (source_of(&columns[key]), columns[key].data_type));
+    if !key_sources.eq(saved
+        .key_indexes()
+        .map(|key| (Some(key), saved.columns[key].data_type)))
+    {
+        return Ok(None);
+    }
+    let mut sources = Vec::new();
+    for column in columns {
+        sources.push(match source_of(column) {
+            Some(position) if holds(column, &saved.columns[position]) => {
+                ColumnSource::Backup(position)
+            }
+            Some(_) => return Ok(None),
+            None => ColumnSource::Added {
+                default: kalam_sql::compile_default(column)?,
+            },
+        });
+    }
+    Ok(Some(sources))
+}
+
+/// Returns whether `column` can hold every value of `saved`, apart from NULL.
+fn holds(column: &ColumnDef, saved: &ColumnDef) -> bool {
+    let is_long_enough = |max: u32| saved.max_chars.is_some_and(|saved_max| saved_max <= max);
+    widens(saved.data_type, column.data_type) && column.max_chars.is_none_or(is_long_enough)
+}
+
+fn new_indexes(table: &Table, backup: &Snapshot) -> Result<Vec<Arc<IndexDef>>, Error> {
+    let mut found = Vec::new();
+    for index in &table.indexes {
+        let saved = INDEXES.get(backup, &(index.table, index.number))?;
+        if !saved.is_some_and(|saved| saved == **index && saved.state == IndexState::Ready) {
+            found.push(Arc::clone(index));
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,216 @@
+//! Makes a user's rows of a table equal to those in a backup, with a series of conditional write commands (I10).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use kalam_engine::{Engine, Job};
+use kalam_model::topic::Author;
+use kalam_model::{
+    ApplyResult, Rejection, RowKey, Scope, SeqRange, TableWrite, Timestamp, WriteCommand,
+};
+use kalam_segment::block_on;
+use kalam_sql::{EvalContext, ScanBudget};
+use kalam_store::Direction;
+use tokio::runtime::Handle;
+
+use super::plan_command::{
+    COMMAND_BYTES, COMMAND_ROWS, CommandPlan, CommandPlanner, RowCounts, Wanted,
+};
+use super::table_pair::TablePair;
+use crate::context::id_generator::IdGenerator;
+use crate::context::read_view::ReadView;
+use crate::error::Error;
+use crate::error::user_data::UserDataError;
+
+/// The maximum number of attempts for a command whose rows the user changes concurrently.
+const ATTEMPTS_MAX: usize = 64;
+
+/// The writer of one restore. Its methods block, and need a runtime context.
+pub(super) struct DifferenceWriter<'a> {
+    engine: &'a Arc<Engine>,
+    job: &'a Job,
+    /// Receives the changes so far, and the number of rows of the backup that were compared.
+    report: &'a dyn Fn(&RowCounts, u64),
+    ids: IdGenerator,
+    queue: VecDeque<(RowKey, Wanted)>,
+    queued_bytes: usize,
+    counts: RowCounts,
+    compared_rows: u64,
+}
+
+impl<'a> DifferenceWriter<'a> {
+    pub fn new(engine: &'a Arc<Engine>, job: &'a Job, report: &'a dyn Fn(&RowCounts, u64)) -> Self {
+        Self {
+            engine,
+            job,
+            report,
+            ids: IdGenerator::new(Arc::clone(engine)),
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            counts: RowCounts::default(),
+            compared_rows: 0,
+        }
+    }
+
+    /// Deletes come first, because they free unique values and storage quota.
+    pub fn restore_table(&mut self, pair: &TablePair) -> Result<(), Error> {
+        self.delete_newer_rows(pair)?;
+        let mut saved = pair.backup.rows(SeqRange::ALL, Direction::Forward)?;
+        while let Some((_, row)) = block_on(saved.next())? {
+            let (key, row) = pair.convert(row)?;
+            self.compared_rows += 1;
+            self.queued_bytes += row.encoded_bytes();
+            self.push(pair, key, Wanted::Saved(row))?;
+        }
+        self.drain(pair)
+    }
+
+    fn delete_newer_rows(&mut self, pair: &TablePair) -> Result<(), Error> {
+        let snapshot = self.read_view(pair)?.snapshot;
+        let mut key_columns = Vec::from_iter(pair.table.def.key_indexes());
+        key_columns.sort_unstable();
+        let reader = pair.current(&snapshot).of_columns(key_columns.into());
+        let mut current = reader.rows(SeqRange::ALL, Direction::Forward)?;
+        while let Some((_, row)) = block_on(current.next())? {
+            self.check_running()?;
+            let key = pair.key_of(&row)?;
+            if pair.backup.seq_of(&key)?.is_none() {
+                self.push(pair, key, Wanted::Absent)?;
+            }
+        }
+        self.drain(pair)
+    }
+
+    fn push(&mut self, pair: &TablePair, key: RowKey, wanted: Wanted) -> Result<(), Error> {
+        self.queue.push_back((key, wanted));
+        if self.queue.len() >= COMMAND_ROWS || self.queued_bytes >= COMMAND_BYTES {
+            self.drain(pair)?;
+        }
+        Ok(())
+    }
+
+    fn drain(&mut self, pair: &TablePair) -> Result<(), Error> {
+        while !self.queue.is_empty() {
+            let plan = self.commit_next(pair)?;
+            self.queue.drain(..plan.settled);
+            for displaced in plan.displaced {
+                self.queue.push_front(displaced);
+            }
+            self.counts.inserted += plan.counts.inserted;
+            self.counts.updated += plan.counts.updated;
+            self.counts.deleted += plan.counts.deleted;
+            (self.report)(&self.counts, self.compared_rows);
+        }
+        self.queued_bytes = 0;
+        Ok(())
+    }
+
+    /// Commits the changes for the first keys of the queue. Each retry takes fewer keys, which shortens the time in
+    /// which the user can change one of them.
+    fn commit_next(&self, pair: &TablePair) -> Result<CommandPlan, Error> {
+        let (mut keys_max, mut failure) = (COMMAND_ROWS, Error::Conflict);
+        for _ in 0..ATTEMPTS_MAX {
+            let view = self.read_view(pair)?;
+            let mut plan = self.plan(pair, &view, keys_max)?;
+            if plan.mutations.is_empty() {
+                return Ok(plan);
+            }
+            let command = command(pair, &view, &mut plan);
+            let rejection = match Handle::current().block_on(self.engine.write(command))? {
+                ApplyResult::Written(_) => return Ok(plan),
+                ApplyResult::Rejected(rejection) => rejection,
+                other => return Err(unexpected(other)),
+            };
+            failure = match rejection {
+                Rejection::Stale | Rejection::DuplicateKey { .. } => Error::Conflict,
+                Rejection::DuplicateValues { index, .. } => pair.duplicate_values(&index),
+                Rejection::ValuesTooLong { index, .. } => return Err(pair.values_too_long(&index)),
+                Rejection::SchemaChanged { .. } | Rejection::NoSuchTable { .. } => {
+                    return Err(table_changed(pair));
+                }
+                Rejection::Topic(topic) => return Err(kalam_engine::Error::from(topic).into()),
+                other => return Err(unexpected(ApplyResult::Rejected(other))),
+            };
+            keys_max = keys_max.div_ceil(2);
+        }
+        Err(failure)
+    }
+
+    fn plan(
+        &self,
+        pair: &TablePair,
+        view: &ReadView,
+        keys_max: usize,
+    ) -> Result<CommandPlan, Error> {
+        let context = EvalContext {
+            now: Timestamp::now(),
+            user: &pair.user,
+            params: &[],
+            rounded: None,
+            ids: &self.ids,
+            budget: ScanBudget::new(ScanBudget::LARGE),
+        };
+        // An index can be created or dropped without a new schema version.
+        let table = view.catalog.table_by_number(pair.table.def.number);
+        let indexes = &table.ok_or_else(|| table_changed(pair))?.indexes;
+        let wanted = Vec::from_iter(self.queue.iter().take(keys_max));
+        CommandPlanner::new(pair, &view.snapshot, indexes, &context).plan(&wanted)
+    }
+
+    /// Returns the current state, after checking that the restore may continue.
+    fn read_view(&self, pair: &TablePair) -> Result<ReadView, Error> {
+        self.check_running()?;
+        // The rows of a dropped user may be purged at any time, and must not come back afterwards.
+        if self.engine.users().active(&pair.user)?.is_none() {
+            let user = pair.user.clone();
+            return Err(UserDataError::UserDropped { user }.into());
+        }
+        let (view, def) = (ReadView::now(self.engine), &pair.table.def);
+        let table = view.catalog.table_by_number(def.number);
+        if table.is_none_or(|table| table.def.schema_version != def.schema_version) {
+            return Err(table_changed(pair));
+        }
+        Ok(view)
+    }
+
+    fn check_running(&self) -> Result<(), Error> {
+        if self.job.is_finished() {
+            return Err(UserDataError::Cancelled.into());
+        }
+        Ok(())
+    }
+}
+
+/// Moves the mutations of a plan into a command. Topics attribute them to the user who owns the rows.
+fn command(pair: &TablePair, view: &ReadView, plan: &mut CommandPlan) -> WriteCommand {
+    let def = &pair.table.def;
+    let author = view
+        .catalog
+        .topics()
+        .has_source(def.number)
+        .then(|| Author {
+            from: 0,
+            user: Some(pair.user.clone()),
+        });
+    WriteCommand {
+        time: Timestamp::now(),
+        writes: vec![TableWrite {
+            table: def.number,
+            schema_version: def.schema_version,
+            scope: Scope::User(pair.user.clone()),
+            omits_old_rows: false,
+            mutations: std::mem::take(&mut plan.mutations),
+            authors: Vec::from_iter(author),
+        }],
+        request: None,
+    }
+}
+
+fn table_changed(pair: &TablePair) -> Error {
+    let table = pair.table.def.id.clone();
+    UserDataError::TableChanged { table }.into()
+}
+
+fn unexpected(result: ApplyResult) -> Error {
+    kalam_engine::Error::UnexpectedResult(Box::new(result)).into()
+}
