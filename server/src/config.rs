@@ -172,6 +172,9 @@ settings! {
     data: DataConfig {
         /// The data directory. It is created if it is missing. Only one server can use it at a time.
         dir: std::path::PathBuf = std::path::PathBuf::from("./data"),
+        /// The directory for the temporary files of large sorts and aggregates. A relative path starts at the data
+        /// directory. Each server needs its own, because it deletes the `*.spill` files there at startup.
+        spill_dir: std::path::PathBuf = std::path::PathBuf::from("spill"),
     }
     /// The identity of this server.
     node: NodeConfig {
@@ -326,8 +329,11 @@ settings! {
         result_rows_max: u64 = kalam_query::Limits::default().result_rows_max,
         /// Maximum total size of a request's results.
         result_bytes_max: u64 = kalam_query::Limits::default().result_bytes_max,
-        /// Total memory for all concurrently running queries.
+        /// Total memory for all concurrently running queries. When it is full, it is shared equally between users.
         query_memory_bytes: u64 = kalam_query::Limits::default().query_memory_bytes,
+        /// Total size of the temporary files of sorts and aggregates that do not fit in memory. One user can use at
+        /// most half of it. With 0, such queries fail.
+        spill_bytes_max: u64 = kalam_query::Limits::default().spill_bytes_max,
         /// Total memory for responses that clients have not read yet.
         unsent_answers_bytes: u64 = kalam_query::Limits::default().unsent_answers_bytes,
         /// Size of the cache of parsed statements.

@@ -22,6 +22,12 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    #[error("cannot use the spill directory {}: {source}", path.display())]
+    SpillDirectory {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
     /// The store could not be opened. The message names the directory, which may be in use, unreadable or from a newer
     /// version.
     #[error("{source}{}", cause(source))]

@@ -162,6 +162,7 @@ fn documented_routes(
     };
     let metrics = metrics::MetricsState {
         engine_metrics: Arc::default(),
+        executor: dependencies.executor.clone(),
         engine: Arc::clone(&dependencies.engine),
         auth: Arc::clone(&dependencies.auth),
         metrics: Arc::clone(&dependencies.metrics),

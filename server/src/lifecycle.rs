@@ -136,6 +136,7 @@ impl Node {
         (address, exposure): (SocketAddr, Exposure),
         started_at: Timestamp,
     ) -> Result<Self, Error> {
+        clear_spill_dir(config)?;
         let first_password = first_start(&engine, config).await?;
         if engine.cluster().is_none() {
             engine.expire_presence_rows().await.map_err(Error::Engine)?;
@@ -322,12 +323,25 @@ fn export_options(config: &Config) -> ExportOptions {
     }
 }
 
+fn spill_dir(config: &Config) -> PathBuf {
+    config.data.dir.join(&config.data.spill_dir)
+}
+
+/// Deletes the spill files of an earlier process. The database must be open, which proves that the process has exited.
+fn clear_spill_dir(config: &Config) -> Result<(), Error> {
+    let path = spill_dir(config);
+    kalam_query::clear_spill_directory(&path)
+        .map_err(|source| Error::SpillDirectory { path, source })
+}
+
 fn limits(config: &Config) -> Limits {
     Limits {
         statement_timeout_ms: config.limits.statement_timeout_ms,
         result_rows_max: config.limits.result_rows_max,
         result_bytes_max: config.limits.result_bytes_max,
         query_memory_bytes: config.limits.query_memory_bytes,
+        spill_dir: Some(spill_dir(config)),
+        spill_bytes_max: config.limits.spill_bytes_max,
         unsent_answers_bytes: config.limits.unsent_answers_bytes,
         command_bytes_max: config.limits.command_bytes_max,
         sql_bytes_max: config.limits.sql_bytes_max,

@@ -4,6 +4,7 @@
 //! The recorder belongs to a node rather than the process, so several nodes in one process have separate metrics.
 
 mod engine_state;
+mod queries;
 mod raft;
 mod sampler;
 pub(crate) mod system_info;

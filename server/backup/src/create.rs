@@ -22,7 +22,7 @@ use crate::prune::Marker;
 use crate::repository::{FILES, MANIFEST_SUFFIX, MANIFESTS, PART_BYTES, Repository};
 use crate::transfer::{Transfer, in_parallel};
 
-/// The number of parts above which a growing file is copied anew. Each backup adds a part to such a file.
+/// The number of parts above which a growing file is copied in full. Each backup adds a part to such a file.
 const REUSED_PARTS_MAX: usize = 64;
 
 /// Returns the id for a new backup. It sorts after the existing ids, even if the clock has been set back.

@@ -12,7 +12,7 @@ use crate::data_directory::NODE_RECORD;
 use crate::error::Error;
 use crate::{manifest, private_files};
 
-/// What a node remembers about its backups.
+/// A node's record of its backups.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct NodeRecord {
     /// A random id, which identifies the node in manifests and markers.

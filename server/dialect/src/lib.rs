@@ -29,7 +29,7 @@ pub use error::Error;
 pub use limits::batch_bytes::LimitBatchBytes;
 pub use limits::reduce_batch_rows::reduced_batch_rows;
 pub use limits::yield_after_batch::YieldAfterBatch;
-pub use limits::{BATCH_ROWS, cancellation, memory};
+pub use limits::{BATCH_ROWS, cancellation, memory, spilling};
 pub use optimizer_rules::{optimizer_rules, physical_optimizer_rules};
 pub use semantics::cast_types::CastTypePlanner;
 pub use semantics::checked_arithmetic::CheckedArithmetic;

@@ -10,6 +10,7 @@ pub(crate) mod function_result_size;
 pub mod memory;
 pub(crate) mod reduce_batch_rows;
 mod regex_search_time;
+pub mod spilling;
 mod window_aggregate_size;
 pub(crate) mod yield_after_batch;
 

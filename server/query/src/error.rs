@@ -218,6 +218,12 @@ pub enum Error {
     RowTooLarge { bytes_max: usize },
     #[error("the query needs more than {bytes_max} bytes of memory")]
     QueryMemory { bytes_max: u64 },
+    #[error("the query was cancelled to free memory for other queries")]
+    Evicted,
+    #[error("the query needs more temporary disk space than its user's share of {bytes_max} bytes")]
+    SpillSpace { bytes_max: u64 },
+    #[error("cannot use a temporary file in the spill directory: {source}")]
+    SpillFile { source: std::io::Error },
     #[error("more than {bytes_max} bytes of responses are waiting to be read by clients")]
     UnsentResponses { bytes_max: u64 },
     #[error("the statement writes more than {bytes_max} bytes")]
@@ -348,10 +354,18 @@ impl Error {
             | Self::ResultTooLarge { .. }
             | Self::RowTooLarge { .. }
             | Self::QueryMemory { .. }
+            | Self::Evicted
+            | Self::SpillSpace { .. }
             | Self::UnsentResponses { .. } => ErrorCode::ResultTooLarge,
             Self::SqlTooLarge { .. } | Self::StatementTooLarge { .. } => {
                 ErrorCode::StatementTooLarge
             }
+            Self::SpillFile { source } => match source.kind() {
+                std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
+                    ErrorCode::DiskFull
+                }
+                _ => ErrorCode::InternalError,
+            },
             Self::Internal { .. } | Self::Library { .. } => ErrorCode::InternalError,
         }
     }
@@ -395,6 +409,12 @@ impl Error {
             )),
             Self::SingleNode => Some("to form a cluster, restart the server with the `cluster` settings".to_owned()),
             Self::Conflict => Some("try again".to_owned()),
+            Self::Evicted => {
+                Some("try again, run fewer queries concurrently, and read results promptly".to_owned())
+            }
+            Self::SpillSpace { .. } => Some(
+                "sort or group fewer rows or columns, or raise `limits.spill_bytes_max`".to_owned(),
+            ),
             Self::UnsentResponses { .. } => {
                 Some("read the pending responses, then try again".to_owned())
             }

@@ -35,6 +35,7 @@ use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
 use crate::read;
 use crate::request::idempotency::RequestKey;
 use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, StatementEnv};
+use crate::resources::ResourceUsage;
 use crate::statements::{
     api_keys, backups, cluster, cold_tier, ddl, dml, forwarding, kill_query, live_queries,
     read_barrier, routing, saved_queries, topics, transaction, user_data, users,
@@ -151,6 +152,11 @@ impl Executor {
     #[must_use]
     pub fn backups(&self) -> &Arc<Backups> {
         &self.state.backups
+    }
+
+    #[must_use]
+    pub fn resource_usage(&self) -> ResourceUsage {
+        self.state.planner.resource_usage()
     }
 
     /// Describes the nodes of the cluster, as `system.cluster` does. Only administrators may see the result.

@@ -21,6 +21,7 @@
 //! | `exports` | Writes, expires and serves the files of EXPORT USER DATA. |
 //! | `cluster` | Asks the other nodes of a cluster for their state. |
 //! | `context` | Holds shared state: the read view, running queries and facts about the server. |
+//! | `resources` | Divides the memory, threads and temporary disk space of queries between users. |
 //! | `output` | Encodes results as JSON or Arrow. |
 //! | `limits` | Defines the limits on time, memory and result size. |
 //! | `error` | Defines the error type and translates DataFusion's errors. |
@@ -40,6 +41,7 @@ mod planner;
 mod prepared;
 mod read;
 mod request;
+mod resources;
 mod statements;
 mod system;
 mod user_restore;
@@ -58,4 +60,6 @@ pub use output::result::{EncodedColumns, EncodedRows};
 pub use output::unsent_responses::ResponseReservation;
 pub use request::rounded_parameters::{rounded_params, write_out_rounded};
 pub use request::statement_env::{Freshness, RequestMeta, WsOrigin};
+pub use resources::ResourceUsage;
+pub use resources::spill_directory::clear_spill_directory;
 pub use statements::read_barrier::DIAGNOSTIC_WAIT_MAX;

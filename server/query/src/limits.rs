@@ -1,5 +1,6 @@
 //! The limits on a statement's time, memory and result size.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use kalam_link_core::Field;
@@ -21,6 +22,10 @@ pub struct Limits {
     pub result_bytes_max: u64,
     /// The memory limit that all running queries share.
     pub query_memory_bytes: u64,
+    /// The directory for the temporary files of sorts and aggregates. Without one, a query must fit in memory.
+    pub spill_dir: Option<PathBuf>,
+    /// The size limit of those files.
+    pub spill_bytes_max: u64,
     /// The maximum size of the rows that one statement or transaction writes.
     pub command_bytes_max: usize,
     /// The maximum size of the SQL text of one request.
@@ -42,6 +47,8 @@ impl Default for Limits {
             result_rows_max: 1_000_000,
             result_bytes_max: 64 << 20,
             query_memory_bytes: 256 << 20,
+            spill_dir: None,
+            spill_bytes_max: 8 << 30,
             unsent_answers_bytes: 512 << 20,
             command_bytes_max: 16 << 20,
             sql_bytes_max: 4 << 20,

@@ -3,8 +3,13 @@
 //! A query is planned on a separate thread with a large stack. It then runs as a task, which is cancelled when its
 //! stream is dropped. Each query is validated twice: its syntax tree against the parser's allow-list, and its plan by
 //! [`SQLOptions`].
+//!
+//! A query first runs in memory. If memory runs out before the first batch, and the plan has a sort or an aggregate,
+//! the query restarts on the same snapshot with spilling turned on. Spilling needs a slower plan, so only the queries
+//! that need it pay for it.
 
 mod datafusion_session;
+mod execution;
 mod filter_pushdown;
 mod name_scope;
 mod parallelize_scans;
@@ -15,32 +20,25 @@ mod table_provider;
 mod table_scan;
 mod tie_breaking;
 
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use arrow::array::RecordBatch;
 use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::{Column, DFSchemaRef, Result as PlanResult};
 use datafusion::execution::context::{SQLOptions, SessionState, TaskContext};
 use datafusion::execution::memory_pool::MemoryReservation;
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder};
-use datafusion::physical_plan::{ExecutionPlan, execute_stream};
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::sqlparser::ast;
-use futures::{Stream, StreamExt as _};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kalam_dialect::{
-    BATCH_ROWS, ResultConsumer, cancellation, memory, parameter_count, reduced_batch_rows,
+    ResultConsumer, cancellation, memory, parameter_count, reduced_batch_rows, spilling,
 };
 use kalam_engine::Engine;
 use kalam_link_core::{Field, Value};
 use kalam_model::{Caller, Namespace, Row, Timestamp};
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
-use tokio::time::Sleep;
-use tokio_util::sync::DropGuard;
+use tokio_util::sync::{CancellationToken, PollSemaphore};
 
 use crate::cluster::node_ids::own_id;
 use crate::context::read_view::ReadView;
@@ -48,23 +46,16 @@ use crate::context::running_queries::{Registration, RunningQueries};
 use crate::context::server_facts::ServerFacts;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
-use crate::error::from_datafusion::{execution_error, optimizer_error};
+use crate::error::from_datafusion::optimizer_error;
 use crate::limits::Limits;
 use crate::output::{arrow_conversion, json_encoding};
+use crate::resources::thread_shares::UserThreads;
+use crate::resources::{QueryResources, ResourceUsage, SharedResources, Spilling};
 use crate::system;
-use datafusion_session::QueryEngine;
+use datafusion_session::{QueryEngine, query_runtime};
+use execution::{AbortOnDrop, BatchStream, Executable};
 use name_scope::NameScope;
 use plan_cache::PlanCache;
-
-/// The number of batches that are buffered for a slow reader.
-const BATCHES_QUEUED: usize = 2;
-
-/// The maximum lifetime of a query, including the time that its reader takes. Until the query finishes, it holds memory
-/// from the shared pool, and a snapshot that prevents the database from discarding old rows.
-const STREAM_TIME_MAX: Duration = Duration::from_hours(1);
-
-/// The batches of a running query. Dropping the stream cancels the query.
-pub(crate) type BatchStream = Pin<Box<dyn Stream<Item = Result<RecordBatch, Error>> + Send>>;
 
 /// The columns and the batch stream of a running query.
 pub(crate) struct QueryStream {
@@ -114,6 +105,7 @@ struct PlannerState {
     facts: ServerFacts,
     plans: PlanCache,
     queries: Arc<RunningQueries>,
+    resources: SharedResources,
     started: Mutex<Option<Arc<QueryEngine>>>,
 }
 
@@ -123,6 +115,7 @@ impl Planner {
             shared: Arc::new(PlannerState {
                 plans: PlanCache::new(limits.plan_cache_bytes),
                 queries: Arc::new(RunningQueries::new()),
+                resources: SharedResources::new(&limits, engine.store()),
                 engine,
                 limits,
                 facts,
@@ -195,7 +188,7 @@ impl Planner {
                 PlanTarget::Rows(ResultConsumer::Statement),
             )
             .await?;
-        let memory = self.reservation()?;
+        let memory = self.reservation(caller);
         let mut rows = Vec::new();
         while let Some(batch) = stream.next().await {
             for part in json_encoding::split_batch(batch?)? {
@@ -215,9 +208,16 @@ impl Planner {
         })
     }
 
-    /// Returns an empty reservation in the shared query memory pool, to account for a query's output.
-    pub fn reservation(&self) -> Result<MemoryReservation, Error> {
-        Ok(self.shared.query_engine()?.reservation())
+    /// Returns an empty reservation in the caller's share of the query memory, to account for a query's output.
+    pub fn reservation(&self, caller: &Caller) -> MemoryReservation {
+        let memory = &self.shared.resources.memory;
+        memory
+            .for_query(&caller.user, CancellationToken::new(), Spilling::Off)
+            .reservation()
+    }
+
+    pub fn resource_usage(&self) -> ResourceUsage {
+        self.shared.resources.usage()
     }
 
     pub fn facts(&self) -> &ServerFacts {
@@ -239,15 +239,9 @@ impl Planner {
         query: &ast::Query,
         context: &StatementContext,
     ) -> Result<Vec<Field>, Error> {
-        Ok(self
-            .plan(
-                caller,
-                query,
-                context,
-                PlanTarget::Rows(ResultConsumer::Client),
-            )
-            .await?
-            .fields)
+        let target = PlanTarget::Rows(ResultConsumer::Client);
+        let task = self.task(caller, query, context, target)?;
+        Ok(task.plan(Spilling::Off).await?.fields)
     }
 
     /// Plans a query without running it, and returns its result columns qualified by their source tables.
@@ -257,15 +251,9 @@ impl Planner {
         query: &ast::Query,
         context: &StatementContext,
     ) -> Result<Vec<Column>, Error> {
-        let planned = self
-            .plan(
-                caller,
-                query,
-                context,
-                PlanTarget::Rows(ResultConsumer::Client),
-            )
-            .await?;
-        Ok(planned.logical.columns())
+        let target = PlanTarget::Rows(ResultConsumer::Client);
+        let task = self.task(caller, query, context, target)?;
+        Ok(task.plan(Spilling::Off).await?.logical.columns())
     }
 
     async fn run(
@@ -275,81 +263,47 @@ impl Planner {
         context: &StatementContext,
         target: PlanTarget,
     ) -> Result<QueryStream, Error> {
-        let PlannedQuery {
-            fields,
-            logical: _,
-            schema,
-            plan,
-            task,
-            state,
-            constants,
-            handle,
-            registration,
-        } = self.plan(caller, query, context, target).await?;
-        let limit_ms = self.shared.limits.statement_timeout_ms;
-        let (sender, receiver) = mpsc::channel(BATCHES_QUEUED);
-        let time_max = STREAM_TIME_MAX.max(Duration::from_millis(limit_ms));
-        let token = registration.token.clone();
-        let cancel = token.clone().drop_guard();
-        let running = handle.spawn(async move {
-            // Some operators spawn their own tasks, which must not outlive this task.
-            let _cancel = token.clone().drop_guard();
-            let running =
-                with_time_limit(time_max, run_to_end(plan, task, state, sender, limit_ms));
-            let end = token.run_until_cancelled(running).await;
-            drop(constants);
-            end.unwrap_or(Err(Error::Killed))
-        });
-        let deadline = tokio::time::sleep_until(context.deadline.into());
-        let stream = BatchReceiver {
-            batches: receiver,
-            running: AbortOnDrop(running),
-            cancel: Some(cancel),
-            deadline: Box::pin(deadline),
-            delivered_at: None,
-            limit_ms,
-            is_finished: false,
+        let task = self.task(caller, query, context, target)?;
+        // Each run cancels only its own token. After a timeout or a disconnect, this guard makes `system.queries` show
+        // the query as `cancelling`.
+        let cancel = task.registration.token.clone().drop_guard();
+        let planned = task.plan(Spilling::Off).await?;
+        let stream = if planned.can_spill && self.shared.resources.has_spill_directory() {
+            planned.executable.resources.memory.allow_restart();
+            let in_memory = task.start(planned.executable);
+            task.restart_if_out_of_memory(in_memory)
+        } else {
+            task.start(planned.executable)
         };
         Ok(QueryStream {
-            fields,
-            schema,
-            stream: Box::pin(stream),
+            fields: planned.fields,
+            schema: planned.schema,
+            stream: Box::pin(stream.inspect(move |_| {
+                let _held_by_the_stream = &cancel;
+            })),
         })
     }
 
-    async fn plan(
+    /// Lists a query in `system.queries`, and copies its inputs.
+    fn task(
         &self,
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
         target: PlanTarget,
-    ) -> Result<PlannedQuery, Error> {
+    ) -> Result<Arc<PlanningTask>, Error> {
         let engine = self.shared.query_engine()?;
-        let handle = engine.handle();
         let node = own_id(&self.shared.engine);
-        let registration = Arc::new(self.shared.queries.register(node, caller, context));
-        let token = registration.token.clone();
-        let task_input = PlanningTask {
-            registration,
+        Ok(Arc::new(PlanningTask {
+            registration: Arc::new(self.shared.queries.register(node, caller, context)),
             shared: Arc::clone(&self.shared),
             engine,
-            handle: handle.clone(),
+            threads: self.shared.resources.threads.of(&caller.user),
             caller: caller.clone(),
             query: query.clone(),
             context: context.clone(),
             target,
-        };
-        let mut planning = AbortOnDrop(handle.spawn_blocking(move || task_input.plan()));
-        let cancel = token.clone().drop_guard();
-        let planning = token.run_until_cancelled(&mut planning.0);
-        let planned = match tokio::time::timeout_at(context.deadline.into(), planning).await {
-            Ok(Some(Ok(planned))) => planned,
-            Ok(Some(Err(_))) => Err(Error::internal("the planning task panicked")),
-            Ok(None) => Err(Error::Killed),
-            Err(_) => Err(self.shared.timeout()),
-        }?;
-        cancel.disarm();
-        Ok(planned)
+        }))
     }
 }
 
@@ -359,7 +313,8 @@ impl PlannerState {
         if let Some(engine) = &*started {
             return Ok(Arc::clone(engine));
         }
-        let engine = Arc::new(QueryEngine::start(&self.limits, Arc::clone(&self.queries))?);
+        let pool = self.resources.memory.unattributed().pool();
+        let engine = Arc::new(QueryEngine::start(pool, Arc::clone(&self.queries))?);
         *started = Some(Arc::clone(&engine));
         Ok(engine)
     }
@@ -408,18 +363,14 @@ impl PlannerState {
     }
 }
 
-/// A physical plan with everything that is needed to run it.
+/// A planned query, with its result columns.
 struct PlannedQuery {
     fields: Vec<Field>,
     logical: DFSchemaRef,
     schema: SchemaRef,
-    plan: Arc<dyn ExecutionPlan>,
-    task: Arc<TaskContext>,
-    state: SessionState,
-    /// The memory reserved for the plan's constants.
-    constants: Option<MemoryReservation>,
-    handle: Handle,
-    registration: Arc<Registration>,
+    /// Whether the plan has an operator that could spill.
+    can_spill: bool,
+    executable: Executable,
 }
 
 /// The inputs for planning one query, owned so that they can move to a planning thread.
@@ -427,7 +378,7 @@ struct PlanningTask {
     shared: Arc<PlannerState>,
     /// The DataFusion runtime, held so that its threads outlive the task.
     engine: Arc<QueryEngine>,
-    handle: Handle,
+    threads: UserThreads,
     caller: Caller,
     query: ast::Query,
     context: StatementContext,
@@ -436,27 +387,72 @@ struct PlanningTask {
 }
 
 impl PlanningTask {
-    fn plan(self) -> Result<PlannedQuery, Error> {
-        let shared = Arc::clone(&self.shared);
-        let memory = self.engine.reservation();
-        let token = self.registration.token.clone();
-        let plan = || cancellation::scope(&token, || self.plan_uncounted());
-        let (planned, constants) = memory::with_constants(memory, plan);
-        let constants = constants.map_err(|_| shared.out_of_memory())?;
-        Ok(PlannedQuery {
-            constants: Some(constants),
-            ..planned?
-        })
+    /// Plans the query on one of the user's planning threads.
+    async fn plan(self: &Arc<Self>, spilling: Spilling) -> Result<PlannedQuery, Error> {
+        let (user, killed) = (&self.caller.user, &self.registration.token);
+        let resources = self.shared.resources.for_query(user, killed, spilling);
+        let (task, own_resources) = (Arc::clone(self), resources.clone());
+        let planning = async move {
+            let permit = Arc::clone(&task.threads.planning).acquire_owned().await;
+            let handle = task.engine.handle();
+            let mut planning = AbortOnDrop(handle.spawn_blocking(move || {
+                let _permit = permit;
+                task.plan_counted(&own_resources)
+            }));
+            (&mut planning.0).await
+        };
+        let cancel = resources.token.clone().drop_guard();
+        let planning = resources.token.run_until_cancelled(planning);
+        let planned = match tokio::time::timeout_at(self.context.deadline.into(), planning).await {
+            Ok(Some(Ok(planned))) => planned,
+            Ok(Some(Err(_))) => Err(Error::internal("the planning task panicked")),
+            Ok(None) => Err(Error::Killed),
+            Err(_) => Err(self.shared.timeout()),
+        };
+        let planned = planned.map_err(|error| resources.cause_of(error))?;
+        cancel.disarm();
+        Ok(planned)
     }
 
-    fn plan_uncounted(self) -> Result<PlannedQuery, Error> {
+    fn start(&self, executable: Executable) -> BatchStream {
+        let limit_ms = self.shared.limits.statement_timeout_ms;
+        executable.start(&self.engine.handle(), self.context.deadline, limit_ms)
+    }
+
+    /// Returns the batches of `in_memory`. If it runs out of memory before its first batch, returns those of a second
+    /// run that spills.
+    fn restart_if_out_of_memory(self: Arc<Self>, mut in_memory: BatchStream) -> BatchStream {
+        let started = async move {
+            let first = in_memory.next().await;
+            if !matches!(first, Some(Err(Error::QueryMemory { .. } | Error::Evicted))) {
+                return Ok::<BatchStream, Error>(Box::pin(stream::iter(first).chain(in_memory)));
+            }
+            drop(in_memory);
+            let planned = self.plan(Spilling::On).await?;
+            Ok(self.start(planned.executable))
+        };
+        Box::pin(stream::once(started).try_flatten())
+    }
+
+    fn plan_counted(&self, resources: &QueryResources) -> Result<PlannedQuery, Error> {
+        let plan = || cancellation::scope(&resources.token, || self.plan_uncounted(resources));
+        let (planned, constants) = memory::with_constants(resources.memory.reservation(), plan);
+        let constants = constants.map_err(|_| self.shared.out_of_memory())?;
+        let mut planned = planned?;
+        planned.executable.constants = Some(constants);
+        Ok(planned)
+    }
+
+    fn plan_uncounted(&self, resources: &QueryResources) -> Result<PlannedQuery, Error> {
         let mut state = self.engine.session(
             self.shared.engine.policy_cache(),
             &self.caller,
             &self.context,
         );
+        let runtime = query_runtime(&mut state, resources)?;
         let handle = cancellation::CancellationHandle {
-            token: self.registration.token.clone(),
+            token: resources.token.clone(),
+            threads: PollSemaphore::new(Arc::clone(&self.threads.executing)),
             guard: Arc::clone(&self.registration) as _,
         };
         state.config_mut().set_extension(Arc::new(handle));
@@ -482,16 +478,19 @@ impl PlanningTask {
             .map_err(|error| optimizer_error(error, &state))?;
         drop(names);
         let schema = result_schema(&plan, &physical);
+        let can_spill = spilling::can_spill(&physical).map_err(Error::library)?;
         Ok(PlannedQuery {
             fields: json_encoding::fields_of(&schema),
             logical: Arc::clone(plan.schema()),
             schema,
-            plan: physical,
-            task,
-            state,
-            constants: None,
-            handle: self.handle,
-            registration: self.registration,
+            can_spill,
+            executable: Executable {
+                plan: physical,
+                task: Arc::new(task.with_runtime(runtime)),
+                state,
+                constants: None,
+                resources: resources.clone(),
+            },
         })
     }
 
@@ -499,21 +498,22 @@ impl PlanningTask {
         &self,
         plan: &LogicalPlan,
         state: &SessionState,
-    ) -> PlanResult<(Arc<dyn ExecutionPlan>, Arc<TaskContext>)> {
+    ) -> PlanResult<(Arc<dyn ExecutionPlan>, TaskContext)> {
         let plan = state.optimize(plan)?;
         let planned = |state: &SessionState| {
             let planner = state.query_planner();
-            self.handle
+            self.engine
+                .handle()
                 .block_on(planner.create_physical_plan(&plan, state))
         };
         let physical = planned(state)?;
-        let Some(rows) = reduced_batch_rows(&physical, BATCH_ROWS)? else {
-            return Ok((physical, state.task_ctx()));
+        let Some(rows) = reduced_batch_rows(&physical, state.config().batch_size())? else {
+            return Ok((physical, TaskContext::from(state)));
         };
         drop(physical);
         let mut state = state.clone();
         *state.config_mut() = state.config().clone().with_batch_size(rows);
-        Ok((planned(&state)?, state.task_ctx()))
+        Ok((planned(&state)?, TaskContext::from(&state)))
     }
 
     fn logical(&self, names: &NameScope<'_>) -> Result<LogicalPlan, Error> {
@@ -572,115 +572,3 @@ fn result_schema(logical: &LogicalPlan, physical: &Arc<dyn ExecutionPlan>) -> Sc
     });
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
-
-/// Fails a query after `time_max`, including any time spent waiting for its reader.
-async fn with_time_limit(
-    time_max: Duration,
-    running: impl Future<Output = Result<(), Error>>,
-) -> Result<(), Error> {
-    let limit_ms = u64::try_from(time_max.as_millis()).unwrap_or(u64::MAX);
-    let outcome = tokio::time::timeout(time_max, running).await;
-    outcome.unwrap_or(Err(Error::Timeout { limit_ms }))
-}
-
-/// Runs a plan and sends its batches to `sender`. Stops at the end, at the first error, or when the reader has accepted
-/// no batch for the length of the statement timeout.
-async fn run_to_end(
-    plan: Arc<dyn ExecutionPlan>,
-    task: Arc<TaskContext>,
-    state: SessionState,
-    sender: mpsc::Sender<Result<RecordBatch, Error>>,
-    limit_ms: u64,
-) -> Result<(), Error> {
-    let send_timeout = Duration::from_millis(limit_ms);
-    let mut stream = match execute_stream(plan, task) {
-        Ok(stream) => stream,
-        Err(error) => {
-            // Sending fails only if the reader is gone, in which case the error can be dropped.
-            let _ = sender.send(Err(execution_error(error, &state))).await;
-            return Ok(());
-        }
-    };
-    while let Some(batch) = stream.next().await {
-        let batch = batch.map_err(|error| execution_error(error, &state));
-        let failed = batch.is_err();
-        match tokio::time::timeout(send_timeout, sender.send(batch)).await {
-            Ok(Ok(())) if !failed => {}
-            Ok(_) => return Ok(()),
-            Err(_) => return Err(Error::NotRead { limit_ms }),
-        }
-    }
-    Ok(())
-}
-
-/// A task handle that aborts the task when it is dropped.
-struct AbortOnDrop<T>(JoinHandle<T>);
-
-impl<T> Drop for AbortOnDrop<T> {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
-/// The receiving side of a running query, which enforces the statement timeout.
-struct BatchReceiver {
-    batches: mpsc::Receiver<Result<RecordBatch, Error>>,
-    running: AbortOnDrop<Result<(), Error>>,
-    /// A guard that cancels the operators when it is dropped.
-    cancel: Option<DropGuard>,
-    deadline: Pin<Box<Sleep>>,
-    /// The time when the reader received the last batch, until it polls for the next one. That interval does not count
-    /// towards the timeout.
-    delivered_at: Option<Instant>,
-    limit_ms: u64,
-    is_finished: bool,
-}
-
-impl BatchReceiver {
-    /// Polls for the outcome of the task after its last batch: it completed, timed out or panicked.
-    fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<RecordBatch, Error>>> {
-        match Pin::new(&mut self.running.0).poll(context) {
-            Poll::Ready(Ok(end)) => Poll::Ready(end.err().map(Err)),
-            Poll::Ready(Err(_)) => {
-                Poll::Ready(Some(Err(Error::internal("the query task panicked"))))
-            }
-            Poll::Pending => Poll::Pending,
-        }
-    }
-}
-
-impl Stream for BatchReceiver {
-    type Item = Result<RecordBatch, Error>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.is_finished {
-            return Poll::Ready(None);
-        }
-        if let Some(delivered_at) = self.delivered_at.take() {
-            let deadline = self.deadline.deadline() + delivered_at.elapsed();
-            self.deadline.as_mut().reset(deadline);
-        }
-        // Check the deadline first, so that a query that always has a batch ready still times out.
-        let next = if self.deadline.as_mut().poll(context).is_ready() {
-            let limit_ms = self.limit_ms;
-            Poll::Ready(Some(Err(Error::Timeout { limit_ms })))
-        } else {
-            match self.batches.poll_recv(context) {
-                Poll::Ready(None) => self.poll_end(context),
-                other => other,
-            }
-        };
-        if let Poll::Ready(None | Some(Err(_))) = &next {
-            self.is_finished = true;
-            drop(self.cancel.take());
-            self.running.0.abort();
-        }
-        if next.is_ready() {
-            self.delivered_at = Some(Instant::now());
-        }
-        next
-    }
-}
-
-#[cfg(test)]
-mod tests;

@@ -171,7 +171,7 @@ pub(crate) async fn collect(
     let QueryStream {
         fields, mut stream, ..
     } = query_stream;
-    let memory = env.state.planner.reservation()?;
+    let memory = env.state.planner.reservation(env.caller);
     let mut encoded = Vec::new();
     let mut row_count = 0_u64;
     while let Some(batch) = stream.next().await {

@@ -11,6 +11,7 @@ use axum::http::header::{CONTENT_TYPE, FORWARDED};
 use axum::response::{IntoResponse as _, Response};
 use kalam_engine::Engine;
 use kalam_link_core::ErrorCode;
+use kalam_query::Executor;
 use subtle::ConstantTimeEq as _;
 
 use super::Exposure;
@@ -26,6 +27,7 @@ use crate::tls::Tls;
 #[derive(Clone)]
 pub(crate) struct MetricsState {
     pub engine: Arc<Engine>,
+    pub executor: Executor,
     pub auth: Arc<Auth>,
     pub metrics: Arc<Metrics>,
     pub engine_metrics: Arc<EngineMetrics>,
@@ -48,6 +50,7 @@ pub(crate) async fn show(
     if let Err(failure) = check(&state, &headers, peer.ip()).await {
         return failure.into_sql_response(0.0);
     }
+    state.metrics.measure_queries(&state.executor);
     let mut text = state.metrics.render(&state.engine);
     if let Some(tls) = &state.tls {
         tls.render_metrics(&mut text);

@@ -7,8 +7,10 @@ mod idempotency;
 mod limits;
 mod malformed_http;
 mod middleware;
+mod query_shares;
 mod response_envelope;
 mod routes;
+mod spilling;
 mod streamed_results;
 pub(crate) mod tls;
 

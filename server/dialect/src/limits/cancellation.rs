@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use datafusion::common::{DataFusionError, Result};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, PollSemaphore};
 
 use crate::error::Error;
 
@@ -22,9 +22,11 @@ thread_local! {
     static CURRENT: RefCell<Option<(CancellationToken, Instant)>> = const { RefCell::new(None) };
 }
 
-/// The session extension that gives a query's cancellation token to its operators.
+/// The session extension that gives a query's cancellation token and its share of the threads to its operators.
 pub struct CancellationHandle {
     pub token: CancellationToken,
+    /// The permits for threads, which all queries of one user share. A task holds one while it polls an operator.
+    pub threads: PollSemaphore,
     /// A value that the stream of every operator keeps alive, so it is dropped only after the last operator has stopped.
     pub guard: Arc<dyn Any + Send + Sync>,
 }
@@ -38,12 +40,17 @@ pub fn scope<T>(token: &CancellationToken, work: impl FnOnce() -> T) -> T {
             CURRENT.set(None);
         }
     }
-    if CURRENT.with_borrow(Option::is_some) {
+    if is_in_scope() {
         return work();
     }
     CURRENT.set(Some((token.clone(), Instant::now())));
     let _leave = ScopeGuard;
     work()
+}
+
+/// Returns whether this thread is running a query.
+pub(crate) fn is_in_scope() -> bool {
+    CURRENT.with_borrow(Option::is_some)
 }
 
 /// Fails if this thread is running a query that was cancelled.

@@ -1,26 +1,29 @@
-//! Accounts for memory that DataFusion does not track, in the pool that all queries share.
+//! Accounts for memory that DataFusion does not track, in the memory pool of the current query.
 //!
 //! DataFusion's operators reserve memory for the rows that they buffer, but not for the intermediate results of
 //! functions. A thousand columns of long strings in one batch could therefore abort the whole process. This module
 //! attaches a reservation to the Arrow buffers of a result, so the memory stays reserved for as long as anything refers
 //! to them.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::sync::Arc;
 
 use arrow::array::{Array as _, ArrayData, make_array};
 use arrow::buffer::Buffer;
 use bytes::Bytes;
+use datafusion::common::runtime::{JoinSetTracer, set_join_set_tracer};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use datafusion::logical_expr::ColumnarValue;
+use futures::future::{BoxFuture, poll_fn};
 
 /// The size up to which a scalar result is not accounted for, measured after repeating it for every row of a batch.
 const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
 
 thread_local! {
-    /// An empty reservation in the query memory pool, or `None` on threads that do not run queries.
-    static MEMORY: RefCell<Option<MemoryReservation>> = const { RefCell::new(None) };
+    /// The pool in which this thread reserves memory, or `None` on threads that do not run queries.
+    static POOL: RefCell<Option<Arc<dyn MemoryPool>>> = const { RefCell::new(None) };
     /// The constants of the statement that this thread is planning.
     static CONSTANTS: RefCell<Option<Constants>> = const { RefCell::new(None) };
 }
@@ -38,9 +41,54 @@ pub fn reservation(pool: &Arc<dyn MemoryPool>) -> MemoryReservation {
     MemoryConsumer::new("values").register(pool)
 }
 
-/// Makes the calling thread reserve memory in `pool` from now on.
+/// Makes the calling thread reserve memory in `pool` while it is not working for a query.
 pub fn set_thread_pool(pool: &Arc<dyn MemoryPool>) {
-    MEMORY.set(Some(reservation(pool)));
+    // The hook is global, so only the first call in a process installs it.
+    let _ = set_join_set_tracer(&InheritPool);
+    POOL.set(Some(Arc::clone(pool)));
+}
+
+/// Makes the calling thread reserve memory in a query's pool, until the guard is dropped.
+pub(crate) fn enter(pool: &Arc<dyn MemoryPool>) -> PoolGuard {
+    PoolGuard(POOL.replace(Some(Arc::clone(pool))))
+}
+
+/// A guard that restores the thread's previous pool.
+pub(crate) struct PoolGuard(Option<Arc<dyn MemoryPool>>);
+
+impl Drop for PoolGuard {
+    fn drop(&mut self) {
+        POOL.set(self.0.take());
+    }
+}
+
+/// A hook that gives each task that DataFusion spawns the pool of its parent. Sort keys and partitioning keys are
+/// evaluated in such tasks, outside any operator.
+struct InheritPool;
+
+/// The type-erased output of a task.
+type TaskOutput = Box<dyn Any + Send>;
+
+impl JoinSetTracer for InheritPool {
+    fn trace_future(
+        &self,
+        mut task: BoxFuture<'static, TaskOutput>,
+    ) -> BoxFuture<'static, TaskOutput> {
+        let Some(pool) = POOL.with_borrow(Clone::clone) else {
+            return task;
+        };
+        Box::pin(poll_fn(move |context| {
+            let _pool = enter(&pool);
+            task.as_mut().poll(context)
+        }))
+    }
+
+    fn trace_block(
+        &self,
+        work: Box<dyn FnOnce() -> TaskOutput + Send>,
+    ) -> Box<dyn FnOnce() -> TaskOutput + Send> {
+        work
+    }
 }
 
 /// Runs `plan` and charges `memory` for the constants and system table rows that it creates. Returns the reservation,
@@ -111,7 +159,7 @@ pub(crate) fn track_result(value: ColumnarValue, rows: usize) -> Result<Columnar
 
 /// Returns an empty reservation in the query memory pool, or `None` if this thread does not run queries.
 pub(crate) fn empty_reservation() -> Option<MemoryReservation> {
-    MEMORY.with_borrow(|memory| memory.as_ref().map(MemoryReservation::new_empty))
+    POOL.with_borrow(|pool| pool.as_ref().map(reservation))
 }
 
 /// A buffer that releases its reservation when the last reference to it is dropped.

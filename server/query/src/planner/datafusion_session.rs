@@ -1,9 +1,8 @@
 //! Sets up DataFusion's session, threads and memory pool, and derives a session for each statement.
 //!
 //! Queries run on dedicated threads, so that an expensive query does not block the server. All of this is created by
-//! the first query. Queries never spill to disk: a query that does not fit in memory fails.
+//! the first query.
 
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +10,11 @@ use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::SessionStateDefaults;
 use datafusion::execution::context::SessionState;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
-use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryReservation, TrackConsumersPool};
-use datafusion::execution::runtime_env::RuntimeEnvBuilder;
+use datafusion::execution::memory_pool::{MemoryPool, MemoryReservation};
+use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::prelude::SessionConfig;
+use kalam_dialect::spilling::SpillRuntimes;
 use kalam_dialect::{
     BATCH_ROWS, CastTypePlanner, CheckedArithmetic, LimitBatchBytes, NullAwareSubqueries,
     YieldAfterBatch, aggregate_functions, expr_planners, memory, optimizer_rules,
@@ -30,14 +30,8 @@ use super::table_scan::index_join_rule::IndexJoins;
 use crate::context::running_queries::RunningQueries;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
-use crate::limits::Limits;
-
-/// The number of threads that execute queries, in addition to the planning threads. It is slightly above the number of
-/// cores, because an operator may run for a while before it yields.
-const QUERY_THREADS: usize = 4;
-
-/// The maximum number of statements that are planned concurrently.
-const PLANNING_THREADS_MAX: usize = 8;
+use crate::resources::QueryResources;
+use crate::resources::thread_shares::{PLANNING_THREADS_MAX, QUERY_THREADS};
 
 /// The stack size of each thread. It is large because plans are traversed recursively. Only the used part of a stack
 /// takes memory.
@@ -49,8 +43,12 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(1);
 /// The number of partitions per query. More partitions would speed up one query at the expense of all others.
 const PARTITIONS: usize = 2;
 
-/// The number of memory consumers that the log names when memory runs out.
-const CONSUMERS_NAMED: NonZeroUsize = NonZeroUsize::new(3).expect("3 is not 0");
+/// The batch size of a query that spills. Merging holds several batches of each file in memory, and rows may be wide.
+const SPILLING_BATCH_ROWS: usize = 1_024;
+
+/// The maximum number of spill files that are merged in one pass. The last pass holds a few batches of each file until
+/// the client has read the result.
+const MERGED_FILES_MAX: usize = 8;
 
 /// A running DataFusion instance: its session template and its thread pool.
 pub(crate) struct QueryEngine {
@@ -61,10 +59,10 @@ pub(crate) struct QueryEngine {
 }
 
 impl QueryEngine {
-    pub fn start(limits: &Limits, queries: Arc<RunningQueries>) -> Result<Self, Error> {
-        let mut state = session(limits)?;
+    /// Starts DataFusion. `pool` is charged for the memory that cannot be attributed to a query.
+    pub fn start(pool: Arc<dyn MemoryPool>, queries: Arc<RunningQueries>) -> Result<Self, Error> {
+        let mut state = session(Arc::clone(&pool))?;
         state.config_mut().set_extension(queries);
-        let pool = Arc::clone(&state.runtime_env().memory_pool);
         let runtime = Builder::new_multi_thread()
             .worker_threads(QUERY_THREADS)
             .max_blocking_threads(PLANNING_THREADS_MAX)
@@ -88,7 +86,7 @@ impl QueryEngine {
             .clone()
     }
 
-    /// Returns an empty memory reservation for values that leave the planner.
+    /// Returns an empty memory reservation for values that belong to no query.
     pub fn reservation(&self) -> MemoryReservation {
         memory::reservation(&self.state.runtime_env().memory_pool)
     }
@@ -132,7 +130,43 @@ impl Drop for QueryEngine {
     }
 }
 
-fn session(limits: &Limits) -> Result<SessionState, Error> {
+/// Returns the runtime in which a query's operators use its own memory account. If the query may spill, this also
+/// configures its session for that.
+pub(super) fn query_runtime(
+    state: &mut SessionState,
+    resources: &QueryResources,
+) -> Result<Arc<RuntimeEnv>, Error> {
+    let without_disk = Arc::new(RuntimeEnv {
+        memory_pool: resources.memory.pool(),
+        ..RuntimeEnv::clone(state.runtime_env())
+    });
+    let Some(spill) = &resources.spill else {
+        return Ok(without_disk);
+    };
+    let disk = DiskManagerBuilder::default()
+        .with_temp_file_factory(Arc::new(spill.clone()))
+        .with_max_spill_merge_fan_in(MERGED_FILES_MAX);
+    let with_disk = Arc::new(RuntimeEnv {
+        disk_manager: Arc::new(disk.build().map_err(Error::library)?),
+        ..RuntimeEnv::clone(&without_disk)
+    });
+    // A merge takes all the memory that it can get, so a second partition would starve. The memory pool leaves room
+    // for merging, so sorts need no reservation for it. Concatenating batches could need memory that a sort is denied.
+    *state.config_mut() = state
+        .config()
+        .clone()
+        .with_target_partitions(1)
+        .with_batch_size(SPILLING_BATCH_ROWS)
+        .with_sort_spill_reservation_bytes(0)
+        .with_sort_in_place_threshold_bytes(0);
+    state.config_mut().set_extension(Arc::new(SpillRuntimes {
+        with_disk,
+        without_disk: Arc::clone(&without_disk),
+    }));
+    Ok(without_disk)
+}
+
+fn session(pool: Arc<dyn MemoryPool>) -> Result<SessionState, Error> {
     let mut config = SessionConfig::new()
         .with_target_partitions(PARTITIONS)
         .with_batch_size(BATCH_ROWS)
@@ -146,10 +180,8 @@ fn session(limits: &Limits) -> Result<SessionState, Error> {
     // every cast as nullable.
     let execution = &mut config.options_mut().execution;
     execution.skip_physical_aggregate_schema_check = true;
-    let pool_bytes = usize::try_from(limits.query_memory_bytes).unwrap_or(usize::MAX);
-    let pool = TrackConsumersPool::new(GreedyMemoryPool::new(pool_bytes), CONSUMERS_NAMED);
     let runtime = RuntimeEnvBuilder::new()
-        .with_memory_pool(Arc::new(pool))
+        .with_memory_pool(pool)
         .with_disk_manager_builder(
             DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled),
         )

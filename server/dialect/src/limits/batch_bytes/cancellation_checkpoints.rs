@@ -3,7 +3,7 @@
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Poll, ready};
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::{FieldRef, Schema};
@@ -22,9 +22,10 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::{StreamExt as _, stream};
 
 use crate::limits::cancellation::{self, CancellationHandle};
+use crate::limits::{memory, spilling};
 
 /// Runs a partition of `operator`. Before each batch, the stream fails if the query was cancelled, and yields if the
-/// query's time slice is over.
+/// query's time slice is over. The outermost operator of a task also waits for one of the user's threads.
 pub(super) fn execute(
     operator: &Arc<dyn ExecutionPlan>,
     partition: usize,
@@ -35,9 +36,17 @@ pub(super) fn execute(
         .get_extension::<CancellationHandle>();
     let query =
         query.ok_or_else(|| internal_datafusion_err!("the session has no cancellation handle"))?;
-    let mut batches = operator.execute(partition, context)?;
+    let pool = Arc::clone(context.memory_pool());
+    let mut threads = query.threads.clone();
+    let mut batches = spilling::execute(operator, partition, context)?;
     let schema = batches.schema();
     let checked = stream::poll_fn(move |context| {
+        let _thread = if cancellation::is_in_scope() {
+            None
+        } else {
+            ready!(threads.poll_acquire(context))
+        };
+        let _memory = memory::enter(&pool);
         cancellation::scope(&query.token, || {
             if let Err(error) = cancellation::check() {
                 return Poll::Ready(Some(Err(error)));

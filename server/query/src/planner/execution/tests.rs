@@ -1,3 +1,5 @@
+use arrow::datatypes::Schema;
+
 use super::*;
 
 /// Polls a query that has a batch ready and whose deadline has passed. The argument is the time when the reader
@@ -5,10 +7,10 @@ use super::*;
 async fn next(delivered_at: Option<Instant>) -> Result<usize, Error> {
     let (sender, batches) = mpsc::channel(1);
     let empty = RecordBatch::new_empty(Arc::new(Schema::empty()));
-    sender.send(Ok(empty)).await.unwrap();
+    sender.send(empty).await.unwrap();
     let over = Instant::now() - Duration::from_secs(1);
     let mut running = BatchReceiver {
-        batches,
+        batches: Arc::new(Mutex::new(batches)),
         running: AbortOnDrop(tokio::spawn(std::future::pending())),
         cancel: None,
         deadline: Box::pin(tokio::time::sleep_until(over.into())),

@@ -1,0 +1,256 @@
+//! The memory that all queries share, with an account for each query.
+//!
+//! Any query may use memory that is free, so a user who is alone can use all of it. When it is full, the `eviction`
+//! module decides who gives way. DataFusion's operators cannot wait for memory, so a request is granted as soon as its
+//! victims are cancelled, shortly before they have released their memory.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Instant;
+
+use datafusion::common::{DataFusionError, Result};
+use datafusion::execution::memory_pool::{MemoryLimit, MemoryPool, MemoryReservation};
+use kalam_dialect::memory;
+use kalam_model::UserId;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::Spilling;
+use super::eviction::{Account, choose_victims};
+use crate::error::Error;
+
+/// A sort or aggregate spills once it holds a quarter of the memory that is available to it. A sort can need twice its
+/// reservation to write its rows, and the operators around it need memory too.
+/// Upstream: <https://github.com/apache/datafusion/issues/16979>, <https://github.com/apache/datafusion/issues/17334>
+const RUN_MAX_DIVISOR: usize = 4;
+
+/// A sort or aggregate does not spill before it holds this fraction of the limit, so that its files are not tiny.
+const RUN_MIN_DIVISOR: usize = 32;
+
+/// The query memory of a server.
+#[derive(Debug)]
+pub(crate) struct SharedMemory {
+    bytes_max: usize,
+    ledger: Mutex<Ledger>,
+}
+
+/// The accounts of all queries.
+#[derive(Debug, Default)]
+struct Ledger {
+    accounts: BTreeMap<u64, Account>,
+    next_id: u64,
+    /// The sum of all accounts, including evicted ones.
+    bytes: usize,
+    evictions: u64,
+}
+
+impl SharedMemory {
+    pub fn new(bytes_max: u64) -> Self {
+        Self {
+            // Sums of a few times the limit must not overflow.
+            bytes_max: usize::try_from(bytes_max)
+                .unwrap_or(usize::MAX)
+                .min(usize::MAX / 4),
+            ledger: Mutex::default(),
+        }
+    }
+
+    /// Opens the account of a query. An eviction cancels `token`.
+    pub fn for_query(
+        self: &Arc<Self>,
+        user: &UserId,
+        token: CancellationToken,
+        spilling: Spilling,
+    ) -> Arc<QueryMemory> {
+        self.open(Some(user.clone()), token, spilling)
+    }
+
+    /// Opens the account for memory that cannot be attributed to a query.
+    pub fn unattributed(self: &Arc<Self>) -> Arc<QueryMemory> {
+        self.open(None, CancellationToken::new(), Spilling::Off)
+    }
+
+    /// Returns the reserved bytes and the number of evictions.
+    pub fn usage(&self) -> (u64, u64) {
+        let ledger = self.ledger.lock();
+        (ledger.bytes as u64, ledger.evictions)
+    }
+
+    fn open(
+        self: &Arc<Self>,
+        user: Option<UserId>,
+        token: CancellationToken,
+        spilling: Spilling,
+    ) -> Arc<QueryMemory> {
+        let account = Account {
+            user,
+            bytes: 0,
+            can_restart: false,
+            waiting_since: None,
+            is_evicted: false,
+            token,
+        };
+        let mut ledger = self.ledger.lock();
+        let id = ledger.next_id;
+        ledger.next_id += 1;
+        ledger.accounts.insert(id, account);
+        Arc::new(QueryMemory {
+            shared: Arc::clone(self),
+            id,
+            spilling,
+        })
+    }
+}
+
+impl Ledger {
+    fn account(&mut self, id: u64) -> &mut Account {
+        self.accounts
+            .get_mut(&id)
+            .expect("an account exists until its pool is dropped")
+    }
+
+    fn add(&mut self, id: u64, bytes: usize) {
+        self.account(id).bytes += bytes;
+        self.bytes += bytes;
+    }
+
+    /// Adds `bytes` to an account if they fit, or if evicting other queries makes room. Returns the tokens of those
+    /// queries, or `None` if the request is denied.
+    fn try_add(
+        &mut self,
+        id: u64,
+        bytes: usize,
+        bytes_max: usize,
+    ) -> Option<Vec<CancellationToken>> {
+        if self.account(id).is_evicted {
+            return None;
+        }
+        let mut tokens = Vec::new();
+        if self.bytes.saturating_add(bytes) > bytes_max {
+            for victim in choose_victims(&self.accounts, id, bytes, bytes_max, Instant::now())? {
+                self.evictions += 1;
+                let victim = self.account(victim);
+                victim.is_evicted = true;
+                tokens.push(victim.token.clone());
+            }
+        }
+        self.add(id, bytes);
+        Some(tokens)
+    }
+}
+
+/// One query's account, in the form of the memory pool that its operators use.
+pub(crate) struct QueryMemory {
+    shared: Arc<SharedMemory>,
+    id: u64,
+    spilling: Spilling,
+}
+
+impl QueryMemory {
+    /// Returns an empty reservation for values that no operator holds.
+    pub fn reservation(self: &Arc<Self>) -> MemoryReservation {
+        memory::reservation(&self.pool())
+    }
+
+    pub fn pool(self: &Arc<Self>) -> Arc<dyn MemoryPool> {
+        Arc::<Self>::clone(self)
+    }
+
+    pub fn is_evicted(&self) -> bool {
+        self.shared.ledger.lock().account(self.id).is_evicted
+    }
+
+    /// Records that the query restarts with spilling if it is evicted before it has output.
+    pub fn allow_restart(&self) {
+        self.shared.ledger.lock().account(self.id).can_restart = true;
+    }
+
+    /// Runs `waiting`, which waits for the client to read the query's output.
+    pub async fn wait_for_reader<T>(&self, waiting: impl Future<Output = T>) -> Result<T, Error> {
+        self.set_waiting_since(Some(Instant::now()))?;
+        let outcome = waiting.await;
+        self.set_waiting_since(None)?;
+        Ok(outcome)
+    }
+
+    fn set_waiting_since(&self, since: Option<Instant>) -> Result<(), Error> {
+        let mut ledger = self.shared.ledger.lock();
+        let account = ledger.account(self.id);
+        if account.is_evicted {
+            return Err(Error::Evicted);
+        }
+        account.waiting_since = since;
+        account.can_restart = false;
+        Ok(())
+    }
+
+    /// Returns whether to deny a request so that its operator spills. `reserved` is the memory of all queries. An
+    /// operator that holds nothing would fail instead of spilling.
+    fn must_spill(&self, reservation: &MemoryReservation, bytes: usize, reserved: usize) -> bool {
+        let held = reservation.size();
+        if self.spilling == Spilling::Off || !reservation.consumer().can_spill() || held == 0 {
+            return false;
+        }
+        let bytes_max = self.shared.bytes_max;
+        let available = (bytes_max + held).saturating_sub(reserved);
+        held.saturating_add(bytes) > (available / RUN_MAX_DIVISOR).max(bytes_max / RUN_MIN_DIVISOR)
+    }
+}
+
+impl MemoryPool for QueryMemory {
+    fn name(&self) -> &str {
+        "query"
+    }
+
+    fn grow(&self, _: &MemoryReservation, additional: usize) {
+        self.shared.ledger.lock().add(self.id, additional);
+    }
+
+    fn shrink(&self, _: &MemoryReservation, shrink: usize) {
+        let mut ledger = self.shared.ledger.lock();
+        ledger.account(self.id).bytes -= shrink;
+        ledger.bytes -= shrink;
+    }
+
+    fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
+        let denied = || DataFusionError::ResourcesExhausted("query memory".to_owned());
+        let mut ledger = self.shared.ledger.lock();
+        if self.must_spill(reservation, additional, ledger.bytes) {
+            return Err(denied());
+        }
+        let victims = ledger.try_add(self.id, additional, self.shared.bytes_max);
+        // Cancelling can drop a task, which then releases its memory.
+        drop(ledger);
+        for token in victims.ok_or_else(denied)? {
+            token.cancel();
+        }
+        Ok(())
+    }
+
+    fn reserved(&self) -> usize {
+        self.shared.ledger.lock().account(self.id).bytes
+    }
+
+    fn memory_limit(&self) -> MemoryLimit {
+        MemoryLimit::Finite(self.shared.bytes_max)
+    }
+}
+
+impl Drop for QueryMemory {
+    fn drop(&mut self) {
+        self.shared.ledger.lock().accounts.remove(&self.id);
+    }
+}
+
+impl fmt::Debug for QueryMemory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl fmt::Display for QueryMemory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "query memory account {}", self.id)
+    }
+}

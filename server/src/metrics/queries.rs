@@ -1,0 +1,45 @@
+//! The metrics of query memory, spilling and slow queries, which the executor counts itself.
+
+use kalam_query::Executor;
+use metrics::{counter, describe_counter, describe_gauge, gauge, with_local_recorder};
+
+use super::Metrics;
+
+impl Metrics {
+    /// Reads the executor's current values. Call it before rendering.
+    pub(crate) fn measure_queries(&self, executor: &Executor) {
+        let usage = executor.resource_usage();
+        with_local_recorder(&self.recorder, || {
+            for (name, help, value) in [
+                (
+                    "kalamdb_queries_evicted_total",
+                    "Queries cancelled or restarted to free memory for other queries",
+                    usage.evictions,
+                ),
+                (
+                    "kalamdb_spill_written_bytes_total",
+                    "Bytes written to spill files",
+                    usage.spill_written_bytes,
+                ),
+            ] {
+                describe_counter!(name, help);
+                counter!(name).absolute(value);
+            }
+            for (name, help, value) in [
+                (
+                    "kalamdb_query_memory_bytes",
+                    "Memory reserved by running queries",
+                    usage.memory_bytes,
+                ),
+                (
+                    "kalamdb_spill_bytes",
+                    "Size of the spill files of running queries",
+                    usage.spill_bytes,
+                ),
+            ] {
+                describe_gauge!(name, help);
+                gauge!(name).set(value as f64);
+            }
+        });
+    }
+}
