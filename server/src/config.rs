@@ -257,6 +257,8 @@ settings! {
         level: LogLevel = LogLevel::Info,
         /// `text` for human-readable lines, or `json` for structured logs.
         format: LogFormat = LogFormat::Text,
+        /// Statements that take at least this long are logged as warnings, without their literals; 0 turns this off.
+        slow_query_ms: u64 = kalam_query::Limits::default().slow_query_ms,
     }
     /// The `root` account, which is created at the first start.
     root: RootConfig {

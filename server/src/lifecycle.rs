@@ -342,6 +342,7 @@ fn limits(config: &Config) -> Limits {
         query_memory_bytes: config.limits.query_memory_bytes,
         spill_dir: Some(spill_dir(config)),
         spill_bytes_max: config.limits.spill_bytes_max,
+        slow_query_ms: config.log.slow_query_ms,
         unsent_answers_bytes: config.limits.unsent_answers_bytes,
         command_bytes_max: config.limits.command_bytes_max,
         sql_bytes_max: config.limits.sql_bytes_max,

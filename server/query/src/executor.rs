@@ -1,6 +1,7 @@
 //! The entry point of the crate: parses a request, dispatches each statement and collects the results.
 
 mod run_forwarded;
+mod slow_query_log;
 
 use std::borrow::Cow;
 use std::mem::take;
@@ -41,6 +42,7 @@ use crate::statements::{
     read_barrier, routing, saved_queries, topics, transaction, user_data, users,
 };
 use crate::user_restore::UserRestores;
+use slow_query_log::{SlowQueryLog, StatementTimer};
 
 /// The outcome of a request: one result per statement, up to the first statement that failed.
 #[derive(Debug)]
@@ -64,6 +66,7 @@ pub struct RowStream {
 pub struct Executor {
     state: Arc<ExecutorState>,
     cache: Arc<StatementCache>,
+    slow_queries: SlowQueryLog,
 }
 
 impl Executor {
@@ -76,6 +79,7 @@ impl Executor {
         let ids = IdGenerator::new(Arc::clone(&engine));
         let unsent = UnsentResponses::new(limits.unsent_answers_bytes);
         let executor = Self {
+            slow_queries: SlowQueryLog::new(limits.slow_query_ms),
             state: Arc::new(ExecutorState {
                 backups: Arc::new(Backups::new(Arc::clone(&engine))),
                 engine,
@@ -105,10 +109,15 @@ impl Executor {
     ) -> Outcome {
         let (mut results, mut waits) = (Vec::new(), false);
         let ran = match self.expand_arrays(request) {
-            Ok((request, expanded)) => self
-                .run(caller, &request, meta, &mut results, &mut waits)
-                .await
-                .map_err(|error| error.with_original_param_numbers(expanded.as_ref())),
+            Ok((request, expanded)) => {
+                let log = &self.slow_queries;
+                let mut timer = log.start(&caller.user, meta.x_request_id, &request.sql);
+                let ran = self
+                    .run(caller, &request, meta, &mut results, &mut waits, &mut timer)
+                    .await;
+                ran.inspect_err(|error| timer.fail(error.code()))
+                    .map_err(|error| error.with_original_param_numbers(expanded.as_ref()))
+            }
             Err(error) => Err(error),
         };
         Outcome {
@@ -128,12 +137,31 @@ impl Executor {
         let (request, expanded) = self
             .expand_arrays(request)
             .map_err(|error| error.to_server_error())?;
-        let opened = self.open_stream(caller, &request, meta).await;
-        opened.map_err(|error| {
-            error
-                .with_original_param_numbers(expanded.as_ref())
-                .to_server_error()
-        })
+        let log = &self.slow_queries;
+        let mut timer = log.start_stream(&caller.user, meta.x_request_id, &request.sql);
+        match self.open_stream(caller, &request, meta, &mut timer).await {
+            Ok(rows) => Ok(RowStream {
+                batches: timer.time_stream(rows.batches),
+                ..rows
+            }),
+            Err(error) => {
+                timer.fail(error.code());
+                Err(error
+                    .with_original_param_numbers(expanded.as_ref())
+                    .to_server_error())
+            }
+        }
+    }
+
+    #[must_use]
+    pub fn resource_usage(&self) -> ResourceUsage {
+        self.state.planner.resource_usage()
+    }
+
+    /// Returns the number of statements that were written to the slow-query log.
+    #[must_use]
+    pub fn slow_queries(&self) -> u64 {
+        self.slow_queries.logged()
     }
 
     /// Loads the exports of this node, which enables EXPORT USER DATA. Call it once.
@@ -152,11 +180,6 @@ impl Executor {
     #[must_use]
     pub fn backups(&self) -> &Arc<Backups> {
         &self.state.backups
-    }
-
-    #[must_use]
-    pub fn resource_usage(&self) -> ResourceUsage {
-        self.state.planner.resource_usage()
     }
 
     /// Describes the nodes of the cluster, as `system.cluster` does. Only administrators may see the result.
@@ -230,12 +253,14 @@ impl Executor {
         meta: RequestMeta<'_>,
         results: &mut Vec<StatementResult>,
         waits: &mut bool,
+        timer: &mut StatementTimer<'_>,
     ) -> Result<(), Error> {
         let (script, mut env) = self.open(caller, request, meta)?;
         let is_batch = script.statements.len() > 1;
         let (mut index, mut freshness) = (0, meta.freshness);
         while index < script.statements.len() {
             let first_result = results.len();
+            timer.begin(&script, index);
             if index > 0 {
                 env.restart();
             }
@@ -279,6 +304,8 @@ impl Executor {
                     error
                 }
             })?;
+            let row_counts = results[first_result..].iter().map(|one| one.row_count);
+            timer.succeed(row_counts.sum());
             for result in &mut results[first_result..] {
                 let rows = result.rows.as_ref().map_or(0, |rows| rows.get().len());
                 env.result_budget.charge(&result.schema, rows);
@@ -327,8 +354,10 @@ impl Executor {
         caller: &Caller,
         request: &SqlRequest,
         meta: RequestMeta<'_>,
+        timer: &mut StatementTimer<'_>,
     ) -> Result<RowStream, Error> {
         let (script, env) = self.open(caller, request, meta)?;
+        timer.begin(&script, 0);
         let [prepared] = script.statements.as_slice() else {
             return Err(Error::NotStreamable);
         };

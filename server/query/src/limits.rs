@@ -26,6 +26,8 @@ pub struct Limits {
     pub spill_dir: Option<PathBuf>,
     /// The size limit of those files.
     pub spill_bytes_max: u64,
+    /// The duration from which a statement is written to the slow-query log, or 0 for no log.
+    pub slow_query_ms: u64,
     /// The maximum size of the rows that one statement or transaction writes.
     pub command_bytes_max: usize,
     /// The maximum size of the SQL text of one request.
@@ -49,6 +51,7 @@ impl Default for Limits {
             query_memory_bytes: 256 << 20,
             spill_dir: None,
             spill_bytes_max: 8 << 30,
+            slow_query_ms: 1_000,
             unsent_answers_bytes: 512 << 20,
             command_bytes_max: 16 << 20,
             sql_bytes_max: 4 << 20,

@@ -12,6 +12,11 @@ impl Metrics {
         with_local_recorder(&self.recorder, || {
             for (name, help, value) in [
                 (
+                    "kalamdb_slow_queries_total",
+                    "Statements written to the slow-query log",
+                    executor.slow_queries(),
+                ),
+                (
                     "kalamdb_queries_evicted_total",
                     "Queries cancelled or restarted to free memory for other queries",
                     usage.evictions,

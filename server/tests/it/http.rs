@@ -10,6 +10,7 @@ mod middleware;
 mod query_shares;
 mod response_envelope;
 mod routes;
+mod slow_query_log;
 mod spilling;
 mod streamed_results;
 pub(crate) mod tls;

@@ -1,0 +1,279 @@
+//! Logs the statements that take longer than a threshold, without their literals and parameter values.
+//!
+//! A fast statement only reads the clock. All work on the SQL text happens after a statement has proved slow.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Poll, ready};
+use std::time::{Duration, Instant};
+
+use arrow::record_batch::RecordBatch;
+use futures::stream::{self, BoxStream, StreamExt as _};
+use kalam_link_core::{ErrorCode, ServerError};
+use kalam_model::UserId;
+use kalam_sql::redact_literals;
+use kalam_sql::statement::Statement;
+
+use crate::prepared::statement_cache::{Prepared, Script};
+use crate::statements::topics;
+
+/// The length at which a logged statement is truncated.
+const SQL_BYTES_MAX: usize = 2_048;
+
+/// The text that is logged for SQL that the parser did not understand. A password could be anywhere in such SQL, even
+/// without quotes.
+const NOT_PARSED: &str = "(not parsed)";
+
+/// The slow-query log of a server. Clones share the count.
+#[derive(Clone)]
+pub(super) struct SlowQueryLog {
+    /// `None` if the log is turned off.
+    threshold: Option<Duration>,
+    logged: Arc<AtomicU64>,
+}
+
+impl SlowQueryLog {
+    pub fn new(threshold_ms: u64) -> Self {
+        Self {
+            threshold: (threshold_ms > 0).then(|| Duration::from_millis(threshold_ms)),
+            logged: Arc::default(),
+        }
+    }
+
+    pub fn logged(&self) -> u64 {
+        self.logged.load(Ordering::Relaxed)
+    }
+
+    /// Starts to time a request, beginning with its parsing.
+    pub fn start<'a>(
+        &'a self,
+        user: &'a UserId,
+        request_id: Option<&'a str>,
+        sql: &'a str,
+    ) -> StatementTimer<'a> {
+        StatementTimer::new(RequestFacts {
+            log: Cow::Borrowed(self),
+            user: Cow::Borrowed(user),
+            request_id: request_id.map(Cow::Borrowed),
+            sql: Cow::Borrowed(sql),
+        })
+    }
+
+    /// Starts to time a request whose result outlives the request's body.
+    pub fn start_stream(
+        &self,
+        user: &UserId,
+        request_id: Option<&str>,
+        sql: &str,
+    ) -> StatementTimer<'static> {
+        StatementTimer::new(RequestFacts {
+            log: Cow::Owned(self.clone()),
+            user: Cow::Owned(user.clone()),
+            request_id: request_id.map(|id| Cow::Owned(id.to_owned())),
+            sql: Cow::Owned(sql.to_owned()),
+        })
+    }
+}
+
+/// The facts that the log entries of one request have in common.
+struct RequestFacts<'a> {
+    log: Cow<'a, SlowQueryLog>,
+    user: Cow<'a, UserId>,
+    request_id: Option<Cow<'a, str>>,
+    sql: Cow<'a, str>,
+}
+
+/// The way in which a statement ended.
+#[derive(Clone, Copy)]
+enum Ending {
+    Success,
+    Failure(ErrorCode),
+    /// The client disconnected.
+    Cancelled,
+}
+
+/// Times the statements of one request in turn. Dropping it during a statement ends that statement as cancelled.
+pub(super) struct StatementTimer<'a> {
+    request: RequestFacts<'a>,
+    /// The parsed request and the position of the current statement. `None` during parsing.
+    current: Option<(Arc<Script>, usize)>,
+    is_running: bool,
+    /// The duration of the current statement up to its last pause.
+    took: Duration,
+    /// `None` while a streamed result waits for its reader.
+    resumed_at: Option<Instant>,
+    rows: u64,
+}
+
+impl<'a> StatementTimer<'a> {
+    fn new(request: RequestFacts<'a>) -> Self {
+        Self {
+            request,
+            current: None,
+            is_running: true,
+            took: Duration::ZERO,
+            resumed_at: Some(Instant::now()),
+            rows: 0,
+        }
+    }
+
+    /// Begins the statement or transaction at `index`.
+    pub fn begin(&mut self, script: &Arc<Script>, index: usize) {
+        self.current = Some((Arc::clone(script), index));
+        self.is_running = true;
+        self.resumed_at.get_or_insert_with(Instant::now);
+    }
+
+    /// Ends the current statement, which returned or changed `rows` more rows.
+    pub fn succeed(&mut self, rows: u64) {
+        self.rows += rows;
+        self.end(Ending::Success);
+    }
+
+    pub fn fail(&mut self, code: ErrorCode) {
+        self.end(Ending::Failure(code));
+    }
+
+    fn pause(&mut self) {
+        if let Some(resumed_at) = self.resumed_at.take() {
+            self.took += resumed_at.elapsed();
+        }
+    }
+
+    fn end(&mut self, ending: Ending) {
+        self.pause();
+        let threshold = self.request.log.threshold;
+        if self.is_running && threshold.is_some_and(|threshold| self.took >= threshold) {
+            self.log(ending);
+        }
+        self.is_running = false;
+        self.took = Duration::ZERO;
+        self.rows = 0;
+    }
+
+    #[cold]
+    fn log(&self, ending: Ending) {
+        let statements: &[Prepared] = match &self.current {
+            Some((script, index)) => first_unit(&script.statements[*index..]),
+            None => &[],
+        };
+        if matches!(statements, [only] if topics::waits(&only.parsed.statement)) {
+            return;
+        }
+        let request = &self.request;
+        let sql = logged_text(&request.sql, statements, ending);
+        request.log.logged.fetch_add(1, Ordering::Relaxed);
+        let result = match ending {
+            Ending::Success => "OK",
+            Ending::Failure(code) => code.as_str(),
+            Ending::Cancelled => "CANCELLED",
+        };
+        tracing::warn!(
+            user = request.user.as_str(),
+            duration_ms = u64::try_from(self.took.as_millis()).unwrap_or(u64::MAX),
+            rows = self.rows,
+            result,
+            request_id = request.request_id.as_deref(),
+            sql = sql.as_str(),
+            "slow query"
+        );
+    }
+}
+
+impl StatementTimer<'static> {
+    /// Continues to time a streamed result. Like the statement timeout, it excludes the time that the reader takes.
+    pub fn time_stream(
+        mut self,
+        mut batches: BoxStream<'static, Result<RecordBatch, ServerError>>,
+    ) -> BoxStream<'static, Result<RecordBatch, ServerError>> {
+        Box::pin(stream::poll_fn(move |context| {
+            self.resumed_at.get_or_insert_with(Instant::now);
+            let next = ready!(batches.poll_next_unpin(context));
+            self.pause();
+            match &next {
+                Some(Ok(batch)) => self.rows += batch.num_rows() as u64,
+                Some(Err(error)) => self.fail(error.code),
+                None => self.succeed(0),
+            }
+            Poll::Ready(next)
+        }))
+    }
+}
+
+impl Drop for StatementTimer<'_> {
+    fn drop(&mut self) {
+        self.end(Ending::Cancelled);
+    }
+}
+
+/// Returns the first statement, or the whole transaction that it begins.
+fn first_unit(statements: &[Prepared]) -> &[Prepared] {
+    let is_transaction = statements
+        .first()
+        .is_some_and(|first| matches!(first.parsed.statement, Statement::Begin));
+    let is_last = |one: &Prepared| {
+        !is_transaction
+            || matches!(
+                one.parsed.statement,
+                Statement::Commit | Statement::Rollback
+            )
+    };
+    let mut units = statements.split_inclusive(is_last);
+    units.next().unwrap_or_default()
+}
+
+fn logged_text(sql: &str, statements: &[Prepared], ending: Ending) -> String {
+    let mut text = String::new();
+    for one in statements {
+        if text.len() > SQL_BYTES_MAX {
+            break;
+        }
+        if !text.is_empty() {
+            text.push_str("; ");
+        }
+        let written = &sql[one.parsed.range.clone()];
+        let redacted = redact_literals(written, tokens_shown(&one.parsed.statement, ending));
+        text.push_str(redacted.as_deref().unwrap_or(NOT_PARSED));
+    }
+    if text.len() > SQL_BYTES_MAX {
+        text.truncate(text.floor_char_boundary(SQL_BYTES_MAX));
+        text.push('…');
+    }
+    if text.is_empty() {
+        text.push_str(NOT_PARSED);
+    }
+    text
+}
+
+/// Returns how many tokens of a statement may be logged.
+fn tokens_shown(statement: &Statement, ending: Ending) -> usize {
+    match (statement, ending) {
+        (Statement::ExecuteAs { statement, .. }, _) => tokens_shown(statement, ending),
+        (
+            Statement::CreateUser(_)
+            | Statement::AlterUser { .. }
+            | Statement::ApiKey(_)
+            | Statement::Storage(_),
+            _,
+        ) => 2,
+        (_, Ending::Failure(code)) if !has_resolved_names(code) => 1,
+        _ => usize::MAX,
+    }
+}
+
+/// Returns whether a statement that failed with `code` got past name resolution. Until then, a name may be a string
+/// that has the wrong quotes, as in `WHERE token = "secret"`.
+const fn has_resolved_names(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::StatementTimeout
+            | ErrorCode::ResultTooLarge
+            | ErrorCode::StatementTooLarge
+            | ErrorCode::SqlExecutionError
+            | ErrorCode::ConstraintViolation
+            | ErrorCode::Conflict
+            | ErrorCode::DiskFull
+            | ErrorCode::StorageUnavailable
+    )
+}

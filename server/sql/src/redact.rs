@@ -1,0 +1,73 @@
+//! Removes the literals and comments from a statement, so that it can be logged.
+//!
+//! It uses the parser's own tokenizer, so both agree on where a string ends.
+
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, Tokenizer};
+
+use crate::parser_dialect::KalamDialect;
+
+/// Returns the first `tokens_max` tokens of a statement on one line, with `?` for each literal. A list of literals
+/// becomes `?, …`. Returns `None` if the text cannot be tokenized.
+#[must_use]
+pub fn redact_literals(text: &str, tokens_max: usize) -> Option<String> {
+    let dialect = KalamDialect::default();
+    let tokens = Tokenizer::new(&dialect, text).tokenize().ok()?;
+    let (mut redacted, mut count, mut follows_space) = (String::new(), 0, false);
+    for token in tokens {
+        if matches!(token, Token::Whitespace(_)) {
+            follows_space = count > 0;
+            continue;
+        }
+        if count == tokens_max {
+            redacted.push_str(" …");
+            break;
+        }
+        let space = if follows_space { " " } else { "" };
+        match unless_literal(&token) {
+            Some(shown) => redacted.extend([space, shown.as_str()]),
+            None if redacted.ends_with("…,") => redacted.truncate(redacted.len() - 1),
+            None if redacted.ends_with("?,") => redacted.push_str(" …"),
+            None => redacted.extend([space, "?"]),
+        }
+        (count, follows_space) = (count + 1, false);
+    }
+    Some(redacted)
+}
+
+/// Returns the text of a keyword, name, parameter or operator. Every other token counts as a literal.
+fn unless_literal(token: &Token) -> Option<String> {
+    let text = token.to_string();
+    let is_shown = match token {
+        Token::Word(word) => !matches!(word.keyword, Keyword::TRUE | Keyword::FALSE),
+        Token::Placeholder(_) => true,
+        _ => text
+            .chars()
+            .all(|c| c.is_ascii_punctuation() && !matches!(c, '\'' | '"' | '$')),
+    };
+    is_shown.then_some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn literals_and_comments_are_removed() {
+        for (sql, expected) in [
+            (
+                "SELECT a->>'k', \"B\"\n FROM t -- note\n WHERE c = $1 /* x */ AND d>1.5e3",
+                "SELECT a->>?, \"B\" FROM t WHERE c = $1 AND d>?",
+            ),
+            (
+                "VALUES (E'a\\'b', X'ff', $$;$$, $t$x$t$, '', true)",
+                "VALUES (?, …)",
+            ),
+            ("SELECT 1, 2, 3, a, 4", "SELECT ?, …, a, ?"),
+        ] {
+            assert_eq!(redact_literals(sql, usize::MAX).unwrap(), expected);
+        }
+        assert_eq!(redact_literals("DROP USER bob", 2).unwrap(), "DROP USER …");
+        assert_eq!(redact_literals("SELECT 'open", usize::MAX), None);
+    }
+}
