@@ -210,7 +210,7 @@ pub enum Destructive {
     Drop,
 }
 
-/// Detects a DROP, or an UPDATE or DELETE without WHERE.
+/// Detects a DROP, a TRUNCATE, or an UPDATE or DELETE with neither WHERE nor LIMIT.
 #[must_use]
 pub fn detect_destructive(sql: &str) -> Option<Destructive> {
     split(sql).find_map(|statement| {
@@ -229,11 +229,14 @@ pub fn detect_destructive(sql: &str) -> Option<Destructive> {
             // word.
             (level, first) = words.nth(2)?;
         }
-        // A WHERE at a deeper nesting level belongs to a subquery.
-        let mut has_where = || words.any(|(depth, word)| depth == level && word == "WHERE");
+        // A clause at a deeper nesting level belongs to a subquery.
+        let mut is_restricted = || {
+            words.any(|(depth, word)| depth == level && matches!(word.as_str(), "WHERE" | "LIMIT"))
+        };
         match first.as_str() {
             "DROP" => Some(Destructive::Drop),
-            "UPDATE" | "DELETE" if !has_where() => Some(Destructive::WholeTable),
+            "TRUNCATE" => Some(Destructive::WholeTable),
+            "UPDATE" | "DELETE" if !is_restricted() => Some(Destructive::WholeTable),
             _ => None,
         }
     })

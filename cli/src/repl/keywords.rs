@@ -103,6 +103,7 @@ pub const KEYWORDS: &[&str] = &[
     "TOPIC",
     "TOPICS",
     "TRUE",
+    "TRUNCATE",
     "UNION",
     "UNIQUE",
     "UPDATE",

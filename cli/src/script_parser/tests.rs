@@ -113,6 +113,11 @@ fn drops_and_whole_table_writes_are_destructive() {
         detect_destructive("BEGIN; DROP TABLE t; COMMIT"),
         Some(Destructive::Drop)
     );
+    assert_eq!(
+        detect_destructive("truncate t"),
+        Some(Destructive::WholeTable)
+    );
+    assert_eq!(detect_destructive("DELETE FROM t LIMIT 10"), None);
     assert_eq!(detect_destructive("SELECT 'DROP'"), None);
     let as_user = "EXECUTE AS USER 'u' ";
     assert_eq!(

@@ -19,9 +19,9 @@ const RETRY_MS_MAX: u64 = 30_000;
 const PAUSE_MS: u64 = 250;
 
 /// The first words of the statements that only read, or that a request id makes idempotent.
-const IDEMPOTENT: [&str; 12] = [
-    "SELECT", "WITH", "SHOW", "DESCRIBE", "EXPLAIN", "USE", "INSERT", "UPDATE", "DELETE", "BEGIN",
-    "COMMIT", "ROLLBACK",
+const IDEMPOTENT: [&str; 13] = [
+    "SELECT", "WITH", "SHOW", "DESCRIBE", "EXPLAIN", "USE", "INSERT", "UPDATE", "DELETE",
+    "TRUNCATE", "BEGIN", "COMMIT", "ROLLBACK",
 ];
 
 /// Whether a request may be sent again after a server may have executed it.

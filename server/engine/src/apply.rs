@@ -22,6 +22,7 @@ mod saved_queries_and_history;
 mod segments_and_storages;
 mod topic;
 mod topic_sources;
+mod truncate;
 mod users_and_refresh_tokens;
 mod write;
 
@@ -32,7 +33,6 @@ use kalam_model::{
     ApplyResult, Command, FileTask, GroupId, IndexDef, PendingSegment, Rejection, Scope, SeqId,
     TableDef, TableKind, TableNumber, UserId,
 };
-use kalam_store::index::IndexEntries;
 use kalam_store::system_records::{self as store_meta, TableFloors};
 use kalam_store::{
     Batch, Layouts, Slice, Snapshot, Store, hot_tier, idempotent_requests, presence_records,
@@ -322,6 +322,7 @@ impl Applier {
         store_meta::SCHEMAS.delete_under(batch, &(GroupId::LOCAL, table))?;
         store_meta::TABLE_FLOORS.delete(batch, &(GroupId::LOCAL, table));
         store_meta::MEMBER_CHANGES.delete_under(batch, &table)?;
+        store_meta::TRUNCATIONS.delete_under(batch, &table)?;
         self.request_file_work(batch, FileTask::DroppedTable(table));
         self.abandon_segments(batch, |slice| slice.table() == table)?;
         let schema = self.schemas.remove(&table);
@@ -342,11 +343,8 @@ impl Applier {
         let scope = Scope::User(user.clone());
         for table in Vec::from_iter(self.schemas.keys().copied()) {
             let slice = Slice::new(table, &scope);
-            hot_tier::drop_slice(batch, &slice)?;
-            stream_table::drop_slice(batch, &slice)?;
-            for index in self.indexes_of(table) {
-                IndexEntries::new(&slice, index.number).clear(batch)?;
-            }
+            truncate::clear_slice(batch, &slice, self.indexes_of(table))?;
+            truncate::delete_resume_floor(batch, slice)?;
             self.delete_slice_segments(batch, table, &scope)?;
         }
         presence_records::purge_user(batch, &user)?;

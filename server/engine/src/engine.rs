@@ -51,6 +51,7 @@ pub struct Engine {
     snowflakes: SnowflakeGenerator,
     snowflake_watermark: SnowflakeWatermark,
     locks: KeyLocks,
+    turns: KeyLocks,
     rows_written: AtomicU64,
 }
 
@@ -122,6 +123,7 @@ impl Engine {
             snowflakes: SnowflakeGenerator::new(options.node, used_until),
             snowflake_watermark,
             locks: KeyLocks::new(),
+            turns: KeyLocks::new(),
             rows_written: AtomicU64::new(0),
         }))
     }
@@ -269,6 +271,15 @@ impl Engine {
         keys: impl IntoIterator<Item = (&'a Slice, &'a RowKey)>,
     ) -> KeyGuard {
         self.locks.lock(keys).await
+    }
+
+    /// Works like [`lock_keys`](Self::lock_keys) on a separate set of locks, for statements that take turns before they
+    /// know their rows. Call it before `lock_keys`.
+    pub async fn lock_turns<'a>(
+        &self,
+        turns: impl IntoIterator<Item = (&'a Slice, &'a RowKey)>,
+    ) -> KeyGuard {
+        self.turns.lock(turns).await
     }
 
     /// Returns false once a commit or fsync has failed, or the engine is closing.

@@ -129,6 +129,7 @@ impl Presence {
                     *seqs = seqs.split_off(&floor);
                     match mutation {
                         Mutation::Delete { old_seq, .. } => seqs.remove(old_seq),
+                        Mutation::Truncate => continue,
                         _ => seqs.insert(SeqId(seq)),
                     };
                 }

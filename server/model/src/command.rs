@@ -182,19 +182,26 @@ impl TableWrite {
 }
 
 impl Mutation {
+    /// The encoded size of an insert without its row.
+    pub const INSERT_BYTES: usize = 13;
+    /// The encoded size of an update without its rows.
+    pub const UPDATE_BYTES: usize = 35;
+    /// The encoded size of a delete without its old row and key.
+    pub const DELETE_BYTES: usize = 31;
+
     fn encoded_bytes(&self) -> usize {
         self.cold_bytes()
             + match self {
-                Self::Insert { row } => 13 + row.encoded_bytes(),
-                Self::Update { row, .. } => 35 + row.encoded_bytes(),
-                Self::Delete { .. } => 31,
+                Self::Insert { row } => Self::INSERT_BYTES + row.encoded_bytes(),
+                Self::Update { row, .. } => Self::UPDATE_BYTES + row.encoded_bytes(),
+                Self::Delete { .. } | Self::Truncate => Self::DELETE_BYTES,
             }
     }
 
     fn cold_bytes(&self) -> usize {
         const KEY_FRAME_BYTES: usize = 7;
         let (old, key) = match self {
-            Self::Insert { .. } => return 0,
+            Self::Insert { .. } | Self::Truncate => return 0,
             Self::Update { old, .. } => (old, None),
             Self::Delete { old, key, .. } => (old, key.as_ref()),
         };
@@ -238,7 +245,7 @@ pub struct TableWrite {
     pub authors: Vec<Author>,
 }
 
-/// An insert, update or delete of one row.
+/// An insert, update or delete of one row, or the removal of all rows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Mutation {
     /// Inserts a row. Rejected if a live row has the same key, except in STREAM tables, where keys need not be unique.
@@ -256,6 +263,9 @@ pub enum Mutation {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<RowKey>,
     },
+    /// Removes all rows of the slice without reading them. It leaves no tombstones and produces no topic messages, so it
+    /// is stale if a topic captures the table's deletes. Needs cluster level 2.
+    Truncate,
 }
 
 /// The idempotency record of a write. A second command with the same user and request id is not applied, and gets the

@@ -7,6 +7,7 @@ pub(crate) mod user_data;
 
 use kalam_dialect::Error as DialectError;
 use kalam_link_core::{ErrorCode, ServerError};
+use kalam_model::topic::TopicRejection;
 use kalam_model::{MemberId, NameError};
 
 /// The reason why a statement failed.
@@ -421,9 +422,14 @@ impl Error {
             Self::TooManyRows { .. } | Self::ResultTooLarge { .. } => {
                 Some("add a LIMIT or a narrower filter".to_owned())
             }
-            Self::StatementTooLarge { .. } => {
-                Some("write fewer rows per statement".to_owned())
-            }
+            Self::StatementTooLarge { .. }
+            | Self::Engine(
+                kalam_engine::Error::StatementTooLarge { .. }
+                | kalam_engine::Error::Topic(TopicRejection::MessagesTooLarge),
+            ) => Some(
+                "write fewer rows per statement: repeat DELETE … LIMIT or UPDATE … LIMIT, or delete all rows with TRUNCATE"
+                    .to_owned(),
+            ),
             Self::ParamsWithBatch { .. } => Some(
                 "send one statement with its parameters, or put all statements between BEGIN and COMMIT"
                     .to_owned(),

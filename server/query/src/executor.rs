@@ -431,7 +431,7 @@ impl StatementEnv<'_> {
         let (impersonated, pending_audit) = users::impersonate(self, user).await?;
         let is_write = matches!(
             statement,
-            Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_)
+            Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Truncate { .. }
         );
         if !is_write {
             pending_audit.write(&self.state.engine).await?;
@@ -459,7 +459,7 @@ impl StatementEnv<'_> {
                 prepared.check_params(self.params)?;
                 read::run(self, prepared, statement).await
             }
-            Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) => {
+            Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Truncate { .. } => {
                 prepared.check_params(self.params)?;
                 Box::pin(dml::run_one(self, prepared, statement, key)).await
             }
@@ -550,6 +550,7 @@ impl StatementEnv<'_> {
             | Statement::Insert(_)
             | Statement::Update(_)
             | Statement::Delete(_)
+            | Statement::Truncate { .. }
             | Statement::Subscribe(_) => Err(Error::internal(
                 "a query or write was dispatched as a utility statement",
             )),

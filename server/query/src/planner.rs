@@ -35,7 +35,7 @@ use kalam_dialect::{
     ResultConsumer, cancellation, memory, parameter_count, reduced_batch_rows, spilling,
 };
 use kalam_engine::Engine;
-use kalam_link_core::{Field, Value};
+use kalam_link_core::Field;
 use kalam_model::{Caller, Namespace, Row, Timestamp};
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, PollSemaphore};
@@ -48,7 +48,7 @@ use crate::context::statement_context::StatementContext;
 use crate::error::Error;
 use crate::error::from_datafusion::optimizer_error;
 use crate::limits::Limits;
-use crate::output::{arrow_conversion, json_encoding};
+use crate::output::json_encoding;
 use crate::resources::thread_shares::UserThreads;
 use crate::resources::{QueryResources, ResourceUsage, SharedResources, Spilling};
 use crate::system;
@@ -65,15 +65,6 @@ pub(crate) struct QueryStream {
     /// The batches. The stream fails when the query's own running time reaches the statement timeout. It has no size
     /// limit, so a consumer that buffers the batches must enforce one.
     pub stream: BatchStream,
-}
-
-/// The complete result of a query, in memory.
-pub(crate) struct CollectedRows {
-    pub fields: Vec<Field>,
-    /// The rows, with one value per field.
-    pub rows: Vec<Vec<Value>>,
-    /// The reservation for `rows` in the query memory pool. Keep it for as long as the rows.
-    pub memory: MemoryReservation,
 }
 
 /// The combination of EXPLAIN's ANALYZE and VERBOSE options.
@@ -171,41 +162,15 @@ impl Planner {
             .await
     }
 
-    /// Runs a query and collects all of its rows as values.
-    pub async fn rows(
+    /// Works like [`select`](Self::select), for a query whose rows another statement consumes.
+    pub async fn select_for_statement(
         &self,
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
-    ) -> Result<CollectedRows, Error> {
-        let QueryStream {
-            fields, mut stream, ..
-        } = self
-            .run(
-                caller,
-                query,
-                context,
-                PlanTarget::Rows(ResultConsumer::Statement),
-            )
-            .await?;
-        let memory = self.reservation(caller);
-        let mut rows = Vec::new();
-        while let Some(batch) = stream.next().await {
-            for part in json_encoding::split_batch(batch?)? {
-                let more = arrow_conversion::rows_of(&fields, &part)?;
-                let bytes = more
-                    .iter()
-                    .map(|row| arrow_conversion::row_bytes(row))
-                    .sum();
-                memory.try_grow(bytes).map_err(|_| self.out_of_memory())?;
-                rows.extend(more);
-            }
-        }
-        Ok(CollectedRows {
-            fields,
-            rows,
-            memory,
-        })
+    ) -> Result<QueryStream, Error> {
+        let target = PlanTarget::Rows(ResultConsumer::Statement);
+        self.run(caller, query, context, target).await
     }
 
     /// Returns an empty reservation in the caller's share of the query memory, to account for a query's output.

@@ -3,13 +3,12 @@
 
 mod direct_query;
 pub(crate) mod point_lookup;
+pub(crate) mod source_rows;
 
 use std::sync::Arc;
 
 use arrow::array::{RecordBatch, StringArray};
-use datafusion::execution::memory_pool::MemoryReservation;
 use futures::{StreamExt as _, stream};
-use kalam_link_core::Value;
 use kalam_sql::ast;
 use kalam_sql::statement::Statement;
 
@@ -19,7 +18,6 @@ use crate::error::Error;
 use crate::output::result::{self, StatementResult};
 use crate::output::{arrow_conversion, json_encoding};
 use crate::planner::{ExplainMode, QueryStream};
-use crate::prepared::direct_plan::{DirectPlan, tables_of};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
 
@@ -83,27 +81,6 @@ pub(crate) async fn batches(
         });
     }
     planned(env, read_view, query).await
-}
-
-/// Runs a query that a write statement generated. Returns the rows and their memory reservation, which must be kept for
-/// as long as the rows.
-pub(crate) async fn values(
-    env: &StatementEnv<'_>,
-    query: &ast::Query,
-) -> Result<(Vec<Vec<Value>>, Option<MemoryReservation>), Error> {
-    let read_view = env.read_view();
-    if let Some(plan) =
-        DirectPlan::compile(&read_view.catalog, &tables_of(&env.namespace, query), query)
-        && let Some(rows) = plan.values(env, &read_view).await?
-    {
-        return Ok((rows, None));
-    }
-    let collected = env
-        .state
-        .planner
-        .rows(env.caller, query, &context_at(env, read_view))
-        .await?;
-    Ok((collected.rows, Some(collected.memory)))
 }
 
 async fn planned(

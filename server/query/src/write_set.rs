@@ -3,6 +3,7 @@
 //! Later statements of a transaction read through the write set, so they see the earlier writes. The write set becomes
 //! one command (I3), whose updates and deletes name the row versions that they replace (I10).
 
+mod budget;
 pub(crate) mod policy_checks;
 mod row_authors;
 
@@ -21,6 +22,7 @@ use kalam_store::{Lookup, Slice, SliceReader, Snapshot};
 
 use crate::context::read_view::ReadView;
 use crate::error::Error;
+pub(crate) use budget::WriteBudget;
 use row_authors::Authors;
 
 /// The maximum size of the old rows that one command includes, in addition to its own size limit. Beyond that,
@@ -56,30 +58,6 @@ pub(crate) struct WriteSet {
     pub arbiters: BTreeSet<String>,
 }
 
-/// The bytes of row data that a command may still hold.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct WriteBudget {
-    bytes: usize,
-    bytes_max: usize,
-}
-
-impl WriteBudget {
-    /// Fails if `more` additional bytes would exceed the limit.
-    pub fn check(&self, more: usize) -> Result<(), Error> {
-        if self.bytes + more > self.bytes_max {
-            return Err(Error::StatementTooLarge {
-                bytes_max: self.bytes_max,
-            });
-        }
-        Ok(())
-    }
-
-    pub fn add(&mut self, more: usize) -> Result<(), Error> {
-        self.bytes += more;
-        self.check(0)
-    }
-}
-
 /// The pending writes to one slice.
 struct SliceWrites {
     table: Arc<Table>,
@@ -87,7 +65,10 @@ struct SliceWrites {
     slice: Slice,
     /// The pending rows, in the order in which they were first written.
     entries: Vec<Entry>,
+    /// The entries that lookups see, by their key.
     by_key: HashMap<RowKey, usize>,
+    /// The position of the last TRUNCATE in `entries`. It hides the stored rows and the earlier entries.
+    truncated_at: Option<usize>,
     /// The lookup for stored rows, or `None` if the write set has no read view.
     stored: Option<Lookup>,
     /// The replaced versions that may be in segments, each with its old row if the command includes it.
@@ -116,7 +97,7 @@ impl SliceWrites {
     }
 }
 
-/// The pending change to one row.
+/// The pending change to one row. An entry without a key, base and row is a TRUNCATE.
 struct Entry {
     /// The primary key, or `None` if the row is never looked up.
     key: Option<RowKey>,
@@ -211,10 +192,7 @@ impl WriteSet {
             read_view,
             slices: Vec::new(),
             arbiters: BTreeSet::new(),
-            budget: WriteBudget {
-                bytes: 0,
-                bytes_max,
-            },
+            budget: WriteBudget::new(bytes_max),
         }
     }
 
@@ -246,6 +224,7 @@ impl WriteSet {
             scope: scope.clone(),
             entries: Vec::new(),
             by_key: HashMap::new(),
+            truncated_at: None,
             stored: None,
             cold: BTreeMap::new(),
             authors: Authors::default(),
@@ -270,6 +249,11 @@ impl WriteSet {
         is_written(table.def.number)
             || (caller.is_subject_to_policies(&table.def)
                 && queries.any(|query| is_written(query.table)))
+    }
+
+    pub fn has_truncated(&self, table: TableNumber) -> bool {
+        let mut slices = self.slices.iter();
+        slices.any(|writes| writes.table.def.number == table && writes.truncated_at.is_some())
     }
 
     /// Returns the pending writes to the membership tables that the table's policies for `purpose` read.
@@ -341,14 +325,15 @@ impl WriteSet {
         let writes = &mut self.slices[id.0];
         match writes.pending(key) {
             Some(entry) => Ok(entry.row.is_some()),
+            None if writes.truncated_at.is_some() => Ok(false),
             None => Ok(writes.stored()?.reader().seq_of(key)?.is_some()),
         }
     }
 
     /// Returns the pending rows that can be looked up by key.
     pub fn pending_rows(&self, id: SliceId) -> impl Iterator<Item = (&RowKey, &Row)> {
-        self.slices[id.0]
-            .entries
+        let writes = &self.slices[id.0];
+        writes.entries[writes.truncated_at.unwrap_or(0)..]
             .iter()
             .filter_map(|entry| entry.key.as_ref().zip(entry.row.as_ref()))
     }
@@ -369,6 +354,9 @@ impl WriteSet {
             &self.slices[id.0],
             self.read_view.as_ref().ok_or(NO_READ_VIEW)?,
         );
+        if writes.truncated_at.is_some() {
+            return Ok(None);
+        }
         let found = IndexEntries::new(&writes.slice, index.number).find(
             &read_view.snapshot,
             values,
@@ -388,6 +376,9 @@ impl WriteSet {
         let writes = &mut self.slices[id.0];
         if let Some(entry) = writes.pending(key) {
             return Ok(entry.row.clone().map(|row| FoundRow { seq: None, row }));
+        }
+        if writes.truncated_at.is_some() {
+            return Ok(None);
         }
         Ok(writes
             .stored()?
@@ -412,13 +403,14 @@ impl WriteSet {
             self.authors(id).touch(entry);
             return Ok(PendingRowId { slice: id.0, entry });
         }
+        let conditional = self.slices[id.0].truncated_at.is_none();
         self.push(
             id,
             Entry {
                 key: Some(key),
                 base,
                 row,
-                conditional: true,
+                conditional,
             },
         )
     }
@@ -436,9 +428,26 @@ impl WriteSet {
         )
     }
 
+    /// Removes all rows of the slice. The earlier writes stay in the command, because topics capture them.
+    pub fn truncate(&mut self, id: SliceId) -> Result<(), Error> {
+        let truncation = Entry {
+            key: None,
+            base: None,
+            row: None,
+            conditional: false,
+        };
+        let position = self.push(id, truncation)?.entry;
+        let writes = &mut self.slices[id.0];
+        writes.truncated_at = Some(position);
+        writes.by_key.clear();
+        Ok(())
+    }
+
     fn push(&mut self, id: SliceId, entry: Entry) -> Result<PendingRowId, Error> {
-        self.budget
-            .add(entry.row.as_ref().map_or(SEQ_BYTES, Row::encoded_bytes))?;
+        match &entry.row {
+            Some(row) => self.budget.add(row.encoded_bytes())?,
+            None => self.budget.add_delete()?,
+        }
         let writes = &mut self.slices[id.0];
         let index = writes.entries.len();
         if let Some(key) = &entry.key {
@@ -534,11 +543,13 @@ impl WriteSet {
             let mut offsets = Vec::with_capacity(writes.entries.len());
             for entry in writes.entries {
                 let cold = entry.base.and_then(|base| writes.cold.remove(&base));
+                let has_key = entry.key.is_some();
                 let (key, old) = (entry.key.filter(|_| cold.is_some()), cold.flatten());
                 let mutation = match (entry.base, entry.row) {
                     (None, Some(row)) => Mutation::Insert { row },
                     (Some(old_seq), Some(row)) => Mutation::Update { old_seq, old, row },
                     (Some(old_seq), None) => Mutation::Delete { old_seq, old, key },
+                    (None, None) if !has_key => Mutation::Truncate,
                     (None, None) => {
                         offsets.push(None);
                         continue;
@@ -566,9 +577,6 @@ impl WriteSet {
         sealed
     }
 }
-
-/// The number of bytes that a delete adds to a command.
-const SEQ_BYTES: usize = 10;
 
 /// Returns the primary key of a complete row.
 pub(crate) fn key_of(table: &Table, row: &Row) -> Result<RowKey, Error> {

@@ -13,6 +13,7 @@ pub mod saved_query;
 pub(crate) mod show_and_describe;
 mod text_params;
 pub mod topic;
+mod truncate;
 mod unsupported;
 mod user;
 pub mod user_data;
@@ -261,6 +262,7 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         "INSERT" => dml::insert(input),
         "UPDATE" => dml::update(input),
         "DELETE" => dml::delete(input),
+        "TRUNCATE" => truncate::statement(input),
         "EXPLAIN" => explain(input),
         "CREATE" => create(input),
         "ALTER" => alter(input),
@@ -355,7 +357,7 @@ fn explain(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if *input.token() != Token::LParen {
         match input.word(0).as_deref() {
             Some("SELECT" | "WITH" | "VALUES") => {}
-            Some(word @ ("INSERT" | "UPDATE" | "DELETE" | "FORMAT")) => {
+            Some(word @ ("INSERT" | "UPDATE" | "DELETE" | "TRUNCATE" | "FORMAT")) => {
                 return Err(Error::unsupported(format!("EXPLAIN {word}")));
             }
             _ => return Err(input.expected("SELECT")),

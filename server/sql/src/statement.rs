@@ -6,6 +6,7 @@ use kalam_link_core::{DataType, Role};
 use kalam_model::{AccessLevel, FlushPolicy, Impersonation, TableKind, WriteLevel};
 use sqlparser::ast;
 
+use crate::limit_clause::Limit;
 use crate::parse::api_key::ApiKeyStatement;
 use crate::parse::backup::BackupStatement;
 use crate::parse::cluster::ClusterStatement;
@@ -51,6 +52,9 @@ pub enum Statement {
     Insert(Box<Insert>),
     Update(Box<Update>),
     Delete(Box<Delete>),
+    Truncate {
+        table: TableRef,
+    },
     Begin,
     Commit,
     Rollback,
@@ -211,6 +215,7 @@ pub struct Update {
     pub alias: Option<String>,
     pub assignments: Vec<Assignment>,
     pub filter: Option<ast::Expr>,
+    pub limit: Option<WriteLimit>,
     pub returning: Vec<ast::SelectItem>,
 }
 
@@ -220,7 +225,16 @@ pub struct Delete {
     pub table: TableRef,
     pub alias: Option<String>,
     pub filter: Option<ast::Expr>,
+    pub limit: Option<WriteLimit>,
     pub returning: Vec<ast::SelectItem>,
+}
+
+/// The `[ORDER BY …] LIMIT n` clause of an UPDATE or DELETE.
+#[derive(Clone, Debug, PartialEq)]
+pub struct WriteLimit {
+    /// Empty without ORDER BY, in which case any of the matching rows may be chosen.
+    pub order_by: Vec<ast::OrderByExpr>,
+    pub rows: Limit,
 }
 
 /// A parsed CREATE TABLE statement.

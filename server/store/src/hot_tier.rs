@@ -325,7 +325,7 @@ pub(crate) fn drop_number(
 /// Removes every row, key and tombstone of a slice.
 pub fn drop_slice(batch: &mut Batch, slice: &Slice) -> Result<(), Error> {
     for family in [Family::Rows, Family::Keys, Family::Tombstones] {
-        batch.delete_used_range(family, key_encoding::prefix_range(slice.prefix()))?;
+        batch.clear(family, key_encoding::prefix_range(slice.prefix()))?;
     }
     Ok(())
 }

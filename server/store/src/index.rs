@@ -84,7 +84,7 @@ impl<'a> IndexEntries<'a> {
     }
 
     pub fn clear(&self, batch: &mut Batch) -> Result<(), Error> {
-        batch.delete_used_range(Family::Keys, key_encoding::prefix_range(&self.prefix))
+        batch.clear(Family::Keys, key_encoding::prefix_range(&self.prefix))
     }
 
     /// Returns whether the entry refers to the live version of its row.

@@ -122,7 +122,7 @@ pub fn drop_slice(batch: &mut Batch, slice: &Slice) -> Result<(), Error> {
     while let Some((first, _)) = batch.first(Family::Stream, &start..&end)? {
         let bucket = key_encoding::bucket_prefix(slot, table, key_encoding::bucket_of(&first)?);
         let rows = key_encoding::prefix_range(&key_encoding::joined(&bucket, slice.scope_bytes()));
-        batch.delete_used_range(Family::Stream, rows)?;
+        batch.clear(Family::Stream, rows)?;
         start = key_encoding::prefix_end(&bucket);
     }
     Ok(())

@@ -59,6 +59,8 @@ pub const RESUME_FLOOR: Space<GroupId, SeqId> = Space::new(14, "resume floor");
 /// The resume floors of each table in a group.
 pub const TABLE_FLOORS: Space<(GroupId, TableNumber), TableFloors> =
     Space::new(15, "resume floors of a table");
+/// The resume floor of each slice that has been truncated: the sequence number of its last TRUNCATE.
+pub const TRUNCATIONS: Space<(TableNumber, Slice), SeqId> = Space::new(93, "truncation");
 
 /// The ranges of sequence numbers that each group skipped, newest last (I6).
 pub const GAPS: Space<GroupId, Vec<Gap>> = Space::new(16, "gaps");
@@ -401,6 +403,7 @@ impl MetaKey for TableNumber {
 
 impl PrefixOf<(TableNumber, u32)> for TableNumber {}
 impl PrefixOf<(TableNumber, String)> for TableNumber {}
+impl PrefixOf<(TableNumber, Slice)> for TableNumber {}
 
 impl MetaKey for IndexNumber {
     fn push_to(&self, bytes: &mut Vec<u8>) {

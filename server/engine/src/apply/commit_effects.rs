@@ -23,8 +23,8 @@ pub struct Effects {
     pub(crate) streams: BTreeMap<TableNumber, SeqId>,
     /// The row changes of watched tables, in commit order.
     pub(crate) changes: Vec<Change>,
-    /// Watched slices whose changes are missing from `changes`, because their old rows are in the cold tier and the
-    /// command did not include them.
+    /// Watched slices whose changes are missing from `changes`, because they were truncated, or because their old rows
+    /// are in the cold tier and the command did not include them.
     pub(crate) incomplete_slices: BTreeSet<Slice>,
     /// Changes to the membership rows that policies read.
     pub(crate) membership_changes: Vec<MembershipChange>,

@@ -139,7 +139,8 @@ impl Applier {
             self.request_manifest_update(batch, table);
         }
         for directory in directories_of(table, scope, old) {
-            // Unless the table was dropped, its user is being purged, and no late upload may bring their rows back.
+            // Unless the table was dropped, the slice is being purged or truncated, and no late upload may bring its rows
+            // back.
             if self.schemas.contains_key(&table) {
                 self.request_recheck(batch, &directory);
             }

@@ -1,11 +1,12 @@
-//! Applies inserts, updates and deletes. A command is atomic: the first mutation that fails rejects the whole command.
+//! Applies inserts, updates, deletes and truncations. A command is atomic: the first mutation that fails rejects the
+//! whole command.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_model::topic::{Author, Operation};
 use kalam_model::{
-    ApplyResult, Change, ChangeKind, FileTask, Mutation, PendingSegment, Rejection, RequestRecord,
+    ApplyResult, Change, ChangeKind, FileTask, IndexDef, Mutation, PendingSegment, Rejection, RequestRecord,
     Row, RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory, TableKind, TableNumber,
     TableWrite, WriteCommand, WriteOutcome,
 };
@@ -19,13 +20,14 @@ use kalam_store::{
 use super::index::IndexWriter;
 use super::membership_changes::MembershipChange;
 use super::topic_sources::{BoundTopicSource, CapturedChange, MessageWriter};
-use super::{Applier, ApplyError};
+use super::{Applier, ApplyError, truncate};
 
 /// The slice that a write modifies, and the state collected while its mutations are applied.
 struct SliceWriter<'a> {
     layouts: &'a Layouts,
     number: TableNumber,
     slice: &'a Slice,
+    index_defs: &'a [IndexDef],
     indexes: IndexWriter<'a>,
     /// Whether the current change is collected for subscribers, policies or topics. The stored bytes never depend on
     /// subscribers (I2).
@@ -39,6 +41,7 @@ struct SliceWriter<'a> {
     gained: u64,
     /// Whether a change cannot be sent to subscribers because its old row is unavailable.
     has_incomplete_changes: bool,
+    is_truncated: bool,
 }
 
 /// The side effects of a write, which take effect only if the whole command succeeds.
@@ -48,6 +51,7 @@ struct PendingEffects {
     incomplete_slices: Vec<Slice>,
     members: Vec<MembershipChange>,
     messages: MessageWriter,
+    truncated: Vec<(TableNumber, Scope)>,
 }
 
 impl Applier {
@@ -89,6 +93,10 @@ impl Applier {
             self.effects.streams.insert(table, outcome.last_seq);
         }
         self.last_seq = self.last_seq.max(outcome.last_seq);
+        if !pending.truncated.is_empty() {
+            self.remove_truncated_segments(batch, &pending.truncated)?;
+            durable = true;
+        }
         // Messages are fsynced even for STREAM tables, so that no consumer sees a message that a crash could undo
         // (I17).
         self.durable |= durable || !pending.messages.topics.is_empty();
@@ -134,11 +142,13 @@ impl Applier {
             watched,
             pending_segment: self.pending_segments.get(&slice),
             slice: &slice,
+            index_defs: indexes,
             indexes: IndexWriter::new(layouts.current(), indexes, &slice, first),
             omits_old_rows,
             touched: BTreeMap::new(),
             gained: 0,
             has_incomplete_changes: false,
+            is_truncated: false,
         };
         for (index, mutation) in mutations.into_iter().enumerate() {
             let author =
@@ -163,6 +173,10 @@ impl Applier {
                     .push(change(&target, &scope, next, kind));
             }
             next.0 += 1;
+        }
+        if target.is_truncated && captures(sources, Operation::Delete) {
+            // The write was prepared before the topic source existed, and the topic would miss the deletes (I17).
+            return Err(Rejection::Stale.into());
         }
         target.indexes.check(batch)?;
         self.effects.has_index_work |= target.indexes.needs_sweep;
@@ -239,6 +253,8 @@ impl PendingEffects {
         };
         self.directories
             .extend(target.touched.into_values().map(to_directory));
+        self.truncated
+            .extend(target.is_truncated.then(|| (table, scope.clone())));
         self.incomplete_slices
             .extend(target.has_incomplete_changes.then(|| target.slice.clone()));
     }
@@ -249,7 +265,12 @@ fn has_topic_source(sources: &[BoundTopicSource], mutation: &Mutation) -> bool {
         Mutation::Insert { .. } => Operation::Insert,
         Mutation::Update { .. } => Operation::Update,
         Mutation::Delete { .. } => Operation::Delete,
+        Mutation::Truncate => return false,
     };
+    captures(sources, operation)
+}
+
+fn captures(sources: &[BoundTopicSource], operation: Operation) -> bool {
     sources.iter().any(|source| source.operation == operation)
 }
 
@@ -311,6 +332,12 @@ fn apply_mutation(
             target.delete_stream_row(batch, old_seq, seq)
         }
         Mutation::Delete { old_seq, old, key } => target.delete(batch, old_seq, old, key, seq),
+        Mutation::Truncate => {
+            truncate::truncate(batch, target.slice, target.index_defs, seq)?;
+            target.is_truncated = true;
+            target.has_incomplete_changes |= target.watched;
+            Ok(None)
+        }
     }
 }
 

@@ -54,6 +54,13 @@ impl TopicCatalog {
         sources.any(|source| source.table == table && source.operation != Operation::Insert)
     }
 
+    /// Returns whether a topic captures the table's deletes.
+    #[must_use]
+    pub fn captures_deletes(&self, table: TableNumber) -> bool {
+        let mut sources = self.of_table(table).flat_map(|def| &def.sources);
+        sources.any(|source| source.table == table && source.operation == Operation::Delete)
+    }
+
     /// Adds a topic, or replaces it with a new revision.
     pub(crate) fn put(&mut self, def: TopicDef) {
         self.remove(&def.id);

@@ -2,7 +2,7 @@
 
 use kalam_link_core::message::ResyncReason;
 use kalam_model::{GroupId, PolicyPurpose, SeqId, TableDef};
-use kalam_store::system_records;
+use kalam_store::{Slice, system_records};
 
 use super::feed::Feed;
 use super::read_snapshot_or_changes::{LoadError, TableSnapshot};
@@ -28,12 +28,16 @@ pub(crate) fn cannot_resume(
     let table = system_records::TABLE_FLOORS
         .get(snapshot, &(GroupId::LOCAL, feed.key.slice.table()))?
         .unwrap_or_default();
+    let slice = Slice::clone(&feed.key.slice);
+    let truncated = system_records::TRUNCATIONS
+        .get(snapshot, &(slice.table(), slice))?
+        .unwrap_or_default();
     Ok(
         if from > view.seq()? || seq_gaps::is_in_gap(snapshot, from)? {
             Some(ResyncReason::AheadOfServer)
         } else if from < table.schema {
             Some(ResyncReason::SchemaChanged)
-        } else if from < group || from < table.tombstones {
+        } else if from < group || from < table.tombstones || from < truncated {
             Some(ResyncReason::BelowResumeFloor)
         } else {
             None

@@ -43,6 +43,10 @@ impl Model {
                         update_naive(slice, *old_seq, row, seq)
                     }
                     Mutation::Delete { old_seq, .. } => delete_naive(slice, *old_seq),
+                    Mutation::Truncate => {
+                        slice.clear();
+                        Ok(())
+                    }
                 };
                 match accepted {
                     Ok(()) => {}

@@ -248,6 +248,7 @@ fn is_cacheable(statement: &Statement) -> bool {
         | Statement::Insert(_)
         | Statement::Update(_)
         | Statement::Delete(_)
+        | Statement::Truncate { .. }
         | Statement::Begin
         | Statement::Commit
         | Statement::Rollback => true,

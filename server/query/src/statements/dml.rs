@@ -1,4 +1,4 @@
-//! Turns an INSERT, UPDATE or DELETE, or all statements of a transaction, into one conditional command (I10).
+//! Turns an INSERT, UPDATE, DELETE or TRUNCATE, or all statements of a transaction, into one conditional command (I10).
 //!
 //! Each attempt has four steps:
 //!
@@ -14,6 +14,8 @@
 //! contenders share one set of locks.
 
 mod insert;
+mod target_query;
+mod truncate;
 mod update_delete;
 
 use std::collections::BTreeMap;
@@ -23,7 +25,7 @@ use std::time::Duration;
 use kalam_engine::{KeyGuard, Table};
 use kalam_link_core::{SeqId, UserId, Value};
 use kalam_model::{ApplyResult, Rejection, Row, RowKey, Scope, Slot, Timestamp, WriteCommand};
-use kalam_sql::statement::{Statement, TableRef};
+use kalam_sql::statement::{Statement, TableRef, WriteLimit};
 use kalam_sql::{Expr, RowValues};
 use kalam_store::Slice;
 
@@ -211,10 +213,11 @@ pub(crate) async fn run(
         Some(_) => (CLUSTER_ATTEMPTS_MAX, CLUSTER_ATTEMPTS_MAX),
         None => (ATTEMPTS_MAX, IMMEDIATE_ATTEMPTS),
     };
+    let turn = wait_for_turn(env, steps).await?;
     let mut rejections = 0;
     for attempt in 0..attempts_max {
         if rejections >= REJECTIONS_BEFORE_FORWARDING && can_forward(env, steps) {
-            drop(locks);
+            drop((locks, turn));
             return Box::pin(forwarding::write(env, steps, unit, key)).await;
         }
         if attempt >= immediate_attempts {
@@ -270,6 +273,31 @@ pub(crate) async fn run(
         rejections += 1;
     }
     Err(Error::Conflict)
+}
+
+/// Makes one user's writes with a LIMIT on the same slice run one at a time. The workers of a job queue would otherwise
+/// all choose the first row, and all but one would retry, only to choose the same row again.
+async fn wait_for_turn(
+    env: &StatementEnv<'_>,
+    steps: &[Step<'_>],
+) -> Result<Option<KeyGuard>, Error> {
+    let mut turns = Vec::new();
+    for step in steps {
+        // Evaluating the step reports a missing table.
+        if limit_of(step.statement).is_some()
+            && let Some(reference) = table_of(step.statement)
+            && let Ok((table, scope)) = target(step, reference)
+        {
+            let user = RowKey(step.env.caller.user.as_str().as_bytes().to_vec());
+            turns.push((Slice::new(table.def.number, &scope), user));
+        }
+    }
+    if turns.is_empty() {
+        return Ok(None);
+    }
+    let turns = Vec::from_iter(turns.iter().map(|(slice, user)| (slice, user)));
+    let waiting = env.with_deadline(env.state.engine.lock_turns(turns));
+    Box::pin(waiting).await.map(Some)
 }
 
 /// Returns whether this node is a follower that may forward the steps. A socket's writes of presence rows stay here,
@@ -461,11 +489,14 @@ async fn evaluate_step(step: &Step<'_>, write_set: &mut WriteSet) -> Result<Pend
     };
     let (table, scope) = target(step, reference)?;
     transaction::require_unwritten_sources(step, write_set)?;
+    let id = write_set.slice(&table, &scope);
+    write_set.authors(id).begin(env, &table);
+    if let Statement::Truncate { .. } = step.statement {
+        return truncate::evaluate(env, &table, write_set, id);
+    }
     let plan = step
         .prepared
         .plan(&table, || compile(step.statement, &table))?;
-    let id = write_set.slice(&table, &scope);
-    write_set.authors(id).begin(env, &table);
     match (&plan.kind, step.statement) {
         (PlanKind::Insert(plan), Statement::Insert(statement)) => {
             insert::evaluate(env, statement, &table, plan, write_set, id).await
@@ -495,6 +526,16 @@ pub(crate) fn table_of(statement: &Statement) -> Option<&TableRef> {
         Statement::Insert(insert) => Some(&insert.table),
         Statement::Update(update) => Some(&update.table),
         Statement::Delete(delete) => Some(&delete.table),
+        Statement::Truncate { table } => Some(table),
+        _ => None,
+    }
+}
+
+/// Returns the LIMIT of an UPDATE or DELETE, if it has one.
+pub(crate) fn limit_of(statement: &Statement) -> Option<&WriteLimit> {
+    match statement {
+        Statement::Update(update) => update.limit.as_ref(),
+        Statement::Delete(delete) => delete.limit.as_ref(),
         _ => None,
     }
 }

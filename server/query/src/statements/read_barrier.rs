@@ -142,6 +142,7 @@ fn ends_applied(statement: &Statement) -> bool {
         | Statement::Insert(_)
         | Statement::Update(_)
         | Statement::Delete(_)
+        | Statement::Truncate { .. }
         | Statement::Begin
         | Statement::UseNamespace { .. } => true,
         Statement::ExecuteAs { statement, .. } => ends_applied(statement),

@@ -144,11 +144,13 @@ fn check_kind(statement: &Statement) -> Result<(), Error> {
         | Statement::Insert(_)
         | Statement::Update(_)
         | Statement::Delete(_)
+        | Statement::Truncate { .. }
         | Statement::UseNamespace { .. } => Ok(()),
         _ => Err(Error::Unsupported {
             what: "this statement inside a transaction".to_owned(),
             hint: Some(
-                "BEGIN … COMMIT can only contain SELECT, INSERT, UPDATE and DELETE".to_owned(),
+                "BEGIN … COMMIT can only contain SELECT, INSERT, UPDATE, DELETE and TRUNCATE"
+                    .to_owned(),
             ),
         }),
     }
@@ -206,6 +208,9 @@ pub(crate) fn require_unwritten_sources(
     };
     if write_set.is_empty() {
         return Ok(());
+    }
+    if let Some(limit) = dml::limit_of(step.statement) {
+        require_unwritten(env, &limit.order_by, write_set)?;
     }
     match step.statement {
         Statement::Insert(insert) => match &insert.source {

@@ -27,6 +27,15 @@ impl RequiredPolicies {
         let read_view = env.read_view();
         let (permissions, mut filters) = (env.permissions(&read_view), Vec::new());
         for &purpose in purposes {
+            if table
+                .member_queries(purpose)
+                .any(|query| write_set.has_truncated(query.table))
+            {
+                return Err(Error::unsupported(format!(
+                    "using `{}` after a TRUNCATE, in the same transaction, of a table that its policies look up",
+                    table.id
+                )));
+            }
             let pending = write_set.pending_members(table, purpose);
             let filter = async {
                 if pending.is_empty() {

@@ -10,10 +10,11 @@ use sqlparser::ast::{
 use sqlparser::ast::{TableFactor, TableObject, TableWithJoins};
 
 use crate::error::Error;
+use crate::limit_clause::Limit;
 use crate::query_allowlist::{check_column, check_expr, check_query, check_returning};
 use crate::statement::{
     Assignment, Cell, ConflictAction, Delete, Insert, InsertSource, OnConflict, Statement,
-    TableRef, Update,
+    TableRef, Update, WriteLimit,
 };
 use crate::token_reader::{TokenReader, fold};
 
@@ -274,16 +275,16 @@ pub(crate) fn update(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     reject_if(from.is_some(), "UPDATE … FROM")?;
     reject_if(output.is_some(), "OUTPUT")?;
     reject_if(or.is_some(), "UPDATE OR …")?;
-    reject_if(!order_by.is_empty(), "ORDER BY in UPDATE")?;
-    reject_if(limit.is_some(), "LIMIT in UPDATE")?;
     selection.as_mut().map_or(Ok(()), check_expr)?;
     let (table, alias) = target(table, "UPDATE")?;
+    let limit = convert_limit(order_by, limit, "UPDATE")?;
     Ok(Statement::Update(Box::new(Update {
         table,
         alias,
         assignments: convert_assignments(assignments)?,
         filter: selection,
-        returning: convert_returning(returning)?,
+        limit,
+        returning: returning_after_limit(input, returning)?,
     })))
 }
 
@@ -310,8 +311,6 @@ pub(crate) fn delete(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     reject_if(!tables.is_empty(), "DELETE from several tables")?;
     reject_if(using.is_some(), "DELETE … USING")?;
     reject_if(output.is_some(), "OUTPUT")?;
-    reject_if(!order_by.is_empty(), "ORDER BY in DELETE")?;
-    reject_if(limit.is_some(), "LIMIT in DELETE")?;
     selection.as_mut().map_or(Ok(()), check_expr)?;
     let (ast::FromTable::WithFromKeyword(mut from) | ast::FromTable::WithoutKeyword(mut from)) =
         from;
@@ -320,12 +319,60 @@ pub(crate) fn delete(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         _ => return Err(Error::unsupported("DELETE from several tables")),
     };
     let (table, alias) = target(table, "DELETE")?;
+    let limit = convert_limit(order_by, limit, "DELETE")?;
     Ok(Statement::Delete(Box::new(Delete {
         table,
         alias,
         filter: selection,
-        returning: convert_returning(returning)?,
+        limit,
+        returning: returning_after_limit(input, returning)?,
     })))
+}
+
+fn convert_limit(
+    mut order_by: Vec<ast::OrderByExpr>,
+    limit: Option<Expr>,
+    statement: &str,
+) -> Result<Option<WriteLimit>, Error> {
+    let Some(limit) = limit else {
+        reject_if(
+            !order_by.is_empty(),
+            &format!("ORDER BY without LIMIT in {statement}"),
+        )?;
+        return Ok(None);
+    };
+    for term in &mut order_by {
+        reject_if(term.with_fill.is_some(), "WITH FILL")?;
+        // In a query, a number is the position of a result column.
+        if matches!(term.expr, Expr::Value(_)) {
+            return Err(Error::invalid(format!(
+                "ORDER BY in {statement} needs a column or an expression, not a constant"
+            )));
+        }
+        check_expr(&mut term.expr)?;
+    }
+    let rows = Limit::read(&limit)?.ok_or_else(|| {
+        Error::invalid(format!(
+            "LIMIT in {statement} must be a non-negative integer or a parameter"
+        ))
+    })?;
+    Ok(Some(WriteLimit { order_by, rows }))
+}
+
+/// Converts the RETURNING clause of an UPDATE or DELETE. sqlparser expects it before ORDER BY and LIMIT, as SQLite
+/// does. It may also follow them, as in MariaDB and CockroachDB.
+fn returning_after_limit(
+    input: &mut TokenReader<'_>,
+    before_limit: Option<Vec<ast::SelectItem>>,
+) -> Result<Vec<ast::SelectItem>, Error> {
+    if before_limit.is_some() || !input.eat("RETURNING") {
+        return convert_returning(before_limit);
+    }
+    let items = input.comma_separated(|input| {
+        let item = input.parser.parse_select_item();
+        input.map_parser_error(item)
+    })?;
+    convert_returning(Some(items))
 }
 
 /// Returns the single target table of a statement, and its alias.

@@ -28,7 +28,7 @@ pub(crate) fn reject_obsolete(input: &TokenReader<'_>) -> Result<(), Error> {
 }
 
 /// The first keywords of other databases' statements. They fail with UNSUPPORTED instead of a syntax error.
-pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 48] = [
+pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 47] = [
     "ANALYZE",
     "ATTACH",
     "CALL",
@@ -72,7 +72,6 @@ pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 48] = [
     "SAVEPOINT",
     "SET",
     "TABLE",
-    "TRUNCATE",
     "UNCACHE",
     "UNLISTEN",
     "UNLOAD",

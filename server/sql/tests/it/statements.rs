@@ -305,8 +305,10 @@ fn update_and_delete() {
         alias,
         assignments,
         filter,
+        limit,
         returning,
     } = *update;
+    assert_eq!(limit, None);
     assert_eq!(
         (target, alias.as_deref(), returning.len()),
         (table("ns.t"), Some("x"), 1)
@@ -330,8 +332,10 @@ fn update_and_delete() {
         table: target,
         alias,
         filter,
+        limit,
         returning,
     } = *delete;
+    assert_eq!(limit, None);
     assert_eq!((target, alias, returning.len()), (table("ns.t"), None, 1));
     assert_eq!(filter.unwrap().to_string(), "id IN (1, 2)");
 }

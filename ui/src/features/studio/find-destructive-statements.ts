@@ -10,7 +10,7 @@ export interface DestructiveStatement {
 }
 
 const VERBS =
-  /^(ALTER|CLEAR|CREATE|DELETE|DROP|INSERT|SELECT|STORAGE|UPDATE|WITH)$/;
+  /^(ALTER|CLEAR|CREATE|DELETE|DROP|INSERT|SELECT|STORAGE|TRUNCATE|UPDATE|WITH)$/;
 
 export async function destructiveStatements(
   script: string,
@@ -74,7 +74,8 @@ function warningFor(tokens: string[]): string | undefined {
     return "DROP removes the object and any data in it.";
   if (/^(CLEAR TOPIC|STORAGE DISCARD) /.test(text))
     return `${words[0]} ${words[1]} deletes data permanently.`;
-  if (words.includes("WHERE")) return undefined;
+  if (words[0] === "TRUNCATE") return "TRUNCATE deletes every row.";
+  if (words.includes("WHERE") || words.includes("LIMIT")) return undefined;
   if (words[0] === "DELETE") return "DELETE without WHERE deletes every row.";
   if (words[0] === "UPDATE") return "UPDATE without WHERE changes every row.";
   return undefined;

@@ -12,6 +12,7 @@ use super::views::dependents;
 use crate::error::Error;
 use crate::names::{table_lookup, visibility};
 use crate::output::result::{self, StatementResult};
+use crate::read::source_rows::single_row;
 use crate::request::statement_env::StatementEnv;
 use crate::system;
 
@@ -220,15 +221,7 @@ pub(crate) async fn stats(
         id.namespace, id.name
     );
     let query = kalam_sql::parse_query(&query)?;
-    let mut counted = env
-        .state
-        .planner
-        .rows(env.caller, &query, &env.context())
-        .await?;
-    let counted = counted
-        .rows
-        .pop()
-        .ok_or_else(|| Error::internal("a count returned no row"))?;
+    let counted = single_row(env, &query).await?;
     let mut row = vec![
         text(&id.namespace),
         text(&id.name),

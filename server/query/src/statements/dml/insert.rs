@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::{DataType, DecimalError, Value};
-use kalam_model::{ColumnDef, PolicyPurpose, Row};
+use kalam_model::{ColumnDef, Mutation, PolicyPurpose, Row};
 use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
@@ -13,9 +13,9 @@ use kalam_sql::statement::{self, Cell, InsertSource};
 use super::{ComputedValues, PendingResult, apply_assignments};
 use crate::error::Error;
 use crate::output::arrow_conversion::coerce_computed;
-use crate::planner::CollectedRows;
 use crate::prepared::dml_plan::{Conflict, Insert, ValueSource};
 use crate::prepared::on_conflict::ConflictDetector;
+use crate::read::source_rows::{PlannedRows, single_row};
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::policy_checks::{RequiredPolicies, UpdatePolicies};
 use crate::write_set::{FoundRow, SliceId, WriteBudget, WriteSet, key_of};
@@ -45,7 +45,7 @@ pub(crate) async fn evaluate(
             from_values(env, table, plan, cells, write_set.budget()).await?
         }
         InsertSource::Query(query) => {
-            from_query(env, table, plan, query, write_set.budget()).await?
+            Box::pin(from_query(env, table, plan, query, write_set.budget())).await?
         }
     };
     // Check policies before any key lookup, so that a constraint error cannot reveal a row that the caller may not
@@ -314,15 +314,7 @@ async fn evaluate_deferred(
                 Cell::Default => None,
             });
         set_projection(&mut query, exprs)?;
-        let mut planned = env
-            .state
-            .planner
-            .rows(env.caller, &query, &env.context())
-            .await?;
-        let values = planned
-            .rows
-            .pop()
-            .ok_or_else(|| Error::internal("a query without FROM returned no row"))?;
+        let values = single_row(env, &query).await?;
         for (cell, value) in chunk.iter().zip(values) {
             let column_index = plan.targets[cell.position];
             let value = coerce_computed(value, &table.def.columns[column_index])
@@ -359,38 +351,40 @@ async fn from_query(
     query: &ast::Query,
     mut budget: WriteBudget,
 ) -> Result<Vec<Row>, Error> {
-    let CollectedRows {
-        fields,
-        rows: found,
-        memory: _memory,
-    } = Box::pin(env.state.planner.rows(env.caller, query, &env.context())).await?;
-    if fields.len() != plan.targets.len() {
+    let mut found = PlannedRows::open(env, query).await?;
+    if found.column_count() != plan.targets.len() {
         return Err(Error::ColumnCount {
             row: 1,
-            found: fields.len(),
+            found: found.column_count(),
             expected: plan.targets.len(),
         });
     }
     let rounded = rounded_numbers(env);
     let context = env.eval();
-    let mut rows = Vec::with_capacity(found.len());
-    for (index, mut source) in found.into_iter().enumerate() {
-        let mut values = Vec::with_capacity(plan.positions.len());
-        for (column_index, column) in table.def.columns.iter().enumerate() {
-            let value = match (plan.positions[column_index], &plan.defaults[column_index]) {
-                (Some(position), _) => {
-                    let value = std::mem::replace(&mut source[position], Value::Null);
-                    check_rounded(&value, column, &rounded)
-                        .and_then(|()| coerce_computed(value, column))
-                }
-                (None, Some(default)) => default.assign(&RowValues::NONE, &context, column),
-                (None, None) => Ok(Value::Null),
-            };
-            values.push(value.map_err(|source| value_error(source, index))?);
+    let mut rows = Vec::new();
+    while let Some(batch) = found.next_batch(env).await? {
+        for mut source in batch {
+            let mut values = Vec::with_capacity(plan.positions.len());
+            for (column_index, column) in table.def.columns.iter().enumerate() {
+                let value = match (plan.positions[column_index], &plan.defaults[column_index]) {
+                    (Some(position), _) => {
+                        let value = std::mem::replace(&mut source[position], Value::Null);
+                        check_rounded(&value, column, &rounded)
+                            .and_then(|()| coerce_computed(value, column))
+                    }
+                    (None, Some(default)) => default.assign(&RowValues::NONE, &context, column),
+                    (None, None) => Ok(Value::Null),
+                };
+                values.push(value.map_err(|source| value_error(source, rows.len()))?);
+            }
+            let row = Row(values);
+            // ON CONFLICT may skip the row.
+            if plan.conflict.is_none() {
+                budget.add_overhead(Mutation::INSERT_BYTES)?;
+            }
+            budget.add(row.encoded_bytes())?;
+            rows.push(row);
         }
-        let row = Row(values);
-        budget.add(row.encoded_bytes())?;
-        rows.push(row);
     }
     check_nulls(table, &rows)?;
     Ok(rows)

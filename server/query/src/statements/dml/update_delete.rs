@@ -1,22 +1,18 @@
 //! Evaluates UPDATE and DELETE. The affected rows are found by primary key if possible, and by a query otherwise.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use datafusion::execution::memory_pool::MemoryReservation;
 use kalam_engine::Table;
-use kalam_link_core::{SeqId, Value};
-use kalam_model::{PolicyPurpose, Row, RowKey, TableKind};
-use kalam_sql::ast;
+use kalam_link_core::SeqId;
+use kalam_model::{Mutation, PolicyPurpose, Row, RowKey, TableKind};
 use kalam_sql::statement::{self, Cell};
 use kalam_sql::{RowValues, ScanBudget};
 
+use super::target_query::{NeededColumns, RowLimit, TargetQuery};
 use super::{ComputedValues, PendingResult, apply_assignments};
 use crate::error::Error;
 use crate::prepared::dml_plan::{Delete, Update, ValueSource};
 use crate::prepared::primary_key_filter::KeyFilter;
-use crate::prepared::row_projection::SEQ;
-use crate::read;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::policy_checks::{RequiredPolicies, UpdatePolicies};
 use crate::write_set::{FoundRow, SliceId, WriteSet, key_of};
@@ -30,7 +26,8 @@ pub(crate) async fn update(
     id: SliceId,
 ) -> Result<PendingResult, Error> {
     let UpdatePolicies { before, after } = UpdatePolicies::of(env, write_set, &table.def).await?;
-    let changes = match changes_by_key(env, table, plan, &before, write_set, id).await {
+    let limit = RowLimit::bind(env, statement.limit.as_ref())?;
+    let changes = match changes_by_key(env, table, plan, limit, &before, write_set, id).await {
         Ok(Some(changes)) => changes,
         // A parameter turned out to have a type that only the planner handles.
         Ok(None) | Err(Error::Sql(kalam_sql::Error::NeedsPlanner(_))) => {
@@ -79,6 +76,7 @@ async fn changes_by_key(
     env: &StatementEnv<'_>,
     table: &Table,
     plan: &Update,
+    limit: Option<RowLimit<'_>>,
     required: &RequiredPolicies,
     write_set: &mut WriteSet,
     id: SliceId,
@@ -87,6 +85,7 @@ async fn changes_by_key(
     by_key(
         env,
         plan.key.as_ref(),
+        limit,
         required,
         write_set,
         id,
@@ -137,34 +136,38 @@ async fn changes_by_scan(
         table,
         alias: statement.alias.as_deref(),
         filter: statement.filter.as_ref(),
+        limit: RowLimit::bind(env, statement.limit.as_ref())?,
         required,
         needed: NeededColumns::Rows,
         extra: planned.collect(),
     };
-    let (rows, _memory) = scan.rows(env, write_set).await?;
-    let mut budget = write_set.budget();
-    let change = |scanned: ScannedRow| {
-        let values = RowValues::new(&scanned.row.0, scanned.seq);
-        let planned = match extra {
-            ScanComputes::PlannedOnly => ComputedValues::PlannedOnly(&scanned.extra),
-            ScanComputes::All => ComputedValues::All(&scanned.extra),
-        };
-        let new = apply_assignments(
-            env,
-            table,
-            &plan.assignments,
-            &plan.defaults,
-            &values,
-            planned,
-            &mut budget,
-        )?;
-        Ok(Change {
-            key: key_of(table, &scanned.row)?,
-            base: Some(scanned.seq),
-            new,
-        })
-    };
-    rows.into_iter().map(change).collect()
+    let mut rows = scan.open(env, write_set).await?;
+    let (mut changes, mut budget) = (Vec::new(), write_set.budget());
+    while let Some(batch) = rows.next_batch(env).await? {
+        for scanned in batch {
+            let values = RowValues::new(&scanned.row.0, scanned.seq);
+            let planned = match extra {
+                ScanComputes::PlannedOnly => ComputedValues::PlannedOnly(&scanned.extra),
+                ScanComputes::All => ComputedValues::All(&scanned.extra),
+            };
+            budget.add_overhead(Mutation::UPDATE_BYTES)?;
+            let new = apply_assignments(
+                env,
+                table,
+                &plan.assignments,
+                &plan.defaults,
+                &values,
+                planned,
+                &mut budget,
+            )?;
+            changes.push(Change {
+                key: key_of(table, &scanned.row)?,
+                base: Some(scanned.seq),
+                new,
+            });
+        }
+    }
+    Ok(changes)
 }
 
 pub(crate) async fn delete(
@@ -183,10 +186,12 @@ pub(crate) async fn delete(
         &[PolicyPurpose::Read, PolicyPurpose::Delete],
     )
     .await?;
+    let limit = RowLimit::bind(env, statement.limit.as_ref())?;
     let mut bytes = 0;
     let deleted = by_key(
         env,
         plan.key.as_ref(),
+        limit,
         required,
         write_set,
         id,
@@ -216,6 +221,7 @@ pub(crate) async fn delete(
         table,
         alias,
         filter: statement.filter.as_ref(),
+        limit,
         required,
         needed: if plan.returning.is_empty() {
             NeededColumns::Keys
@@ -224,17 +230,40 @@ pub(crate) async fn delete(
         },
         extra: Vec::new(),
     };
-    let (rows, _memory) = Box::pin(scan.rows(env, write_set)).await?;
-    for row in rows {
-        let count = pending.append(&plan.returning, env, &row.row, Some(row.seq))?;
-        let row_id = if table.def.kind == TableKind::Stream {
-            write_set.remove_seq(id, row.seq)?
-        } else {
-            write_set.put(id, key_of(table, &row.row)?, Some(row.seq), None)?
-        };
-        pending.count(count, row_id);
-    }
+    Box::pin(delete_by_scan(env, scan, plan, write_set, id, &mut pending)).await?;
     Ok(pending)
+}
+
+/// Deletes the rows that a query finds. They are added to the write set, where they take several times the memory, only
+/// once they are known to fit.
+async fn delete_by_scan(
+    env: &StatementEnv<'_>,
+    scan: TargetQuery<'_>,
+    plan: &Delete,
+    write_set: &mut WriteSet,
+    id: SliceId,
+    pending: &mut PendingResult,
+) -> Result<(), Error> {
+    let table = scan.table;
+    let mut rows = scan.open(env, write_set).await?;
+    let (mut deleted, mut budget) = (Vec::new(), write_set.budget());
+    while let Some(batch) = rows.next_batch(env).await? {
+        for scanned in batch {
+            budget.add_delete()?;
+            // The row's sequence number is known, so the result needs no placeholder.
+            pending.append(&plan.returning, env, &scanned.row, Some(scanned.seq))?;
+            pending.row_count += 1;
+            let key = (table.def.kind != TableKind::Stream).then(|| key_of(table, &scanned.row));
+            deleted.push((scanned.seq, key.transpose()?));
+        }
+    }
+    for (seq, key) in deleted {
+        match key {
+            Some(key) => write_set.put(id, key, Some(seq), None)?,
+            None => write_set.remove_seq(id, seq)?,
+        };
+    }
+    Ok(())
 }
 
 /// Looks up the rows that a filter selects by primary key, and maps them with `each`. Returns `None` if a scan is
@@ -242,12 +271,14 @@ pub(crate) async fn delete(
 async fn by_key<T>(
     env: &StatementEnv<'_>,
     filter: Option<&KeyFilter>,
+    limit: Option<RowLimit<'_>>,
     required: &RequiredPolicies,
     write_set: &mut WriteSet,
     id: SliceId,
     mut each: impl FnMut(RowKey, FoundRow) -> Result<T, Error>,
 ) -> Result<Option<Vec<T>>, Error> {
-    let Some(filter) = filter else {
+    let is_ordered = limit.is_some_and(|limit| !limit.order_by.is_empty());
+    let Some(filter) = filter.filter(|_| !is_ordered) else {
         return Ok(None);
     };
     let Some(keys) = filter.keys(env)? else {
@@ -256,7 +287,9 @@ async fn by_key<T>(
     let context = env.eval_within(ScanBudget::SMALL);
     let mut rows = Vec::with_capacity(keys.len());
     let mut keys = keys.into_iter();
-    while let Some(key) = keys.next() {
+    while limit.is_none_or(|limit| (rows.len() as u64) < limit.rows)
+        && let Some(key) = keys.next()
+    {
         env.check_time()?;
         let found = env
             .read_with_deadline(write_set.find(id, &key, keys.as_slice()))
@@ -273,124 +306,4 @@ async fn by_key<T>(
         }
     }
     Ok(Some(rows))
-}
-
-/// A generated query that finds the rows to update or delete.
-struct TargetQuery<'a> {
-    table: &'a Arc<Table>,
-    alias: Option<&'a str>,
-    filter: Option<&'a ast::Expr>,
-    /// The policies that a row must satisfy. Other rows are skipped.
-    required: &'a RequiredPolicies,
-    needed: NeededColumns,
-    /// Extra expressions to compute for each row.
-    extra: Vec<ast::Expr>,
-}
-
-/// The columns to read. A DELETE of many large rows would exceed its memory limit if it read whole rows.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum NeededColumns {
-    Rows,
-    /// Only the primary key and the columns that policies read. The other columns are NULL.
-    Keys,
-}
-
-/// A row that the query found, with the values of the extra expressions.
-struct ScannedRow {
-    seq: SeqId,
-    row: Row,
-    extra: Vec<Value>,
-}
-
-impl TargetQuery<'_> {
-    /// Runs `SELECT _seq, columns, extra FROM table WHERE filter`. Keep the returned reservation for as long as the
-    /// rows.
-    async fn rows(
-        &self,
-        env: &StatementEnv<'_>,
-        write_set: &WriteSet,
-    ) -> Result<(Vec<ScannedRow>, Option<MemoryReservation>), Error> {
-        if write_set.has_changed(env.caller, self.table) {
-            let id = &self.table.def.id;
-            return Err(Error::unsupported(format!(
-                "searching `{id}` other than by primary key after writing to it in the same transaction"
-            )));
-        }
-        let columns = self.columns();
-        let query = self.query(&columns)?;
-        let (found, memory) = read::values(env, &query).await?;
-        let mut seen = BTreeSet::new();
-        let mut rows = Vec::with_capacity(found.len());
-        for mut values in found {
-            let extra = values.split_off(columns.len() + 1);
-            let mut values = values.into_iter();
-            let Some(Value::BigInt(seq)) = values.next() else {
-                return Err(Error::internal(
-                    "a scan returned a row without its sequence number",
-                ));
-            };
-            let seq = SeqId(u64::try_from(seq).unwrap_or_default());
-            if !seen.insert(seq) {
-                return Err(Error::internal("a scan returned a row twice"));
-            }
-            let mut row = vec![Value::Null; self.table.def.columns.len()];
-            for (index, value) in columns.iter().zip(values) {
-                row[*index] = value;
-            }
-            let row = Row(row);
-            if self.required.allows(&row)? {
-                rows.push(ScannedRow { seq, row, extra });
-            }
-        }
-        Ok((rows, memory))
-    }
-
-    /// Returns the indexes of the columns to read.
-    fn columns(&self) -> Vec<usize> {
-        let def = &self.table.def;
-        // Rows of a STREAM table are deleted by sequence number, so their key is not needed.
-        let is_needed = |index: &usize| match self.needed {
-            NeededColumns::Rows => true,
-            NeededColumns::Keys if self.required.reads_column(*index) => true,
-            NeededColumns::Keys => {
-                def.kind != TableKind::Stream && def.is_key(def.columns[*index].id)
-            }
-        };
-        (0..def.columns.len()).filter(is_needed).collect()
-    }
-
-    fn query(&self, columns: &[usize]) -> Result<ast::Query, Error> {
-        let id = &self.table.def.id;
-        let name = self.alias.unwrap_or(&id.name);
-        let alias = self
-            .alias
-            .map_or_else(String::new, |alias| format!(" AS \"{alias}\""));
-        let from = format!("SELECT 1 FROM \"{}\".\"{}\"{alias}", id.namespace, id.name);
-        let mut query = *kalam_sql::parse_query(&from)?;
-        let ast::SetExpr::Select(select) = query.body.as_mut() else {
-            return Err(Error::internal("SELECT was parsed as something else"));
-        };
-        let quoted = |name: &str| ast::Ident::with_quote('"', name);
-        let column =
-            |column: &str| ast::Expr::CompoundIdentifier(vec![quoted(name), quoted(column)]);
-        let columns = columns.iter().map(|index| {
-            let name = &self.table.def.columns[*index].name;
-            ast::SelectItem::UnnamedExpr(column(name))
-        });
-        let extra =
-            self.extra
-                .iter()
-                .enumerate()
-                .map(|(index, expr)| ast::SelectItem::ExprWithAlias {
-                    expr: expr.clone(),
-                    // The alias cannot collide, because user columns never begin with an underscore.
-                    alias: quoted(&format!("_value_{index}")),
-                });
-        select.projection = std::iter::once(ast::SelectItem::UnnamedExpr(column(SEQ)))
-            .chain(columns)
-            .chain(extra)
-            .collect();
-        select.selection = self.filter.cloned();
-        Ok(query)
-    }
 }

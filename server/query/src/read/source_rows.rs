@@ -1,0 +1,111 @@
+//! Reads the rows of a query that another statement consumes. They come in batches, so that an oversized write fails as
+//! soon as it reaches its limit, and does not read the remaining rows.
+
+use arrow::array::RecordBatch;
+use datafusion::execution::memory_pool::MemoryReservation;
+use futures::StreamExt as _;
+use kalam_link_core::Value;
+use kalam_sql::ast;
+
+use crate::error::Error;
+use crate::output::{arrow_conversion, json_encoding};
+use crate::planner::QueryStream;
+use crate::prepared::direct_plan::{DirectPlan, tables_of};
+use crate::request::statement_env::StatementEnv;
+
+/// The number of rows from which other tasks may run before a batch is processed.
+const YIELD_ROWS_MIN: usize = 1_024;
+
+/// Runs a query that has exactly one row, and returns that row.
+pub(crate) async fn single_row(
+    env: &StatementEnv<'_>,
+    query: &ast::Query,
+) -> Result<Vec<Value>, Error> {
+    let (mut rows, mut row) = (PlannedRows::open(env, query).await?, None);
+    while let Some(mut batch) = rows.next_batch(env).await? {
+        row = batch.pop().or(row);
+    }
+    row.ok_or_else(|| Error::internal("a query for one row returned none"))
+}
+
+/// The remaining rows of a direct read or a planned query.
+pub(crate) enum SourceRows {
+    Direct(Option<Vec<Vec<Value>>>),
+    Planned(PlannedRows),
+}
+
+impl SourceRows {
+    /// Starts a query, as a direct read if possible.
+    pub async fn open(env: &StatementEnv<'_>, query: &ast::Query) -> Result<Self, Error> {
+        let read_view = env.read_view();
+        if let Some(plan) =
+            DirectPlan::compile(&read_view.catalog, &tables_of(&env.namespace, query), query)
+            && let Some(rows) = plan.values(env, &read_view).await?
+        {
+            return Ok(Self::Direct(Some(rows)));
+        }
+        Ok(Self::Planned(PlannedRows::open(env, query).await?))
+    }
+
+    /// Returns the next batch of rows, or `None` at the end.
+    pub async fn next_batch(
+        &mut self,
+        env: &StatementEnv<'_>,
+    ) -> Result<Option<Vec<Vec<Value>>>, Error> {
+        match self {
+            Self::Direct(rows) => Ok(rows.take()),
+            Self::Planned(rows) => rows.next_batch(env).await,
+        }
+    }
+}
+
+/// The remaining rows of a planned query. Dropping it cancels the query.
+pub(crate) struct PlannedRows {
+    query: QueryStream,
+    /// The remaining parts of the current batch.
+    parts: std::vec::IntoIter<RecordBatch>,
+    /// The query memory of all rows returned so far, which the statement keeps in some form.
+    memory: MemoryReservation,
+}
+
+impl PlannedRows {
+    pub async fn open(env: &StatementEnv<'_>, query: &ast::Query) -> Result<Self, Error> {
+        let (planner, context) = (&env.state.planner, env.context());
+        Ok(Self {
+            query: Box::pin(planner.select_for_statement(env.caller, query, &context)).await?,
+            parts: Vec::new().into_iter(),
+            memory: planner.reservation(env.caller),
+        })
+    }
+
+    pub fn column_count(&self) -> usize {
+        self.query.fields.len()
+    }
+
+    /// Returns the next batch of rows, or `None` at the end.
+    pub async fn next_batch(
+        &mut self,
+        env: &StatementEnv<'_>,
+    ) -> Result<Option<Vec<Vec<Value>>>, Error> {
+        let part = loop {
+            if let Some(part) = self.parts.next() {
+                break part;
+            }
+            let Some(batch) = self.query.stream.next().await else {
+                return Ok(None);
+            };
+            self.parts = json_encoding::split_batch(batch?)?.into_iter();
+        };
+        if part.num_rows() >= YIELD_ROWS_MIN {
+            tokio::task::yield_now().await;
+        }
+        // The query's own timeout excludes the time that its reader takes.
+        env.check_time()?;
+        let rows = arrow_conversion::rows_of(&self.query.fields, &part)?;
+        let bytes = rows.iter().map(|row| arrow_conversion::row_bytes(row));
+        self.memory
+            .try_grow(bytes.sum())
+            .map_err(|_| env.state.planner.out_of_memory())?;
+        Ok(Some(rows))
+    }
+}

@@ -1,0 +1,34 @@
+//! Evaluates TRUNCATE. It reads no rows, so it is rejected wherever a delete depends on the row.
+
+use kalam_engine::Table;
+
+use super::PendingResult;
+use crate::error::Error;
+use crate::request::statement_env::StatementEnv;
+use crate::write_set::{SliceId, WriteSet};
+
+pub(super) fn evaluate(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    write_set: &mut WriteSet,
+    id: SliceId,
+) -> Result<PendingResult, Error> {
+    let name = &table.def.id;
+    if env.caller.is_subject_to_policies(&table.def) {
+        return Err(Error::PermissionDenied {
+            action: format!(
+                "TRUNCATE would bypass the policies of `{name}`, so use DELETE instead"
+            ),
+        });
+    }
+    if env.catalog().topics().captures_deletes(table.def.number) {
+        return Err(Error::Unsupported {
+            what: format!("TRUNCATE of `{name}`, whose deletes a topic captures,"),
+            hint: Some("repeat DELETE … LIMIT, which publishes each deleted row".to_owned()),
+        });
+    }
+    env.state.engine.require_level(2, "TRUNCATE")?;
+    write_set.truncate(id)?;
+    let result = env.message(format!("Table '{name}' truncated"));
+    Ok(PendingResult::from_result(result))
+}
