@@ -10,6 +10,7 @@
 mod api_key;
 mod commit_effects;
 mod ddl;
+mod draft;
 mod follow_up;
 mod index;
 mod members;
@@ -41,11 +42,12 @@ use kalam_store::{
 
 pub use commit_effects::Effects;
 pub(crate) use commit_effects::SliceName;
+pub(crate) use draft::Draft;
 pub use follow_up::ApplyFailure;
 use membership_changes::{MemberQueries, member_queries};
 pub(crate) use reconcile_schemas::reconcile;
 pub(crate) use topic::partition_of;
-use topic_sources::TopicSources;
+use topic_sources::{DeferredMessages, TopicSources};
 
 use crate::catalog::Catalog;
 use crate::error::Error;
@@ -69,6 +71,7 @@ impl From<kalam_store::Error> for ApplyError {
 }
 
 /// The state machine of this node's groups. Its fields cache stored state, and can all be reloaded from the database.
+#[derive(Clone)]
 pub struct Applier {
     /// The catalog that the next commit publishes.
     catalog: Arc<Catalog>,
@@ -98,6 +101,8 @@ pub struct Applier {
     effects: Effects,
     /// Tables whose changes are collected in the effects.
     watched: Arc<BTreeSet<TableNumber>>,
+    /// The topic messages of the write, if this is a copy that builds a [`Draft`].
+    deferred_messages: Option<DeferredMessages>,
 }
 
 impl Applier {
@@ -143,6 +148,7 @@ impl Applier {
             durable: false,
             effects: Effects::default(),
             watched: Arc::default(),
+            deferred_messages: None,
         })
     }
 

@@ -35,6 +35,7 @@ use crate::planner::{Planner, QueryStream};
 use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
 use crate::read;
 use crate::request::idempotency::RequestKey;
+use crate::request::long_polls;
 use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, StatementEnv};
 use crate::resources::ResourceUsage;
 use crate::statements::{
@@ -280,7 +281,8 @@ impl Executor {
                 Statement::Begin => {
                     let statements = &script.statements;
                     let ran = transaction::run(&mut env, statements, index, request, results);
-                    Box::pin(ran).await.map(|next| index = next)
+                    let next = long_polls::write(request.sql.len(), Box::pin(ran)).await;
+                    next.map(|next| index = next)
                 }
                 Statement::UseNamespace { name } => {
                     ddl::namespaces::switch(&env, name).map(|(namespace, result)| {
@@ -327,7 +329,9 @@ impl Executor {
             None => Namespace::default_namespace(),
         };
         let params = request.params.as_deref().unwrap_or_default();
-        let script = self.cache.script(&namespace, &request.sql, params)?;
+        let script = long_polls::parse(&request.sql, || {
+            self.cache.script(&namespace, &request.sql, params)
+        })?;
         script.check_shared_params(params)?;
         let env = StatementEnv {
             state: &self.state,
@@ -431,7 +435,10 @@ impl StatementEnv<'_> {
         let (impersonated, pending_audit) = users::impersonate(self, user).await?;
         let is_write = matches!(
             statement,
-            Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Truncate { .. }
+            Statement::Insert(_)
+                | Statement::Update(_)
+                | Statement::Delete(_)
+                | Statement::Truncate { .. }
         );
         if !is_write {
             pending_audit.write(&self.state.engine).await?;
@@ -459,9 +466,13 @@ impl StatementEnv<'_> {
                 prepared.check_params(self.params)?;
                 read::run(self, prepared, statement).await
             }
-            Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Truncate { .. } => {
+            Statement::Insert(_)
+            | Statement::Update(_)
+            | Statement::Delete(_)
+            | Statement::Truncate { .. } => {
                 prepared.check_params(self.params)?;
-                Box::pin(dml::run_one(self, prepared, statement, key)).await
+                let write = Box::pin(dml::run_one(self, prepared, statement, key));
+                long_polls::write(self.sql.len(), write).await
             }
             Statement::Subscribe(subscription) => {
                 prepared.check_params(self.params)?;

@@ -53,4 +53,4 @@ pub use slice::{
 };
 pub use snapshot::Snapshot;
 pub use stream_table::Scan as StreamScan;
-pub use write_batch::{Batch, RawWrite, Sync};
+pub use write_batch::{Batch, RawWrite, ReadSet, Sync, WrittenKeys};

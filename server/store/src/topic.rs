@@ -57,14 +57,25 @@ pub fn extent(reader: &impl Reader, partition: Partition) -> Result<PartitionExt
 }
 
 /// Appends a message at the partition's next offset. `message.offset` is ignored.
-pub fn append(batch: &mut Batch, partition: Partition, mut message: Message) -> Result<(), Error> {
+pub fn append(batch: &mut Batch, partition: Partition, message: Message) -> Result<(), Error> {
+    append_all(batch, partition, [message])
+}
+
+/// Appends several messages to one partition, in order.
+pub fn append_all(
+    batch: &mut Batch,
+    partition: Partition,
+    messages: impl IntoIterator<Item = Message>,
+) -> Result<(), Error> {
     let mut extent = extent(batch, partition)?;
-    let offset = extent.end;
-    message.offset = offset;
-    MESSAGES.put(batch, &(partition, offset), &message);
-    USER_OFFSETS.put(batch, &(partition.topic, message.user, offset), &offset);
-    extent.end += 1;
-    extent.messages += 1;
+    for mut message in messages {
+        let offset = extent.end;
+        message.offset = offset;
+        MESSAGES.put(batch, &(partition, offset), &message);
+        USER_OFFSETS.put(batch, &(partition.topic, message.user, offset), &offset);
+        extent.end += 1;
+        extent.messages += 1;
+    }
     EXTENTS.put(batch, &partition, &extent);
     Ok(())
 }

@@ -3,12 +3,16 @@
 //! A batch is an ordered overlay on the database. Reads through it see its own writes, so each command sees the effects
 //! of the commands before it.
 
+mod conflicts;
+
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, Range};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
+
+pub use conflicts::{ReadSet, WrittenKeys};
 
 use crate::db::reclaim::garbage::{DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter};
 use crate::db::{
@@ -36,12 +40,24 @@ pub enum Sync {
 /// Uncommitted writes on top of the latest state of the database.
 ///
 /// Batches do not detect conflicts. Only the store's single writer may use them, or code that has exclusive use of the
-/// keys it writes.
+/// keys it writes. Another thread may fill a batch for the writer if it [records its reads](Self::record_reads).
 pub struct Batch {
     inner: Arc<StoreState>,
     overlays: [Overlay; Family::COUNT],
     /// The undo log since the savepoint, oldest change first. `None` if the batch was empty at the savepoint.
     undo: Option<Vec<Undo>>,
+    /// The reads of the database, while they are recorded.
+    reads: Option<conflicts::ReadLog>,
+    /// The writes that were [encoded ahead](Self::encode_ahead) of the commit. They are older than the overlays.
+    encoded: Option<EncodedWrites>,
+}
+
+/// Writes in RocksDB's format.
+struct EncodedWrites {
+    writes: WriteBatch,
+    sync: Sync,
+    /// The range deletes among the writes.
+    deleted: Vec<KeySpan>,
 }
 
 /// A write to one key. A `value` of `None` deletes the key.
@@ -80,6 +96,8 @@ impl Batch {
             inner,
             overlays: Default::default(),
             undo: None,
+            reads: None,
+            encoded: None,
         }
     }
 
@@ -128,7 +146,7 @@ impl Batch {
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.touched().next().is_none()
+        self.encoded.is_none() && self.touched().next().is_none()
     }
 
     /// Returns the column families that have writes.
@@ -238,16 +256,36 @@ impl Batch {
         Ok(())
     }
 
-    /// Commits all writes atomically. An empty batch writes nothing.
-    pub fn commit(mut self, sync: Sync) -> Result<(), Error> {
-        if self.is_empty() {
-            return Ok(());
+    /// Converts the writes so far to RocksDB's format and frees them, which a commit would otherwise spend time on. Reads
+    /// no longer see these writes, and they cannot be rolled back. The commit must use the same `sync`.
+    pub fn encode_ahead(&mut self, sync: Sync) {
+        if !self.is_empty() {
+            let deleted = self.take_deleted_spans();
+            let writes = self.encode(sync);
+            self.encoded = Some(EncodedWrites {
+                writes,
+                sync,
+                deleted,
+            });
+            self.overlays = Default::default();
+            self.undo = None;
         }
-        let has_garbage = self.record_deleted_ranges();
-        let mut writes = WriteBatch::default();
-        if sync == Sync::Yes {
-            inspect_wal::mark_synced(&mut writes);
-        }
+    }
+
+    fn encode(&mut self, sync: Sync) -> WriteBatch {
+        let mut writes = match self.encoded.take() {
+            Some(encoded) => {
+                assert_eq!(encoded.sync, sync, "the sync marker must match the commit");
+                encoded.writes
+            }
+            None => {
+                let mut writes = WriteBatch::default();
+                if sync == Sync::Yes {
+                    inspect_wal::mark_synced(&mut writes);
+                }
+                writes
+            }
+        };
         for family in self.touched() {
             let handle = self.inner.family(family);
             let overlay = &self.overlays[family as usize];
@@ -261,6 +299,16 @@ impl Batch {
                 }
             }
         }
+        writes
+    }
+
+    /// Commits all writes atomically. An empty batch writes nothing.
+    pub fn commit(mut self, sync: Sync) -> Result<(), Error> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        let has_garbage = self.record_deleted_ranges();
+        let writes = self.encode(sync);
         let mut options = WriteOptions::default();
         options.set_sync(sync == Sync::Yes);
         let database = &self.inner.database;
@@ -284,17 +332,25 @@ impl Batch {
     /// Adds a record of the range deletes, so that their space is reclaimed even after a restart. Returns whether it
     /// added one. The Raft log reclaims its own space.
     fn record_deleted_ranges(&mut self) -> bool {
-        let mut spans = Vec::new();
-        for family in Family::ALL {
-            let deleted = self.overlays[family as usize].deleted.iter();
-            spans.extend(deleted.map(|range| KeySpan::of_deleted(family, range)));
-        }
+        let spans = self.take_deleted_spans();
         let is_recorded = !spans.is_empty() && self.inner.garbage.has_thread();
         if is_recorded {
             let sequence = self.inner.database.latest_sequence_number() + 1;
             DELETED_RANGES.put(self, &sequence, &DeletedRanges { sequence, spans });
         }
         is_recorded
+    }
+
+    /// Returns all range deletes, and removes them from the writes that were encoded ahead.
+    fn take_deleted_spans(&mut self) -> Vec<KeySpan> {
+        let encoded = self.encoded.as_mut();
+        let mut spans =
+            encoded.map_or_else(Vec::new, |encoded| std::mem::take(&mut encoded.deleted));
+        for family in Family::ALL {
+            let deleted = self.overlays[family as usize].deleted.iter();
+            spans.extend(deleted.map(|range| KeySpan::of_deleted(family, range)));
+        }
+        spans
     }
 
     /// Returns the writes instead of committing them, so that a simulated disk can record and undo them. A range delete
@@ -362,6 +418,9 @@ impl Reader for Batch {
         if overlay.hidden_until(key).is_some() {
             return Ok(None);
         }
+        if let Some(reads) = &self.reads {
+            reads.add_key(family, key);
+        }
         self.inner
             .database
             .get_cf(self.inner.family(family), key)
@@ -376,6 +435,9 @@ impl Reader for Batch {
     ) -> Result<(), Error> {
         if range.start >= range.end {
             return Ok(());
+        }
+        if let Some(reads) = &self.reads {
+            reads.add_range(family, range.start.to_vec()..range.end.to_vec());
         }
         let overlay = &self.overlays[family as usize];
         let bounds = (Bound::Included(range.start), Bound::Excluded(range.end));

@@ -14,7 +14,7 @@ use crate::catalog::Catalog;
 pub(crate) type SliceName = (TableNumber, Scope);
 
 /// The in-memory updates and notifications that must be published after a commit.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Effects {
     pub(crate) durable: bool,
     pub(crate) catalog: Option<Arc<Catalog>>,

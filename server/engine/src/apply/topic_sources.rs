@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kalam_link_core::cell::{append_cell, append_text};
 use kalam_model::topic::{
-    Message, Operation, Payload, TopicDef, TopicNumber, TopicRejection, TopicSource,
+    Message, Operation, Partition, Payload, TopicDef, TopicNumber, TopicRejection, TopicSource,
 };
 use kalam_model::{ChangeKind, Row, SeqId, TableDef, TableNumber, Timestamp, UserId, Value};
 use kalam_sql::Predicate;
@@ -16,8 +16,11 @@ use super::ApplyError;
 
 type Schemas = BTreeMap<TableNumber, Arc<Layouts>>;
 
+/// Messages that have no offsets yet, in the order in which they must be appended.
+pub(super) type DeferredMessages = BTreeMap<Partition, Vec<Message>>;
+
 /// The data group's copies of the topic definitions, and their sources by table.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct TopicSources {
     topics: BTreeMap<TopicNumber, Arc<TopicDef>>,
     /// The sources of each table that has any, ordered by topic.
@@ -25,6 +28,7 @@ pub(super) struct TopicSources {
 }
 
 /// A topic source whose condition is bound to the current version of its table.
+#[derive(Clone)]
 pub(super) struct BoundTopicSource {
     topic: Arc<TopicDef>,
     pub(super) operation: Operation,
@@ -132,12 +136,15 @@ pub(super) struct MessageWriter {
     has_private: bool,
     /// The topics that received messages, without duplicates.
     pub(super) topics: Vec<TopicNumber>,
+    /// If set, the messages are collected here instead of being appended.
+    pub(super) deferred: Option<DeferredMessages>,
 }
 
 impl MessageWriter {
-    pub(super) fn at(at: Timestamp) -> Self {
+    pub(super) fn new(at: Timestamp, deferred: Option<DeferredMessages>) -> Self {
         Self {
             at,
+            deferred,
             ..Self::default()
         }
     }
@@ -180,7 +187,11 @@ impl MessageWriter {
             {
                 return Err(TopicRejection::MessagesTooLarge.into());
             }
-            topic::append(batch, bound_source.topic.partition_of(change.user), message)?;
+            let partition = bound_source.topic.partition_of(change.user);
+            match &mut self.deferred {
+                Some(deferred) => deferred.entry(partition).or_default().push(message),
+                None => topic::append(batch, partition, message)?,
+            }
             if !self.topics.contains(&bound_source.topic.number) {
                 self.topics.push(bound_source.topic.number);
             }

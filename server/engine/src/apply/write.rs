@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use kalam_model::topic::{Author, Operation};
 use kalam_model::{
-    ApplyResult, Change, ChangeKind, FileTask, IndexDef, Mutation, PendingSegment, Rejection, RequestRecord,
-    Row, RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory, TableKind, TableNumber,
-    TableWrite, WriteCommand, WriteOutcome,
+    ApplyResult, Change, ChangeKind, FileTask, IndexDef, Mutation, PendingSegment, Rejection,
+    RequestRecord, Row, RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory, TableKind,
+    TableNumber, TableWrite, WriteCommand, WriteOutcome,
 };
 use kalam_store::key_encoding::KEY_BYTES_MAX;
 use kalam_store::system_records::{SWEEPS, Sweep};
@@ -71,7 +71,7 @@ impl Applier {
         let mut durable = command.request.is_some();
         let mut streams = Vec::new();
         let mut pending = PendingEffects {
-            messages: MessageWriter::at(command.time),
+            messages: MessageWriter::new(command.time, self.deferred_messages.take()),
             ..PendingEffects::default()
         };
         for write in command.writes {
@@ -101,6 +101,7 @@ impl Applier {
         // (I17).
         self.durable |= durable || !pending.messages.topics.is_empty();
         self.effects.topics.extend(pending.messages.topics);
+        self.deferred_messages = pending.messages.deferred;
         self.effects
             .incomplete_slices
             .extend(pending.incomplete_slices);

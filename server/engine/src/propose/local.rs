@@ -1,5 +1,7 @@
 //! The single-node proposer: a queue and the writer thread, which applies commands with group commit.
 
+mod large_writes;
+
 use std::iter::Peekable;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +20,7 @@ use crate::error::Error;
 use crate::live::Live;
 use crate::options::Durability;
 use crate::resume_safety::unclean_shutdown;
+use large_writes::LargeWrites;
 
 /// The capacity of the command queue. When it is full, callers wait.
 const QUEUE_COMMANDS_MAX: usize = 1_024;
@@ -55,13 +58,13 @@ struct Proposal {
     /// because several commands share a snapshot.
     pin: Option<oneshot::Sender<Snapshot>>,
     /// The command's share of the budget for large commands, released when it is applied.
-    _budget: Option<OwnedSemaphorePermit>,
+    budget: Option<OwnedSemaphorePermit>,
 }
 
 /// A proposer that orders the commands of all groups of this node on one thread.
 pub struct LocalProposer {
     store: Store,
-    /// The command queue. `None` wakes the writer thread so that it sees `closing`.
+    /// The command queue. `None` wakes the writer thread so that it sees `closing` or a finished draft.
     queue: mpsc::Sender<Option<Proposal>>,
     closing: Arc<AtomicBool>,
     large: Arc<Semaphore>,
@@ -93,6 +96,7 @@ impl LocalProposer {
             timer,
             streams_at_risk: false,
             proposals,
+            large_writes: LargeWrites::new(&queue),
         };
         let thread = std::thread::Builder::new()
             .name("kalam-writer".to_owned())
@@ -124,7 +128,7 @@ impl LocalProposer {
                 command,
                 reply,
                 pin,
-                _budget: None,
+                budget: None,
             })
             .await?;
             waiting.push((result, snapshot));
@@ -183,7 +187,7 @@ impl LocalProposer {
             bytes,
             reply,
             pin: None,
-            _budget: budget,
+            budget,
         };
         self.enqueue(proposal).await?;
         reply_receiver
@@ -270,6 +274,7 @@ struct Writer {
     /// Whether the marker for unsynced STREAM rows has been written since startup.
     streams_at_risk: bool,
     proposals: mpsc::Receiver<Option<Proposal>>,
+    large_writes: LargeWrites,
 }
 
 impl Writer {
@@ -282,16 +287,19 @@ impl Writer {
             .blocking_recv_many(&mut waiting, COMMIT_COMMANDS_MAX)
             > 0
         {
+            self.large_writes.take_from(&mut waiting);
             let mut waiting = waiting.drain(..).flatten().peekable();
             while waiting.peek().is_some() {
                 self.commit_some(&mut waiting, &mut replies);
             }
+            self.advance_large_writes();
             if self.closing.load(Ordering::Acquire) {
                 // Callers that wait for space in the queue are rejected. Commands that are already queued are still
                 // applied.
                 self.proposals.close();
             }
         }
+        self.complete_large_writes();
         let is_at_risk = self.streams_at_risk || self.timer.is_some();
         if let Some(mut timer) = self.timer.take() {
             timer.close();
@@ -370,6 +378,7 @@ impl Writer {
             return Ok(());
         }
         let effects = self.applier.finish(&mut batch);
+        self.large_writes.record_commit(&batch);
         if !batch.is_empty() {
             let sync = self.sync_mode(&mut batch, &effects);
             batch.commit(sync)?;

@@ -1,0 +1,96 @@
+//! Applies a write ahead of its commit, on a copy of the state machine, while the original applies other commands.
+//!
+//! The original adopts the resulting draft only if applying the write at that moment would give the same result (I2).
+
+use std::sync::Arc;
+
+use kalam_model::{ApplyResult, Command, SeqId, WriteCommand};
+use kalam_store::system_records::PENDING_SEGMENTS;
+use kalam_store::{Batch, ReadSet, Slice, Sync, WrittenKeys, topic};
+
+use super::Applier;
+use super::topic_sources::DeferredMessages;
+use crate::error::Error;
+
+/// A write that was applied to a copy of the state machine, and is ready to be committed.
+pub(crate) struct Draft {
+    /// The copy after the write.
+    copy: Applier,
+    batch: Batch,
+    result: ApplyResult,
+    first_seq: SeqId,
+    slices: Vec<Slice>,
+}
+
+impl Applier {
+    /// Builds a draft from a copy that was cloned between two commits. Also returns the keys that the draft depends on.
+    /// The draft's commit must use `sync`.
+    ///
+    /// Topic messages get their offsets only when the draft is adopted, so that other writes to the same topic do not
+    /// conflict with it.
+    pub(crate) fn into_draft(
+        mut self,
+        mut batch: Batch,
+        command: WriteCommand,
+        sync: Sync,
+    ) -> Result<(Draft, ReadSet), Error> {
+        let first_seq = self.last_seq.next(command.time.unix_ms());
+        let writes = command.writes.iter();
+        let slices = Vec::from_iter(writes.map(|write| Slice::new(write.table, &write.scope)));
+        batch.record_reads();
+        for slice in &slices {
+            // The write uses the copy of this record in memory, so it must conflict with a change to the record.
+            PENDING_SEGMENTS.get(&batch, slice)?;
+        }
+        self.deferred_messages = Some(DeferredMessages::new());
+        let result = self.apply(&mut batch, Command::Write(command))?;
+        // Rows of STREAM tables need no fsync, but the batch is encoded for `sync` regardless of its tables.
+        self.durable |= sync == Sync::Yes && !batch.is_empty();
+        let reads = batch.take_reads();
+        batch.encode_ahead(sync);
+        let draft = Draft {
+            copy: self,
+            batch,
+            result,
+            first_seq,
+            slices,
+        };
+        Ok((draft, reads))
+    }
+
+    /// Returns whether a draft is still valid. `written` has the keys of all commits since its copy was cloned.
+    pub(crate) fn can_adopt(&self, draft: &Draft, reads: &ReadSet, written: &WrittenKeys) -> bool {
+        // Schemas, indexes, policies and topic sources only change together with the catalog.
+        Arc::ptr_eq(&self.catalog, &draft.copy.catalog)
+            && self.last_seq < draft.first_seq
+            && !reads.conflicts_with(written)
+    }
+
+    /// Applies a valid draft as the only command of a commit, and returns its result and the batch to commit.
+    pub(crate) fn adopt(&mut self, draft: Draft) -> Result<(ApplyResult, Batch), Error> {
+        let Draft {
+            copy,
+            mut batch,
+            result,
+            slices,
+            ..
+        } = draft;
+        for (partition, messages) in copy.deferred_messages.into_iter().flatten() {
+            topic::append_all(&mut batch, partition, messages)?;
+        }
+        self.last_seq = self.last_seq.max(copy.last_seq);
+        self.durable = copy.durable;
+        self.effects = copy.effects;
+        for slice in slices {
+            // A truncation abandons the pending segment.
+            if !copy.pending_segments.contains_key(&slice) {
+                self.pending_segments.remove(&slice);
+            }
+            // The draft collected no changes for a table that has gained its first subscriber since.
+            if self.watched.contains(&slice.table()) && !copy.watched.contains(&slice.table()) {
+                self.effects.incomplete_slices.insert(slice);
+            }
+        }
+        Ok((result, batch))
+    }
+}
