@@ -12,6 +12,7 @@ mod example_scripts;
 mod harness;
 mod http;
 mod index_build_crash;
+mod large_writes;
 mod malformed_input;
 mod many_users;
 mod monitoring;
