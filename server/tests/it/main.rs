@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod auth;
+mod backup;
 mod cluster;
 mod cold_tier;
 mod crash_recovery;

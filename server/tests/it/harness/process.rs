@@ -60,6 +60,11 @@ impl ServerProcess {
         Self::start_in(Arc::new(tempfile::tempdir().unwrap()), settings, &[]).await
     }
 
+    /// Starts a server on the existing directory `data` inside `dir`.
+    pub async fn start_on(dir: TempDir) -> Self {
+        Self::start_in(Arc::new(dir), Vec::new(), &[]).await
+    }
+
     async fn start_in(
         dir: Arc<TempDir>,
         settings: Vec<(String, String)>,
