@@ -32,7 +32,11 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      # The tests of full disks mount a small file system in a user namespace, which Ubuntu restricts by default.
+      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make check-rust test-rust
+        env:
+          KALAMDB_REQUIRE_SMALL_DISK: 1
 
   wasm:
     runs-on: ubuntu-latest

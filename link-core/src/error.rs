@@ -95,10 +95,12 @@ error_codes! {
     LeaderNotAvailable = "LEADER_NOT_AVAILABLE",
     /// The server is shutting down.
     ShuttingDown = "SHUTTING_DOWN",
-    /// The disk is full. Reads still work.
+    /// The disk is full. Reads still work, and so do deletes while the disk reserve lasts.
     DiskFull = "DISK_FULL",
     /// The export does not exist, has not completed or has expired.
     ExportNotFound = "EXPORT_NOT_FOUND",
+    /// The write would exceed the storage quota of the user who owns the rows.
+    QuotaExceeded = "QUOTA_EXCEEDED",
 }
 
 impl ErrorCode {
@@ -118,7 +120,7 @@ impl ErrorCode {
             | Self::InvalidCredentials
             | Self::TokenExpired
             | Self::InvalidSignature => 401,
-            Self::PermissionDenied => 403,
+            Self::PermissionDenied | Self::QuotaExceeded => 403,
             Self::TableNotFound
             | Self::NamespaceNotFound
             | Self::NotFound

@@ -212,8 +212,16 @@ settings! {
         /// Size of the cache for segment blocks and footers.
         segment_cache_bytes: usize = kalam_segment::FileOptions::default().cache_bytes,
         /// How long a segment file is kept after it is replaced or its table is dropped. A copy of `db` that is
-        /// younger than this can still find all the files that it refers to.
+        /// younger than this can still find all the files that it refers to. Files are deleted earlier if the disk
+        /// reaches its reserve.
         keep_replaced_hours: u32 = kalam_engine::EngineOptions::default().keep_replaced_hours,
+        /// Free disk space at which writes that add data are rejected, so that deletes and sign-ins keep working. If
+        /// unset, it is 5% of the file system, between 64 and 256 MiB, and less on a file system under 128 MiB. See
+        /// [disk space](../operations.md#disk-space).
+        reserve_bytes: Option<u64> = None,
+        /// Storage quota of each account with the role `user`; 0 means no limit. `ALTER USER … SET QUOTA` overrides it.
+        /// See [storage quotas](users-and-permissions.md#storage-quotas).
+        user_quota_bytes: u64 = 0,
         /// Time limit for a request to a bucket, including retries. One second is added per 256 KB.
         bucket_timeout_ms: u64 = kalam_segment::FileOptions::default().bucket_timeout_ms,
         /// Whether a storage without CREDENTIALS may access its bucket with the machine's own cloud role.

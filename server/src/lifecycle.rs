@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use kalam_backup::Scheduler;
-use kalam_engine::{Engine, SocketMonitor};
+use kalam_engine::{DiskMonitor, Engine, SocketMonitor};
 use kalam_model::Timestamp;
 use kalam_query::{Executor, ExportOptions, Limits, RingBuffer, ServerFacts, SettingRow};
 use kalam_raft::Host;
@@ -58,6 +58,7 @@ pub struct Node {
     executor: Executor,
     backup_scheduler: Option<Scheduler>,
     file_monitors: FileMonitors,
+    disk_monitor: DiskMonitor,
     server: Server,
     housekeeping: JoinHandle<()>,
     key_refresh: JoinHandle<()>,
@@ -185,6 +186,7 @@ impl Node {
             tls: listener.tls.clone(),
         };
         let socket_monitor = SocketMonitor::start(&engine);
+        let disk_monitor = DiskMonitor::start(&engine);
         let dispatcher = http::dispatcher(parts, config, extra);
         let server = Server::start(listener, dispatcher, &config.server, lifecycle, metrics);
         tracing::info!(%address, version = env!("CARGO_PKG_VERSION"), "started");
@@ -197,6 +199,7 @@ impl Node {
             executor,
             backup_scheduler,
             file_monitors,
+            disk_monitor,
             server,
             housekeeping,
             key_refresh,
@@ -245,7 +248,8 @@ impl Node {
             store_last_seen(&self.engine).await;
         }
         self.file_monitors.stop().await;
-        close(self.engine).await;
+        // Closing the engine cancels the compaction that the monitor may be waiting for.
+        tokio::join!(self.disk_monitor.stop(), close(self.engine));
         self.executor.join_jobs().await;
         let backups = Arc::clone(self.executor.backups());
         let stopping = tokio::task::spawn_blocking(move || {

@@ -3,6 +3,7 @@
 //!
 //! The recorder belongs to a node rather than the process, so several nodes in one process have separate metrics.
 
+mod disk;
 mod engine_state;
 mod queries;
 mod raft;
@@ -147,6 +148,7 @@ impl Metrics {
             .build_recorder();
         let counters = with_local_recorder(&recorder, || {
             describe();
+            disk::describe();
             Counters::new()
         });
         Self {
@@ -261,6 +263,7 @@ impl Metrics {
 
     /// Updates the gauges that are read at scrape time.
     fn measure(&self, engine: &Engine) {
+        disk::measure(engine);
         let store = engine.store().statistics();
         let set = |name: &'static str, value: u64| gauge!(name).set(value as f64);
         set("kalamdb_uptime_seconds", self.started.elapsed().as_secs());

@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn an_error_from_a_newer_server_keeps_its_message() {
         let body = br#"{"status":"error","results":[],"took":1.0,
-            "error":{"code":"QUOTA_EXCEEDED","message":"no room left for `alice`","details":null}}"#;
+            "error":{"code":"FUTURE_ERROR","message":"no room left for `alice`","details":null}}"#;
         match sql_reply(507, body) {
             Err(ReplyError::Sql { error, .. }) => {
                 assert_eq!(error.code, ErrorCode::Unknown);

@@ -51,6 +51,7 @@ use topic_sources::{DeferredMessages, TopicSources};
 
 use crate::catalog::Catalog;
 use crate::error::Error;
+use crate::usage_cache::UsageCache;
 
 /// The reason why a command was not applied. All of its writes to the batch are rolled back.
 enum ApplyError {
@@ -103,6 +104,8 @@ pub struct Applier {
     watched: Arc<BTreeSet<TableNumber>>,
     /// The topic messages of the write, if this is a copy that builds a [`Draft`].
     deferred_messages: Option<DeferredMessages>,
+    /// The users whose changes in storage usage are collected in the effects.
+    usage: Arc<UsageCache>,
 }
 
 impl Applier {
@@ -149,6 +152,7 @@ impl Applier {
             effects: Effects::default(),
             watched: Arc::default(),
             deferred_messages: None,
+            usage: Arc::default(),
         })
     }
 
@@ -157,6 +161,7 @@ impl Applier {
     pub fn reload(&mut self, snapshot: &Snapshot) -> Result<Effects, Error> {
         let previous = std::mem::replace(self, Self::load_from(snapshot)?);
         Arc::make_mut(&mut self.catalog).succeed(&previous.catalog);
+        self.usage = previous.usage;
         let streams = self
             .catalog
             .tables()
@@ -181,6 +186,11 @@ impl Applier {
         self.watched = tables;
     }
 
+    /// Collects the changes in storage usage of the users that `usage` has cached.
+    pub(crate) fn report_usage_to(&mut self, usage: Arc<UsageCache>) {
+        self.usage = usage;
+    }
+
     /// Returns the catalog with all changes so far, including those of the uncommitted batch.
     #[must_use]
     pub fn catalog(&self) -> Arc<Catalog> {
@@ -199,6 +209,10 @@ impl Applier {
         batch.savepoint();
         self.seq_before_command = self.last_seq;
         let changes_before = self.effects.changes.len();
+        self.effects.may_lower_usage |= matches!(
+            command,
+            Command::DropTable { .. } | Command::ExpireStream { .. } | Command::AddSegment { .. }
+        );
         let result = match command {
             Command::Write(write) => self.write(batch, write),
             Command::PutSchema { table } => self.put_schema(batch, table),
@@ -272,6 +286,7 @@ impl Applier {
         }
         let mut effects = std::mem::take(&mut self.effects);
         effects.durable = std::mem::take(&mut self.durable);
+        effects.last_seq = self.last_seq;
         if std::mem::take(&mut self.catalog_changed) {
             Arc::make_mut(&mut self.catalog).next_version();
             effects.catalog = Some(Arc::clone(&self.catalog));

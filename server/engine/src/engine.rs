@@ -1,5 +1,6 @@
 //! [`Engine`], which starts and owns the other components of this crate, and is the entry point for reads and writes.
 
+mod admission;
 mod ddl;
 mod key_locks;
 mod snowflake_watermark;
@@ -15,6 +16,7 @@ use kalam_model::{
 use kalam_store::cluster_records::{self, Identity};
 use kalam_store::{Reclaimer, Slice, Snapshot, Store, system_records};
 
+pub use admission::RejectedWrites;
 pub use key_locks::KeyGuard;
 
 use crate::apply::{self, Applier};
@@ -53,6 +55,8 @@ pub struct Engine {
     locks: KeyLocks,
     turns: KeyLocks,
     rows_written: AtomicU64,
+    user_quota_bytes: Option<u64>,
+    rejected_writes: RejectedWrites,
 }
 
 impl Engine {
@@ -87,7 +91,7 @@ impl Engine {
 
     fn start<E: From<Error>>(
         store: Store,
-        applier: Applier,
+        mut applier: Applier,
         options: &EngineOptions,
         start_proposer: impl FnOnce(Applier, Arc<Live>) -> Result<Arc<dyn Proposer>, E>,
     ) -> Result<Arc<Self>, E> {
@@ -96,6 +100,7 @@ impl Engine {
         let snowflake_watermark = SnowflakeWatermark::load(&store)?;
         let used_until = snowflake_watermark.get().max(last_change);
         let state = Arc::new(NodeState::new(applier.catalog(), applier.last_seq()));
+        applier.report_usage_to(Arc::clone(&state.usage));
         let live = Live::start(store.clone(), Arc::clone(&state))?;
         let reclaimer = Reclaimer::start(store.clone()).map_err(Error::Thread)?;
         let proposer = start_proposer(applier, Arc::clone(&live))?;
@@ -125,6 +130,8 @@ impl Engine {
             locks: KeyLocks::new(),
             turns: KeyLocks::new(),
             rows_written: AtomicU64::new(0),
+            user_quota_bytes: options.user_quota_bytes,
+            rejected_writes: RejectedWrites::default(),
         }))
     }
 
@@ -214,7 +221,7 @@ impl Engine {
         self.proposer.propose(group, command).await
     }
 
-    /// Proposes a row write, after checking it against [`COMMAND_BYTES_MAX`].
+    /// Proposes a row write, after checking it against [`COMMAND_BYTES_MAX`], the disk reserve and the quotas.
     pub async fn write(&self, command: WriteCommand) -> Result<ApplyResult, Error> {
         self.write_as(command, Command::Write).await
     }
@@ -245,7 +252,11 @@ impl Engine {
                 bytes_max: COMMAND_BYTES_MAX,
             });
         }
-        let applied = self.proposer.propose(GroupId::LOCAL, wrap(command)).await?;
+        let count = |error: &Error| self.rejected_writes.count(error);
+        let admitted = self.admit(&command, bytes, response_bytes).await;
+        let _admission = admitted.inspect_err(count)?;
+        let applied = self.proposer.propose(GroupId::LOCAL, wrap(command)).await;
+        let applied = applied.inspect_err(count)?;
         if let ApplyResult::Written(outcome) = &applied {
             self.rows_written.fetch_add(outcome.rows, Ordering::Relaxed);
         }
@@ -282,7 +293,7 @@ impl Engine {
         self.turns.lock(turns).await
     }
 
-    /// Returns false once a commit or fsync has failed, or the engine is closing.
+    /// Returns false after a commit or fsync has failed, or while the engine is closing. It is true at the disk reserve.
     #[must_use]
     pub fn is_accepting_writes(&self) -> bool {
         self.proposer.is_accepting()

@@ -14,10 +14,33 @@ pub enum Error {
     /// A commit or fsync failed. No writes are accepted until the server is restarted (I12).
     #[error("the storage is not accepting writes: {reason}")]
     StorageUnavailable { reason: String },
+    /// A commit ran out of space, and RocksDB has not been able to recover from that.
     #[error(
         "the disk is full: writes are rejected until space is freed and the server is restarted"
     )]
     DiskFull,
+    #[error("the disk is full: all writes are rejected until disk space is freed")]
+    OutOfSpace,
+    #[error(
+        "the disk is full except for its reserve: writes that add data are rejected until rows are deleted or disk \
+         space is freed"
+    )]
+    ReserveReached,
+    #[error(
+        "the disk of node {0} is full except for its reserve: writes that add data are rejected until rows are deleted \
+         or disk space is freed"
+    )]
+    ReserveReachedOn(MemberId),
+    #[error(
+        "storage quota exceeded: user '{user}' uses {used_bytes} of {quota_bytes} bytes, and the write adds {bytes}; \
+         delete rows, or have an administrator raise the quota"
+    )]
+    QuotaExceeded {
+        user: UserId,
+        bytes: u64,
+        used_bytes: u64,
+        quota_bytes: u64,
+    },
     #[error("the server is shutting down")]
     ShuttingDown,
     #[error("could not start an engine thread")]
@@ -201,7 +224,11 @@ impl Error {
         match self {
             Self::Store(error) => error.code(),
             Self::StorageUnavailable { .. } => ErrorCode::StorageUnavailable,
-            Self::DiskFull => ErrorCode::DiskFull,
+            Self::DiskFull
+            | Self::OutOfSpace
+            | Self::ReserveReached
+            | Self::ReserveReachedOn(_) => ErrorCode::DiskFull,
+            Self::QuotaExceeded { .. } => ErrorCode::QuotaExceeded,
             Self::OnLeader { code, .. } => *code,
             Self::NoLeader => ErrorCode::LeaderNotAvailable,
             Self::OutcomeUnknown

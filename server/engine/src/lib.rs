@@ -6,6 +6,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
+//! | `disk_monitor` | Watches the free disk space, and frees space at the reserve. |
 //! | `socket_monitor` | In a cluster, releases the topic leases and deletes the presence rows of closed connections. |
 //! | `presence` | Rows that are deleted when the WebSocket connection that inserted them closes. |
 //! | `topics` | Topic operations on an `Engine`: create, drop, consume and acknowledge. |
@@ -20,6 +21,8 @@
 //! | `consumers` | The in-memory state of topic consumers: message assignment and leases. |
 //! | `policies` | Row-level security: evaluates a table's policies for one caller. |
 //! | `apply` | The deterministic state machine, which turns commands into storage writes. |
+//! | `usage_cache` | The storage usage of users with a quota. |
+//! | `disk_reserve` | Rejects new data when a disk has only its reserve left. |
 //! | `resume_safety` | Startup checks that keep clients from resuming after changes that were lost. |
 //! | `catalog` | Immutable snapshots of all namespace, table, view and topic definitions. |
 //! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
@@ -31,6 +34,8 @@ mod catalog;
 pub mod cluster;
 mod cluster_sockets;
 mod consumers;
+mod disk_monitor;
+mod disk_reserve;
 mod engine;
 mod error;
 mod job;
@@ -44,11 +49,13 @@ mod propose;
 mod resume_safety;
 mod socket_monitor;
 pub mod topics;
+mod usage_cache;
 pub mod users;
 
 pub use apply::{Applier, ApplyFailure, Effects};
 pub use catalog::{Catalog, Table, TopicCatalog};
-pub use engine::{COMMAND_BYTES_MAX, Engine, KeyGuard};
+pub use disk_monitor::DiskMonitor;
+pub use engine::{COMMAND_BYTES_MAX, Engine, KeyGuard, RejectedWrites};
 pub use error::Error;
 pub use job::{
     ColdTier, Job, JobInfo, JobKind, JobRequest, JobStatus, JobSummary, Jobs, NodeProgress,

@@ -140,6 +140,7 @@ impl Live {
     /// the snapshot covers, so their connections are closed. They resume from storage when they reconnect.
     pub fn snapshot_installed(&self) {
         self.state.users.clear();
+        self.state.usage.clear();
         self.state.consumers.wake_all();
         self.state.wake_jobs();
         self.ask_to_reconnect("this node had fallen behind its cluster");

@@ -19,7 +19,9 @@ pub(crate) use cold_tier_inbox::SLICES_MAX;
 use crate::apply::Effects;
 use crate::catalog::Catalog;
 use crate::consumers::ConsumerRegistry;
+use crate::disk_reserve::DiskReserve;
 use crate::policies::PolicyCache;
+use crate::usage_cache::UsageCache;
 use account_last_seen::LastSeenTimes;
 use cold_tier_inbox::ColdTierInbox;
 use user_cache::UserCache;
@@ -32,6 +34,8 @@ pub(crate) struct NodeState {
     pub(crate) last_seen: LastSeenTimes,
     pub(crate) cold_tier_inbox: ColdTierInbox,
     pub(crate) consumers: ConsumerRegistry,
+    pub(crate) disk: DiskReserve,
+    pub(crate) usage: Arc<UsageCache>,
     /// The channel that wakes the index thread.
     pub(crate) indexer: OnceLock<SyncSender<()>>,
     /// The function that wakes the retention thread of a cluster member.
@@ -52,6 +56,8 @@ impl NodeState {
             last_seen: LastSeenTimes::default(),
             cold_tier_inbox: ColdTierInbox::default(),
             consumers: ConsumerRegistry::default(),
+            disk: DiskReserve::default(),
+            usage: Arc::default(),
             indexer: OnceLock::new(),
             retention: OnceLock::new(),
             streams: Mutex::default(),
@@ -103,6 +109,10 @@ impl NodeState {
                 .lock()
                 .retain(|table, _| catalog.table_by_number(*table).is_some());
             self.catalog.store(Arc::clone(catalog));
+        }
+        self.usage.publish(&effects.usage_changes, effects.last_seq);
+        if effects.may_lower_usage {
+            self.usage.record_removal();
         }
         self.consumers.wake(&effects.topics);
         if let Some(catalog) = &effects.catalog {

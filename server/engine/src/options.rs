@@ -13,6 +13,8 @@ pub struct EngineOptions {
     pub user_retention_days: u32,
     /// How long a segment file is kept after another segment has replaced it.
     pub keep_replaced_hours: u32,
+    /// The storage quota of each account with the role `user` that has no quota of its own.
+    pub user_quota_bytes: Option<u64>,
 }
 
 impl Default for EngineOptions {
@@ -24,6 +26,7 @@ impl Default for EngineOptions {
             audit_retention_days: 90,
             user_retention_days: 30,
             keep_replaced_hours: 72,
+            user_quota_bytes: None,
         }
     }
 }

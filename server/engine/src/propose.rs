@@ -60,8 +60,13 @@ pub trait Proposer: Send + Sync {
     /// Fsyncs all commits so far, regardless of the durability setting. Blocks.
     fn sync(&self) -> Result<(), Error>;
 
-    /// Returns false once the storage has failed or the proposer is closing.
+    /// Returns false after the storage has failed or while the proposer is closing.
     fn is_accepting(&self) -> bool;
+
+    /// Returns whether commands fail until the disk has space again. A cluster member exits instead.
+    fn is_out_of_space(&self) -> bool {
+        false
+    }
 
     /// Stops accepting commands, fsyncs and joins the threads. Blocks, and is idempotent.
     fn close(&self);
@@ -97,6 +102,9 @@ enum State {
     #[default]
     Accepting,
     Closing,
+    /// A commit or fsync has run out of space. Writes resume once RocksDB has recovered.
+    OutOfSpace,
+    /// The recovery from `OutOfSpace` has failed for another reason than space.
     DiskFull,
     /// A commit or fsync has failed. The contents of the disk are unknown, so no further write can be acknowledged
     /// (I12).
@@ -110,6 +118,7 @@ impl Health {
         match &*self.state.read() {
             State::Accepting => Ok(()),
             State::Closing => Err(Error::ShuttingDown),
+            State::OutOfSpace => Err(Error::OutOfSpace),
             State::DiskFull => Err(Error::DiskFull),
             State::Failed { reason } => Err(Error::StorageUnavailable {
                 reason: reason.clone(),
@@ -133,12 +142,34 @@ impl Health {
             let cause = std::error::Error::source(error).map(ToString::to_string);
             tracing::error!(%error, cause, "storage failure: the server no longer accepts writes");
             *state = match error {
-                kalam_store::Error::DiskFull(_) => State::DiskFull,
+                kalam_store::Error::DiskFull(_) => State::OutOfSpace,
                 other => State::Failed {
                     reason: other.to_string(),
                 },
             };
         }
+    }
+
+    fn is_out_of_space(&self) -> bool {
+        *self.state.read() == State::OutOfSpace
+    }
+
+    /// Records the outcome of an attempt to resume after the disk was out of space.
+    fn resume(&self, outcome: Result<(), Error>) {
+        *self.state.write() = match outcome {
+            Ok(()) => {
+                tracing::info!(
+                    "the storage has recovered from a full disk, and accepts writes again"
+                );
+                State::Accepting
+            }
+            Err(Error::Store(kalam_store::Error::DiskFull(_))) => return,
+            Err(error) => {
+                let cause = std::error::Error::source(&error).map(ToString::to_string);
+                tracing::error!(%error, cause, "the storage cannot recover from a full disk: restart the server");
+                State::DiskFull
+            }
+        };
     }
 
     fn fail_because(&self, reason: &str) {

@@ -15,8 +15,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kalam_model::{
-    ApplyResult, Authentication, Command, GroupId, Impersonation, MetaCommand, Rejection, Role,
-    Timestamp, UserId, UserRecord,
+    ApplyResult, Authentication, Command, GroupId, Impersonation, MetaCommand, Quota, Rejection,
+    Role, Timestamp, UserId, UserRecord,
 };
 use kalam_store::{Store, system_records};
 
@@ -77,6 +77,8 @@ pub enum UserChange {
     Email(Option<String>),
     Storage(String),
     Impersonation(Impersonation),
+    /// `None` restores the default.
+    Quota(Option<Quota>),
 }
 
 impl std::fmt::Debug for UserChange {
@@ -87,6 +89,7 @@ impl std::fmt::Debug for UserChange {
             Self::Role(role) => write!(f, "Role({role})"),
             Self::Storage(id) => write!(f, "Storage({id})"),
             Self::Impersonation(setting) => write!(f, "Impersonation({setting:?})"),
+            Self::Quota(quota) => write!(f, "Quota({quota:?})"),
             Self::Email(_) => f.write_str("Email(…)"),
         }
     }
@@ -208,6 +211,7 @@ impl Users {
             purged_at: None,
             last_seen: None,
             impersonation: impersonation.or(Impersonation::default_for(user.role)),
+            quota: None,
         };
         match self
             .meta(MetaCommand::CreateUser {
@@ -280,6 +284,7 @@ impl Users {
                 self.set(id, now, |user| user.email.clone_from(&email))
                     .await
             }
+            UserChange::Quota(quota) => self.set(id, now, |user| user.quota = quota).await,
             UserChange::Storage(storage) => {
                 self.set(id, now, |user| user.storage_id = Some(storage.clone()))
                     .await

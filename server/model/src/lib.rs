@@ -67,6 +67,6 @@ pub use table::{
     TableOptions, WriteLevel,
 };
 pub use timestamp::Timestamp;
-pub use user::{Authentication, Impersonation, ProviderLink, UserRecord};
+pub use user::{Authentication, Impersonation, ProviderLink, Quota, UserRecord};
 pub use versioned_msgpack::RecordError;
 pub use view::{TableBinding, ViewDef};

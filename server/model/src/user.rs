@@ -31,6 +31,9 @@ pub struct UserRecord {
     /// service may impersonate it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impersonation: Option<Impersonation>,
+    /// The account's own storage quota. Without it, the server's default applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<Quota>,
 }
 
 impl UserRecord {
@@ -54,6 +57,13 @@ impl Impersonation {
     pub fn default_for(role: Role) -> Option<Self> {
         (role == Role::Service).then_some(Self::Denied)
     }
+}
+
+/// The limit on the total size of an account's rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Quota {
+    Bytes(u64),
+    Unlimited,
 }
 
 /// The authentication method of an account.

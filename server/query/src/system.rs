@@ -26,6 +26,7 @@ mod server_logs;
 pub(crate) mod sessions;
 mod settings;
 mod stats;
+mod storage_usage;
 mod storages;
 mod table_schemas;
 mod table_sizes;
@@ -70,7 +71,13 @@ enum Rows {
 }
 
 /// The system tables that every user may read. Their rows depend on the caller.
-const VISIBLE_TO_ALL: [&str; 4] = ["live", "live_queries", "queries", "sessions"];
+const VISIBLE_TO_ALL: [&str; 5] = [
+    "live",
+    "live_queries",
+    "queries",
+    "sessions",
+    "storage_usage",
+];
 
 /// The system tables in which even administrators see only their own rows. They do not support live queries.
 const PRIVATE: [&str; 2] = ["query_history", "saved_queries"];
@@ -103,6 +110,7 @@ const TABLES: &[SystemTable] = &[
     sessions::TABLE,
     settings::TABLE,
     stats::TABLE,
+    storage_usage::TABLE,
     storages::TABLE,
     table_schemas::TABLE,
     table_sizes::TABLE,

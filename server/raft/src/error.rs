@@ -64,6 +64,11 @@ pub enum Error {
         "node {member} has not received the data of its cluster yet: recover the data directory of another node"
     )]
     NothingToRecover { member: MemberId },
+    #[error(
+        "the disk is full, so this node cannot store the writes of its cluster: free disk space, then start the node \
+         again"
+    )]
+    DiskFull,
     #[error("replication has stopped: {reason}")]
     Stopped { reason: String },
 }

@@ -268,6 +268,7 @@ impl<E: Environment> ReplicaState<E> {
         let mut changes = self.raft.server_metrics();
         while changes.changed().await.is_ok() {}
         match self.raft.is_initialized().await {
+            Err(_) if self.store.is_out_of_space() => Error::DiskFull,
             Err(fatal) => Error::stopped(fatal),
             Ok(_) => Error::stopped("Raft has exited"),
         }

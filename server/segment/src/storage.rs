@@ -55,6 +55,15 @@ impl Storage {
         matches!(self.backend, Backend::Bucket(_))
     }
 
+    /// Returns the root directory, or `None` for a bucket.
+    #[must_use]
+    pub fn directory(&self) -> Option<&std::path::Path> {
+        match &self.backend {
+            Backend::Filesystem(backend) => Some(&backend.root),
+            Backend::Bucket(_) => None,
+        }
+    }
+
     /// Writes a file atomically and durably.
     pub async fn put(&self, path: &str, bytes: Bytes) -> Result<(), Error> {
         either!(self.put(path, &bytes))

@@ -3,7 +3,7 @@
 //! Expressions remain sqlparser ASTs. The executor compiles simple ones itself and passes the others to the planner.
 
 use kalam_link_core::{DataType, Role};
-use kalam_model::{AccessLevel, FlushPolicy, Impersonation, TableKind, WriteLevel};
+use kalam_model::{AccessLevel, FlushPolicy, Impersonation, Quota, TableKind, WriteLevel};
 use sqlparser::ast;
 
 use crate::limit_clause::Limit;
@@ -352,6 +352,8 @@ pub enum AlterUser {
     Email(String),
     Storage(String),
     Impersonation(Impersonation),
+    /// `None` restores the default.
+    Quota(Option<Quota>),
 }
 
 impl std::fmt::Debug for AlterUser {
@@ -362,6 +364,7 @@ impl std::fmt::Debug for AlterUser {
             Self::Role(role) => write!(f, "Role({role})"),
             Self::Storage(id) => write!(f, "Storage({id})"),
             Self::Impersonation(setting) => write!(f, "Impersonation({setting:?})"),
+            Self::Quota(quota) => write!(f, "Quota({quota:?})"),
             Self::Email(_) => f.write_str("Email(…)"),
         }
     }

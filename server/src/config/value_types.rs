@@ -38,6 +38,20 @@ macro_rules! number_settings {
 
 number_settings!(u16, u32, u64, usize);
 
+impl Setting for Option<u64> {
+    fn from_text(text: &str) -> Result<Self, String> {
+        u64::from_text(text).map(Some)
+    }
+
+    fn is_unset(text: &str) -> bool {
+        text.is_empty()
+    }
+
+    fn to_toml(&self) -> Option<String> {
+        self.map(|number| number.to_string())
+    }
+}
+
 impl Setting for String {
     fn from_text(text: &str) -> Result<Self, String> {
         Ok(text.to_owned())

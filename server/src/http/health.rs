@@ -29,23 +29,24 @@ pub(crate) async fn livez() -> Response {
     json(StatusCode::OK, &object!({"status": "ok"}))
 }
 
-/// Readiness probe: succeeds while the server accepts reads and writes.
+/// Readiness probe: succeeds while the server should receive requests. A full disk does not fail it, because the
+/// server still serves reads, and the deletes that free space.
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
-    (status = 200, description = "ready"),
-    (status = 503, description = "shutting down, the storage does not accept writes, or the node is not in contact with a majority of its cluster"),
+    (status = 200, description = "ready; the status is `disk_full` while writes are rejected for lack of disk space"),
+    (status = 503, description = "shutting down, the storage has failed, or the node is not in contact with a majority of its cluster"),
 ))]
 pub(crate) async fn readyz(State(state): State<HealthState>) -> Response {
     let status = if state.lifecycle.is_stopping() {
         "stopping"
-    } else if state.engine.is_accepting_writes() {
+    } else if state.engine.is_accepting_writes() || state.engine.is_out_of_space() {
         cluster_status(&state.engine)
     } else {
         "storage_unavailable"
     };
-    let code = if status == "ok" {
-        StatusCode::OK
-    } else {
-        StatusCode::SERVICE_UNAVAILABLE
+    let (code, status) = match status {
+        "ok" if state.engine.is_disk_full() => (StatusCode::OK, "disk_full"),
+        "ok" => (StatusCode::OK, status),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, status),
     };
     json(code, &object!({"status": status}))
 }
@@ -63,23 +64,24 @@ fn cluster_status(engine: &Engine) -> &'static str {
     }
 }
 
-/// Returns the server's version and status.
+/// Returns the server's version and status: `healthy`, or `degraded` while the storage rejects writes.
 #[utoipa::path(get, path = "/health", tag = "health", responses((status = 200, body = openapi::HealthResponse)))]
-pub(crate) async fn health() -> Response {
-    describe()
+pub(crate) async fn health(State(state): State<HealthState>) -> Response {
+    describe(&state.engine)
 }
 
 /// Alias of `/health`.
 #[utoipa::path(get, path = "/v1/api/healthcheck", tag = "health", responses(
     (status = 200, body = openapi::HealthResponse),
 ))]
-pub(crate) async fn healthcheck() -> Response {
-    describe()
+pub(crate) async fn healthcheck(State(state): State<HealthState>) -> Response {
+    describe(&state.engine)
 }
 
-fn describe() -> Response {
+fn describe(engine: &Engine) -> Response {
+    let is_healthy = engine.is_accepting_writes() && !engine.is_disk_full();
     let body = HealthResponse {
-        status: "healthy".to_owned(),
+        status: if is_healthy { "healthy" } else { "degraded" }.to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         api_version: "v1".to_owned(),
         build_date: env!("KALAMDB_BUILD_DATE").to_owned(),

@@ -25,6 +25,7 @@ pub(super) fn engine_options(config: &Config) -> EngineOptions {
         audit_retention_days: config.retention.audit_days,
         user_retention_days: config.retention.user_days,
         keep_replaced_hours: config.storage.keep_replaced_hours,
+        user_quota_bytes: Some(config.storage.user_quota_bytes).filter(|bytes| *bytes > 0),
     }
 }
 
@@ -37,6 +38,9 @@ pub(super) fn open_database(config: &Config) -> Result<Store, Error> {
     } else {
         Store::open(&database, &store_options(config))
     };
+    if let (Ok(store), Some(bytes)) = (&opened, config.storage.reserve_bytes) {
+        store.set_reserve(bytes);
+    }
     opened.map_err(|error| match damage(&error) {
         Some(damage) if is_member(config) => Error::MemberDamaged { damage },
         _ => error.into(),

@@ -10,7 +10,7 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use kalam_model::SeqId;
 use kalam_segment::{FileOptions, StorageRegistry};
@@ -219,6 +219,8 @@ pub(crate) struct StoreState {
     files: OnceLock<StorageRegistry>,
     /// The configured disk reserve. Without it, the reserve depends on the size of the file system.
     reserve_bytes: OnceLock<u64>,
+    /// The error of the last write, if it failed because the disk is full.
+    out_of_space: Mutex<Option<rocksdb::Error>>,
     /// Set before any snapshot can contain a segment. While it is false, readers skip looking for segments.
     pub(crate) may_have_segments: AtomicBool,
     /// Every commit holds it for reading. A checkpoint holds it for writing while it lists the files.
@@ -347,6 +349,7 @@ impl Store {
                 synced,
                 files: OnceLock::new(),
                 reserve_bytes: OnceLock::new(),
+                out_of_space: Mutex::default(),
                 may_have_segments: AtomicBool::new(false),
                 commit_gate: RwLock::new(()),
                 has_checkpoint: AtomicBool::new(false),
@@ -484,7 +487,9 @@ impl Store {
     pub fn sync_wal(&self) -> Result<(), Error> {
         let database = &self.inner.database;
         let reached = database.latest_sequence_number();
-        database.flush_wal(true).map_err(Error::from_write)?;
+        // RocksDB can recover from a failed write to its log, but not if that log is synced afterwards.
+        self.inner.check_has_space()?;
+        self.inner.track_space(|| database.flush_wal(true))?;
         self.inner.record_synced(reached);
         Ok(())
     }

@@ -280,6 +280,7 @@ fn account(authentication: Authentication) -> UserRecord {
         purged_at: Some(Timestamp(6)),
         last_seen: None,
         impersonation: None,
+        quota: None,
     }
 }
 

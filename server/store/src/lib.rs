@@ -26,6 +26,7 @@ pub mod row_codec;
 mod row_layout;
 mod slice;
 mod snapshot;
+pub mod storage_usage;
 pub mod stream_table;
 mod sync_marker;
 pub mod system_records;

@@ -88,6 +88,18 @@ pub fn encode(layouts: &Layouts, row: &Row) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
+/// Returns the length of the output of [`encode`], without encoding.
+pub(crate) fn encoded_bytes(layouts: &Layouts, row: &Row) -> usize {
+    let layout = layouts.newest();
+    let values = layout.columns.iter().zip(&row.0);
+    let var_bytes: usize = values
+        .map(|(column_layout, value)| length_of(column_layout, value))
+        .sum();
+    let ends_bytes = layout.var_columns * end_bytes(var_bytes > usize::from(u16::MAX));
+    let version_bytes = 2 + layout.def.schema_version.max(1).ilog2() as usize / 7;
+    version_bytes + layout.bitmap_bytes + layout.fixed_bytes + ends_bytes + var_bytes
+}
+
 /// Decodes a row of any version into the current columns.
 pub fn decode(layouts: &Layouts, bytes: &[u8]) -> Result<Row, Error> {
     let stored = StoredRow::parse(layouts, bytes)?;

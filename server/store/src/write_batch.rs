@@ -317,9 +317,8 @@ impl Batch {
         // Read this before the write. Afterwards it could include a later commit from another thread, which is not
         // synced.
         let reached = database.latest_sequence_number() + writes.len() as u64;
-        database
-            .write_opt(writes, &options)
-            .map_err(Error::from_write)?;
+        self.inner
+            .track_space(|| database.write_opt(writes, &options))?;
         if sync == Sync::Yes {
             self.inner.record_synced(reached);
         }

@@ -7,6 +7,8 @@ mod cluster;
 mod cold_tier;
 mod crash_recovery;
 mod deletion_markers;
+#[cfg(target_os = "linux")]
+mod disk_space;
 mod doc_examples;
 mod erasure;
 mod example_scripts;
@@ -17,6 +19,7 @@ mod large_writes;
 mod malformed_input;
 mod many_users;
 mod monitoring;
+mod quotas;
 mod schema_change_warnings;
 mod space_reclamation;
 mod sql_coverage;

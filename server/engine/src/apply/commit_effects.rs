@@ -9,6 +9,7 @@ use kalam_store::Slice;
 
 use super::membership_changes::MembershipChange;
 use crate::catalog::Catalog;
+use crate::usage_cache::UsageChange;
 
 /// The table and scope that identify a slice.
 pub(crate) type SliceName = (TableNumber, Scope);
@@ -37,6 +38,12 @@ pub struct Effects {
     pub(crate) has_erasure_work: bool,
     /// Whether an index must be built, or swept of stale entries.
     pub(crate) has_index_work: bool,
+    /// The changes to the storage usage of users with a quota.
+    pub(crate) usage_changes: Vec<UsageChange>,
+    /// Whether rows were dropped, expired or flushed, which `usage_changes` does not report.
+    pub(crate) may_lower_usage: bool,
+    /// The data group's newest sequence number after the commit.
+    pub(crate) last_seq: SeqId,
 }
 
 impl Effects {

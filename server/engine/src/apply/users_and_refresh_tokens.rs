@@ -128,6 +128,9 @@ impl Applier {
             // An older server would ignore the setting.
             batch.use_format_5()?;
         }
+        if user.quota.is_some() {
+            batch.use_format_7()?;
+        }
         system_records::USERS.put(batch, &user.id, user);
         self.effects.users.insert(user.id.clone());
         Ok(ApplyResult::Done)

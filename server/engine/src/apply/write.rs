@@ -21,6 +21,7 @@ use super::index::IndexWriter;
 use super::membership_changes::MembershipChange;
 use super::topic_sources::{BoundTopicSource, CapturedChange, MessageWriter};
 use super::{Applier, ApplyError, truncate};
+use crate::usage_cache::UsageChange;
 
 /// The slice that a write modifies, and the state collected while its mutations are applied.
 struct SliceWriter<'a> {
@@ -52,6 +53,7 @@ struct PendingEffects {
     members: Vec<MembershipChange>,
     messages: MessageWriter,
     truncated: Vec<(TableNumber, Scope)>,
+    usage: Vec<UsageChange>,
 }
 
 impl Applier {
@@ -76,6 +78,8 @@ impl Applier {
         };
         for write in command.writes {
             let layouts = self.check_schema(&write)?;
+            let usage = self.usage.change_of(batch, &layouts, &write)?;
+            pending.usage.extend(usage);
             if layouts.current().kind == TableKind::Stream {
                 streams.push(write.table);
             } else {
@@ -102,6 +106,7 @@ impl Applier {
         self.durable |= durable || !pending.messages.topics.is_empty();
         self.effects.topics.extend(pending.messages.topics);
         self.deferred_messages = pending.messages.deferred;
+        self.effects.usage_changes.extend(pending.usage);
         self.effects
             .incomplete_slices
             .extend(pending.incomplete_slices);

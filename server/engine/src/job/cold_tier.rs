@@ -14,6 +14,7 @@
 //! In a cluster, only the leader runs jobs and changes buckets. Every member maintains its own copy of the directory
 //! storages: `peers` calls the other members, `member_calls` serves their calls, and `refill` fetches missing files.
 
+mod disk_room;
 mod file_maintenance;
 mod flush_policy;
 mod handles;

@@ -147,7 +147,11 @@ impl LocalProposer {
     }
 
     async fn enqueue(&self, proposal: Proposal) -> Result<(), Error> {
-        self.health.check()?;
+        match self.health.check() {
+            // The writer thread tries to resume before it rejects the command.
+            Ok(()) | Err(Error::OutOfSpace) => {}
+            Err(error) => return Err(error),
+        }
         self.queue
             .send(Some(proposal))
             .await
@@ -230,6 +234,10 @@ impl Proposer for LocalProposer {
         self.health.check().is_ok()
     }
 
+    fn is_out_of_space(&self) -> bool {
+        self.health.is_out_of_space()
+    }
+
     /// Completes the queued commands before it returns.
     fn close(&self) {
         self.health.close();
@@ -309,6 +317,25 @@ impl Writer {
         }
     }
 
+    /// Accepts writes again if the disk was out of space and RocksDB has recovered.
+    ///
+    /// This does not retry the failed write or fsync, which I12 forbids. RocksDB rejects all writes until it has flushed
+    /// its memtables to new files and abandoned the log. The memtables have every acknowledged commit, and no commit that
+    /// failed. The applier does have the failed commit, so it is reloaded.
+    fn resume_if_possible(&mut self) {
+        if self.health.is_out_of_space() && !self.closing.load(Ordering::Acquire) {
+            let outcome = self.reload();
+            self.health.resume(outcome);
+        }
+    }
+
+    fn reload(&mut self) -> Result<(), Error> {
+        self.streams_at_risk = unclean_shutdown::rewrite_marker(&self.store)?;
+        let effects = self.applier.reload(&self.store.snapshot())?;
+        self.live.committed(effects);
+        Ok(())
+    }
+
     /// Records a clean shutdown, unless a commit or fsync has failed.
     fn record_clean_shutdown(&self) {
         if self.health.check_failure().is_ok()
@@ -325,6 +352,7 @@ impl Writer {
         waiting: &mut Peekable<impl Iterator<Item = Proposal>>,
         replies: &mut Vec<(ReplySender, Result<ApplyResult, Error>)>,
     ) {
+        self.resume_if_possible();
         let live = Arc::clone(&self.live);
         let _collecting = live.begin_commit(&mut self.applier);
         let mut batch = self.store.batch();

@@ -86,6 +86,16 @@ pub(crate) fn mark_streams(batch: &mut Batch) {
     AT_RISK.put(batch, &EmptyKey, &AtRisk::Streams);
 }
 
+/// Stores the current marker again, which shows whether the database accepts commits. Returns whether STREAM rows are
+/// marked as at risk.
+pub(crate) fn rewrite_marker(store: &Store) -> Result<bool, kalam_store::Error> {
+    let mut batch = store.batch();
+    let at_risk = AT_RISK.get(&batch, &EmptyKey)?.unwrap_or_default();
+    AT_RISK.put(&mut batch, &EmptyKey, &at_risk);
+    batch.commit(Sync::Yes)?;
+    Ok(at_risk == AtRisk::Streams)
+}
+
 /// Records a clean shutdown after unsynced commits, which this also makes durable. The record is written twice: the
 /// second write proves that the first fsync completed, so anything missing from the log before them is later
 /// corruption.

@@ -57,6 +57,10 @@ pub(crate) async fn alter(
         }
         AlterUser::Email(email) => UserChange::Email(Some(email.clone())),
         AlterUser::Impersonation(setting) => UserChange::Impersonation(*setting),
+        AlterUser::Quota(quota) => {
+            env.state.engine.require_level(2, "SET QUOTA")?;
+            UserChange::Quota(*quota)
+        }
         AlterUser::Storage(storage) => {
             storages::require(env, storage)?;
             UserChange::Storage(storage.clone())

@@ -34,6 +34,7 @@ const KEYS: &[(&str, &[&str])] = &[
     ("sessions", &["session_id"]),
     ("settings", &["name"]),
     ("stats", &["metric_name"]),
+    ("storage_usage", &["user_id"]),
     ("storages", &["storage_id"]),
     ("table_schemas", &["table_id", "schema_version"]),
     ("table_sizes", &["namespace_id", "table_name"]),

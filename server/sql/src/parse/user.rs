@@ -1,7 +1,7 @@
 //! Parses CREATE USER, ALTER USER and DROP USER.
 
 use kalam_link_core::Role;
-use kalam_model::Impersonation;
+use kalam_model::{Impersonation, Quota};
 use serde_json::Value as Json;
 use sqlparser::tokenizer::Token;
 
@@ -130,10 +130,46 @@ pub(crate) fn alter_user(input: &mut TokenReader<'_>) -> Result<Statement, Error
         AlterUser::Email(read_email(input)?)
     } else if input.eat("STORAGE") {
         AlterUser::Storage(crate::parse::cold_tier::id(input)?)
+    } else if input.eat("QUOTA") {
+        AlterUser::Quota(read_quota(input)?)
     } else {
-        return Err(input.expected("PASSWORD, OAUTH, ROLE, EMAIL or STORAGE"));
+        return Err(input.expected("PASSWORD, OAUTH, ROLE, EMAIL, STORAGE or QUOTA"));
     };
     Ok(Statement::AlterUser { user, change })
+}
+
+/// Parses the value of SET QUOTA. Returns `None` for DEFAULT.
+fn read_quota(input: &mut TokenReader<'_>) -> Result<Option<Quota>, Error> {
+    if input.eat("DEFAULT") {
+        return Ok(None);
+    }
+    if input.eat("UNLIMITED") {
+        return Ok(Some(Quota::Unlimited));
+    }
+    let bytes = match input.token() {
+        Token::Number(size, false) | Token::SingleQuotedString(size) => parse_size(size),
+        _ => None,
+    };
+    let expected = "a number of bytes, a size such as '500 MB', UNLIMITED or DEFAULT";
+    let bytes = bytes.ok_or_else(|| input.expected(expected))?;
+    input.parser.advance_token();
+    Ok(Some(Quota::Bytes(bytes)))
+}
+
+/// Parses a whole number with an optional unit. As in PostgreSQL, the units are powers of 1,024.
+fn parse_size(size: &str) -> Option<u64> {
+    let size = size.trim();
+    let unit = size.trim_start_matches(|c: char| c.is_ascii_digit());
+    let number: i64 = size[..size.len() - unit.len()].parse().ok()?;
+    let shift = match unit.trim_start().to_ascii_uppercase().as_str() {
+        "" | "B" | "BYTES" => 0,
+        "KB" | "KIB" => 10,
+        "MB" | "MIB" => 20,
+        "GB" | "GIB" => 30,
+        "TB" | "TIB" => 40,
+        _ => return None,
+    };
+    u64::try_from(number.checked_mul(1_i64 << shift)?).ok()
 }
 
 /// Parses the rest of `DROP USER`.

@@ -19,6 +19,7 @@ fn user() -> UserRecord {
         purged_at: None,
         last_seen: None,
         impersonation: None,
+        quota: None,
     }
 }
 

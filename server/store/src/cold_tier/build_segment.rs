@@ -116,6 +116,11 @@ impl SegmentBuilder {
 }
 
 impl BuiltSegment {
+    #[must_use]
+    pub fn file_bytes(&self) -> u64 {
+        self.segment.bytes
+    }
+
     /// Writes the file to the storage. The segment may be added only after this has returned.
     pub async fn store(self, storage: &Storage) -> Result<Segment, Error> {
         storage

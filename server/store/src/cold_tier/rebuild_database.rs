@@ -405,5 +405,6 @@ fn locked_account(id: &UserId, now: Timestamp) -> UserRecord {
         purged_at: None,
         last_seen: None,
         impersonation: None,
+        quota: None,
     }
 }

@@ -7,14 +7,18 @@ use std::mem::MaybeUninit;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::sync::{MutexGuard, PoisonError};
 
-use super::Store;
+use super::{Store, StoreState};
 use crate::error::Error;
 
 /// The bounds of the default reserve. RocksDB needs the lower one to flush its memtables and start a new log. The upper
 /// one keeps a large disk usable when it is nearly full.
 const DEFAULT_RESERVE_BYTES_MIN: u64 = 64 << 20;
 const DEFAULT_RESERVE_BYTES_MAX: u64 = 256 << 20;
+
+/// The space that the default reserve leaves even on a tiny disk. RocksDB allocates half of it for an empty log.
+const USABLE_BYTES_MIN: u64 = 32 << 20;
 
 /// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,15 +53,30 @@ impl Store {
     /// Fails unless `bytes` can be written to `path` without using the reserve. The path need not exist yet. Only the
     /// file system of the database has a reserve.
     pub fn check_room(&self, path: &Path, bytes: u64) -> Result<(), Error> {
-        match self.disk_space_at(path) {
-            Some(space) if space.room_bytes() < bytes.max(1) => Err(Error::NoRoom {
-                bytes,
-                free_bytes: space.free_bytes,
-                reserve_bytes: space.reserve_bytes,
-            }),
-            // If the path cannot be measured, the write itself reports what is wrong with it.
-            _ => Ok(()),
-        }
+        require_room(self.disk_space_at(path), bytes)
+    }
+
+    /// Works like [`check_room`](Self::check_room), but allows half of the reserve. It is for files that let the server
+    /// free space, or that it cannot do without.
+    pub fn check_room_for_upkeep(&self, path: &Path, bytes: u64) -> Result<(), Error> {
+        let halve = |space: DiskSpace| DiskSpace {
+            reserve_bytes: space.reserve_bytes / 2,
+            ..space
+        };
+        require_room(self.disk_space_at(path).map(halve), bytes)
+    }
+
+    /// Returns whether the memtables fit on the disk. A flush that runs out of space stops all writes.
+    #[must_use]
+    pub fn has_room_to_flush(&self) -> bool {
+        self.disk_space()
+            .is_none_or(|space| space.free_bytes > self.statistics().memtable_bytes)
+    }
+
+    /// Returns whether the last commit or fsync failed because the disk is full.
+    #[must_use]
+    pub fn is_out_of_space(&self) -> bool {
+        self.inner.check_has_space().is_err()
     }
 
     fn disk_space_at(&self, path: &Path) -> Option<DiskSpace> {
@@ -84,10 +103,51 @@ impl Store {
     }
 }
 
+impl StoreState {
+    /// Runs a commit or an fsync, and records whether it failed because the disk is full.
+    pub(crate) fn track_space(
+        &self,
+        write: impl FnOnce() -> Result<(), rocksdb::Error>,
+    ) -> Result<(), Error> {
+        let was_out_of_space = self.space_error().is_some();
+        let result = write().map_err(Error::from_write);
+        match &result {
+            Err(Error::DiskFull(source)) => *self.space_error() = Some(source.clone()),
+            Ok(()) if was_out_of_space => *self.space_error() = None,
+            _ => {}
+        }
+        result
+    }
+
+    pub(super) fn check_has_space(&self) -> Result<(), Error> {
+        let source = self.space_error().clone();
+        source.map_or(Ok(()), |source| Err(Error::DiskFull(source)))
+    }
+
+    fn space_error(&self) -> MutexGuard<'_, Option<rocksdb::Error>> {
+        self.out_of_space
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn require_room(space: Option<DiskSpace>, bytes: u64) -> Result<(), Error> {
+    match space {
+        Some(space) if space.room_bytes() < bytes.max(1) => Err(Error::NoRoom {
+            bytes,
+            free_bytes: space.free_bytes,
+            reserve_bytes: space.reserve_bytes,
+        }),
+        // If a path cannot be measured, the write itself reports what is wrong with it.
+        _ => Ok(()),
+    }
+}
+
 fn default_reserve_bytes(total_bytes: u64) -> u64 {
     (total_bytes / 20)
         .clamp(DEFAULT_RESERVE_BYTES_MIN, DEFAULT_RESERVE_BYTES_MAX)
-        .min(total_bytes / 4)
+        .min(total_bytes / 2)
+        .min(total_bytes.saturating_sub(USABLE_BYTES_MIN))
 }
 
 #[allow(clippy::unnecessary_cast)] // the types of the fields differ between platforms
@@ -113,8 +173,8 @@ mod tests {
     fn the_default_reserve_is_small_on_small_and_large_disks() {
         let reserve_mib = |total_mib: u64| default_reserve_bytes(total_mib << 20) >> 20;
         assert_eq!(
-            [64, 1_000, 2_000, 4_000_000].map(reserve_mib),
-            [16, 64, 100, 256]
+            [32, 64, 1_000, 2_000, 4_000_000].map(reserve_mib),
+            [0, 32, 64, 100, 256]
         );
     }
 }

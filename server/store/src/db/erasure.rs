@@ -24,6 +24,19 @@ impl Store {
         slots: &BTreeSet<Slot>,
         purged_until: Timestamp,
     ) -> Result<(), Error> {
+        self.check_backlog()?;
+        self.run_compactions(|| self.rewrite_files(slots))?;
+
+        // With the size limit at its minimum, the next flush starts a new MANIFEST, which lists only the current files.
+        self.limit_manifest(1, 0)?;
+        let mut batch = self.batch();
+        COUNTERS.put(&mut batch, ERASURE_COUNTER, &purged_until.unix_ms());
+        let flushed = batch.commit(Sync::Yes).and_then(|()| self.flush());
+        self.limit_manifest(MANIFEST_BYTES_MAX, MANIFEST_GROWTH_PERCENT)?;
+        flushed
+    }
+
+    fn rewrite_files(&self, slots: &BTreeSet<Slot>) -> Result<(), Error> {
         // Deletes the write-ahead log.
         self.flush()?;
         let mut options = CompactOptions::default();
@@ -50,14 +63,7 @@ impl Store {
         if self.families().any(|family| family == Family::Raft) {
             compact(Family::Raft, None, None);
         }
-
-        // With the size limit at its minimum, the next flush starts a new MANIFEST, which lists only the current files.
-        self.limit_manifest(1, 0)?;
-        let mut batch = self.batch();
-        COUNTERS.put(&mut batch, ERASURE_COUNTER, &purged_until.unix_ms());
-        let flushed = batch.commit(Sync::Yes).and_then(|()| self.flush());
-        self.limit_manifest(MANIFEST_BYTES_MAX, MANIFEST_GROWTH_PERCENT)?;
-        flushed
+        Ok(())
     }
 
     /// Calls `SetDBOptions`, which the `rocksdb` crate does not wrap.

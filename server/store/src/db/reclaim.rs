@@ -7,6 +7,7 @@
 //! RocksDB's own triggers do not fit. `memtable_op_scan_flush_trigger` ignores reverse scans and waits for the next
 //! write. The compact-on-deletion collector rewrites files after ordinary updates, even if no read is affected.
 
+mod at_reserve;
 mod compaction;
 pub(crate) mod garbage;
 mod plan;

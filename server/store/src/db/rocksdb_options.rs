@@ -25,7 +25,13 @@ pub(super) fn families(
     let describe = |family: Family| {
         ColumnFamilyDescriptor::new(family.name(), family_options(family, options, cache))
     };
-    Family::all(has_raft).map(describe).collect()
+    // The default family is unused. But RocksDB recovers from a full disk only once the largest write buffer of any
+    // family fits, and that one would have 64 MiB.
+    let mut unused = Options::default();
+    unused.set_write_buffer_size(options.write_buffer_bytes / 2);
+    let default = ColumnFamilyDescriptor::new(rocksdb::DEFAULT_COLUMN_FAMILY_NAME, unused);
+    let families = Family::all(has_raft).map(describe);
+    families.chain([default]).collect()
 }
 
 /// Returns whether the database has the family of the Raft log. Listing fails for a database that does not exist yet.

@@ -6,7 +6,7 @@ use kalam_model::{Scope, Value as Cell};
 use kalam_store::{Slice, Store, StoreOptions, Sync, hot_tier, key_encoding, system_records};
 use serde_json::json;
 
-use crate::harness::{TestNode, TestResponse};
+use crate::harness::{TestNode, TestResponse, eventually};
 
 async fn prepared(settings: &[(&str, &str)]) -> TestNode {
     let node = TestNode::start_with(settings).await;
@@ -127,7 +127,13 @@ async fn i12_a_full_disk_rejects_writes_and_loses_nothing() {
     let count = json!([[acknowledged.to_string()]]);
     let rows = node.sql_ok("root", "SELECT count(*) FROM app.t").await;
     assert_eq!(rows["results"][0]["rows"], count, "reads still work");
-    let ready = TestResponse::of(node.get("/readyz")).await;
+    let health = TestResponse::of(node.get("/health")).await;
+    assert_eq!(health.json()["status"], "degraded");
+    // RocksDB cannot recover here, because the device does not support fsync. Only a restart helps.
+    let ready = eventually("the recovery to fail", async || {
+        Some(TestResponse::of(node.get("/readyz")).await).filter(|ready| ready.status != 200)
+    })
+    .await;
     assert_eq!(
         (ready.status, ready.json()),
         (503, json!({"status": "storage_unavailable"}))

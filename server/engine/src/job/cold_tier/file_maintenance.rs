@@ -13,10 +13,11 @@ use kalam_store::cold_tier;
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 
-use super::handles::ColdTierHandles;
-use super::purged_user_files;
+use super::handles::{ColdTierHandles, keep_replaced_ms_min};
 use super::reconcile::{CONCURRENCY, reconcile_slices, reconcile_slices_as, remove_files};
+use super::{disk_room, purged_user_files};
 use crate::apply::SliceName;
+use crate::disk_reserve::room_bytes;
 use crate::error::Error;
 
 /// The time that one step may spend clearing the slices of a dropped table.
@@ -199,8 +200,19 @@ impl MaintenancePass {
             &mut self.cursor,
             CONCURRENCY,
         )?;
-        page.retain(|file| file.at <= self.cutoff);
+        // At the disk reserve, the oldest files are deleted early, so that dropping a table frees its space.
+        let early_cutoff = Timestamp::now().minus_ms(keep_replaced_ms_min(maintainer));
+        let is_short_of_space = room_bytes(&handles.store) == 0;
+        page.retain(|file| {
+            file.at <= self.cutoff || (is_short_of_space && file.at <= early_cutoff)
+        });
         let is_last = page.len() < CONCURRENCY;
+        page.retain(|file| {
+            file.at <= self.cutoff
+                || handles
+                    .storage(&file.place.storage)
+                    .is_ok_and(|storage| disk_room::is_at_reserve(&handles.store, &storage))
+        });
         let mut unused = Vec::new();
         for file in page {
             // The record of a file in a cluster's bucket has no sequence number, so no snapshot protects that file.

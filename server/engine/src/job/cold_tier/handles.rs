@@ -122,14 +122,9 @@ impl ColdTierHandles {
         Ok(self.maintainer_of(storage)?.ok_or_else(missing)?)
     }
 
-    /// Returns how long a replaced file is kept. A cluster has a minimum, because a node cannot know which files the
-    /// statements on other nodes still read.
+    /// Returns how long a replaced file is kept.
     pub fn keep_replaced_ms(&self, maintainer: Maintainer) -> u64 {
-        self.keep_replaced_ms.max(match maintainer {
-            Maintainer::SingleNode => 0,
-            Maintainer::Member => MINUTE_MS,
-            Maintainer::Leader => HOUR_MS,
-        })
+        self.keep_replaced_ms.max(keep_replaced_ms_min(maintainer))
     }
 
     /// Returns the value of `ReplacedFile::sequence` for a file that is replaced now.
@@ -177,5 +172,15 @@ impl ColdTierHandles {
         Ok(system_records::LAST_SEQ
             .get(&self.store.snapshot(), &GroupId::LOCAL)?
             .unwrap_or_default())
+    }
+}
+
+/// Returns how long a replaced file is kept even on a full disk. A cluster has a minimum, because a node cannot know
+/// which files the statements on other nodes still read.
+pub(super) const fn keep_replaced_ms_min(maintainer: Maintainer) -> u64 {
+    match maintainer {
+        Maintainer::SingleNode => 0,
+        Maintainer::Member => MINUTE_MS,
+        Maintainer::Leader => HOUR_MS,
     }
 }

@@ -11,6 +11,7 @@ use kalam_segment::{block_on, block_on_all};
 use kalam_store::cold_tier;
 use kalam_store::cold_tier::file_records::Maintainer;
 
+use super::disk_room::{self, FilePurpose};
 use super::handles::ColdTierHandles;
 use super::reconcile::reconcile_directories;
 use crate::error::Error;
@@ -205,9 +206,12 @@ pub(super) fn copy_files(
         let is_needed = cold_tier::directory_of_live(&snapshot, segment)?.is_some()
             && handles.maintainer_of(id)? == Some(Maintainer::Member);
         let storage = is_needed.then(|| handles.writable(id));
+        let store = handles.store.clone();
         copying.push(async move {
             if let Some(storage) = storage {
-                kalam_segment::restore(&*storage?, segment).await?;
+                let (storage, place) = (storage?, &segment.place);
+                disk_room::check(&store, &storage, place, segment.bytes, FilePurpose::Upkeep)?;
+                kalam_segment::restore(&storage, segment).await?;
             }
             Ok::<_, Error>(is_needed)
         });

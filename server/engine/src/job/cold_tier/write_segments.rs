@@ -20,6 +20,7 @@ use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::{self, BuiltSegment, SegmentBuilder, directories};
 use kalam_store::{Slice, Snapshot, system_records};
 
+use super::disk_room::{self, FilePurpose};
 use super::handles::ColdTierHandles;
 use super::job_progress::{RunningJob, Task, TaskKind};
 use super::segment_plan::{SegmentPlan, SegmentPlanner, SliceGoal};
@@ -45,6 +46,18 @@ struct PlannedSegment {
     plan: SegmentPlan,
     directory: SliceDirectory,
     storage: Arc<Storage>,
+}
+
+impl PlannedSegment {
+    /// Fails unless the storage has room for `bytes`.
+    fn check_room(&self, handles: &ColdTierHandles, bytes: u64) -> Result<(), Error> {
+        let purpose = match self.plan.hot_rows {
+            0 => FilePurpose::Upkeep,
+            _ => FilePurpose::Flush,
+        };
+        let place = &self.directory.place;
+        disk_room::check(&handles.store, &self.storage, place, bytes, purpose)
+    }
 }
 
 /// The next step of a task.
@@ -125,6 +138,16 @@ fn next_step(handles: &mut ColdTierHandles, job: &Job, task: &mut Task) -> Resul
                 return Ok(NextStep::Done);
             };
             let storage = handles.writable(&directory.place.storage)?;
+            if plan.hot_rows > 0 {
+                // The size is known only after encoding, which is wasted work at the reserve.
+                disk_room::check(
+                    &handles.store,
+                    &storage,
+                    &directory.place,
+                    0,
+                    FilePurpose::Flush,
+                )?;
+            }
             // A member's copy of a released directory keeps its manifest until it is reconciled, and would count as taken.
             if handles.peers.is_some()
                 && system_records::DIRECTORIES
@@ -179,14 +202,21 @@ fn write_planned(
     // Sync first, so that a crash cannot leave a file that the database has no record of.
     handles.proposer.sync()?;
 
-    let (mut storing, mut has_bucket) = (Vec::new(), false);
+    let (mut storing, mut has_bucket, mut round_bytes) = (Vec::new(), false, 0);
     for ((task, planned_segment), (result, snapshot)) in planned.into_iter().zip(results) {
         let ApplyResult::Begun(pending) = result else {
             try_again(run, task, result)?;
             continue;
         };
         has_bucket |= planned_segment.storage.is_bucket();
-        match encode_segment(handles, &run.job, &snapshot, &pending) {
+        let built = encode_segment(handles, &run.job, &snapshot, &pending).and_then(|built| {
+            if let Some(built) = &built {
+                planned_segment.check_room(handles, round_bytes + built.file_bytes())?;
+                round_bytes += built.file_bytes();
+            }
+            Ok(built)
+        });
+        match built {
             Ok(built) => storing.push(async move {
                 let stored = match built {
                     Some(built) => built.store(&planned_segment.storage).await.map(Some),

@@ -17,6 +17,9 @@ use crate::catalog::Table;
 use crate::error::Error;
 use crate::job::{Job, JobStatus};
 
+/// The approximate size of an index entry without its values and primary key.
+const ENTRY_OVERHEAD_BYTES: usize = 32;
+
 /// The position of an index build, from which it resumes after a storage was unavailable.
 pub(super) struct Build {
     pub job: Job,
@@ -172,6 +175,16 @@ impl Worker {
     fn store_pending(&self, build: &mut Build, index: &IndexDef) -> Result<(), Error> {
         let job = &build.job;
         job.update(|info| (info.status, info.error) = (JobStatus::Running, None));
+        let entries = build.pending.iter().flat_map(|(_, entries)| entries);
+        let bytes: usize = entries
+            .map(|entry| ENTRY_OVERHEAD_BYTES + entry.values.bytes.len() + entry.key.0.len())
+            .sum();
+        // At the disk reserve the build fails, which drops the index and frees its entries.
+        let admitting = self
+            .state
+            .disk
+            .admit(&self.store, self.proposer.cluster(), bytes);
+        let _permit = (bytes > 0).then(|| block_on(admitting)).transpose()?;
         self.propose_entries(job, index, std::mem::take(&mut build.pending))
     }
 }

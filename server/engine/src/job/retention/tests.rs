@@ -123,6 +123,7 @@ fn account(name: &str, deleted_at: Option<Timestamp>) -> UserRecord {
         purged_at: None,
         last_seen: None,
         impersonation: None,
+        quota: None,
     }
 }
 

@@ -24,6 +24,7 @@ impl LogGenerator {
             purged_at: None,
             last_seen: None,
             impersonation: None,
+            quota: None,
         };
         Command::Meta(match self.random.below(3) {
             0 => MetaCommand::CreateUser { user },

@@ -23,23 +23,38 @@ impl Store {
     /// Flushes the memtables if they have keys in the span, and rewrites the files that do. Blocks.
     pub(super) fn compact_span(&self, span: &KeySpan) -> Result<(), Error> {
         let (database, family) = (&self.inner.database, self.inner.family(span.family));
-        // The C API does not return the result of a compaction.
-        let count_errors = || {
-            database
-                .property_int_value(properties::BACKGROUND_ERRORS)
-                .map_err(Error::Read)
-        };
-        let errors = count_errors()?;
         let mut options = CompactOptions::default();
         // Otherwise a file could be moved to the last level with its markers.
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        database.compact_range_cf_opt(family, Some(&span.start), Some(&span.end), &options);
-        if count_errors()? == errors {
-            return Ok(());
-        }
-        Err(Error::Compaction {
-            message: "see the preceding error from RocksDB".to_owned(),
+        self.run_compactions(|| {
+            database.compact_range_cf_opt(family, Some(&span.start), Some(&span.end), &options);
+            Ok(())
         })
+    }
+
+    /// Runs work that flushes and compacts. Fails if the disk has no room for a flush, and if a compaction has failed,
+    /// which the C API does not report.
+    pub(in crate::db) fn run_compactions(
+        &self,
+        work: impl FnOnce() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let count_errors = || {
+            let database = &self.inner.database;
+            let errors = database.property_int_value(properties::BACKGROUND_ERRORS);
+            errors.map_err(Error::Read)
+        };
+        let failure = |message: &str| Error::Compaction {
+            message: message.to_owned(),
+        };
+        if !self.has_room_to_flush() {
+            return Err(failure("the disk has no room to flush the memtables"));
+        }
+        let errors = count_errors()?;
+        work()?;
+        if count_errors()? != errors {
+            return Err(failure("see the preceding error from RocksDB"));
+        }
+        Ok(())
     }
 
     /// Merges runs of small files. Each flush writes a file for every column family. Where keys only increase, RocksDB

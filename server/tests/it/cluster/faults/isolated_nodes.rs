@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::workload::Workload;
 use super::{DEFAULT_HEARTBEAT, pause_leader, print_outages};
-use crate::harness::{ClusterProcess, TestCluster, eventually};
+use crate::harness::{ClusterProcess, TestCluster, client, eventually};
 
 const NODES: usize = 3;
 
@@ -237,34 +237,17 @@ async fn cut_link(cluster: &mut TestCluster, workload: &mut Workload) {
     print_outages("cut link", outages);
 }
 
-/// Fills the disk of the first node, which must exit, and must return once it has space again.
+/// Fills the disk of the first node. All nodes must reject new rows, and must resume once it has space again.
 async fn fill_disk(cluster: &mut TestCluster, workload: &mut Workload, disk: &SmallDisk) {
-    cluster[1]
-        .sql_ok(
-            "CREATE SHARED TABLE ballast (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT)",
-        )
-        .await;
     let filler = disk.fill();
-    // RocksDB has reserved space for its write-ahead log, which only large writes use up quickly.
-    let (session, body) = (cluster[1].session(), json!(["x".repeat(1 << 20)]));
-    let write_ballast = async {
-        loop {
-            session
-                .try_sql("INSERT INTO ballast (body) VALUES ($1)", body.clone())
-                .await;
-        }
-    };
-    let status = tokio::select! {
-        status = cluster[0].wait_for_exit() => status,
-        status = write_ballast => status,
-    };
-    assert_eq!(status.code(), Some(1));
-    workload.wait_for_progress().await;
-    eprintln!(
-        "full disk: the node exited with: {}",
-        cluster[0].log().lines().last().unwrap()
-    );
+    for node in &cluster.nodes {
+        eventually("a node to report the full disk", async || {
+            let ready = client().get(format!("{}/readyz", node.url())).send().await;
+            let body: serde_json::Value = ready.ok()?.json().await.ok()?;
+            (body["status"] == "disk_full").then_some(())
+        })
+        .await;
+    }
     std::fs::remove_file(filler).unwrap();
-    spawn(cluster, 0);
     recover(&mut cluster[0], workload).await;
 }

@@ -1,0 +1,206 @@
+//! Storage quotas: which rows count, and how a user gets below a quota again.
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use crate::harness::{TestNode, TestResponse};
+
+const SETTINGS: [(&str, &str); 1] = [("KALAMDB_STORAGE_USER_QUOTA_BYTES", "10500")];
+
+/// The usage of one row of `t` whose body has 1,000 bytes. Ten of them fit into the quota.
+const ROW_BYTES: u64 = 1_045;
+
+async fn prepare(node: &TestNode) {
+    node.sql_ok(
+        "root",
+        "CREATE USER TABLE t (id BIGINT PRIMARY KEY, body TEXT)",
+    )
+    .await;
+    node.create_user("alice", "user").await;
+}
+
+fn insert(table: &str, id: u64) -> String {
+    format!("INSERT INTO {table} VALUES ({id}, '{}')", "x".repeat(1_000))
+}
+
+/// Runs a statement, and returns its error code or `OK`.
+async fn run(node: &TestNode, user: &str, sql: &str) -> String {
+    let response = node.sql(user, sql).await;
+    response["error"]["code"]
+        .as_str()
+        .unwrap_or("OK")
+        .to_owned()
+}
+
+/// Inserts rows from the id `first` on until the quota rejects one, and returns their number.
+async fn fill(node: &TestNode, user: &str, table: &str, first: u64) -> u64 {
+    for id in first..first + 100 {
+        match run(node, user, &insert(table, id)).await.as_str() {
+            "OK" => {}
+            "QUOTA_EXCEEDED" => return id - first,
+            other => panic!("{other}"),
+        }
+    }
+    panic!("the quota had no effect");
+}
+
+async fn rows(node: &TestNode, user: &str, sql: &str) -> Value {
+    node.sql_ok(user, sql).await["results"][0]["rows"].take()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_at_the_quota_can_delete_rows_and_continue() {
+    let node = TestNode::start_with(&SETTINGS).await;
+    prepare(&node).await;
+    node.create_user("bob", "user").await;
+    let once = json!({"sql": insert("t", 0), "request_id": "once"});
+    assert_eq!(node.sql_response("alice", &once).await.status, 200);
+    assert_eq!(fill(&node, "alice", "t", 1).await, 9);
+    let rejected = node
+        .sql_response("alice", &json!({"sql": insert("t", 10)}))
+        .await;
+    assert_eq!(rejected.status, 403);
+    assert_eq!(
+        rejected.json()["error"]["message"],
+        "storage quota exceeded: user 'alice' uses 10450 of 10500 bytes, and the write adds 1045; delete rows, or have \
+         an administrator raise the quota"
+    );
+    let metrics = TestResponse::of(node.get("/metrics")).await;
+    let counted = "kalamdb_writes_rejected_total{reason=\"quota\"} 2\n";
+    assert!(metrics.text().contains(counted));
+    assert_eq!(node.sql_response("alice", &once).await.status, 200);
+
+    let usage = "SELECT user_id, used_bytes, quota_bytes FROM system.storage_usage ORDER BY 1";
+    let alice = json!(["alice", (10 * ROW_BYTES).to_string(), "10500"]);
+    assert_eq!(rows(&node, "alice", usage).await, json!([alice]));
+    assert_eq!(
+        rows(&node, "root", usage).await,
+        json!([alice, ["bob", "0", "10500"], ["root", "0", null]])
+    );
+
+    let as_alice = format!("EXECUTE AS USER 'alice' ({})", insert("t", 10));
+    let swap = format!(
+        "BEGIN; DELETE FROM t WHERE id = 0; {}; COMMIT",
+        insert("t", 10)
+    );
+    for (user, sql, expected) in [
+        ("bob", insert("t", 1).as_str(), "OK"),
+        ("root", as_alice.as_str(), "QUOTA_EXCEEDED"),
+        (
+            "alice",
+            "UPDATE t SET body = body || body WHERE id = 1",
+            "QUOTA_EXCEEDED",
+        ),
+        ("alice", "UPDATE t SET body = upper(body)", "OK"),
+        ("alice", swap.as_str(), "OK"),
+        ("alice", "DELETE FROM t WHERE id IN (1, 2)", "OK"),
+    ] {
+        assert_eq!(run(&node, user, sql).await, expected, "{sql}");
+    }
+    let node = node.restart().await;
+    let concurrent = Vec::from_iter((20..40).map(|id| insert("t", id)));
+    node.token("alice").await;
+    let outcomes = join_all(concurrent.iter().map(|sql| run(&node, "alice", sql))).await;
+    let accepted = outcomes.iter().filter(|code| *code == "OK").count() as u64;
+    assert_eq!(accepted + fill(&node, "alice", "t", 40).await, 2);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cold_and_stream_rows_count_and_shared_rows_do_not() {
+    let node = TestNode::start_with(&SETTINGS).await;
+    prepare(&node).await;
+    for sql in [
+        "CREATE STREAM TABLE events (id BIGINT, body TEXT) WITH (TTL_SECONDS = 3600)",
+        "CREATE SHARED TABLE board (id BIGINT PRIMARY KEY, body TEXT) WITH (ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC')",
+    ] {
+        node.sql_ok("root", sql).await;
+    }
+    assert_eq!(fill(&node, "alice", "events", 0).await, 10);
+    assert_eq!(fill(&node, "alice", "t", 0).await, 0);
+    assert_eq!(run(&node, "alice", &insert("board", 0)).await, "OK");
+    node.sql_ok("root", "DROP TABLE events").await;
+    assert_eq!(fill(&node, "alice", "t", 0).await, 10);
+
+    node.sql_ok("root", "STORAGE FLUSH TABLE t").await;
+    let tiers = rows(
+        &node,
+        "alice",
+        "SELECT hot_bytes, cold_bytes FROM system.storage_usage",
+    )
+    .await;
+    assert_eq!(tiers[0][0], "0");
+    let cold_bytes: u64 = tiers[0][1].as_str().unwrap().parse().unwrap();
+    assert!(cold_bytes > ROW_BYTES, "{cold_bytes}");
+    assert_eq!(
+        fill(&node, "alice", "t", 10).await,
+        (10_500 - cold_bytes) / ROW_BYTES
+    );
+    for sql in ["DELETE FROM t", "TRUNCATE t"] {
+        node.sql_ok("alice", sql).await;
+        assert_eq!(fill(&node, "alice", "t", 0).await, 10, "{sql}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alter_user_overrides_the_default_quota() {
+    let node = TestNode::start_with(&SETTINGS).await;
+    prepare(&node).await;
+    let set = |value: &str| format!("ALTER USER 'alice' SET QUOTA {value}");
+    for (value, quota_bytes) in [
+        ("0", json!("0")),
+        ("'500 MB'", json!("524288000")),
+        ("UNLIMITED", json!(null)),
+        ("DEFAULT", json!("10500")),
+        ("'3kB'", json!("3072")),
+    ] {
+        node.sql_ok("root", &set(value)).await;
+        let shown = rows(
+            &node,
+            "alice",
+            "SELECT quota_bytes FROM system.storage_usage",
+        )
+        .await;
+        assert_eq!(shown, json!([[quota_bytes]]), "{value}");
+    }
+    for value in ["", "-1", "1.5", "'MB'", "'1 PB'", "'9999999999 TB'", "1 MB"] {
+        assert_eq!(
+            run(&node, "root", &set(value)).await,
+            "INVALID_SQL",
+            "{value}"
+        );
+    }
+    assert_eq!(
+        run(&node, "alice", &set("UNLIMITED")).await,
+        "PERMISSION_DENIED"
+    );
+    let node = node.restart().await;
+    assert_eq!(fill(&node, "alice", "t", 0).await, 2);
+
+    // A user who is above a lowered quota can still shrink rows.
+    node.sql_ok("root", &set("1")).await;
+    node.sql_ok("alice", "UPDATE t SET body = 'x' WHERE id = 0")
+        .await;
+    assert_eq!(fill(&node, "alice", "t", 2).await, 0);
+    node.sql_ok("root", &set("UNLIMITED")).await;
+    node.sql_ok("alice", &insert("t", 2)).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quota_covers_the_writes_through_all_nodes() {
+    let nodes = TestNode::start_cluster(&SETTINGS).await;
+    prepare(&nodes[0]).await;
+    for (id, node) in (0..12).zip(nodes.iter().cycle()) {
+        let expected = if id < 10 { "OK" } else { "QUOTA_EXCEEDED" };
+        assert_eq!(run(node, "alice", &insert("t", id)).await, expected, "{id}");
+    }
+    nodes[0].sql_ok("alice", "DELETE FROM t WHERE id < 3").await;
+    assert_eq!(fill(&nodes[1], "alice", "t", 20).await, 3);
+    nodes[2]
+        .sql_ok("root", "ALTER USER 'alice' SET QUOTA 11500")
+        .await;
+    assert_eq!(fill(&nodes[0], "alice", "t", 30).await, 1);
+    join_all(nodes.map(TestNode::stop)).await;
+}
