@@ -1,4 +1,4 @@
-//! `system.jobs`: the flushes, compactions, storage checks and index jobs since the server started.
+//! `system.jobs`: the flushes, compactions, backups and other background jobs since the server started.
 
 use kalam_engine::{JobInfo, JobKind, JobStatus};
 use kalam_link_core::{DataType, Value};

@@ -1,11 +1,13 @@
-//! What happens while a backup is running: a crash, a cancellation, or a compaction of the segments that it copies.
+//! Interruptions of a running backup: a crash, a cancellation, or a compaction of the segments that it copies.
 
 use hyper::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use super::s3_server::{S3Server, SOURCE};
-use super::{COUNT, NOTES, back_up, command, files, quoted, restore, restored, rows, statuses, verify};
+use super::{
+    COUNT, NOTES, back_up, command, files, quoted, restore, restored, rows, statuses, verify,
+};
 use crate::harness::{ServerProcess, eventually};
 
 /// Starts a backup, and returns the task that waits for its response.
