@@ -104,7 +104,7 @@ pub(crate) fn try_reserve_unsent(
     unsent: &UnsentResponses,
 ) -> Result<StatementResult, Error> {
     if let Some(rows) = &mut result.rows {
-        rows.unsent = unsent.try_reserve(rows.get().len())?;
+        rows.unsent = unsent.try_reserve(&result.as_user, rows.get().len())?;
     }
     Ok(result)
 }
@@ -114,7 +114,7 @@ pub(crate) fn reserve_unsent(result: &mut StatementResult, unsent: &UnsentRespon
     if let Some(rows) = &mut result.rows
         && rows.unsent.is_none()
     {
-        rows.unsent = unsent.reserve(rows.get().len());
+        rows.unsent = unsent.reserve(&result.as_user, rows.get().len());
     }
 }
 

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::{metric, wait_for_metric};
 use crate::harness::{TestNode, eventually};
+use crate::ws::test_client::Client;
 
 const MEMORY: &str = "kalamdb_query_memory_bytes";
 const EVICTED: &str = "kalamdb_queries_evicted_total";
@@ -97,6 +98,22 @@ async fn an_idle_reader_gives_up_its_share() {
     .await;
     assert!(metric(&node, EVICTED).await >= 1.0);
     assert!(!is_complete(download).await);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unread_responses_leave_room_for_another_user() {
+    const LARGE: &str = "SELECT repeat('x', 900000)";
+    let node = TestNode::start_with(&[("KALAMDB_LIMITS_UNSENT_ANSWERS_BYTES", "8000000")]).await;
+    node.create_user("bob", "user").await;
+    let mut lazy = Client::open(&node, "root").await;
+    for id in 0..40 {
+        let query = json!({"type": "query", "id": id.to_string(), "sql": LARGE});
+        lazy.send(query).await;
+    }
+    while node.sql("root", LARGE).await["error"]["code"] != "RESULT_TOO_LARGE" {}
+    node.sql_ok("bob", LARGE).await;
+    drop(lazy);
     node.stop().await;
 }
 
