@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use kalam_model::{GroupId, Segment, Timestamp};
 use kalam_segment::{block_on, file_names};
 use kalam_store::system_records::LAST_SEQ;
-use kalam_store::{Checkpoint, Snapshot, Store, cold_tier, restored_database};
+use kalam_store::{Checkpoint, Snapshot, Store, Sync, cold_tier, restored_database};
 
 use crate::data_directory::KEYS;
 use crate::error::{Error, at};
@@ -41,7 +41,7 @@ pub(crate) fn copy_files(
     data: &Path,
     transfer: &Transfer<'_>,
 ) -> Result<Manifest, Error> {
-    repository.create_directories()?;
+    let new_directories = repository.create_directories()?;
     let marker = Marker::create(repository, &info.id, &info.node)?;
     let previous = previous_files(repository, &info)?;
     let checkpoint = store.checkpoint()?;
@@ -62,7 +62,7 @@ pub(crate) fn copy_files(
     let files = in_parallel(&sources, |source| upload.copy(source))?;
     let parts = files.iter().flat_map(|file| &file.parts);
     let new_parts = Vec::from_iter(parts.filter(|part| part.file.starts_with(&info.id)));
-    repository.sync_parts(&new_parts)?;
+    repository.sync_parts(&new_parts, new_directories)?;
     marker.check_present()?;
     transfer.check_running()?;
 
@@ -75,7 +75,7 @@ pub(crate) fn copy_files(
 /// Writes the manifest atomically and durably, which completes the backup.
 pub(crate) fn commit(repository: &Repository, manifest: &Manifest) -> Result<(), Error> {
     let name = format!("{}{MANIFEST_SUFFIX}", manifest.info.id);
-    repository.write_record(&name, manifest.encode())?;
+    repository.write_record(&name, manifest.encode(), Sync::Yes)?;
     repository.sync_directory(MANIFESTS)
 }
 

@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use kalam_model::{BackupLocation, Timestamp};
-use kalam_store::Store;
 use kalam_store::cold_tier::storage_owner::DirectoryId;
+use kalam_store::{Store, Sync};
 use serde::{Deserialize, Serialize};
 
 use crate::data_directory::NODE_RECORD;
@@ -44,7 +44,7 @@ impl NodeRecord {
     /// Writes the record. A failure is only logged, because a server whose disk is full must still be able to back up.
     pub fn save(&self, data: &Path) {
         let bytes = serde_json::to_vec(self).expect("the record is plain data");
-        if let Err(error) = private_files::replace(&data.join(NODE_RECORD), &bytes) {
+        if let Err(error) = private_files::replace(&data.join(NODE_RECORD), &bytes, Sync::Yes) {
             tracing::warn!(%error, "cannot store the state of backups");
         }
     }

@@ -4,7 +4,9 @@
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use kalam_store::Sync;
 
 use crate::error::{Error, at};
 
@@ -13,15 +15,19 @@ pub(crate) const UNFINISHED: &str = ".tmp";
 
 /// Creates a directory and its parents, unless they exist. Each new directory is durable.
 pub(crate) fn create_directory(path: &Path) -> Result<(), Error> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    create_directory(parent(path))?;
+    let changed = create_directory_unsynced(path)?;
+    changed.iter().try_for_each(|directory| sync(directory))
+}
+
+/// Creates a directory and its parents, unless they exist. Returns the directories that must be synced.
+pub(crate) fn create_directory_unsynced(path: &Path) -> Result<Vec<PathBuf>, Error> {
+    let is_missing = |above: &&Path| !above.as_os_str().is_empty() && !above.exists();
+    let missing = path.ancestors().take_while(is_missing);
+    let changed = Vec::from_iter(missing.map(|above| parent(above).to_owned()));
     let mut builder = DirBuilder::new();
-    // With `recursive`, it is no error if another thread has just created the directory.
     builder.recursive(true).mode(0o700);
     builder.create(path).map_err(at(path))?;
-    sync(parent(path))
+    Ok(changed)
 }
 
 /// Creates a file that must not exist yet.
@@ -39,14 +45,16 @@ pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Creates or replaces a file atomically. The change is durable once the file's directory is synced.
-pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), Error> {
+/// Creates or replaces a file atomically. With `Sync::Yes`, the change is durable once the file's directory is synced.
+pub(crate) fn replace(path: &Path, bytes: &[u8], fsync: Sync) -> Result<(), Error> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(UNFINISHED);
     let unfinished = Path::new(&unfinished);
     remove_file(unfinished)?;
     write_new(unfinished, bytes)?;
-    sync(unfinished)?;
+    if fsync == Sync::Yes {
+        sync(unfinished)?;
+    }
     fs::rename(unfinished, path).map_err(at(path))
 }
 

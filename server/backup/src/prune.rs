@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use kalam_model::Timestamp;
+use kalam_store::Sync;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +23,7 @@ const RENEWAL_MS: u64 = 60_000;
 /// The age at which the marker of another node counts as abandoned.
 const ABANDONED_MS: u64 = 3_600_000;
 
-/// The file that announces a running backup.
+/// The file that announces a running backup. It need not be durable, because a crash also ends the backup.
 pub(crate) struct Marker<'a> {
     repository: &'a Repository,
     name: String,
@@ -43,7 +44,7 @@ impl<'a> Marker<'a> {
             renewed_at: Timestamp::now(),
         };
         let name = format!("{id}{MARKER_SUFFIX}");
-        repository.write_record(&name, contents.encode())?;
+        repository.write_record(&name, contents.encode(), Sync::No)?;
         Ok(Self {
             repository,
             name,
@@ -59,7 +60,8 @@ impl<'a> Marker<'a> {
         }
         self.check_present()?;
         contents.renewed_at = now;
-        self.repository.write_record(&self.name, contents.encode())
+        self.repository
+            .write_record(&self.name, contents.encode(), Sync::No)
     }
 
     /// Fails if another node has removed the marker, and may have removed the backup's parts.

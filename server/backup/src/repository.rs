@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kalam_segment::file_names::BACKUPS;
 use kalam_segment::{Storage, block_on};
+use kalam_store::Sync;
 
 use crate::error::{Error, at};
 use crate::manifest::{Manifest, Part};
@@ -71,12 +72,14 @@ impl Repository {
         }
     }
 
-    pub(crate) fn create_directories(&self) -> Result<(), Error> {
-        if let Backend::Directory(root) = &self.0 {
-            private_files::create_directory(&root.join(MANIFESTS))?;
-            private_files::create_directory(&root.join(FILES))?;
-        }
-        Ok(())
+    /// Creates the directories of the repository. Pass the result to [`sync_parts`](Self::sync_parts).
+    pub(crate) fn create_directories(&self) -> Result<Vec<PathBuf>, Error> {
+        let Backend::Directory(root) = &self.0 else {
+            return Ok(Vec::new());
+        };
+        let mut changed = private_files::create_directory_unsynced(&root.join(MANIFESTS))?;
+        changed.extend(private_files::create_directory_unsynced(&root.join(FILES))?);
+        Ok(changed)
     }
 
     pub(crate) fn list(&self, directory: &str) -> Result<Vec<String>, Error> {
@@ -118,10 +121,10 @@ impl Repository {
     }
 
     /// Creates or replaces a file in [`MANIFESTS`] atomically.
-    pub(crate) fn write_record(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
+    pub(crate) fn write_record(&self, name: &str, bytes: Vec<u8>, sync: Sync) -> Result<(), Error> {
         match &self.0 {
             Backend::Directory(root) => {
-                private_files::replace(&root.join(MANIFESTS).join(name), &bytes)
+                private_files::replace(&root.join(MANIFESTS).join(name), &bytes, sync)
             }
             Backend::Bucket { storage, .. } => {
                 Ok(block_on(storage.put(&key(MANIFESTS, name), bytes.into()))?)
@@ -182,13 +185,20 @@ impl Repository {
         })
     }
 
-    /// Makes parts durable. Syncing them together is much faster than syncing each one as it is written.
-    pub(crate) fn sync_parts(&self, parts: &[&Part]) -> Result<(), Error> {
-        if let Backend::Directory(root) = &self.0 {
-            let files = root.join(FILES);
-            in_parallel(parts, |part| private_files::sync(&files.join(&part.file)))?;
-        }
-        self.sync_directory(FILES)
+    /// Makes parts and new directories durable. Syncing them together is much faster than syncing each one as it is
+    /// written.
+    pub(crate) fn sync_parts(
+        &self,
+        parts: &[&Part],
+        directories: Vec<PathBuf>,
+    ) -> Result<(), Error> {
+        let Backend::Directory(root) = &self.0 else {
+            return Ok(());
+        };
+        let (mut paths, files) = (directories, root.join(FILES));
+        paths.extend(parts.iter().map(|part| files.join(&part.file)));
+        paths.push(files);
+        in_parallel(&paths, |path| private_files::sync(path)).map(drop)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::harness::{Session, USER_PASSWORD, eventually, login};
 const ACCOUNTS: u64 = 200;
 const OPENING_BALANCE: u64 = 1_000;
 
-/// Creates the bank. Its accounts are flushed to `storage`, and its transfers to `local`.
+/// Creates the bank. Its accounts and Ann's letters are flushed to `storage`, and its transfers to `local`.
 pub async fn open(session: &Session, storage: &str) {
     let sql = format!(
         "CREATE SHARED TABLE accounts (id INT PRIMARY KEY, name TEXT, balance INT) WITH (STORAGE_ID = '{storage}');
@@ -20,8 +20,8 @@ pub async fn open(session: &Session, storage: &str) {
          CREATE POLICY first ON accounts FOR SELECT USING (id = 1);
          CREATE SHARED TABLE transfers (id INT PRIMARY KEY, payer INT, payee INT);
          CREATE TOPIC payments; ALTER TOPIC payments ADD SOURCE transfers ON INSERT;
-         CREATE USER TABLE letters (id INT PRIMARY KEY) WITH (STORAGE_ID = '{storage}');
-         CREATE USER 'Ann' WITH PASSWORD '{USER_PASSWORD}' ROLE 'user';
+         CREATE USER TABLE letters (id INT PRIMARY KEY) WITH (USE_USER_STORAGE = true);
+         CREATE USER 'Ann' WITH PASSWORD '{USER_PASSWORD}' ROLE 'user'; ALTER USER 'Ann' SET STORAGE {storage};
          EXECUTE AS USER 'Ann' (INSERT INTO letters VALUES (7));
          INSERT INTO accounts SELECT value, concat('account ', value), {OPENING_BALANCE}
            FROM generate_series(1, {ACCOUNTS});
