@@ -61,7 +61,7 @@ const IMMEDIATE_ATTEMPTS: u32 = 4;
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// The time that a statement may spend finding its rows under locks before it releases them, which it does only once.
-/// Other writers wait for these locks, and a statement that changes many rows holds all lock stripes.
+/// Other writers wait for these locks, and a statement that changes many rows locks its whole slice.
 const LOCKED_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// One statement of an atomic write, with its environment.
