@@ -4,7 +4,7 @@ mod api_keys;
 mod credentials;
 mod lockout;
 mod login;
-mod mock_oidc_provider;
+pub mod mock_oidc_provider;
 mod oidc;
 mod revoke_slow_reader;
 mod sessions;

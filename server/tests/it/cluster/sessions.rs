@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
+use crate::auth::mock_oidc_provider::Issuer;
 use crate::harness::{ClusterProcess, TestCluster, TestResponse, USER_PASSWORD, client};
 use crate::ws::test_client::{Client, CloseStatus, all_features};
 
@@ -115,4 +116,29 @@ async fn sessions_start_and_end_on_all_nodes() {
         .sql_ok("EXECUTE AS USER 'alice' (SELECT id FROM notes WHERE id = 1)")
         .await;
     assert_eq!(written["results"][0]["row_count"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn api_keys_and_provider_tokens_work_and_are_revoked_on_all_nodes() {
+    let issuer = Issuer::start().await;
+    let mut provider = issuer.setting();
+    provider["sign_up_prefix"] = json!("id:");
+    let providers = json!([provider]).to_string();
+    let cluster = TestCluster::start(3, &[("KALAMDB_OIDC_PROVIDERS", &providers)]).await;
+    let follower = &cluster[cluster.follower().await];
+    follower
+        .sql_ok(&format!(
+            "CREATE USER TABLE notes (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT);
+             CREATE USER 'worker' WITH PASSWORD '{USER_PASSWORD}' ROLE 'service'"
+        ))
+        .await;
+
+    let created = follower.rows("CREATE API KEY 'key' FOR 'worker'").await;
+    let drop_key = async { drop(follower.sql_ok("DROP API KEY 'key'").await) };
+    check_revocation(&cluster, &created[0][2], drop_key).await;
+
+    // All nodes get the first request of this user concurrently, so each of them tries to create the account.
+    let token = json!(issuer.token("42"));
+    let drop_user = async { drop(follower.sql_ok("DROP USER 'id:42'").await) };
+    check_revocation(&cluster, &token, drop_user).await;
 }
