@@ -1,6 +1,7 @@
 //! openraft's network traits: votes, pipelined appends and leadership transfers.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -147,6 +148,12 @@ impl<E: Environment> RaftNetworkV2<E::Types> for Client<E> {
         S: Stream<Item = AppendEntriesRequest<E::Types>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
+            // openraft backs off only while it produces a request. Connecting first would retry a closed port in a busy
+            // loop.
+            let mut requests = requests.peekable();
+            if Pin::new(&mut requests).peek().await.is_none() {
+                return Ok(stream::empty().boxed());
+            }
             let connection = match self
                 .appends
                 .take()

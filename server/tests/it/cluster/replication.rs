@@ -1,7 +1,10 @@
 //! Writes on any node reach every node, and survive the loss of one.
 
+use std::time::{Duration, Instant};
+
 use futures::future::join_all;
 use serde_json::json;
+use tokio::net::TcpListener;
 
 use crate::harness::{ClusterProcess, TestCluster, TestNode, eventually};
 
@@ -57,4 +60,23 @@ async fn a_member_releases_its_data_directory_when_it_stops() {
     let first = first.restart().await;
     first.sql_ok("root", "INSERT INTO notes VALUES (1)").await;
     join_all([first, second, third].map(TestNode::stop)).await;
+}
+
+/// A slow machine only lowers the rate of attempts, so it cannot fail this test.
+#[tokio::test]
+async fn the_leader_backs_off_from_a_node_that_is_down() {
+    let mut cluster = TestCluster::start(3, &[]).await;
+    let (leader, lost) = (cluster.leader().await, cluster.follower().await);
+    cluster[lost].kill();
+    let address = &cluster[lost].settings["KALAMDB_CLUSTER_ADDRESS"];
+    let listener = TcpListener::bind(address).await.unwrap();
+    let closing = async {
+        let started = Instant::now();
+        for _ in 0..40 {
+            drop(listener.accept().await.unwrap());
+        }
+        started.elapsed()
+    };
+    let (took, _) = tokio::join!(closing, cluster[leader].sql_ok(CREATE));
+    assert!(took > Duration::from_millis(500), "{took:?}");
 }
