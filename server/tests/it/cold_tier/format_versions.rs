@@ -53,7 +53,7 @@ async fn i11_each_format_opens_and_is_upgraded_only_by_the_first_flush() {
         .await;
     let expected = fresh.sql_ok("root", EVERYTHING).await["results"].take();
     fresh.stop().await;
-    for version in [1, 2, 3, 4, 5] {
+    for version in [1, 2, 3, 4, 5, 7] {
         let node = TestNode::start()
             .await
             .restart_after(|data| unpack(version, data))
@@ -299,5 +299,36 @@ async fn i11_bindings_accounts_and_messages_of_format_5_are_readable() {
     assert_eq!(Vec::from_iter(offsets), ["1"]);
     let skipped = "SELECT sum(skipped)::INT FROM system.topics";
     assert_eq!(run(&node, &[skipped]).await, json!([[1]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_the_first_truncate_or_quota_upgrades_to_format_7() {
+    for sql in ["TRUNCATE diary", "ALTER USER 'ann' SET QUOTA '1 MB'"] {
+        let node = TestNode::start()
+            .await
+            .restart_after(|data| unpack(5, data))
+            .await;
+        run(&node, &[sql]).await;
+        let check = |data: &Path| assert_eq!(format_of(data).0, 7, "{sql}");
+        node.restart_after(check).await.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_truncations_and_quotas_of_format_7_are_readable() {
+    let unpack_and_check = |data: &Path| {
+        unpack(7, data);
+        let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
+        let truncation = store.snapshot().first(Family::Meta, &[93]..&[94]);
+        assert!(truncation.unwrap().is_some());
+    };
+    let node = TestNode::start()
+        .await
+        .restart_after(unpack_and_check)
+        .await;
+    assert_eq!(run(&node, &["SELECT id FROM drafts"]).await, json!([[3]]));
+    let quota = "SELECT quota_bytes::INT FROM system.storage_usage WHERE user_id = 'ann'";
+    assert_eq!(run(&node, &[quota]).await, json!([[5_000_000]]));
     node.stop().await;
 }
