@@ -1,6 +1,6 @@
 //! Tests of what a cluster needs from `apply`: replicas of one log hold the same bytes (I2), and no command stops them.
 
-mod level_1;
+mod levels;
 mod malformed_commands;
 
 use std::sync::Arc;

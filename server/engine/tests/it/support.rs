@@ -264,10 +264,14 @@ impl Fixture {
 
     /// Returns a member's database, without any member records.
     pub fn of_cluster() -> Self {
+        Self::at_level(1)
+    }
+
+    pub fn at_level(level: u32) -> Self {
         let store = Store::open_in_memory().unwrap();
         let cluster = ClusterDef {
             id: ClusterId(1),
-            level: 1,
+            level,
             awaited_voters: Some(3),
         };
         let mut batch = store.batch();

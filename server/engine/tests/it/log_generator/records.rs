@@ -2,7 +2,8 @@
 
 use kalam_model::{
     ApiKey, AuditRecord, Authentication, Command, MemberCommand, MemberId, MetaCommand, QueryList,
-    RefreshFamily, Role, SavedQuery, Scope, SeqId, TableKind, TableNumber, UserRecord, ViewDef,
+    Quota, RefreshFamily, Role, SavedQuery, Scope, SeqId, TableKind, TableNumber, UserRecord,
+    ViewDef,
 };
 
 use super::LogGenerator;
@@ -24,7 +25,7 @@ impl LogGenerator {
             purged_at: None,
             last_seen: None,
             impersonation: None,
-            quota: None,
+            quota: self.pick(&[None, Some(Quota::Bytes(1_000)), Some(Quota::Unlimited)]),
         };
         Command::Meta(match self.random.below(3) {
             0 => MetaCommand::CreateUser { user },

@@ -48,6 +48,9 @@ impl LogGenerator {
     }
 
     fn mutation(&mut self, table: &TableDef, scope: &Scope) -> Mutation {
+        if self.one_in(25) {
+            return Mutation::Truncate;
+        }
         let (id, seq) = self.row_version(table, scope);
         let (row, old) = (
             self.row(table, id),

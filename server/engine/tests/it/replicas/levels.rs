@@ -1,11 +1,12 @@
-//! Pins what `apply` does at cluster level 1. During a rolling upgrade two releases apply the same log, so they must
-//! produce the same bytes. If a test here fails after level 1 was released, make the change depend on a new level.
+//! Pins what `apply` does at each cluster level. During a rolling upgrade two releases apply the same log, so they must
+//! produce the same bytes. If a test here fails for a released level, make the change depend on a new level.
 //!
-//! `KALAMDB_RECORD_LEVEL=1` records a new log and its checksums.
+//! Setting `KALAMDB_RECORD_LEVEL` to the newest level records that level's log and checksums.
 
 use std::fs;
 use std::path::PathBuf;
 
+use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::topic::TopicDef;
 use kalam_model::{ApiKey, Command, QueryList};
 use kalam_store::{hot_tier, index, key_encoding};
@@ -20,14 +21,14 @@ const COMMANDS: usize = 600;
 /// The number of commands between two checksums. Later commands delete much of what earlier ones wrote.
 const COMMANDS_PER_CHECKSUM: usize = 25;
 
-fn path(name: &str) -> PathBuf {
+fn path(level: u32, name: &str) -> PathBuf {
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap());
-    package.join("tests/fixtures/level_1").join(name)
+    package.join(format!("tests/fixtures/level_{level}/{name}"))
 }
 
 /// Applies a log in which each encoded command follows its length. Returns one line per checksum.
-fn checksums(mut log: &[u8]) -> String {
-    let (mut fixture, mut lines, mut count) = (Fixture::of_cluster(), String::new(), 0);
+fn checksums(level: u32, mut log: &[u8]) -> String {
+    let (mut fixture, mut lines, mut count) = (Fixture::at_level(level), String::new(), 0);
     while let Some((length, rest)) = log.split_first_chunk::<4>() {
         let encoded;
         (encoded, log) = rest.split_at(u32::from_be_bytes(*length) as usize);
@@ -48,31 +49,31 @@ fn checksums(mut log: &[u8]) -> String {
     lines
 }
 
-fn record() {
+fn record(level: u32) {
     let mut log = Vec::new();
-    for command in LogGenerator::new(1, Fixture::of_cluster()).generate(COMMANDS) {
+    for command in LogGenerator::new(level.into(), Fixture::at_level(level)).generate(COMMANDS) {
         let encoded = command.encode();
         log.extend((encoded.len() as u32).to_be_bytes());
         log.extend(encoded);
     }
-    fs::create_dir_all(path("")).unwrap();
-    fs::write(path("checksums.txt"), checksums(&log)).unwrap();
-    fs::write(path("commands.bin"), log).unwrap();
+    fs::create_dir_all(path(level, "")).unwrap();
+    fs::write(path(level, "checksums.txt"), checksums(level, &log)).unwrap();
+    fs::write(path(level, "commands.bin"), log).unwrap();
 }
 
 #[test]
-fn i11_the_recorded_log_produces_the_recorded_state() {
-    if std::env::var_os("KALAMDB_RECORD_LEVEL").is_some_and(|level| level == "1") {
-        record();
+fn i11_each_recorded_log_produces_its_recorded_state() {
+    if std::env::var("KALAMDB_RECORD_LEVEL") == Ok(CLUSTER_LEVEL.to_string()) {
+        record(CLUSTER_LEVEL);
     }
-    let expected = fs::read_to_string(path("checksums.txt")).unwrap();
-    assert_eq!(
-        checksums(&fs::read(path("commands.bin")).unwrap()),
-        expected
-    );
+    for level in 1..=CLUSTER_LEVEL {
+        let log = fs::read(path(level, "commands.bin")).unwrap();
+        let expected = fs::read_to_string(path(level, "checksums.txt")).unwrap();
+        assert_eq!(checksums(level, &log), expected, "level {level}");
+    }
 }
 
-/// The recorded log is too small to reach these limits.
+/// The recorded logs are too small to reach these limits.
 #[test]
 fn i11_the_limits_of_apply_are_unchanged() {
     let limits = [
