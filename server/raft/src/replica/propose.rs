@@ -110,6 +110,15 @@ impl<E: Environment> ReplicaState<E> {
         id: ProposalId,
         commands: Commands,
     ) -> io::Result<()> {
+        // openraft also drops proposals until a majority has acknowledged a new leader. The resend would take a second.
+        let leader = self.leader.get();
+        if self.is_leader() {
+            tokio::select! {
+                biased;
+                _ = self.leading_term.wait_until(Option::is_some) => {}
+                () = self.leader_changed(leader) => {}
+            }
+        }
         let proposal = Proposal {
             at: self.environment.now(),
             sender: Sender::Member(member, id),
