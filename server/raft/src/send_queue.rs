@@ -17,8 +17,9 @@ use crate::proposal::{Commands, ProposalId};
 /// The size at which a proposal takes no further command.
 const PROPOSAL_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum number of proposals that were sent and are not applied yet.
-const IN_FLIGHT_MAX: usize = 4;
+/// The maximum number of proposals that were sent and are not applied yet. Two overlap one proposal's
+/// replication with the next one's. More only make the proposals smaller, and each costs an fsync on every node.
+const IN_FLIGHT_MAX: usize = 2;
 
 /// How long an operation waits for a leader before it fails without having been sent.
 pub(crate) const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);

@@ -21,6 +21,10 @@ pub(super) const UNANSWERED_BYTES_MAX: usize = 128 << 20;
 /// The least that a command counts towards [`UNANSWERED_BYTES_MAX`], which also bounds the number of commands.
 const COMMAND_BYTES_MIN: usize = 4 << 10;
 
+/// How often a caller yields before it queues its command. Tokio resumes it after the other ready requests, so a busy
+/// node queues its commands in bursts, which share a proposal. An idle node resumes the caller immediately.
+const BATCHING_YIELDS: usize = 3;
+
 /// How often the commands' time limits are checked.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -37,6 +41,9 @@ impl<E: Environment> ReplicaState<E> {
         let budget = Arc::clone(&self.command_budget)
             .acquire_many_owned(bytes)
             .await;
+        for _ in 0..BATCHING_YIELDS {
+            tokio::task::yield_now().await;
+        }
         let outcome = self.send_queue.submit(
             encoded,
             budget.map_err(|_| Error::ShuttingDown)?,

@@ -71,19 +71,18 @@ fn only_a_single_command_may_exceed_the_size_of_a_proposal() {
     let queue = SendQueue::new(RUN);
     let _replies = [1, PROPOSAL_BYTES_MAX + 1, 1, 1].map(|bytes| submit(&queue, bytes));
     let large = PROPOSAL_BYTES_MAX + SMALL;
-    assert_eq!(send_all(&queue), [(1, SMALL), (2, large), (3, 2 * SMALL)]);
+    assert_eq!(send_all(&queue), [(1, SMALL), (2, large)]);
+    queue.complete(id(1), vec![ApplyResult::Done], 40);
+    assert_eq!(send_all(&queue), [(2, large), (3, 2 * SMALL)]);
 }
 
 #[test]
-fn commands_wait_while_four_proposals_are_in_flight() {
+fn commands_wait_while_two_proposals_are_in_flight() {
     let queue = SendQueue::new(RUN);
-    let _replies = send_separately(&queue, 6);
-    assert_eq!(send_all(&queue), [1, 2, 3, 4].map(|number| (number, SMALL)));
+    let _replies = send_separately(&queue, 4);
+    assert_eq!(send_all(&queue), [1, 2].map(|number| (number, SMALL)));
     queue.complete(id(1), vec![ApplyResult::Done], 40);
-    assert_eq!(
-        send_all(&queue),
-        [(2, SMALL), (3, SMALL), (4, SMALL), (5, 2 * SMALL)]
-    );
+    assert_eq!(send_all(&queue), [(2, SMALL), (3, 2 * SMALL)]);
 }
 
 #[test]
