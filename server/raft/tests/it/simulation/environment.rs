@@ -128,8 +128,10 @@ impl Environment for SimulatedEnvironment {
         if has(RaftKey::Installing) && self.host().disk.has(RaftKey::Applied) {
             report::count("snapshot replaced a node's data");
         }
+        // A founder that loses this commit before its fsync forms another cluster, so it is compared after the fsync.
+        let forms_cluster = is_applied && has(RaftKey::Vote);
         self.write(writes);
-        if is_applied {
+        if is_applied && !forms_cluster {
             self.world.check_replica(host);
         }
         if begins_snapshot && random::one_in(2) {

@@ -248,6 +248,7 @@ async fn run_node(environment: &Arc<SimulatedEnvironment>) -> Result<(), Error> 
         Discovery::Found => {
             environment.commit(tables::create(&store))?;
             endpoint.found().await?;
+            world.check_replica(host);
         }
         Discovery::Join { .. } => endpoint.join().await?,
         Discovery::Restart { .. } => world.check_replica(host),
