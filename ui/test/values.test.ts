@@ -116,6 +116,8 @@ test("a page that exceeds the result limit opens truncated, and cells are viewed
     await root.keys("ArrowRight", "Shift+Enter");
     await root.page.getByRole("dialog").getByText(end).waitFor();
     await root.keys("Escape");
+    await root.page.getByRole("dialog").waitFor({ state: "hidden" });
+    await root.page.locator("[role=grid]:focus-within").waitFor();
   }
   await root.inGrid("ArrowRight", "Enter");
   await expect.poll(() => root.field("body").inputValue()).toBe(`${body}1`);

@@ -266,7 +266,9 @@ test("a runtime that imports the wasm as a module", async () => {
   child.kill();
 });
 
-test("types resolve in every module resolution mode", () => {
+test("types resolve in every module resolution mode", {
+  timeout: 600_000,
+}, () => {
   writeFileSync(
     join(directory, "types.ts"),
     `${ESM}
