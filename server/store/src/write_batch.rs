@@ -17,7 +17,8 @@ pub use conflicts::{ReadSet, WrittenKeys};
 use crate::db::reclaim::garbage::{DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter};
 use crate::db::{
     FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES,
-    FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState, Visit,
+    FORMAT_WITH_QUOTAS, FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState,
+    Visit,
 };
 use crate::error::Error;
 use crate::hot_tier::Direction;
@@ -245,6 +246,12 @@ impl Batch {
     /// Raises the storage format to 7, so that servers that know only formats 1 to 6 reject the directory. Call it
     /// before storing a record that they would misread.
     pub fn use_format_7(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITH_QUOTAS)
+    }
+
+    /// Raises the storage format to 8, so that servers that know only formats 1 to 7 reject the directory. Call it
+    /// before storing a record that they would misread.
+    pub fn use_format_8(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }
 
