@@ -1,0 +1,218 @@
+//! Parses CREATE TABLE. `column` parses each column definition, and `option_list` the WITH clause.
+
+use std::collections::BTreeSet;
+
+use kalam_model::{AccessLevel, TableKind};
+use sqlparser::tokenizer::Token;
+
+use super::COLUMNS_MAX;
+use super::column::column;
+use crate::error::Error;
+use crate::parse::option_list;
+use crate::statement::{CreateTable, NewColumn, NewOptions, Statement};
+use crate::token_reader::TokenReader;
+
+/// Parses the rest of `CREATE [USER | SHARED | STREAM] TABLE`.
+pub(crate) fn create_table(
+    input: &mut TokenReader<'_>,
+    kind: Option<TableKind>,
+) -> Result<Statement, Error> {
+    let if_exists = input.if_not_exists();
+    let table = input.new_table("the name of a table")?;
+    if input.is("AS") || input.is("LIKE") || input.is("CLONE") {
+        let word = input.word(0).unwrap_or_default();
+        return Err(Error::unsupported(format!("CREATE TABLE … {word}")));
+    }
+    input.expect_token(&Token::LParen)?;
+    let mut columns = Columns::default();
+    input.comma_separated(|input| columns.read_element(input))?;
+    input.expect_token(&Token::RParen)?;
+    let (written_kind, options) = if input.eat("WITH") {
+        option_list::create_options(input)?
+    } else {
+        (None, NewOptions::default())
+    };
+    option_list::reject_obsolete_suffix(input)?;
+    let kind = match (kind, written_kind) {
+        (Some(kind), Some(other)) if kind != other => {
+            return Err(Error::invalid(format!(
+                "CREATE {kind} TABLE contradicts TYPE='{other}'"
+            )));
+        }
+        (kind, written_kind) => kind.or(written_kind).unwrap_or(TableKind::User),
+    };
+    check_options(kind, &options)?;
+    if kind == TableKind::Stream && options.ttl_seconds.is_none() {
+        return Err(Error::Invalid {
+            message: "a STREAM table needs TTL_SECONDS".to_owned(),
+            hint: Some("add WITH (TTL_SECONDS=30)"),
+        });
+    }
+    let (columns, primary_key) = columns.finish(kind)?;
+    let table = CreateTable {
+        table,
+        if_exists,
+        kind,
+        columns,
+        primary_key,
+        options,
+    };
+    Ok(Statement::CreateTable(Box::new(table)))
+}
+
+/// Rejects options that do not apply to the table type. Public because ALTER TABLE does not state the type, so the
+/// executor runs this check.
+pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error> {
+    let reject = |present: bool, option: &str| match present {
+        true => Err(Error::OptionValue {
+            option: option.to_owned(),
+            reason: format!("it does not apply to a {kind} table"),
+        }),
+        false => Ok(()),
+    };
+    let NewOptions {
+        storage_id: _,
+        flush_policy,
+        deleted_retention_hours,
+        ttl_seconds,
+        access_level,
+        write_level: _,
+        use_user_storage,
+        deletes_on_disconnect,
+    } = options;
+    let is_stream = kind == TableKind::Stream;
+    reject(ttl_seconds.is_some() && !is_stream, "TTL_SECONDS")?;
+    reject(*deletes_on_disconnect && !is_stream, "ON_DISCONNECT")?;
+    reject(flush_policy.is_some() && is_stream, "FLUSH_POLICY")?;
+    // In a STREAM table, tombstones expire together with the rows.
+    reject(
+        deleted_retention_hours.is_some() && is_stream,
+        "DELETED_RETENTION_HOURS",
+    )?;
+    reject(
+        *use_user_storage == Some(true) && kind != TableKind::User,
+        "USE_USER_STORAGE",
+    )?;
+    let is_applicable = match (kind, access_level) {
+        (TableKind::Shared, _) | (_, None | Some(AccessLevel::Private)) => true,
+        (TableKind::Stream, Some(level)) => *level == AccessLevel::Public,
+        (TableKind::User, Some(_)) => false,
+    };
+    reject(!is_applicable, "ACCESS_LEVEL")
+}
+
+/// The column definitions and primary key inside the parentheses of CREATE TABLE.
+#[derive(Default)]
+struct Columns {
+    columns: Vec<NewColumn>,
+    primary_key: Option<Vec<String>>,
+}
+
+impl Columns {
+    fn read_element(&mut self, input: &mut TokenReader<'_>) -> Result<(), Error> {
+        if input.is("PRIMARY KEY") {
+            input.expect("PRIMARY KEY")?;
+            input.expect_token(&Token::LParen)?;
+            let names = input.comma_separated(|input| input.name("the name of a column"))?;
+            input.expect_token(&Token::RParen)?;
+            return self.set_primary_key(names);
+        }
+        if let Some(constraint) = table_constraint(input) {
+            return Err(Error::unsupported(constraint));
+        }
+        let column = column(input)?;
+        if column.is_key {
+            self.set_primary_key(vec![column.column.name.clone()])?;
+        }
+        if self
+            .columns
+            .iter()
+            .any(|other| other.name == column.column.name)
+        {
+            return Err(Error::invalid(format!(
+                "column '{}' is specified more than once",
+                column.column.name
+            )));
+        }
+        if self.columns.len() == COLUMNS_MAX {
+            return Err(Error::TooMany {
+                what: "columns",
+                max: COLUMNS_MAX,
+            });
+        }
+        self.columns.push(column.column);
+        Ok(())
+    }
+
+    fn set_primary_key(&mut self, names: Vec<String>) -> Result<(), Error> {
+        match self.primary_key.replace(names) {
+            None => Ok(()),
+            Some(_) => Err(Error::Invalid {
+                message: "a table can have only one PRIMARY KEY".to_owned(),
+                hint: Some("for a composite key, use PRIMARY KEY (a, b)"),
+            }),
+        }
+    }
+
+    fn finish(mut self, kind: TableKind) -> Result<(Vec<NewColumn>, Vec<String>), Error> {
+        let primary_key = self.primary_key.unwrap_or_default();
+        if primary_key.is_empty() && kind != TableKind::Stream {
+            return Err(Error::Invalid {
+                message: format!("a {kind} table needs a PRIMARY KEY"),
+                hint: Some("for example id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID()"),
+            });
+        }
+        let mut seen = BTreeSet::new();
+        for name in &primary_key {
+            if !seen.insert(name) {
+                return Err(Error::invalid(format!(
+                    "column '{name}' is specified more than once in PRIMARY KEY"
+                )));
+            }
+            match self.columns.iter_mut().find(|column| column.name == *name) {
+                Some(column) => column.nullable = false,
+                None => {
+                    return Err(Error::UnknownColumn {
+                        column: name.clone(),
+                    });
+                }
+            }
+        }
+        Ok((self.columns, primary_key))
+    }
+}
+
+/// Returns the keyword of the unsupported table constraint that comes next, if any. A column may be named after such a
+/// keyword, so this looks further ahead.
+pub(super) fn table_constraint(input: &TokenReader<'_>) -> Option<String> {
+    let constraint = [
+        "CONSTRAINT",
+        "FOREIGN KEY",
+        "UNIQUE",
+        "CHECK",
+        "INDEX",
+        "KEY",
+        "EXCLUDE",
+        "LIKE",
+    ]
+    .into_iter()
+    .find(|words| input.is(words))?;
+    let after = &input
+        .parser
+        .peek_nth_token_ref(constraint.split(' ').count())
+        .token;
+    // A column name is followed by its type. A type is a word, like a constraint name, but never a parenthesis.
+    let is_constraint = match constraint {
+        "CONSTRAINT" => {
+            let is_key = || input.parser.peek_nth_token_ref(4).token == Token::LParen;
+            match input.word(2).as_deref() {
+                Some("UNIQUE" | "CHECK" | "FOREIGN" | "EXCLUDE") => true,
+                Some("PRIMARY") => is_key(),
+                _ => false,
+            }
+        }
+        "FOREIGN KEY" => true,
+        _ => *after == Token::LParen,
+    };
+    is_constraint.then(|| constraint.to_owned())
+}

@@ -1,0 +1,48 @@
+//! Parses CREATE, ALTER and DROP NAMESPACE.
+
+use kalam_model::Namespace;
+
+use crate::error::Error;
+use crate::statement::Statement;
+use crate::token_reader::TokenReader;
+
+/// Parses the rest of `CREATE NAMESPACE`.
+pub(crate) fn create_namespace(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    let if_exists = input.if_not_exists();
+    let name = input.name("the name of a namespace")?;
+    Namespace::new_for_user(&name)?;
+    Ok(Statement::CreateNamespace { name, if_exists })
+}
+
+/// Parses the rest of `ALTER NAMESPACE`.
+pub(crate) fn alter_namespace(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    let name = input.name("the name of a namespace")?;
+    input.expect("SET")?;
+    if input.is("OPTIONS") {
+        return Err(Error::Replaced {
+            what: "ALTER NAMESPACE … SET OPTIONS",
+            hint: "use ALTER NAMESPACE ns SET DESCRIPTION 'text'",
+        });
+    }
+    input.expect("DESCRIPTION")?;
+    if input.eat("NULL") {
+        return Ok(Statement::AlterNamespace {
+            name,
+            description: None,
+        });
+    }
+    let description = Some(input.string("a description")?);
+    Ok(Statement::AlterNamespace { name, description })
+}
+
+/// Parses the rest of `DROP NAMESPACE`.
+pub(crate) fn drop_namespace(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    let if_exists = input.if_exists();
+    let name = input.name("the name of a namespace")?;
+    let cascade = input.eat("CASCADE");
+    Ok(Statement::DropNamespace {
+        name,
+        if_exists,
+        cascade,
+    })
+}
