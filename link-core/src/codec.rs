@@ -9,16 +9,18 @@ mod msgpack;
 mod rows;
 mod schema;
 mod server;
+mod transaction;
 
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-pub(crate) use client::authenticate_text;
+pub(crate) use client::{authenticate_text, query_text};
 pub use client::{encode_client, text_of};
 #[cfg(feature = "msgpack")]
 pub use rows::{Cell, ChangeBody, ChangeParts, RowEncoder, batch_frame};
 pub use schema::append_schema;
 pub use server::{DecodeError, decode_server};
+pub use transaction::decode_client_with_transaction;
 
 use crate::message::{ClientMessage, Serialization};
 

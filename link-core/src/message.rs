@@ -7,6 +7,7 @@ mod client;
 mod params;
 mod row;
 mod server;
+mod transaction;
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,7 @@ pub use server::{
     Change, ChangeReason, ChangeType, KeyField, LiveErrorCode, OrderBy, QueryReply, QueryResult,
     ResyncReason, ServerMessage, SubscriptionAck,
 };
+pub use transaction::{TRANSACTION_ID_BYTES_MAX, TRANSACTIONS_MAX, TransactionState};
 
 use crate::ids::SeqId;
 

@@ -157,10 +157,21 @@ impl Session {
             Input::Unsubscribe { id } => self.unsubscribe(&id),
             Input::Pause { id } => self.pause(&id),
             Input::Resume { id } => self.unpause(&id),
-            Input::Query(query) => self.query(query),
+            Input::Query(query) => self.query(query, None),
             Input::CancelQuery { id } => self.queries.cancel(id),
             Input::Network(hint) => self.network(hint, now),
         }
+    }
+
+    /// Like [`Input::Query`], for a statement of an interactive transaction. Drain the outputs afterwards.
+    ///
+    /// Transaction ids start at 1 and increase. A transaction ends with its connection: its queries are never sent
+    /// again, and its later queries fail with [`QueryError::NotSent`].
+    ///
+    /// An older server ignores the id. Send nothing after BEGIN until a response has reported the
+    /// [`TransactionState`](crate::message::TransactionState).
+    pub fn query_in_transaction(&mut self, query: SocketQuery, transaction: u64) {
+        self.query(query, Some(transaction));
     }
 
     /// Changes the reconnect backoff. A delay that has already started is not affected.

@@ -42,10 +42,7 @@ pub fn text_of(message: &ClientMessage<Params>) -> String {
             object.text("subscription_id", subscription_id.as_str());
         }
         ClientMessage::Ping => object.text("type", "ping"),
-        ClientMessage::Query(query) => {
-            object.text("type", "query");
-            write_query(query, &mut object);
-        }
+        ClientMessage::Query(query) => return query_text(query, None),
     }
     object.end()
 }
@@ -113,7 +110,10 @@ fn options_object(options: &SubscribeOptions) -> String {
     object.end()
 }
 
-fn write_query(query: &Query<Params>, object: &mut Object) {
+/// Encodes a `query` message, which is part of `transaction` if there is one.
+pub(crate) fn query_text(query: &Query<Params>, transaction: Option<u64>) -> String {
+    let mut object = Object::new();
+    object.text("type", "query");
     object.text("id", &query.id);
     object.text("sql", &query.sql);
     if let Some(params) = &query.params {
@@ -125,4 +125,8 @@ fn write_query(query: &Query<Params>, object: &mut Object) {
     if let Some(request_id) = &query.request_id {
         object.text("request_id", request_id);
     }
+    if let Some(transaction) = transaction {
+        object.text("transaction", &transaction.to_string());
+    }
+    object.end()
 }

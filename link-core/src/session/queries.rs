@@ -1,14 +1,18 @@
 //! Tracks WebSocket queries from submission until their response arrives.
 
 use super::{MESSAGE_BYTES_MAX, QUERIES_MAX, QueryError, QueryId, SocketQuery};
-use crate::codec::text_of;
-use crate::message::{ClientMessage, Params, Query};
+use crate::codec::{Frame, encode_client, query_text};
+use crate::message::{ClientMessage, Params, Query, Serialization};
 
 /// The pending queries, in submission order.
 #[derive(Debug, Default)]
 pub(super) struct Queries {
     open: Vec<OpenQuery>,
     number: u64,
+    /// The highest transaction id so far.
+    newest_transaction: u64,
+    /// The transactions up to this id were rolled back with an earlier connection.
+    lost_transactions: u64,
 }
 
 /// A pending query.
@@ -17,6 +21,7 @@ struct OpenQuery {
     /// The wire id. It is never reused, so the response to a cancelled query cannot match another.
     number: u64,
     query: SocketQuery,
+    transaction: Option<u64>,
     progress: Progress,
 }
 
@@ -30,12 +35,23 @@ enum Progress {
 }
 
 impl Queries {
-    pub(super) fn add(&mut self, query: SocketQuery) -> Result<(), QueryError> {
+    pub(super) fn add(
+        &mut self,
+        query: SocketQuery,
+        transaction: Option<u64>,
+    ) -> Result<(), QueryError> {
         self.cancel(query.id);
+        if let Some(transaction) = transaction {
+            // The next server could be an older one, which would ignore the id and commit the statement.
+            if transaction <= self.lost_transactions {
+                return Err(QueryError::NotSent);
+            }
+            self.newest_transaction = self.newest_transaction.max(transaction);
+        }
         if self.open.len() >= QUERIES_MAX {
             return Err(QueryError::TooMany);
         }
-        if text_of(&message(u64::MAX, &query)).len() > MESSAGE_BYTES_MAX {
+        if query_text(&message(u64::MAX, &query), transaction).len() > MESSAGE_BYTES_MAX {
             return Err(QueryError::TooLarge);
         }
         self.number += 1;
@@ -43,6 +59,7 @@ impl Queries {
         self.open.push(OpenQuery {
             number: self.number,
             query,
+            transaction,
             progress,
         });
         Ok(())
@@ -52,16 +69,21 @@ impl Queries {
         self.open.retain(|open| open.query.id != id);
     }
 
-    /// Marks the waiting queries as sent and returns their messages.
-    pub(super) fn send(&mut self) -> Vec<ClientMessage<Params>> {
-        let mut messages = Vec::new();
+    /// Marks the waiting queries as sent and returns their frames.
+    pub(super) fn send(&mut self, serialization: Serialization) -> Vec<Frame> {
+        let mut frames = Vec::new();
         for open in &mut self.open {
             if open.progress != Progress::Sent {
                 open.progress = Progress::Sent;
-                messages.push(message(open.number, &open.query));
+                let query = message(open.number, &open.query);
+                frames.push(match open.transaction {
+                    // The server accepts JSON regardless of the negotiated serialization.
+                    Some(_) => Frame::Text(query_text(&query, open.transaction)),
+                    None => encode_client(&ClientMessage::Query(query), serialization),
+                });
             }
         }
-        messages
+        frames
     }
 
     /// Removes the query with this wire id and returns its id.
@@ -74,13 +96,14 @@ impl Queries {
     /// Handles a lost connection. Idempotent queries are queued again. Returns the other queries in flight, which have
     /// failed.
     pub(super) fn interrupt(&mut self) -> Vec<QueryId> {
+        self.lost_transactions = self.newest_transaction;
         let mut failed = Vec::new();
         self.open.retain_mut(|open| {
             if open.progress != Progress::Sent {
                 return true;
             }
             open.progress = Progress::WaitingAgain;
-            let keep = open.query.request_id.is_some();
+            let keep = open.query.request_id.is_some() && open.transaction.is_none();
             if !keep {
                 failed.push(open.query.id);
             }
@@ -101,12 +124,12 @@ impl Queries {
     }
 }
 
-fn message(number: u64, query: &SocketQuery) -> ClientMessage<Params> {
-    ClientMessage::Query(Query {
+fn message(number: u64, query: &SocketQuery) -> Query<Params> {
+    Query {
         id: number.to_string(),
         sql: query.sql.clone(),
         params: query.params.clone(),
         namespace_id: query.namespace.clone(),
         request_id: query.request_id.clone(),
-    })
+    }
 }

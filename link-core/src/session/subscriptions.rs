@@ -183,9 +183,9 @@ impl Session {
         }
     }
 
-    pub(super) fn query(&mut self, query: SocketQuery) {
+    pub(super) fn query(&mut self, query: SocketQuery, transaction: Option<u64>) {
         let id = query.id;
-        match self.queries.add(query) {
+        match self.queries.add(query, transaction) {
             Ok(()) => self.send_queries(),
             Err(error) => {
                 let outcome = Err(error);
@@ -195,9 +195,10 @@ impl Session {
     }
 
     pub(super) fn send_queries(&mut self) {
-        if let Link::Ready(_) = self.link {
-            for message in self.queries.send() {
-                self.send(&message);
+        if let Link::Ready(ready) = &self.link {
+            let connection = self.reconnect.connection;
+            for frame in self.queries.send(ready.serialization) {
+                self.outputs.push_back(Output::Send { connection, frame });
             }
         }
     }

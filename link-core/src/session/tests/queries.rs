@@ -112,3 +112,35 @@ fn queries_are_bounded() {
         [(QUERIES_MAX as u64, Err(QueryError::TooMany))]
     );
 }
+
+fn query_in(harness: &mut Harness, id: u64, transaction: u64) {
+    let Input::Query(query) = query(id, Some("once")) else {
+        unreachable!();
+    };
+    harness.session.query_in_transaction(query, transaction);
+    // Any input makes the harness collect the outputs.
+    harness.input(Input::Timer);
+}
+
+#[test]
+fn a_transaction_ends_with_its_connection() {
+    let mut harness = Harness::ready();
+    query_in(&mut harness, 1, 5);
+    assert_eq!(harness.sent()[0]["transaction"], "5");
+    let connection = harness.connection();
+    harness.input(Input::Closed {
+        connection,
+        code: None,
+        reason: "cut".into(),
+    });
+    assert_eq!(outcomes(&mut harness), [(1, Err(QueryError::Interrupted))]);
+    query_in(&mut harness, 2, 5);
+    assert_eq!(outcomes(&mut harness), [(2, Err(QueryError::NotSent))]);
+    query_in(&mut harness, 3, 6);
+    harness.connect();
+    let sent = harness.sent();
+    assert_eq!(sent.len(), 2);
+    assert_eq!(sent[1]["transaction"], "6");
+    query_in(&mut harness, 4, 5);
+    assert_eq!(outcomes(&mut harness), [(4, Err(QueryError::NotSent))]);
+}
