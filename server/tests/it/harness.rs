@@ -4,6 +4,7 @@
 mod cluster;
 mod process;
 mod response;
+mod sql_socket;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -20,6 +21,7 @@ use tempfile::TempDir;
 pub use cluster::{CLUSTER_SECRET, ClusterProcess, TestCluster, eventually, unused_address};
 pub use process::{ServerProcess, Session, server_command};
 pub use response::TestResponse;
+pub use sql_socket::SqlSocket;
 
 pub const ROOT_PASSWORD: &str = "root-password-of-tests";
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use kalam_link_core::codec::{self, decode_server};
-use kalam_link_core::message::{QueryResult, Serialization, ServerMessage};
+use kalam_link_core::message::{QueryResult, Serialization, ServerMessage, TransactionState};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -384,6 +384,10 @@ pub fn assert_known(message: &Value) {
             let result: QueryResult = serde_json::from_str(reply.text.as_str()).unwrap();
             let mut written = serde_json::to_value(result).unwrap();
             written["type"] = "query_result".into();
+            if let Some(state) = message.get("transaction") {
+                let state = serde_json::from_value(state.clone()).unwrap();
+                written["transaction"] = serde_json::to_value::<TransactionState>(state).unwrap();
+            }
             written
         }
         typed => serde_json::to_value(typed).unwrap(),

@@ -1,0 +1,66 @@
+//! A WebSocket that runs interactive transactions, one after another.
+
+use serde_json::{Value, json};
+
+use super::TestNode;
+use crate::ws::test_client::{Client, all_features};
+
+/// A connection whose statements all have the same transaction id. Dropping it closes the socket.
+pub struct SqlSocket {
+    client: Client,
+    state: String,
+}
+
+impl SqlSocket {
+    pub async fn open(node: &TestNode, user: &str) -> Self {
+        Self::connect(&node.url(), &node.token(user).await).await
+    }
+
+    /// Connects to the server at an `http://` URL.
+    pub async fn connect(url: &str, token: &str) -> Self {
+        let mut client = Client::connect(url, "", None).await;
+        client.authenticate(token, all_features()).await;
+        Self {
+            client,
+            state: "closed".to_owned(),
+        }
+    }
+
+    /// Returns the transaction's state after the last statement: `open`, `failed` or `closed`.
+    pub fn state(&self) -> &str {
+        &self.state
+    }
+
+    /// Runs a statement and returns the response, whether it succeeded or not.
+    pub async fn sql(&mut self, sql: &str) -> Value {
+        self.sql_params(sql, Value::Null).await
+    }
+
+    pub async fn sql_params(&mut self, sql: &str, params: Value) -> Value {
+        let fields = json!({"transaction": "test", "params": params});
+        let response = self.client.query_with(sql, fields).await;
+        self.state = response["transaction"].as_str().unwrap().to_owned();
+        response
+    }
+
+    /// Runs a statement that must succeed, and returns the response.
+    pub async fn ok(&mut self, sql: &str) -> Value {
+        let response = self.sql(sql).await;
+        assert_eq!(response["status"], "success", "{sql}: {response}");
+        response
+    }
+
+    /// Runs a statement that must succeed, and returns the rows of the last result.
+    pub async fn rows(&mut self, sql: &str) -> Value {
+        let response = self.ok(sql).await;
+        let last = response["results"].as_array().unwrap().last().unwrap();
+        last.get("rows").cloned().unwrap_or_else(|| json!([]))
+    }
+
+    /// Runs a statement and returns its error code, or an empty string if it succeeded.
+    pub async fn code(&mut self, sql: &str) -> String {
+        let response = self.sql(sql).await;
+        let code = response["error"]["code"].as_str();
+        code.unwrap_or_default().to_owned()
+    }
+}
