@@ -4,6 +4,10 @@
 //! This module does not interpret messages. The task waits in a single place ([`Socket::poll`]) with only a few words
 //! of state, because a server has many idle sockets.
 
+mod authenticate;
+mod read_messages;
+mod run_queries;
+
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
@@ -12,26 +16,22 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use kalam_engine::Presence;
-use kalam_engine::live::{Conn, Identity, Output, Peer};
-use kalam_link_core::codec::{Frame, decode_client};
-use kalam_link_core::message::{ClientMessage, Compression, Credentials, Protocol, Query};
-use kalam_link_core::{BytesEncoding, ErrorCode};
-use kalam_model::{Timestamp, UserId};
-use kalam_query::{RoundedParams, rounded_params, write_out_rounded};
-use serde::Deserialize;
-use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
-use tokio::runtime::Handle;
+use kalam_engine::live::{Conn, Output, Peer};
+use kalam_link_core::codec::Frame;
+use kalam_link_core::message::{Compression, Protocol};
+use kalam_model::Timestamp;
+use kalam_query::RoundedParams;
+use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::WaitForCancellationFuture;
 
 use super::background_tasks::{BackgroundTasks, TaskOutcome};
-use super::frames::{FrameKind, Incoming, Reader, Violation, close, close_payload};
+use super::frames::{FrameKind, Reader, close, close_payload};
 use super::gzip;
-use super::query_result::{QueryResultFrame, SocketCaller, reject_query, run_query};
+use super::query_result::{QueryResultFrame, reject_query};
 use super::send_queue::{Outbox, SLICES_MAX};
 use super::{PendingSocket, SocketContext};
-use crate::auth::{ConnectionAuth, Grantor, SocketCredentials};
-use crate::http::RequestError;
+use crate::auth::Grantor;
 use crate::http::client_stream::ClientStream;
 use crate::shutdown::Lifecycle;
 
@@ -302,26 +302,6 @@ impl Socket {
         self.handle_account_change();
     }
 
-    fn handle_account_change(&mut self) {
-        if self.conn.take_account_change()
-            && let Some(user) = self.conn.caller().map(|caller| caller.user.clone())
-        {
-            self.recheck(&user);
-            if !self.conn.is_authenticated() {
-                self.drain(usize::MAX);
-            }
-        }
-    }
-
-    fn recheck(&mut self, user: &UserId) {
-        let (session, grantor) = (self.session.as_deref(), self.grantor.as_deref());
-        let account = self
-            .sockets
-            .auth
-            .connection_identity(user, session, grantor);
-        self.conn.rechecked(account);
-    }
-
     fn is_congested(&self) -> bool {
         self.outbox.bytes() >= CONGESTED_BYTES
     }
@@ -423,94 +403,6 @@ impl Socket {
             && self.tasks.accepts_messages()
     }
 
-    /// Reads once and handles the buffered messages. Returns false if there was nothing to read.
-    fn read(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.needs_input {
-            match self.poll_read(cx) {
-                Poll::Pending => return false,
-                Poll::Ready(Err(_) | Ok(0)) => {
-                    self.end_reason = Some(SocketEnd::Gone);
-                    return true;
-                }
-                Poll::Ready(Ok(_)) => {
-                    self.conn.frame_received(Timestamp::now());
-                    self.needs_input = false;
-                }
-            }
-        }
-        while self.may_read() {
-            match self.reader.next(self.bytes_max()) {
-                Ok(Some(incoming)) => {
-                    self.handle_incoming(incoming);
-                    self.drain(CONGESTED_BYTES);
-                }
-                Ok(None) => {
-                    self.needs_input = true;
-                    break;
-                }
-                Err(violation) => self.fail(violation),
-            }
-        }
-        true
-    }
-
-    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        // Check readiness first, so that an idle socket allocates no read buffer.
-        ready!(self.stream.poll_read_ready(cx))?;
-        pin!(self.stream.read_buf(self.reader.read_buffer())).poll(cx)
-    }
-
-    fn bytes_max(&self) -> usize {
-        if self.conn.is_authenticated() {
-            self.sockets.message_bytes_max
-        } else {
-            self.sockets.unauthenticated_bytes_max
-        }
-    }
-
-    fn handle_incoming(&mut self, incoming: Incoming) {
-        match incoming {
-            Incoming::Message(frame) => self.handle_message(&frame),
-            Incoming::Ping(payload) => self.outbox.push(FrameKind::Pong, payload),
-            Incoming::Pong => {}
-            Incoming::Close(code) => {
-                let payload = code.map_or_else(Vec::new, |code| close_payload(code, ""));
-                self.outbox.push(FrameKind::Close, payload);
-                self.end_reason = Some(SocketEnd::Closed);
-            }
-        }
-    }
-
-    fn handle_message(&mut self, frame: &Frame) {
-        self.sockets.metrics.socket_message_in();
-        match decode_client(frame, self.conn.serialization()) {
-            Ok(mut message) => {
-                self.rounded = rounded(&mut message, frame);
-                if let ClientMessage::Authenticate(authenticate) = &mut message {
-                    let requested = self.requested_protocol.take().map(|requested| *requested);
-                    authenticate.protocol = authenticate.protocol.take().or(requested);
-                    match requested_bytes(frame) {
-                        Ok(Some(bytes)) => self.conn.set_bytes_encoding(bytes),
-                        Ok(None) => {}
-                        Err(message) => return self.conn.auth_failed(message),
-                    }
-                }
-                self.conn.handle_message(message, Timestamp::now());
-            }
-            Err(error) => self.conn.handle_bad_message(&error),
-        }
-    }
-
-    fn fail(&mut self, violation: Violation) {
-        if violation == Violation::TooLarge {
-            self.conn.handle_oversized();
-            self.drain(usize::MAX);
-        }
-        if self.end_reason.is_none() {
-            self.close(violation.close_code(), violation.reason());
-        }
-    }
-
     fn close(&mut self, code: u16, reason: &str) {
         self.outbox
             .push(FrameKind::Close, close_payload(code, reason));
@@ -580,131 +472,6 @@ impl Socket {
             }
             (None, Frame::Text(text)) => self.outbox.push(FrameKind::Text, text.into_bytes()),
         }
-    }
-
-    fn authenticate(&mut self, credentials: Credentials) {
-        match credentials {
-            Credentials::Jwt { token }
-                if self.sockets.auth.is_oidc_token(&token) || self.sockets.auth.is_clustered() =>
-            {
-                let auth = Arc::clone(&self.sockets.auth);
-                self.tasks
-                    .login(async move { auth.connect_with_bearer(&token).await });
-            }
-            Credentials::Jwt { token } => {
-                self.finish_authentication(self.sockets.auth.connect_with_local_token(&token))
-            }
-            Credentials::Basic { username, password } => {
-                let (auth, from) = (Arc::clone(&self.sockets.auth), self.address);
-                self.tasks.login(async move {
-                    auth.connect_with_password(&username, &password, from).await
-                });
-            }
-        }
-    }
-
-    fn finish_authentication(&mut self, connection_auth: Result<ConnectionAuth, RequestError>) {
-        match connection_auth {
-            Ok(connection_auth) => {
-                let identity = self.bind_credentials(connection_auth);
-                self.conn.authenticated(identity);
-            }
-            // Clients do not retry rejected credentials. These could not be checked, so tell the client to try again.
-            Err(failure)
-                if matches!(
-                    failure.error.code,
-                    ErrorCode::StorageUnavailable
-                        | ErrorCode::LeaderNotAvailable
-                        | ErrorCode::ClusterUnavailable
-                        | ErrorCode::ShuttingDown
-                ) =>
-            {
-                self.close(close::TRY_AGAIN, &failure.error.message);
-            }
-            Err(failure) => self.conn.auth_failed(&failure.error.message),
-        }
-    }
-
-    /// Ties the socket to its credentials, so that it closes when they are revoked.
-    fn bind_credentials(&mut self, connection_auth: ConnectionAuth) -> Identity {
-        if self.grantor.is_some() || connection_auth.grantor.is_some() {
-            let account = connection_auth
-                .grantor
-                .as_ref()
-                .map(|grantor| grantor.user.clone());
-            self.conn
-                .set_credential_dependencies(account, connection_auth.key_expires_at);
-        }
-        self.session = connection_auth.session;
-        self.grantor = connection_auth.grantor;
-        connection_auth.identity
-    }
-
-    fn query(&mut self, query: Query) {
-        let Some(identity) = self.conn.identity() else {
-            return;
-        };
-        let auth = &self.sockets.auth;
-        let caller = SocketCaller {
-            caller: identity.caller.clone(),
-            credentials: auth.is_clustered().then(|| {
-                Box::new(SocketCredentials {
-                    auth: Arc::clone(auth),
-                    user_version: identity.user_version,
-                    session: self.session.clone(),
-                    grantor: self.grantor.clone(),
-                })
-            }),
-        };
-        let statements = self.sockets.statements.clone();
-        let serialization = self.conn.serialization();
-        let presence = self.presence.get_or_insert_with(|| {
-            Presence::new(
-                Arc::clone(&self.sockets.engine),
-                Handle::current(),
-                self.conn.queue(),
-            )
-        });
-        self.tasks.query(run_query(
-            statements,
-            caller,
-            query,
-            self.rounded.take(),
-            Arc::clone(presence),
-            self.address,
-            (serialization, self.conn.bytes_encoding()),
-        ));
-    }
-}
-
-/// Reads the `bytes` field of an `authenticate` message. It is read separately because the message's type is a released
-/// API that cannot gain fields. The first `authenticate` is always JSON text.
-fn requested_bytes(frame: &Frame) -> Result<Option<BytesEncoding>, &'static str> {
-    #[derive(Deserialize)]
-    struct Fields {
-        bytes: Option<BytesEncoding>,
-    }
-    let Frame::Text(text) = frame else {
-        return Ok(None);
-    };
-    serde_json::from_str::<Fields>(text)
-        .map(|fields| fields.bytes)
-        .map_err(|_| "`bytes` must be `array` or `base64`")
-}
-
-/// Finds the parameters that JSON parsing rounded. For a query, returns them. For a subscription, restores their exact
-/// digits in place. MessagePack numbers are binary and are never rounded.
-fn rounded(message: &mut ClientMessage, frame: &Frame) -> Option<Box<RoundedParams>> {
-    let Frame::Text(text) = frame else {
-        return None;
-    };
-    match message {
-        ClientMessage::Query(query) => rounded_params(query.params.as_deref()?, text.as_bytes()),
-        ClientMessage::Subscribe { subscription } => {
-            write_out_rounded(subscription.params.as_mut()?, text.as_bytes());
-            None
-        }
-        _ => None,
     }
 }
 

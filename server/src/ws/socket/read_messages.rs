@@ -1,0 +1,137 @@
+//! Reads frames from a socket, decodes their messages and passes them to its `Conn`.
+
+use std::io;
+use std::pin::pin;
+use std::task::{Context, Poll, ready};
+
+use kalam_link_core::BytesEncoding;
+use kalam_link_core::codec::{Frame, decode_client};
+use kalam_link_core::message::ClientMessage;
+use kalam_model::Timestamp;
+use kalam_query::{RoundedParams, rounded_params, write_out_rounded};
+use serde::Deserialize;
+use tokio::io::AsyncReadExt as _;
+
+use super::{CONGESTED_BYTES, Socket, SocketEnd};
+use crate::ws::frames::{FrameKind, Incoming, Violation, close_payload};
+
+impl Socket {
+    /// Reads once and handles the buffered messages. Returns false if there was nothing to read.
+    pub(super) fn read(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.needs_input {
+            match self.poll_read(cx) {
+                Poll::Pending => return false,
+                Poll::Ready(Err(_) | Ok(0)) => {
+                    self.end_reason = Some(SocketEnd::Gone);
+                    return true;
+                }
+                Poll::Ready(Ok(_)) => {
+                    self.conn.frame_received(Timestamp::now());
+                    self.needs_input = false;
+                }
+            }
+        }
+        while self.may_read() {
+            match self.reader.next(self.bytes_max()) {
+                Ok(Some(incoming)) => {
+                    self.handle_incoming(incoming);
+                    self.drain(CONGESTED_BYTES);
+                }
+                Ok(None) => {
+                    self.needs_input = true;
+                    break;
+                }
+                Err(violation) => self.fail(violation),
+            }
+        }
+        true
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        // Check readiness first, so that an idle socket allocates no read buffer.
+        ready!(self.stream.poll_read_ready(cx))?;
+        pin!(self.stream.read_buf(self.reader.read_buffer())).poll(cx)
+    }
+
+    fn bytes_max(&self) -> usize {
+        if self.conn.is_authenticated() {
+            self.sockets.message_bytes_max
+        } else {
+            self.sockets.unauthenticated_bytes_max
+        }
+    }
+
+    fn handle_incoming(&mut self, incoming: Incoming) {
+        match incoming {
+            Incoming::Message(frame) => self.handle_message(&frame),
+            Incoming::Ping(payload) => self.outbox.push(FrameKind::Pong, payload),
+            Incoming::Pong => {}
+            Incoming::Close(code) => {
+                let payload = code.map_or_else(Vec::new, |code| close_payload(code, ""));
+                self.outbox.push(FrameKind::Close, payload);
+                self.end_reason = Some(SocketEnd::Closed);
+            }
+        }
+    }
+
+    fn handle_message(&mut self, frame: &Frame) {
+        self.sockets.metrics.socket_message_in();
+        match decode_client(frame, self.conn.serialization()) {
+            Ok(mut message) => {
+                self.rounded = rounded(&mut message, frame);
+                if let ClientMessage::Authenticate(authenticate) = &mut message {
+                    let requested = self.requested_protocol.take().map(|requested| *requested);
+                    authenticate.protocol = authenticate.protocol.take().or(requested);
+                    match requested_bytes(frame) {
+                        Ok(Some(bytes)) => self.conn.set_bytes_encoding(bytes),
+                        Ok(None) => {}
+                        Err(message) => return self.conn.auth_failed(message),
+                    }
+                }
+                self.conn.handle_message(message, Timestamp::now());
+            }
+            Err(error) => self.conn.handle_bad_message(&error),
+        }
+    }
+
+    fn fail(&mut self, violation: Violation) {
+        if violation == Violation::TooLarge {
+            self.conn.handle_oversized();
+            self.drain(usize::MAX);
+        }
+        if self.end_reason.is_none() {
+            self.close(violation.close_code(), violation.reason());
+        }
+    }
+}
+
+/// Reads the `bytes` field of an `authenticate` message. It is read separately because the message's type is a released
+/// API that cannot gain fields. The first `authenticate` is always JSON text.
+fn requested_bytes(frame: &Frame) -> Result<Option<BytesEncoding>, &'static str> {
+    #[derive(Deserialize)]
+    struct Fields {
+        bytes: Option<BytesEncoding>,
+    }
+    let Frame::Text(text) = frame else {
+        return Ok(None);
+    };
+    serde_json::from_str::<Fields>(text)
+        .map(|fields| fields.bytes)
+        .map_err(|_| "`bytes` must be `array` or `base64`")
+}
+
+/// Finds the parameters that JSON parsing rounded. For a query, returns them. For a subscription, restores their exact
+/// digits in place. MessagePack numbers are binary and are never rounded.
+fn rounded(message: &mut ClientMessage, frame: &Frame) -> Option<Box<RoundedParams>> {
+    let Frame::Text(text) = frame else {
+        return None;
+    };
+    match message {
+        ClientMessage::Query(query) => rounded_params(query.params.as_deref()?, text.as_bytes()),
+        ClientMessage::Subscribe { subscription } => {
+            write_out_rounded(subscription.params.as_mut()?, text.as_bytes());
+            None
+        }
+        _ => None,
+    }
+}
