@@ -7,17 +7,17 @@ use std::time::Duration;
 use kalam_link_core::http::failover::{Failover, Failure, Next};
 use kalam_link_core::http::{HealthResponse, SqlRequest, SqlResponse};
 use kalam_link_core::ids::{Role, SubscriptionId, UserId};
-use kalam_link_core::message::{Params, SubscribeOptions};
+use kalam_link_core::message::{Params, SubscribeOptions, TRANSACTIONS_MAX};
 use kalam_link_core::session::{Delivery, NetworkHint, QueryId, SocketQuery, Subscribe};
 use kalam_link_core::time::Millis;
 use serde_json::Value as Json;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::auth::Tokens;
 use crate::builder::ClientBuilder;
-use crate::driver::{Command, Driver, Parts, Signal, Signals};
+use crate::driver::{Command, Driver, Parts, Signal, Signals, SocketResponse};
 use crate::error::Error;
 use crate::http::{Http, accept, millis};
 use crate::live::{Live, RowCache, RowCacheWriter};
@@ -45,8 +45,10 @@ pub(crate) struct Shared {
     pub signals: Arc<Signals>,
     link: watch::Receiver<Link>,
     request_timeout: Duration,
-    /// The last id assigned to a query or subscription.
+    /// The last id assigned to a query, subscription or transaction.
     last_id: AtomicU64,
+    transaction_slots: Arc<Semaphore>,
+    runtime: Handle,
 }
 
 /// The state of a client's WebSocket connection. Watch it with [`Client::link`].
@@ -114,6 +116,8 @@ impl Client {
                 link,
                 request_timeout,
                 last_id: AtomicU64::new(0),
+                transaction_slots: Arc::new(Semaphore::new(TRANSACTIONS_MAX)),
+                runtime: runtime.clone(),
             }),
         }
     }
@@ -234,6 +238,26 @@ impl Client {
         request: SqlRequest,
         wait: Duration,
     ) -> Result<SqlResponse, Error> {
+        let (response, _) = self.send_query(request, None, wait).await?;
+        accept(response)
+    }
+
+    /// Sends a request of a transaction. The response may have an error status.
+    pub(crate) async fn request_in(
+        &self,
+        transaction: u64,
+        request: SqlRequest,
+    ) -> Result<SocketResponse, Error> {
+        self.send_query(request, Some(transaction), Duration::ZERO)
+            .await
+    }
+
+    async fn send_query(
+        &self,
+        request: SqlRequest,
+        transaction: Option<u64>,
+        wait: Duration,
+    ) -> Result<SocketResponse, Error> {
         let (reply, receiver) = oneshot::channel();
         let query = SocketQuery {
             id: QueryId(self.shared.number()),
@@ -247,7 +271,12 @@ impl Client {
             signals: &self.shared.signals,
         };
         let response_future = async {
-            self.shared.send(Command::Query { query, reply }).await?;
+            let command = Command::Query {
+                query,
+                transaction,
+                reply,
+            };
+            self.shared.send(command).await?;
             receiver.await.map_err(|_| Error::Closed)?
         };
         let timeout = self.shared.request_timeout.saturating_add(wait);
@@ -257,7 +286,7 @@ impl Client {
                 timeout_ms: millis(timeout),
             })?;
         guard.disarm();
-        accept(response?)
+        response
     }
 
     /// Subscribes to a query and returns its events: the initial snapshot in batches, then each change.
@@ -326,7 +355,7 @@ impl Client {
         while link.changed().await.is_ok() {}
     }
 
-    /// Drops the connection abruptly, to simulate a network failure in tests.
+    /// Drops the connection abruptly, as a network failure would. The server cancels the connection's statements.
     #[doc(hidden)]
     pub fn break_connection(&self) {
         self.shared.signals.send(Signal::Break);
@@ -337,6 +366,25 @@ impl Client {
         let (reply, receiver) = oneshot::channel();
         self.shared.send(Command::Connect { reply }).await?;
         receiver.await.map_err(|_| Error::Closed)?
+    }
+
+    /// Waits until the WebSocket is open and has room for another transaction.
+    pub(crate) async fn transaction_slot(&self) -> Result<OwnedSemaphorePermit, Error> {
+        let slots = Arc::clone(&self.shared.transaction_slots);
+        let slot = slots.acquire_owned().await.map_err(|_| Error::Closed)?;
+        let is_ready = matches!(*self.shared.link.borrow(), Link::Ready { .. });
+        if !is_ready {
+            self.connected().await?;
+        }
+        Ok(slot)
+    }
+
+    pub(crate) fn next_id(&self) -> u64 {
+        self.shared.number()
+    }
+
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.shared.runtime
     }
 }
 
@@ -371,7 +419,7 @@ impl Drop for CancelOnDrop<'_> {
     }
 }
 
-fn request(sql: impl Into<String>, params: &[Json]) -> SqlRequest {
+pub(crate) fn request(sql: impl Into<String>, params: &[Json]) -> SqlRequest {
     SqlRequest {
         sql: sql.into(),
         params: (!params.is_empty()).then(|| params.to_vec()),

@@ -7,6 +7,7 @@
 mod auth_recovery;
 mod backpressure;
 mod open_socket;
+mod response;
 mod signals;
 mod socket;
 
@@ -17,10 +18,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use kalam_link_core::JsonText;
-use kalam_link_core::http::SqlResponse;
 use kalam_link_core::ids::SubscriptionId;
-use kalam_link_core::message::QueryResult;
 use kalam_link_core::session::{
     BackoffOptions, ConnectionId, CredentialsReason, DisconnectReason, Input, LinkState, Output,
     QueryError, QueryId, Session, SessionError, SessionEvent, SocketQuery, Subscribe,
@@ -40,6 +38,8 @@ use crate::subscription::MailboxWriter;
 use auth_recovery::Recovery;
 use backpressure::Feed;
 use open_socket::Dialled;
+pub(crate) use response::SocketResponse;
+use response::parse_response;
 pub(crate) use signals::{Signal, Signals};
 use socket::{Received, Socket};
 
@@ -63,7 +63,8 @@ pub(crate) enum Command {
     },
     Query {
         query: SocketQuery,
-        reply: oneshot::Sender<Result<SqlResponse, Error>>,
+        transaction: Option<u64>,
+        reply: oneshot::Sender<Result<SocketResponse, Error>>,
     },
 }
 
@@ -99,7 +100,7 @@ pub(crate) struct Driver {
     /// Sockets that are in their closing handshake, which has a timeout.
     closing: JoinSet<()>,
     readers: BTreeMap<SubscriptionId, Reader>,
-    replies: BTreeMap<QueryId, oneshot::Sender<Result<SqlResponse, Error>>>,
+    replies: BTreeMap<QueryId, oneshot::Sender<Result<SocketResponse, Error>>>,
     /// The callers that are waiting for the connection.
     connects: Vec<oneshot::Sender<Result<(), Error>>>,
     /// The session's pending inputs, which are drained after each event.
@@ -291,13 +292,26 @@ impl Driver {
                     self.inputs.push_back(Input::Subscribe(request));
                 }
             }
-            Command::Query { query, reply } => {
+            Command::Query {
+                query,
+                transaction,
+                reply,
+            } => {
                 if !reply.is_closed() {
                     self.replies.insert(query.id, reply);
-                    self.inputs.push_back(Input::Query(query));
+                    self.query(query, transaction);
                 }
             }
         }
+    }
+
+    fn query(&mut self, query: SocketQuery, transaction: Option<u64>) {
+        let Some(transaction) = transaction else {
+            return self.inputs.push_back(Input::Query(query));
+        };
+        self.run_session();
+        self.parts.session.query_in_transaction(query, transaction);
+        self.perform_outputs(self.clock.now());
     }
 
     fn signal(&mut self, signal: Signal) -> Flow {
@@ -389,14 +403,18 @@ impl Driver {
         while let Some(input) = self.inputs.pop_front() {
             let now = self.clock.now();
             self.parts.session.handle_input(input, now);
-            loop {
-                match self.parts.session.poll_output(now) {
-                    Output::Wait(deadline) => {
-                        self.deadline = deadline.map(|at| self.clock.instant(at));
-                        break;
-                    }
-                    output => self.perform(output),
+            self.perform_outputs(now);
+        }
+    }
+
+    fn perform_outputs(&mut self, now: Millis) {
+        loop {
+            match self.parts.session.poll_output(now) {
+                Output::Wait(deadline) => {
+                    self.deadline = deadline.map(|at| self.clock.instant(at));
+                    return;
                 }
+                output => self.perform(output),
             }
         }
     }
@@ -609,9 +627,4 @@ async fn sleep_until_deadline(deadline: Option<Instant>) {
         None => pending().await,
         Some(deadline) => sleep_until(deadline).await,
     }
-}
-
-fn parse_response(text: &JsonText) -> Result<SqlResponse, QueryError> {
-    let result: QueryResult = serde_json::from_str(text.as_str())?;
-    Ok(result.into_response())
 }

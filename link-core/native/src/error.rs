@@ -102,6 +102,15 @@ pub enum Error {
     /// A query over the WebSocket has no result.
     #[error(transparent)]
     Query(#[from] QueryError),
+    /// The connection of an interactive transaction was lost, which rolled the transaction back.
+    #[error("the connection was lost, so the transaction was rolled back")]
+    TransactionLost,
+    /// COMMIT was sent, but no response arrived. Read the data to find out whether the transaction has committed.
+    #[error("no response to COMMIT, so the transaction may or may not have committed")]
+    CommitUnknown,
+    /// The server is an older version, whose transactions cannot span requests.
+    #[error("the server does not support interactive transactions")]
+    TransactionsUnsupported,
     /// The topic passed to [`Client::consume`](crate::Client::consume) is not a SQL name.
     #[error("invalid topic name: `{0}`")]
     TopicName(String),
@@ -154,6 +163,9 @@ impl Error {
             | Self::Session(_)
             | Self::Subscription(_)
             | Self::Query(_)
+            | Self::TransactionLost
+            | Self::CommitUnknown
+            | Self::TransactionsUnsupported
             | Self::TopicName(_)
             | Self::Closed => None,
         }
@@ -164,6 +176,9 @@ impl Error {
     pub fn hint(&self) -> Option<&str> {
         match self {
             Self::Server { error, .. } => error.hint.as_deref(),
+            Self::TransactionsUnsupported => {
+                Some("upgrade the server, or send the whole BEGIN … COMMIT block in one request")
+            }
             _ => None,
         }
     }

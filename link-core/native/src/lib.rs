@@ -6,6 +6,7 @@
 //! | To | Use |
 //! |---|---|
 //! | run statements | [`Client::query`], [`Client::request`] |
+//! | run statements in a transaction | [`Client::transaction`] |
 //! | stream a large result | [`Client::query_stream`] |
 //! | keep a query's result up to date | [`Client::live`] |
 //! | receive individual changes | [`Client::subscribe`] |
@@ -47,6 +48,7 @@ mod query_stream;
 mod server_url;
 mod subscription;
 mod tls;
+mod transaction;
 mod transport;
 
 pub use auth::{Auth, ProviderError};
@@ -57,13 +59,14 @@ pub use error::{AddressProblem, Error};
 pub use live::{Live, LiveSnapshot};
 pub use query_stream::{QueryStream, StreamFormat};
 pub use subscription::Subscription;
+pub use transaction::{Isolation, Transaction, TransactionOptions};
 
 pub use kalam_link_core as core;
 pub use kalam_link_core::http::{HealthResponse, QueryResult, SqlRequest, SqlResponse};
 pub use kalam_link_core::live_rows::{LiveRows, LiveStatus};
 pub use kalam_link_core::message::{
     Change, ChangeType, Compression, Row, RowObject, Serialization, SubscribeOptions,
-    SubscriptionAck,
+    SubscriptionAck, TransactionState,
 };
 pub use kalam_link_core::session::{
     AuthenticateBy, BackoffOptions, CredentialsReason, DisconnectReason, HeartbeatOptions, Load,

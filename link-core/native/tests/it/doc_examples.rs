@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use kalam_link::{
-    Auth, Client, Compression, Error, Json, Link, ProviderError, Serialization, SqlRequest,
-    SubscribeOptions, SubscriptionEvent, Transport, json,
+    Auth, Client, Compression, Error, Isolation, Json, Link, ProviderError, Serialization, SqlRequest,
+    SubscribeOptions, SubscriptionEvent, TransactionOptions, Transport, json,
 };
 
 use crate::mock_server::{Arrival, Exchange, Peer, Server, ack, batch, insert, row, success};
@@ -50,6 +50,10 @@ async fn serve_socket(mut peer: Box<Peer>) {
                 let mut response = success(&results());
                 response["type"] = json!("query_result");
                 response["id"] = message["id"].clone();
+                if message["transaction"].is_string() {
+                    let is_commit = message["sql"] == "COMMIT";
+                    response["transaction"] = json!(if is_commit { "closed" } else { "open" });
+                }
                 peer.send(&response).await;
             }
             Some("subscribe") => {
@@ -104,6 +108,31 @@ async fn statements() -> Result<(), Error> {
     }
 
     client.close().await;
+    Ok(())
+}
+
+#[tokio::test]
+#[rustfmt::skip]
+async fn transactions() -> Result<(), Error> {
+    let client = Client::connect(start().await, Auth::basic("alice", "secret")).await?;
+    let booked = client
+        .transaction(|tx| async move {
+            let debit = "UPDATE bank.accounts SET credits = credits - 1 WHERE id = $1 AND credits > 0";
+            if tx.query(debit, &[json!(7)]).await?.results[0].row_count == 0 {
+                return Ok(false);
+            }
+            tx.query("INSERT INTO bank.ledger (account) VALUES ($1)", &[json!(7)]).await?;
+            Ok::<_, Error>(true)
+        })
+        .await?;
+    assert!(booked);
+    let options = TransactionOptions::default().isolation(Isolation::RepeatableRead);
+    let tx = client.begin(&options).await?;
+    let opened = tx
+        .savepoint(|tx| async move { tx.query("INSERT INTO bank.accounts (id) VALUES (7)", &[]).await })
+        .await;
+    println!("the account is new: {}", opened.is_ok());
+    tx.commit().await?;
     Ok(())
 }
 

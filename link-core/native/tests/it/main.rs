@@ -13,6 +13,7 @@ mod slow_reader;
 mod socket;
 mod subscriptions;
 mod tls;
+mod transactions;
 
 use std::collections::BTreeMap;
 
