@@ -57,6 +57,12 @@ pub enum Error {
     NothingToRun,
     #[error("the transaction is not closed: COMMIT or ROLLBACK is missing")]
     OpenTransaction,
+    #[error("the transaction was rolled back, so its remaining statements are not run")]
+    AbortedTransaction,
+    #[error("nothing was committed, because the transaction was rolled back")]
+    NotCommitted,
+    #[error("`\\{command}` cannot run in a transaction")]
+    CommandInTransaction { command: &'static str },
     #[error("`{}` was not run because it was not confirmed", shorten(statement))]
     Declined { statement: String },
     #[error("cannot start `{program}`: {source}")]
@@ -106,6 +112,11 @@ impl Error {
             Self::NoPassword { .. } => {
                 "pass --password, set KALAM_PASSWORD, or save the password with `kalam login`"
                     .to_owned()
+            }
+            Self::OpenTransaction => "its writes were rolled back".to_owned(),
+            Self::AbortedTransaction => "run ROLLBACK to leave the transaction".to_owned(),
+            Self::CommandInTransaction { .. } => {
+                "run ROLLBACK, and use the command before BEGIN or after COMMIT".to_owned()
             }
             Self::UnknownCommand { .. } => "type \\? to list the commands".to_owned(),
             Self::UnknownVariable { name } => {
@@ -172,6 +183,8 @@ pub fn is_connection_error(error: &kalam_link::Error) -> bool {
         | E::Setup(_)
         | E::Provider(_)
         | E::Disconnected(_)
+        | E::TransactionLost
+        | E::CommitUnknown
         | E::Session(_) => true,
         _ => false,
     }

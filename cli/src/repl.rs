@@ -164,7 +164,7 @@ impl Validator for InputValidator {
     }
 }
 
-/// The prompt text, such as `root@127.0.0.1:8080/chat> `.
+/// The prompt text, such as `root@127.0.0.1:8080/chat> `, or `root@127.0.0.1:8080/chat*> ` in a transaction.
 struct PromptText(String);
 
 impl PromptText {
@@ -177,7 +177,8 @@ impl PromptText {
             .as_ref()
             .map(|name| format!("/{name}"))
             .unwrap_or_default();
-        Self(format!("{user}@{host}{namespace}"))
+        let transaction = shell.transaction.marker();
+        Self(format!("{user}@{host}{namespace}{transaction}"))
     }
 }
 

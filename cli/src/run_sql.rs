@@ -16,7 +16,7 @@ use crate::output::{Header, Style};
 use crate::repl;
 use crate::shell::{
     Confirmation, Flow, Interrupts, Messages, Mode, OnError, OutputSink, Pager, ScriptInput, Shell,
-    Timing,
+    Timing, TransactionBlock,
 };
 
 pub use args::{Source, SqlArgs};
@@ -45,7 +45,13 @@ pub async fn run(
     };
     let sink = std::mem::replace(&mut shell.sink, OutputSink::Stdout);
     sink.finish()?;
+    // Exiting closes the WebSocket, which rolls back.
+    let is_in_transaction = !shell.transaction.is_outside();
+    if prompt && is_in_transaction {
+        shell.print_message("The open transaction was rolled back.");
+    }
     match outcome {
+        Ok(()) if is_in_transaction && !prompt => Err(Error::OpenTransaction),
         Ok(()) if shell.failures == 0 => Ok(ExitCode::SUCCESS),
         Ok(()) => Err(Error::Reported),
         Err(error) => Err(error),
@@ -85,6 +91,7 @@ async fn start(script: SqlArgs, connection: &ConnectionArgs, prompt: bool) -> Re
         ca_cert: connection.ca_cert.clone(),
         directories,
         namespace: script.namespace,
+        transaction: TransactionBlock::Outside,
         params: script.params.iter().map(|value| parameter(value)).collect(),
         variables: script.variables.into_iter().collect::<BTreeMap<_, _>>(),
         style: Style {

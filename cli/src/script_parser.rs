@@ -3,16 +3,20 @@
 //! This module only tokenizes and never parses SQL. It also substitutes `:name` variables outside strings, quoted
 //! identifiers and comments.
 
+mod transactions;
+
 use std::collections::BTreeMap;
 
 use kalam_link::core::statements::{Ending, Piece, pieces, split};
 
 use crate::error::Error;
+use transactions::{Block, find_block};
+pub use transactions::{TransactionEnd, is_begin, transaction_end};
 
 /// One unit of input to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step<'a> {
-    /// A statement, or a whole `BEGIN; …; COMMIT` block.
+    /// A statement, or a whole `BEGIN; …; COMMIT` block that can run as one request.
     Sql {
         text: &'a str,
         /// The byte offset of the statement in the input.
@@ -30,13 +34,12 @@ pub enum Step<'a> {
 
 /// Splits `text` into steps. An unterminated statement at the end is a step too, and the server reports what is
 /// missing.
-///
-/// # Errors
-///
-/// [`Error::OpenTransaction`] if a BEGIN has no COMMIT or ROLLBACK.
-pub fn steps(text: &str) -> Result<Vec<Step<'_>>, Error> {
+#[must_use]
+pub fn steps(text: &str) -> Vec<Step<'_>> {
     let mut steps = Vec::new();
     let mut at = 0;
+    // No block starts before this offset. It keeps the time linear if the input has many BEGINs without a COMMIT.
+    let mut blocks_from = 0;
     while at < text.len() {
         let rest = &text[at..];
         let blank = blank(rest);
@@ -49,12 +52,19 @@ pub fn steps(text: &str) -> Result<Vec<Step<'_>>, Error> {
             steps.push(Step::Command(command[..end].trim_end()));
             at += 1 + end;
         } else {
-            let (step, length) = sql_step(rest, at)?;
+            let mut last_statement = 0;
+            if at >= blocks_from && is_begin(rest) {
+                match find_block(rest) {
+                    Block::Whole { last } => last_statement = last,
+                    Block::Interactive { scanned } => blocks_from = at + scanned,
+                }
+            }
+            let (step, length) = sql_step(rest, at, last_statement);
             steps.push(step);
             at += length;
         }
     }
-    Ok(steps)
+    steps
 }
 
 /// Returns the length of the leading whitespace and comments, in bytes.
@@ -65,11 +75,11 @@ fn blank(text: &str) -> usize {
         .sum()
 }
 
-/// Returns the first step of `rest` and its length. `at` is the byte offset of `rest` in the input.
-fn sql_step(rest: &str, at: usize) -> Result<(Step<'_>, usize), Error> {
-    let mut end = 0;
-    let mut transaction = Transaction::None;
-    for (piece, text) in pieces(rest) {
+/// Returns the first step of `rest` and its length. `at` is the byte offset of `rest` in the input, and the step ends
+/// with the statement at the offset `last_statement` in `rest`.
+fn sql_step(rest: &str, at: usize, last_statement: usize) -> (Step<'_>, usize) {
+    let mut end = last_statement;
+    for (piece, text) in pieces(&rest[last_statement..]) {
         if piece == Piece::Symbol && text == "\\" {
             let command = &rest[end + 1..];
             let length = command.find('\n').unwrap_or(command.len());
@@ -78,65 +88,22 @@ fn sql_step(rest: &str, at: usize) -> Result<(Step<'_>, usize), Error> {
                 start: at,
                 command: command[..length].trim_end(),
             };
-            return Ok((step, end + 1 + length));
+            return (step, end + 1 + length);
+        }
+        if piece == Piece::Semicolon {
+            let text = rest[..end].trim_end();
+            return (Step::Sql { text, start: at }, end + 1);
         }
         end += text.len();
-        transaction = transaction.after(piece, text);
-        if piece == Piece::Semicolon && transaction.is_over() {
-            let text = rest[..end - 1].trim_end();
-            return Ok((Step::Sql { text, start: at }, end));
-        }
     }
-    if transaction.is_over() {
-        let text = rest.trim_end();
-        return Ok((Step::Sql { text, start: at }, rest.len()));
-    }
-    Err(Error::OpenTransaction)
-}
-
-/// The scanner's position relative to a transaction block, based on the first word of each statement.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Transaction {
-    /// Only whitespace has been seen.
-    None,
-    /// The first statement is not BEGIN.
-    Outside,
-    /// At the start of a statement inside the block.
-    StatementStart,
-    Within,
-    /// After COMMIT or ROLLBACK.
-    Closed,
-}
-
-impl Transaction {
-    fn after(self, piece: Piece, text: &str) -> Self {
-        let is = |words: &[&str]| words.iter().any(|word| text.eq_ignore_ascii_case(word));
-        match (self, piece) {
-            (state, Piece::Space | Piece::Comment) => state,
-            (Self::None, Piece::Word) if is(&["BEGIN", "START"]) => Self::Within,
-            (Self::None, _) => Self::Outside,
-            (Self::Within, Piece::Semicolon) => Self::StatementStart,
-            (Self::StatementStart, Piece::Semicolon) => Self::StatementStart,
-            (Self::StatementStart, Piece::Word) if is(&["COMMIT", "ROLLBACK", "END"]) => {
-                Self::Closed
-            }
-            (Self::StatementStart, _) => Self::Within,
-            (state, _) => state,
-        }
-    }
-
-    fn is_over(self) -> bool {
-        matches!(self, Self::None | Self::Outside | Self::Closed)
-    }
+    let text = rest.trim_end();
+    (Step::Sql { text, start: at }, rest.len())
 }
 
 /// Returns whether the prompt can submit this input, or must wait for more lines.
 #[must_use]
 pub fn is_complete(text: &str) -> bool {
-    let Ok(steps) = steps(text) else {
-        return false;
-    };
-    match steps.last() {
+    match steps(text).last() {
         Some(Step::Sql { start, .. }) => {
             split(&text[*start..]).all(|statement| statement.ending == Ending::Semicolon)
         }

@@ -9,6 +9,7 @@ mod output_sink;
 mod run_meta_command;
 mod spinner;
 mod stdin;
+mod transaction;
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _};
@@ -28,6 +29,7 @@ use crate::shell::spinner::Spinner;
 pub use ctrl_c::Interrupts;
 pub use describe_queries::{names, quoted};
 pub use output_sink::{OutputSink, terminal_size};
+pub use transaction::TransactionBlock;
 
 /// The default interval of `\watch`.
 const WATCH_SECONDS: f64 = 2.0;
@@ -52,6 +54,7 @@ pub struct Shell {
     pub directories: UserDirectories,
     /// The namespace for unqualified names, or `None` for the server's default.
     pub namespace: Option<String>,
+    pub transaction: TransactionBlock,
     pub params: Vec<Json>,
     pub variables: BTreeMap<String, String>,
     pub style: Style,
@@ -137,21 +140,7 @@ impl Shell {
     ///
     /// [`Error::Reported`] after a printed error, an output error, or an error that ends the session.
     pub async fn run(&mut self, text: ScriptInput<'_>) -> Result<Flow, Error> {
-        let steps = match script_parser::steps(text.text) {
-            Ok(steps) => steps,
-            Err(error) => {
-                self.report(
-                    &error,
-                    None,
-                    Origin {
-                        file: text.file,
-                        line: 1,
-                    },
-                );
-                return Err(Error::Reported);
-            }
-        };
-        for step in steps {
+        for step in script_parser::steps(text.text) {
             match Box::pin(self.step(step, text)).await {
                 Ok(Flow::Continue) => {}
                 Ok(Flow::Quit) => return Ok(Flow::Quit),
@@ -230,14 +219,15 @@ impl Shell {
     ///
     /// Server, network and output errors.
     pub async fn sql(&mut self, sql: &str) -> Result<(), Error> {
-        let sql = script_parser::substitute(sql, &self.variables)?;
+        let sql = script_parser::substitute(sql, &self.variables)
+            .inspect_err(|_| self.transaction.abort())?;
         self.last = Some(sql.clone());
         if live::is_subscription(&sql) {
             return live::follow(self, &sql).await;
         }
         self.confirm(&sql).await?;
         let started = Instant::now();
-        match self.query(&sql).await {
+        match self.execute(&sql).await {
             Ok(response) => {
                 self.show(&response, started.elapsed())?;
                 if let Some(namespace) = script_parser::chosen_namespace(&sql) {
@@ -259,21 +249,31 @@ impl Shell {
         }
     }
 
-    /// Sends a statement and returns the response, showing a spinner if it is slow. Ctrl-C also cancels the statement
-    /// on the server.
+    /// Sends a statement over HTTP, outside any interactive transaction. Ctrl-C also cancels it on the server.
     ///
     /// # Errors
     ///
     /// [`Error::Link`] or [`Error::Interrupted`].
     pub async fn query(&self, sql: &str) -> Result<SqlResponse, Error> {
-        let request = SqlRequest {
+        self.wait_for(self.client.request(self.request(sql), Transport::Http))
+            .await
+    }
+
+    fn request(&self, sql: &str) -> SqlRequest {
+        SqlRequest {
             sql: sql.to_owned(),
             params: self.params_of(sql),
             namespace_id: self.namespace.clone(),
             request_id: None,
-        };
+        }
+    }
+
+    /// Waits for a response or for Ctrl-C, showing a spinner if the server is slow.
+    async fn wait_for<T>(
+        &self,
+        response: impl Future<Output = Result<T, kalam_link::Error>>,
+    ) -> Result<T, Error> {
         let _spinner = Spinner::start(self.messages);
-        let response = self.client.request(request, Transport::Http);
         let response = async { response.await.map_err(Error::from) };
         self.interrupts.interruptible(response).await
     }

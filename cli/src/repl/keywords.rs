@@ -86,6 +86,7 @@ pub const KEYWORDS: &[&str] = &[
     "RIGHT",
     "ROLE",
     "ROLLBACK",
+    "SAVEPOINT",
     "SELECT",
     "SET",
     "SHARED",

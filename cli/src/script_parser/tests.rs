@@ -2,7 +2,6 @@ use super::*;
 
 fn check(text: &str, expected: &[&str]) {
     let found: Vec<String> = steps(text)
-        .unwrap()
         .into_iter()
         .map(|step| match step {
             Step::Sql { text, .. } => text.to_owned(),
@@ -42,10 +41,23 @@ fn a_transaction_is_one_step() {
         "start transaction; -- COMMIT;\nDELETE FROM t WHERE c = 'COMMIT';; rollback",
         &["start transaction; -- COMMIT;\nDELETE FROM t WHERE c = 'COMMIT';; rollback"],
     );
-    assert!(matches!(
-        steps("BEGIN; SELECT 1;"),
-        Err(Error::OpenTransaction)
-    ));
+    check(
+        "BEGIN; SELECT 1; COMMIT \\g",
+        &["BEGIN; SELECT 1; COMMIT | \\g"],
+    );
+}
+
+#[test]
+fn an_interactive_transaction_is_split_into_statements() {
+    check("BEGIN; SELECT 1;", &["BEGIN", "SELECT 1"]);
+    check(
+        "BEGIN;\n\\echo it's\nCOMMIT; BEGIN; END",
+        &["BEGIN", "\\echo it's", "COMMIT", "BEGIN; END"],
+    );
+    check(
+        "BEGIN; SAVEPOINT a; ROLLBACK TO a; COMMIT",
+        &["BEGIN", "SAVEPOINT a", "ROLLBACK TO a", "COMMIT"],
+    );
 }
 
 #[test]
@@ -56,6 +68,7 @@ fn input_is_complete_only_after_a_terminator() {
         "\\d",
         "SELECT 1 \\g",
         "-- x",
+        "BEGIN;",
         "BEGIN; SELECT 1; COMMIT;",
         "SELECT 1; -- x",
     ];
@@ -65,7 +78,7 @@ fn input_is_complete_only_after_a_terminator() {
     for text in [
         "SELECT 1",
         "SELECT ';",
-        "BEGIN; SELECT 1;",
+        "BEGIN; SELECT 1",
         "SELECT 1; SELECT",
         "/* ;",
     ] {

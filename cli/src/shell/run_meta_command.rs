@@ -301,6 +301,7 @@ async fn edit(shell: &mut Shell, file: Option<PathBuf>) -> Result<Flow, Error> {
 }
 
 async fn connect(shell: &mut Shell, to: String, user: Option<String>) -> Result<(), Error> {
+    shell.transaction.require_outside("connect")?;
     let defaults = ConnectionDefaults::load(&shell.directories)?;
     let mut connection = ConnectionArgs {
         user,
@@ -339,6 +340,7 @@ async fn connection_info(shell: &Shell) -> Result<(), Error> {
 }
 
 async fn copy(shell: &mut Shell, what: &str) -> Result<(), Error> {
+    shell.transaction.require_outside("copy")?;
     let what = crate::script_parser::substitute(what, &shell.variables)?;
     let namespace = shell.namespace.as_deref();
     let report = import_export::copy(&what, namespace, &shell.client).await?;

@@ -20,3 +20,4 @@ mod runbooks;
 mod scripts;
 mod test_server;
 mod tls;
+mod transactions;

@@ -200,7 +200,7 @@ fn every_class_of_error() {
         vec!["-c", "SELECT 1 / 0"],
         vec!["-c", "VACUUM"],
         vec!["-c", "SELECT :nothing"],
-        vec!["-c", "BEGIN; SELECT 1"],
+        vec!["-c", "BEGIN"],
         vec!["-c", ""],
         vec!["-c", "SUBSCRIBE TO chat.nothing"],
         vec![

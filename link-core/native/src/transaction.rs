@@ -95,19 +95,18 @@ impl Transaction {
         request.namespace_id = request.namespace_id.or_else(|| shared.namespace.clone());
         let is_commit = has_commit(&request.sql);
         let closed = Some(TransactionState::Closed);
-        let (result, state) = match shared.client.request_in(shared.id, request).await {
-            Ok((response, Some(state))) => (accept(response), Some(state)),
-            Ok((_, None)) => (Err(Error::TransactionsUnsupported), closed),
-            Err(Error::Query(QueryError::Interrupted) | Error::Timeout { .. } | Error::Closed)
-                if is_commit =>
-            {
-                (Err(Error::CommitUnknown), None)
-            }
-            Err(Error::Query(QueryError::Interrupted | QueryError::NotSent)) => {
-                (Err(Error::TransactionLost), closed)
-            }
-            Err(error) => (Err(error), None),
-        };
+        let (result, state) =
+            match shared.client.request_in(shared.id, request).await {
+                Ok((response, Some(state))) => (accept(response), Some(state)),
+                Ok((_, None)) => (Err(Error::TransactionsUnsupported), closed),
+                Err(
+                    Error::Query(QueryError::Interrupted) | Error::Timeout { .. } | Error::Closed,
+                ) if is_commit => (Err(Error::CommitUnknown), None),
+                Err(Error::Query(QueryError::Interrupted | QueryError::NotSent)) => {
+                    (Err(Error::TransactionLost), closed)
+                }
+                Err(error) => (Err(error), None),
+            };
         let mut progress = shared.progress();
         progress.has_transient_failure |= result.as_ref().is_err_and(retry::is_transient);
         // Concurrent statements may record their responses in any order, but a closed transaction stays closed.

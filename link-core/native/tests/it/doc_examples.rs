@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use kalam_link::{
-    Auth, Client, Compression, Error, Isolation, Json, Link, ProviderError, Serialization, SqlRequest,
-    SubscribeOptions, SubscriptionEvent, TransactionOptions, Transport, json,
+    Auth, Client, Compression, Error, Isolation, Json, Link, ProviderError, Serialization,
+    SqlRequest, SubscribeOptions, SubscriptionEvent, TransactionOptions, Transport, json,
 };
 
 use crate::mock_server::{Arrival, Exchange, Peer, Server, ack, batch, insert, row, success};

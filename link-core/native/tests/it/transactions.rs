@@ -12,7 +12,8 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";
 fn spawn(client: &Client, options: TransactionOptions) -> JoinHandle<Result<(), Error>> {
     let client = client.clone();
     tokio::spawn(async move {
-        let body = |tx: kalam_link::Transaction| async move { tx.query("WRITE", &[]).await.map(drop) };
+        let body =
+            |tx: kalam_link::Transaction| async move { tx.query("WRITE", &[]).await.map(drop) };
         client.transaction_with(options, body).await
     })
 }
