@@ -4,6 +4,7 @@ mod admission;
 mod ddl;
 mod key_locks;
 mod snowflake_watermark;
+mod transaction_reads;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,6 +25,7 @@ use crate::catalog::Catalog;
 use crate::cluster::Cluster;
 use crate::cluster_sockets::ClusterSockets;
 use crate::error::Error;
+use crate::injected_bugs::InjectedBugs;
 use crate::job::{ColdTier, Indexer, Retention};
 use crate::live::Live;
 use crate::node_state::NodeState;
@@ -179,6 +181,11 @@ impl Engine {
     #[must_use]
     pub fn policy_cache(&self) -> &Arc<PolicyCache> {
         &self.state.policy_cache
+    }
+
+    #[must_use]
+    pub fn injected_bugs(&self) -> &InjectedBugs {
+        &self.state.injected_bugs
     }
 
     /// Returns the live query service, which manages connections and subscriptions.

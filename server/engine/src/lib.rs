@@ -26,6 +26,7 @@
 //! | `resume_safety` | Startup checks that keep clients from resuming after changes that were lost. |
 //! | `catalog` | Immutable snapshots of all namespace, table, view and topic definitions. |
 //! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
+//! | `injected_bugs` | Bugs that tests inject to prove that they would detect them. |
 //! | `options` | The settings that an engine is opened with. |
 //! | `error` | The error type of this crate. |
 
@@ -38,6 +39,7 @@ mod disk_monitor;
 mod disk_reserve;
 mod engine;
 mod error;
+mod injected_bugs;
 mod job;
 mod leader_calls;
 pub mod live;
@@ -52,11 +54,12 @@ pub mod topics;
 mod usage_cache;
 pub mod users;
 
-pub use apply::{Applier, ApplyFailure, Effects};
+pub use apply::{Applier, ApplyFailure, ConstraintChecks, Effects, Overlay, first_stale_read};
 pub use catalog::{Catalog, Table, TopicCatalog};
 pub use disk_monitor::DiskMonitor;
 pub use engine::{COMMAND_BYTES_MAX, Engine, KeyGuard, RejectedWrites};
 pub use error::Error;
+pub use injected_bugs::{InjectedBug, InjectedBugs};
 pub use job::{
     ColdTier, Job, JobInfo, JobKind, JobRequest, JobStatus, JobSummary, Jobs, NodeProgress,
     table_job_parameters,

@@ -20,6 +20,7 @@ use crate::apply::Effects;
 use crate::catalog::Catalog;
 use crate::consumers::ConsumerRegistry;
 use crate::disk_reserve::DiskReserve;
+use crate::injected_bugs::InjectedBugs;
 use crate::policies::PolicyCache;
 use crate::usage_cache::UsageCache;
 use account_last_seen::LastSeenTimes;
@@ -31,6 +32,7 @@ pub(crate) struct NodeState {
     catalog: ArcSwap<Catalog>,
     pub(crate) users: UserCache,
     pub(crate) policy_cache: Arc<PolicyCache>,
+    pub(crate) injected_bugs: InjectedBugs,
     pub(crate) last_seen: LastSeenTimes,
     pub(crate) cold_tier_inbox: ColdTierInbox,
     pub(crate) consumers: ConsumerRegistry,
@@ -49,10 +51,12 @@ pub(crate) struct NodeState {
 
 impl NodeState {
     pub(crate) fn new(catalog: Arc<Catalog>, started_at: SeqId) -> Self {
+        let injected_bugs = InjectedBugs::default();
         Self {
             catalog: ArcSwap::new(catalog),
             users: UserCache::new(),
-            policy_cache: Arc::new(PolicyCache::new()),
+            policy_cache: Arc::new(PolicyCache::new(injected_bugs.clone())),
+            injected_bugs,
             last_seen: LastSeenTimes::default(),
             cold_tier_inbox: ColdTierInbox::default(),
             consumers: ConsumerRegistry::default(),

@@ -4,6 +4,9 @@
 //! A user's memberships are read once and cached for all tables, statements and subscriptions. `apply` records when
 //! each user's memberships last changed, so a single read shows whether a cached value is valid for a snapshot.
 //!
+//! A transaction that has written a membership table bypasses the caches. Its memberships are uncommitted, and would
+//! otherwise be cached as those of its snapshot.
+//!
 //! Memberships that are too many to list are tested through [`large_sets`].
 
 mod large_sets;
@@ -14,9 +17,9 @@ use std::sync::Arc;
 
 use kalam_model::{
     AllowedValues, Caller, Condition, DataType, LargeSet, MemberQuery, PolicyFilter, PolicyPurpose,
-    PolicyRule, SeqId, TableDef, TableNumber, Timestamp, UserId, ValueSet,
+    PolicyRule, Scope, SeqId, TableDef, TableNumber, Timestamp, UserId, ValueSet,
 };
-use kalam_store::{Slice, SliceReader, Snapshot};
+use kalam_store::{Reader as _, Slice, SliceReader, Snapshot};
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder};
 
@@ -27,6 +30,7 @@ use self::memberships::{Members, Usage};
 use crate::apply::membership_changes::changed_at;
 use crate::catalog::{Catalog, Table};
 use crate::error::Error;
+use crate::injected_bugs::{InjectedBug, InjectedBugs};
 
 /// The memory limit of each cache. A user who is a member of 200 chat rooms takes 7 KB.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
@@ -38,6 +42,7 @@ const CACHE_ENTRIES: usize = 1_024;
 pub struct PolicyCache {
     filters: VersionedCache<(UserId, TableNumber, u32, PolicyPurpose), Option<Arc<PolicyFilter>>>,
     memberships: VersionedCache<(UserId, MemberQuery, DataType, Usage), Members>,
+    injected_bugs: InjectedBugs,
 }
 
 /// The permissions of one caller in one snapshot. The catalog must be at least as new as the snapshot.
@@ -50,10 +55,11 @@ pub struct Permissions<'a> {
 }
 
 impl PolicyCache {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(injected_bugs: InjectedBugs) -> Self {
         Self {
             filters: VersionedCache::new(),
             memberships: VersionedCache::unsharded(),
+            injected_bugs,
         }
     }
 }
@@ -78,6 +84,17 @@ impl Permissions<'_> {
     ) -> Result<Option<Arc<PolicyFilter>>, Error> {
         if !self.caller.is_subject_to_policies(table) {
             return Ok(None);
+        }
+        if let Some(log) = self.snapshot.read_log() {
+            for query in table.member_queries(purpose) {
+                log.add_memberships(query.table, &self.caller.user);
+            }
+        }
+        if table
+            .member_queries(purpose)
+            .any(|query| self.has_pending_writes(query))
+        {
+            return Box::pin(self.policy_filter_with(table, purpose, &PendingRows::new())).await;
         }
         let (user, as_of) = (self.caller.user.clone(), self.changed_at(table, purpose)?);
         let key = (user, table.number, table.schema_version, purpose);
@@ -109,7 +126,25 @@ impl Permissions<'_> {
         purpose: PolicyPurpose,
         pending: &PendingRows<'_>,
     ) -> Result<Option<Arc<PolicyFilter>>, Error> {
-        self.build(table, purpose, pending, Usage::Statement).await
+        // The read log needs only the user's name, which `changed_at` validates more precisely than the rows that the
+        // subqueries visit.
+        let snapshot = &self.snapshot.without_read_log();
+        let unlogged = Permissions { snapshot, ..self };
+        unlogged
+            .build(table, purpose, pending, Usage::Statement)
+            .await
+    }
+
+    /// Returns whether the snapshot has uncommitted writes to the table that a subquery reads.
+    fn has_pending_writes(self, query: &MemberQuery) -> bool {
+        self.snapshot.pending_bytes() > 0
+            && self
+                .snapshot
+                .has_pending_writes(&Slice::new(query.table, &Scope::Shared))
+            && !self
+                .policy_cache
+                .injected_bugs
+                .has(InjectedBug::PendingMembershipsCached)
     }
 
     /// Returns a policy filter for reads that never accesses storage.
@@ -207,7 +242,7 @@ impl Permissions<'_> {
         pending: &PendingRows<'_>,
         usage: Usage,
     ) -> Result<Members, Error> {
-        if pending.contains_key(&query.table) {
+        if pending.contains_key(&query.table) || self.has_pending_writes(query) {
             return memberships::read(self, query, data_type, pending, usage).await;
         }
         let as_of = changed_at(self.snapshot, query.table, &self.caller.user)?;

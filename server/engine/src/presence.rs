@@ -202,7 +202,7 @@ async fn delete(
             .write(WriteCommand {
                 time,
                 writes,
-                request: None,
+                ..WriteCommand::default()
             })
             .await?
         {

@@ -24,6 +24,7 @@ use crate::storage_definition::StorageDef;
 use crate::table::{TableDef, TableNumber};
 use crate::timestamp::Timestamp;
 use crate::topic::{Author, TopicCommand, TopicDef, TopicNumber, TopicRejection};
+use crate::transaction_read::Read;
 use crate::user::UserRecord;
 use crate::versioned_msgpack::{self, RecordError};
 use crate::view::ViewDef;
@@ -139,6 +140,16 @@ pub struct WriteCommand {
     pub time: Timestamp,
     pub writes: Vec<TableWrite>,
     pub request: Option<RequestRecord>,
+    /// The newest sequence number in the snapshot that `reads` come from. Zero if there are no reads.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub as_of: SeqId,
+    /// The reads of a transaction. The command is stale if one of them is. Needs cluster level 3.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reads: Vec<Read>,
+}
+
+fn is_zero(seq: &SeqId) -> bool {
+    *seq == SeqId::ZERO
 }
 
 impl WriteCommand {
@@ -151,7 +162,8 @@ impl WriteCommand {
             .request
             .as_ref()
             .map_or(0, RequestRecord::encoded_bytes);
-        FRAME_BYTES + writes.sum::<usize>() + request
+        let reads = self.reads.iter().map(Read::encoded_bytes);
+        FRAME_BYTES + writes.chain(reads).sum::<usize>() + request
     }
 
     /// Returns the part of the encoded size that is spent on the old rows and keys of cold row versions.
@@ -479,8 +491,8 @@ pub enum Rejection {
     DuplicateValues { index: String, mutation: u64 },
     /// The indexed values of a row are too long.
     ValuesTooLong { index: String, mutation: u64 },
-    /// The row version to be replaced is no longer live (I10), or a segment conflicts with the existing segments. The
-    /// sender should read again and retry.
+    /// The row version to be replaced is no longer live (I10), a read is stale, or a segment conflicts with the existing
+    /// segments. The sender should read again and retry.
     Stale,
     /// The table's schema version has changed. The sender should read the catalog again and retry.
     SchemaChanged { table: TableNumber },

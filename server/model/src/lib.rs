@@ -25,6 +25,7 @@ pub mod storage_definition;
 pub mod table;
 pub mod timestamp;
 pub mod topic;
+pub mod transaction_read;
 pub mod user;
 pub mod versioned_msgpack;
 mod view;
@@ -67,6 +68,7 @@ pub use table::{
     TableOptions, WriteLevel,
 };
 pub use timestamp::Timestamp;
+pub use transaction_read::{PROVISIONAL_SEQ_MIN, RangeRead, Read, SliceRead, is_provisional};
 pub use user::{Authentication, Impersonation, ProviderLink, Quota, UserRecord};
 pub use versioned_msgpack::RecordError;
 pub use view::{TableBinding, ViewDef};

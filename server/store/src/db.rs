@@ -30,6 +30,7 @@ use crate::cluster_records::Identity;
 use crate::error::Error;
 use crate::inspect_wal::{self, LogCorruption};
 use crate::key_encoding::Slice;
+use crate::read_log::ReadLog;
 use crate::snapshot::Snapshot;
 use crate::sync_marker::SyncMarker;
 use crate::system_records::{self, AtRisk};
@@ -174,6 +175,9 @@ pub type Entry = (Vec<u8>, Vec<u8>);
 pub trait Reader {
     /// Returns false while the database is in the format that predates segments.
     fn may_have_segments(&self) -> bool;
+
+    /// Returns the log in which a transaction records its reads of rows.
+    fn read_log(&self) -> Option<&ReadLog>;
 
     /// Returns the value of a key.
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Error>;

@@ -1,14 +1,19 @@
 //! The hot tier: live rows by sequence number, their primary key entries, and tombstones of deleted rows.
 
+mod key_range;
+
 use std::ops::{Bound, ControlFlow, Deref, RangeBounds};
 
 use kalam_link_core::SeqId;
 use kalam_model::{RowKey, SLOTS, Scope, SeqRange, Slot, TableNumber};
 
+pub use key_range::KeyRange;
+
 use crate::db::{Family, Reader};
 use crate::error::Error;
 use crate::index;
 use crate::key_encoding::{self, Slice};
+use crate::read_log::LoggedRange;
 use crate::slice::PolicyCheck;
 use crate::snapshot::{Cursor, Item, Snapshot};
 use crate::write_batch::Batch;
@@ -45,6 +50,9 @@ pub struct TableStatistics {
 
 /// Returns the sequence number of the live row with this key, if there is one.
 pub fn live_seq(reader: &impl Reader, slice: &Slice, key: &RowKey) -> Result<Option<SeqId>, Error> {
+    if let Some(log) = reader.read_log() {
+        log.add_key(slice, key);
+    }
     reader.read(Family::Keys, &slice.index_key(key), decode_seq)
 }
 
@@ -54,66 +62,15 @@ pub fn live_seqs_under(
     slice: &Slice,
     prefix: &RowKey,
 ) -> impl Iterator<Item = Result<SeqId, Error>> + use<> {
-    let mut range = KeyRange::default();
-    range.at_least(prefix);
-    range.at_most(prefix);
+    let range = KeyRange::with_prefix(prefix);
+    if let Some(log) = snapshot.read_log() {
+        log.add_range(slice, || LoggedRange {
+            index: None,
+            keys: range.clone(),
+            is_unique: false,
+        });
+    }
     KeyScan::new(snapshot, slice.prefix(), &range, Direction::Forward)
-}
-
-/// A range of keys. Each bound is an encoded key or a prefix of one.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeyRange {
-    from: Vec<u8>,
-    /// The exclusive upper bound, if there is one.
-    to: Option<Vec<u8>>,
-}
-
-impl KeyRange {
-    /// Restricts the range to keys that start with `prefix` or sort after it.
-    pub fn at_least(&mut self, prefix: &RowKey) {
-        self.raise(prefix.0.clone());
-    }
-
-    /// Restricts the range to keys that sort after all keys starting with `prefix`.
-    pub fn above(&mut self, prefix: &RowKey) {
-        match key_encoding::after_prefix(&prefix.0) {
-            Some(from) => self.raise(from),
-            None => self.to = Some(Vec::new()),
-        }
-    }
-
-    /// Restricts the range to keys that sort before all keys starting with `prefix`.
-    pub fn below(&mut self, prefix: &RowKey) {
-        self.lower(prefix.0.clone());
-    }
-
-    /// Restricts the range to keys that start with `prefix` or sort before it.
-    pub fn at_most(&mut self, prefix: &RowKey) {
-        if let Some(to) = key_encoding::after_prefix(&prefix.0) {
-            self.lower(to);
-        }
-    }
-
-    /// Returns the inclusive start and exclusive end of the range, with `prefix` prepended.
-    pub(crate) fn under(&self, prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
-        let to = match &self.to {
-            Some(to) => key_encoding::joined(prefix, to),
-            None => key_encoding::prefix_end(prefix),
-        };
-        (key_encoding::joined(prefix, &self.from), to)
-    }
-
-    fn raise(&mut self, from: Vec<u8>) {
-        if from > self.from {
-            self.from = from;
-        }
-    }
-
-    fn lower(&mut self, to: Vec<u8>) {
-        if self.to.as_ref().is_none_or(|old| to < *old) {
-            self.to = Some(to);
-        }
-    }
 }
 
 /// Returns up to `limit` keys in `range` whose rows have a sequence number in `seqs`, in key order.
@@ -188,6 +145,9 @@ pub fn insert_new(
     key: &RowKey,
     row: Vec<u8>,
 ) -> Result<bool, Error> {
+    if let Some(log) = batch.read_log() {
+        log.add_key(slice, key);
+    }
     let index_key = slice.index_key(key);
     let is_free = batch.get(Family::Keys, &index_key)?.is_none();
     if is_free {
@@ -532,6 +492,21 @@ impl KeyScan {
             policy_check,
             ..self
         }
+    }
+
+    /// Returns the part of `range`, which the scan was created for, from its start up to the last entry that it
+    /// returned. At the end of the scan, that is the whole range.
+    pub fn scanned_part(&self, mut range: KeyRange) -> Result<KeyRange, Error> {
+        if let ScanState::Entry = self.scan.position
+            && let Some((stored, _)) = self.scan.cursor.item()?
+        {
+            let last = RowKey(stored[self.prefix_bytes..].to_vec());
+            match self.scan.direction {
+                Direction::Forward => range.at_most(&last),
+                Direction::Reverse => range.at_least(&last),
+            }
+        }
+        Ok(range)
     }
 
     fn next_seq(&mut self) -> Result<Option<SeqId>, Error> {

@@ -13,8 +13,9 @@ use kalam_model::{
 
 use crate::db::{Family, Reader};
 use crate::error::Error;
-use crate::hot_tier;
+use crate::hot_tier::{self, KeyRange};
 use crate::key_encoding::{self, Slice};
+use crate::read_log::LoggedRange;
 use crate::write_batch::Batch;
 
 /// The maximum encoded size of one row's indexed values.
@@ -42,6 +43,7 @@ pub fn drop_index(batch: &mut Batch, index: IndexNumber) -> Result<(), Error> {
 /// The entries of one index in one slice.
 pub struct IndexEntries<'a> {
     slice: &'a Slice,
+    index: IndexNumber,
     prefix: Vec<u8>,
 }
 
@@ -50,6 +52,7 @@ impl<'a> IndexEntries<'a> {
     pub fn new(slice: &'a Slice, index: IndexNumber) -> Self {
         Self {
             slice,
+            index,
             prefix: slice.entries_prefix(index),
         }
     }
@@ -99,6 +102,13 @@ impl<'a> IndexEntries<'a> {
         values: &IndexValues,
         predicate: impl Fn(&IndexEntry) -> bool,
     ) -> Result<Option<IndexEntry>, Error> {
+        if let Some(log) = reader.read_log() {
+            log.add_range(self.slice, || LoggedRange {
+                index: Some(self.index),
+                keys: KeyRange::with_prefix(&RowKey(values.bytes.clone())),
+                is_unique: values.is_exclusive,
+            });
+        }
         let range = key_encoding::prefix_range(&key_encoding::joined(&self.prefix, &values.bytes));
         let mut found = None;
         reader.scan(Family::Keys, &range.start..&range.end, &mut |key, value| {

@@ -97,6 +97,11 @@ impl Slice {
         prefix
     }
 
+    /// Returns the prefix of the slice's entries in an index, or of its primary keys.
+    pub(crate) fn keys_prefix(&self, index: Option<IndexNumber>) -> Vec<u8> {
+        index.map_or_else(|| self.prefix.clone(), |index| self.entries_prefix(index))
+    }
+
     /// Returns the part of the prefix that encodes the scope.
     pub(crate) fn scope_bytes(&self) -> &[u8] {
         &self.prefix[TABLE_BYTES..]

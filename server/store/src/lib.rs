@@ -20,6 +20,7 @@ pub mod key_encoding;
 pub mod list_slices;
 pub mod presence_records;
 pub mod raft_records;
+pub mod read_log;
 pub mod replicated_keys;
 pub mod restored_database;
 pub mod row_codec;
@@ -45,6 +46,7 @@ pub use db::{
 pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};
 pub use key_encoding::Slice;
+pub use read_log::{ReadLog, ReadTracking};
 pub use row_codec::ColumnBuilders;
 pub use row_layout::{Layouts, widen, widens};
 pub use slice::{

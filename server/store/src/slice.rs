@@ -5,6 +5,8 @@
 //! A reader with a [`PolicyFilter`] reveals nothing about hidden rows: no key, sequence number, tombstone or count.
 //! Query filters never see those rows either (I16).
 //!
+//! In a transaction, a reader records what it reads in the snapshot's [`ReadLog`].
+//!
 //! The futures need no runtime. Without a policy filter, a future that reads only hot rows is ready on its first poll.
 
 mod access_path;
@@ -37,9 +39,11 @@ pub use scan::{BatchScan, RowScan};
 pub use scan_request::{ColumnBatch, FilterError, PruningBounds, ScanFilter, ScanRequest};
 pub use top_n::TopNScan;
 
+use crate::db::Reader as _;
 use crate::error::Error;
 use crate::hot_tier::{Direction, KeyRange, KeyScan, Tombstone};
 use crate::key_encoding::Slice;
+use crate::read_log::ReadLog;
 use crate::row_layout::Layouts;
 use crate::snapshot::Snapshot;
 use crate::{row_codec, stream_table};
@@ -274,6 +278,10 @@ impl SliceReader {
         seqs: SeqRange,
         direction: Direction,
     ) -> Result<BatchScan, Error> {
+        // The search that listed the rows has recorded its ranges.
+        if let (Some(log), None) = (self.read_log(), listed) {
+            log.add_slice(&self.slice);
+        }
         BatchScan::new(self, request, listed, seqs, direction)
     }
 
@@ -285,6 +293,10 @@ impl SliceReader {
         seqs: SeqRange,
         hot_parts: u64,
     ) -> Result<Vec<SeqRange>, Error> {
+        // An empty slice has no part whose scan would record it.
+        if let Some(log) = self.read_log() {
+            log.add_slice(&self.slice);
+        }
         let segments = self.segments(seqs)?;
         let mut parts = Vec::new();
         for segment in &segments {
@@ -305,6 +317,13 @@ impl SliceReader {
             parts.extend(SeqRange::new(first, last).split(hot_parts));
         }
         Ok(parts)
+    }
+
+    /// Returns the log that records the rows that are read. Reads of STREAM tables are not validated, because their
+    /// rows expire without a command.
+    fn read_log(&self) -> Option<&ReadLog> {
+        let log = self.snapshot.read_log();
+        log.filter(|log| log.tracks_everything() && self.stream_floor.is_none())
     }
 
     fn allows_key(&self, key: &RowKey) -> Result<bool, Error> {

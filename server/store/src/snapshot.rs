@@ -1,22 +1,49 @@
-//! Snapshots: consistent, read-only views of the database (I4).
+//! Snapshots: consistent, read-only views of the database (I4). The snapshot of a transaction also shows the
+//! transaction's own writes, and records its reads.
 
-use std::ops::Range;
+mod cursor;
+mod pending_writes;
+
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kalam_segment::StorageRegistry;
-use rocksdb::{DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
+use rocksdb::{DBPinnableSlice, ReadOptions, SnapshotWithThreadMode};
 
-use crate::db::reclaim::garbage::{Garbage, MarkerCounter};
+pub(crate) use cursor::{Cursor, Item};
+use pending_writes::{FamilyWrites, PendingWrites};
+
 use crate::db::{Database, Family, Reader, StoreState, Visit};
 use crate::error::Error;
-use crate::hot_tier::Direction;
+use crate::key_encoding::Slice;
+use crate::read_log::ReadLog;
 
 /// The state of the database at one point in time. Cheap to clone. Its files and memory stay pinned until the last
 /// clone is dropped.
 #[derive(Clone)]
 pub struct Snapshot {
     pinned: Arc<Pinned>,
+    /// The uncommitted writes of a [batch over the snapshot](crate::Batch::over).
+    pending: Option<Arc<PendingWrites>>,
+    read_log: Option<ReadLog>,
+}
+
+/// A value that is borrowed from a snapshot.
+pub(crate) enum BorrowedValue<'a> {
+    Stored(DBPinnableSlice<'a>),
+    Pending(&'a [u8]),
+}
+
+impl Deref for BorrowedValue<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Stored(value) => value,
+            Self::Pending(value) => value,
+        }
+    }
 }
 
 /// A RocksDB snapshot together with the database that it borrows from.
@@ -42,15 +69,93 @@ impl Snapshot {
                 snapshot,
                 inner,
             }),
+            pending: None,
+            read_log: None,
         }
+    }
+
+    /// Returns this snapshot with a log that records the reads of rows.
+    #[must_use]
+    pub fn with_read_log(&self, log: &ReadLog) -> Self {
+        Self {
+            read_log: Some(log.clone()),
+            ..self.without_read_log()
+        }
+    }
+
+    #[must_use]
+    pub fn without_read_log(&self) -> Self {
+        Self {
+            pending: self.pending.clone(),
+            ..self.committed()
+        }
+    }
+
+    /// Returns this snapshot without its uncommitted writes and its read log.
+    #[must_use]
+    pub fn committed(&self) -> Self {
+        Self {
+            pinned: Arc::clone(&self.pinned),
+            pending: None,
+            read_log: None,
+        }
+    }
+
+    /// Returns whether the snapshot has uncommitted writes to the slice.
+    #[must_use]
+    pub fn has_pending_writes(&self, slice: &Slice) -> bool {
+        let pending = self.pending.as_ref();
+        pending.is_some_and(|pending| pending.slices.contains(slice))
+    }
+
+    /// Returns an upper bound on the memory of the uncommitted writes.
+    #[must_use]
+    pub fn pending_bytes(&self) -> usize {
+        self.pending.as_ref().map_or(0, |pending| pending.bytes)
+    }
+
+    /// Returns the uncommitted writes to a column family, if there are any.
+    pub(crate) fn pending_in(&self, family: Family) -> Option<&FamilyWrites> {
+        let writes = self.pending.as_ref()?.family(family);
+        (!writes.is_empty()).then_some(writes)
+    }
+
+    /// Returns the uncommitted writes for modification. Clones of the snapshot keep their version.
+    pub(crate) fn pending_mut(&mut self) -> &mut PendingWrites {
+        Arc::make_mut(self.pending.get_or_insert_default())
+    }
+
+    /// Adds an uncommitted write. A `value` of `None` deletes the key.
+    pub(crate) fn set_pending(&mut self, family: Family, key: &[u8], value: Option<&[u8]>) {
+        // A key that the database does not have needs no deletion marker. Otherwise a scan would have to skip one for
+        // each time that the transaction has updated a row. A marker is always correct, so a failed read leaves one.
+        let needs_no_marker = value.is_none()
+            && self
+                .pending_in(family)
+                .is_some_and(|writes| writes.get(key).is_some())
+            && matches!(self.stored(family, key), Ok(None));
+        if needs_no_marker {
+            self.pending_mut().unset(family, key);
+        } else {
+            self.pending_mut().set(family, key, value);
+        }
+    }
+
+    pub(crate) fn store_state(&self) -> &Arc<StoreState> {
+        &self.pinned.inner
     }
 
     pub(crate) fn files(&self) -> Result<&StorageRegistry, Error> {
         self.pinned.inner.files()
     }
 
-    fn garbage(&self) -> &Garbage {
-        &self.pinned.inner.garbage
+    /// Returns the committed value of a key.
+    fn stored(&self, family: Family, key: &[u8]) -> Result<Option<DBPinnableSlice<'_>>, Error> {
+        let Pinned { reading, inner, .. } = &*self.pinned;
+        inner
+            .database
+            .get_pinned_cf_opt(inner.family(family), key, reading)
+            .map_err(Error::Read)
     }
 
     /// Returns the values of several keys, in the order of the keys. One multi-get is cheaper than separate reads.
@@ -58,53 +163,43 @@ impl Snapshot {
         &self,
         family: Family,
         keys: &[Vec<u8>],
-    ) -> Result<Vec<Option<DBPinnableSlice<'_>>>, Error> {
+    ) -> Result<Vec<Option<BorrowedValue<'_>>>, Error> {
         let Pinned { reading, inner, .. } = &*self.pinned;
+        let pending = self.pending_in(family);
         inner
             .database
             .batched_multi_get_cf_opt(inner.family(family), keys, false, reading)
             .into_iter()
-            .collect::<Result<_, _>>()
-            .map_err(Error::Read)
+            .zip(keys)
+            .map(
+                |(stored, key)| match pending.and_then(|writes| writes.get(key)) {
+                    Some(value) => Ok(value.map(BorrowedValue::Pending)),
+                    None => Ok(stored.map_err(Error::Read)?.map(BorrowedValue::Stored)),
+                },
+            )
+            .collect()
     }
 
     /// Returns a cursor over a key range. It must be positioned with a seek before use.
     pub(crate) fn cursor(&self, family: Family, range: Range<&[u8]>) -> Cursor {
-        self.cursor_with(ReadOptions::default(), family, range)
+        Cursor::new(self, ReadOptions::default(), family, range)
     }
 
     /// Returns a cursor that does not fill the block cache, for data that will not be read again soon.
     pub(crate) fn uncached_cursor(&self, family: Family, range: Range<&[u8]>) -> Cursor {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
-        self.cursor_with(options, family, range)
-    }
-
-    fn cursor_with(&self, mut options: ReadOptions, family: Family, range: Range<&[u8]>) -> Cursor {
-        options.set_iterate_lower_bound(range.start);
-        options.set_iterate_upper_bound(range.end);
-        let counter = MarkerCounter::new(family, range.start.to_vec()..range.end.to_vec());
-        let family = self.pinned.inner.family(family);
-        let iterator = self.pinned.snapshot.raw_iterator_cf_opt(family, options);
-        // SAFETY: the iterator borrows the snapshot and the database. Both are owned by `pinned`, which the cursor
-        // holds and drops after the iterator.
-        let iterator = unsafe {
-            std::mem::transmute::<
-                DBRawIteratorWithThreadMode<'_, Database>,
-                DBRawIteratorWithThreadMode<'static, Database>,
-            >(iterator)
-        };
-        Cursor {
-            iterator,
-            counter,
-            snapshot: self.clone(),
-        }
+        Cursor::new(self, options, family, range)
     }
 }
 
 impl Reader for Snapshot {
     fn may_have_segments(&self) -> bool {
         self.pinned.inner.may_have_segments.load(Ordering::Acquire)
+    }
+
+    fn read_log(&self) -> Option<&ReadLog> {
+        self.read_log.as_ref()
     }
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
@@ -117,11 +212,10 @@ impl Reader for Snapshot {
         key: &[u8],
         read: impl FnOnce(&[u8]) -> Result<T, Error>,
     ) -> Result<Option<T>, Error> {
-        let Pinned { reading, inner, .. } = &*self.pinned;
-        let found = inner
-            .database
-            .get_pinned_cf_opt(inner.family(family), key, reading)
-            .map_err(Error::Read)?;
+        if let Some(value) = self.pending_in(family).and_then(|writes| writes.get(key)) {
+            return value.map(read).transpose();
+        }
+        let found = self.stored(family, key)?;
         found.map(|value| read(&value)).transpose()
     }
 
@@ -144,61 +238,5 @@ impl Reader for Snapshot {
     }
 }
 
-/// A key and its value, borrowed from the cursor.
-pub(crate) type Item<'a> = (&'a [u8], &'a [u8]);
-
-/// A cursor over a key range in a snapshot.
-pub(crate) struct Cursor {
-    /// The iterator borrows from `snapshot`. It is declared first, so that it is dropped first.
-    iterator: DBRawIteratorWithThreadMode<'static, Database>,
-    counter: MarkerCounter<Vec<u8>>,
-    snapshot: Snapshot,
-}
-
-impl Cursor {
-    /// Moves to the first key at or after `key`.
-    pub(crate) fn seek(&mut self, key: &[u8]) {
-        let garbage = self.snapshot.garbage();
-        self.counter
-            .seek(garbage, &mut self.iterator, Direction::Forward, key);
-    }
-
-    /// Moves to the last key at or before `key`.
-    pub(crate) fn seek_back(&mut self, key: &[u8]) {
-        let garbage = self.snapshot.garbage();
-        self.counter
-            .seek(garbage, &mut self.iterator, Direction::Reverse, key);
-    }
-
-    pub(crate) fn next(&mut self) {
-        let garbage = self.snapshot.garbage();
-        self.counter
-            .step(garbage, &mut self.iterator, Direction::Forward);
-    }
-
-    pub(crate) fn previous(&mut self) {
-        let garbage = self.snapshot.garbage();
-        self.counter
-            .step(garbage, &mut self.iterator, Direction::Reverse);
-    }
-
-    /// Returns the current key and value, or `None` if the cursor is outside the range.
-    pub(crate) fn item(&self) -> Result<Option<Item<'_>>, Error> {
-        match self.iterator.item() {
-            Some(item) => Ok(Some(item)),
-            None => self.iterator.status().map(|()| None).map_err(Error::Read),
-        }
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    #[test]
-    fn snapshots_and_scans_are_send_and_sync() {
-        fn check<T: Send + Sync + 'static>() {}
-        check::<super::Snapshot>();
-        check::<crate::Store>();
-        check::<crate::HotScan>();
-        check::<crate::StreamScan>();
-    }
-}
+mod tests;

@@ -22,6 +22,9 @@ use crate::db::{
 };
 use crate::error::Error;
 use crate::hot_tier::Direction;
+use crate::key_encoding::Slice;
+use crate::read_log::ReadLog;
+use crate::snapshot::Snapshot;
 use crate::{inspect_wal, system_records};
 
 /// Up to this many keys are deleted individually instead of with a range delete. With 2,000 range deletes in memory, a
@@ -48,9 +51,11 @@ pub struct Batch {
     /// The undo log since the savepoint, oldest change first. `None` if the batch was empty at the savepoint.
     undo: Option<Vec<Undo>>,
     /// The reads of the database, while they are recorded.
-    reads: Option<conflicts::ReadLog>,
+    reads: Option<conflicts::RecordedReads>,
     /// The writes that were [encoded ahead](Self::encode_ahead) of the commit. They are older than the overlays.
     encoded: Option<EncodedWrites>,
+    /// The snapshot that serves all reads and takes all writes, if the batch is [over](Self::over) one.
+    over: Option<Snapshot>,
 }
 
 /// Writes in RocksDB's format.
@@ -99,7 +104,30 @@ impl Batch {
             undo: None,
             reads: None,
             encoded: None,
+            over: None,
         }
+    }
+
+    /// Creates a batch that reads a snapshot instead of the latest state, for the writes of an open transaction. It has
+    /// no savepoints and is never committed, but [becomes a new snapshot](Self::into_snapshot).
+    #[must_use]
+    pub fn over(snapshot: &Snapshot) -> Self {
+        let mut batch = Self::new(Arc::clone(snapshot.store_state()));
+        batch.over = Some(snapshot.clone());
+        batch
+    }
+
+    /// Returns the snapshot that the batch is [over](Self::over), with the batch's writes on top. `written` lists the
+    /// slices that the batch has changed.
+    #[must_use]
+    pub fn into_snapshot(self, written: impl IntoIterator<Item = Slice>) -> Snapshot {
+        let mut snapshot = self.over.expect("the batch is over a snapshot");
+        for slice in written {
+            if !snapshot.has_pending_writes(&slice) {
+                snapshot.pending_mut().slices.insert_mut(slice);
+            }
+        }
+        snapshot
     }
 
     /// Sets the point to which [`rollback_to_savepoint`](Self::rollback_to_savepoint) returns. Replaces an earlier
@@ -170,6 +198,9 @@ impl Batch {
     pub(crate) fn delete_range(&mut self, family: Family, range: Range<Vec<u8>>) {
         if range.start >= range.end {
             return;
+        }
+        if let Some(snapshot) = &mut self.over {
+            return snapshot.pending_mut().delete_range(family, range);
         }
         let overlay = &mut self.overlays[family as usize];
         let mut removed = overlay.entries.split_off(&range.start);
@@ -256,6 +287,9 @@ impl Batch {
     }
 
     fn raise_format(&mut self, version: u32) -> Result<(), Error> {
+        if self.over.is_some() {
+            return Ok(());
+        }
         self.inner.may_have_segments.store(true, Ordering::Release);
         if system_records::format_version(self)? < Some(version) {
             system_records::put_format_version(self, version);
@@ -311,6 +345,10 @@ impl Batch {
 
     /// Commits all writes atomically. An empty batch writes nothing.
     pub fn commit(mut self, sync: Sync) -> Result<(), Error> {
+        assert!(
+            self.over.is_none(),
+            "a batch over a snapshot is never committed"
+        );
         if self.is_empty() {
             return Ok(());
         }
@@ -383,6 +421,9 @@ impl Batch {
     }
 
     fn set(&mut self, family: Family, key: Vec<u8>, entry: Option<Vec<u8>>) {
+        if let Some(snapshot) = &mut self.over {
+            return snapshot.set_pending(family, &key, entry.as_deref());
+        }
         let entries = &mut self.overlays[family as usize].entries;
         match &mut self.undo {
             Some(undo) => {
@@ -416,7 +457,14 @@ impl Reader for Batch {
         self.inner.may_have_segments.load(Ordering::Acquire)
     }
 
+    fn read_log(&self) -> Option<&ReadLog> {
+        self.over.as_ref()?.read_log()
+    }
+
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        if let Some(snapshot) = &self.over {
+            return snapshot.get(family, key);
+        }
         let overlay = &self.overlays[family as usize];
         if let Some(entry) = overlay.entries.get(key) {
             return Ok(entry.clone());
@@ -441,6 +489,9 @@ impl Reader for Batch {
     ) -> Result<(), Error> {
         if range.start >= range.end {
             return Ok(());
+        }
+        if let Some(snapshot) = &self.over {
+            return snapshot.scan(family, range, visit);
         }
         if let Some(reads) = &self.reads {
             reads.add_range(family, range.start.to_vec()..range.end.to_vec());

@@ -136,7 +136,7 @@ impl Applier {
         let command = Command::Write(WriteCommand {
             time,
             writes: vec![write],
-            request: None,
+            ..WriteCommand::default()
         });
         self.apply(batch, command).map_err(ApplyError::Failed)?;
         Ok(stored.map_or(0, |stored| stored.len()))

@@ -1,49 +1,21 @@
 //! Applies inserts, updates, deletes and truncations. A command is atomic: the first mutation that fails rejects the
 //! whole command.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_model::topic::{Author, Operation};
 use kalam_model::{
-    ApplyResult, Change, ChangeKind, FileTask, IndexDef, Mutation, PendingSegment, Rejection,
-    RequestRecord, Row, RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory, TableKind,
-    TableNumber, TableWrite, WriteCommand, WriteOutcome,
+    ApplyResult, Change, ChangeKind, FileTask, Mutation, Rejection, RequestRecord, Scope, Segment,
+    SeqId, SliceDirectory, TableKind, TableNumber, TableWrite, WriteCommand,
 };
-use kalam_store::key_encoding::KEY_BYTES_MAX;
 use kalam_store::system_records::{SWEEPS, Sweep};
-use kalam_store::{
-    Batch, Layouts, Reader as _, Slice, cold_tier, hot_tier, idempotent_requests, presence_records,
-    row_codec, stream_table,
-};
+use kalam_store::{Batch, Layouts, Slice, idempotent_requests};
 
-use super::index::IndexWriter;
 use super::membership_changes::MembershipChange;
+use super::rows::{SliceWriter, outcome};
 use super::topic_sources::{BoundTopicSource, CapturedChange, MessageWriter};
-use super::{Applier, ApplyError, truncate};
+use super::{Applier, ApplyError, first_stale_read};
 use crate::usage_cache::UsageChange;
-
-/// The slice that a write modifies, and the state collected while its mutations are applied.
-struct SliceWriter<'a> {
-    layouts: &'a Layouts,
-    number: TableNumber,
-    slice: &'a Slice,
-    index_defs: &'a [IndexDef],
-    indexes: IndexWriter<'a>,
-    /// Whether the current change is collected for subscribers, policies or topics. The stored bytes never depend on
-    /// subscribers (I2).
-    watched: bool,
-    /// The slice's segment that is being written, if any.
-    pending_segment: Option<&'a PendingSegment>,
-    omits_old_rows: bool,
-    /// The segments in which the write has marked rows dead, by their last seq.
-    touched: BTreeMap<SeqId, Segment>,
-    /// An upper bound on the hot rows that the slice has gained.
-    gained: u64,
-    /// Whether a change cannot be sent to subscribers because its old row is unavailable.
-    has_incomplete_changes: bool,
-    is_truncated: bool,
-}
 
 /// The side effects of a write, which take effect only if the whole command succeeds.
 #[derive(Default)]
@@ -67,6 +39,9 @@ impl Applier {
                 idempotent_requests::get(batch, request.slot, &request.user, &request.id)?
         {
             return replay(request, earlier);
+        }
+        if first_stale_read(batch, command.as_of, &command.reads)?.is_some() {
+            return Err(Rejection::Stale.into());
         }
         let first = self.last_seq.next(command.time.unix_ms());
         let mut next = first;
@@ -142,25 +117,14 @@ impl Applier {
         let indexes = self.indexes.get(&table).map_or(&[][..], Vec::as_slice);
         let watched = self.watched.contains(&table) || self.member_queries.contains_key(&table);
         let sources = self.topic_sources.of_table(table);
-        let mut target = SliceWriter {
-            layouts,
-            number: table,
-            watched,
-            pending_segment: self.pending_segments.get(&slice),
-            slice: &slice,
-            index_defs: indexes,
-            indexes: IndexWriter::new(layouts.current(), indexes, &slice, first),
-            omits_old_rows,
-            touched: BTreeMap::new(),
-            gained: 0,
-            has_incomplete_changes: false,
-            is_truncated: false,
-        };
+        let mut target = SliceWriter::new(layouts, &slice, indexes, first);
+        target.pending_segment = self.pending_segments.get(&slice);
+        target.omits_old_rows = omits_old_rows;
         for (index, mutation) in mutations.into_iter().enumerate() {
             let author =
                 Author::of(&authors, index).filter(|_| has_topic_source(sources, &mutation));
             target.watched = watched || author.is_some();
-            let kind = apply_mutation(batch, &mut target, mutation, next, next.0 - first.0)?;
+            let kind = target.apply(batch, mutation, next, next.0 - first.0)?;
             if let Some(user) = author {
                 // The old row is missing, because the write was prepared before the topic source existed.
                 let kind = kind.as_ref().ok_or(Rejection::Stale)?;
@@ -300,246 +264,4 @@ fn replay(
         outcome: earlier.outcome,
         answer: earlier.answer,
     })
-}
-
-fn outcome(first: SeqId, next: SeqId) -> WriteOutcome {
-    match next.0 - first.0 {
-        0 => WriteOutcome::default(),
-        rows => WriteOutcome {
-            first_seq: first,
-            last_seq: SeqId(next.0 - 1),
-            rows,
-        },
-    }
-}
-
-/// Applies one mutation. Returns the change if the table is watched.
-fn apply_mutation(
-    batch: &mut Batch,
-    target: &mut SliceWriter<'_>,
-    mutation: Mutation,
-    seq: SeqId,
-    index: u64,
-) -> Result<Option<ChangeKind>, ApplyError> {
-    let is_stream = target.layouts.current().kind == TableKind::Stream;
-    match mutation {
-        Mutation::Insert { row } if is_stream => {
-            target.append(batch, &row, seq)?;
-            Ok(target.watched.then_some(ChangeKind::Insert { new: row }))
-        }
-        Mutation::Insert { row } => {
-            target.insert(batch, &row, seq, index)?;
-            target.gained += 1;
-            Ok(target.watched.then_some(ChangeKind::Insert { new: row }))
-        }
-        Mutation::Update { .. } if is_stream => Err(target.malformed()),
-        Mutation::Update { old_seq, old, row } => target.update(batch, old_seq, old, row, seq),
-        Mutation::Delete { old_seq, .. } if is_stream => {
-            target.delete_stream_row(batch, old_seq, seq)
-        }
-        Mutation::Delete { old_seq, old, key } => target.delete(batch, old_seq, old, key, seq),
-        Mutation::Truncate => {
-            truncate::truncate(batch, target.slice, target.index_defs, seq)?;
-            target.is_truncated = true;
-            target.has_incomplete_changes |= target.watched;
-            Ok(None)
-        }
-    }
-}
-
-impl SliceWriter<'_> {
-    fn append(&self, batch: &mut Batch, row: &Row, seq: SeqId) -> Result<(), ApplyError> {
-        let bytes = self.encode(row)?;
-        stream_table::append(batch, self.slice, self.ttl_seconds(), seq, bytes);
-        Ok(())
-    }
-
-    /// Inserts a row. A key has at most one live version (I5), so the second insert of a key in one commit is rejected.
-    fn insert(
-        &mut self,
-        batch: &mut Batch,
-        row: &Row,
-        seq: SeqId,
-        index: u64,
-    ) -> Result<(), ApplyError> {
-        let (table, mutation) = (self.number, index);
-        let key = self.key(row)?;
-        if key.0.len() > KEY_BYTES_MAX {
-            return Err(Rejection::KeyTooLong { table, mutation }.into());
-        }
-        let bytes = self.encode(row)?;
-        if hot_tier::insert_new(batch, self.slice, seq, &key, bytes)? {
-            self.indexes.add(batch, &key, seq, row)
-        } else {
-            Err(Rejection::DuplicateKey { table, mutation }.into())
-        }
-    }
-
-    /// Updates a row. `old_seq` must be the live version of the row's key (I10).
-    fn update(
-        &mut self,
-        batch: &mut Batch,
-        old_seq: SeqId,
-        cold_row: Option<Row>,
-        row: Row,
-        seq: SeqId,
-    ) -> Result<Option<ChangeKind>, ApplyError> {
-        let key = self.key(&row)?;
-        self.require_live(batch, &key, old_seq)?;
-        let bytes = self.encode(&row)?;
-        let old = if self.needs_old_rows() || batch.may_have_segments() {
-            let stored = hot_tier::get(batch, self.slice, old_seq)?;
-            self.gained += u64::from(stored.is_none());
-            self.retire_version(batch, &key, old_seq, stored, cold_row)?
-        } else {
-            None
-        };
-        hot_tier::replace(batch, self.slice, old_seq, seq, &key, bytes);
-        self.indexes.add(batch, &key, seq, &row)?;
-        Ok(old.map(|old| ChangeKind::Update {
-            old_seq,
-            old,
-            new: row,
-        }))
-    }
-
-    /// Deletes a row if `old_seq` is still live (I10). A hot version is live if it is stored under its seq. A cold
-    /// version is checked through its key.
-    fn delete(
-        &mut self,
-        batch: &mut Batch,
-        old_seq: SeqId,
-        cold_row: Option<Row>,
-        key: Option<RowKey>,
-        seq: SeqId,
-    ) -> Result<Option<ChangeKind>, ApplyError> {
-        let stored = hot_tier::get(batch, self.slice, old_seq)?;
-        let key = match &stored {
-            Some(stored) => {
-                row_codec::key_of(self.layouts, stored)?.ok_or_else(|| self.malformed())?
-            }
-            None => {
-                let key = key.ok_or(Rejection::Stale)?;
-                self.require_live(batch, &key, old_seq)?;
-                key
-            }
-        };
-        let old = self.retire_version(batch, &key, old_seq, stored, cold_row)?;
-        hot_tier::remove(batch, self.slice, old_seq, seq, &key);
-        Ok(old.map(|old| ChangeKind::Delete { old_seq, old }))
-    }
-
-    fn require_live(&self, batch: &Batch, key: &RowKey, seq: SeqId) -> Result<(), ApplyError> {
-        if hot_tier::live_seq(batch, self.slice, key)? == Some(seq) {
-            Ok(())
-        } else {
-            Err(Rejection::Stale.into())
-        }
-    }
-
-    const fn needs_old_rows(&self) -> bool {
-        self.watched || self.indexes.has_indexes()
-    }
-
-    /// Removes a live row version from the indexes, and marks it dead in the segment that contains it and in the
-    /// pending segment that will contain it (I14).
-    ///
-    /// Returns the old row if the table is watched. A hot row is decoded from storage, and a cold row is the one that
-    /// the command included.
-    fn retire_version(
-        &mut self,
-        batch: &mut Batch,
-        key: &RowKey,
-        seq: SeqId,
-        stored: Option<Vec<u8>>,
-        cold_row: Option<Row>,
-    ) -> Result<Option<Row>, ApplyError> {
-        if let Some(segment) = self
-            .pending_segment
-            .filter(|segment| segment.seqs.contains(seq))
-        {
-            cold_tier::mark_dead(batch, self.slice, segment.name, seq);
-        }
-        let old = match stored {
-            Some(stored) => self
-                .needs_old_rows()
-                .then(|| row_codec::decode(self.layouts, &stored))
-                .transpose()?,
-            None if cold_row.is_none() && !self.omits_old_rows => {
-                return Err(Rejection::Stale.into());
-            }
-            None => {
-                let columns = self.layouts.current().columns.len();
-                if cold_row.as_ref().is_some_and(|row| row.0.len() != columns) {
-                    return Err(self.malformed());
-                }
-                let name = self.segment_of(batch, seq)?;
-                cold_tier::mark_dead(batch, self.slice, name, seq);
-                cold_row
-            }
-        };
-        self.indexes.remove(batch, key, old.as_ref());
-        self.has_incomplete_changes |= self.watched && old.is_none();
-        Ok(old.filter(|_| self.watched))
-    }
-
-    fn segment_of(&mut self, batch: &Batch, seq: SeqId) -> Result<SeqId, ApplyError> {
-        if let Some((_, known)) = self.touched.range(seq..).next()
-            && known.seqs.contains(seq)
-        {
-            return Ok(known.name);
-        }
-        let segment = cold_tier::segments(batch, self.slice, SeqRange::new(seq, seq))?
-            .pop()
-            .ok_or(Rejection::Stale)?;
-        Ok(self
-            .touched
-            .entry(segment.seqs.last)
-            .or_insert(segment)
-            .name)
-    }
-
-    /// Deletes a row of a STREAM table. The tombstone is for subscribers that resume, and expires with the rows of the
-    /// same age.
-    fn delete_stream_row(
-        &self,
-        batch: &mut Batch,
-        old_seq: SeqId,
-        seq: SeqId,
-    ) -> Result<Option<ChangeKind>, ApplyError> {
-        let stored = stream_table::take(batch, self.slice, self.layouts.ttls(), old_seq)?;
-        let stored = stored.ok_or(Rejection::Stale)?;
-        let key = row_codec::key_of(self.layouts, &stored)?.unwrap_or_default();
-        hot_tier::put_tombstone(batch, self.slice, old_seq, seq, &key);
-        if self.layouts.current().options.deletes_on_disconnect {
-            presence_records::delete_row(batch, self.number, old_seq)?;
-        }
-        self.removed(old_seq, &stored)
-    }
-
-    fn removed(&self, old_seq: SeqId, stored: &[u8]) -> Result<Option<ChangeKind>, ApplyError> {
-        if !self.watched {
-            return Ok(None);
-        }
-        let old = row_codec::decode(self.layouts, stored)?;
-        Ok(Some(ChangeKind::Delete { old_seq, old }))
-    }
-
-    /// Returns the TTL. Every STREAM table has one, and a row without a TTL would never expire.
-    fn ttl_seconds(&self) -> u32 {
-        self.layouts.current().options.ttl_seconds.unwrap_or(1)
-    }
-
-    fn key(&self, row: &Row) -> Result<RowKey, ApplyError> {
-        self.layouts.key_of(row).ok_or_else(|| self.malformed())
-    }
-
-    /// Encodes a row. A row that does not fit its table is rejected, because a failure would stop every cluster member.
-    fn encode(&self, row: &Row) -> Result<Vec<u8>, ApplyError> {
-        row_codec::encode(self.layouts, row).map_err(|_| self.malformed())
-    }
-
-    fn malformed(&self) -> ApplyError {
-        Rejection::Malformed { table: self.number }.into()
-    }
 }

@@ -163,7 +163,7 @@ impl Fixture {
         self.commit(vec![Command::Write(WriteCommand {
             time: START,
             writes: vec![write],
-            request: None,
+            ..WriteCommand::default()
         })]);
     }
 
@@ -419,7 +419,7 @@ fn a_window_of_events_is_read_again_when_too_few_are_left() {
         fixture.commit(vec![Command::Write(WriteCommand {
             time: second(id),
             writes: vec![write],
-            request: None,
+            ..WriteCommand::default()
         })]);
     }
     let mut client = fixture.client();

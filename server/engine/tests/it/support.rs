@@ -155,7 +155,7 @@ pub fn write(time: Timestamp, writes: Vec<TableWrite>) -> WriteCommand {
     WriteCommand {
         time,
         writes,
-        request: None,
+        ..WriteCommand::default()
     }
 }
 

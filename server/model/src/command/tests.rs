@@ -18,7 +18,7 @@ fn write(mutations: Vec<Mutation>) -> WriteCommand {
     WriteCommand {
         time: Timestamp(1),
         writes: vec![write],
-        request: None,
+        ..WriteCommand::default()
     }
 }
 
@@ -112,6 +112,25 @@ fn the_size_estimate_of_a_command_matches_its_encoding() {
         ]),
         WriteCommand {
             request: Some(request(vec![0xff; 1_000])),
+            ..write(rows(1))
+        },
+        WriteCommand {
+            as_of: seq,
+            reads: vec![Read::Rows(SliceRead {
+                table: TableNumber(3),
+                scope: Scope::Shared,
+                has_rows: false,
+                tombstone_floor: seq,
+                ranges: vec![
+                    RangeRead {
+                        index: Some(IndexNumber(4)),
+                        from: RowKey(vec![0xff; 30]),
+                        to: Some(RowKey(vec![0xff; 30])),
+                        entries: 300,
+                    };
+                    100
+                ],
+            })],
             ..write(rows(1))
         },
         WriteCommand::default(),

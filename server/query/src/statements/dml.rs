@@ -367,6 +367,7 @@ async fn propose(
         time: Timestamp::now(),
         writes: sealed.writes,
         request,
+        ..WriteCommand::default()
     };
     // No deadline applies here. Once the engine has accepted a write, the client must receive its real outcome.
     let write = async {

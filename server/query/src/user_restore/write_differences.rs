@@ -202,7 +202,7 @@ fn command(pair: &TablePair, view: &ReadView, plan: &mut CommandPlan) -> WriteCo
             mutations: std::mem::take(&mut plan.mutations),
             authors: Vec::from_iter(author),
         }],
-        request: None,
+        ..WriteCommand::default()
     }
 }
 

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    AllowedValues, IndexColumn, IndexDef, OrderColumn, Restriction, RowKey, TableDef, Value,
+    AllowedValues, IndexColumn, IndexDef, IndexNumber, OrderColumn, Restriction, RowKey, TableDef,
+    Value,
 };
 
 use crate::hot_tier::{Direction, KeyRange};
@@ -86,6 +87,11 @@ impl<'a> AccessPath<'a> {
         }
     }
 
+    /// Returns the number of the index, or `None` for the primary key.
+    pub fn index_number(&self) -> Option<IndexNumber> {
+        self.index.map(|index| index.number)
+    }
+
     pub const fn narrows(&self) -> bool {
         self.narrowing > 0
     }
@@ -124,9 +130,7 @@ impl<'a> AccessPath<'a> {
 
     /// Returns the range of entries that start with `prefix` and whose next column is within its bounds.
     pub fn range(&self, prefix: &RowKey) -> KeyRange {
-        let mut range = KeyRange::default();
-        range.at_least(prefix);
-        range.at_most(prefix);
+        let mut range = KeyRange::with_prefix(prefix);
         if let Some(part) = self.parts.get(self.fixed.len()) {
             for bound in part.bounds(self.restrictions) {
                 part.narrow(&mut range, prefix, bound);

@@ -10,15 +10,15 @@
 use std::fmt;
 use std::sync::Arc;
 
-use kalam_model::{
-    GroupId, IndexDef, IndexState, OrderColumn, Restriction, RuleRestrictions, SeqId,
-};
+use kalam_model::{GroupId, IndexDef, OrderColumn, Restriction, RuleRestrictions, SeqId};
 
 use super::SliceReader;
 use super::access_path::AccessPath;
-use super::top_n::TopNScan;
+use super::top_n::{LoggedScan, TopNScan};
 use crate::error::Error;
 use crate::hot_tier::{Direction, KeyRange, KeyScan};
+use crate::read_log::LoggedRange;
+use crate::read_log::validation::is_index_ready;
 use crate::system_records::INDEX_COPIES;
 
 /// The maximum number of candidate rows. Fetching a row by sequence number costs about as much as scanning ten, and
@@ -190,13 +190,16 @@ impl<'a> IndexSelector<'a> {
                 seqs: Arc::default(),
             }));
         };
-        let scan = self.scan(&path, &path.range(&prefix), sorted.direction);
-        Ok(TopNStrategy::Sorted(Box::new(TopNScan::new(
-            via(&path),
-            scan,
-            sorted,
-            rows,
-        ))))
+        let range = path.range(&prefix);
+        let scan = self.scan(&path, &range, sorted.direction);
+        let logged = self.reader.read_log().map(|log| LoggedScan {
+            log: log.clone(),
+            slice: self.reader.slice.clone(),
+            index: path.index_number(),
+            range,
+        });
+        let scan = TopNScan::new(via(&path), scan, logged, sorted, rows);
+        Ok(TopNStrategy::Sorted(Box::new(scan)))
     }
 
     /// Returns an access method that a restriction on this column narrows, if there is one.
@@ -256,6 +259,7 @@ impl<'a> IndexSelector<'a> {
         {
             for (path, seqs, found) in &mut runs {
                 let Some(seq) = seqs.next() else {
+                    self.record_read(path);
                     found.sort_unstable();
                     return Ok(Some(CandidateRows {
                         via: via(path),
@@ -266,6 +270,21 @@ impl<'a> IndexSelector<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// Records that a path was read to its end. A lookup of complete keys records itself.
+    fn record_read(self, path: &AccessPath<'_>) {
+        if let Some(log) = self.reader.read_log()
+            && !path.is_point_lookup()
+        {
+            for prefix in path.prefixes() {
+                log.add_range(&self.reader.slice, || LoggedRange {
+                    index: path.index_number(),
+                    keys: path.range(&prefix),
+                    is_unique: false,
+                });
+            }
+        }
     }
 
     fn seqs(self, path: &'a AccessPath<'a>) -> SeqIter<'a> {
@@ -337,8 +356,6 @@ impl SliceReader {
 
     /// Returns whether the index is ready in the snapshot.
     fn can_read(&self, index: &IndexDef) -> Result<bool, Error> {
-        let copy =
-            INDEX_COPIES.get(&self.snapshot, &(GroupId::LOCAL, index.table, index.number))?;
-        Ok(copy.is_some_and(|copy| copy.state == IndexState::Ready))
+        is_index_ready(&self.snapshot, index.table, index.number)
     }
 }

@@ -30,6 +30,7 @@ const DECODE_BATCH_ROWS: usize = 1_024;
 const HIDDEN_ROWS_PER_YIELD: usize = 32_768;
 
 /// The cold or hot part of a scan.
+#[allow(clippy::large_enum_variant)] // a box would add an allocation to every scan
 enum Part {
     Cold(Box<ColdRows>),
     Hot(HotRows),

@@ -5,12 +5,14 @@
 
 use std::cmp::Ordering;
 
-use kalam_model::{Row, SeqId, Value};
+use kalam_model::{IndexNumber, Row, SeqId, Value};
 
 use super::access_path::PathOrder;
 use super::index_selection::AccessMethod;
 use crate::error::Error;
-use crate::hot_tier::KeyScan;
+use crate::hot_tier::{KeyRange, KeyScan};
+use crate::key_encoding::Slice;
+use crate::read_log::{LoggedRange, ReadLog};
 
 /// The maximum number of rows to request at a time, which is one page of a segment.
 const FETCH_ROWS_MAX: usize = 1_024;
@@ -20,10 +22,19 @@ const FETCH_ROWS_MAX: usize = 1_024;
 pub struct TopNScan {
     pub via: AccessMethod,
     scan: KeyScan,
+    logged: Option<LoggedScan>,
     sorted: PathOrder,
     state: State,
     /// The number of fetched rows that did not count towards the limit. The next fetch expects as many again.
     skipped: usize,
+}
+
+/// The range of a scan in a transaction. Only the part that was scanned counts as read.
+pub(super) struct LoggedScan {
+    pub log: ReadLog,
+    pub slice: Slice,
+    pub index: Option<IndexNumber>,
+    pub range: KeyRange,
 }
 
 /// The progress towards the limit.
@@ -38,6 +49,7 @@ impl TopNScan {
     pub(super) const fn new(
         via: AccessMethod,
         scan: KeyScan,
+        logged: Option<LoggedScan>,
         sorted: PathOrder,
         rows: usize,
     ) -> Self {
@@ -49,6 +61,7 @@ impl TopNScan {
         Self {
             via,
             scan,
+            logged,
             sorted,
             state,
             skipped: 0,
@@ -66,7 +79,16 @@ impl TopNScan {
             .saturating_add(self.skipped + usize::from(!self.sorted.is_complete))
             .min(FETCH_ROWS_MAX);
         self.skipped += count;
-        (&mut self.scan).take(count).collect()
+        let seqs = (&mut self.scan).take(count).collect::<Result<_, _>>()?;
+        if let Some(logged) = &self.logged {
+            let keys = self.scan.scanned_part(logged.range.clone())?;
+            logged.log.add_range(&logged.slice, || LoggedRange {
+                index: logged.index,
+                keys,
+                is_unique: false,
+            });
+        }
+        Ok(seqs)
     }
 
     /// Returns whether the row can still be in the result. It is false from the first row that sorts after all needed

@@ -15,9 +15,9 @@ type KeyRange = (Family, Range<Vec<u8>>);
 
 /// The reads of a batch so far. Reading takes a shared reference, hence the lock.
 #[derive(Default)]
-pub(super) struct ReadLog(Mutex<Vec<KeyRange>>);
+pub(super) struct RecordedReads(Mutex<Vec<KeyRange>>);
 
-impl ReadLog {
+impl RecordedReads {
     pub(super) fn add_key(&self, family: Family, key: &[u8]) {
         self.add_range(family, range_of(key));
     }
@@ -78,12 +78,12 @@ impl WrittenKeys {
 impl Batch {
     /// Starts recording which keys the batch reads from the database.
     pub fn record_reads(&mut self) {
-        self.reads = Some(ReadLog::default());
+        self.reads = Some(RecordedReads::default());
     }
 
     /// Stops recording reads, and returns them.
     pub fn take_reads(&mut self) -> ReadSet {
-        let ReadLog(ranges) = self.reads.take().unwrap_or_default();
+        let RecordedReads(ranges) = self.reads.take().unwrap_or_default();
         ReadSet::new(ranges.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -75,7 +75,7 @@ fn insert(applier: &Applier, table: &str, id: i32, time: Timestamp) -> Command {
     Command::Write(WriteCommand {
         time,
         writes: vec![write],
-        request: None,
+        ..WriteCommand::default()
     })
 }
 

@@ -286,7 +286,7 @@ fn delete_rows(
         let command = WriteCommand {
             time: Timestamp::now(),
             writes: vec![write],
-            request: None,
+            ..WriteCommand::default()
         };
         match handles.proposer.propose_blocking(Command::Write(command))? {
             ApplyResult::Written(outcome) => deleted += outcome.rows,

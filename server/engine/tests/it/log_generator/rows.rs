@@ -47,6 +47,42 @@ impl LogGenerator {
         Some(Command::Presence(PresenceCommand::Write { socket, write }))
     }
 
+    /// Sometimes returns a read from a recent snapshot. Its count of entries is a guess.
+    fn reads(&mut self) -> (SeqId, Vec<Read>) {
+        let table = self.table(|table| table.kind != TableKind::Stream);
+        let Some(table) = table.filter(|_| self.one_in(4)) else {
+            return (SeqId::ZERO, Vec::new());
+        };
+        let age = self.random.below(12) as usize;
+        let as_of = self.seqs.iter().rev().nth(age).copied().unwrap_or_default();
+        let indexes = INDEXES
+            .under(&self.fixture.store.snapshot(), &table.number)
+            .unwrap();
+        let index = self.try_pick(&indexes).map(|index| index.number);
+        let id = self.random.below(6) as i64;
+        let range = RangeRead {
+            index,
+            from: index.map_or(row_key(id), |_| RowKey::default()),
+            to: index.is_none().then(|| row_key(id + 1)),
+            entries: self.pick(&[0, 1]),
+        };
+        let read = if self.one_in(4) {
+            Read::Members {
+                table: table.number,
+                user: user(self.pick(&USERS)),
+            }
+        } else {
+            Read::Rows(SliceRead {
+                table: table.number,
+                scope: self.scope(&table),
+                has_rows: self.one_in(4),
+                tombstone_floor: SeqId::ZERO,
+                ranges: Vec::from_iter((!self.one_in(3)).then_some(range)),
+            })
+        };
+        (as_of, vec![read])
+    }
+
     fn mutation(&mut self, table: &TableDef, scope: &Scope) -> Mutation {
         if self.one_in(25) {
             return Mutation::Truncate;

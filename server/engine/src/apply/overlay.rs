@@ -1,0 +1,112 @@
+//! Applies the statements of an open transaction to an overlay, which only that transaction reads.
+//!
+//! The overlay gets the same rows, keys and index entries as a commit would store, so every reader works on it
+//! unchanged. It gets no topic messages, and subscribers see nothing of it.
+
+use kalam_model::{
+    IndexDef, PROVISIONAL_SEQ_MIN, Rejection, SeqId, SeqRange, TableWrite, WriteOutcome,
+};
+use kalam_store::{Batch, ReadLog, Reader as _, Slice, Snapshot, cold_tier};
+
+use super::ApplyError;
+use super::rows::{SliceWriter, outcome};
+use crate::catalog::Catalog;
+use crate::error::Error;
+
+/// A snapshot with the uncommitted writes of a transaction on top. A clone takes constant time and does not see later
+/// writes, so a savepoint is a clone.
+#[derive(Clone)]
+pub struct Overlay {
+    snapshot: Snapshot,
+    /// The provisional seq of the next mutation.
+    next_seq: SeqId,
+}
+
+/// The time at which unique indexes and foreign keys are checked. Primary keys are always checked immediately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConstraintChecks {
+    /// After each statement, and again at the commit.
+    Immediate,
+    /// Only at the commit.
+    Deferred,
+}
+
+impl Overlay {
+    /// Creates an overlay without writes. It records its reads if the snapshot has a [`ReadLog`].
+    #[must_use]
+    pub const fn new(snapshot: Snapshot) -> Self {
+        Self {
+            snapshot,
+            next_seq: PROVISIONAL_SEQ_MIN,
+        }
+    }
+
+    /// Returns the committed rows together with the writes so far.
+    #[must_use]
+    pub const fn snapshot(&self) -> &Snapshot {
+        &self.snapshot
+    }
+
+    /// Returns the memory of the writes and of the read log.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.snapshot.pending_bytes() + self.snapshot.read_log().map_or(0, ReadLog::memory_bytes)
+    }
+
+    /// Applies the writes of one statement atomically, and returns their provisional seqs. The mutations need no old
+    /// rows, but the delete of a cold row needs its key.
+    pub fn apply(
+        &mut self,
+        catalog: &Catalog,
+        writes: &[TableWrite],
+        checks: ConstraintChecks,
+    ) -> Result<Result<WriteOutcome, Rejection>, Error> {
+        let (mut batch, first) = (Batch::over(&self.snapshot), self.next_seq);
+        let applied = writes.iter().try_fold(first, |next, write| {
+            write_slice(&mut batch, catalog, write, (first, next), checks)
+        });
+        match applied {
+            Ok(next) => {
+                let slice_of = |write: &TableWrite| Slice::new(write.table, &write.scope);
+                self.snapshot = batch.into_snapshot(writes.iter().map(slice_of));
+                self.next_seq = next;
+                Ok(Ok(outcome(first, next)))
+            }
+            Err(ApplyError::Rejected(rejection)) => Ok(Err(rejection)),
+            Err(ApplyError::Failed(error)) => Err(error),
+        }
+    }
+}
+
+/// Applies the mutations of one slice. Takes the statement's first seq and the next unused seq, and returns the next
+/// unused seq afterwards.
+fn write_slice(
+    batch: &mut Batch,
+    catalog: &Catalog,
+    write: &TableWrite,
+    (first, mut next): (SeqId, SeqId),
+    checks: ConstraintChecks,
+) -> Result<SeqId, ApplyError> {
+    let number = write.table;
+    let table = catalog.table_by_number(number);
+    let table = table.ok_or(Rejection::NoSuchTable { table: number })?;
+    if table.def.schema_version != write.schema_version {
+        return Err(Rejection::SchemaChanged { table: number }.into());
+    }
+    let slice = Slice::new(number, &write.scope);
+    let indexes = Vec::from_iter(table.indexes.iter().map(|index| IndexDef::clone(index)));
+    let mut target = SliceWriter::new(&table.layouts, &slice, &indexes, first);
+    // A replaced cold row keeps its index entries, which readers ignore as stale (I15).
+    target.omits_old_rows = true;
+    for mutation in &write.mutations {
+        target.apply(batch, mutation.clone(), next, next.0 - first.0)?;
+        next.0 += 1;
+    }
+    if target.is_truncated {
+        cold_tier::take_segments(batch, &slice, SeqRange::ALL)?;
+    }
+    if checks == ConstraintChecks::Immediate {
+        target.indexes.check(batch)?;
+    }
+    Ok(next)
+}

@@ -1,0 +1,105 @@
+//! Ranges of primary keys or index entries within a slice.
+
+use kalam_model::{IndexNumber, RangeRead, RowKey};
+
+use crate::key_encoding;
+
+/// A range of keys. Each bound is an encoded key or a prefix of one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyRange {
+    from: Vec<u8>,
+    /// The exclusive upper bound, if there is one.
+    to: Option<Vec<u8>>,
+}
+
+impl KeyRange {
+    /// Returns the range of the keys that start with `prefix`.
+    #[must_use]
+    pub fn with_prefix(prefix: &RowKey) -> Self {
+        let mut range = Self::default();
+        range.at_least(prefix);
+        range.at_most(prefix);
+        range
+    }
+
+    /// Restricts the range to keys that start with `prefix` or sort after it.
+    pub fn at_least(&mut self, prefix: &RowKey) {
+        self.raise(prefix.0.clone());
+    }
+
+    /// Restricts the range to keys that sort after all keys starting with `prefix`.
+    pub fn above(&mut self, prefix: &RowKey) {
+        match key_encoding::after_prefix(&prefix.0) {
+            Some(from) => self.raise(from),
+            None => self.to = Some(Vec::new()),
+        }
+    }
+
+    /// Restricts the range to keys that sort before all keys starting with `prefix`.
+    pub fn below(&mut self, prefix: &RowKey) {
+        self.lower(prefix.0.clone());
+    }
+
+    /// Restricts the range to keys that start with `prefix` or sort before it.
+    pub fn at_most(&mut self, prefix: &RowKey) {
+        if let Some(to) = key_encoding::after_prefix(&prefix.0) {
+            self.lower(to);
+        }
+    }
+
+    /// Returns the inclusive start and exclusive end of the range, with `prefix` prepended.
+    pub(crate) fn under(&self, prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
+        let to = match &self.to {
+            Some(to) => key_encoding::joined(prefix, to),
+            None => key_encoding::prefix_end(prefix),
+        };
+        (key_encoding::joined(prefix, &self.from), to)
+    }
+
+    /// Extends the range to include `later`, which must not start before it. Returns false if there is a gap between
+    /// them.
+    pub(crate) fn absorb(&mut self, later: &Self) -> bool {
+        let Some(to) = &self.to else {
+            return true;
+        };
+        if later.from > *to {
+            return false;
+        }
+        if later.to.as_ref().is_none_or(|end| end > to) {
+            self.to.clone_from(&later.to);
+        }
+        true
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.from.len() + self.to.as_ref().map_or(0, Vec::len)
+    }
+
+    pub(crate) fn of_read(read: &RangeRead) -> Self {
+        Self {
+            from: read.from.0.clone(),
+            to: read.to.as_ref().map(|to| to.0.clone()),
+        }
+    }
+
+    pub(crate) fn into_read(self, index: Option<IndexNumber>, entries: u32) -> RangeRead {
+        RangeRead {
+            index,
+            from: RowKey(self.from),
+            to: self.to.map(RowKey),
+            entries,
+        }
+    }
+
+    fn raise(&mut self, from: Vec<u8>) {
+        if from > self.from {
+            self.from = from;
+        }
+    }
+
+    fn lower(&mut self, to: Vec<u8>) {
+        if self.to.as_ref().is_none_or(|old| to < *old) {
+            self.to = Some(to);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Records what a transaction reads, so that its commit can be rejected if any of it has changed.
+//!
+//! A read through the primary key or an index is recorded as a key range, which also covers the keys that did not
+//! exist. Any other read is recorded as the whole slice. [`summary`] turns the log into the reads of a command, and
+//! [`validation`] checks those.
+
+mod summary;
+pub mod validation;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use kalam_model::{IndexNumber, RowKey, TableNumber, UserId};
+
+use crate::hot_tier::KeyRange;
+use crate::key_encoding::Slice;
+
+/// The memory limit of a log. Beyond it, a slice in which another range is read counts as read entirely.
+const BYTES_MAX: usize = 16 << 20;
+
+/// The memory of a log entry without its keys.
+const ENTRY_BYTES: usize = 96;
+
+/// The reads that a [`ReadLog`] records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadTracking {
+    /// Only the memberships that policies look up.
+    Memberships,
+    /// Also all rows, as SERIALIZABLE requires.
+    Everything,
+}
+
+/// The reads of one transaction in one snapshot. Clones share the log.
+#[derive(Clone)]
+pub struct ReadLog(Arc<SharedLog>);
+
+struct SharedLog {
+    tracks_everything: AtomicBool,
+    reads: Mutex<LoggedReads>,
+}
+
+#[derive(Default)]
+struct LoggedReads {
+    /// The ranges that were read in each slice, or `None` if the whole slice was read.
+    slices: BTreeMap<Slice, Option<BTreeSet<LoggedRange>>>,
+    memberships: BTreeSet<(TableNumber, UserId)>,
+    bytes: usize,
+}
+
+/// A range of primary keys or index entries.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LoggedRange {
+    /// The index, or `None` for the primary key.
+    pub index: Option<IndexNumber>,
+    pub keys: KeyRange,
+    /// Whether the range is one primary key, or one value of a unique index.
+    pub is_unique: bool,
+}
+
+impl ReadLog {
+    #[must_use]
+    pub fn new(tracking: ReadTracking) -> Self {
+        Self(Arc::new(SharedLog {
+            tracks_everything: AtomicBool::new(tracking == ReadTracking::Everything),
+            reads: Mutex::default(),
+        }))
+    }
+
+    /// Records the reads of rows from here on.
+    pub fn track_everything(&self) {
+        self.0.tracks_everything.store(true, Ordering::Relaxed);
+    }
+
+    #[must_use]
+    pub fn tracks_everything(&self) -> bool {
+        self.0.tracks_everything.load(Ordering::Relaxed)
+    }
+
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.lock().bytes
+    }
+
+    /// Records that a policy looked up the user's rows in a membership table.
+    pub fn add_memberships(&self, table: TableNumber, user: &UserId) {
+        let mut reads = self.lock();
+        if reads.memberships.insert((table, user.clone())) {
+            reads.bytes += ENTRY_BYTES + user.as_str().len();
+        }
+    }
+
+    /// Records that a whole slice was read.
+    pub fn add_slice(&self, slice: &Slice) {
+        if self.tracks_everything() {
+            *self.lock().ranges_of(slice) = None;
+        }
+    }
+
+    /// Records the lookup of a primary key.
+    pub(crate) fn add_key(&self, slice: &Slice, key: &RowKey) {
+        self.add_range(slice, || LoggedRange {
+            index: None,
+            keys: KeyRange::with_prefix(key),
+            is_unique: true,
+        });
+    }
+
+    /// Records a range, which is only built if the log needs it.
+    pub(crate) fn add_range(&self, slice: &Slice, range: impl FnOnce() -> LoggedRange) {
+        if !self.tracks_everything() {
+            return;
+        }
+        let mut reads = self.lock();
+        let is_full = reads.bytes > BYTES_MAX;
+        let logged = reads.ranges_of(slice);
+        match logged {
+            Some(ranges) if !is_full => {
+                let range = range();
+                let bytes = ENTRY_BYTES + range.keys.heap_bytes();
+                if ranges.insert(range) {
+                    reads.bytes += bytes;
+                }
+            }
+            _ => *logged = None,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LoggedReads> {
+        self.0.reads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl LoggedReads {
+    fn ranges_of(&mut self, slice: &Slice) -> &mut Option<BTreeSet<LoggedRange>> {
+        self.slices.entry(slice.clone()).or_insert_with(|| {
+            self.bytes += ENTRY_BYTES + slice.prefix().len();
+            Some(BTreeSet::new())
+        })
+    }
+}
