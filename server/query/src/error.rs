@@ -409,6 +409,9 @@ impl Error {
                 "see SELECT * FROM system.jobs WHERE job_id = '{id}'"
             )),
             Self::SingleNode => Some("to form a cluster, restart the server with the `cluster` settings".to_owned()),
+            Self::KeyColumn { .. } => {
+                Some("to change a key, delete the row and insert a new one, or copy the rows into a new table".to_owned())
+            }
             Self::Conflict => Some("try again".to_owned()),
             Self::Evicted => {
                 Some("try again, run fewer queries concurrently, and read results promptly".to_owned())

@@ -19,7 +19,7 @@ use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
 use kalam_model::{Caller, Namespace, Timestamp};
 use kalam_sql::ExpandedSql;
-use kalam_sql::statement::Statement;
+use kalam_sql::statement::{ImpersonatedUser, Statement};
 use tokio_util::task::TaskTracker;
 
 use crate::cluster::overview::ClusterOverview;
@@ -427,7 +427,7 @@ impl StatementEnv<'_> {
 
     async fn run_as(
         &self,
-        user: &str,
+        user: &ImpersonatedUser,
         prepared: &Prepared,
         statement: &Statement,
         key: Option<&RequestKey>,

@@ -28,6 +28,7 @@ use kalam_model::ColumnDef;
 use crate::error::Error;
 use crate::eval::cast::{decimal_of_float, invalid};
 
+pub(crate) mod assignment_cast;
 pub(crate) mod time;
 
 use time::{DAY_MICROS, TimePrecision, parse_date, parse_date_time, parse_time};

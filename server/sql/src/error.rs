@@ -166,6 +166,19 @@ impl Error {
             Self::Decimal(DecimalError::Rounded) => {
                 Some("pass the number as a string: '12345678901234567.89'")
             }
+            Self::Decimal(DecimalError::ScaleTooSmall { .. }) => {
+                Some("numbers are not rounded implicitly: use round(value, digits)")
+            }
+            Self::InvalidValue {
+                data_type: DataType::Date,
+                ..
+            } => Some("write a date as '2026-01-31'"),
+            Self::InvalidValue {
+                data_type: DataType::Timestamp,
+                ..
+            } => Some(
+                "write a TIMESTAMP as '2026-01-31 18:30:00'; a value with a UTC offset needs the type TIMESTAMPTZ",
+            ),
             Self::TimeUnit { .. } => Some(
                 "convert the number, or send an ISO 8601 string: '2026-01-31T18:30:00', '2026-01-31', '18:30'",
             ),

@@ -7,6 +7,7 @@ use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
 use kalam_model::{ColumnDef, TableDef, Timestamp};
 use sqlparser::ast;
 
+use crate::coerce::assignment_cast::coerce_written;
 use crate::coerce::coerce;
 use crate::decimal_arithmetic;
 use crate::error::Error;
@@ -174,6 +175,26 @@ impl Expr {
         rows: &RowValues<'_>,
         context: &EvalContext<'_>,
         column: &ColumnDef,
+    ) -> Result<Value, Error> {
+        self.assign_with(rows, context, column, coerce)
+    }
+
+    /// Like [`assign`](Self::assign), for a value in VALUES or SET, to which assignment casts apply.
+    pub fn write(
+        &self,
+        rows: &RowValues<'_>,
+        context: &EvalContext<'_>,
+        column: &ColumnDef,
+    ) -> Result<Value, Error> {
+        self.assign_with(rows, context, column, coerce_written)
+    }
+
+    fn assign_with(
+        &self,
+        rows: &RowValues<'_>,
+        context: &EvalContext<'_>,
+        column: &ColumnDef,
+        coerce: impl Fn(Value, &ColumnDef) -> Result<Value, Error>,
     ) -> Result<Value, Error> {
         if let Some(index) = self.parameter() {
             return bind_indexed(context, index, column);

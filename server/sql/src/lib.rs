@@ -33,6 +33,7 @@ mod type_names;
 mod vector_distance;
 
 pub use array_params::{ExpandedSql, expand_array_params};
+pub use coerce::assignment_cast::coerce_written;
 pub use coerce::{check_json, coerce};
 pub use column_defaults::compile_default;
 pub use error::Error;

@@ -33,9 +33,11 @@ impl Limit {
     }
 
     /// Reads an integer literal or a parameter. Returns `None` for any other expression.
-    pub(crate) fn read(limit: &ast::Expr) -> Result<Option<Self>, Error> {
-        let ast::Expr::Value(limit) = limit else {
-            return Ok(None);
+    pub fn read(limit: &ast::Expr) -> Result<Option<Self>, Error> {
+        let limit = match limit {
+            ast::Expr::Value(limit) => limit,
+            ast::Expr::Nested(inner) => return Self::read(inner),
+            _ => return Ok(None),
         };
         Ok(match &limit.value {
             ast::Value::Placeholder(text) => Some(Self::Parameter(literal::placeholder(text)?)),
@@ -44,12 +46,16 @@ impl Limit {
         })
     }
 
-    /// Returns the row count, or `None` if the parameter is not a non-negative integer.
+    /// Returns the row count, or `None` if the parameter is neither a non-negative integer nor a string of digits, which
+    /// is how clients send a BIGINT.
     #[must_use]
     pub fn rows(self, params: &[Json]) -> Option<u64> {
         match self {
             Self::Rows(rows) => Some(rows),
-            Self::Parameter(index) => params.get(index)?.as_u64(),
+            Self::Parameter(index) => {
+                let param = params.get(index)?;
+                param.as_u64().or_else(|| param.as_str()?.parse().ok())
+            }
         }
     }
 }

@@ -28,9 +28,10 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
+use crate::expr::literal;
 use crate::parser_dialect::KalamDialect;
 use crate::query_allowlist::check_query;
-use crate::statement::Statement;
+use crate::statement::{ImpersonatedUser, Statement};
 use crate::subscribe;
 use crate::token_reader::TokenReader;
 use crate::tokenize::Tokens;
@@ -258,7 +259,8 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     }
     let first = input.word(0).unwrap_or_default();
     match first.as_str() {
-        "SELECT" | "WITH" | "VALUES" => checked_query(input).map(Statement::Select),
+        "SELECT" | "VALUES" => checked_query(input).map(Statement::Select),
+        "WITH" => dml::with(input),
         "INSERT" => dml::insert(input),
         "UPDATE" => dml::update(input),
         "DELETE" => dml::delete(input),
@@ -523,7 +525,14 @@ fn transaction(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
 /// Parses the rest of `EXECUTE AS`.
 fn execute_as(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.eat("USER");
-    let user = input.user()?;
+    let user = match input.token() {
+        Token::Placeholder(name) => {
+            let index = literal::placeholder(name)?;
+            input.parser.advance_token();
+            ImpersonatedUser::Parameter(index)
+        }
+        _ => ImpersonatedUser::Name(input.user()?),
+    };
     input.expect_token(&Token::LParen)?;
     // Check for nesting before parsing, because an unimplemented inner statement consumes all remaining tokens.
     if input.is("EXECUTE AS") {

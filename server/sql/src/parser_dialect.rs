@@ -1,5 +1,7 @@
 //! KalamDB's sqlparser dialect. It is close to PostgreSQL's, with fewer reserved words.
 
+mod between_symmetric;
+
 use std::cell::Cell;
 
 use sqlparser::ast::{
@@ -30,6 +32,8 @@ pub(crate) struct KalamDialect {
     steps_left: Cell<usize>,
     /// Whether `OPTIONS (` after a table name starts a clause instead of being a table alias.
     options_follow: Cell<bool>,
+    /// Whether the statement has `INSERT INTO t AS`. Otherwise sqlparser must not take the word after `t` for an alias.
+    has_insert_alias: Cell<bool>,
 }
 
 impl KalamDialect {
@@ -41,6 +45,10 @@ impl KalamDialect {
     /// Allows the next query to be followed by an OPTIONS clause.
     pub fn options_follow(&self) {
         self.options_follow.set(true);
+    }
+
+    pub fn set_has_insert_alias(&self, has_alias: bool) {
+        self.has_insert_alias.set(has_alias);
     }
 
     fn step(&self) -> Result<(), ParserError> {
@@ -71,6 +79,14 @@ impl Dialect for KalamDialect {
 
     fn supports_string_escape_constant(&self) -> bool {
         true
+    }
+
+    fn supports_unicode_string_literal(&self) -> bool {
+        true
+    }
+
+    fn supports_insert_table_alias(&self) -> bool {
+        self.has_insert_alias.get()
     }
 
     fn supports_nested_comments(&self) -> bool {
@@ -204,6 +220,9 @@ impl Dialect for KalamDialect {
         }
         if let Some(distinct) = parse_is_distinct(parser, left, precedence) {
             return Some(distinct);
+        }
+        if let Some(between) = between_symmetric::parse(parser, left) {
+            return Some(between);
         }
         let (keyword, operator) = match &parser.peek_token_ref().token {
             Token::Word(word) if word.keyword == Keyword::AND => {

@@ -3,22 +3,25 @@
 //! This guarantees that the planner ignores no part of a query, and that a query reaches only the tables that the
 //! caller can see.
 
+mod array_literal;
 mod expr;
+mod rewrite;
 
 use std::ops::ControlFlow;
 
 use kalam_model::check_identifier;
 use sqlparser::ast::{
-    Cte, Expr, Fetch, Function, FunctionArg, FunctionArgExpr, GroupByExpr, Ident, Join,
-    JoinConstraint, JoinOperator, LimitClause, ObjectName, ObjectNamePart, OrderBy, OrderByExpr,
-    OrderByKind, Query, Select, SelectFlavor, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
-    TableAlias, TableFactor, TableWithJoins, Value, ValueWithSpan, Visit, VisitMut, Visitor,
-    VisitorMut, WildcardAdditionalOptions,
+    Cte, Expr, Fetch, Function, GroupByExpr, Ident, Join, JoinConstraint, JoinOperator,
+    LimitClause, ObjectName, ObjectNamePart, OrderBy, OrderByExpr, OrderByKind, Query, Select,
+    SelectFlavor, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableFactor,
+    TableWithJoins, Value, ValueWithSpan, Visit, VisitMut, Visitor, WildcardAdditionalOptions,
+    With,
 };
 
 use crate::error::Error;
 use crate::token_reader::fold;
 pub(crate) use expr::check_column;
+use rewrite::rewrite;
 
 /// The maximum number of tables, views and table functions that one statement reads.
 ///
@@ -31,14 +34,33 @@ const TABLE_FUNCTIONS: [&str; 3] = ["generate_series", "range", "unnest"];
 
 /// Checks a whole query.
 pub(crate) fn check_query(query: &mut Query) -> Result<(), Error> {
-    let _ = VisitMut::visit(query, &mut UnnestRewriter);
+    rewrite(query)?;
     finish(Visit::visit(query, &mut AllowlistCheck::default()))
 }
 
 /// Checks an expression outside of a query.
 pub(crate) fn check_expr(expr: &mut Expr) -> Result<(), Error> {
-    let _ = VisitMut::visit(expr, &mut UnnestRewriter);
+    rewrite(expr)?;
     finish(Visit::visit(expr, &mut AllowlistCheck::default()))
+}
+
+/// Checks a write and the WITH clause before it as one query, so that the limit on relations applies to both together.
+pub(crate) fn check_write(
+    with: &mut Option<With>,
+    write: &mut (impl Visit + VisitMut),
+) -> Result<(), Error> {
+    rewrite(with)?;
+    rewrite(write)?;
+    let ctes = with.iter().flat_map(|with| &with.cte_tables);
+    ctes.clone().try_for_each(check_cte)?;
+    let mut check = AllowlistCheck {
+        frames: vec![Frame {
+            pending: ctes.map(|cte| fold(&cte.alias.name)).collect(),
+            ..Frame::default()
+        }],
+    };
+    finish(Visit::visit(&*with, &mut check))?;
+    finish(Visit::visit(&*write, &mut check))
 }
 
 /// Checks the list after RETURNING.
@@ -95,38 +117,14 @@ fn reject_if(present: bool, clause: &str) -> Result<(), Error> {
     }
 }
 
-/// A visitor that rewrites `FROM unnest(…)` to an UNNEST node, which sqlparser produces only in its built-in dialects.
-struct UnnestRewriter;
-
-impl VisitorMut for UnnestRewriter {
-    type Break = std::convert::Infallible;
-
-    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Self::Break> {
-        if let TableFactor::Table {
-            name,
-            alias,
-            args: Some(args),
-            with_ordinality,
-            ..
-        } = factor
-            && single_part(name).is_some_and(|name| fold(name) == "unnest")
-        {
-            let arrays = args.args.iter().map(|argument| match argument {
-                FunctionArg::Unnamed(FunctionArgExpr::Expr(array)) => Some(array.clone()),
-                _ => None,
-            });
-            if let Some(array_exprs) = arrays.collect() {
-                *factor = TableFactor::UNNEST {
-                    alias: alias.take(),
-                    array_exprs,
-                    with_offset: false,
-                    with_offset_alias: None,
-                    with_ordinality: *with_ordinality,
-                };
-            }
-        }
-        ControlFlow::Continue(())
+fn reject_with_hint(present: bool, clause: &str, hint: &'static str) -> Result<(), Error> {
+    if !present {
+        return Ok(());
     }
+    Err(Error::UnsupportedClause {
+        clause: clause.to_owned(),
+        hint: Some(hint),
+    })
 }
 
 /// A visitor that rejects everything that a column default cannot contain.
@@ -310,8 +308,8 @@ fn check_query_clauses(query: &Query) -> Result<(), Error> {
     }
     if let Some(Fetch { .. }) = fetch {
         return Err(Error::UnsupportedClause {
-            clause: "FETCH".to_owned(),
-            hint: Some("use LIMIT"),
+            clause: "this form of FETCH".to_owned(),
+            hint: Some("use FETCH FIRST n ROWS ONLY, or filter on rank() to include ties"),
         });
     }
     if let Some(lock) = locks.first() {
@@ -472,7 +470,7 @@ fn check_wildcard(options: &WildcardAdditionalOptions) -> Result<(), Error> {
     reject_if(opt_alias.is_some(), "an alias for *")
 }
 
-fn check_joins(from: &TableWithJoins) -> Result<(), Error> {
+pub(crate) fn check_joins(from: &TableWithJoins) -> Result<(), Error> {
     from.joins.iter().try_for_each(
         |Join {
              relation: _,
@@ -519,7 +517,7 @@ fn check_table_factor(factor: &TableFactor) -> Result<(), Error> {
             alias,
             sample,
         } => {
-            reject_if(sample.is_some(), "TABLESAMPLE")?;
+            reject_sample(sample.is_some())?;
             check_optional_alias(alias.as_ref())
         }
         TableFactor::Function {
@@ -529,7 +527,7 @@ fn check_table_factor(factor: &TableFactor) -> Result<(), Error> {
             with_ordinality,
             alias,
         } => {
-            reject_if(*with_ordinality, "WITH ORDINALITY")?;
+            reject_ordinality(*with_ordinality)?;
             check_table_function(name)?;
             check_optional_alias(alias.as_ref())
         }
@@ -541,7 +539,7 @@ fn check_table_factor(factor: &TableFactor) -> Result<(), Error> {
             with_ordinality,
         } => {
             reject_if(*with_offset || with_offset_alias.is_some(), "WITH OFFSET")?;
-            reject_if(*with_ordinality, "WITH ORDINALITY")?;
+            reject_ordinality(*with_ordinality)?;
             check_optional_alias(alias.as_ref())
         }
         TableFactor::NestedJoin {
@@ -580,10 +578,10 @@ fn check_named_table(factor: &TableFactor) -> Result<(), Error> {
     };
     reject_if(!with_hints.is_empty(), "WITH (…) after a table")?;
     reject_if(version.is_some(), "a table version")?;
-    reject_if(*with_ordinality, "WITH ORDINALITY")?;
+    reject_ordinality(*with_ordinality)?;
     reject_if(!partitions.is_empty(), "PARTITION")?;
     reject_if(json_path.is_some(), "a JSON path after a table name")?;
-    reject_if(sample.is_some(), "TABLESAMPLE")?;
+    reject_sample(sample.is_some())?;
     reject_if(!index_hints.is_empty(), "an index hint")?;
     if let Some(args) = args {
         reject_if(args.settings.is_some(), "SETTINGS")?;
@@ -592,6 +590,18 @@ fn check_named_table(factor: &TableFactor) -> Result<(), Error> {
         check_table_name(name)?;
     }
     check_optional_alias(alias.as_ref())
+}
+
+fn reject_sample(present: bool) -> Result<(), Error> {
+    reject_with_hint(present, "TABLESAMPLE", "use WHERE random() < 0.01")
+}
+
+fn reject_ordinality(present: bool) -> Result<(), Error> {
+    reject_with_hint(
+        present,
+        "this use of WITH ORDINALITY",
+        "it works after unnest(array) of one array without columns or subqueries; number other rows with row_number()",
+    )
 }
 
 fn check_table_function(name: &ObjectName) -> Result<(), Error> {

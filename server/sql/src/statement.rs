@@ -59,7 +59,7 @@ pub enum Statement {
     Commit,
     Rollback,
     ExecuteAs {
-        user: String,
+        user: ImpersonatedUser,
         statement: Box<Statement>,
     },
 
@@ -150,10 +150,21 @@ pub enum Statement {
     Topic(Box<TopicStatement>),
 }
 
+/// The user that EXECUTE AS USER names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ImpersonatedUser {
+    Name(String),
+    /// A 0-based parameter index.
+    Parameter(usize),
+}
+
 /// A parsed INSERT statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Insert {
+    /// The CTEs that subqueries in VALUES can read. The CTEs before INSERT … SELECT are part of its query.
+    pub with: Option<ast::With>,
     pub table: TableRef,
+    pub alias: Option<String>,
     /// The column list. If it is empty, all columns are assigned in table order.
     pub columns: Vec<String>,
     pub source: InsertSource,
@@ -213,6 +224,7 @@ pub struct Assignment {
 pub struct Update {
     pub table: TableRef,
     pub alias: Option<String>,
+    pub sources: WriteSources,
     pub assignments: Vec<Assignment>,
     pub filter: Option<ast::Expr>,
     pub limit: Option<WriteLimit>,
@@ -224,9 +236,26 @@ pub struct Update {
 pub struct Delete {
     pub table: TableRef,
     pub alias: Option<String>,
+    pub sources: WriteSources,
     pub filter: Option<ast::Expr>,
     pub limit: Option<WriteLimit>,
     pub returning: Vec<ast::SelectItem>,
+}
+
+/// The relations that an UPDATE or DELETE can read besides its own table.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct WriteSources {
+    pub with: Option<ast::With>,
+    /// The tables of `UPDATE … FROM` or `DELETE … USING`.
+    pub from: Vec<ast::TableWithJoins>,
+}
+
+impl WriteSources {
+    /// Returns whether the statement joins its table with others.
+    #[must_use]
+    pub const fn has_join(&self) -> bool {
+        !self.from.is_empty()
+    }
 }
 
 /// The `[ORDER BY …] LIMIT n` clause of an UPDATE or DELETE.

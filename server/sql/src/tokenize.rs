@@ -2,6 +2,8 @@
 //!
 //! Input that would make the parser recurse or backtrack without bound is rejected here, before a deep tree exists.
 
+mod standard_syntax;
+
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Word};
 
@@ -44,6 +46,8 @@ impl Tokens {
         for token in &mut list {
             parameters = parameters.max(normalize(token)?);
         }
+        standard_syntax::rewrite(&mut list)?;
+        dialect.set_has_insert_alias(standard_syntax::has_insert_alias(&list));
         check_complexity(&list)?;
         Ok(Self { list, parameters })
     }
@@ -75,7 +79,7 @@ pub(crate) fn lower_first(text: &str) -> String {
 /// Normalizes a string token and rejects ambiguous literals. Returns the number of a parameter, or 0 for other tokens.
 fn normalize(token: &mut TokenWithSpan) -> Result<usize, Error> {
     match &mut token.token {
-        Token::EscapedStringLiteral(text) => {
+        Token::EscapedStringLiteral(text) | Token::UnicodeStringLiteral(text) => {
             token.token = Token::SingleQuotedString(std::mem::take(text))
         }
         Token::DollarQuotedString(text) => {

@@ -6,6 +6,7 @@
 //!   over a table gets an `EXCLUDE`, and a wildcard over several tables becomes one wildcard per table. A subquery that
 //!   selects `_seq` by name exposes it like any other column.
 //! - In a USING or NATURAL join, the name of a join column refers to the merged column of both tables.
+//! - GROUP BY a primary key includes the other columns of that table.
 //!
 //! [`ignored_clauses`] and [`operators`] are separate passes that run afterwards.
 
@@ -14,6 +15,7 @@ mod expression_builders;
 pub(crate) mod from_clause;
 mod from_sources;
 pub(crate) mod generated_names;
+mod group_by_key;
 pub(crate) mod ignored_clauses;
 pub(crate) mod operators;
 mod row_comparisons;
@@ -34,6 +36,7 @@ use crate::error::Error;
 use cte_scopes::CteScopes;
 use from_clause::{FromReader, joins_by_name};
 use generated_names::name_subqueries;
+use ignored_clauses::FunctionKind;
 
 /// Whether a table exposes its `_seq` column. It does so only in statements that mention `_seq`, and their wildcards
 /// then exclude it.
@@ -53,6 +56,11 @@ pub trait RelationLookup {
 
     /// Returns the columns that `*` expands to, or `None` if the name is malformed, which DataFusion reports later.
     fn columns(&self, name: &ObjectName) -> Result<Option<Vec<String>>, Self::Error>;
+
+    /// Returns the primary key columns, if `name` refers to a table whose primary key is unique.
+    fn unique_key(&self, name: &ObjectName) -> Option<Vec<String>>;
+
+    fn function_kind(&self, name: &str) -> FunctionKind;
 }
 
 /// Applies the name rewrites to `query`, and returns whether its tables must expose `_seq`.
@@ -122,6 +130,11 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
 
     fn rewrite(&self, select: &mut Select, order_by: Option<&mut OrderBy>) -> Result<(), R::Error> {
         let by_name = select.from.iter_mut().any(joins_by_name);
+        // A name that USING has merged belongs to no single table.
+        if !by_name {
+            let (order_by, scopes) = (order_by.as_deref(), &self.scopes);
+            group_by_key::add_dependent_columns(select, order_by, self.relations, scopes)?;
+        }
         if !by_name && !self.exposes_seq {
             return Ok(());
         }

@@ -102,7 +102,7 @@ pub(crate) fn coerce_computed(value: Value, column: &ColumnDef) -> Result<Value,
         Value::Json(text) if column.data_type == DataType::Json => {
             kalam_sql::coerce(Value::Text(text), column)
         }
-        other => kalam_sql::coerce(other, column),
+        other => kalam_sql::coerce_written(other, column),
     }
 }
 

@@ -28,7 +28,9 @@ use kalam_dialect::{
     resolve_types, rewrite_names, rewrite_operators, table_function,
 };
 use kalam_engine::{Catalog, Engine, Table};
-use kalam_model::{Caller, MemberId, Namespace, TableBinding, TableId, Timestamp, ViewDef};
+use kalam_model::{
+    Caller, MemberId, Namespace, TableBinding, TableId, TableKind, Timestamp, ViewDef,
+};
 use kalam_sql::RELATIONS_MAX;
 use kalam_store::Snapshot;
 
@@ -403,6 +405,17 @@ impl RelationLookup for NameResolver<'_> {
         let columns = columns.collect::<Vec<_>>();
         self.scope.columns.borrow_mut().insert(id, columns.clone());
         Ok(Some(columns))
+    }
+
+    fn unique_key(&self, name: &ast::ObjectName) -> Option<Vec<String>> {
+        if self.readable_table(name)?.def.kind == TableKind::Stream {
+            return None;
+        }
+        Some(self.key_of(name)?.into_iter().map(str::to_owned).collect())
+    }
+
+    fn function_kind(&self, name: &str) -> FunctionKind {
+        self.scope.function_kind(name)
     }
 }
 

@@ -14,7 +14,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{self, Expr, VisitMut as _, Visitor, VisitorMut};
 use kalam_dialect::{decimal_scalar, memory, normalize_literals, scalar_of, unnamed_column};
 use kalam_link_core::{DataType, Value};
-use kalam_sql::VectorMetric;
+use kalam_sql::{Limit, VectorMetric};
 use serde_json::Value as Json;
 
 use super::name_scope::NameScope;
@@ -36,7 +36,8 @@ pub(crate) fn plan(
         return bind(scope, unbound, query, context);
     }
     // Some functions cannot be planned with an argument of unknown type.
-    let partly_inlined = with_literals(query, context, &(&compared(query) | &vectors(query)));
+    let kept = &(&compared(query) | &vectors(query)) | &row_counts(query);
+    let partly_inlined = with_literals(query, context, &kept);
     match scope.plan_uncached(&partly_inlined, &context.namespace) {
         Ok(unbound) => bind(scope, unbound, &partly_inlined, context),
         Err(_) => scope.plan_uncached(
@@ -69,6 +70,7 @@ fn bind(
         }
     };
     let (patterns, vectors) = (patterns(&query), vectors(&query));
+    let row_counts = row_counts(&query);
     let times = time_inference::find(&unbound).map_err(|error| scope.convert_error(error))?;
     let mut values = Vec::with_capacity(original_indexes.len());
     for (position, index) in original_indexes.into_iter().enumerate() {
@@ -79,6 +81,8 @@ fn bind(
             Some(DataType::Text)
         } else if vectors.contains(&name) {
             vector_type(json)
+        } else if json.is_string() && row_counts.contains(&name) {
+            Some(DataType::BigInt)
         } else {
             let time = times.get(&name).copied().filter(|_| json.is_number());
             field.and_then(arrow_conversion::kalam_type).or(time)
@@ -157,6 +161,28 @@ fn patterns(query: &ast::Query) -> HashSet<String> {
         Expr::Like { pattern, .. } | Expr::ILike { pattern, .. } => vec![pattern],
         _ => Vec::new(),
     })
+}
+
+/// Returns the parameters that are the value of LIMIT or OFFSET.
+fn row_counts(query: &ast::Query) -> HashSet<String> {
+    struct RowCounts(HashSet<String>);
+    impl Visitor for RowCounts {
+        type Break = ();
+        fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
+            if let Some(ast::LimitClause::LimitOffset { limit, offset, .. }) = &query.limit_clause {
+                let offset = offset.iter().map(|offset| &offset.value);
+                for count in limit.iter().chain(offset) {
+                    if let Ok(Some(Limit::Parameter(index))) = Limit::read(count) {
+                        self.0.insert(format!("${}", index + 1));
+                    }
+                }
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    let mut names = RowCounts(HashSet::new());
+    let _ = ast::Visit::visit(query, &mut names);
+    names.0
 }
 
 /// Returns the parameters that are vectors.

@@ -1,12 +1,15 @@
 //! Compiles INSERT, UPDATE and DELETE on a single table. The compiled form holds no user, scope or time (I8).
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_model::TableKind;
+use kalam_model::{TableDef, TableKind};
 use kalam_sql::ast::{self, SelectItem};
-use kalam_sql::statement::{self, Assignment, Cell, ConflictAction, InsertSource, OnConflict};
+use kalam_sql::statement::{
+    self, Assignment, Cell, ConflictAction, InsertSource, OnConflict, WriteSources,
+};
 use kalam_sql::{ColumnScope, Expr, Limit};
 
 use super::on_conflict::Arbiters;
@@ -125,10 +128,11 @@ pub(crate) fn insert(
                 .collect::<Result<Vec<_>, _>>()?
         }
     };
+    let alias = statement.alias.as_deref();
     let conflict = statement
         .conflict
         .as_ref()
-        .map(|conflict| on_conflict(conflict, table))
+        .map(|conflict| on_conflict(conflict, table, alias))
         .transpose()?;
     let kind = PlanKind::Insert(Insert {
         positions,
@@ -142,7 +146,7 @@ pub(crate) fn insert(
             .map(|conflict| Arbiters::of(&conflict.target, table))
             .transpose()?
             .unwrap_or_default(),
-        returning: returning(&statement.returning, table, None)?,
+        returning: returning(&statement.returning, def, alias)?,
     });
     Ok(TablePlan {
         table: Arc::clone(table),
@@ -197,13 +201,31 @@ fn source(cell: &Cell, scope: &ColumnScope<'_>) -> Result<ValueSource, Error> {
     }
 }
 
+/// Compiles a value of `UPDATE … FROM`. Only the planner knows which of the tables has a column.
+fn joined_source(cell: &Cell) -> Result<ValueSource, Error> {
+    let is_column = |expr: &ast::Expr| match expr {
+        ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    match cell {
+        Cell::Expr(expr) if ast::visit_expressions(expr, is_column).is_break() => {
+            Ok(ValueSource::Planned)
+        }
+        _ => source(cell, &ColumnScope::None),
+    }
+}
+
 /// Compiles the default of each column.
 pub(crate) fn defaults(table: &Table) -> Result<Vec<Option<Expr>>, Error> {
     let compile = |column| Ok(kalam_sql::compile_default(column)?);
     table.def.columns.iter().map(compile).collect()
 }
 
-fn on_conflict(conflict: &OnConflict, table: &Arc<Table>) -> Result<Conflict, Error> {
+fn on_conflict(
+    conflict: &OnConflict,
+    table: &Arc<Table>,
+    alias: Option<&str>,
+) -> Result<Conflict, Error> {
     let def = &table.def;
     if def.kind == TableKind::Stream {
         return Err(Error::unsupported("ON CONFLICT on a STREAM table"));
@@ -214,12 +236,9 @@ fn on_conflict(conflict: &OnConflict, table: &Arc<Table>) -> Result<Conflict, Er
             assignments,
             filter,
         } => {
-            let scope = ColumnScope::TableAndExcluded {
-                table: def,
-                alias: None,
-            };
+            let scope = ColumnScope::TableAndExcluded { table: def, alias };
             let uses_seq = mentions_seq(filter) || values_use_seq(assignments);
-            let assignments = self::assignments(assignments, table, &scope)?;
+            let assignments = self::assignments(assignments, table, |cell| source(cell, &scope))?;
             for ((_, source), assignment) in
                 assignments.iter().zip(conflict_values(&conflict.action))
             {
@@ -273,35 +292,43 @@ fn compile_without_planner(
     })
 }
 
-/// Compiles a SET list. A column may only be assigned once, and primary key columns cannot be assigned.
+/// Compiles a SET list. A column may only be assigned once.
 fn assignments(
     assignments: &[Assignment],
     table: &Table,
-    scope: &ColumnScope<'_>,
+    compile: impl Fn(&Cell) -> Result<ValueSource, Error>,
 ) -> Result<Vec<(usize, ValueSource)>, Error> {
     let mut seen = BTreeSet::new();
     assignments
         .iter()
         .map(|assignment| {
             let index = column(&assignment.column, table)?;
-            if table.def.is_key(table.def.columns[index].id) {
-                return Err(Error::KeyColumn {
-                    column: assignment.column.clone(),
-                });
-            }
             if !seen.insert(index) {
                 return Err(Error::DuplicateColumn {
                     column: assignment.column.clone(),
                 });
             }
-            Ok((index, source(&assignment.value, scope)?))
+            Ok((index, compile(&assignment.value)?))
         })
         .collect()
 }
 
-fn returning(
+/// Compiles the RETURNING list of an UPDATE or DELETE. With a join, the list is compiled for each execution instead.
+fn single_table_returning(
     items: &[SelectItem],
     table: &Table,
+    alias: Option<&str>,
+    sources: &WriteSources,
+) -> Result<RowProjection, Error> {
+    if sources.has_join() {
+        return Ok(RowProjection::default());
+    }
+    returning(items, &table.def, alias)
+}
+
+pub(crate) fn returning(
+    items: &[SelectItem],
+    table: &TableDef,
     alias: Option<&str>,
 ) -> Result<RowProjection, Error> {
     let output = RowProjection::compile(items, table, alias).map_err(|error| match error {
@@ -326,13 +353,18 @@ pub(crate) fn update(
         table: &table.def,
         alias,
     };
-    let assignments = assignments(&statement.assignments, table, &scope)?;
+    let has_join = statement.sources.has_join();
+    let assignments = if has_join {
+        assignments(&statement.assignments, table, joined_source)?
+    } else {
+        assignments(&statement.assignments, table, |cell| source(cell, &scope))?
+    };
     let planned = assignments
         .iter()
         .any(|(_, source)| matches!(source, ValueSource::Planned));
     // A value that needs the planner comes from the scan that finds the row.
     let key = match &statement.filter {
-        Some(filter) if !planned => KeyFilter::compile(filter, table, alias)?,
+        Some(filter) if !planned && !has_join => KeyFilter::compile(filter, table, alias)?,
         _ => None,
     };
     let kind = PlanKind::Update(Update {
@@ -340,7 +372,7 @@ pub(crate) fn update(
         uses_seq: values_use_seq(&statement.assignments),
         defaults: defaults(table)?,
         key,
-        returning: returning(&statement.returning, table, alias)?,
+        returning: single_table_returning(&statement.returning, table, alias, &statement.sources)?,
     });
     Ok(TablePlan {
         table: Arc::clone(table),
@@ -354,14 +386,14 @@ pub(crate) fn delete(
 ) -> Result<TablePlan, Error> {
     let alias = statement.alias.as_deref();
     let key = match &statement.filter {
-        Some(filter) if table.def.kind != TableKind::Stream => {
+        Some(filter) if table.def.kind != TableKind::Stream && !statement.sources.has_join() => {
             KeyFilter::compile(filter, table, alias)?
         }
         _ => None,
     };
     let kind = PlanKind::Delete(Delete {
         key,
-        returning: returning(&statement.returning, table, alias)?,
+        returning: single_table_returning(&statement.returning, table, alias, &statement.sources)?,
     });
     Ok(TablePlan {
         table: Arc::clone(table),

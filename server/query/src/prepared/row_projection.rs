@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use kalam_dialect::folded_name;
-use kalam_engine::Table;
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, Field, SeqId, Value, append_cell};
 use kalam_model::{ColumnDef, Row, TableDef};
@@ -50,11 +49,10 @@ impl RowProjection {
     /// Compiles a RETURNING or SELECT list. Fails with [`kalam_sql::Error::NeedsPlanner`] if an item needs the planner.
     pub fn compile(
         items: &[SelectItem],
-        table: &Table,
+        def: &TableDef,
         alias: Option<&str>,
     ) -> Result<Self, Error> {
         let mut output = Self::default();
-        let def = &table.def;
         let scope = ColumnScope::Table { table: def, alias };
         for item in items {
             match item {

@@ -187,7 +187,7 @@ fn point_select(query: &ast::Query, select: &ast::Select, table: &Table) -> Opti
     let alias = alias_of(select);
     // Ignore errors here. The planner finds the same errors, and reports them in the context of the whole query.
     let key = KeyFilter::compile(select.selection.as_ref()?, table, alias.as_deref()).ok()??;
-    let output = RowProjection::compile(&select.projection, table, alias.as_deref()).ok()?;
+    let output = RowProjection::compile(&select.projection, &table.def, alias.as_deref()).ok()?;
     output.is_plain(&select.projection).then_some(PointSelect {
         key,
         output,

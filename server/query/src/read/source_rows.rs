@@ -4,7 +4,7 @@
 use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::MemoryReservation;
 use futures::StreamExt as _;
-use kalam_link_core::Value;
+use kalam_link_core::{Field, Value};
 use kalam_sql::ast;
 
 use crate::error::Error;
@@ -55,6 +55,21 @@ impl SourceRows {
         match self {
             Self::Direct(rows) => Ok(rows.take()),
             Self::Planned(rows) => rows.next_batch(env).await,
+        }
+    }
+
+    /// Returns the result columns of a planned query. A query with several items in FROM is always planned.
+    pub fn planned_fields(&self) -> Option<&[Field]> {
+        match self {
+            Self::Direct(_) => None,
+            Self::Planned(rows) => Some(&rows.query.fields),
+        }
+    }
+
+    /// Releases the query memory of a row that the statement does not keep.
+    pub fn discard(&self, row: &[Value]) {
+        if let Self::Planned(rows) = self {
+            rows.memory.shrink(arrow_conversion::row_bytes(row));
         }
     }
 }

@@ -13,7 +13,9 @@
 //! The locks belong to one node. In a cluster, a follower forwards a write that keeps losing to the leader, where all
 //! contenders share one set of locks.
 
+mod generated_query;
 mod insert;
+mod joined_returning;
 mod target_query;
 mod truncate;
 mod update_delete;
@@ -680,12 +682,18 @@ pub(crate) fn apply_assignments(
                 Some(default) => default.assign(&RowValues::NONE, &context, column)?,
                 None => Value::Null,
             },
-            ValueSource::Expr(expr) if !all => expr.assign(values, &context, column)?,
+            ValueSource::Expr(expr) if !all => expr.write(values, &context, column)?,
             ValueSource::Expr(_) | ValueSource::Planned => match computed.next() {
                 Some(value) => coerce_computed(value.clone(), column)?,
                 None => return Err(Error::internal("a scan returned too few values")),
             },
         };
+        // Generated upserts assign every column, including those of the key.
+        if table.def.is_key(column.id) && value != row[*index] {
+            return Err(Error::KeyColumn {
+                column: column.name.clone(),
+            });
+        }
         if value.is_null() && !table.def.accepts_null(column) {
             return Err(Error::NullColumn {
                 column: column.name.clone(),

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use kalam_engine::{Credential, NewUser, UserChange};
 use kalam_model::{Action, Caller, Role, UserId, UserRecord};
-use kalam_sql::statement::{AlterUser, CreateUser, IfExists, NewAuthentication, Statement};
+use kalam_sql::statement::{
+    AlterUser, CreateUser, IfExists, ImpersonatedUser, NewAuthentication, Statement,
+};
 
 use super::ddl::storages;
 use crate::error::Error;
@@ -113,12 +115,31 @@ pub(crate) async fn unwrap_execute_as<'s>(
     Ok((Some(impersonated), statement))
 }
 
+/// Returns the user name in the parameter at the 0-based `index`.
+fn user_param<'a>(env: &StatementEnv<'a>, index: usize) -> Result<&'a str, kalam_sql::Error> {
+    let number = index + 1;
+    let param = env.params.get(index);
+    let param = param.ok_or(kalam_sql::Error::MissingParameter { index: number })?;
+    let name = param.as_str().filter(|name| UserId::new(name).is_some());
+    name.ok_or_else(|| kalam_sql::Error::Parameter {
+        index: number,
+        source: Box::new(kalam_sql::Error::Invalid {
+            message: "expected a user name".to_owned(),
+            hint: None,
+        }),
+    })
+}
+
 /// Returns a caller that impersonates `user`, and the audit record that must be written. A caller who may not
 /// impersonate anyone learns nothing about the account.
 pub(crate) async fn impersonate(
     env: &StatementEnv<'_>,
-    user: &str,
+    user: &ImpersonatedUser,
 ) -> Result<(Caller, PendingAudit), Error> {
+    let user = match user {
+        ImpersonatedUser::Name(name) => name.as_str(),
+        ImpersonatedUser::Parameter(index) => user_param(env, *index)?,
+    };
     let denied = || Error::PermissionDenied {
         action: format!("execute as user '{user}'"),
     };

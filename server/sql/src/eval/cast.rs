@@ -119,7 +119,7 @@ pub(crate) fn invalid(text: &str, data_type: DataType) -> Error {
     Error::InvalidValue { shown, data_type }
 }
 
-fn to_boolean(value: &Value) -> Result<bool, Error> {
+pub(crate) fn to_boolean(value: &Value) -> Result<bool, Error> {
     match value {
         Value::SmallInt(number) => Ok(*number != 0),
         Value::Int(number) => Ok(*number != 0),

@@ -1,29 +1,88 @@
 //! Converts sqlparser's AST of INSERT, UPDATE and DELETE into statements. Every AST field is either used or rejected,
 //! so no clause is silently ignored.
 
+mod set_clause;
+mod sources;
+
 use std::collections::BTreeSet;
 
 use kalam_model::check_identifier;
 use sqlparser::ast::{
     self, ConflictTarget, Expr, ObjectName, ObjectNamePart, OnConflictAction, OnInsert, SetExpr,
 };
-use sqlparser::ast::{TableFactor, TableObject, TableWithJoins};
+use sqlparser::ast::{TableFactor, TableObject, TableWithJoins, UpdateTableFromKind, With};
+use sqlparser::parser::ParserError;
 
 use crate::error::Error;
 use crate::limit_clause::Limit;
-use crate::query_allowlist::{check_column, check_expr, check_query, check_returning};
+use crate::query_allowlist::{check_column, check_expr, check_query, check_returning, check_write};
 use crate::statement::{
-    Assignment, Cell, ConflictAction, Delete, Insert, InsertSource, OnConflict, Statement,
-    TableRef, Update, WriteLimit,
+    Cell, ConflictAction, Delete, Insert, InsertSource, OnConflict, Statement, TableRef, Update,
+    WriteLimit,
 };
 use crate::token_reader::{TokenReader, fold};
+use set_clause::convert_assignments;
+use sources::{in_scope_of, write_sources};
 
 /// Parses an INSERT, starting at the keyword.
 pub(crate) fn insert(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let token = input.parser.next_token();
     let result = input.parser.parse_insert(token);
-    match input.map_parser_error(result)? {
-        ast::Statement::Insert(insert) => convert_insert(insert),
+    finish(input, result)
+}
+
+/// Parses an UPDATE, starting at the keyword.
+pub(crate) fn update(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    let token = input.parser.next_token();
+    let result = input.parser.parse_update(token);
+    finish(input, result)
+}
+
+/// Parses a DELETE, starting at the keyword.
+pub(crate) fn delete(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    let token = input.parser.next_token();
+    let result = input.parser.parse_delete(token);
+    finish(input, result)
+}
+
+/// Parses a query or a write that starts with WITH.
+pub(crate) fn with(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    let mut query = input.query()?;
+    if let SetExpr::Insert(write) | SetExpr::Update(write) | SetExpr::Delete(write) =
+        query.body.as_mut()
+    {
+        read_returning_after_limit(input, write)?;
+    }
+    convert_query(query)
+}
+
+/// Converts a query whose body may be a write.
+fn convert_query(mut query: Box<ast::Query>) -> Result<Statement, Error> {
+    match *query.body {
+        SetExpr::Insert(write) | SetExpr::Update(write) | SetExpr::Delete(write) => {
+            convert(query.with, write)
+        }
+        _ => {
+            check_query(&mut query)?;
+            Ok(Statement::Select(query))
+        }
+    }
+}
+
+fn finish(
+    input: &mut TokenReader<'_>,
+    parsed: Result<ast::Statement, ParserError>,
+) -> Result<Statement, Error> {
+    let mut write = input.map_parser_error(parsed)?;
+    read_returning_after_limit(input, &mut write)?;
+    convert(None, write)
+}
+
+fn convert(with: Option<With>, write: ast::Statement) -> Result<Statement, Error> {
+    match write {
+        ast::Statement::Insert(insert) => convert_insert(with, insert),
+        ast::Statement::Update(update) => convert_update(with, update),
+        ast::Statement::Delete(delete) => convert_delete(with, delete),
         _ => Err(Error::unsupported("INSERT into a directory")),
     }
 }
@@ -36,10 +95,14 @@ fn reject_if(present: bool, clause: &str) -> Result<(), Error> {
     }
 }
 
-fn convert_insert(insert: ast::Insert) -> Result<Statement, Error> {
+fn convert_insert(mut with: Option<With>, mut insert: ast::Insert) -> Result<Statement, Error> {
     check_insert(&insert)?;
+    if with.is_some() {
+        check_write(&mut with, &mut insert)?;
+    }
     let ast::Insert {
         table,
+        table_alias,
         columns,
         source,
         on,
@@ -56,16 +119,34 @@ fn convert_insert(insert: ast::Insert) -> Result<Statement, Error> {
         .map(column_name)
         .collect::<Result<Vec<_>, _>>()?;
     check_distinct(&columns)?;
-    let Some(source) = source else {
-        return Err(Error::unsupported("DEFAULT VALUES"));
+    let table = table_ref(&table)?;
+    let source = source.map(|source| convert_source(source, columns.len()));
+    let source = match source.transpose()? {
+        Some(InsertSource::Query(query)) => InsertSource::Query(in_scope_of(with.take(), query)),
+        Some(values) => values,
+        // DEFAULT VALUES. The columns after the first get their defaults too.
+        None => InsertSource::Values(vec![vec![Cell::Default]]),
     };
     Ok(Statement::Insert(Box::new(Insert {
-        table: table_ref(&table)?,
-        source: convert_source(source, columns.len())?,
+        with,
+        table,
+        alias: table_alias.map(insert_alias).transpose()?,
+        source,
         columns,
         conflict: on.map(convert_conflict).transpose()?,
         returning: convert_returning(returning)?,
     })))
+}
+
+fn insert_alias(alias: ast::TableAliasWithoutColumns) -> Result<String, Error> {
+    let name = fold(&alias.alias);
+    check_identifier(&name)?;
+    if name == "excluded" {
+        return Err(Error::invalid(
+            "the alias `excluded` is reserved for the row that ON CONFLICT excludes",
+        ));
+    }
+    Ok(name)
 }
 
 /// Rejects the INSERT clauses that KalamDB does not support.
@@ -112,8 +193,8 @@ fn check_insert(insert: &ast::Insert) -> Result<(), Error> {
     }
     reject_if(*has_table_keyword, "TABLE after INSERT INTO")?;
     reject_if(
-        table_alias.is_some() || insert_alias.is_some(),
-        "an alias in INSERT",
+        table_alias.as_ref().is_some_and(|alias| !alias.explicit) || insert_alias.is_some(),
+        "an alias without AS in INSERT",
     )?;
     reject_if(!assignments.is_empty(), "INSERT … SET")?;
     reject_if(
@@ -219,30 +300,6 @@ fn convert_conflict(on: OnInsert) -> Result<OnConflict, Error> {
     Ok(OnConflict { target, action })
 }
 
-fn convert_assignments(assignments: Vec<ast::Assignment>) -> Result<Vec<Assignment>, Error> {
-    let mut converted = Vec::with_capacity(assignments.len());
-    for ast::Assignment { target, mut value } in assignments {
-        let ast::AssignmentTarget::ColumnName(column) = target else {
-            return Err(Error::unsupported("SET (a, b) = …"));
-        };
-        check_expr(&mut value)?;
-        converted.push(Assignment {
-            column: column_name(&column)?,
-            value: cell(value),
-        });
-    }
-    let mut columns = BTreeSet::new();
-    for assignment in &converted {
-        if !columns.insert(&assignment.column) {
-            return Err(Error::invalid(format!(
-                "column '{}' is assigned more than once",
-                assignment.column
-            )));
-        }
-    }
-    Ok(converted)
-}
-
 fn convert_returning(
     returning: Option<Vec<ast::SelectItem>>,
 ) -> Result<Vec<ast::SelectItem>, Error> {
@@ -251,11 +308,11 @@ fn convert_returning(
     Ok(items)
 }
 
-/// Parses an UPDATE, starting at the keyword.
-pub(crate) fn update(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    let token = input.parser.next_token();
-    let result = input.parser.parse_update(token);
-    let ast::Statement::Update(ast::Update {
+fn convert_update(mut with: Option<With>, mut update: ast::Update) -> Result<Statement, Error> {
+    if with.is_some() || update.from.is_some() {
+        check_write(&mut with, &mut update)?;
+    }
+    let ast::Update {
         update_token: _,
         optimizer_hints,
         table,
@@ -267,32 +324,35 @@ pub(crate) fn update(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         or,
         order_by,
         limit,
-    }) = input.map_parser_error(result)?
-    else {
-        return Err(Error::unsupported("this form of UPDATE"));
-    };
+    } = update;
     reject_if(!optimizer_hints.is_empty(), "an optimizer hint")?;
-    reject_if(from.is_some(), "UPDATE … FROM")?;
+    let from = match from {
+        None => Vec::new(),
+        Some(UpdateTableFromKind::AfterSet(from)) => from,
+        Some(UpdateTableFromKind::BeforeSet(_)) => {
+            return Err(Error::invalid("FROM must come after SET in UPDATE"));
+        }
+    };
     reject_if(output.is_some(), "OUTPUT")?;
     reject_if(or.is_some(), "UPDATE OR …")?;
     selection.as_mut().map_or(Ok(()), check_expr)?;
     let (table, alias) = target(table, "UPDATE")?;
-    let limit = convert_limit(order_by, limit, "UPDATE")?;
     Ok(Statement::Update(Box::new(Update {
+        sources: write_sources(with, from, &table, alias.as_deref())?,
         table,
         alias,
+        limit: convert_limit(order_by, limit, "UPDATE")?,
         assignments: convert_assignments(assignments)?,
         filter: selection,
-        limit,
-        returning: returning_after_limit(input, returning)?,
+        returning: convert_returning(returning)?,
     })))
 }
 
-/// Parses a DELETE, starting at the keyword.
-pub(crate) fn delete(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    let token = input.parser.next_token();
-    let result = input.parser.parse_delete(token);
-    let ast::Statement::Delete(ast::Delete {
+fn convert_delete(mut with: Option<With>, mut delete: ast::Delete) -> Result<Statement, Error> {
+    if with.is_some() || delete.using.is_some() {
+        check_write(&mut with, &mut delete)?;
+    }
+    let ast::Delete {
         delete_token: _,
         optimizer_hints,
         tables,
@@ -303,13 +363,9 @@ pub(crate) fn delete(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         output,
         order_by,
         limit,
-    }) = input.map_parser_error(result)?
-    else {
-        return Err(Error::unsupported("this form of DELETE"));
-    };
+    } = delete;
     reject_if(!optimizer_hints.is_empty(), "an optimizer hint")?;
     reject_if(!tables.is_empty(), "DELETE from several tables")?;
-    reject_if(using.is_some(), "DELETE … USING")?;
     reject_if(output.is_some(), "OUTPUT")?;
     selection.as_mut().map_or(Ok(()), check_expr)?;
     let (ast::FromTable::WithFromKeyword(mut from) | ast::FromTable::WithoutKeyword(mut from)) =
@@ -319,13 +375,13 @@ pub(crate) fn delete(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         _ => return Err(Error::unsupported("DELETE from several tables")),
     };
     let (table, alias) = target(table, "DELETE")?;
-    let limit = convert_limit(order_by, limit, "DELETE")?;
     Ok(Statement::Delete(Box::new(Delete {
+        sources: write_sources(with, using.unwrap_or_default(), &table, alias.as_deref())?,
         table,
         alias,
         filter: selection,
-        limit,
-        returning: returning_after_limit(input, returning)?,
+        limit: convert_limit(order_by, limit, "DELETE")?,
+        returning: convert_returning(returning)?,
     })))
 }
 
@@ -359,20 +415,23 @@ fn convert_limit(
     Ok(Some(WriteLimit { order_by, rows }))
 }
 
-/// Converts the RETURNING clause of an UPDATE or DELETE. sqlparser expects it before ORDER BY and LIMIT, as SQLite
-/// does. It may also follow them, as in MariaDB and CockroachDB.
-fn returning_after_limit(
+/// Parses a RETURNING clause after the ORDER BY and LIMIT of an UPDATE or DELETE, where MariaDB and CockroachDB have it.
+/// sqlparser expects it before them, as SQLite does.
+fn read_returning_after_limit(
     input: &mut TokenReader<'_>,
-    before_limit: Option<Vec<ast::SelectItem>>,
-) -> Result<Vec<ast::SelectItem>, Error> {
-    if before_limit.is_some() || !input.eat("RETURNING") {
-        return convert_returning(before_limit);
+    write: &mut ast::Statement,
+) -> Result<(), Error> {
+    if let ast::Statement::Update(ast::Update { returning, .. })
+    | ast::Statement::Delete(ast::Delete { returning, .. }) = write
+        && returning.is_none()
+        && input.eat("RETURNING")
+    {
+        *returning = Some(input.comma_separated(|input| {
+            let item = input.parser.parse_select_item();
+            input.map_parser_error(item)
+        })?);
     }
-    let items = input.comma_separated(|input| {
-        let item = input.parser.parse_select_item();
-        input.map_parser_error(item)
-    })?;
-    convert_returning(Some(items))
+    Ok(())
 }
 
 /// Returns the single target table of a statement, and its alias.

@@ -31,6 +31,13 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
             reject_if(format.is_some(), "FORMAT in a cast")?;
             check_cast(data_type)
         }
+        Expr::BinaryOp {
+            op: sqlparser::ast::BinaryOperator::Overlaps,
+            ..
+        } => Err(Error::UnsupportedClause {
+            clause: "OVERLAPS".to_owned(),
+            hint: Some("compare the bounds: start1 < end2 AND start2 < end1"),
+        }),
         Expr::Like { any, .. } | Expr::ILike { any, .. } => reject_if(*any, "LIKE ANY"),
         Expr::Ceil { field, .. } | Expr::Floor { field, .. } => match field {
             CeilFloorKind::DateTimeField(sqlparser::ast::DateTimeField::NoDateTime) => Ok(()),

@@ -190,7 +190,7 @@ fn unsupported_clauses_are_rejected_by_name() {
         ("SELECT a INTO u FROM t", "INTO"),
         ("SELECT a FROM t LIMIT 1 OFFSET 2", "OFFSET"),
         ("SELECT a FROM t OFFSET 2", "OFFSET"),
-        ("SELECT a FROM t FETCH FIRST 1 ROW ONLY", "FETCH"),
+        ("SELECT a FROM t FETCH FIRST 1 ROW WITH TIES", "FETCH"),
         ("SELECT a FROM a.b.t", "too many parts"),
         ("SELECT a FROM t AS USER 'bob'", "AS USER"),
         ("SELECT _deleted FROM t", "_deleted"),

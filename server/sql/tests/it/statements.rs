@@ -3,8 +3,8 @@
 use kalam_link_core::Role;
 use kalam_model::TableKind;
 use kalam_sql::statement::{
-    AlterUser, Cell, ConflictAction, CreateUser, Delete, IfExists, Insert, InsertSource,
-    NewAuthentication, Statement, TableRef, Update,
+    AlterUser, Cell, ConflictAction, CreateUser, Delete, IfExists, ImpersonatedUser, Insert,
+    InsertSource, NewAuthentication, Statement, TableRef, Update,
 };
 use kalam_sql::{Limit, Subscription, canonical, canonical_query, parse, parse_expr, parse_query};
 
@@ -303,11 +303,13 @@ fn update_and_delete() {
     let Update {
         table: target,
         alias,
+        sources,
         assignments,
         filter,
         limit,
         returning,
     } = *update;
+    assert!(!sources.has_join());
     assert_eq!(limit, None);
     assert_eq!(
         (target, alias.as_deref(), returning.len()),
@@ -331,10 +333,12 @@ fn update_and_delete() {
     let Delete {
         table: target,
         alias,
+        sources,
         filter,
         limit,
         returning,
     } = *delete;
+    assert!(!sources.has_join());
     assert_eq!(limit, None);
     assert_eq!((target, alias, returning.len()), (table("ns.t"), None, 1));
     assert_eq!(filter.unwrap().to_string(), "id IN (1, 2)");
@@ -435,7 +439,7 @@ fn execute_as() {
     else {
         panic!()
     };
-    assert_eq!(user, "bob");
+    assert_eq!(user, ImpersonatedUser::Name("bob".to_owned()));
     assert!(matches!(*statement, Statement::Insert(_)));
     assert!(matches!(
         parsed("EXECUTE AS USER 'bob' (SELECT 1)"),

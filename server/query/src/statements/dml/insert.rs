@@ -10,6 +10,7 @@ use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
 
+use super::generated_query::{numbered, select_from};
 use super::{ComputedValues, PendingResult, apply_assignments};
 use crate::error::Error;
 use crate::output::arrow_conversion::coerce_computed;
@@ -42,7 +43,15 @@ pub(crate) async fn evaluate(
     }
     let rows = match &statement.source {
         InsertSource::Values(cells) => {
-            from_values(env, table, plan, cells, write_set.budget()).await?
+            let with = statement.with.as_ref();
+            from_values(
+                env,
+                table,
+                plan,
+                ValuesList { with, cells },
+                write_set.budget(),
+            )
+            .await?
         }
         InsertSource::Query(query) => {
             Box::pin(from_query(env, table, plan, query, write_set.budget())).await?
@@ -218,11 +227,18 @@ fn merged(
     .map(Some)
 }
 
+/// The rows of VALUES, with the CTEs that their subqueries can read.
+#[derive(Clone, Copy)]
+struct ValuesList<'a> {
+    with: Option<&'a ast::With>,
+    cells: &'a [Vec<Cell>],
+}
+
 async fn from_values(
     env: &StatementEnv<'_>,
     table: &Arc<Table>,
     plan: &Insert,
-    cells: &[Vec<Cell>],
+    list: ValuesList<'_>,
     mut budget: WriteBudget,
 ) -> Result<Vec<Row>, Error> {
     let mut rows = Vec::with_capacity(plan.rows.len());
@@ -234,7 +250,7 @@ async fn from_values(
     }
     if !deferred.is_empty() {
         Box::pin(evaluate_deferred(
-            env, table, plan, cells, &deferred, &mut rows, budget,
+            env, table, plan, list, &deferred, &mut rows, budget,
         ))
         .await?;
     }
@@ -277,7 +293,7 @@ fn row_of_values(
         };
         let value = match expr {
             None => Value::Null,
-            Some(expr) => match expr.assign(&RowValues::NONE, &context, column) {
+            Some(expr) => match expr.write(&RowValues::NONE, &context, column) {
                 Err(kalam_sql::Error::NeedsPlanner(_)) => {
                     deferred.extend(position.map(|position| DeferredValue {
                         row: index,
@@ -300,20 +316,19 @@ async fn evaluate_deferred(
     env: &StatementEnv<'_>,
     table: &Table,
     plan: &Insert,
-    cells: &[Vec<Cell>],
+    list: ValuesList<'_>,
     deferred: &[DeferredValue],
     rows: &mut [Row],
     mut budget: WriteBudget,
 ) -> Result<(), Error> {
     for chunk in deferred.chunks(PLANNED_VALUES_MAX) {
-        let mut query = *kalam_sql::parse_query("SELECT 1")?;
         let exprs = chunk
             .iter()
-            .filter_map(|cell| match &cells[cell.row][cell.position] {
+            .filter_map(|cell| match &list.cells[cell.row][cell.position] {
                 Cell::Expr(expr) => Some(expr.clone()),
                 Cell::Default => None,
             });
-        set_projection(&mut query, exprs)?;
+        let query = select_from(list.with, numbered(exprs).collect(), Vec::new())?;
         let values = single_row(env, &query).await?;
         for (cell, value) in chunk.iter().zip(values) {
             let column_index = plan.targets[cell.position];
@@ -323,24 +338,6 @@ async fn evaluate_deferred(
             rows[cell.row].0[column_index] = value;
         }
     }
-    Ok(())
-}
-
-/// Sets the select list. Each item gets a unique alias, because the planner rejects duplicate names.
-fn set_projection(
-    query: &mut ast::Query,
-    exprs: impl Iterator<Item = ast::Expr>,
-) -> Result<(), Error> {
-    let ast::SetExpr::Select(select) = query.body.as_mut() else {
-        return Err(Error::internal("SELECT was parsed as something else"));
-    };
-    select.projection = exprs
-        .enumerate()
-        .map(|(index, expr)| ast::SelectItem::ExprWithAlias {
-            expr,
-            alias: ast::Ident::new(format!("c{index}")),
-        })
-        .collect();
     Ok(())
 }
 

@@ -6,18 +6,19 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::{SeqId, Value};
 use kalam_model::{Row, TableKind};
-use kalam_sql::statement::WriteLimit;
-use kalam_sql::{Limit, ast};
-use serde_json::Value as Json;
+use kalam_sql::ast;
+use kalam_sql::statement::{WriteLimit, WriteSources};
 
+use super::generated_query::{column, numbered, select_of};
+use super::joined_returning::JoinedReturning;
 use crate::error::Error;
-use crate::prepared::row_projection::SEQ;
+use crate::prepared::row_projection::{RowProjection, SEQ};
 use crate::read::source_rows::SourceRows;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::WriteSet;
 use crate::write_set::policy_checks::RequiredPolicies;
 
-/// The factor by which the query's LIMIT grows when policies have excluded too many of its rows.
+/// The factor by which the query's LIMIT grows when too many of its rows were excluded or repeated.
 const LIMIT_GROWTH: u64 = 8;
 
 /// The largest LIMIT that the planner accepts.
@@ -38,17 +39,9 @@ impl<'a> RowLimit<'a> {
         let Some(limit) = limit else {
             return Ok(None);
         };
-        let rows = match limit.rows {
-            Limit::Rows(rows) => rows,
-            Limit::Parameter(index) => {
-                env.params
-                    .get(index)
-                    .and_then(row_count)
-                    .ok_or_else(|| Error::Plan {
-                        message: format!("LIMIT ${} must be a non-negative integer", index + 1),
-                    })?
-            }
-        };
+        let rows = limit.rows.rows(env.params).ok_or_else(|| Error::Plan {
+            message: "LIMIT must be a non-negative integer".to_owned(),
+        })?;
         Ok(Some(Self {
             order_by: &limit.order_by,
             rows: rows.min(LIMIT_MAX),
@@ -56,15 +49,11 @@ impl<'a> RowLimit<'a> {
     }
 }
 
-/// Reads a number, or a string of digits, which is how clients send a BIGINT.
-fn row_count(param: &Json) -> Option<u64> {
-    param.as_u64().or_else(|| param.as_str()?.parse().ok())
-}
-
 /// A generated query that finds the rows to update or delete.
 pub(super) struct TargetQuery<'a> {
     pub table: &'a Arc<Table>,
     pub alias: Option<&'a str>,
+    pub sources: &'a WriteSources,
     pub filter: Option<&'a ast::Expr>,
     pub limit: Option<RowLimit<'a>>,
     /// The policies that a row must satisfy. Other rows are skipped, and do not count towards the limit.
@@ -72,6 +61,7 @@ pub(super) struct TargetQuery<'a> {
     pub needed: NeededColumns,
     /// Extra expressions to compute for each row.
     pub extra: Vec<ast::Expr>,
+    pub returning: Option<&'a JoinedReturning<'a>>,
 }
 
 /// The columns to read. A DELETE of many large rows would exceed its memory limit if it read whole rows.
@@ -87,12 +77,14 @@ pub(super) struct ScannedRow {
     pub seq: SeqId,
     pub row: Row,
     pub extra: Vec<Value>,
+    /// The values of the joined columns that RETURNING reads.
+    pub joined: Vec<Value>,
 }
 
 /// The remaining rows of a [`TargetQuery`].
 ///
-/// A query applies only the policies for reading. If the other policies exclude some of the rows within its LIMIT, the
-/// query runs again on the same snapshot with a higher LIMIT.
+/// A query applies only the policies for reading. If the other policies exclude some of the rows within its LIMIT, or a
+/// join repeats some, the query runs again on the same snapshot with a higher LIMIT.
 pub(super) struct TargetRows<'a> {
     query: TargetQuery<'a>,
     columns: Vec<usize>,
@@ -131,7 +123,24 @@ impl TargetRows<'_> {
         limit.is_some_and(|limit| self.returned.len() as u64 >= limit.rows)
     }
 
-    /// Returns the rows of a batch that are new, satisfy the policies and are within the limit.
+    /// Returns the RETURNING list of a statement with a join, compiled for a row that is followed by its
+    /// [`joined`](ScannedRow::joined) values.
+    pub fn joined_returning(&self) -> Result<Option<RowProjection>, Error> {
+        let Some(returning) = self.query.returning else {
+            return Ok(None);
+        };
+        let fields = self.source.planned_fields();
+        let fields = fields.ok_or_else(|| Error::internal("a join was not planned"))?;
+        returning.compile(&fields[self.joined_start()..]).map(Some)
+    }
+
+    /// Returns the position of the first joined column in the query's result.
+    fn joined_start(&self) -> usize {
+        1 + self.columns.len() + self.query.extra.len()
+    }
+
+    /// Returns the rows of a batch that are new, satisfy the policies and are within the limit. As in PostgreSQL, a row
+    /// that a join matches several times is changed once, with any one of its matches.
     fn accept(&mut self, batch: Vec<Vec<Value>>) -> Result<Vec<ScannedRow>, Error> {
         let is_first_run = self.source_limit == self.query.limit.map(|limit| limit.rows);
         self.source_rows += batch.len() as u64;
@@ -140,36 +149,45 @@ impl TargetRows<'_> {
             if self.has_reached_limit() {
                 break;
             }
-            let scanned = self.scanned_row(values)?;
-            if !self.query.required.allows(&scanned.row)? {
+            let seq = seq_of(&values)?;
+            if self.returned.contains(&seq) {
+                if is_first_run && !self.query.sources.has_join() {
+                    return Err(Error::internal("a scan returned a row twice"));
+                }
+                self.source.discard(&values);
                 continue;
             }
-            if self.returned.insert(scanned.seq) {
+            let scanned = self.scanned_row(seq, values);
+            if self.query.required.allows(&scanned.row)? {
+                self.returned.insert(seq);
                 rows.push(scanned);
-            } else if is_first_run {
-                return Err(Error::internal("a scan returned a row twice"));
             }
         }
         Ok(rows)
     }
 
-    fn scanned_row(&self, mut values: Vec<Value>) -> Result<ScannedRow, Error> {
-        let extra = values.split_off(self.columns.len() + 1);
-        let mut values = values.into_iter();
-        let Some(Value::BigInt(seq)) = values.next() else {
-            return Err(Error::internal(
-                "a scan returned a row without its sequence number",
-            ));
-        };
+    fn scanned_row(&self, seq: SeqId, mut values: Vec<Value>) -> ScannedRow {
+        let joined = values.split_off(self.joined_start());
+        let extra = values.split_off(1 + self.columns.len());
         let mut row = vec![Value::Null; self.query.table.def.columns.len()];
-        for (index, value) in self.columns.iter().zip(values) {
+        for (index, value) in self.columns.iter().zip(values.into_iter().skip(1)) {
             row[*index] = value;
         }
-        Ok(ScannedRow {
-            seq: SeqId(u64::try_from(seq).unwrap_or_default()),
+        ScannedRow {
+            seq,
             row: Row(row),
             extra,
-        })
+            joined,
+        }
+    }
+}
+
+fn seq_of(values: &[Value]) -> Result<SeqId, Error> {
+    match values.first() {
+        Some(Value::BigInt(seq)) => Ok(SeqId(u64::try_from(*seq).unwrap_or_default())),
+        _ => Err(Error::internal(
+            "a scan returned a row without its sequence number",
+        )),
     }
 }
 
@@ -213,7 +231,7 @@ impl<'a> TargetQuery<'a> {
         (0..def.columns.len()).filter(is_needed).collect()
     }
 
-    /// Builds `SELECT _seq, columns, extra FROM table WHERE filter ORDER BY order LIMIT limit`.
+    /// Builds `WITH … SELECT _seq, columns, extra, joined FROM table, sources WHERE filter ORDER BY order LIMIT limit`.
     fn select(&self, columns: &[usize], limit: Option<u64>) -> Result<ast::Query, Error> {
         let id = &self.table.def.id;
         let name = self.alias.unwrap_or(&id.name);
@@ -226,29 +244,19 @@ impl<'a> TargetQuery<'a> {
             id.namespace, id.name
         );
         let mut query = *kalam_sql::parse_query(&from)?;
-        let ast::SetExpr::Select(select) = query.body.as_mut() else {
-            return Err(Error::internal("SELECT was parsed as something else"));
-        };
-        let quoted = |name: &str| ast::Ident::with_quote('"', name);
-        let column =
-            |column: &str| ast::Expr::CompoundIdentifier(vec![quoted(name), quoted(column)]);
-        let columns = columns.iter().map(|index| {
-            let name = &self.table.def.columns[*index].name;
-            ast::SelectItem::UnnamedExpr(column(name))
-        });
-        let extra =
-            self.extra
-                .iter()
-                .enumerate()
-                .map(|(index, expr)| ast::SelectItem::ExprWithAlias {
-                    expr: expr.clone(),
-                    // The alias cannot collide, because user columns never begin with an underscore.
-                    alias: quoted(&format!("_value_{index}")),
-                });
-        select.projection = std::iter::once(ast::SelectItem::UnnamedExpr(column(SEQ)))
-            .chain(columns)
-            .chain(extra)
+        query.with = self.sources.with.clone();
+        let select = select_of(&mut query)?;
+        let names = columns
+            .iter()
+            .map(|index| &*self.table.def.columns[*index].name);
+        let joined = self.returning.map(JoinedReturning::columns);
+        let extra = self.extra.iter().cloned().chain(joined.unwrap_or_default());
+        select.projection = std::iter::once(SEQ)
+            .chain(names)
+            .map(|own| ast::SelectItem::UnnamedExpr(column(name, own)))
+            .chain(numbered(extra))
             .collect();
+        select.from.extend_from_slice(&self.sources.from);
         select.selection = self.filter.cloned();
         let ordered = self.limit.filter(|limit| !limit.order_by.is_empty());
         query.order_by = ordered.map(|limit| ast::OrderBy {

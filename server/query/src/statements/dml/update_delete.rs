@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_link_core::SeqId;
+use kalam_link_core::{SeqId, Value};
 use kalam_model::{Mutation, PolicyPurpose, Row, RowKey, TableKind};
 use kalam_sql::statement::{self, Cell};
 use kalam_sql::{RowValues, ScanBudget};
 
+use super::joined_returning::JoinedReturning;
 use super::target_query::{NeededColumns, RowLimit, TargetQuery};
 use super::{ComputedValues, PendingResult, apply_assignments};
 use crate::error::Error;
 use crate::prepared::dml_plan::{Delete, Update, ValueSource};
 use crate::prepared::primary_key_filter::KeyFilter;
+use crate::prepared::row_projection::RowProjection;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::policy_checks::{RequiredPolicies, UpdatePolicies};
 use crate::write_set::{FoundRow, SliceId, WriteSet, key_of};
@@ -27,8 +29,9 @@ pub(crate) async fn update(
 ) -> Result<PendingResult, Error> {
     let UpdatePolicies { before, after } = UpdatePolicies::of(env, write_set, &table.def).await?;
     let limit = RowLimit::bind(env, statement.limit.as_ref())?;
-    let changes = match changes_by_key(env, table, plan, limit, &before, write_set, id).await {
-        Ok(Some(changes)) => changes,
+    let found = changes_by_key(env, table, plan, limit, &before, write_set, id).await;
+    let (changes, joined_returning) = match found {
+        Ok(Some(changes)) => (changes, None),
         // A parameter turned out to have a type that only the planner handles.
         Ok(None) | Err(Error::Sql(kalam_sql::Error::NeedsPlanner(_))) => {
             let write_set = &*write_set;
@@ -46,10 +49,19 @@ pub(crate) async fn update(
         }
         Err(error) => return Err(error),
     };
-    let mut pending = PendingResult::new("Updated", &plan.returning);
-    for Change { key, base, new } in changes {
+    let returning = joined_returning.as_ref().unwrap_or(&plan.returning);
+    let mut pending = PendingResult::new("Updated", returning);
+    for Change {
+        key,
+        base,
+        mut new,
+        mut joined,
+    } in changes
+    {
         after.check(table, &new)?;
-        let count = pending.append(&plan.returning, env, &new, None)?;
+        new.0.append(&mut joined);
+        let count = pending.append(returning, env, &new, None)?;
+        new.0.truncate(table.def.columns.len());
         let row_id = write_set.put(id, key, base, Some(new))?;
         pending.count(count, row_id);
     }
@@ -61,6 +73,8 @@ struct Change {
     key: RowKey,
     base: Option<SeqId>,
     new: Row,
+    /// The values of the joined columns that RETURNING reads.
+    joined: Vec<Value>,
 }
 
 /// The SET values that the scan computes.
@@ -104,12 +118,14 @@ async fn changes_by_key(
                 key,
                 base: found.seq,
                 new,
+                joined: Vec::new(),
             })
         },
     )
     .await
 }
 
+/// Returns the changes, and the RETURNING list if the statement has a join.
 async fn changes_by_scan(
     env: &StatementEnv<'_>,
     statement: &statement::Update,
@@ -118,7 +134,10 @@ async fn changes_by_scan(
     required: &RequiredPolicies,
     write_set: &WriteSet,
     extra: ScanComputes,
-) -> Result<Vec<Change>, Error> {
+) -> Result<(Vec<Change>, Option<RowProjection>), Error> {
+    let (alias, sources) = (statement.alias.as_deref(), &statement.sources);
+    let returning =
+        JoinedReturning::resolve(env, &table.def, alias, sources, &statement.returning).await?;
     let planned = plan
         .assignments
         .iter()
@@ -134,14 +153,17 @@ async fn changes_by_scan(
         );
     let scan = TargetQuery {
         table,
-        alias: statement.alias.as_deref(),
+        alias,
+        sources,
         filter: statement.filter.as_ref(),
         limit: RowLimit::bind(env, statement.limit.as_ref())?,
         required,
         needed: NeededColumns::Rows,
         extra: planned.collect(),
+        returning: returning.as_ref(),
     };
     let mut rows = scan.open(env, write_set).await?;
+    let returning = rows.joined_returning()?;
     let (mut changes, mut budget) = (Vec::new(), write_set.budget());
     while let Some(batch) = rows.next_batch(env).await? {
         for scanned in batch {
@@ -164,10 +186,11 @@ async fn changes_by_scan(
                 key: key_of(table, &scanned.row)?,
                 base: Some(scanned.seq),
                 new,
+                joined: scanned.joined,
             });
         }
     }
-    Ok(changes)
+    Ok((changes, returning))
 }
 
 pub(crate) async fn delete(
@@ -178,7 +201,6 @@ pub(crate) async fn delete(
     write_set: &mut WriteSet,
     id: SliceId,
 ) -> Result<PendingResult, Error> {
-    let mut pending = PendingResult::new("Deleted", &plan.returning);
     let required = &RequiredPolicies::of(
         env,
         write_set,
@@ -209,6 +231,7 @@ pub(crate) async fn delete(
     )
     .await?;
     if let Some(deleted) = deleted {
+        let mut pending = PendingResult::new("Deleted", &plan.returning);
         for (key, found) in deleted {
             let count = pending.append(&plan.returning, env, &found.row, found.seq)?;
             let row_id = write_set.put(id, key, found.seq, None)?;
@@ -216,22 +239,25 @@ pub(crate) async fn delete(
         }
         return Ok(pending);
     }
-    let alias = statement.alias.as_deref();
+    let (alias, sources) = (statement.alias.as_deref(), &statement.sources);
+    let returning =
+        JoinedReturning::resolve(env, &table.def, alias, sources, &statement.returning).await?;
     let scan = TargetQuery {
         table,
         alias,
+        sources,
         filter: statement.filter.as_ref(),
         limit,
         required,
-        needed: if plan.returning.is_empty() {
+        needed: if statement.returning.is_empty() {
             NeededColumns::Keys
         } else {
             NeededColumns::Rows
         },
         extra: Vec::new(),
+        returning: returning.as_ref(),
     };
-    Box::pin(delete_by_scan(env, scan, plan, write_set, id, &mut pending)).await?;
-    Ok(pending)
+    Box::pin(delete_by_scan(env, scan, plan, write_set, id)).await
 }
 
 /// Deletes the rows that a query finds. They are added to the write set, where they take several times the memory, only
@@ -242,18 +268,21 @@ async fn delete_by_scan(
     plan: &Delete,
     write_set: &mut WriteSet,
     id: SliceId,
-    pending: &mut PendingResult,
-) -> Result<(), Error> {
+) -> Result<PendingResult, Error> {
     let table = scan.table;
     let mut rows = scan.open(env, write_set).await?;
+    let joined_returning = rows.joined_returning()?;
+    let returning = joined_returning.as_ref().unwrap_or(&plan.returning);
+    let mut pending = PendingResult::new("Deleted", returning);
     let (mut deleted, mut budget) = (Vec::new(), write_set.budget());
     while let Some(batch) = rows.next_batch(env).await? {
-        for scanned in batch {
+        for mut scanned in batch {
             budget.add_delete()?;
-            // The row's sequence number is known, so the result needs no placeholder.
-            pending.append(&plan.returning, env, &scanned.row, Some(scanned.seq))?;
-            pending.row_count += 1;
             let key = (table.def.kind != TableKind::Stream).then(|| key_of(table, &scanned.row));
+            scanned.row.0.append(&mut scanned.joined);
+            // The row's sequence number is known, so the result needs no placeholder.
+            pending.append(returning, env, &scanned.row, Some(scanned.seq))?;
+            pending.row_count += 1;
             deleted.push((scanned.seq, key.transpose()?));
         }
     }
@@ -263,7 +292,7 @@ async fn delete_by_scan(
             None => write_set.remove_seq(id, seq)?,
         };
     }
-    Ok(())
+    Ok(pending)
 }
 
 /// Looks up the rows that a filter selects by primary key, and maps them with `each`. Returns `None` if a scan is

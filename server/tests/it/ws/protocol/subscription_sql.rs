@@ -21,7 +21,7 @@ const NOT_LIVE: &[&str] = &[
     "SELECT * FROM app.board UNION ALL SELECT * FROM app.board",
     "SELECT *, row_number() OVER (ORDER BY id) FROM app.board",
     "SELECT * FROM app.board ORDER BY n LIMIT 3 OFFSET 2",
-    "SELECT * FROM app.board FETCH FIRST 3 ROWS ONLY",
+    "SELECT * FROM app.board FETCH FIRST 3 ROWS WITH TIES",
     "SELECT * FROM app.board FOR UPDATE",
     "SELECT * FROM app.board TABLESAMPLE BERNOULLI (10)",
     "SELECT 1",

@@ -1,0 +1,195 @@
+//! Rewrites array syntax into the forms that the planner knows, before the allow-list checks a query.
+
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{
+    self, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, Ident, Query, SelectItem, SetExpr,
+    TableAlias, TableFactor, Value, ValueWithSpan, VisitMut, VisitorMut,
+};
+
+use super::array_literal::parse_array_literal;
+use super::{finish, flow, single_part};
+use crate::error::Error;
+use crate::parser_dialect::call;
+use crate::token_reader::fold;
+use crate::tokenize::PARAMETERS_MAX;
+
+/// Applies the rewrites. Applying them again changes nothing.
+pub(super) fn rewrite(tree: &mut impl VisitMut) -> Result<(), Error> {
+    finish(tree.visit(&mut Rewriter {
+        elements_left: PARAMETERS_MAX,
+    }))
+}
+
+/// The visitor that performs the rewrites.
+struct Rewriter {
+    /// The number of elements that further array literals may have. The limit on a statement's size excludes strings.
+    elements_left: usize,
+}
+
+impl VisitorMut for Rewriter {
+    type Break = Error;
+
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Error> {
+        call_to_unnest(factor);
+        flow(number_elements(factor))
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        flow(self.array_literal_to_list(expr))
+    }
+}
+
+impl Rewriter {
+    /// Rewrites `= ANY('{1,2}')` to `IN ('1', '2')`, and `<> ALL('{1,2}')` to `NOT IN ('1', '2')`.
+    fn array_literal_to_list(&mut self, expr: &mut Expr) -> Result<(), Error> {
+        let (operand, array, negated) = match expr {
+            Expr::AnyOp {
+                left,
+                compare_op: BinaryOperator::Eq,
+                right,
+                ..
+            } => (left, right, false),
+            Expr::AllOp {
+                left,
+                compare_op: BinaryOperator::NotEq,
+                right,
+            } => (left, right, true),
+            _ => return Ok(()),
+        };
+        let Expr::Value(ValueWithSpan {
+            value: Value::SingleQuotedString(text),
+            ..
+        }) = &**array
+        else {
+            return Ok(());
+        };
+        let elements = parse_array_literal(text, self.elements_left)?;
+        self.elements_left -= elements.len();
+        let operand = std::mem::replace(operand, Box::new(Expr::value(Value::Null)));
+        *expr = Expr::Nested(Box::new(in_list(operand, elements, negated)));
+        Ok(())
+    }
+}
+
+fn in_list(expr: Box<Expr>, elements: Vec<Value>, negated: bool) -> Expr {
+    if !elements.is_empty() {
+        let list = elements.into_iter().map(Expr::value).collect();
+        return Expr::InList {
+            expr,
+            list,
+            negated,
+        };
+    }
+    // SQL has no empty list. `IN (NULL) IS TRUE` is false for every operand, even NULL.
+    let unknown = Box::new(in_list(expr, vec![Value::Null], false));
+    if negated {
+        Expr::IsNotTrue(unknown)
+    } else {
+        Expr::IsTrue(unknown)
+    }
+}
+
+/// Rewrites `FROM unnest(…)` to an UNNEST node, which sqlparser produces only in its built-in dialects.
+fn call_to_unnest(factor: &mut TableFactor) {
+    if let TableFactor::Table {
+        name,
+        alias,
+        args: Some(args),
+        with_ordinality,
+        ..
+    } = factor
+        && single_part(name).is_some_and(|name| fold(name) == "unnest")
+    {
+        let arrays = args.args.iter().map(|argument| match argument {
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(array)) => Some(array.clone()),
+            _ => None,
+        });
+        if let Some(array_exprs) = arrays.collect() {
+            *factor = TableFactor::UNNEST {
+                alias: alias.take(),
+                array_exprs,
+                with_offset: false,
+                with_offset_alias: None,
+                with_ordinality: *with_ordinality,
+            };
+        }
+    }
+}
+
+/// Rewrites `unnest(a) WITH ORDINALITY` to `(SELECT unnest(a), generate_series(1, array_length(a)))`. The allow-list
+/// rejects the forms that remain.
+fn number_elements(factor: &mut TableFactor) -> Result<(), Error> {
+    let TableFactor::UNNEST {
+        alias,
+        array_exprs,
+        with_offset: false,
+        with_ordinality: true,
+        ..
+    } = factor
+    else {
+        return Ok(());
+    };
+    // The array is repeated, so nested subqueries would grow exponentially.
+    let [array] = array_exprs.as_slice() else {
+        return Ok(());
+    };
+    if reads_tables(array) {
+        return Ok(());
+    }
+    let mut alias = alias.take().unwrap_or_else(|| TableAlias {
+        explicit: true,
+        name: Ident::new("unnest"),
+        columns: Vec::new(),
+        at: None,
+    });
+    let default_names = [alias.name.clone(), Ident::new("ordinality")];
+    let missing = default_names.iter().skip(alias.columns.len());
+    alias
+        .columns
+        .extend(missing.map(|name| ast::TableAliasColumnDef {
+            name: name.clone(),
+            data_type: None,
+        }));
+    *factor = TableFactor::Derived {
+        lateral: false,
+        subquery: numbered_elements(array)?,
+        alias: Some(alias),
+        sample: None,
+    };
+    Ok(())
+}
+
+fn reads_tables(expr: &Expr) -> bool {
+    let found = ast::visit_expressions(expr, |inner| match inner {
+        Expr::Identifier(_)
+        | Expr::CompoundIdentifier(_)
+        | Expr::Subquery(_)
+        | Expr::InSubquery { .. }
+        | Expr::Exists { .. }
+        | Expr::Function(ast::Function {
+            args: ast::FunctionArguments::Subquery(_),
+            ..
+        }) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    });
+    found.is_break()
+}
+
+fn numbered_elements(array: &Expr) -> Result<Box<Query>, Error> {
+    let function = |name: &str, arguments| Expr::Function(call(Ident::new(name).into(), arguments));
+    let named = |expr, name: &str| SelectItem::ExprWithAlias {
+        expr,
+        alias: Ident::new(name),
+    };
+    let first = Expr::value(Value::Number("1".to_owned(), false));
+    let last = function("array_length", vec![array.clone()]);
+    let mut query = crate::parse::parse_query("SELECT 1")?;
+    if let SetExpr::Select(select) = query.body.as_mut() {
+        select.projection = vec![
+            named(function("unnest", vec![array.clone()]), "element"),
+            named(function("generate_series", vec![first, last]), "ordinality"),
+        ];
+    }
+    Ok(query)
+}

@@ -1,0 +1,151 @@
+//! Rewrites the tokens of PostgreSQL syntax that sqlparser accepts only in part, or only in its own dialects.
+//!
+//! - `FETCH FIRST n ROWS ONLY` becomes `LIMIT n`.
+//! - `[NOT] MATERIALIZED` is removed from a CTE. It chooses a plan, and changes the result only if the CTE calls a
+//!   volatile function, which is rejected.
+
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, TokenWithSpan, Whitespace};
+
+use crate::error::Error;
+
+/// The functions that return a new value for each call.
+const VOLATILE_FUNCTIONS: [&str; 8] = [
+    "gen_random_uuid",
+    "rand",
+    "random",
+    "snowflake_id",
+    "ulid",
+    "uuid",
+    "uuid_v7",
+    "uuidv4",
+];
+
+/// The mark of a token that is removed at the end.
+const REMOVED: Token = Token::Whitespace(Whitespace::Space);
+
+/// Rewrites a list of tokens that has no whitespace.
+pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
+    let is_trigger = |index| {
+        matches!(
+            keyword(tokens, index),
+            Keyword::FETCH | Keyword::MATERIALIZED
+        )
+    };
+    if !(0..tokens.len()).any(is_trigger) {
+        return Ok(());
+    }
+    // Each open parenthesis, with whether it is part of a materialized CTE.
+    let mut open: Vec<(usize, bool)> = Vec::new();
+    let mut last_closed = 0;
+    for index in 0..tokens.len() {
+        if tokens[index].token == Token::LParen {
+            let is_inside = open.last().is_some_and(|(_, is_inside)| *is_inside);
+            if is_inside {
+                check_not_volatile(&tokens[index - 1].token)?;
+            }
+            open.push((index, remove_materialized(tokens, index) || is_inside));
+        } else if tokens[index].token == Token::RParen {
+            last_closed = open.pop().map_or(index, |(start, _)| start);
+        } else if matches!(keyword(tokens, index), Keyword::ROW | Keyword::ROWS)
+            && keyword(tokens, index + 1) == Keyword::ONLY
+        {
+            fetch_to_limit(tokens, index, last_closed);
+        }
+    }
+    tokens.retain(|token| token.token != REMOVED);
+    Ok(())
+}
+
+/// Returns whether the tokens contain `INTO [namespace.]table AS`.
+pub(super) fn has_insert_alias(tokens: &[TokenWithSpan]) -> bool {
+    (0..tokens.len()).any(|index| {
+        keyword(tokens, index) == Keyword::INTO
+            && (keyword(tokens, index + 2) == Keyword::AS
+                || (token(tokens, index + 2) == Some(&Token::Period)
+                    && keyword(tokens, index + 4) == Keyword::AS))
+    })
+}
+
+fn token(tokens: &[TokenWithSpan], index: usize) -> Option<&Token> {
+    tokens.get(index).map(|token| &token.token)
+}
+
+fn keyword(tokens: &[TokenWithSpan], index: usize) -> Keyword {
+    match token(tokens, index) {
+        Some(Token::Word(word)) => word.keyword,
+        _ => Keyword::NoKeyword,
+    }
+}
+
+fn keyword_before(tokens: &[TokenWithSpan], index: usize, distance: usize) -> Keyword {
+    let index = index.checked_sub(distance);
+    index.map_or(Keyword::NoKeyword, |index| keyword(tokens, index))
+}
+
+/// Removes `[NOT] MATERIALIZED` before the parenthesis at `open`, and returns whether it starts a materialized CTE.
+fn remove_materialized(tokens: &mut [TokenWithSpan], open: usize) -> bool {
+    // In `FROM t AS materialized (a, b)`, the word is an alias.
+    let starts_query = token(tokens, open + 1) == Some(&Token::LParen)
+        || matches!(
+            keyword(tokens, open + 1),
+            Keyword::SELECT
+                | Keyword::WITH
+                | Keyword::VALUES
+                | Keyword::INSERT
+                | Keyword::UPDATE
+                | Keyword::DELETE
+        );
+    let words = match [3, 2, 1].map(|distance| keyword_before(tokens, open, distance)) {
+        [_, Keyword::AS, Keyword::MATERIALIZED] if starts_query => 1,
+        [Keyword::AS, Keyword::NOT, Keyword::MATERIALIZED] => 2,
+        _ => 0,
+    };
+    for word in &mut tokens[open - words..open] {
+        word.token = REMOVED;
+    }
+    words == 1
+}
+
+fn check_not_volatile(function: &Token) -> Result<(), Error> {
+    let Token::Word(word) = function else {
+        return Ok(());
+    };
+    let is_called = |name: &&&str| word.value.eq_ignore_ascii_case(name);
+    match VOLATILE_FUNCTIONS.iter().find(is_called) {
+        None => Ok(()),
+        Some(name) => Err(Error::UnsupportedClause {
+            clause: format!("`{name}` in a MATERIALIZED query"),
+            hint: Some(
+                "a CTE is evaluated once for each reference: remove MATERIALIZED, and refer to the CTE only once",
+            ),
+        }),
+    }
+}
+
+/// Rewrites the FETCH clause that ends with the `ROWS ONLY` at `rows`. `last_closed` is the position at which the most
+/// recently closed parenthesis opened.
+fn fetch_to_limit(tokens: &mut [TokenWithSpan], rows: usize, last_closed: usize) {
+    let Some(previous) = rows.checked_sub(1) else {
+        return;
+    };
+    // The count is missing, in parentheses, or a single token.
+    let count = match &tokens[previous].token {
+        Token::Word(word) if word.keyword != Keyword::NULL => rows,
+        Token::RParen => last_closed,
+        _ => previous,
+    };
+    let [Keyword::FETCH, Keyword::FIRST | Keyword::NEXT] =
+        [2, 1].map(|distance| keyword_before(tokens, count, distance))
+    else {
+        return;
+    };
+    tokens[count - 2].token = Token::make_keyword("LIMIT");
+    tokens[count - 1].token = if count == rows {
+        Token::Number("1".to_owned(), false)
+    } else {
+        REMOVED
+    };
+    tokens[rows].token = REMOVED;
+    tokens[rows + 1].token = REMOVED;
+}
