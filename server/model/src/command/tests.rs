@@ -1,4 +1,5 @@
 use super::*;
+use crate::transaction_read::{RangeRead, SliceRead};
 use kalam_link_core::{Decimal, Value};
 
 fn row(text: &str) -> Row {

@@ -10,6 +10,7 @@ pub mod live_queries;
 mod pagination;
 mod pending_not_null;
 mod permissions;
+mod read_validation;
 mod saved_queries;
 mod stream_tables;
 mod transactions;

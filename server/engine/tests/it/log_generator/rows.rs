@@ -2,11 +2,11 @@
 
 use kalam_model::topic::Author;
 use kalam_model::{
-    Command, DataType, MemberId, Mutation, PresenceCommand, RequestRecord, Row, Scope, Segment,
-    SeqId, SeqRange, SliceDirectory, Slot, SocketId, StorageLocation, TableDef, TableKind, Value,
-    WriteCommand,
+    Command, DataType, MemberId, Mutation, PresenceCommand, RangeRead, Read, RequestRecord, Row,
+    RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory, SliceRead, Slot, SocketId,
+    StorageLocation, TableDef, TableKind, Value, WriteCommand,
 };
-use kalam_store::system_records::PENDING_SEGMENTS;
+use kalam_store::system_records::{INDEXES, PENDING_SEGMENTS};
 use kalam_store::{Slice, hot_tier};
 
 use super::LogGenerator;
@@ -32,8 +32,11 @@ impl LogGenerator {
             hash: self.random.below(2),
             answer: vec![7],
         });
+        let (as_of, reads) = self.reads();
         let write = WriteCommand {
             request,
+            as_of,
+            reads,
             ..write(self.time(), vec![part])
         };
         if !table.options.deletes_on_disconnect {
