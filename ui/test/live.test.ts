@@ -47,6 +47,8 @@ test("polls an aggregate query and never runs a write", async () => {
   await root.seesRows([["3"]]);
   await fixture.root.query("INSERT INTO chat.rooms VALUES (4, 'random')");
   await root.seesRows([["4"]]);
+  await root.run("WITH a AS (SELECT 1) DELETE FROM chat.rooms");
+  await root.sees("Live accepts a single SELECT");
 });
 
 test("stays responsive at 1,000 changes per second and ends with the correct rows", async () => {

@@ -9,6 +9,7 @@ import type {
 } from "kalam-link";
 import { type Cells, type RowSet, rowSetOf } from "~/lib/format-cells";
 import { Store } from "~/lib/observable-store";
+import { writesAfterWith } from "~/lib/sql-tokens";
 
 /** An entry in the change log. */
 export interface Change {
@@ -83,7 +84,7 @@ export class QueryWatcher {
     const [sql = "", ...more] = (await this.#client.splitStatements(text)).map(
       ({ from, to }) => text.slice(from, to),
     );
-    if (more.length > 0 || !READS.test(sql))
+    if (more.length > 0 || !READS.test(sql) || writesAfterWith(sql))
       throw new Error(
         "Live accepts a single SELECT. Run other statements in SQL Studio.",
       );

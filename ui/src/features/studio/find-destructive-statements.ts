@@ -1,7 +1,7 @@
 // Finds the statements that need confirmation in SQL Studio. This only prevents accidents: the server enforces
 // permissions.
 import type { KalamClient } from "kalam-link";
-import { QUOTED_TEXT } from "~/lib/parameters";
+import { tokensOf } from "~/lib/sql-tokens";
 
 export interface DestructiveStatement {
   sql: string;
@@ -21,31 +21,6 @@ export async function destructiveStatements(
     const warning = warningFor(tokensOf(sql));
     return warning ? { sql, warning } : [];
   });
-}
-
-/** Splits SQL into uppercase words and parentheses. Comments are dropped, and any quoted text becomes `'`. */
-function tokensOf(sql: string): string[] {
-  const token = new RegExp(
-    `${QUOTED_TEXT}|--[^\\n]*|/\\*|(?<word>[\\p{L}_.][\\p{L}\\d_.$]*|[()])`,
-    "gsu",
-  );
-  const tokens: string[] = [];
-  for (let match = token.exec(sql); match; match = token.exec(sql)) {
-    if (match[0] === "/*") token.lastIndex = commentEnd(sql, token.lastIndex);
-    else if (!match[0].startsWith("--"))
-      tokens.push(match.groups?.word?.toUpperCase() ?? "'");
-  }
-  return tokens;
-}
-
-/** Returns the offset after a block comment. Block comments nest, as in PostgreSQL. */
-function commentEnd(sql: string, from: number): number {
-  let depth = 1;
-  for (const mark of sql.slice(from).matchAll(/\/\*|\*\//g)) {
-    depth += mark[0] === "/*" ? 1 : -1;
-    if (depth === 0) return from + mark.index + 2;
-  }
-  return sql.length;
 }
 
 /** Returns the words outside parentheses, up to the end of the enclosing parentheses. */
