@@ -38,6 +38,7 @@ pub use semantics::syntax::from_clause::has_join;
 pub use semantics::syntax::generated_names::name_subqueries;
 pub use semantics::syntax::ignored_clauses::{FunctionKind, check_clauses};
 pub use semantics::syntax::operators::rewrite_operators;
+pub use semantics::syntax::table_references::visit_table_references;
 pub use semantics::syntax::{RelationLookup, SeqColumn, parameter_count, rewrite_names};
 pub use semantics::table_functions::table_function;
 pub use semantics::type_resolution::{ResultConsumer, resolve_types};

@@ -251,10 +251,13 @@ impl Catalog {
         self.namespaces.remove(name);
     }
 
-    /// Adds a table, or a new version of an existing table.
+    /// Adds a table, or a new version of an existing table, which may have another name.
     pub(crate) fn put_table_version(&mut self, def: TableDef) {
         let table = match self.numbers.get(&def.number) {
-            Some(older) => older.with_version(def),
+            Some(older) => {
+                self.tables.remove(&older.def.id);
+                older.with_version(def)
+            }
             None => Table::of(def),
         };
         self.put_table(table);

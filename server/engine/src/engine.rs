@@ -3,6 +3,7 @@
 mod admission;
 mod ddl;
 mod key_locks;
+mod serial_blocks;
 mod snowflake_watermark;
 mod transaction_reads;
 
@@ -35,6 +36,7 @@ use crate::propose::{JobProposer, LocalOptions, LocalProposer, Proposer};
 use crate::resume_safety::{seq_gaps, unclean_shutdown};
 use crate::users::Users;
 use key_locks::KeyLocks;
+use serial_blocks::SerialBlocks;
 use snowflake_watermark::SnowflakeWatermark;
 
 /// The maximum size of a command in bytes. It keeps a single statement from filling a group's log.
@@ -54,6 +56,7 @@ pub struct Engine {
     users: Users,
     snowflakes: SnowflakeGenerator,
     snowflake_watermark: SnowflakeWatermark,
+    serial_blocks: SerialBlocks,
     locks: KeyLocks,
     turns: KeyLocks,
     rows_written: AtomicU64,
@@ -129,6 +132,7 @@ impl Engine {
             users,
             snowflakes: SnowflakeGenerator::new(options.node, used_until),
             snowflake_watermark,
+            serial_blocks: SerialBlocks::default(),
             locks: KeyLocks::new(),
             turns: KeyLocks::new(),
             rows_written: AtomicU64::new(0),

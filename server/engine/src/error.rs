@@ -2,8 +2,8 @@
 
 use kalam_model::topic::TopicRejection;
 use kalam_model::{
-    ApiKey, ApplyResult, ErrorCode, MemberId, Namespace, ProviderLink, QueryList, Role, TableId,
-    UserId,
+    ApiKey, ApplyResult, DataType, ErrorCode, MemberId, Namespace, ProviderLink, QueryList, Role,
+    TableId, UserId,
 };
 
 /// An error from an engine operation.
@@ -114,6 +114,8 @@ pub enum Error {
         "policy '{policy}' on `{table}` depends on an object that this statement would change or drop"
     )]
     NeededByPolicy { policy: String, table: TableId },
+    #[error("serial column '{column}' has reached the largest value of {data_type}")]
+    SerialExhausted { column: String, data_type: DataType },
     #[error("namespace '{0}' is not empty")]
     NamespaceNotEmpty(Namespace),
     #[error("namespace '{0}' cannot be dropped")]
@@ -242,6 +244,7 @@ impl Error {
             Self::StatementTooLarge { .. } => ErrorCode::StatementTooLarge,
             Self::Topic(TopicRejection::MessagesTooLarge) => ErrorCode::StatementTooLarge,
             Self::Topic(_) | Self::ImpersonationNeedsService(_) => ErrorCode::InvalidInput,
+            Self::SerialExhausted { .. } => ErrorCode::SqlExecutionError,
             Self::MayNotConsume => ErrorCode::PermissionDenied,
             Self::TooManyWaits { .. } => ErrorCode::RateLimitExceeded,
             Self::Conflict => ErrorCode::Conflict,

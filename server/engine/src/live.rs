@@ -164,7 +164,7 @@ impl Live {
         self.state.catalog()
     }
 
-    /// Returns the error for a subscriber whose table was dropped, or is no longer readable after a change.
+    /// Returns the error for a subscriber whose table was dropped or renamed, or is no longer readable after a change.
     pub(crate) fn access_error(
         &self,
         feed: &Feed,
@@ -172,7 +172,8 @@ impl Live {
     ) -> Option<(LiveErrorCode, String)> {
         let id = &feed.table().def.id;
         let catalog = self.catalog();
-        let Some(table) = catalog.table_by_number(feed.key.slice.table()) else {
+        let table = catalog.table_by_number(feed.key.slice.table());
+        let Some(table) = table.filter(|table| table.def.id == *id) else {
             return Some((LiveErrorCode::NotFound, format!("table not found: `{id}`")));
         };
         let readable = caller.is_some_and(|caller| caller.may_read(&table.def).is_ok());

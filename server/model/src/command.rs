@@ -3,6 +3,7 @@
 //! Timestamps, ids and defaults are evaluated before a command is created, so that applying it is deterministic (I2).
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use kalam_link_core::{SeqId, UserId};
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,7 @@ use crate::segment::{FileRecordChange, PendingSegment, Segment, SliceDirectory};
 use crate::seq_range::SeqRange;
 use crate::slice_scope::Scope;
 use crate::storage_definition::StorageDef;
-use crate::table::{TableDef, TableNumber};
+use crate::table::{ColumnId, TableDef, TableNumber};
 use crate::timestamp::Timestamp;
 use crate::topic::{Author, TopicCommand, TopicDef, TopicNumber, TopicRejection};
 use crate::transaction_read::Read;
@@ -440,6 +441,18 @@ pub enum MetaCommand {
     },
     /// Changes the members of a cluster.
     Member(MemberCommand),
+    /// Reserves the next `count` numbers of a serial column, or as many as still fit its type. Needs cluster level 3.
+    ReserveSerials {
+        table: TableNumber,
+        column: ColumnId,
+        count: u64,
+    },
+    /// Stores the next version of a table under a new name, and replaces the views that read the table. Stale unless
+    /// `views` has the stored and the new definition of each such view. Needs cluster level 3.
+    RenameTable {
+        table: TableDef,
+        views: Vec<(ViewDef, ViewDef)>,
+    },
 }
 
 /// The result of applying a command.
@@ -467,6 +480,8 @@ pub enum ApplyResult {
     Unfinished,
     /// Nothing was written.
     Rejected(Rejection),
+    /// The numbers that `ReserveSerials` has reserved.
+    Serials(Range<u64>),
 }
 
 /// The sequence numbers assigned to a write. They are consecutive, one for each mutation in order.

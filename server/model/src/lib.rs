@@ -19,6 +19,7 @@ pub mod row_change;
 pub mod saved_query;
 pub mod segment;
 pub mod seq_range;
+mod serial;
 pub mod slice_scope;
 pub mod snowflake_id;
 pub mod storage_definition;
@@ -60,6 +61,7 @@ pub use segment::{
     SliceDirectory, StorageLocation,
 };
 pub use seq_range::SeqRange;
+pub use serial::SerialCounter;
 pub use slice_scope::Scope;
 pub use snowflake_id::SnowflakeGenerator;
 pub use storage_definition::{BucketConfig, PathTemplates, StorageDef, StorageKind};

@@ -23,7 +23,7 @@ pub enum NameError {
     Malformed(String),
     #[error("name `{0}` is longer than 63 bytes")]
     TooLong(String),
-    #[error("name `{0}` is reserved: user-defined names must not start with an underscore")]
+    #[error("name `{0}` is reserved: column and namespace names must not start with an underscore")]
     Underscore(String),
     #[error("namespace `{0}` is reserved")]
     ReservedNamespace(String),
@@ -46,8 +46,7 @@ pub fn check_identifier(name: &str) -> Result<(), NameError> {
     Ok(())
 }
 
-/// Checks the name of an object that a user creates: it must pass [`check_identifier`] and not start with an
-/// underscore.
+/// Checks the name of a new column or namespace: it must pass [`check_identifier`] and not start with an underscore.
 pub fn check_new_identifier(name: &str) -> Result<(), NameError> {
     check_identifier(name)?;
     if name.starts_with('_') {

@@ -1,6 +1,6 @@
 //! Definitions of tables and namespaces.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::object_name::{Namespace, TableId};
 use crate::policy::{Policy, PolicyCommand};
+use crate::serial::SerialCounter;
 use crate::storage_definition::StorageKind;
 use crate::timestamp::Timestamp;
 
@@ -177,6 +178,9 @@ pub struct TableOptions {
     /// no new storage format, because a server that ignores the field correctly treats the columns as nullable.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pending_not_null: BTreeSet<ColumnId>,
+    /// The latest `RESTART` of each serial column that has had one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub serial_restarts: BTreeMap<ColumnId, SerialCounter>,
 }
 
 impl TableOptions {
@@ -200,6 +204,7 @@ impl Default for TableOptions {
             use_user_storage: false,
             deletes_on_disconnect: false,
             pending_not_null: BTreeSet::new(),
+            serial_restarts: BTreeMap::new(),
         }
     }
 }

@@ -52,11 +52,24 @@ impl TableBinding {
         }
     }
 
+    /// Returns the binding after the bound table, whose versions are `history`, has been renamed to `name`.
+    #[must_use]
+    pub fn renamed(mut self, name: &TableId, history: &[Arc<TableDef>]) -> Self {
+        let first = history.iter().find(|version| version.id == self.table);
+        if let Some(replacement) = first.filter(|first| first.number != self.number) {
+            self.number = replacement.number;
+            self.schema_version = replacement.schema_version;
+        }
+        self.table = name.clone();
+        self
+    }
+
     /// Returns the current column for the bound column `name`, or `None` if it was dropped. `history` has every version
     /// of the table, oldest first.
     ///
     /// A column keeps its identity through renames. A dropped column is replaced by the next new or renamed column that
-    /// takes its name, because that is how a migration changes a column's type. A re-created table works the same way.
+    /// takes its name, because that is how a migration changes a column's type. A table that is created with, or
+    /// renamed to, the name of a dropped table works the same way.
     #[must_use]
     pub fn resolve<'a>(
         &self,
@@ -64,7 +77,11 @@ impl TableBinding {
         history: &'a [Arc<TableDef>],
     ) -> Option<&'a ColumnDef> {
         let versions = history.iter().filter(|version| {
-            version.number != self.number || version.schema_version >= self.schema_version
+            if version.number == self.number {
+                version.schema_version >= self.schema_version
+            } else {
+                version.id == self.table
+            }
         });
         let (mut name, mut current) = (name, None::<&ColumnDef>);
         for version in versions {

@@ -90,8 +90,18 @@ pub enum Error {
         actual: &'static str,
         expected: &'static str,
     },
+    #[error(
+        "invalid definition of `{column}`: {from} cannot be changed to {to}: a column's type can only be widened"
+    )]
+    TypeChange {
+        column: String,
+        from: String,
+        to: String,
+    },
     #[error("column '{column}' cannot be dropped: index '{index}' depends on it")]
     IndexedColumn { column: String, index: String },
+    #[error("view `{view}` depends on an object that this statement would drop")]
+    NeededByView { view: String },
     #[error("`{name}` is a view")]
     IsView { name: String },
     #[error("view `{view}` is broken: {cause}")]
@@ -316,6 +326,8 @@ impl Error {
             | Self::StaleWrite
             | Self::Definition { .. }
             | Self::IndexedColumn { .. }
+            | Self::TypeChange { .. }
+            | Self::NeededByView { .. }
             | Self::Backfill { .. }
             | Self::WrongTableType { .. } => ErrorCode::InvalidInput,
             Self::SingleNode | Self::LastNode { .. } => ErrorCode::InvalidInput,
@@ -389,6 +401,8 @@ impl Error {
             Self::BrokenView { view, .. } => Some(format!(
                 "redefine it with CREATE OR REPLACE VIEW {view}, or drop it"
             )),
+            Self::NeededByView { .. } => Some("use CASCADE to drop the view too".to_owned()),
+            Self::TypeChange { .. } => Some(kalam_sql::TYPE_CHANGE_HINT.to_owned()),
             Self::Backfill { steps, .. } => Some(steps.clone()),
             Self::Unsupported { hint, .. } => hint.clone(),
             Self::Engine(kalam_engine::Error::NamespaceNotEmpty(_)) => {

@@ -517,15 +517,14 @@ impl StatementEnv<'_> {
             Statement::AlterTable { table, change } => {
                 ddl::alter_table::run(self, table, change).await
             }
-            Statement::DropTable {
-                table,
-                kind,
-                if_exists,
-            } => ddl::tables::remove(self, table, *kind, *if_exists).await,
-            Statement::CreateView(create) => ddl::views::create(self, create).await,
-            Statement::DropView { view, if_exists } => {
-                ddl::views::remove(self, view, *if_exists).await
+            Statement::CreateTableFrom(create) => {
+                Box::pin(ddl::create_table_from::run(self, create)).await
             }
+            Statement::DropTable { tables, kind } => {
+                ddl::drop_relations::tables(self, tables, *kind).await
+            }
+            Statement::CreateView(create) => ddl::views::create(self, create).await,
+            Statement::DropView(views) => ddl::drop_relations::views(self, views).await,
             Statement::ShowTables { namespace } => {
                 ddl::show_tables::tables(self, namespace.as_deref())
             }

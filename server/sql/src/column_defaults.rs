@@ -6,8 +6,10 @@ use crate::error::Error;
 use crate::expr::{ColumnScope, Expr, compile};
 
 /// Compiles the default of `column`, if it has one. Evaluate it with [`Expr::assign`] and `RowValues::NONE`.
+///
+/// Returns `None` for a serial column, whose numbers are not computed by an expression.
 pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
-    let Some(text) = &column.default else {
+    let Some(text) = column.default.as_ref().filter(|_| !column.is_serial()) else {
         return Ok(None);
     };
     compile(&crate::parse_expr(text)?, &ColumnScope::None).map(Some)

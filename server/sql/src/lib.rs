@@ -45,7 +45,7 @@ pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
 pub use json_operators::{JsonKey, is_json_container, json_concat, json_text, json_value};
 pub use limit_clause::Limit;
 pub use params::{bind_param, decimal_param, highest_parameter, number_param, untyped_param};
-pub use parse::ddl::{COLUMNS_MAX, check_options};
+pub use parse::ddl::{COLUMNS_MAX, TYPE_CHANGE_HINT, check_options};
 pub use parse::{
     CODE_BYTES_MAX, Parsed, STATEMENTS_MAX, canonical, canonical_query, parse, parse_expr,
     parse_query, parse_with,

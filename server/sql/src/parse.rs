@@ -269,6 +269,7 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         "CREATE" => create(input),
         "ALTER" => alter(input),
         "DROP" => drop(input),
+        "COMMENT" => ddl::comment(input),
         "SHOW" => {
             input.expect("SHOW")?;
             show_and_describe::show(input)
@@ -391,7 +392,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if let Some(kind) = table_kind(input) {
         return ddl::create_table(input, kind);
     }
-    if input.eat("NAMESPACE") {
+    if input.eat("NAMESPACE") || input.eat("SCHEMA") {
         ddl::create_namespace(input)
     } else if input.eat("USER") {
         user::create_user(input)
@@ -400,7 +401,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     } else if input.eat("OR REPLACE VIEW") {
         ddl::create_view(input, true)
     } else {
-        Err(unknown_object(input, "CREATE"))
+        Err(ddl::unknown_object(input, "CREATE"))
     }
 }
 
@@ -408,12 +409,12 @@ fn alter(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.expect("ALTER")?;
     if input.eat("TABLE") {
         ddl::alter_table(input)
-    } else if input.eat("NAMESPACE") {
+    } else if input.eat("NAMESPACE") || input.eat("SCHEMA") {
         ddl::alter_namespace(input)
     } else if input.eat("USER") {
         user::alter_user(input)
     } else {
-        Err(unknown_object(input, "ALTER"))
+        Err(ddl::unknown_object(input, "ALTER"))
     }
 }
 
@@ -422,81 +423,15 @@ fn drop(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if let Some(kind) = table_kind(input) {
         return ddl::drop_table(input, kind);
     }
-    if input.eat("NAMESPACE") {
+    if input.eat("NAMESPACE") || input.eat("SCHEMA") {
         ddl::drop_namespace(input)
     } else if input.eat("USER") {
         user::drop_user(input)
     } else if input.eat("VIEW") {
         ddl::drop_view(input)
     } else {
-        Err(unknown_object(input, "DROP"))
+        Err(ddl::unknown_object(input, "DROP"))
     }
-}
-
-/// Returns the error for an object type that KalamDB does not have, naming it if other databases do.
-fn unknown_object(input: &TokenReader<'_>, verb: &str) -> Error {
-    const KNOWN: [&str; 26] = [
-        "AGGREGATE",
-        "CAST",
-        "COLLATION",
-        "DATABASE",
-        "DOMAIN",
-        "EXTENSION",
-        "EXTERNAL",
-        "FOREIGN",
-        "FUNCTION",
-        "GLOBAL",
-        "GROUP",
-        "LOCAL",
-        "MACRO",
-        "MATERIALIZED",
-        "OPERATOR",
-        "OR",
-        "POLICY",
-        "PROCEDURE",
-        "ROLE",
-        "SCHEMA",
-        "SEQUENCE",
-        "SERVER",
-        "TEMP",
-        "TEMPORARY",
-        "TRIGGER",
-        "TYPE",
-    ];
-    match input.word(0) {
-        Some(word) if word == "SCHEMA" || word == "DATABASE" => Error::UnsupportedClause {
-            clause: format!("{verb} {word}"),
-            hint: Some("tables are grouped in namespaces: use CREATE NAMESPACE ns"),
-        },
-        Some(word) if KNOWN.contains(&word.as_str()) => {
-            Error::unsupported(format!("{verb} {}", object_type(input)))
-        }
-        _ => input.expected("TABLE, VIEW, NAMESPACE or USER"),
-    }
-}
-
-/// Returns the next words up to and including the first non-modifier, such as `OR REPLACE FUNCTION`.
-fn object_type(input: &TokenReader<'_>) -> String {
-    const MODIFIERS: [&str; 9] = [
-        "EXTERNAL",
-        "FOREIGN",
-        "GLOBAL",
-        "LOCAL",
-        "MATERIALIZED",
-        "OR",
-        "REPLACE",
-        "TEMP",
-        "TEMPORARY",
-    ];
-    let mut words = Vec::new();
-    for word in (0..MODIFIERS.len()).map_while(|index| input.word(index)) {
-        let is_modifier = MODIFIERS.contains(&word.as_str());
-        words.push(word);
-        if !is_modifier {
-            break;
-        }
-    }
-    words.join(" ")
 }
 
 fn transaction(input: &mut TokenReader<'_>) -> Result<Statement, Error> {

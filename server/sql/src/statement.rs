@@ -84,21 +84,18 @@ pub enum Statement {
 
     // Tables and views.
     CreateTable(Box<CreateTable>),
+    CreateTableFrom(Box<CreateTableFrom>),
     AlterTable {
         table: TableRef,
         change: AlterTable,
     },
     /// `kind` is the table type, if the statement names one. Dropping a table of another type is then an error.
     DropTable {
-        table: TableRef,
+        tables: DropList,
         kind: Option<TableKind>,
-        if_exists: IfExists,
     },
     CreateView(Box<CreateView>),
-    DropView {
-        view: TableRef,
-        if_exists: IfExists,
-    },
+    DropView(DropList),
     ShowTables {
         namespace: Option<String>,
     },
@@ -278,6 +275,46 @@ pub struct CreateTable {
     pub options: NewOptions,
 }
 
+/// A CREATE TABLE statement that takes its columns from a query or from another table.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CreateTableFrom {
+    /// The table without columns. Its primary key is empty unless the statement names one.
+    pub create: CreateTable,
+    pub source: ColumnSource,
+}
+
+/// The origin of a new table's columns.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ColumnSource {
+    /// `AS query`. `names` replaces the names of the query's first columns.
+    Query {
+        query: Box<ast::Query>,
+        names: Vec<String>,
+        with_data: bool,
+    },
+    /// `(LIKE table)`.
+    Like {
+        table: TableRef,
+        with_defaults: bool,
+    },
+}
+
+/// The names and options of DROP TABLE or DROP VIEW.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DropList {
+    pub names: Vec<TableRef>,
+    pub if_exists: IfExists,
+    /// Without a behaviour, dependent views stay and are broken.
+    pub behavior: Option<DropBehavior>,
+}
+
+/// The effect of a DROP on the objects that depend on the dropped object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DropBehavior {
+    Restrict,
+    Cascade,
+}
+
 /// A column definition in CREATE TABLE or ADD COLUMN.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NewColumn {
@@ -285,7 +322,7 @@ pub struct NewColumn {
     pub data_type: DataType,
     pub max_chars: Option<u32>,
     pub nullable: bool,
-    /// A constant expression. AUTO_INCREMENT and IDENTITY become `SNOWFLAKE_ID()`.
+    /// A constant expression. SERIAL, AUTO_INCREMENT and IDENTITY become `nextval()` or `SNOWFLAKE_ID()`.
     pub default: Option<ast::Expr>,
 }
 
@@ -313,7 +350,7 @@ pub enum AlterTable {
         name: String,
         if_exists: IfExists,
     },
-    /// MODIFY COLUMN. `nullable` is set only if the statement has NULL or NOT NULL.
+    /// MODIFY COLUMN or ALTER COLUMN … TYPE. `nullable` is set only if the statement has NULL or NOT NULL.
     ModifyColumn {
         name: String,
         data_type: DataType,
@@ -333,6 +370,19 @@ pub enum AlterTable {
         default: Option<ast::Expr>,
     },
     SetOptions(NewOptions),
+    /// Makes a serial column continue at `next`.
+    RestartSerial {
+        name: String,
+        next: u64,
+    },
+    RenameTable {
+        to: String,
+    },
+    /// COMMENT ON COLUMN, or COMMENT ON TABLE if there is no column.
+    SetComment {
+        column: Option<String>,
+        comment: Option<String>,
+    },
 }
 
 /// A parsed CREATE VIEW statement.
@@ -348,6 +398,7 @@ pub struct CreateView {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateUser {
     pub user: String,
+    pub if_exists: IfExists,
     pub authentication: NewAuthentication,
     pub role: Role,
     pub email: Option<String>,

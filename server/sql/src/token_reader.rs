@@ -269,7 +269,7 @@ impl<'a> TokenReader<'a> {
         }
     }
 
-    /// Parses the name of a new object, which must not be reserved.
+    /// Parses the name of a new column, which must not be reserved.
     pub fn new_name(&mut self, what: &str) -> Result<String, Error> {
         let name = self.name(what)?;
         check_new_identifier(&name)?;
@@ -302,9 +302,9 @@ impl<'a> TokenReader<'a> {
             .transpose()
     }
 
+    /// Parses the name of a new table, view or topic, whose namespace must not be reserved.
     pub fn new_table(&mut self, what: &str) -> Result<TableRef, Error> {
         let table = self.table(what)?;
-        check_new_identifier(&table.name)?;
         if let Some(namespace) = &table.namespace {
             Namespace::new_for_user(namespace)?;
         }

@@ -52,23 +52,26 @@ pub(crate) fn column_type(written: &Written) -> Result<ColumnType, Error> {
         Written::Timestamp(None | Some(6), TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => {
             DataType::Timestamp
         }
-        Written::Datetime(None | Some(6)) => DataType::DateTime,
+        Written::Datetime(None | Some(6))
+        | Written::Timestamp(None | Some(6), TimezoneInfo::WithTimeZone | TimezoneInfo::Tz) => {
+            DataType::DateTime
+        }
         Written::Date => DataType::Date,
         Written::Time(None | Some(6), TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => {
             DataType::Time
         }
-        Written::JSON => DataType::Json,
+        Written::JSON | Written::JSONB => DataType::Json,
         Written::Bytes(None) | Written::Binary(None) | Written::Blob(None) | Written::Bytea => {
             DataType::Bytes
         }
         Written::Uuid => DataType::Uuid,
-        Written::Custom(name, arguments) if name.to_string().eq_ignore_ascii_case("EMBEDDING") => {
-            embedding(arguments)?
+        Written::Custom(name, arguments) if is_vector_name(&name.to_string()) => {
+            embedding(&name.to_string().to_ascii_uppercase(), arguments)?
         }
-        Written::Timestamp(_, TimezoneInfo::WithTimeZone | TimezoneInfo::Tz) => {
+        Written::Timestamp(Some(_), _) => {
             return Err(Error::UnsupportedClause {
                 clause: format!("the type {written}"),
-                hint: Some("use DATETIME, which is in UTC"),
+                hint: Some("omit the precision: times are stored in microseconds"),
             });
         }
         other => {
@@ -136,7 +139,11 @@ fn text(
     })
 }
 
-fn embedding(arguments: &[String]) -> Result<DataType, Error> {
+fn is_vector_name(name: &str) -> bool {
+    name.eq_ignore_ascii_case("EMBEDDING") || name.eq_ignore_ascii_case("VECTOR")
+}
+
+fn embedding(name: &str, arguments: &[String]) -> Result<DataType, Error> {
     match arguments {
         [length] => length
             .parse()
@@ -147,7 +154,7 @@ fn embedding(arguments: &[String]) -> Result<DataType, Error> {
     .map(DataType::Embedding)
     .ok_or_else(|| {
         Error::invalid(format!(
-            "EMBEDDING(n) needs one number from 1 to {}",
+            "{name}(n) needs one number from 1 to {}",
             DataType::EMBEDDING_MAX
         ))
     })

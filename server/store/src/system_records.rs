@@ -11,8 +11,8 @@ use kalam_link_core::{SeqId, UserId};
 use kalam_model::{
     ApiKey, AuditRecord, FileTask, GroupId, IndexDef, IndexNumber, LeaseTokens, Namespace,
     NamespaceDef, PendingSegment, QueryList, RecordError, RefreshFamily, ReplacedFile, SavedQuery,
-    Scope, Segment, SliceDirectory, StorageDef, StorageLocation, TableDef, TableId, TableNumber,
-    Timestamp, UserRecord, ViewDef, versioned_msgpack,
+    Scope, Segment, SerialCounter, SliceDirectory, StorageDef, StorageLocation, TableDef, TableId,
+    TableNumber, Timestamp, UserRecord, ViewDef, versioned_msgpack,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -99,6 +99,9 @@ pub const QUERIES: Space<(UserId, QueryList, String), SavedQuery> = Space::new(2
 pub const MEMBER_CHANGES: Space<(TableNumber, String), SeqId> = Space::new(29, "membership change");
 /// The last sequence number at the time of each account's latest role change.
 pub const ROLE_CHANGES: Space<UserId, SeqId> = Space::new(41, "role change");
+/// The counters of serial columns, by table and column id.
+pub const SERIAL_COUNTERS: Space<(TableNumber, u32), SerialCounter> =
+    Space::new(117, "serial counter");
 
 /// The entry in [`COUNTERS`] for the next table or index number.
 pub const TABLE_COUNTER: &str = "table";

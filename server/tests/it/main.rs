@@ -21,6 +21,7 @@ mod many_users;
 mod monitoring;
 mod quotas;
 mod schema_change_warnings;
+mod serial_and_rename;
 mod space_reclamation;
 mod sql_coverage;
 mod sql_logic;

@@ -20,6 +20,7 @@ pub(crate) mod ignored_clauses;
 pub(crate) mod operators;
 mod row_comparisons;
 mod series_in_select;
+pub(crate) mod table_references;
 mod using_columns;
 mod wildcard_expansion;
 

@@ -92,7 +92,7 @@ impl Applier {
         check_rows_stay_readable(&table, &[])?;
         let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
         table.number = TableNumber(u32::try_from(number).expect("table numbers fit into 32 bits"));
-        store_table(batch, &table);
+        store_table(batch, &table)?;
         self.change_catalog().put_table_version(table.clone());
         Ok(ApplyResult::Table(table))
     }
@@ -115,7 +115,7 @@ impl Applier {
         if table.policies.is_some() {
             batch.use_format_4()?;
         }
-        store_table(batch, &table);
+        store_table(batch, &table)?;
         self.change_catalog().put_table_version(table.clone());
         Ok(ApplyResult::Table(table))
     }
@@ -130,6 +130,7 @@ impl Applier {
         system_records::TABLES.delete(batch, id);
         system_records::TABLE_HISTORY.delete_under(batch, &number)?;
         system_records::INDEXES.delete_under(batch, &number)?;
+        system_records::SERIAL_COUNTERS.delete_under(batch, &number)?;
         self.drop_sources(batch, number);
         self.change_catalog().remove_table(id);
         Ok(ApplyResult::Done)
@@ -207,9 +208,13 @@ fn check_rows_stay_readable(table: &TableDef, earlier: &[TableDef]) -> Result<()
     })
 }
 
-fn store_table(batch: &mut Batch, table: &TableDef) {
+pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), ApplyError> {
+    if table.has_serial_column() {
+        batch.use_format_8()?;
+    }
     system_records::TABLES.put(batch, &table.id, table);
     system_records::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);
+    Ok(())
 }
 
 pub(super) fn missing(name: &impl ToString) -> Rejection {

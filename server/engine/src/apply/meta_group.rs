@@ -22,6 +22,12 @@ impl Applier {
             M::CreateTable { table } => self.create_table(batch, table),
             M::AlterTable { table } => self.alter_table(batch, table),
             M::DropTable { id, number } => self.drop_table(batch, &id, number),
+            M::RenameTable { table, views } => self.rename_table(batch, table, views),
+            M::ReserveSerials {
+                table,
+                column,
+                count,
+            } => self.reserve_serials(batch, table, column, count),
             M::CreateIndex { index } => self.create_index(batch, index),
             M::FinishIndex { table, index } => self.finish_index(batch, table, index),
             M::DropIndex { table, index } => self.drop_index(batch, table, index),

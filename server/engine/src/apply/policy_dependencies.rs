@@ -42,6 +42,11 @@ pub(super) fn check_drop_table(catalog: &Catalog, table: &TableDef) -> Result<()
     })
 }
 
+/// Checks a RENAME TO. A subquery names its table, also in its SQL text.
+pub(super) fn check_rename(catalog: &Catalog, table: &TableDef) -> Result<(), Rejection> {
+    reject_if(catalog, |_, query| query.reads(table))
+}
+
 pub(super) fn check_drop_index(
     catalog: &Catalog,
     table: &Table,

@@ -98,6 +98,29 @@ impl Engine {
         }
     }
 
+    /// Stores the next version of a table under a new name. `views` has the stored and the new definition of each view
+    /// that reads the table. Fails with `Conflict` if another statement changed the table or its views first.
+    pub async fn rename_table(
+        &self,
+        def: TableDef,
+        views: Vec<(ViewDef, ViewDef)>,
+    ) -> Result<Arc<Table>, Error> {
+        self.require_level(3, "RENAME TO")?;
+        match self
+            .meta(MetaCommand::RenameTable { table: def, views })
+            .await?
+        {
+            ApplyResult::Table(def) => self.current_table(&def),
+            ApplyResult::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
+                kind: "table",
+                name,
+            }),
+            ApplyResult::Rejected(Rejection::Stale) => Err(Error::Conflict),
+            ApplyResult::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
+            other => Err(unexpected(other)),
+        }
+    }
+
     /// Drops the table and all of its rows.
     pub async fn drop_table(&self, table: &Table) -> Result<(), Error> {
         let id = table.def.id.clone();
@@ -135,17 +158,17 @@ impl Engine {
     /// Returns the job that builds or failed to build an index, or `None` if the index is ready. On a node that is not
     /// the leader, the job fails.
     pub fn index_job(&self, table: &TableId, index: &IndexDef) -> Result<Option<Job>, Error> {
-        let is_ready = self
-            .catalog()
-            .table_by_number(index.table)
-            .is_some_and(|table| {
-                let mut indexes = table.indexes.iter();
-                indexes
-                    .any(|known| known.number == index.number && known.state == IndexState::Ready)
-            });
+        let catalog = self.catalog();
+        let current = catalog.table_by_number(index.table);
+        let is_ready = current.is_some_and(|table| {
+            let mut indexes = table.indexes.iter();
+            indexes.any(|known| known.number == index.number && known.state == IndexState::Ready)
+        });
         if is_ready {
             return Ok(None);
         }
+        // The table may have been renamed since the statement looked it up.
+        let table = current.map_or(table, |current| &current.def.id);
         self.indexer.job_of(table, index).map(Some)
     }
 

@@ -96,7 +96,7 @@ const REWORDINGS: [(&str, &str); 13] = [
 ];
 
 /// Patterns for features that DataFusion does not implement, each with our name for the feature and a hint.
-const UNSUPPORTED: [(&str, &str, Option<&str>); 10] = [
+const UNSUPPORTED: [(&str, &str, Option<&str>); 9] = [
     (
         r"logical expression OuterReferenceColumn",
         "this use of an outer column in a LATERAL or correlated subquery",
@@ -132,12 +132,7 @@ const UNSUPPORTED: [(&str, &str, Option<&str>); 10] = [
     (
         r"(?i)^Unsupported SQL type (vector\S*)",
         "the type $1",
-        Some("write EMBEDDING(n), or leave the cast out"),
-    ),
-    (
-        r"(?i)^Unsupported SQL type (jsonb)",
-        "the type $1",
-        Some("write JSON"),
+        Some("write VECTOR(n), or leave the cast out"),
     ),
     (r"^Unsupported SQL type (.+)", "the type $1", None),
     (r"^Unsupported CAST from (.+)", "a cast from $1", None),

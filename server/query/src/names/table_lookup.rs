@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
-use kalam_model::object_name::check_new_identifier;
 use kalam_model::{AccessDenied, Caller, Namespace, Scope, TableId};
 use kalam_sql::statement::TableRef;
 
@@ -30,7 +29,6 @@ pub(crate) fn new_table_id(
         Some(name) => Namespace::new_for_user(name)?,
         None => Namespace::new_for_user(namespace.as_str())?,
     };
-    check_new_identifier(&reference.name)?;
     if catalog.namespace(&namespace).is_none() {
         return Err(Error::NamespaceNotFound {
             name: namespace.to_string(),

@@ -4,9 +4,12 @@
 
 pub(crate) mod alter_table;
 mod column_definition;
+pub(crate) mod create_table_from;
+pub(crate) mod drop_relations;
 pub(crate) mod indexes;
 pub(crate) mod namespaces;
 pub(crate) mod policies;
+mod rename_table;
 pub(crate) mod show_tables;
 pub(crate) mod storages;
 pub(crate) mod tables;

@@ -16,6 +16,7 @@
 mod generated_query;
 mod insert;
 mod joined_returning;
+mod serials;
 mod target_query;
 mod truncate;
 mod update_delete;
@@ -680,6 +681,7 @@ pub(crate) fn apply_assignments(
         let value = match source {
             ValueSource::Default => match &defaults[*index] {
                 Some(default) => default.assign(&RowValues::NONE, &context, column)?,
+                None if column.is_serial() => return Err(serials::default_in_update(column)),
                 None => Value::Null,
             },
             ValueSource::Expr(expr) if !all => expr.write(values, &context, column)?,

@@ -36,9 +36,18 @@ pub(crate) async fn create(
         credential,
     };
     let users = env.state.engine.users();
-    users
+    match users
         .create_with(user, statement.impersonation, env.now)
-        .await?;
+        .await
+    {
+        // A dropped account also keeps its name, but nobody can use it.
+        Err(kalam_engine::Error::Exists { .. })
+            if statement.if_exists == IfExists::Ignore && users.active(&id)?.is_some() =>
+        {
+            return Ok(env.message(format!("User '{id}' already exists")));
+        }
+        created => created?,
+    };
     env.audit("CREATE_USER", id.as_str(), "success").await?;
     Ok(env.message(format!("User '{id}' created")))
 }

@@ -1,4 +1,5 @@
-//! `system.table_schemas` and its alias `system.schemas`: every schema version of every table.
+//! `system.table_schemas` and its alias `system.schemas`: every schema version of every table, under the
+//! table's current name.
 
 use kalam_link_core::{DataType, Value};
 
@@ -23,7 +24,7 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let mut rows = Vec::new();
     for table in context.catalog.tables() {
         for version in &table.history {
-            let mut row = tables::row(version);
+            let mut row = tables::row(&table.def.id, version);
             row.push(Value::Boolean(
                 version.schema_version == table.def.schema_version,
             ));

@@ -1,7 +1,7 @@
 //! `system.tables`: the current definition of each table.
 
 use kalam_link_core::{DataType, Value};
-use kalam_model::TableDef;
+use kalam_model::{TableDef, TableId};
 use serde_json::json;
 
 use super::context::SystemContext;
@@ -43,15 +43,15 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     Ok(context
         .catalog
         .tables()
-        .map(|table| row(&table.def))
+        .map(|table| row(&table.def.id, &table.def))
         .collect())
 }
 
-pub(super) fn row(table: &TableDef) -> Vec<Value> {
+pub(super) fn row(id: &TableId, table: &TableDef) -> Vec<Value> {
     vec![
-        text(table.id.to_string()),
-        text(table.id.namespace.as_str()),
-        text(&*table.id.name),
+        text(id.to_string()),
+        text(id.namespace.as_str()),
+        text(&*id.name),
         text(table.kind.as_str()),
         number(table.schema_version),
         text(&table.options.storage_id),

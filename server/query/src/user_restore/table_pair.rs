@@ -1,8 +1,9 @@
 //! Matches the USER tables of the running database with those of a backup, and converts rows to the current columns.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kalam_engine::{Engine, Table};
+use kalam_engine::{Catalog, Engine, Table};
 use kalam_model::{
     ColumnDef, IndexDef, IndexState, Row, RowKey, Scope, TableDef, TableKind, Timestamp, UserId,
     Value,
@@ -14,7 +15,7 @@ use kalam_store::{Layouts, Slice, SliceReader, Snapshot, cold_tier, widen, widen
 use crate::error::Error;
 use crate::error::user_data::UserDataError;
 
-/// A table, and the user's rows of the table with the same name in the backup.
+/// A table, and the user's rows of the corresponding table in the backup.
 pub(super) struct TablePair {
     pub table: Arc<Table>,
     pub user: UserId,
@@ -49,7 +50,7 @@ pub(super) fn match_tables(
             continue;
         };
         let rows = reader(backup, &layouts, user);
-        let Some(table) = catalog.table(&def.id).filter(is_user_table) else {
+        let Some(table) = successor(&catalog, &saved, def).filter(is_user_table) else {
             if has_rows(&rows)? {
                 skipped.push(format!("{} (dropped)", def.id));
             }
@@ -67,14 +68,35 @@ pub(super) fn match_tables(
             skipped.push(format!("{} (different key or column types)", def.id));
         }
     }
+    let successors = saved
+        .iter()
+        .filter_map(|def| successor(&catalog, &saved, def));
+    let matched = BTreeSet::from_iter(successors.map(|table| table.def.number));
     for table in catalog.tables().filter(is_user_table) {
-        if saved.iter().all(|def| def.id != table.def.id)
+        if !matched.contains(&table.def.number)
             && has_rows(&reader(&snapshot, &table.layouts, user))?
         {
             skipped.push(format!("{} (not in the backup)", table.def.id));
         }
     }
     Ok((pairs, skipped))
+}
+
+/// Returns the current table that corresponds to `def`, one of the `saved` tables of the backup. That is the same table,
+/// even if it was renamed. If it was dropped, it is a table with its name that was created after the backup.
+fn successor<'a>(
+    catalog: &'a Catalog,
+    saved: &[TableDef],
+    def: &TableDef,
+) -> Option<&'a Arc<Table>> {
+    let is_same = |table: &Table, def: &TableDef| {
+        (table.def.number, table.def.created_at) == (def.number, def.created_at)
+    };
+    let same = catalog.table_by_number(def.number);
+    same.filter(|table| is_same(table, def)).or_else(|| {
+        let namesake = catalog.table(&def.id);
+        namesake.filter(|table| !saved.iter().any(|other| is_same(table, other)))
+    })
 }
 
 impl TablePair {

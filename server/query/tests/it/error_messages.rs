@@ -127,7 +127,7 @@ async fn errors_name_the_mistake() {
             "CREATE OR REPLACE FUNCTION f()",
             Unsupported,
             "CREATE OR REPLACE FUNCTION is not supported",
-            None,
+            Some("use a view for a reusable query, and put other logic into a service"),
         ),
         (
             "SELECT * FROM shop.customers c, LATERAL (SELECT * FROM shop.orders WHERE customer_id = c.id LIMIT 1) o",

@@ -212,5 +212,6 @@ fn may_change_permissions(command: &Command) -> bool {
             | M::SaveQuery { .. }
             | M::ForgetQueries { .. }
             | M::Member(_)
+            | M::ReserveSerials { .. }
     )
 }

@@ -67,7 +67,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreateIndex, Error> {
     input.eat("CONCURRENTLY");
     let if_exists = input.if_not_exists();
     let name = (!input.is("ON"))
-        .then(|| input.new_name("the name of an index"))
+        .then(|| input.name("the name of an index"))
         .transpose()?;
     if *input.token() == Token::Period {
         return Err(Error::Invalid {

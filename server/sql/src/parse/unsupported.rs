@@ -28,13 +28,12 @@ pub(crate) fn reject_obsolete(input: &TokenReader<'_>) -> Result<(), Error> {
 }
 
 /// The first keywords of other databases' statements. They fail with UNSUPPORTED instead of a syntax error.
-pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 47] = [
+pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 46] = [
     "ANALYZE",
     "ATTACH",
     "CALL",
     "CHECKPOINT",
     "CLOSE",
-    "COMMENT",
     "COPY",
     "DEALLOCATE",
     "DECLARE",

@@ -12,9 +12,7 @@ use crate::token_reader::TokenReader;
 /// Parses the rest of `CREATE USER`.
 pub(crate) fn create_user(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.redact_errors();
-    if input.is("IF NOT EXISTS") {
-        return Err(Error::unsupported("IF NOT EXISTS in CREATE USER"));
-    }
+    let if_exists = input.if_not_exists();
     if input.is("WITH") {
         return Err(input.expected("a user name"));
     }
@@ -38,6 +36,7 @@ pub(crate) fn create_user(input: &mut TokenReader<'_>) -> Result<Statement, Erro
     let role = role.unwrap_or(Role::User);
     Ok(Statement::CreateUser(CreateUser {
         user,
+        if_exists,
         authentication,
         role,
         email,

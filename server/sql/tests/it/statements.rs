@@ -3,8 +3,8 @@
 use kalam_link_core::Role;
 use kalam_model::TableKind;
 use kalam_sql::statement::{
-    AlterUser, Cell, ConflictAction, CreateUser, Delete, IfExists, ImpersonatedUser, Insert,
-    InsertSource, NewAuthentication, Statement, TableRef, Update,
+    AlterUser, Cell, ConflictAction, CreateUser, Delete, DropBehavior, DropList, IfExists,
+    ImpersonatedUser, Insert, InsertSource, NewAuthentication, Statement, TableRef, Update,
 };
 use kalam_sql::{Limit, Subscription, canonical, canonical_query, parse, parse_expr, parse_query};
 
@@ -89,12 +89,16 @@ fn namespaces() {
 #[test]
 fn tables_and_views() {
     let (fail, ignore) = (IfExists::Fail, IfExists::Ignore);
+    let list = |names: &[&str], if_exists, behavior| DropList {
+        names: names.iter().map(|name| table(name)).collect(),
+        if_exists,
+        behavior,
+    };
     check(
-        "DROP TABLE t",
+        "DROP TABLE t, ns.u CASCADE",
         Statement::DropTable {
-            table: table("t"),
+            tables: list(&["t", "ns.u"], fail, Some(DropBehavior::Cascade)),
             kind: None,
-            if_exists: fail,
         },
     );
     for (word, kind) in [
@@ -105,25 +109,15 @@ fn tables_and_views() {
         check(
             &format!("DROP {word} TABLE IF EXISTS ns.t"),
             Statement::DropTable {
-                table: table("ns.t"),
+                tables: list(&["ns.t"], ignore, None),
                 kind: Some(kind),
-                if_exists: ignore,
             },
         );
     }
+    check("DROP VIEW v", Statement::DropView(list(&["v"], fail, None)));
     check(
-        "DROP VIEW v",
-        Statement::DropView {
-            view: table("v"),
-            if_exists: fail,
-        },
-    );
-    check(
-        "DROP VIEW IF EXISTS ns.v",
-        Statement::DropView {
-            view: table("ns.v"),
-            if_exists: ignore,
-        },
+        "DROP VIEW IF EXISTS ns.v RESTRICT",
+        Statement::DropView(list(&["ns.v"], ignore, Some(DropBehavior::Restrict))),
     );
     check("SHOW TABLES", Statement::ShowTables { namespace: None });
     check(
@@ -365,6 +359,7 @@ fn users() {
     let create = |authentication, role, email: Option<&str>| {
         Statement::CreateUser(CreateUser {
             user: "al ice".to_owned(),
+            if_exists: IfExists::Fail,
             authentication,
             role,
             email: email.map(str::to_owned),

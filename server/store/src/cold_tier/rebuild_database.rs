@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use kalam_model::{
     Authentication, FileTask, GroupId, NamespaceDef, ReplacedFile, Role, Scope, Segment, SeqId,
-    SeqRange, SliceDirectory, StorageLocation, TableDef, TableId, TableNumber, TableOptions,
-    Timestamp, UserId, UserRecord,
+    SeqRange, SliceDirectory, StorageLocation, TableDef, TableNumber, TableOptions, Timestamp,
+    UserId, UserRecord, Value,
 };
 use kalam_segment::manifest::Manifest;
 use kalam_segment::{FileOptions, block_on, file_names};
@@ -77,7 +77,6 @@ pub fn rebuild(
         root,
         now,
         tables: BTreeMap::new(),
-        numbers: BTreeMap::new(),
         last_seq: SeqId::ZERO,
     }
     .run()?;
@@ -159,6 +158,14 @@ struct FoundTable {
     versions: Vec<TableDef>,
 }
 
+impl FoundTable {
+    fn current(&self) -> &TableDef {
+        self.versions
+            .last()
+            .expect("a table is found through a version")
+    }
+}
+
 /// The state of a recovery in progress.
 struct Recovery<'a> {
     store: Store,
@@ -166,7 +173,6 @@ struct Recovery<'a> {
     root: &'a str,
     now: Timestamp,
     tables: BTreeMap<TableNumber, FoundTable>,
-    numbers: BTreeMap<TableId, TableNumber>,
     last_seq: SeqId,
 }
 
@@ -190,6 +196,7 @@ impl Recovery<'_> {
                 .into_iter()
                 .try_for_each(|version| self.register_version(path, version))?;
         }
+        self.check_names()?;
         self.put_tables()?;
         for path in &manifests {
             self.put_directory(path)?;
@@ -227,22 +234,23 @@ impl Recovery<'_> {
         Ok(recovered)
     }
 
-    /// Registers a schema version. Fails if two different tables have the same name or number, because nothing shows
-    /// which one is current. After a backup was restored, it may be the older one.
+    /// Registers a schema version. Fails if two different tables have the same number, because nothing shows which one
+    /// is current. After a backup was restored, it may be the older one.
     fn register_version(&mut self, manifest: &Path, mut version: TableDef) -> Result<(), Error> {
         TableOptions::LOCAL_STORAGE.clone_into(&mut version.options.storage_id);
-        let number = self
-            .numbers
-            .entry(version.id.clone())
-            .or_insert(version.number);
-        let found = self.tables.entry(*number).or_insert_with(|| FoundTable {
-            manifest: manifest.to_owned(),
-            versions: vec![version.clone()],
-        });
-        let known = &found.versions[0];
-        if (&known.id, known.number, known.created_at)
-            != (&version.id, version.number, version.created_at)
-        {
+        let found = self
+            .tables
+            .entry(version.number)
+            .or_insert_with(|| FoundTable {
+                manifest: manifest.to_owned(),
+                versions: vec![version.clone()],
+            });
+        let contradicts = |known: &TableDef| {
+            known.created_at != version.created_at
+                || known.id.namespace != version.id.namespace
+                || (known.schema_version == version.schema_version && known.id != version.id)
+        };
+        if found.versions.iter().any(contradicts) {
             return Err(Error::ConflictingTables {
                 manifests: [found.manifest.clone(), manifest.to_owned()],
             });
@@ -252,6 +260,19 @@ impl Recovery<'_> {
             .binary_search_by_key(&version.schema_version, |known| known.schema_version)
         {
             found.versions.insert(index, version);
+        }
+        Ok(())
+    }
+
+    /// Fails if two tables have the same current name. Earlier names do not count, because tables can be renamed.
+    fn check_names(&self) -> Result<(), Error> {
+        let mut manifests = BTreeMap::new();
+        for found in self.tables.values() {
+            if let Some(other) = manifests.insert(&found.current().id, &found.manifest) {
+                return Err(Error::ConflictingTables {
+                    manifests: [other.clone(), found.manifest.clone()],
+                });
+            }
         }
         Ok(())
     }
@@ -269,8 +290,15 @@ impl Recovery<'_> {
                 batch.use_format_4()?;
             }
             system_records::NAMESPACES.put(&mut batch, &namespace.name, &namespace);
-            system_records::TABLES.put(&mut batch, &def.id, def);
             system_records::TABLE_HISTORY.put(&mut batch, &(def.number, def.schema_version), def);
+        }
+        for found in self.tables.values() {
+            let current = found.current();
+            let needs_format_8 = |def: &TableDef| def.has_serial_column() || def.id != current.id;
+            if found.versions.iter().any(needs_format_8) {
+                batch.use_format_8()?;
+            }
+            system_records::TABLES.put(&mut batch, &current.id, current);
         }
         let next = self
             .tables
@@ -309,6 +337,9 @@ impl Recovery<'_> {
                 ..segment
             };
             self.put_segment(&mut batch, &Slice::of(&directory), &segment, &dead)?;
+            if let Some(found) = self.tables.get(&directory.table) {
+                advance_serial_counters(&mut batch, found.current(), &segment)?;
+            }
         }
         batch.commit(Sync::No)
     }
@@ -387,6 +418,30 @@ impl Recovery<'_> {
         batch.commit(Sync::No)?;
         Ok(count)
     }
+}
+
+/// Moves the counter of each serial column past the values in a segment.
+fn advance_serial_counters(
+    batch: &mut Batch,
+    table: &TableDef,
+    segment: &Segment,
+) -> Result<(), Error> {
+    for column in table.columns.iter().filter(|column| column.is_serial()) {
+        let mut summaries = segment.columns.iter();
+        let summary = summaries.find(|summary| summary.id == column.id);
+        let largest = match summary.map(|summary| &summary.max) {
+            Some(Value::SmallInt(max)) => i64::from(*max),
+            Some(Value::Int(max)) => i64::from(*max),
+            Some(Value::BigInt(max)) => *max,
+            _ => continue,
+        };
+        let key = (table.number, column.id.0);
+        let stored = system_records::SERIAL_COUNTERS.get(batch, &key)?;
+        let mut counter = stored.unwrap_or_else(|| table.serial_start(column.id));
+        counter.next = counter.next.max(largest.max(0).unsigned_abs() + 1);
+        system_records::SERIAL_COUNTERS.put(batch, &key, &counter);
+    }
+    Ok(())
 }
 
 fn locked_account(id: &UserId, now: Timestamp) -> UserRecord {

@@ -39,7 +39,7 @@ pub(super) fn expire_recorded(
     Ok(locations)
 }
 
-/// Returns the directories that the user's segments would be written to.
+/// Returns the directories that the user's segments would be written to, under each name that their table has had.
 pub(super) fn current_locations(
     handles: &ColdTierHandles,
     user: &UserId,
@@ -50,7 +50,9 @@ pub(super) fn current_locations(
         .tables()
         .filter(|table| table.def.kind == TableKind::User);
     tables
-        .map(|table| Ok(directories::choose(&snapshot, &table.def, &scope)?.place))
+        .flat_map(|table| table.history.chunk_by(|old, new| old.id == new.id))
+        .filter_map(|versions| versions.last())
+        .map(|def| Ok(directories::choose(&snapshot, def, &scope)?.place))
         .collect()
 }
 

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::{DataType, Value};
 use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Action, ColumnDef, ColumnId, TableDef, TableKind};
+use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableKind};
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef};
 use kalam_sql::{COLUMNS_MAX, coerce};
 use kalam_store::stream_table;
 
 use self::not_null::{NullCheck, Rollback};
 use super::views::dependents;
-use super::{column_definition, require_permission, show_tables, tables};
+use super::{column_definition, rename_table, require_permission, show_tables, tables};
 use crate::error::Error;
 use crate::output::result::StatementResult;
 use crate::prepared::dml_plan;
@@ -44,6 +44,7 @@ pub(crate) async fn run(
                 apply(env, reference, change).await?
             }
         }
+        AlterTable::RenameTable { to } => return rename_table::run(env, reference, to).await,
         AlterTable::RenameColumn { .. } => {
             dependents::bind_to(env, &table.def).await?;
             apply(env, reference, change).await?
@@ -204,6 +205,28 @@ fn plan_change(
             set_options(env, &mut def, options)?;
             None
         }
+        AlterTable::RestartSerial { name, next } => {
+            restart_serial(table, &mut def, name, *next)?;
+            None
+        }
+        AlterTable::SetComment { column, comment } => {
+            let stored = match column {
+                Some(name) => &mut def.columns[dml_plan::column(name, table)?].comment,
+                None => &mut def.comment,
+            };
+            if stored == comment {
+                return Ok(PlannedChange::Nothing(
+                    "The comment is unchanged".to_owned(),
+                ));
+            }
+            stored.clone_from(comment);
+            None
+        }
+        AlterTable::RenameTable { .. } => {
+            return Err(Error::internal(
+                "RENAME TO was planned as a change of columns",
+            ));
+        }
     };
     Ok(PlannedChange::Changed {
         def: Box::new(def),
@@ -277,6 +300,7 @@ fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Erro
     }
     let dropped = def.columns.remove(index);
     def.options.pending_not_null.remove(&dropped.id);
+    def.options.serial_restarts.remove(&dropped.id);
     Ok(())
 }
 
@@ -291,27 +315,29 @@ fn modify_column(
     let index = dml_plan::column(name, table)?;
     let is_key = def.is_key(def.columns[index].id);
     let column = &mut def.columns[index];
-    let same = column.data_type == data_type && column.max_chars == max_chars;
-    if is_key && !same {
-        return Err(Error::KeyColumn {
-            column: name.to_owned(),
-        });
-    }
     let longer = match (column.max_chars, max_chars) {
         (_, None) => true,
         (Some(old), Some(new)) => old <= new,
         (None, Some(_)) => false,
     };
+    // Stored keys and index entries contain the key's values, whose encoding depends on the type but not on the length.
+    if is_key && (column.data_type != data_type || !longer) {
+        return Err(kalam_sql::Error::Invalid {
+            message: format!("column '{name}' of the primary key cannot be changed"),
+            hint: Some("create a table with the new type, copy the rows with INSERT … SELECT, then use DROP TABLE and RENAME TO"),
+        }
+        .into());
+    }
     if !kalam_store::widens(column.data_type, data_type) || !longer {
         let shown = max_chars.map_or_else(
             || data_type.to_string(),
             |chars| format!("VARCHAR({chars})"),
         );
-        let reason = format!(
-            "{} cannot be changed to {shown}: a column's type can only be widened",
-            show_tables::shown_type(column)
-        );
-        return Err(Error::definition(name, reason));
+        return Err(Error::TypeChange {
+            column: name.to_owned(),
+            from: show_tables::shown_type(column),
+            to: shown,
+        });
     }
     column.data_type = data_type;
     column.max_chars = max_chars;
@@ -342,6 +368,26 @@ fn set_nullable(
             column: name.to_owned(),
         },
     }))
+}
+
+fn restart_serial(table: &Table, def: &mut TableDef, name: &str, next: u64) -> Result<(), Error> {
+    let column = &table.def.columns[dml_plan::column(name, table)?];
+    if !column.is_serial() {
+        return Err(Error::definition(
+            name,
+            "only a serial column can be restarted",
+        ));
+    }
+    if Some(next) > column.serial_max() {
+        let reason = format!("{next} is out of range for {}", column.data_type);
+        return Err(Error::definition(name, reason));
+    }
+    let restart = SerialCounter {
+        restart_version: def.schema_version,
+        next,
+    };
+    def.options.serial_restarts.insert(column.id, restart);
+    Ok(())
 }
 
 fn set_options(env: &StatementEnv<'_>, def: &mut TableDef, new: &NewOptions) -> Result<(), Error> {

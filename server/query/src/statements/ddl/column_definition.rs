@@ -38,10 +38,17 @@ pub(crate) fn set_default(
     default: &ast::Expr,
 ) -> Result<(), Error> {
     column.default = Some(kalam_sql::canonical(default));
+    if column.is_serial() {
+        env.state.engine.require_level(3, "SERIAL")?;
+        if column.serial_max().is_none() {
+            let reason = "a serial column must be SMALLINT, INT or BIGINT";
+            return Err(Error::definition(&column.name, reason));
+        }
+    }
     default_value(env, column).map(drop)
 }
 
-/// Evaluates the column's default now. Returns NULL if the column has none.
+/// Evaluates the column's default now. Returns NULL if the column has none, or is a serial column.
 pub(crate) fn default_value(env: &StatementEnv<'_>, column: &ColumnDef) -> Result<Value, Error> {
     let invalid = |error: kalam_sql::Error| match error {
         kalam_sql::Error::NeedsPlanner(what) => {

@@ -57,26 +57,45 @@ pub(crate) fn tables(
             Value::Null,
         ]
     }));
-    let fields = result::fields(&[
+    let columns = [
         ("namespace_id", DataType::Text),
         ("table_name", DataType::Text),
         ("table_type", DataType::Text),
         ("access_level", DataType::Text),
         ("schema_version", DataType::Int),
         ("created_at", DataType::Timestamp),
-    ]);
-    Ok(result::rows(&env.caller.user, fields, &rows))
+    ];
+    Ok(with_comments(env, &columns, rows))
+}
+
+/// Builds a result from rows that may end with a comment, in addition to `columns`. The result has the column `comment`
+/// only if a row has a comment, so that its shape does not change for programs that use no comments.
+fn with_comments(
+    env: &StatementEnv<'_>,
+    columns: &[(&str, DataType)],
+    mut rows: Vec<Vec<Value>>,
+) -> StatementResult {
+    let mut columns = columns.to_vec();
+    if rows.iter().any(|row| row.len() > columns.len()) {
+        columns.push(("comment", DataType::Text));
+        for row in &mut rows {
+            row.resize(columns.len(), Value::Null);
+        }
+    }
+    result::rows(&env.caller.user, result::fields(&columns), &rows)
 }
 
 fn table_row(def: &TableDef) -> Vec<Value> {
-    vec![
+    let mut row = vec![
         text(&def.id.namespace),
         text(&def.id.name),
         text(def.kind),
         text(def.options.access_level),
         int(def.schema_version),
         time(def.created_at),
-    ]
+    ];
+    row.extend(def.comment.as_ref().map(text));
+    row
 }
 
 /// Describes the columns of a table or view. With `history`, lists the schema versions of a table instead.
@@ -95,7 +114,7 @@ pub(crate) async fn describe(
         let fields = dependents::fields(env, &view.id).await?;
         return Ok(columns_result(
             env,
-            &fields.iter().map(view_column_row).collect::<Vec<_>>(),
+            fields.iter().map(view_column_row).collect(),
         ));
     }
     if let Some(id) = &id
@@ -105,7 +124,7 @@ pub(crate) async fn describe(
             return Err(is_view(id));
         }
         let rows: Vec<_> = fields.iter().map(view_column_row).collect();
-        return Ok(columns_result(env, &rows));
+        return Ok(columns_result(env, rows));
     }
     let table = table_lookup::visible_table(&catalog, env.caller, &env.namespace, reference)?;
     if history {
@@ -115,7 +134,7 @@ pub(crate) async fn describe(
         .zip(&table.def.columns)
         .map(|(position, column)| column_row(&table.def, position, column))
         .collect();
-    Ok(columns_result(env, &rows))
+    Ok(columns_result(env, rows))
 }
 
 /// Returns the error for a statement that needs a table but names a view.
@@ -125,27 +144,29 @@ fn is_view(id: &TableId) -> Error {
     }
 }
 
-fn columns_result(env: &StatementEnv<'_>, rows: &[Vec<Value>]) -> StatementResult {
-    let fields = result::fields(&[
+fn columns_result(env: &StatementEnv<'_>, rows: Vec<Vec<Value>>) -> StatementResult {
+    let columns = [
         ("column_name", DataType::Text),
         ("data_type", DataType::Text),
         ("nullable", DataType::Boolean),
         ("primary_key", DataType::Boolean),
         ("default_value", DataType::Text),
         ("ordinal", DataType::Int),
-    ]);
-    result::rows(&env.caller.user, fields, rows)
+    ];
+    with_comments(env, &columns, rows)
 }
 
 fn column_row(def: &TableDef, position: i32, column: &ColumnDef) -> Vec<Value> {
-    vec![
+    let mut row = vec![
         text(&column.name),
         text(shown_type(column)),
         Value::Boolean(column.nullable),
         Value::Boolean(def.is_key(column.id)),
         column.default.clone().map_or(Value::Null, Value::Text),
         Value::Int(position),
-    ]
+    ];
+    row.extend(column.comment.as_ref().map(text));
+    row
 }
 
 fn view_column_row(field: &Field) -> Vec<Value> {

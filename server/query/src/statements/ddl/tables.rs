@@ -1,6 +1,7 @@
-//! CREATE TABLE and DROP TABLE.
+//! CREATE TABLE, and the lookup of the table that other DDL names.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_model::object_name::check_new_identifier;
@@ -10,7 +11,6 @@ use kalam_model::{
 use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{CreateTable, IfExists, NewOptions, TableRef};
 
-use super::views::dependents;
 use super::{column_definition, require_permission, storages};
 use crate::error::Error;
 use crate::names::table_lookup;
@@ -25,21 +25,33 @@ pub(crate) async fn create(
     statement: &CreateTable,
 ) -> Result<StatementResult, Error> {
     require_permission(env, Action::CreateTable(statement.kind))?;
+    let id = table_lookup::new_table_id(&env.catalog(), &env.namespace, &statement.table)?;
+    match create_unless_taken(env, &id, statement).await? {
+        Some(_) => Ok(env.message(format!("Table '{id}' created successfully"))),
+        None => exists(env, &id, statement.if_exists),
+    }
+}
+
+/// Creates a table. Returns `None` if a table or view already has the name.
+pub(super) async fn create_unless_taken(
+    env: &StatementEnv<'_>,
+    id: &TableId,
+    statement: &CreateTable,
+) -> Result<Option<Arc<Table>>, Error> {
     let engine = &env.state.engine;
-    let catalog = engine.catalog();
-    let id = table_lookup::new_table_id(&catalog, &env.namespace, &statement.table)?;
-    if catalog.is_taken(&id) {
-        return exists(env, &id, statement.if_exists);
+    if engine.catalog().is_taken(id) {
+        return Ok(None);
     }
     let def = definition(env, id.clone(), statement)?;
     match engine.create_table(def).await {
-        Ok(_) => Ok(env.message(format!("Table '{id}' created successfully"))),
-        Err(kalam_engine::Error::Exists { .. }) => exists(env, &id, statement.if_exists),
+        Ok(table) => Ok(Some(table)),
+        Err(kalam_engine::Error::Exists { .. }) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
-fn exists(
+/// Returns the result of creating a table whose name is taken.
+pub(super) fn exists(
     env: &StatementEnv<'_>,
     id: &TableId,
     if_exists: IfExists,
@@ -187,52 +199,11 @@ pub(crate) fn options(
     Ok(options)
 }
 
-pub(crate) async fn remove(
-    env: &StatementEnv<'_>,
-    reference: &TableRef,
-    kind: Option<TableKind>,
-    if_exists: IfExists,
-) -> Result<StatementResult, Error> {
-    require_permission(env, Action::ChangeTable)?;
-    let engine = &env.state.engine;
-    let catalog = engine.catalog();
-    let table = match target_table(env, reference) {
-        Err(Error::TableNotFound { name, .. }) if if_exists == IfExists::Ignore => {
-            return Ok(env.message(format!("Table '{name}' not found")));
-        }
-        other => other?,
-    };
-    let id = &table.def.id;
-    if let Some(expected) = kind.filter(|kind| *kind != table.def.kind) {
-        let (actual, expected) = (table.def.kind.as_str(), expected.as_str());
-        return Err(Error::WrongTableType {
-            name: id.to_string(),
-            actual,
-            expected,
-        });
-    }
-    match engine.drop_table(&table).await {
-        Ok(()) => {
-            env.audit("DROP_TABLE", &id.to_string(), "success").await?;
-            let message = format!("Table '{id}' dropped successfully");
-            Ok(dependents::report(env, message, |changed| changed == id).await)
-        }
-        Err(kalam_engine::Error::TableNotFound(_)) => {
-            let missing = table_lookup::not_found(&catalog, env.caller, &env.namespace, reference);
-            if if_exists == IfExists::Ignore {
-                return Ok(env.message(format!("Table '{id}' not found")));
-            }
-            Err(missing)
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// Returns the table that an ALTER or DROP statement names. Fails if the name refers to a view.
 pub(crate) fn target_table(
     env: &StatementEnv<'_>,
     reference: &TableRef,
-) -> Result<std::sync::Arc<Table>, Error> {
+) -> Result<Arc<Table>, Error> {
     let catalog = env.state.engine.catalog();
     if let Some(view) =
         table_lookup::table_id(&env.namespace, reference).and_then(|id| catalog.view(&id).cloned())

@@ -1,13 +1,14 @@
-//! CREATE VIEW and DROP VIEW.
+//! CREATE VIEW.
 
 pub(crate) mod dependents;
+pub(crate) mod table_rename;
 mod wildcard_expansion;
 
 use std::collections::BTreeSet;
 
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, TableId, ViewDef};
-use kalam_sql::statement::{CreateView, IfExists, TableRef};
+use kalam_sql::statement::CreateView;
 
 use super::require_permission;
 use crate::context::statement_context::StatementContext;
@@ -128,43 +129,4 @@ fn check_columns(id: &TableId, names: &[&str], found: usize, given: bool) -> Res
         }
     }
     Ok(())
-}
-
-pub(crate) async fn remove(
-    env: &StatementEnv<'_>,
-    reference: &TableRef,
-    if_exists: IfExists,
-) -> Result<StatementResult, Error> {
-    require_permission(env, Action::ChangeTable)?;
-    let engine = &env.state.engine;
-    let catalog = engine.catalog();
-    let shown = match &reference.namespace {
-        Some(namespace) => format!("{namespace}.{}", reference.name),
-        None => format!("{}.{}", env.namespace, reference.name),
-    };
-    let id = table_lookup::table_id(&env.namespace, reference);
-    if let Some(table) = id.as_ref().and_then(|id| catalog.table(id)) {
-        let actual = table.def.kind.as_str();
-        return Err(Error::WrongTableType {
-            name: shown,
-            actual,
-            expected: "VIEW",
-        });
-    }
-    let dropped = match &id {
-        Some(id) if catalog.view(id).is_some() => engine.drop_view(id).await,
-        _ if if_exists == IfExists::Ignore => {
-            return Ok(env.message(format!("View '{shown}' not found")));
-        }
-        _ => return Err(Error::ViewNotFound { name: shown }),
-    };
-    match dropped {
-        Err(kalam_engine::Error::ViewNotFound(_)) if if_exists == IfExists::Ignore => {}
-        other => {
-            other?;
-            env.audit("DROP_VIEW", &shown, "success").await?;
-        }
-    }
-    let message = format!("View '{shown}' dropped successfully");
-    Ok(dependents::report(env, message, |changed| Some(changed) == id.as_ref()).await)
 }

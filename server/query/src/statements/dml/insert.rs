@@ -11,7 +11,7 @@ use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
 
 use super::generated_query::{numbered, select_from};
-use super::{ComputedValues, PendingResult, apply_assignments};
+use super::{ComputedValues, PendingResult, apply_assignments, serials};
 use crate::error::Error;
 use crate::output::arrow_conversion::coerce_computed;
 use crate::prepared::dml_plan::{Conflict, Insert, ValueSource};
@@ -41,7 +41,7 @@ pub(crate) async fn evaluate(
             hint: Some("send it over the WebSocket: `client.presence` in kalam-link".to_owned()),
         });
     }
-    let rows = match &statement.source {
+    let mut rows = match &statement.source {
         InsertSource::Values(cells) => {
             let with = statement.with.as_ref();
             from_values(
@@ -57,6 +57,10 @@ pub(crate) async fn evaluate(
             Box::pin(from_query(env, table, plan, query, write_set.budget())).await?
         }
     };
+    if table.def.has_serial_column() {
+        Box::pin(serials::fill(env, &table.def, plan, &mut rows)).await?;
+    }
+    check_nulls(table, &rows)?;
     // Check policies before any key lookup, so that a constraint error cannot reveal a row that the caller may not
     // write (I16).
     let purposes: &[_] = match plan.conflict {
@@ -254,7 +258,6 @@ async fn from_values(
         ))
         .await?;
     }
-    check_nulls(table, &rows)?;
     Ok(rows)
 }
 
@@ -383,7 +386,6 @@ async fn from_query(
             rows.push(row);
         }
     }
-    check_nulls(table, &rows)?;
     Ok(rows)
 }
 

@@ -1,5 +1,6 @@
 //! Parses ALTER TABLE.
 
+use sqlparser::ast::{CastKind, Expr};
 use sqlparser::tokenizer::Token;
 
 use super::column::{ParsedColumn, column, data_type, default};
@@ -7,12 +8,19 @@ use super::create_table::table_constraint;
 use crate::error::Error;
 use crate::parse::option_list;
 use crate::statement::{AlterTable, NewOptions, Statement};
-use crate::token_reader::TokenReader;
+use crate::token_reader::{TokenReader, fold};
+use crate::type_names::{ColumnType, column_type};
+
+/// The workaround for a change of type that does not widen the column.
+pub const TYPE_CHANGE_HINT: &str = "use ADD COLUMN with the new type, copy the values with UPDATE, then use DROP COLUMN and RENAME COLUMN";
 
 /// Parses the rest of `ALTER TABLE`.
 pub(crate) fn alter_table(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if input.is("IF EXISTS") {
-        return Err(Error::unsupported("IF EXISTS in ALTER TABLE"));
+        return Err(Error::UnsupportedClause {
+            clause: "IF EXISTS in ALTER TABLE".to_owned(),
+            hint: Some("remove IF EXISTS, and run the statement only where the table exists"),
+        });
     }
     let table = input.table("the name of a table")?;
     let change = alter_change(input)?;
@@ -33,18 +41,11 @@ fn alter_change(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     } else if input.eat("MODIFY") {
         modify_column(input)
     } else if input.eat("RENAME") {
-        if input.is("TO") {
-            return Err(Error::unsupported("RENAME TO"));
-        }
-        input.expect("COLUMN")?;
-        let from = input.name("the name of a column")?;
-        input.expect("TO")?;
-        Ok(AlterTable::RenameColumn {
-            from,
-            to: input.new_name("the new name of the column")?,
-        })
+        rename(input)
     } else if input.eat("ALTER") {
         alter_column(input)
+    } else if input.is("SET SCHEMA") {
+        Err(other_namespace("SET SCHEMA"))
     } else if input.eat("SET TBLPROPERTIES") {
         Ok(AlterTable::SetOptions(option_list::table_properties(
             input,
@@ -56,8 +57,38 @@ fn alter_change(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
         }))
     } else {
         Err(input.expected(
-            "ADD COLUMN, DROP COLUMN, MODIFY COLUMN, RENAME COLUMN, ALTER COLUMN, SET TBLPROPERTIES or SET ACCESS LEVEL",
+            "ADD COLUMN, DROP COLUMN, MODIFY COLUMN, RENAME COLUMN, RENAME TO, ALTER COLUMN, SET TBLPROPERTIES or SET ACCESS LEVEL",
         ))
+    }
+}
+
+fn rename(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
+    if input.eat("TO") {
+        let to = input.name("the new name of the table")?;
+        if *input.token() == Token::Period {
+            return Err(other_namespace("a namespace after RENAME TO"));
+        }
+        return Ok(AlterTable::RenameTable { to });
+    }
+    if input.is("CONSTRAINT") && !input.is("CONSTRAINT TO") {
+        return Err(Error::UnsupportedClause {
+            clause: "RENAME CONSTRAINT".to_owned(),
+            hint: Some("add the constraint under the new name, and drop the old one"),
+        });
+    }
+    input.eat("COLUMN");
+    let from = input.name("the name of a column")?;
+    input.expect("TO")?;
+    let to = input.new_name("the new name of the column")?;
+    Ok(AlterTable::RenameColumn { from, to })
+}
+
+fn other_namespace(clause: &str) -> Error {
+    Error::UnsupportedClause {
+        clause: clause.to_owned(),
+        hint: Some(
+            "a table stays in its namespace: use RENAME TO name, or copy the table with CREATE TABLE … AS",
+        ),
     }
 }
 
@@ -142,12 +173,64 @@ fn alter_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
             name,
             default: None,
         })
-    } else if input.is("TYPE") || input.is("SET DATA TYPE") {
-        Err(Error::UnsupportedClause {
-            clause: "ALTER COLUMN … TYPE".to_owned(),
-            hint: Some("use MODIFY COLUMN name TYPE"),
-        })
+    } else if input.eat("TYPE") || input.eat("SET DATA TYPE") {
+        change_type(input, name)
+    } else if input.eat("RESTART") {
+        let next = restart_number(input)?;
+        Ok(AlterTable::RestartSerial { name, next })
     } else {
-        Err(input.expected("SET NOT NULL, DROP NOT NULL, SET DEFAULT or DROP DEFAULT"))
+        Err(input
+            .expected("TYPE, SET NOT NULL, DROP NOT NULL, SET DEFAULT, DROP DEFAULT or RESTART"))
     }
+}
+
+/// Parses the rest of `ALTER COLUMN name TYPE`.
+fn change_type(input: &mut TokenReader<'_>, name: String) -> Result<AlterTable, Error> {
+    let (data_type, max_chars) = data_type(input)?;
+    let new_type = ColumnType {
+        data_type,
+        max_chars,
+    };
+    if input.eat("USING") && !is_plain_conversion(&input.expr()?, &name, new_type) {
+        return Err(Error::UnsupportedClause {
+            clause: "USING with an expression other than a cast of the column".to_owned(),
+            hint: Some(TYPE_CHANGE_HINT),
+        });
+    }
+    Ok(AlterTable::ModifyColumn {
+        name,
+        data_type,
+        max_chars,
+        nullable: None,
+    })
+}
+
+/// Returns whether `expr` is the column, or its cast to the new type. Migration tools write such a USING clause.
+fn is_plain_conversion(expr: &Expr, column: &str, new_type: ColumnType) -> bool {
+    match expr {
+        Expr::Identifier(name) => fold(name) == column,
+        Expr::Nested(inner) => is_plain_conversion(inner, column, new_type),
+        Expr::Cast {
+            kind: CastKind::Cast | CastKind::DoubleColon,
+            expr: inner,
+            data_type,
+            array: false,
+            format: None,
+        } => column_type(data_type) == Ok(new_type) && is_plain_conversion(inner, column, new_type),
+        _ => false,
+    }
+}
+
+/// Parses the `[[WITH] n]` after RESTART.
+fn restart_number(input: &mut TokenReader<'_>) -> Result<u64, Error> {
+    if !input.eat("WITH") && matches!(input.token(), Token::EOF | Token::RParen) {
+        return Ok(1);
+    }
+    let number = match input.token() {
+        Token::Number(digits, false) => digits.parse::<u64>().ok().filter(|number| *number > 0),
+        _ => None,
+    };
+    let number = number.ok_or_else(|| input.expected("a positive integer"))?;
+    input.parser.advance_token();
+    Ok(number)
 }

@@ -1,7 +1,7 @@
 //! Parses a column definition: its name, its type and the clauses that follow.
 
 use kalam_model::DataType;
-use sqlparser::ast::Expr;
+use sqlparser::ast::{Expr, Ident};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
@@ -21,25 +21,29 @@ pub(super) struct ParsedColumn {
 /// Parses `name TYPE clause…` in CREATE TABLE and ADD COLUMN.
 pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error> {
     let name = input.new_name("the name of a column")?;
-    let (data_type, max_chars) = data_type(input)?;
+    let serial = serial_type(input);
+    let (data_type, max_chars) = match serial {
+        Some(data_type) => (data_type, None),
+        None => data_type(input)?,
+    };
     let mut clauses = ColumnClauses::default();
     while clauses.read(input)? {}
+    if serial.is_some() {
+        clauses.use_counter(&name)?;
+    }
+    if clauses.is_generated {
+        clauses.generate(&name, data_type)?;
+    }
     let ColumnClauses {
         nullable,
         default,
         is_key,
-        is_generated,
+        is_generated: _,
     } = clauses;
     if is_key && nullable == Some(true) {
         return Err(Error::invalid(format!(
             "column '{name}' cannot be NULL and PRIMARY KEY"
         )));
-    }
-    if is_generated && data_type != DataType::BigInt {
-        return Err(Error::Invalid {
-            message: format!("generated column '{name}' must be BIGINT"),
-            hint: Some("generated numbers come from SNOWFLAKE_ID() and need 64 bits"),
-        });
     }
     let nullable = nullable.unwrap_or(true) && !is_key;
     Ok(ParsedColumn {
@@ -54,12 +58,30 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
     })
 }
 
+/// Parses SMALLSERIAL, SERIAL or BIGSERIAL if it comes next, and returns its integer type.
+fn serial_type(input: &mut TokenReader<'_>) -> Option<DataType> {
+    let data_type = match input.word(0)?.as_str() {
+        "SMALLSERIAL" | "SERIAL2" => DataType::SmallInt,
+        "SERIAL" | "SERIAL4" => DataType::Int,
+        "BIGSERIAL" | "SERIAL8" => DataType::BigInt,
+        _ => return None,
+    };
+    input.parser.advance_token();
+    Some(data_type)
+}
+
 pub(super) fn data_type(input: &mut TokenReader<'_>) -> Result<(DataType, Option<u32>), Error> {
     if !matches!(input.token(), Token::Word(_)) {
         return Err(input.expected("the type of a column"));
     }
     let written = input.parser.parse_data_type();
     let column = column_type(&input.map_parser_error(written)?)?;
+    if *input.token() == Token::LBracket || input.is("ARRAY") {
+        return Err(Error::UnsupportedClause {
+            clause: "an array column".to_owned(),
+            hint: Some("use JSON, a child table, or VECTOR(n) for a vector"),
+        });
+    }
     Ok((column.data_type, column.max_chars))
 }
 
@@ -87,17 +109,20 @@ impl ColumnClauses {
         } else if input.eat("DEFAULT") {
             self.set_default(default(input)?)?;
         } else if input.eat("AUTO_INCREMENT") || input.eat("AUTOINCREMENT") {
-            self.generate()?;
+            once(!self.is_generated, "DEFAULT")?;
+            self.is_generated = true;
         } else if input.eat("GENERATED") {
             if !input.eat("ALWAYS") {
                 input.expect("BY DEFAULT")?;
             }
-            input.expect("AS")?;
-            input.expect("IDENTITY")?;
-            if *input.token() == Token::LParen {
-                return Err(Error::unsupported("IDENTITY with options"));
-            }
-            self.generate()?;
+            identity(input)?;
+            once(!self.is_generated, "DEFAULT")?;
+            self.is_generated = true;
+        } else if input.is("COMMENT") {
+            return Err(Error::UnsupportedClause {
+                clause: "COMMENT in a column definition".to_owned(),
+                hint: Some("use COMMENT ON COLUMN t.c IS 'text'"),
+            });
         } else if let Some(clause) = unknown_clause(input) {
             return Err(Error::unsupported(clause));
         } else {
@@ -106,10 +131,25 @@ impl ColumnClauses {
         Ok(true)
     }
 
-    fn generate(&mut self) -> Result<(), Error> {
-        self.is_generated = true;
-        let name = sqlparser::ast::Ident::new("SNOWFLAKE_ID");
-        self.set_default(Expr::Function(call(name.into(), Vec::new())))
+    /// Sets the default that AUTO_INCREMENT and IDENTITY stand for. Only BIGINT has room for a snowflake id.
+    fn generate(&mut self, name: &str, data_type: DataType) -> Result<(), Error> {
+        match data_type {
+            DataType::BigInt => self.set_default(function("SNOWFLAKE_ID")),
+            DataType::SmallInt | DataType::Int => self.use_counter(name),
+            _ => Err(Error::invalid(format!(
+                "generated column '{name}' must be SMALLINT, INT or BIGINT"
+            ))),
+        }
+    }
+
+    /// Makes the column a serial column, which implies NOT NULL.
+    fn use_counter(&mut self, name: &str) -> Result<(), Error> {
+        if self.nullable.replace(false) == Some(true) {
+            return Err(Error::invalid(format!(
+                "serial column '{name}' cannot be NULL"
+            )));
+        }
+        self.set_default(function("nextval"))
     }
 
     fn set_default(&mut self, default: Expr) -> Result<(), Error> {
@@ -117,6 +157,29 @@ impl ColumnClauses {
         self.default = Some(default);
         Ok(())
     }
+}
+
+/// Parses the rest of `GENERATED ALWAYS` or `GENERATED BY DEFAULT`.
+fn identity(input: &mut TokenReader<'_>) -> Result<(), Error> {
+    input.expect("AS")?;
+    if *input.token() == Token::LParen {
+        return Err(Error::UnsupportedClause {
+            clause: "a generated column".to_owned(),
+            hint: Some("compute the value in a view, or write it to an ordinary column"),
+        });
+    }
+    input.expect("IDENTITY")?;
+    if *input.token() == Token::LParen {
+        return Err(Error::UnsupportedClause {
+            clause: "IDENTITY with options".to_owned(),
+            hint: Some("use SERIAL or BIGSERIAL, and ALTER TABLE … ALTER COLUMN … RESTART WITH n"),
+        });
+    }
+    Ok(())
+}
+
+fn function(name: &str) -> Expr {
+    Expr::Function(call(Ident::new(name).into(), Vec::new()))
 }
 
 fn once(is_first: bool, clause: &str) -> Result<(), Error> {
@@ -138,13 +201,12 @@ pub(super) fn default(input: &mut TokenReader<'_>) -> Result<Expr, Error> {
 
 /// Recognizes the column clauses of other databases, so that the error names the clause instead of an unexpected token.
 fn unknown_clause(input: &TokenReader<'_>) -> Option<String> {
-    const KNOWN: [&str; 14] = [
+    const KNOWN: [&str; 13] = [
         "UNIQUE",
         "CHECK",
         "REFERENCES",
         "CONSTRAINT",
         "COLLATE",
-        "COMMENT",
         "ON UPDATE",
         "CHARACTER SET",
         "STORED",

@@ -7,9 +7,10 @@ use sqlparser::tokenizer::Token;
 
 use super::COLUMNS_MAX;
 use super::column::column;
+use super::create_table_from::{self, NameList};
 use crate::error::Error;
 use crate::parse::option_list;
-use crate::statement::{CreateTable, NewColumn, NewOptions, Statement};
+use crate::statement::{CreateTable, CreateTableFrom, NewColumn, NewOptions, Statement};
 use crate::token_reader::TokenReader;
 
 /// Parses the rest of `CREATE [USER | SHARED | STREAM] TABLE`.
@@ -19,14 +20,42 @@ pub(crate) fn create_table(
 ) -> Result<Statement, Error> {
     let if_exists = input.if_not_exists();
     let table = input.new_table("the name of a table")?;
-    if input.is("AS") || input.is("LIKE") || input.is("CLONE") {
-        let word = input.word(0).unwrap_or_default();
-        return Err(Error::unsupported(format!("CREATE TABLE … {word}")));
+    let (mut columns, mut names, mut source) = (Columns::default(), None, None);
+    if create_table_from::has_query(input) {
+        names = Some(NameList::read(input)?);
+    } else if let Some(like) = create_table_from::like(input)? {
+        source = Some(like);
+    } else {
+        columns.read(input)?;
     }
-    input.expect_token(&Token::LParen)?;
-    let mut columns = Columns::default();
-    input.comma_separated(|input| columns.read_element(input))?;
-    input.expect_token(&Token::RParen)?;
+    let (kind, options) = kind_and_options(input, kind)?;
+    let (columns, primary_key) = match names {
+        Some(NameList { names, primary_key }) => {
+            source = Some(create_table_from::query(input, names)?);
+            (Vec::new(), primary_key)
+        }
+        None if source.is_some() => (Vec::new(), Vec::new()),
+        None => columns.finish(kind)?,
+    };
+    let create = CreateTable {
+        table,
+        if_exists,
+        kind,
+        columns,
+        primary_key,
+        options,
+    };
+    Ok(match source {
+        None => Statement::CreateTable(Box::new(create)),
+        Some(source) => Statement::CreateTableFrom(Box::new(CreateTableFrom { create, source })),
+    })
+}
+
+/// Parses the optional WITH clause. `kind` is the table type that precedes TABLE, if any.
+fn kind_and_options(
+    input: &mut TokenReader<'_>,
+    kind: Option<TableKind>,
+) -> Result<(TableKind, NewOptions), Error> {
     let (written_kind, options) = if input.eat("WITH") {
         option_list::create_options(input)?
     } else {
@@ -48,16 +77,7 @@ pub(crate) fn create_table(
             hint: Some("add WITH (TTL_SECONDS=30)"),
         });
     }
-    let (columns, primary_key) = columns.finish(kind)?;
-    let table = CreateTable {
-        table,
-        if_exists,
-        kind,
-        columns,
-        primary_key,
-        options,
-    };
-    Ok(Statement::CreateTable(Box::new(table)))
+    Ok((kind, options))
 }
 
 /// Rejects options that do not apply to the table type. Public because ALTER TABLE does not state the type, so the
@@ -109,6 +129,20 @@ struct Columns {
 }
 
 impl Columns {
+    fn read(&mut self, input: &mut TokenReader<'_>) -> Result<(), Error> {
+        if let Some(word @ ("LIKE" | "CLONE")) = input.word(0).as_deref() {
+            return Err(Error::UnsupportedClause {
+                clause: format!("CREATE TABLE … {word}"),
+                hint: Some(
+                    "use CREATE TABLE t (LIKE name), or CREATE TABLE t AS SELECT * FROM name",
+                ),
+            });
+        }
+        input.expect_token(&Token::LParen)?;
+        input.comma_separated(|input| self.read_element(input))?;
+        input.expect_token(&Token::RParen)
+    }
+
     fn read_element(&mut self, input: &mut TokenReader<'_>) -> Result<(), Error> {
         if input.is("PRIMARY KEY") {
             input.expect("PRIMARY KEY")?;

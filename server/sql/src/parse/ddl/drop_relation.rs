@@ -1,42 +1,48 @@
 //! Parses DROP TABLE and DROP VIEW.
 
 use kalam_model::TableKind;
-use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
-use crate::statement::{IfExists, Statement, TableRef};
+use crate::statement::{DropBehavior, DropList, Statement};
 use crate::token_reader::TokenReader;
+
+/// The maximum number of names in one statement. Each is dropped by its own command.
+const NAMES_MAX: usize = 1_000;
 
 /// Parses the rest of `DROP [USER | SHARED | STREAM] TABLE`.
 pub(crate) fn drop_table(
     input: &mut TokenReader<'_>,
     kind: Option<TableKind>,
 ) -> Result<Statement, Error> {
-    let if_exists = input.if_exists();
-    let table = drop_target(input, "TABLE")?;
-    Ok(Statement::DropTable {
-        table,
-        kind,
-        if_exists,
-    })
-}
-
-fn drop_target(input: &mut TokenReader<'_>, what: &str) -> Result<TableRef, Error> {
-    let name = input.table("a name")?;
-    if *input.token() == Token::Comma {
-        return Err(Error::unsupported(format!(
-            "more than one name in DROP {what}"
-        )));
-    }
-    if let Some(word @ ("CASCADE" | "RESTRICT" | "PURGE")) = input.word(0).as_deref() {
-        return Err(Error::unsupported(format!("{word} in DROP {what}")));
-    }
-    Ok(name)
+    let tables = drop_list(input)?;
+    Ok(Statement::DropTable { tables, kind })
 }
 
 /// Parses the rest of `DROP VIEW`.
 pub(crate) fn drop_view(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    let if_exists: IfExists = input.if_exists();
-    let view = drop_target(input, "VIEW")?;
-    Ok(Statement::DropView { view, if_exists })
+    drop_list(input).map(Statement::DropView)
+}
+
+fn drop_list(input: &mut TokenReader<'_>) -> Result<DropList, Error> {
+    let if_exists = input.if_exists();
+    let names = input.comma_separated(|input| input.table("a name"))?;
+    if names.len() > NAMES_MAX {
+        return Err(Error::TooMany {
+            what: "names in one DROP statement",
+            max: NAMES_MAX,
+        });
+    }
+    let behavior = if input.eat("CASCADE") {
+        Some(DropBehavior::Cascade)
+    } else {
+        input.eat("RESTRICT").then_some(DropBehavior::Restrict)
+    };
+    if input.is("PURGE") {
+        return Err(Error::unsupported("PURGE in DROP"));
+    }
+    Ok(DropList {
+        names,
+        if_exists,
+        behavior,
+    })
 }

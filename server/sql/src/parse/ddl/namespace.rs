@@ -1,4 +1,4 @@
-//! Parses CREATE, ALTER and DROP NAMESPACE.
+//! Parses CREATE, ALTER and DROP NAMESPACE. SCHEMA is a synonym.
 
 use kalam_model::Namespace;
 
@@ -11,6 +11,12 @@ pub(crate) fn create_namespace(input: &mut TokenReader<'_>) -> Result<Statement,
     let if_exists = input.if_not_exists();
     let name = input.name("the name of a namespace")?;
     Namespace::new_for_user(&name)?;
+    if input.is("AUTHORIZATION") {
+        return Err(Error::UnsupportedClause {
+            clause: "AUTHORIZATION".to_owned(),
+            hint: Some("remove the clause: a namespace has no owner"),
+        });
+    }
     Ok(Statement::CreateNamespace { name, if_exists })
 }
 
@@ -39,7 +45,7 @@ pub(crate) fn alter_namespace(input: &mut TokenReader<'_>) -> Result<Statement, 
 pub(crate) fn drop_namespace(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let if_exists = input.if_exists();
     let name = input.name("the name of a namespace")?;
-    let cascade = input.eat("CASCADE");
+    let cascade = !input.eat("RESTRICT") && input.eat("CASCADE");
     Ok(Statement::DropNamespace {
         name,
         if_exists,

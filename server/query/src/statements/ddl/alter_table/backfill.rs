@@ -28,7 +28,8 @@ const CONCURRENT_UPDATES: usize = 32;
 /// Returns whether the column's default differs per row or per user.
 pub(super) fn is_needed(column: &ColumnDef) -> Result<bool, Error> {
     let default = kalam_sql::compile_default(column)?;
-    Ok(default.is_some_and(|default| default.is_volatile() || default.reads_user()))
+    Ok(column.is_serial()
+        || default.is_some_and(|default| default.is_volatile() || default.reads_user()))
 }
 
 /// Adds the column as nullable, backfills it, and then makes it NOT NULL if requested. A failure drops the column
@@ -160,6 +161,9 @@ async fn scopes(
             "the table has more than {ROWS_MAX} rows or {USERS_MAX} users"
         ));
     };
+    if column.is_serial() && !scopes.is_empty() {
+        return reject("only new rows get serial numbers");
+    }
     let reads_user =
         kalam_sql::compile_default(column)?.is_some_and(|default| default.reads_user());
     if reads_user && scopes.contains(&Scope::Shared) {
@@ -188,6 +192,9 @@ fn rejection(table: &Table, column: &ColumnDef, reason: String) -> Error {
         TableKind::Shared => "; fill existing rows with UPDATE in batches",
         TableKind::User => "; fill each user's rows with EXECUTE AS USER … (UPDATE …)",
     };
+    if column.is_serial() {
+        steps += "; continue after those numbers with RESTART WITH n";
+    }
     if !column.nullable {
         steps += "; finally SET NOT NULL";
     }

@@ -1,5 +1,8 @@
 //! Keeps views working through schema changes, and reports those that a change breaks.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use kalam_dialect::visit_table_references;
 use kalam_engine::Catalog;
 use kalam_link_core::{ErrorCode, Field};
 use kalam_model::{Namespace, TableBinding, TableDef, TableId, ViewDef};
@@ -40,6 +43,35 @@ pub(crate) async fn bind_to(env: &StatementEnv<'_>, table: &TableDef) -> Result<
         engine.put_view(view, true).await?;
     }
     Ok(())
+}
+
+/// Returns the other views that read one of the relations, directly or through views. The list ends with those that read
+/// them directly.
+pub(crate) fn readers_of(catalog: &Catalog, relations: &BTreeSet<TableId>) -> Vec<TableId> {
+    let mut direct_readers = BTreeMap::<TableId, Vec<&TableId>>::new();
+    for view in catalog.views() {
+        let Ok(mut query) = kalam_sql::parse_query(&view.query) else {
+            continue;
+        };
+        visit_table_references(&mut query, |name, _| {
+            if let Some(source) = visibility::relation_id(name, &view.id.namespace) {
+                direct_readers.entry(source).or_default().push(&view.id);
+            }
+        });
+    }
+    let mut seen = BTreeSet::from_iter(relations);
+    let (mut found, mut next) = (Vec::from_iter(relations), 0);
+    while let Some(source) = found.get(next).copied() {
+        let readers = direct_readers.get(source).into_iter().flatten().copied();
+        found.extend(readers.filter(|view| seen.insert(*view)));
+        next += 1;
+    }
+    found
+        .into_iter()
+        .skip(relations.len())
+        .rev()
+        .cloned()
+        .collect()
 }
 
 /// Returns the result of a schema change: `message`, plus a warning for each dependent view that can no longer be read.

@@ -1,0 +1,52 @@
+//! Finds the names in FROM clauses that refer to tables and views, as opposed to CTEs and table functions.
+
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    ObjectName, Query, TableAlias, TableFactor, VisitMut, VisitorMut,
+};
+
+use super::cte_scopes::CteScopes;
+
+/// Calls `visit` with the name and alias of each table or view that a query reads directly, at any depth.
+pub fn visit_table_references(
+    query: &mut Query,
+    visit: impl FnMut(&mut ObjectName, &mut Option<TableAlias>),
+) {
+    let scopes = CteScopes::default();
+    let _ = VisitMut::visit(query, &mut TableReferences { scopes, visit });
+}
+
+struct TableReferences<F> {
+    scopes: CteScopes,
+    visit: F,
+}
+
+impl<F: FnMut(&mut ObjectName, &mut Option<TableAlias>)> VisitorMut for TableReferences<F> {
+    type Break = Infallible;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Infallible> {
+        self.scopes.enter(query);
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<Infallible> {
+        self.scopes.leave();
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Infallible> {
+        if let TableFactor::Table {
+            name,
+            alias,
+            args: None,
+            ..
+        } = factor
+            && self.scopes.find(name).is_none()
+        {
+            (self.visit)(name, alias);
+        }
+        ControlFlow::Continue(())
+    }
+}

@@ -1,0 +1,223 @@
+//! `CREATE TABLE … AS` and `CREATE TABLE … (LIKE …)`.
+//!
+//! CREATE TABLE … AS takes two commands: one creates the table, and an INSERT … SELECT fills it. If the INSERT fails,
+//! the table is dropped again. A crash between the commands leaves the table empty.
+
+use std::sync::Arc;
+
+use kalam_engine::{Engine, Table};
+use kalam_link_core::Field;
+use kalam_model::object_name::check_new_identifier;
+use kalam_model::{Action, TableDef, TableKind};
+use kalam_sql::ast::{Query, SelectItem, SetExpr, TableFactor};
+use kalam_sql::statement::{ColumnSource, CreateTable, CreateTableFrom, NewColumn, TableRef};
+use kalam_sql::{ColumnScope, fold};
+use tokio::runtime::Handle;
+
+use super::{require_permission, tables};
+use crate::error::Error;
+use crate::names::{table_lookup, visibility};
+use crate::output::result::StatementResult;
+use crate::prepared::statement_cache::Prepared;
+use crate::request::statement_env::StatementEnv;
+use crate::statements::dml;
+
+pub(crate) async fn run(
+    env: &StatementEnv<'_>,
+    statement: &CreateTableFrom,
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::CreateTable(statement.create.kind))?;
+    let mut create = statement.create.clone();
+    let id = table_lookup::new_table_id(&env.catalog(), &env.namespace, &create.table)?;
+    if env.catalog().is_taken(&id) {
+        return tables::exists(env, &id, create.if_exists);
+    }
+    let rows = match &statement.source {
+        ColumnSource::Like {
+            table,
+            with_defaults,
+        } => {
+            copy_columns(env, &mut create, table, *with_defaults)?;
+            None
+        }
+        ColumnSource::Query {
+            query,
+            names,
+            with_data,
+        } => {
+            derive_columns(env, &mut create, query, names).await?;
+            with_data.then_some(query)
+        }
+    };
+    let Some(query) = rows else {
+        return tables::create(env, &create).await;
+    };
+    let Some(table) = tables::create_unless_taken(env, &id, &create).await? else {
+        return tables::exists(env, &id, create.if_exists);
+    };
+    let row_count = fill(env, table, query).await?;
+    let mut result = env.message(format!("Table '{id}' created with {row_count} row(s)"));
+    result.row_count = row_count;
+    Ok(result)
+}
+
+/// Adds the columns and the primary key of another table.
+fn copy_columns(
+    env: &StatementEnv<'_>,
+    create: &mut CreateTable,
+    source: &TableRef,
+    with_defaults: bool,
+) -> Result<(), Error> {
+    let source = tables::target_table(env, source)?;
+    for column in &source.def.columns {
+        let default = column.default.as_deref().filter(|_| with_defaults);
+        create.columns.push(NewColumn {
+            name: column.name.clone(),
+            data_type: column.data_type,
+            max_chars: column.max_chars,
+            nullable: column.nullable,
+            default: default.map(kalam_sql::parse_expr).transpose()?,
+        });
+    }
+    let key_name = |index: usize| source.def.columns[index].name.clone();
+    create.primary_key = source.def.key_indexes().map(key_name).collect();
+    Ok(())
+}
+
+/// Adds a column for each result column of the query, and a primary key unless the statement names one.
+async fn derive_columns(
+    env: &StatementEnv<'_>,
+    create: &mut CreateTable,
+    query: &Query,
+    names: &[String],
+) -> Result<(), Error> {
+    let context = env.context();
+    let fields = env
+        .state
+        .planner
+        .fields(env.caller, query, &context)
+        .await?;
+    if names.len() > fields.len() {
+        let reason = format!("{} column names for {} columns", names.len(), fields.len());
+        return Err(Error::definition(&create.table.name, reason));
+    }
+    for (index, field) in fields.iter().enumerate() {
+        let name = names.get(index).unwrap_or(&field.name);
+        check_new_identifier(name).map_err(|error| kalam_sql::Error::Invalid {
+            message: error.to_string(),
+            hint: Some("name the column with AS"),
+        })?;
+        create.columns.push(NewColumn {
+            name: name.clone(),
+            data_type: field.data_type,
+            max_chars: None,
+            nullable: true,
+            default: None,
+        });
+    }
+    if create.primary_key.is_empty() && create.kind != TableKind::Stream {
+        let key = selected_key(env, query, &fields).ok_or_else(|| kalam_sql::Error::Invalid {
+            message: format!("a {} table needs a PRIMARY KEY", create.kind),
+            hint: Some("name it before AS: CREATE TABLE t (PRIMARY KEY (id)) AS SELECT …"),
+        })?;
+        let key_name = |index: usize| create.columns[index].name.clone();
+        create.primary_key = key.into_iter().map(key_name).collect();
+    }
+    Ok(())
+}
+
+/// Returns the positions of the primary key in the result, if the query reads one table and selects its whole key.
+fn selected_key(env: &StatementEnv<'_>, query: &Query, fields: &[Field]) -> Option<Vec<usize>> {
+    let (None, SetExpr::Select(select)) = (&query.with, query.body.as_ref()) else {
+        return None;
+    };
+    let [from] = select.from.as_slice() else {
+        return None;
+    };
+    let (TableFactor::Table { name, alias, .. }, []) = (&from.relation, from.joins.as_slice())
+    else {
+        return None;
+    };
+    let catalog = env.catalog();
+    let table = &catalog
+        .table(&visibility::relation_id(name, &env.namespace)?)?
+        .def;
+    // A STREAM table does not enforce its key.
+    if table.kind == TableKind::Stream {
+        return None;
+    }
+    let alias = alias.as_ref().map(|alias| fold(&alias.name));
+    let position = |index: usize| {
+        let mut items = select.projection.iter();
+        let name = items.find_map(|item| result_name(item, table, alias.as_deref(), index))?;
+        fields.iter().position(|field| field.name == name)
+    };
+    table.key_indexes().map(position).collect()
+}
+
+/// Returns the name under which `item` selects the table's column at `index`, if it does.
+fn result_name(
+    item: &SelectItem,
+    table: &TableDef,
+    alias: Option<&str>,
+    index: usize,
+) -> Option<String> {
+    let name = &table.columns[index].name;
+    let (expr, name) = match item {
+        SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..) => return Some(name.clone()),
+        SelectItem::UnnamedExpr(expr) => (expr, name.clone()),
+        SelectItem::ExprWithAlias { expr, alias } => (expr, fold(alias)),
+        SelectItem::ExprWithAliases { .. } => return None,
+    };
+    let compiled = kalam_sql::compile(expr, &ColumnScope::Table { table, alias }).ok()?;
+    (compiled.column() == Some(index)).then_some(name)
+}
+
+/// Inserts the rows of the query into the new table, and returns their number. Drops the table if that fails.
+async fn fill(env: &StatementEnv<'_>, table: Arc<Table>, query: &Query) -> Result<u64, Error> {
+    let TableDef { id, columns, .. } = &*table.def;
+    let columns = Vec::from_iter(columns.iter().map(|column| format!("\"{}\"", column.name)));
+    let sql = format!(
+        "INSERT INTO \"{}\".\"{}\" ({}) {}",
+        id.namespace,
+        id.name,
+        columns.join(", "),
+        kalam_sql::canonical_query(query)
+    );
+    let mut unfilled = UnfilledTable(Some((Arc::clone(&env.state.engine), table)));
+    let inserted = insert(env, &sql).await;
+    if inserted.is_err()
+        && let Some((engine, table)) = &unfilled.0
+    {
+        discard(engine, table).await;
+    }
+    unfilled.0 = None;
+    inserted
+}
+
+async fn insert(env: &StatementEnv<'_>, sql: &str) -> Result<u64, Error> {
+    let insert = Prepared::of(sql)?;
+    let env = StatementEnv { sql, ..env.clone() };
+    let inserting = dml::run_one(&env, &insert, &insert.parsed.statement, None);
+    Ok(Box::pin(inserting).await?.row_count)
+}
+
+/// A new table whose INSERT has not finished. Dropping it drops the table in the background, because a statement is
+/// dropped when its client disconnects.
+struct UnfilledTable(Option<(Arc<Engine>, Arc<Table>)>);
+
+impl Drop for UnfilledTable {
+    fn drop(&mut self) {
+        if let Some((engine, table)) = self.0.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(async move { discard(&engine, &table).await });
+        }
+    }
+}
+
+async fn discard(engine: &Engine, table: &Table) {
+    if let Err(error) = engine.drop_table(table).await {
+        tracing::warn!(%error, table = %table.def.id, "the table of a failed CREATE TABLE … AS was not dropped");
+    }
+}

@@ -1,0 +1,174 @@
+//! DROP TABLE and DROP VIEW.
+//!
+//! All names and dependencies are checked first. The objects are then dropped one at a time, dependent objects first, so
+//! a crash can leave some of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kalam_engine::{Catalog, Table};
+use kalam_model::{Action, TableDef, TableId, TableKind};
+use kalam_sql::statement::{DropBehavior, DropList, IfExists, TableRef};
+
+use super::views::dependents;
+use super::{policies, require_permission, tables};
+use crate::error::Error;
+use crate::names::table_lookup;
+use crate::output::result::StatementResult;
+use crate::request::statement_env::StatementEnv;
+
+pub(crate) async fn tables(
+    env: &StatementEnv<'_>,
+    list: &DropList,
+    kind: Option<TableKind>,
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
+    let (mut found, mut messages) = (BTreeMap::new(), Vec::new());
+    for reference in &list.names {
+        match table_of_kind(env, reference, kind) {
+            Ok(table) => {
+                found.insert(table.def.id.clone(), table);
+            }
+            Err(Error::TableNotFound { name, .. }) if list.if_exists == IfExists::Ignore => {
+                messages.push(format!("Table '{name}' not found"));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let ids = BTreeSet::from_iter(found.keys().cloned());
+    let catalog = env.state.engine.catalog();
+    let views = cascaded_views(&catalog, &ids, list.behavior)?;
+    if found.len() > 1 || list.behavior == Some(DropBehavior::Cascade) {
+        let is_dropped = |table: &TableDef| ids.contains(&table.id);
+        policies::remove_all(env, &catalog, is_dropped).await?;
+    }
+    for view in &views {
+        messages.push(drop_view(env, view, IfExists::Ignore).await?);
+    }
+    for table in found.values() {
+        messages.push(drop_table(env, table, list.if_exists).await?);
+    }
+    Ok(report(env, &messages, &ids).await)
+}
+
+pub(crate) async fn views(
+    env: &StatementEnv<'_>,
+    list: &DropList,
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
+    let catalog = env.state.engine.catalog();
+    let (mut ids, mut messages) = (BTreeSet::new(), Vec::new());
+    for reference in &list.names {
+        match view_id(env, &catalog, reference) {
+            Ok(id) => {
+                ids.insert(id);
+            }
+            Err(Error::ViewNotFound { name }) if list.if_exists == IfExists::Ignore => {
+                messages.push(format!("View '{name}' not found"));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    for view in &cascaded_views(&catalog, &ids, list.behavior)? {
+        messages.push(drop_view(env, view, IfExists::Ignore).await?);
+    }
+    for view in &ids {
+        messages.push(drop_view(env, view, list.if_exists).await?);
+    }
+    Ok(report(env, &messages, &ids).await)
+}
+
+fn table_of_kind(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    kind: Option<TableKind>,
+) -> Result<Arc<Table>, Error> {
+    let table = tables::target_table(env, reference)?;
+    match kind.filter(|kind| *kind != table.def.kind) {
+        None => Ok(table),
+        Some(expected) => Err(Error::WrongTableType {
+            name: table.def.id.to_string(),
+            actual: table.def.kind.as_str(),
+            expected: expected.as_str(),
+        }),
+    }
+}
+
+fn view_id(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    reference: &TableRef,
+) -> Result<TableId, Error> {
+    let id = table_lookup::table_id(&env.namespace, reference);
+    if let Some(table) = id.as_ref().and_then(|id| catalog.table(id)) {
+        return Err(Error::WrongTableType {
+            name: table.def.id.to_string(),
+            actual: table.def.kind.as_str(),
+            expected: "VIEW",
+        });
+    }
+    id.filter(|id| catalog.view(id).is_some()).ok_or_else(|| {
+        let namespace = reference.namespace.as_deref();
+        let namespace = namespace.unwrap_or(env.namespace.as_str());
+        Error::ViewNotFound {
+            name: format!("{namespace}.{}", reference.name),
+        }
+    })
+}
+
+/// Returns the views that CASCADE drops too. Fails if RESTRICT finds a dependent view.
+fn cascaded_views(
+    catalog: &Catalog,
+    dropped: &BTreeSet<TableId>,
+    behavior: Option<DropBehavior>,
+) -> Result<Vec<TableId>, Error> {
+    let Some(behavior) = behavior else {
+        return Ok(Vec::new());
+    };
+    let views = dependents::readers_of(catalog, dropped);
+    match (behavior, views.last()) {
+        (DropBehavior::Restrict, Some(view)) => Err(Error::NeededByView {
+            view: view.to_string(),
+        }),
+        _ => Ok(views),
+    }
+}
+
+async fn drop_table(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    if_exists: IfExists,
+) -> Result<String, Error> {
+    let id = &table.def.id;
+    match env.state.engine.drop_table(table).await {
+        Err(kalam_engine::Error::TableNotFound(_)) if if_exists == IfExists::Ignore => {
+            return Ok(format!("Table '{id}' not found"));
+        }
+        dropped => dropped?,
+    }
+    env.audit("DROP_TABLE", &id.to_string(), "success").await?;
+    Ok(format!("Table '{id}' dropped successfully"))
+}
+
+async fn drop_view(
+    env: &StatementEnv<'_>,
+    id: &TableId,
+    if_exists: IfExists,
+) -> Result<String, Error> {
+    match env.state.engine.drop_view(id).await {
+        Err(kalam_engine::Error::ViewNotFound(_)) if if_exists == IfExists::Ignore => {
+            return Ok(format!("View '{id}' not found"));
+        }
+        dropped => dropped?,
+    }
+    env.audit("DROP_VIEW", &id.to_string(), "success").await?;
+    Ok(format!("View '{id}' dropped successfully"))
+}
+
+async fn report(
+    env: &StatementEnv<'_>,
+    messages: &[String],
+    dropped: &BTreeSet<TableId>,
+) -> StatementResult {
+    dependents::report(env, messages.join(". "), |id| dropped.contains(id)).await
+}

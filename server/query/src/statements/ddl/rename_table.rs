@@ -1,0 +1,100 @@
+//! ALTER TABLE … RENAME TO. One command renames the table and changes the views that read it.
+
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+
+use kalam_engine::Table;
+use kalam_model::{IndexState, TableDef, TableId};
+use kalam_sql::ast::{Expr, Ident, Query, VisitMut, VisitorMut};
+use kalam_sql::statement::TableRef;
+
+use super::alter_table::{ATTEMPTS_MAX, next_version};
+use super::tables;
+use super::views::{dependents, table_rename};
+use crate::error::Error;
+use crate::output::result::StatementResult;
+use crate::request::statement_env::StatementEnv;
+
+pub(super) async fn run(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    name: &str,
+) -> Result<StatementResult, Error> {
+    let engine = &env.state.engine;
+    for _ in 0..ATTEMPTS_MAX {
+        let table = tables::target_table(env, reference)?;
+        let from = &table.def.id;
+        let to = TableId::new(from.namespace.clone(), name)?;
+        let def = renamed(env, &table, &to)?;
+        let views = table_rename::changed_views(&engine.catalog(), &table, &to)?;
+        match engine.rename_table(def, views).await {
+            Err(kalam_engine::Error::Conflict) => continue,
+            outcome => outcome?,
+        };
+        env.audit("RENAME_TABLE", &format!("{from} TO {to}"), "success")
+            .await?;
+        let message = format!("Table '{from}' renamed to '{to}'");
+        return Ok(dependents::report(env, message, |changed| *changed == to).await);
+    }
+    Err(Error::Conflict)
+}
+
+/// Returns the next version of the table, with the name `to`.
+fn renamed(env: &StatementEnv<'_>, table: &Table, to: &TableId) -> Result<TableDef, Error> {
+    let mut indexes = table.indexes.iter();
+    if let Some(index) = indexes.find(|index| index.state != IndexState::Ready) {
+        return Err(Error::Unsupported {
+            what: format!("RENAME TO while index '{}' is being built", index.name),
+            hint: Some("wait until the index is ready, or drop it".to_owned()),
+        });
+    }
+    let mut def = next_version(env, table);
+    def.id = to.clone();
+    for policy in def.policies.iter_mut().flatten() {
+        for condition in policy.using.iter_mut().chain(&mut policy.check) {
+            condition.sql = requalified(&condition.sql, &to.name)?;
+        }
+    }
+    Ok(def)
+}
+
+/// Returns the text of a policy's condition with `table` as the qualifier of the table's own columns.
+fn requalified(condition: &str, table: &str) -> Result<String, Error> {
+    let mut expr = kalam_sql::parse_expr(condition)?;
+    let mut qualifiers = OwnQualifiers {
+        table,
+        subquery_depth: 0,
+    };
+    let _ = VisitMut::visit(&mut expr, &mut qualifiers);
+    Ok(kalam_sql::canonical(&expr))
+}
+
+/// A visitor that replaces the table name in the qualified columns outside of subqueries.
+struct OwnQualifiers<'a> {
+    table: &'a str,
+    subquery_depth: usize,
+}
+
+impl VisitorMut for OwnQualifiers<'_> {
+    type Break = Infallible;
+
+    fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<Infallible> {
+        self.subquery_depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<Infallible> {
+        self.subquery_depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
+        if self.subquery_depth == 0
+            && let Expr::CompoundIdentifier(parts) = expr
+            && let [.., table, _column] = parts.as_mut_slice()
+        {
+            *table = Ident::with_quote('"', self.table);
+        }
+        ControlFlow::Continue(())
+    }
+}

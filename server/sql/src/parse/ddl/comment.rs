@@ -1,0 +1,68 @@
+//! Parses COMMENT ON. A comment is part of the definition of its table or namespace, so the result is an ALTER statement.
+
+use sqlparser::tokenizer::Token;
+
+use crate::error::Error;
+use crate::statement::{AlterTable, Statement, TableRef};
+use crate::token_reader::TokenReader;
+
+/// The maximum size of a comment, which is stored with every version of its table.
+const COMMENT_BYTES_MAX: usize = 2_048;
+
+pub(crate) fn comment(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    input.expect("COMMENT ON")?;
+    if input.eat("SCHEMA") || input.eat("NAMESPACE") {
+        return Ok(Statement::AlterNamespace {
+            name: input.name("the name of a namespace")?,
+            description: text(input)?,
+        });
+    }
+    let (table, column) = if input.eat("TABLE") {
+        (input.table("the name of a table")?, None)
+    } else if input.eat("COLUMN") {
+        let (table, column) = qualified_column(input)?;
+        (table, Some(column))
+    } else if let Some(object) = input.word(0) {
+        return Err(Error::UnsupportedClause {
+            clause: format!("COMMENT ON {object}"),
+            hint: Some("use COMMENT ON TABLE, COLUMN or SCHEMA"),
+        });
+    } else {
+        return Err(input.expected("TABLE, COLUMN or SCHEMA"));
+    };
+    let comment = text(input)?;
+    let change = AlterTable::SetComment { column, comment };
+    Ok(Statement::AlterTable { table, change })
+}
+
+/// Parses `[namespace.]table.column`.
+fn qualified_column(input: &mut TokenReader<'_>) -> Result<(TableRef, String), Error> {
+    let first = input.table("the name of a table")?;
+    if input.eat_token(&Token::Period) {
+        return Ok((first, input.name("the name of a column")?));
+    }
+    let Some(name) = first.namespace else {
+        return Err(input.expected("`.` and the name of a column"));
+    };
+    let table = TableRef {
+        namespace: None,
+        name,
+    };
+    Ok((table, first.name))
+}
+
+/// Parses `IS 'text'` or `IS NULL`. As in PostgreSQL, an empty string removes the comment too.
+fn text(input: &mut TokenReader<'_>) -> Result<Option<String>, Error> {
+    input.expect("IS")?;
+    if input.eat("NULL") {
+        return Ok(None);
+    }
+    let text = input.string("a comment")?;
+    if text.len() > COMMENT_BYTES_MAX {
+        return Err(Error::TooMany {
+            what: "bytes in a comment",
+            max: COMMENT_BYTES_MAX,
+        });
+    }
+    Ok(Some(text).filter(|text| !text.is_empty()))
+}

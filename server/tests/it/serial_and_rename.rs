@@ -1,0 +1,123 @@
+//! The stored state of SERIAL columns and renamed tables: crashes, recovery, backups, live queries and clusters.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use crate::harness::{ServerProcess, TestCluster, TestNode, eventually};
+use crate::ws::test_client::Client;
+
+fn last_rows(response: &Value) -> Value {
+    response["results"].as_array().unwrap().last().unwrap()["rows"].clone()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn counters_and_names_survive_a_crash_and_the_loss_of_the_database() {
+    let server = ServerProcess::start(&[]).await;
+    let set_up =
+        "CREATE TABLE t (id SERIAL PRIMARY KEY, body TEXT); CREATE VIEW v AS SELECT id FROM t;
+        INSERT INTO t (body) SELECT 'a' FROM generate_series(1, 10);
+        STORAGE FLUSH ALL; ALTER TABLE t RENAME TO u;
+        CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (7)";
+    server.sql_ok(set_up).await;
+
+    let mut server = server.start_again().await;
+    let after_crash =
+        "INSERT INTO u (body) VALUES ('c'); DELETE FROM u WHERE id = 1; STORAGE FLUSH TABLE t;
+        SELECT id FROM v WHERE id NOT BETWEEN 2 AND 9 ORDER BY id";
+    let rows = last_rows(&server.sql_ok(after_crash).await);
+    assert_eq!(rows, json!([[10], [1001]]));
+    // Too few rows are dead for a compaction. The old directory keeps its files, and
+    // its manifest learns of the new name and the deleted row.
+    let old = server
+        .data()
+        .join("storage/user/root/default.t/manifest.json");
+    eventually("the manifest is rewritten", async || {
+        let manifest = fs::read_to_string(&old).ok()?;
+        (manifest.contains("default.u") && !manifest.contains("\"dead_seqs\": []")).then_some(())
+    })
+    .await;
+
+    server.kill();
+    fs::rename(server.data().join("db"), server.data().join("lost")).unwrap();
+    let server = server.start_again_with(&["--recover"]).await;
+    // The hot row is lost, so the counter continues after the flushed rows.
+    for (sql, rows) in [
+        ("SELECT id FROM t", json!([[7]])),
+        (
+            "INSERT INTO u (body) VALUES ('d'); SELECT id FROM u WHERE id NOT BETWEEN 2 AND 9 ORDER BY id",
+            json!([[10], [11]]),
+        ),
+    ] {
+        assert_eq!(last_rows(&server.sql_ok(sql).await), rows, "{sql}");
+    }
+    server.sql_ok("STORAGE COMPACT TABLE u").await;
+    eventually("compaction empties the old directory", async || {
+        (!old.exists()).then_some(())
+    })
+    .await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_user_follows_a_rename_and_subscriptions_end() {
+    let node = TestNode::start().await;
+    node.create_user("ann", "user").await;
+    let tables = "CREATE TABLE a (id INT PRIMARY KEY); CREATE TABLE b (id INT PRIMARY KEY)";
+    node.sql_ok("root", tables).await;
+    node.sql_ok("ann", "INSERT INTO a VALUES (1); INSERT INTO b VALUES (2)")
+        .await;
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().display();
+    node.sql_ok("root", &format!("BACKUP DATABASE TO '{path}'"))
+        .await;
+    let mut client = Client::open(&node, "ann").await;
+    client.subscribe("s", "SELECT * FROM default.a").await;
+
+    node.sql_ok("root", "ALTER TABLE a RENAME TO c").await;
+    assert_eq!(client.code_of("s").await, "NOT_FOUND");
+    node.sql_ok("root", "DROP TABLE b; ALTER TABLE c RENAME TO b")
+        .await;
+    node.sql_ok("ann", "DELETE FROM b").await;
+    let restored = node
+        .sql_ok("root", &format!("RESTORE USER 'ann' FROM '{path}'"))
+        .await;
+    assert_eq!(last_rows(&restored)[0][4], "default.b (dropped)");
+    assert_eq!(
+        last_rows(&node.sql_ok("ann", "SELECT id FROM b").await),
+        json!([[1]])
+    );
+    drop(client);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_nodes_of_a_cluster_share_counters_and_names() {
+    let mut cluster = TestCluster::start(3, &[]).await;
+    let set_up = "CREATE SHARED TABLE t (id SERIAL PRIMARY KEY, n BIGINT); CREATE VIEW v AS SELECT id FROM t";
+    cluster[0].sql_ok(set_up).await;
+    let insert = "INSERT INTO t (n) SELECT value FROM range(600) RETURNING id";
+    let inserts = cluster
+        .nodes
+        .iter()
+        .chain(&cluster.nodes)
+        .map(|node| node.rows(insert));
+    let results = join_all(inserts).await;
+    let rows = results.iter().flat_map(|rows| rows.as_array().unwrap());
+    let ids = BTreeSet::from_iter(rows.map(|row| row[0].as_u64().unwrap()));
+    assert_eq!(ids.len(), 3_600);
+
+    // A restart invalidates the blocks of all nodes, and a node that was down learns of it from the log.
+    let down = cluster.follower().await;
+    cluster.nodes[down].kill();
+    let changes = "ALTER TABLE t RENAME TO u; ALTER TABLE u ALTER id RESTART WITH 100000";
+    cluster[(down + 1) % 3].sql_ok(changes).await;
+    cluster.nodes[down].start().await;
+    for (node, first) in cluster.nodes.iter().zip([100_000, 101_000, 102_000]) {
+        let inserted = node.rows("INSERT INTO u (n) VALUES (0) RETURNING id").await;
+        assert_eq!(inserted, json!([[first]]));
+        assert_eq!(node.rows("SELECT max(id) FROM v").await, json!([[first]]));
+    }
+}
