@@ -7,7 +7,7 @@ use clap::{ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Pars
 
 use crate::connection::ConnectionArgs;
 use crate::run_sql::{Source, SqlArgs};
-use crate::{codegen, doctor, import_export, login, man_and_completions};
+use crate::{codegen, doctor, dump, import_export, login, man_and_completions, migrate};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -35,6 +35,8 @@ pub struct Args {
 pub enum Command {
     Import(Box<import_export::import::Args>),
     Export(import_export::export::Args),
+    Migrate(migrate::Args),
+    Dump(dump::Args),
     #[cfg(target_os = "linux")]
     Bench(Box<kalam_cli_common::bench_args::Args>),
     Doctor(doctor::Args),
@@ -98,9 +100,13 @@ impl Command {
     /// Returns whether the subcommand uses the connection options.
     fn connects(&self) -> bool {
         match self {
-            Self::Import(_) | Self::Export(_) | Self::Doctor(_) | Self::Gen(_) | Self::Login(_) => {
-                true
-            }
+            Self::Import(_)
+            | Self::Export(_)
+            | Self::Migrate(_)
+            | Self::Dump(_)
+            | Self::Doctor(_)
+            | Self::Gen(_)
+            | Self::Login(_) => true,
             #[cfg(target_os = "linux")]
             Self::Bench(_) => false,
             Self::Logout(_) | Self::Completions(_) | Self::Man(_) => false,

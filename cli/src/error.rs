@@ -22,6 +22,8 @@ pub enum Error {
     Transfer(#[from] crate::import_export::Error),
     #[error(transparent)]
     Generate(#[from] crate::codegen::Error),
+    #[error(transparent)]
+    Migrate(#[from] crate::migrate::MigrateError),
     #[cfg(target_os = "linux")]
     #[error("`kalam-bench` was not found next to `kalam` or on the PATH")]
     BenchNotFound,
@@ -33,8 +35,12 @@ pub enum Error {
     Output(io::Error),
     #[error("{} is not valid: {problem}", path.display())]
     Malformed { path: PathBuf, problem: String },
-    #[error("{} is not valid UTF-8", path.display())]
-    NotText { path: PathBuf },
+    #[error("{} is not valid {encoding} in line {line}", path.display())]
+    NotText {
+        path: PathBuf,
+        encoding: &'static str,
+        line: usize,
+    },
     #[error("saved login not found: `{name}`")]
     UnknownInstance { name: String },
     #[error("several servers are running on this machine: {}", urls.join(", "))]
@@ -103,6 +109,8 @@ impl Error {
         }
         Some(match self {
             Self::Transfer(error) => error.hint()?,
+            Self::Migrate(error) => error.hint()?.to_owned(),
+            Self::NotText { .. } => "save the file as UTF-8".to_owned(),
             #[cfg(target_os = "linux")]
             Self::BenchNotFound => "it is part of every Linux release: copy it next to `kalam`, \
                 or build it from source with `make release`"

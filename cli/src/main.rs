@@ -8,17 +8,20 @@ mod bench;
 mod codegen;
 mod connection;
 mod doctor;
+mod dump;
 mod error;
 mod format_error;
 mod import_export;
 mod login;
 mod man_and_completions;
+mod migrate;
 mod output;
 mod panic_hook;
 mod repl;
 mod run_sql;
 mod script_parser;
 mod shell;
+mod sql_file;
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
@@ -68,6 +71,10 @@ async fn dispatch(args: Args, sources: Vec<run_sql::Source>) -> Result<ExitCode,
         Some(Command::Export(export)) => {
             import_export::export::run(export, &connect(connection).await?).await?
         }
+        Some(Command::Migrate(migrate)) => {
+            migrate::run(migrate, connection, args.script.color).await?
+        }
+        Some(Command::Dump(dump)) => dump::run(dump, &connect(connection).await?).await?,
         #[cfg(target_os = "linux")]
         Some(Command::Bench(_)) => return Err(bench::exec()),
         Some(Command::Doctor(doctor)) => doctor::run(doctor, connection).await?,

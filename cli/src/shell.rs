@@ -429,9 +429,7 @@ impl Shell {
         } else {
             std::fs::read(path).map_err(read)?
         };
-        let text = String::from_utf8(bytes).map_err(|_| Error::NotText {
-            path: path.to_owned(),
-        })?;
+        let text = crate::sql_file::decode(&bytes, path)?;
         if self.includes >= INCLUDES_MAX {
             return Err(Error::Command {
                 message: format!("included files are nested more than {INCLUDES_MAX} levels deep"),
@@ -440,8 +438,7 @@ impl Shell {
         self.includes += 1;
         let name = path.display().to_string();
         let text = ScriptInput {
-            // Some editors start a file with a byte order mark.
-            text: text.strip_prefix('\u{feff}').unwrap_or(&text),
+            text: &text,
             file: (name != "-").then_some(&name),
         };
         let outcome = Box::pin(self.run(text)).await;

@@ -11,6 +11,7 @@ mod import_inputs;
 mod import_resume;
 mod install;
 mod messages;
+mod migrate;
 mod parquet_types;
 mod pseudo_terminal;
 mod repl;

@@ -34,10 +34,15 @@ fn transcript(server: &Server, runs: &[&[&str]]) -> String {
     all
 }
 
-const SUBCOMMANDS: [&[&str]; 14] = [
+const SUBCOMMANDS: [&[&str]; 19] = [
     &[],
     &["import"],
     &["export"],
+    &["migrate"],
+    &["migrate", "new"],
+    &["migrate", "up"],
+    &["migrate", "status"],
+    &["dump"],
     &["bench"],
     &["bench", "run"],
     &["bench", "list"],

@@ -1,0 +1,62 @@
+//! `kalam dump --schema`: prints the statements that recreate the schema. The server generates and orders them.
+
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use kalam_link::Client;
+
+use crate::error::Error;
+use crate::migrate::is_history_namespace;
+use crate::output::escape_for_terminal;
+use crate::shell::{OutputSink, Pager, names, quoted};
+
+/// Print SQL that recreates the schema
+#[derive(clap::Args, Clone, Debug)]
+pub struct Args {
+    /// Dump namespaces, tables, indexes, constraints, views, policies and topics; `kalam export` writes rows
+    #[arg(long, required = true)]
+    schema: bool,
+    /// Dump only this namespace; can be repeated [default: all namespaces]
+    #[arg(long = "namespace", short = 'n', value_name = "NAME")]
+    namespaces: Vec<String>,
+    /// Output file [default: standard output]
+    #[arg(long, short = 'o', value_name = "FILE")]
+    output: Option<PathBuf>,
+}
+
+pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
+    let mut namespaces = args.namespaces;
+    if namespaces.is_empty() {
+        namespaces = names(&client.query("SHOW NAMESPACES", &[]).await?, 0);
+        namespaces.retain(|name| !is_history_namespace(name));
+    }
+    let namespaces = Vec::from_iter(namespaces.iter().map(|name| quoted(name)));
+    let sql = format!("SHOW CREATE NAMESPACE {}", namespaces.join(", "));
+    let response = client.query(sql, &[]).await?;
+    let mut sink = match args.output.as_deref() {
+        Some(path) if path != Path::new("-") => OutputSink::file(path)?,
+        _ => OutputSink::Stdout,
+    };
+    sink.write(script(&names(&response, 0)).as_bytes(), Pager::Off)?;
+    sink.finish()?;
+    for warning in response.results.into_iter().filter_map(|one| one.message) {
+        let _ = writeln!(io::stderr(), "{}", escape_for_terminal(warning));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Joins statements, with an empty line around each one that has several lines.
+fn script(statements: &[String]) -> String {
+    let (mut script, mut follows_block) = (String::new(), false);
+    for statement in statements {
+        let is_block = statement.contains('\n');
+        if !script.is_empty() && (is_block || follows_block) {
+            script.push('\n');
+        }
+        script.push_str(statement);
+        script.push('\n');
+        follows_block = is_block;
+    }
+    script
+}

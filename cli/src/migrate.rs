@@ -1,0 +1,148 @@
+//! `kalam migrate`: creates, applies and lists numbered SQL files.
+//!
+//! `files` reads the directory, and `steps` splits each file into the units that are applied and recorded. `history`
+//! stores those records on the server. `runner` holds the `lock`, and sends a `step_request` for each missing step.
+
+mod error;
+mod files;
+mod history;
+mod lock;
+mod runner;
+mod step_request;
+mod steps;
+
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use kalam_cli_common::color::{Color, color_mode};
+use kalam_link::{Client, DataType, Field, Json, json};
+
+use crate::connection::{ConnectionArgs, connect};
+use crate::error::Error;
+use crate::output::{self, ColorMode, Format, Header, Rows, Style};
+use files::Migration;
+use history::{History, Progress};
+
+pub use error::MigrateError;
+pub use history::is_history_namespace;
+
+/// Create, apply and list schema migrations
+#[derive(clap::Args, Clone, Debug)]
+pub struct Args {
+    #[command(subcommand)]
+    action: Action,
+    /// Directory of the migration files
+    #[arg(long, global = true, default_value = "migrations", value_name = "DIR")]
+    dir: PathBuf,
+    /// Name of a separate history, for one of several applications on a server
+    #[arg(long, global = true, value_name = "NAME", value_parser = history::project_name)]
+    project: Option<String>,
+}
+
+#[derive(Subcommand, Clone, Debug)]
+enum Action {
+    /// Create the next migration file
+    New {
+        /// What the migration does, such as `add rooms`
+        #[arg(required = true)]
+        name: Vec<String>,
+    },
+    /// Apply the pending migrations in order
+    Up(runner::Options),
+    /// List the migrations and their state
+    Status {
+        /// Output format
+        #[arg(long, short = 'F', value_enum, default_value = "table")]
+        format: Format,
+    },
+}
+
+pub async fn run(args: Args, connection: &ConnectionArgs, color: Color) -> Result<ExitCode, Error> {
+    let project = args.project.as_deref();
+    match args.action {
+        Action::New { name } => create(&args.dir, &name.join(" "))?,
+        Action::Up(options) => {
+            let migrations = files::read_all(&args.dir)?;
+            let client = connect(connection).await?;
+            let colors = color_mode(color, io::stderr().is_terminal());
+            runner::run(History::new(&client, project), &migrations, options, colors).await?;
+        }
+        Action::Status { format } => {
+            let migrations = files::read_all(&args.dir)?;
+            status(&connect(connection).await?, project, &migrations, format).await?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn create(directory: &Path, name: &str) -> Result<(), Error> {
+    let path = files::create_next(directory, name)?;
+    writeln!(io::stdout(), "{}", path.display()).map_err(Error::Output)
+}
+
+/// Prints one row per file, and then fails if the files contradict the history.
+async fn status(
+    client: &Client,
+    project: Option<&str>,
+    migrations: &[Migration],
+    format: Format,
+) -> Result<(), Error> {
+    const COLUMNS: [(&str, DataType); 6] = [
+        ("version", DataType::Int),
+        ("file", DataType::Text),
+        ("state", DataType::Text),
+        ("statements", DataType::Int),
+        ("applied", DataType::Int),
+        ("applied_at", DataType::Timestamp),
+    ];
+    let history = History::new(client, project);
+    let mut records = history::Records::default();
+    if history.exists().await? {
+        records = history.read().await?;
+    }
+    let field = |(index, (name, data_type)): (usize, (&str, DataType))| Field {
+        name: name.to_owned(),
+        data_type,
+        index,
+        flags: Vec::new(),
+    };
+    let schema = Vec::from_iter(COLUMNS.into_iter().enumerate().map(field));
+    let row = |migration: &Migration| status_row(migration, records.of(migration));
+    let rows = Vec::from_iter(migrations.iter().map(row));
+    let style = Style {
+        format,
+        null: String::new(),
+        header: Header::Shown,
+        colors: ColorMode::Plain,
+    };
+    let rows = Rows {
+        schema: &schema,
+        rows: &rows,
+    };
+    output::write(rows, &style, &mut io::stdout().lock()).map_err(Error::Output)?;
+    Ok(records.check(migrations)?)
+}
+
+fn status_row(migration: &Migration, progress: &Progress) -> Vec<Json> {
+    let state = if progress.check(migration).is_err() {
+        "changed"
+    } else if progress.applied_at.is_some() {
+        "applied"
+    } else if progress.started_at.is_some() {
+        "started"
+    } else if progress.checksums.is_empty() {
+        "pending"
+    } else {
+        "partial"
+    };
+    vec![
+        json!(migration.version),
+        json!(migration.name),
+        json!(state),
+        json!(migration.steps.len()),
+        json!(progress.checksums.len()),
+        json!(progress.applied_at),
+    ]
+}

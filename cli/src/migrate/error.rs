@@ -1,0 +1,74 @@
+//! The errors of `kalam migrate`, and their hints.
+
+/// A problem with the migration files or their history. A `place` has the form `file:line`.
+#[derive(Debug, thiserror::Error)]
+pub enum MigrateError {
+    #[error("the migration directory `{directory}` does not exist")]
+    NoDirectory { directory: String },
+    #[error("the name of a migration needs 1 to {max} letters, digits and separators")]
+    Name { max: usize },
+    #[error("`{file}` is not a valid name for a migration file")]
+    FileName { file: String },
+    #[error("`{first}` and `{second}` have the same number")]
+    Duplicate { first: String, second: String },
+    #[error("migration {version} is missing: the next file is `{next}`")]
+    Gap { version: u32, next: String },
+    #[error("`{file}` has no statements")]
+    Empty { file: String },
+    #[error("{place}: {what} is not closed")]
+    Unclosed { place: String, what: &'static str },
+    #[error("{place}: statement {number} differs from the statement that was applied")]
+    Changed { place: String, number: usize },
+    #[error("`{file}` has fewer statements than the {applied} that were applied")]
+    Shortened { file: String, applied: usize },
+    #[error("{place}: this statement was added after the file was applied")]
+    Extended { place: String },
+    #[error("migration {version} was applied to this server, but the directory has no such file")]
+    NoFile { version: u32 },
+    #[error(
+        "{place}: an earlier run started this statement, and it is unknown whether it took effect"
+    )]
+    UnknownOutcome { place: String },
+    #[error("another runner still holds the migration lock after {seconds} s")]
+    Locked { seconds: u64 },
+    #[error("migrations require the role `dba` or `system`")]
+    NotAdministrator,
+    #[error("the tables in `{namespace}` do not contain a valid migration history")]
+    History { namespace: String },
+}
+
+impl MigrateError {
+    pub fn hint(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::NoDirectory { .. } => {
+                "create the first file with `kalam migrate new NAME`, or pass `--dir`"
+            }
+            Self::FileName { .. } => {
+                "use a name such as `0001_add_rooms.sql`, numbered from 1, or move the file elsewhere"
+            }
+            Self::Duplicate { .. } => {
+                "give the next free number to the file that has not been applied anywhere"
+            }
+            Self::Gap { .. } => {
+                "files are numbered 1, 2, 3 and so on: restore the missing file, or renumber the files that have not \
+                 been applied anywhere"
+            }
+            Self::Empty { .. } => "write the migration, or delete the file",
+            Self::Changed { .. } | Self::Shortened { .. } | Self::Extended { .. } => {
+                "restore the applied statements, and put the change into a new file with `kalam migrate new NAME`"
+            }
+            Self::NoFile { .. } => {
+                "update your copy of the directory, or pass `--project` if it belongs to another application"
+            }
+            Self::UnknownOutcome { .. } => {
+                "inspect the schema, then run `kalam migrate up` with `--interrupted skip` if the statement took \
+                 effect, or with `--interrupted retry` if it did not"
+            }
+            Self::Locked { .. } => "try again later, or pass a longer `--wait`",
+            Self::Name { .. }
+            | Self::Unclosed { .. }
+            | Self::NotAdministrator
+            | Self::History { .. } => return None,
+        })
+    }
+}

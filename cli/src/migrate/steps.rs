@@ -1,0 +1,134 @@
+//! Splits a migration file into steps. A step is one statement or one `BEGIN … COMMIT` block, and is recorded as a unit.
+
+use kalam_link::core::statements::{Ending, Open, Piece, Statement, pieces, split};
+use sha2::{Digest as _, Sha256};
+
+use super::MigrateError;
+use crate::script_parser::{TransactionEnd, chosen_namespace, is_begin, transaction_end};
+
+/// The first words of the statements that can run in a transaction, apart from USE.
+const TRANSACTIONAL: [&str; 8] = [
+    "SELECT", "VALUES", "WITH", "EXPLAIN", "INSERT", "UPDATE", "DELETE", "TRUNCATE",
+];
+
+/// One statement or transaction of a migration.
+#[derive(Debug)]
+pub struct Step {
+    /// The SQL without the last semicolon.
+    pub sql: String,
+    pub line: u64,
+    pub checksum: String,
+    /// The namespace that the last USE before this step selected.
+    pub namespace: Option<String>,
+    pub kind: StepKind,
+}
+
+/// The type of a step, which determines whether it can commit together with its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StepKind {
+    /// A statement that can run in a transaction.
+    Transactional,
+    /// A transaction, whose COMMIT starts at this byte offset of the step.
+    Committed { commit_at: usize },
+    /// A transaction that ends with ROLLBACK.
+    RolledBack,
+    /// DDL, or another statement that cannot run in a transaction.
+    Standalone,
+}
+
+/// Splits the text of the file at `path`.
+pub fn split_file(text: &str, path: &str) -> Result<Vec<Step>, MigrateError> {
+    let mut steps = Vec::new();
+    let (mut namespace, mut line, mut counted) = (None::<String>, 1_u64, 0);
+    let mut statements = split(text);
+    while let Some(first) = statements.next() {
+        line += text[counted..first.start].matches('\n').count() as u64;
+        counted = first.start;
+        let unclosed = |what| MigrateError::Unclosed {
+            place: format!("{path}:{line}"),
+            what,
+        };
+        let (last, kind) = step_end(first, &mut statements).map_err(unclosed)?;
+        let sql = &text[first.start..last.start + last.text.len()];
+        steps.push(Step {
+            sql: sql.to_owned(),
+            line,
+            checksum: checksum(sql),
+            namespace: namespace.clone(),
+            kind,
+        });
+        let chosen = split(sql).filter_map(|one| chosen_namespace(one.text));
+        namespace = chosen.last().or(namespace);
+    }
+    Ok(steps)
+}
+
+/// Returns the SHA-256 hash of the tokens of `sql`, so that whitespace and comments can change.
+fn checksum(sql: &str) -> String {
+    let mut hash = Sha256::new();
+    for token in tokens(sql) {
+        hash.update((token.len() as u64).to_be_bytes());
+        hash.update(token.as_bytes());
+    }
+    let digits = hash
+        .finalize()
+        .into_iter()
+        .map(|byte| format!("{byte:02x}"));
+    digits.collect()
+}
+
+/// Returns the last statement and the type of the step that starts with `first`, or else the construct that is not
+/// closed.
+fn step_end<'a>(
+    first: Statement<'a>,
+    rest: &mut impl Iterator<Item = Statement<'a>>,
+) -> Result<(Statement<'a>, StepKind), &'static str> {
+    check_closed(first)?;
+    if !is_begin(first.text) {
+        return Ok((first, statement_kind(first.text)));
+    }
+    for statement in rest {
+        check_closed(statement)?;
+        let commit_at = statement.start - first.start;
+        match transaction_end(statement.text) {
+            Some(TransactionEnd::Commit) => {
+                return Ok((statement, StepKind::Committed { commit_at }));
+            }
+            Some(TransactionEnd::Rollback) => return Ok((statement, StepKind::RolledBack)),
+            None => {}
+        }
+    }
+    Err("the transaction")
+}
+
+fn check_closed(statement: Statement<'_>) -> Result<(), &'static str> {
+    match statement.ending {
+        Ending::Semicolon | Ending::EndOfText => Ok(()),
+        Ending::Inside(Open::String | Open::DollarString) => Err("a string"),
+        Ending::Inside(Open::QuotedName) => Err("a quoted name"),
+        Ending::Inside(Open::Comment) => Err("a comment"),
+    }
+}
+
+fn statement_kind(sql: &str) -> StepKind {
+    let verb = match starts_with(sql, &["EXECUTE"]) {
+        true => tokens(sql).skip_while(|token| *token != "(").nth(1),
+        false => tokens(sql).next(),
+    };
+    if starts_with(verb.unwrap_or_default(), &TRANSACTIONAL) || chosen_namespace(sql).is_some() {
+        StepKind::Transactional
+    } else {
+        StepKind::Standalone
+    }
+}
+
+fn starts_with(sql: &str, words: &[&str]) -> bool {
+    let first = tokens(sql).next().unwrap_or_default();
+    words.iter().any(|word| first.eq_ignore_ascii_case(word))
+}
+
+fn tokens(sql: &str) -> impl Iterator<Item = &str> {
+    pieces(sql)
+        .filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment))
+        .map(|(_, text)| text)
+}
