@@ -5,11 +5,13 @@ mod csv;
 mod json;
 mod markdown;
 mod table;
+mod unaligned;
 
 use std::io::{self, Write};
 
 use clap::ValueEnum;
 use kalam_link::{Field, Json, QueryResult};
+use unicode_width::UnicodeWidthStr as _;
 
 pub use cell::{display_text, text};
 pub use kalam_cli_common::color::ColorMode;
@@ -22,6 +24,10 @@ pub enum Format {
     Table,
     /// One line per value
     Expanded,
+    /// `table`, or `expanded` if the table is wider than the terminal
+    Auto,
+    /// Values separated by `|`
+    Unaligned,
     /// An array of objects per result
     Json,
     /// One object per line
@@ -76,7 +82,8 @@ impl<'a> Rows<'a> {
 /// Writes rows in the format that `style` selects.
 pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<()> {
     match style.format {
-        Format::Table => table::write(rows, style, out),
+        Format::Table | Format::Auto => table::write(rows, style, out),
+        Format::Unaligned => unaligned::write(rows, style, out),
         Format::Expanded => table::write_expanded(rows, style, out),
         Format::Json => json::write_array(rows, out),
         Format::Ndjson => json::write_lines(rows, out),
@@ -85,10 +92,26 @@ pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<(
     }
 }
 
+/// Formats rows for a terminal that has `width` columns, or for a file or pipe if `width` is `None`.
+pub fn render(rows: Rows<'_>, style: &Style, width: Option<usize>) -> io::Result<Vec<u8>> {
+    let mut text = Vec::new();
+    write(rows, style, &mut text)?;
+    let exceeds = |width: usize| {
+        String::from_utf8_lossy(&text)
+            .lines()
+            .any(|line| line.width() > width)
+    };
+    if style.format == Format::Auto && width.is_some_and(exceeds) {
+        text.clear();
+        table::write_expanded(rows, style, &mut text)?;
+    }
+    Ok(text)
+}
+
 /// Returns whether a format is meant for people, and therefore ends with a row count.
 #[must_use]
 pub fn has_footer(format: Format) -> bool {
-    matches!(format, Format::Table | Format::Expanded)
+    matches!(format, Format::Table | Format::Expanded | Format::Auto)
 }
 
 #[cfg(test)]

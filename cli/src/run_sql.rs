@@ -85,6 +85,7 @@ async fn start(script: SqlArgs, connection: &ConnectionArgs, prompt: bool) -> Re
     let colors_for = |terminal: bool| color_mode(script.color, terminal);
     let on_screen = std::io::stdout().is_terminal() && matches!(sink, OutputSink::Stdout);
     let can_confirm = prompt || (std::io::stdin().is_terminal() && std::io::stderr().is_terminal());
+    let format = script.format();
     Ok(Shell {
         client,
         target,
@@ -95,9 +96,13 @@ async fn start(script: SqlArgs, connection: &ConnectionArgs, prompt: bool) -> Re
         params: script.params.iter().map(|value| parameter(value)).collect(),
         variables: script.variables.into_iter().collect::<BTreeMap<_, _>>(),
         style: Style {
-            format: script.format,
+            format,
             null: "NULL".to_owned(),
-            header: Header::Shown,
+            header: if script.tuples_only {
+                Header::Hidden
+            } else {
+                Header::Shown
+            },
             colors: colors_for(on_screen),
         },
         pager: if prompt { Pager::On } else { Pager::Off },
@@ -106,7 +111,7 @@ async fn start(script: SqlArgs, connection: &ConnectionArgs, prompt: bool) -> Re
         } else {
             Timing::Hidden
         },
-        messages: if script.quiet {
+        messages: if script.quiet || script.tuples_only {
             Messages::Hidden
         } else {
             Messages::Shown

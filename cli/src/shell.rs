@@ -3,8 +3,10 @@
 
 mod ctrl_c;
 mod describe_queries;
+mod describe_tables;
 pub mod live;
 pub mod meta_command;
+mod name_pattern;
 mod output_sink;
 mod run_meta_command;
 mod spinner;
@@ -337,8 +339,9 @@ impl Shell {
 
     /// Writes a result set and its row count to the current output.
     pub fn write_rows(&mut self, rows: Rows<'_>) -> Result<(), Error> {
-        let mut text = Vec::new();
-        output::write(rows, &self.style, &mut text).map_err(Error::Output)?;
+        let screen = terminal_size().filter(|_| matches!(self.sink, OutputSink::Stdout));
+        let width = screen.map(|(columns, _)| columns);
+        let mut text = output::render(rows, &self.style, width).map_err(Error::Output)?;
         let counted = output::has_footer(self.style.format) && self.messages == Messages::Shown;
         let count = output::pluralize(rows.rows.len() as u64, "row");
         // At the prompt, the count is written with the rows so that it also appears in the pager.

@@ -145,14 +145,9 @@ struct Options {
 
 impl Options {
     fn read(&mut self, tokens: &mut Tokenizer<'_>) -> Result<(), Error> {
-        if tokens.peek_is_word() {
-            let word = tokens.word()?;
-            if !word.eq_ignore_ascii_case("with") {
-                return Err(syntax_error(&format!("unexpected `{word}`")));
-            }
-        }
+        tokens.take_keyword("with");
         let Some(inside) = tokens.parenthesised()? else {
-            return tokens.end();
+            return self.read_keywords(tokens);
         };
         let mut inner = Tokenizer {
             text: inside,
@@ -173,6 +168,23 @@ impl Options {
             }
         }
         tokens.end()
+    }
+
+    /// Reads PostgreSQL's older option syntax, such as `CSV HEADER DELIMITER ';'`. As there, a header must be requested.
+    fn read_keywords(&mut self, tokens: &mut Tokenizer<'_>) -> Result<(), Error> {
+        self.csv.no_header = !tokens.is_at_end();
+        while !tokens.is_at_end() {
+            match tokens.word()?.to_ascii_lowercase().as_str() {
+                "csv" => self.format = Some(Format::Csv),
+                "header" => self.csv.no_header = false,
+                name @ ("delimiter" | "null" | "encoding") => {
+                    tokens.take_keyword("as");
+                    self.set(name, Some(tokens.file()?))?;
+                }
+                other => return Err(syntax_error(&format!("unexpected `{other}`"))),
+            }
+        }
+        Ok(())
     }
 
     fn set(&mut self, name: &str, value: Option<String>) -> Result<(), Error> {
@@ -255,9 +267,15 @@ impl<'a> Tokenizer<'a> {
         is_next
     }
 
-    fn peek_is_word(&mut self) -> bool {
-        self.skip_space();
-        self.rest.peek().is_some_and(|(_, c)| *c != '(')
+    /// Consumes the next word if it is `keyword`.
+    fn take_keyword(&mut self, keyword: &str) {
+        let before = self.rest.clone();
+        if !self
+            .word()
+            .is_ok_and(|word| word.eq_ignore_ascii_case(keyword))
+        {
+            self.rest = before;
+        }
     }
 
     fn end(&mut self) -> Result<(), Error> {
@@ -288,8 +306,13 @@ impl<'a> Tokenizer<'a> {
         }
     }
 
-    /// Reads a word or a single-quoted string.
+    /// Reads a word or a single-quoted string. `E'\t'` is a tab.
     fn file(&mut self) -> Result<String, Error> {
+        let before = self.rest.clone();
+        if matches!(self.word(), Ok("E'\\t'" | "e'\\t'")) {
+            return Ok("\t".to_owned());
+        }
+        self.rest = before;
         if !self.take('\'') {
             return self.word().map(str::to_owned);
         }
@@ -422,7 +445,7 @@ mod tests {
             ("a.b to", "not complete"),
             ("a.b to 'x", "quote"),
             ("a.b to x (zip)", "`zip`"),
-            ("a.b to x csv", "`csv`"),
+            ("a.b to x csv binary", "`binary`"),
             ("a.b to x (header maybe)", "`maybe`"),
             ("(SELECT 1) from x", "query"),
             ("a.b to x (resume)", "resume"),

@@ -151,6 +151,7 @@ fn is_before_table(code: &[(Piece, &str)]) -> bool {
     let code = without_if_exists(code);
     match code {
         [.., (_, "\\"), (_, command)] => ["d", "di"].contains(command),
+        [.., (_, "\\"), (_, "d"), (_, "+")] => true,
         [.., (_, before), (_, word)]
             if is_any_of(before, &["DO"]) && is_any_of(word, &["UPDATE"]) =>
         {
@@ -166,7 +167,7 @@ fn is_before_table(code: &[(Piece, &str)]) -> bool {
 
 fn is_before_namespace(code: &[(Piece, &str)]) -> bool {
     match without_if_exists(code) {
-        [.., (_, "\\"), (_, command)] => *command == "dt",
+        [.., (_, "\\"), (_, command)] => ["dt", "dv"].contains(command),
         [.., (_, tables), (_, word)] if is_any_of(tables, &["TABLES"]) => is_any_of(word, &["IN"]),
         [.., (Piece::Word, word)] => is_any_of(word, &["USE", "NAMESPACE"]),
         _ => false,

@@ -40,7 +40,16 @@ pub struct SqlArgs {
         default_value = "table",
         value_name = "FORMAT"
     )]
-    pub format: Format,
+    format: Format,
+    /// Same as `--format unaligned`
+    #[arg(long, short = 'A', conflicts_with = "format")]
+    no_align: bool,
+    /// Same as `--format expanded`
+    #[arg(long, short = 'x', conflicts_with_all = ["format", "no_align"])]
+    expanded: bool,
+    /// Print only rows, without column names or counts
+    #[arg(long, short = 't')]
+    pub tuples_only: bool,
     /// Write results to a file instead of standard output
     #[arg(long, short = 'o', value_name = "FILE")]
     pub output: Option<PathBuf>,
@@ -69,6 +78,14 @@ pub enum Source {
 }
 
 impl SqlArgs {
+    pub fn format(&self) -> Format {
+        match (self.no_align, self.expanded) {
+            (true, _) => Format::Unaligned,
+            (_, true) => Format::Expanded,
+            _ => self.format,
+        }
+    }
+
     pub fn sources(&self, matches: &ArgMatches) -> Vec<Source> {
         let at = |name| matches.indices_of(name).into_iter().flatten();
         let texts = self.command.iter().cloned().map(Source::Text);

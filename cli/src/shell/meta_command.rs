@@ -23,9 +23,12 @@ pub enum MetaCommand {
     /// Quit
     #[command(name = "q", alias = "quit")]
     Quit,
-    /// Connect to a saved login or a URL, optionally as another user
+    /// Connect to a saved login, a URL or `-` (this server), optionally as another user; or use a namespace
     #[command(name = "connect", visible_alias = "c")]
-    Connect { to: String, user: Option<String> },
+    Connect {
+        to: Option<String>,
+        user: Option<String>,
+    },
     /// Show the current server and user
     #[command(name = "conninfo")]
     ConnectionInfo,
@@ -35,12 +38,18 @@ pub enum MetaCommand {
     /// List namespaces
     #[command(name = "dn")]
     Namespaces,
-    /// List the tables in one namespace or in all
+    /// List the tables and views of a namespace, or those that match a pattern such as chat.mess*
     #[command(name = "dt")]
-    Tables { namespace: Option<String> },
-    /// Describe a table, or list tables
+    Tables { pattern: Option<String> },
+    /// Like \dt, for views only
+    #[command(name = "dv")]
+    Views { pattern: Option<String> },
+    /// Show a table's columns, constraints and indexes, or list tables
     #[command(name = "d")]
     Describe { table: Option<String> },
+    /// Like \d, and also show the statements that create the table or view
+    #[command(name = "d+")]
+    DescribeFully { table: Option<String> },
     /// List users
     #[command(name = "du")]
     Users,
@@ -55,7 +64,10 @@ pub enum MetaCommand {
     LiveQueries,
     /// Toggle expanded output, with one line per value
     #[command(name = "x")]
-    Expanded { state: Option<Switch> },
+    Expanded { state: Option<Expansion> },
+    /// Toggle unaligned output
+    #[command(name = "a")]
+    Unaligned,
     /// Show how long statements take
     #[command(name = "timing")]
     Timing { state: Option<Switch> },
@@ -145,6 +157,15 @@ pub enum Switch {
     Off,
 }
 
+/// The argument of `\x`.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expansion {
+    On,
+    Off,
+    /// Only for results that are wider than the terminal
+    Auto,
+}
+
 /// A display setting that `\pset` changes.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setting {
@@ -159,7 +180,17 @@ pub enum Setting {
 }
 
 /// Commands whose argument is the unparsed rest of the line.
-const RAW: [&str; 7] = ["copy", "subscribe", "live", "explain", "d", "di", "dt"];
+const RAW: [&str; 9] = [
+    "copy",
+    "subscribe",
+    "live",
+    "explain",
+    "d",
+    "d+",
+    "di",
+    "dt",
+    "dv",
+];
 /// Commands whose argument is an unparsed shell command if it starts with `|`.
 const PIPES: [&str; 2] = ["o", "g"];
 
@@ -339,7 +370,7 @@ mod tests {
         check(
             "x on",
             MetaCommand::Expanded {
-                state: Some(Switch::On),
+                state: Some(Expansion::On),
             },
         );
         check(
@@ -383,7 +414,7 @@ mod tests {
         check(
             "dt \"A b\"",
             MetaCommand::Tables {
-                namespace: Some("\"A b\"".into()),
+                pattern: Some("\"A b\"".into()),
             },
         );
         check("watch 0.5", MetaCommand::Watch { seconds: Some(0.5) });

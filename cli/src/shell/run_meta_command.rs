@@ -10,8 +10,10 @@ use crate::connection::{self, ConnectionArgs, ConnectionDefaults};
 use crate::error::Error;
 use crate::import_export;
 use crate::output::{Format, Header, Rows};
+use crate::shell::describe_tables::{self, Detail, Listed};
 use crate::shell::live;
-use crate::shell::meta_command::{MetaCommand, Setting, Switch};
+use crate::shell::meta_command::{Expansion, MetaCommand, Setting, Switch};
+use crate::shell::name_pattern::NamePattern;
 use crate::shell::{
     Flow, Messages, OutputSink, Pager, ScriptInput, Shell, Timing, WATCH_SECONDS, describe_queries,
 };
@@ -23,17 +25,27 @@ pub async fn run(shell: &mut Shell, command: MetaCommand) -> Result<Flow, Error>
         MetaCommand::Include { file } => return shell.run_file(&file).await,
         MetaCommand::Edit { file } => return edit(shell, file).await,
         MetaCommand::Help { command } => help(shell, command.as_deref())?,
-        MetaCommand::Connect { to, user } => connect(shell, to, user).await?,
-        MetaCommand::ConnectionInfo => connection_info(shell).await?,
+        MetaCommand::Connect { to: Some(to), user } => connect(shell, to, user).await?,
+        MetaCommand::Connect { to: None, .. } | MetaCommand::ConnectionInfo => {
+            connection_info(shell).await?
+        }
         MetaCommand::Instances => instances(shell)?,
         MetaCommand::Namespaces => shell.run_generated_sql("SHOW NAMESPACES").await?,
-        MetaCommand::Tables { namespace } => tables(shell, namespace.as_deref()).await?,
-        MetaCommand::Describe { table: Some(table) } => {
-            shell
-                .run_generated_sql(&format!("DESCRIBE {table}"))
-                .await?;
+        MetaCommand::Tables { pattern } => {
+            describe_tables::list(shell, pattern.as_deref(), Listed::TablesAndViews).await?
         }
-        MetaCommand::Describe { table: None } => tables(shell, None).await?,
+        MetaCommand::Views { pattern } => {
+            describe_tables::list(shell, pattern.as_deref(), Listed::Views).await?
+        }
+        MetaCommand::Describe { table: Some(table) } => {
+            describe_tables::describe(shell, &table, Detail::Summary).await?
+        }
+        MetaCommand::DescribeFully { table: Some(table) } => {
+            describe_tables::describe(shell, &table, Detail::Definition).await?
+        }
+        MetaCommand::Describe { table: None } | MetaCommand::DescribeFully { table: None } => {
+            describe_tables::list(shell, None, Listed::TablesAndViews).await?
+        }
         MetaCommand::Users => shell.run_generated_sql(describe_queries::USERS).await?,
         MetaCommand::Indexes { table: Some(table) } => {
             shell
@@ -81,6 +93,7 @@ pub async fn run(shell: &mut Shell, command: MetaCommand) -> Result<Flow, Error>
             }
         }
         display @ (MetaCommand::Expanded { .. }
+        | MetaCommand::Unaligned
         | MetaCommand::Timing { .. }
         | MetaCommand::TuplesOnly { .. }
         | MetaCommand::Format { .. }
@@ -99,28 +112,25 @@ impl Shell {
     }
 }
 
-async fn tables(shell: &mut Shell, namespace: Option<&str>) -> Result<(), Error> {
-    match namespace {
-        Some(name) => {
-            shell
-                .run_generated_sql(&format!("SHOW TABLES IN {name}"))
-                .await
-        }
-        None => describe_queries::tables(shell).await,
-    }
-}
-
 fn change_display(shell: &mut Shell, command: MetaCommand) -> Result<(), Error> {
     match command {
         MetaCommand::Expanded { state } => {
-            let expanded = shell.style.format == Format::Expanded;
-            shell.style.format = if toggled(state, expanded) {
-                Format::Expanded
-            } else {
-                Format::Table
+            let (format, text) = match (state, shell.style.format) {
+                (Some(Expansion::Auto), _) => (Format::Auto, "used automatically"),
+                (Some(Expansion::Off), _) | (None, Format::Expanded | Format::Auto) => {
+                    (Format::Table, "off")
+                }
+                (Some(Expansion::On) | None, _) => (Format::Expanded, "on"),
             };
-            let word = on_off(shell.style.format == Format::Expanded);
-            shell.print_message(&format!("Expanded display is {word}."));
+            shell.style.format = format;
+            shell.print_message(&format!("Expanded display is {text}."));
+        }
+        MetaCommand::Unaligned => {
+            shell.style.format = match shell.style.format {
+                Format::Unaligned => Format::Table,
+                _ => Format::Unaligned,
+            };
+            shell.print_message(&format!("Format is {}.", name_of(shell.style.format)));
         }
         MetaCommand::Timing { state } => {
             let shown = toggled(state, shell.timing == Timing::Shown);
@@ -303,21 +313,41 @@ async fn edit(shell: &mut Shell, file: Option<PathBuf>) -> Result<Flow, Error> {
 async fn connect(shell: &mut Shell, to: String, user: Option<String>) -> Result<(), Error> {
     shell.transaction.require_outside("connect")?;
     let defaults = ConnectionDefaults::load(&shell.directories)?;
+    let is_this_server = to == "-";
+    let is_url = to.contains("://");
+    let mut namespace = shell.namespace.clone().filter(|_| is_this_server);
+    // A namespace takes the place of psql's database.
+    if !is_this_server && !is_url && defaults.logins.get(&to).is_none() {
+        let name = NamePattern::parse(&to);
+        if name.namespace.is_some() || !describe_tables::namespace_exists(shell, &name.name).await?
+        {
+            return Err(Error::UnknownInstance { name: to });
+        }
+        namespace = Some(name.name);
+    }
     let mut connection = ConnectionArgs {
         user,
         ..ConnectionArgs::default()
     };
-    if to.contains("://") {
-        connection.url = Some(to);
+    let stays = is_this_server || namespace.is_some();
+    if stays && connection.user.is_none() {
+        shell.namespace = namespace;
+        return connection_info(shell).await;
+    }
+    if stays || is_url {
+        connection.url = Some(if is_url { to } else { shell.target.url.clone() });
         connection.ca_cert.clone_from(&shell.ca_cert);
     } else {
         connection.instance = Some(to);
     }
-    let target = connection::resolve(&connection, &defaults)?;
+    let mut target = connection::resolve(&connection, &defaults)?;
+    if stays {
+        target.trust = shell.target.trust.clone();
+    }
     let (client, target) = connection::open(target, &shell.directories).await?;
     let before = std::mem::replace(&mut shell.client, client);
     shell.target = target;
-    shell.namespace = None;
+    shell.namespace = namespace;
     before.close().await;
     connection_info(shell).await
 }

@@ -14,6 +14,7 @@ mod messages;
 mod migrate;
 mod parquet_types;
 mod pseudo_terminal;
+mod psql_habits;
 mod repl;
 // The runbooks are written for Linux.
 #[cfg(target_os = "linux")]

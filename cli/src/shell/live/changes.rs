@@ -133,7 +133,7 @@ impl Printer {
         let mut line = Vec::new();
         if matches!(
             shell.style.format,
-            Format::Table | Format::Expanded | Format::Markdown
+            Format::Table | Format::Expanded | Format::Auto | Format::Unaligned | Format::Markdown
         ) {
             self.write_text(&shell.style, kind, row, old, &mut line)
                 .map_err(Error::Output)?;

@@ -66,7 +66,7 @@ fn line(style: &Style, event: &Event) -> String {
     let row = Json::Object(event.row.clone());
     if matches!(
         style.format,
-        Format::Table | Format::Expanded | Format::Markdown
+        Format::Table | Format::Expanded | Format::Auto | Format::Unaligned | Format::Markdown
     ) {
         let position = format!("{partition}:{offset}");
         let position = style.colors.apply(Ansi::new().dimmed(), &position);
