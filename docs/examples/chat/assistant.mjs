@@ -2,7 +2,7 @@
 // Replies to "@assistant <word>" by quoting the first message in the room that mentions the word.
 // Usage: node assistant.mjs [server URL, or comma-separated URLs of a cluster's nodes]
 import { setTimeout as sleep } from "node:timers/promises";
-import { Auth, createClient } from "kalam-link";
+import { Auth, createClient, KalamError } from "kalam-link";
 
 /** @typedef {import("./src/schema").Messages} Message */
 
@@ -58,6 +58,17 @@ async function answer({ row: question, signal }) {
   await client.update("messages", key, { is_writing: false }, { signal });
 }
 
+/**
+ * Acknowledges a question whose room has been deleted, because every redelivery would violate the foreign key again.
+ * @param {unknown} error
+ */
+function ignoreDeletedRoom(error) {
+  if (
+    !(error instanceof KalamError && error.details?.startsWith("FOREIGN_KEY"))
+  )
+    throw error;
+}
+
 const stopping = new AbortController();
 for (const name of ["SIGINT", "SIGTERM"])
   process.once(name, () => stopping.abort());
@@ -66,6 +77,6 @@ client.presence("agents", { name: "assistant" });
 await client.consume(
   "questions",
   { group: "assistant", signal: stopping.signal },
-  answer,
+  (event) => answer(event).catch(ignoreDeletedRoom),
 );
 await client.disconnect();

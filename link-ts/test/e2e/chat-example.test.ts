@@ -38,11 +38,17 @@ async function screenshot(page: Page, name: string): Promise<void> {
     await page.screenshot({ path: join(directory, `${name}.png`) });
 }
 
+function setUp(target: TestServer, ...options: string[]): void {
+  const migrations = join(example, "migrations");
+  target.shell("migrate", "up", "--dir", migrations, ...options);
+  target.shell("-f", join(example, "seed.sql"), ...options);
+}
+
 beforeAll(async () => {
   server = await TestServer.start({
     KALAMDB_JWT_ACCESS_SECONDS: String(TOKEN_SECONDS),
   });
-  server.shell("-f", join(example, "setup.sql"));
+  setUp(server);
   const options = ["--outDir", dist, "--emptyOutDir", "--logLevel", "error"];
   execFileSync("npm", ["run", "--silent", "build", "--", ...options], {
     cwd: example,
@@ -304,7 +310,7 @@ test("two users chat over https and wss", async () => {
     KALAMDB_TLS_KEY_FILE: tls.key,
   });
   onTestFinished(() => secure.dispose());
-  secure.shell("-f", join(example, "setup.sql"), "--ca-cert", tls.cert);
+  setUp(secure, "--ca-cert", tls.cert);
   const site = new Pages(
     dist,
     {},
@@ -578,7 +584,7 @@ test("two users keep chatting while the cluster's leader is killed", async () =>
   const cluster = new TestCluster();
   onTestFinished(() => cluster.dispose());
   await cluster.start();
-  cluster.nodes[0].shell("-f", join(example, "setup.sql"));
+  setUp(cluster.nodes[0]);
   const leader = await cluster.leader();
   const urls = cluster.urlsFrom(leader);
   const agent = spawn(

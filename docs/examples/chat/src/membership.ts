@@ -1,4 +1,4 @@
-// Creating, joining and leaving rooms. The policies in setup.sql allow only these operations.
+// Creating, joining and leaving rooms. The policies in migrations/0002_policies.sql allow only these operations.
 import type { KalamClient } from "kalam-link";
 import type { Rooms } from "./schema";
 

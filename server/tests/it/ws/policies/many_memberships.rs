@@ -23,12 +23,19 @@ async fn assert_denied(node: &TestNode, sql: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invitations_do_not_lock_a_user_out_of_the_chat_example() {
     let node = TestNode::start().await;
-    let path = crate::package_dir().join("../docs/examples/chat/setup.sql");
-    let setup = std::fs::read_to_string(path).unwrap();
-    node.sql_ok("root", &setup).await;
+    let example = crate::package_dir().join("../docs/examples/chat");
+    for file in [
+        "migrations/0001_tables.sql",
+        "migrations/0002_policies.sql",
+        "seed.sql",
+    ] {
+        let sql = std::fs::read_to_string(example.join(file)).unwrap();
+        node.sql_ok("root", &sql).await;
+    }
     node.create_user("alice", "user").await;
     let invite = format!(
-        "INSERT INTO chat_app.invitations SELECT 'r' || value, 'alice', 'ben', 'spam' FROM generate_series(1, {MANY})"
+        "INSERT INTO chat_app.rooms SELECT 'r' || value, 'spam', NULL FROM generate_series(1, {MANY});
+        INSERT INTO chat_app.invitations SELECT 'r' || value, 'alice', 'ben', 'spam' FROM generate_series(1, {MANY})"
     );
     node.sql_ok("root", &invite).await;
     let join = |room: &str| format!("INSERT INTO chat_app.members (room) VALUES ('{room}')");

@@ -1,0 +1,10 @@
+-- Sample users and rooms. Run it once, as root, after the migrations: kalam -u root -f seed.sql
+CREATE USER 'anna' WITH PASSWORD 'Wonderland-1865' ROLE 'user';
+CREATE USER 'ben' WITH PASSWORD 'Builder-1999' ROLE 'user';
+CREATE USER 'cleo' WITH PASSWORD 'Alexandria-0069' ROLE 'user';
+CREATE USER 'assistant' WITH PASSWORD 'Difference-1822' ROLE 'service';
+
+INSERT INTO chat_app.rooms (id, name, owner) VALUES ('general', 'general', NULL), ('music', 'music', NULL), ('travel', 'travel', NULL);
+INSERT INTO chat_app.members (room, name) VALUES
+  ('general', 'anna'), ('music', 'anna'), ('travel', 'anna'),
+  ('general', 'ben'), ('music', 'ben'), ('travel', 'ben');
