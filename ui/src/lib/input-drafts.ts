@@ -17,29 +17,40 @@ addEventListener("storage", ({ key }) => {
 /** A draft's setter. Passing `undefined` deletes the draft. */
 export type SetDraft<T> = (next: T | undefined | ((before: T) => T)) => void;
 
+function keyOf(user: string, name: string): string {
+  return `kalam-draft/${user}/${name}`;
+}
+
+function write(key: string, value: unknown): void {
+  drafts.get(key)?.set(value);
+  try {
+    if (value === undefined) localStorage.removeItem(key);
+    else localStorage.setItem(key, JSON.stringify(value));
+  } catch {
+    notify(
+      new Error(
+        "Browser storage is full, so this text will be lost if you reload. Close some query tabs.",
+      ),
+    );
+  }
+}
+
 /** Works like `useState`, but the value survives a page reload. Never use it for passwords. */
 export function useDraft<T>(name: string, initial: T): [T, SetDraft<T>] {
-  const key = `kalam-draft/${useConnection().user}/${name}`;
+  const key = keyOf(useConnection().user, name);
   const store = (drafts.get(key) ?? new Store(read(key))) as Store<
     T | undefined
   >;
   drafts.set(key, store);
-  const set: SetDraft<T> = (next) => {
-    const value =
-      next instanceof Function ? next(store.get() ?? initial) : next;
-    store.set(value);
-    try {
-      if (value === undefined) localStorage.removeItem(key);
-      else localStorage.setItem(key, JSON.stringify(value));
-    } catch {
-      notify(
-        new Error(
-          "Browser storage is full, so this text will be lost if you reload. Close some query tabs.",
-        ),
-      );
-    }
-  };
+  const set: SetDraft<T> = (next) =>
+    write(key, next instanceof Function ? next(store.get() ?? initial) : next);
   return [useStore(store) ?? initial, set];
+}
+
+/** Returns a function that replaces any draft, to prepare a screen before opening it. */
+export function useReplaceDraft(): (name: string, value: unknown) => void {
+  const { user } = useConnection();
+  return (name, value) => write(keyOf(user, name), value);
 }
 
 export interface Form<T> {

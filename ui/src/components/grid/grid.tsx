@@ -1,5 +1,6 @@
 // biome-ignore-all lint/a11y/noNoninteractiveElementToInteractiveRole: a table with a cursor is ARIA's grid.
 import type { DataType } from "kalam-link";
+import { ArrowUpRight } from "lucide-react";
 import {
   type CSSProperties,
   type KeyboardEvent,
@@ -36,6 +37,12 @@ export interface Editing {
   editorOf: (cells: Cells, column: number) => ReactNode;
 }
 
+/** An action that leads from a cell to a related row. */
+export interface CellLink {
+  label: string;
+  follow: () => void;
+}
+
 interface Props {
   label: string;
   set: RowSet;
@@ -45,6 +52,7 @@ interface Props {
   editing?: Editing;
   /** Loads the whole value of a truncated cell. Returns `undefined` if the cell is not truncated. */
   complete?: (cells: Cells, column: number) => Promise<Cells> | undefined;
+  linkOf?: (cells: Cells, column: number) => CellLink | undefined;
   /** Returns the change to highlight a row for. The row flashes once for each `id`. */
   flashOf?: (cells: Cells) => { id: number; kind: string } | undefined;
 }
@@ -57,6 +65,7 @@ export function Grid({
   sorting,
   editing,
   complete,
+  linkOf,
   flashOf,
 }: Props): ReactNode {
   const { fields, rows } = set;
@@ -103,7 +112,9 @@ export function Grid({
         inline: "nearest",
       });
       reveal(row);
-    } else if (event.key === "Enter") open(event);
+    } else if (event.key === "Enter" && event.altKey)
+      linkOf?.(cells, cursor.column)?.follow();
+    else if (event.key === "Enter") open(event);
     else if (event.key === " ") editing?.onSelect(cells);
     else if (event.key === "Delete") editing?.onDelete(cells);
     else if (event.key === "c" && (event.ctrlKey || event.metaKey))
@@ -181,7 +192,11 @@ export function Grid({
                     onDoubleClick={open}
                   >
                     {editing?.editorOf(cells, column) || (
-                      <Cell cell={cells[column]} type={data_type} />
+                      <Cell
+                        cell={cells[column]}
+                        type={data_type}
+                        link={linkOf?.(cells, column)}
+                      />
                     )}
                   </td>
                 ))}
@@ -195,10 +210,32 @@ export function Grid({
   );
 }
 
-function Cell({ cell, type }: { cell: unknown; type: DataType }): ReactNode {
+function Cell({
+  cell,
+  type,
+  link,
+}: {
+  cell: unknown;
+  type: DataType;
+  link: CellLink | undefined;
+}): ReactNode {
   return (
-    <div className={isNumberType(typeName(type)) ? "number" : undefined}>
-      {cellPreview(cell, type)?.replace(/\r?\n/g, " ↵ ") ?? <em>NULL</em>}
-    </div>
+    <>
+      <div className={isNumberType(typeName(type)) ? "number" : undefined}>
+        {cellPreview(cell, type)?.replace(/\r?\n/g, " ↵ ") ?? <em>NULL</em>}
+      </div>
+      {link && (
+        <button
+          type="button"
+          className="follow"
+          tabIndex={-1}
+          aria-label={link.label}
+          title={`${link.label} (Alt+Enter)`}
+          onClick={link.follow}
+        >
+          <ArrowUpRight aria-hidden />
+        </button>
+      )}
+    </>
   );
 }

@@ -9,6 +9,7 @@ import { plural } from "~/lib/format";
 import { type Cells, cellText, type RowSet } from "~/lib/format-cells";
 import { useDraft } from "~/lib/input-drafts";
 import { canBeEmpty } from "~/lib/sql-text";
+import { CascadeWarning } from "./constraint-lists";
 import { InsertDialog } from "./insert-dialog";
 import {
   type Column,
@@ -54,7 +55,9 @@ export function useRowEditing(
         sql={() => remove(target, rows)}
         onDone={() => setMarked([])}
         onClose={close}
-      />,
+      >
+        <CascadeWarning table={target.table} />
+      </StatementDialog>,
     );
   const leaveCell = (event: SyntheticEvent) => {
     event.preventDefault();

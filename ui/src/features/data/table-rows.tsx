@@ -22,6 +22,7 @@ import { count, plural } from "~/lib/format";
 import { useForm } from "~/lib/input-drafts";
 import { useQueryTabs, useWatchLive } from "~/lib/open-queries";
 import { useConnection } from "~/lib/session-context";
+import { rowsDraft, useForeignKeyLinks } from "./constraints";
 import { Filters } from "./filters";
 import { completeCell, PAGE_ROWS, readPage } from "./read-page";
 import { useRowEditing } from "./row-editing";
@@ -43,7 +44,7 @@ function nextOrder(order: Order | null, column: string): Order | null {
 
 export function Rows({ target }: { target: Target }): ReactNode {
   const { table, columns, asUser } = target;
-  const { values, set: change } = useForm(`rows/${table.id}/${asUser}`, {
+  const { values, set: change } = useForm(rowsDraft(table.id, asUser), {
     conditions: [] as string[],
     order: null as Order | null,
     skipped: 0,
@@ -68,6 +69,7 @@ export function Rows({ target }: { target: Target }): ReactNode {
   const page = query.data ?? NO_ROWS;
   const { editing, selected, insertRow, deleteSelected, dialog } =
     useRowEditing(target, page);
+  const linkOf = useForeignKeyLinks(target, page);
   const { open } = useQueryTabs();
   const watchLive = useWatchLive();
   const isWritable = !table.kind.endsWith("VIEW");
@@ -139,6 +141,7 @@ export function Rows({ target }: { target: Target }): ReactNode {
               complete={(cells, column) =>
                 completeCell(client, page, cells, column)
               }
+              linkOf={linkOf}
               editing={isWritable ? editing : undefined}
               sorting={{
                 order,

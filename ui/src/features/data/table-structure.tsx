@@ -23,6 +23,7 @@ import {
   definition,
   NEW_COLUMN,
 } from "./column-fields";
+import { ConstraintLists } from "./constraint-lists";
 import type { Column } from "./row-statements";
 import {
   changedOptions,
@@ -117,6 +118,7 @@ export function Structure({
           }
         />
       </Section>
+      {!table.kind.endsWith("VIEW") && <ConstraintLists table={table} />}
       {dialog}
     </div>
   );

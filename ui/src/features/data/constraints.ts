@@ -1,0 +1,100 @@
+// Loads a table's constraints, and resolves the row that a foreign key references.
+import type { UseQueryResult } from "@tanstack/react-query";
+import { useLocation } from "wouter";
+import type { CellLink } from "~/components/grid/grid";
+import { type Table, tablePath } from "~/lib/catalog";
+import {
+  type Cells,
+  cellText,
+  type RowSet,
+  typeName,
+} from "~/lib/format-cells";
+import { useReplaceDraft } from "~/lib/input-drafts";
+import { useRows } from "~/lib/query-hooks";
+import { identifier, literal, tableName } from "~/lib/sql-text";
+import type { Target } from "./row-statements";
+
+/** A row of `system.constraints`. The referenced table is NULL unless it is the visible parent of a foreign key. */
+export interface Constraint {
+  namespace_id: string;
+  table_name: string;
+  constraint_name: string;
+  constraint_type: "PRIMARY KEY" | "UNIQUE" | "CHECK" | "FOREIGN KEY";
+  column_names: string;
+  definition: string;
+  referenced_namespace_id: string | null;
+  referenced_table_name: string | null;
+  referenced_column_names: string | null;
+  on_delete: string | null;
+}
+
+export type TableName = Pick<Table, "namespace" | "name">;
+
+/** Returns the constraints of a table, with the primary key first. */
+export function useConstraints(table: Table): UseQueryResult<Constraint[]> {
+  return useRows<Constraint>(
+    "SELECT * FROM system.constraints WHERE namespace_id = $1 AND table_name = $2 ORDER BY constraint_type <> 'PRIMARY KEY', constraint_name",
+    { params: [table.namespace, table.name] },
+  );
+}
+
+/** Returns the foreign keys that reference a table. */
+export function useReferences(table: Table): UseQueryResult<Constraint[]> {
+  return useRows<Constraint>(
+    "SELECT * FROM system.constraints WHERE referenced_namespace_id = $1 AND referenced_table_name = $2 ORDER BY namespace_id, table_name, constraint_name",
+    { params: [table.namespace, table.name] },
+  );
+}
+
+export function parentOf(constraint: Constraint): TableName | undefined {
+  const { referenced_namespace_id: namespace, referenced_table_name: name } =
+    constraint;
+  return namespace && name ? { namespace, name } : undefined;
+}
+
+/** Returns the name of the draft that holds a table's filters, sort order and page. */
+export function rowsDraft(tableId: string, asUser: string): string {
+  return `rows/${tableId}/${asUser}`;
+}
+
+/** Returns a function that links a cell to the row that it references. Of several foreign keys, the narrowest applies. */
+export function useForeignKeyLinks(
+  { table, asUser }: Target,
+  { fields }: RowSet,
+): (cells: Cells, column: number) => CellLink | undefined {
+  const [, navigate] = useLocation();
+  const replaceDraft = useReplaceDraft();
+  const keys = (useConstraints(table).data ?? [])
+    .map((constraint) => ({
+      parent: parentOf(constraint),
+      columns: constraint.column_names.split(", "),
+      referenced: constraint.referenced_column_names?.split(", ") ?? [],
+    }))
+    .sort((a, b) => a.columns.length - b.columns.length);
+  return (cells, column) => {
+    const key = keys.find(
+      ({ parent, columns }) =>
+        parent && columns.includes(fields[column]?.name ?? ""),
+    );
+    if (!key?.parent) return undefined;
+    const { parent, columns, referenced } = key;
+    const conditions: string[] = [];
+    for (const [position, name] of columns.entries()) {
+      const field = fields.find((field) => field.name === name);
+      const text = field ? cellText(cells[field.index], field.data_type) : null;
+      // A foreign key that contains a NULL references no row.
+      if (!field || text === null) return undefined;
+      conditions.push(
+        `${identifier(referenced[position] as string)} = ${literal(text, typeName(field.data_type))}`,
+      );
+    }
+    const id = tableName(parent.namespace, parent.name);
+    return {
+      label: `Open the referenced row in ${id}`,
+      follow() {
+        replaceDraft(rowsDraft(id, asUser), { conditions });
+        navigate(tablePath(parent));
+      },
+    };
+  };
+}
