@@ -43,7 +43,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::report::{MachineLoad, Recorder, Report};
 use self::run_plan::RunPlan;
 use self::scenarios::{
-    bulk_writes, cli_startup_and_size, cluster, live, reads, single_inserts, startup, stream_tables,
+    bulk_writes, cli_startup_and_size, cluster, live, reads, single_inserts, startup,
+    stream_tables, transfers,
 };
 
 /// Any error that aborts a measurement. It is only displayed, never matched on.

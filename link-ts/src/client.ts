@@ -9,11 +9,13 @@ import type { SocketConstructor } from "./core-host.js";
 import { type KalamError, uncaught } from "./errors.js";
 import { asChanges } from "./follow-changes.js";
 import { Http, httpAddress } from "./http.js";
+import { InteractiveTransactions } from "./interactive-transactions.js";
 import type { LiveQuery } from "./live-query.js";
 import type { Platform } from "./platform.js";
 import { Presence } from "./presence.js";
 import { Queries, type QueryContext } from "./query-methods.js";
 import { newRequestId } from "./request-id.js";
+import { runQuery } from "./run-query.js";
 import { Subscriptions } from "./subscriptions.js";
 import type { ConsumeOptions, TopicHandler } from "./topic.js";
 import type {
@@ -70,8 +72,8 @@ export interface ClientOptions {
 }
 
 /**
- * A KalamDB client, created by {@link createClient}. Queries use HTTP. Live queries, subscriptions, presence and topic
- * consumers share one WebSocket.
+ * A KalamDB client, created by {@link createClient}. Queries use HTTP. Live queries, subscriptions, presence, topic
+ * consumers and interactive transactions share one WebSocket.
  *
  * @example
  * ```ts
@@ -97,8 +99,18 @@ export class KalamClient extends Queries {
     };
     const http = new Http(urls, options.fetch ?? globalThis.fetch);
     const tokens = new TokenSource(http, authOf(options), refreshAt);
-    const onSuccess = () => this.#connection.recover();
-    const context = { platform, http, tokens, values, namespace, onSuccess };
+    const context: QueryContext = {
+      platform,
+      values,
+      namespace,
+      send: async (...request) => {
+        const envelope = await runQuery(http, tokens, ...request);
+        // A successful request proves that the credentials are valid.
+        this.#connection.recover();
+        return envelope;
+      },
+      transact: (body, options) => transactions.run(body, options),
+    };
     super(context);
     this.#context = context;
     this.namespace = namespace;
@@ -116,6 +128,7 @@ export class KalamClient extends Queries {
       onLost: (error) => this.#subscriptions.failAll(error),
       isNeeded: () => this.#subscriptions.size > 0,
     });
+    const transactions = new InteractiveTransactions(this.#connection);
     this.onConnect(() => this.#subscriptions.setFailure(undefined));
     this.#subscriptions = new Subscriptions({
       values,

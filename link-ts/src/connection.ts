@@ -1,6 +1,6 @@
 // Manages the lifetime of a client's WebSocket: connecting, reconnecting and releasing the core.
 import type { TokenReason, TokenSource } from "./auth.js";
-import type { Statement } from "./build-statements.js";
+import { invalid, type Statement } from "./build-statements.js";
 import { type CoreEvent, loadCore, type SocketResponse } from "./core.js";
 import {
   DELAY_FIRST_MS,
@@ -83,7 +83,7 @@ export class Connection {
   /** The callbacks of in-flight statements, by request number. */
   readonly #pendingRequests = new Map<
     number,
-    (answer: Extract<CoreEvent, { type: "answer" }>) => void
+    (response?: SocketResponse, refusal?: string) => void
   >();
   #requestNumber = 0;
   readonly #holders = new Set<(failure?: KalamError) => void>();
@@ -107,13 +107,23 @@ export class Connection {
     signal?.throwIfAborted();
     this.#isClosedByApp = false;
     this.#isOpenedByApp = true;
-    if (this.#host?.isReady) return;
-    const opened = new Promise<void>((resolve, reject) => {
+    return unlessAborted(this.ready(), signal);
+  }
+
+  /** Waits until the WebSocket is open. Rejects once every URL has failed, or if the application has closed it. */
+  ready(): Promise<void> {
+    return new Promise((resolve, reject) => {
+      if (this.#isClosedByApp) return reject(disconnected());
+      if (this.#host?.isReady) return resolve();
       const attemptsMax = this.attempts + this.#options.urls.length;
       this.#waiters.push({ resolve, reject, attemptsMax });
+      this.withHost((host) => this.#dial(host));
     });
-    this.withHost((host) => this.#dial(host));
-    return unlessAborted(opened, signal);
+  }
+
+  /** Returns whether the socket has stayed open since `opened` had this value. */
+  isStillOpen(opened: number): boolean {
+    return this.isConnected && this.opened === opened;
   }
 
   disconnect(): void {
@@ -155,20 +165,27 @@ export class Connection {
   }
 
   /** Runs statements over the WebSocket. Resolves to `undefined` if the connection was lost. */
-  query({ sql, params }: Statement): Promise<SocketResponse | undefined> {
+  async query({ sql, params }: Statement): Promise<SocketResponse | undefined> {
+    const response = await this.request(sql, params);
+    if (response?.error) throw toError(response.error);
+    return response;
+  }
+
+  /** Like `query`, but a response with an error resolves too. `transaction` is 0 outside a transaction. */
+  request(
+    sql: string,
+    params?: readonly unknown[],
+    namespace?: string,
+    transaction = 0,
+  ): Promise<SocketResponse | undefined> {
     return new Promise((resolve, reject) => {
-      this.#requestNumber += 1;
-      this.#pendingRequests.set(
-        this.#requestNumber,
-        ({ envelope, refusal }) => {
-          if (refusal)
-            reject(new KalamError({ code: "INVALID_INPUT", message: refusal }));
-          else if (envelope?.error) reject(toError(envelope.error));
-          else resolve(envelope);
-        },
+      const json = toParams(params);
+      const number = ++this.#requestNumber;
+      this.#pendingRequests.set(number, (response, refusal) =>
+        refusal ? reject(invalid(refusal)) : resolve(response),
       );
       this.#host?.run((link) =>
-        link.query(this.#requestNumber, sql, toParams(params)),
+        link.query(number, sql, json, namespace, transaction),
       );
     });
   }
@@ -321,10 +338,14 @@ export class Connection {
         if (CREDENTIAL_CODES.includes(event.code)) this.#scheduleRecovery();
         this.#fail(this.#tokenError ?? new KalamError(event));
         return;
-      case "answer":
-        this.#pendingRequests.get(event.number)?.(event);
+      case "answer": {
+        // The envelope is the event's last field, and its only object.
+        const text = json.slice(json.indexOf("{", 1), -1);
+        const response = event.envelope && { ...event.envelope, text };
+        this.#pendingRequests.get(event.number)?.(response, event.refusal);
         this.#pendingRequests.delete(event.number);
         return;
+      }
       case "refused":
         this.report(new KalamError(event));
         return;
@@ -415,6 +436,8 @@ export class Connection {
     this.#stopWatchingNetwork();
     this.#host = undefined;
     this.#starting = undefined;
+    for (const interrupt of this.#pendingRequests.values()) interrupt();
+    this.#pendingRequests.clear();
     this.#fail(error, this.#options.onLost);
   }
 

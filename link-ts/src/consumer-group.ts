@@ -63,7 +63,7 @@ export class ConsumerGroup {
       readers.set(table, reader);
       messages.push(toMessage(consumed, reader));
     }
-    return this.#isSameConnection(opened) ? messages : [];
+    return this.#connection.isStillOpen(opened) ? messages : [];
   }
 
   /**
@@ -135,7 +135,7 @@ export class ConsumerGroup {
     params: unknown[],
   ): Promise<StatementResult | undefined> {
     const { opened } = this.#connection;
-    while (this.#isSameConnection(opened)) {
+    while (this.#connection.isStillOpen(opened)) {
       try {
         return (await this.#connection.query({ sql, params }))?.results[0];
       } catch (error) {
@@ -144,9 +144,5 @@ export class ConsumerGroup {
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
     }
     return undefined;
-  }
-
-  #isSameConnection(opened: number): boolean {
-    return this.#connection.isConnected && this.#connection.opened === opened;
   }
 }

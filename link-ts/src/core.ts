@@ -60,13 +60,16 @@ export type CoreEvent =
   | {
       type: "answer";
       number: number;
-      envelope?: SocketResponse;
+      envelope?: Omit<SocketResponse, "text">;
       refusal?: string;
     }
   | SubscriptionCoreEvent;
 
 /** The response to a statement sent over the WebSocket. */
-export type SocketResponse = Omit<Envelope, "text">;
+export interface SocketResponse extends Envelope {
+  /** The state of the statement's interactive transaction. An older server omits it. */
+  transaction?: "open" | "failed" | "closed";
+}
 
 /** A core event that belongs to the subscription `id`. */
 export type SubscriptionCoreEvent = { id: string } & (

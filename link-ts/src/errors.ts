@@ -48,8 +48,8 @@ const RETRYABLE = new Set([
  */
 export class KalamError extends Error {
   /**
-   * A server error code such as `TABLE_NOT_FOUND`, or a client code: `UNREACHABLE`, `DISCONNECTED`, `UNSUPPORTED` or
-   * `PROTOCOL`.
+   * A server error code such as `TABLE_NOT_FOUND`, or a client code: `UNREACHABLE`, `DISCONNECTED`,
+   * `COMMIT_UNKNOWN`, `UNSUPPORTED` or `PROTOCOL`.
    */
   readonly code: string;
   /** Whether a retry of the same request may succeed. */

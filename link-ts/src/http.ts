@@ -82,11 +82,14 @@ export class Http {
       isSentOnce: !isIdempotent,
     });
     const envelope = response.json as Partial<Envelope> | undefined;
-    envelope?.results?.forEach(decodeBytes);
-    if (envelope?.status === "success" && envelope.results)
-      return { ...envelope, text: response.text } as Envelope;
-    if (envelope?.status === "error" && envelope.error)
-      throw toError(envelope.error, response.status, envelope.results);
+    if (
+      (envelope?.status === "success" && envelope.results) ||
+      (envelope?.status === "error" && envelope.error)
+    )
+      return checkEnvelope(
+        { ...envelope, text: response.text } as Envelope,
+        response.status,
+      );
     throw responseError(response);
   }
 
@@ -132,6 +135,13 @@ export class Http {
       return tokens as LoginResponse;
     throw responseError(response);
   }
+}
+
+/** Decodes the results of a response, and throws its error if it has one. */
+export function checkEnvelope(envelope: Envelope, status?: number): Envelope {
+  envelope.results?.forEach(decodeBytes);
+  if (envelope.error) throw toError(envelope.error, status, envelope.results);
+  return envelope;
 }
 
 /** Converts base64 BYTES values to arrays of numbers, which is the form that applications expect in `results`. */

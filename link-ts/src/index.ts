@@ -31,5 +31,6 @@ export type {
   SubscribeOptions,
   SubscriptionEvent,
   SubscriptionInfo,
+  TransactionOptions,
   TransactionStatement,
 } from "./types.js";

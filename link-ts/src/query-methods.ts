@@ -1,5 +1,4 @@
 // The query methods that the client and `client.as(user)` share.
-import type { TokenSource } from "./auth.js";
 import {
   deleteFrom,
   insertInto,
@@ -8,10 +7,9 @@ import {
 } from "./build-statements.js";
 import { enclosable, loadCore } from "./core.js";
 import { KalamError } from "./errors.js";
-import type { Envelope, Http } from "./http.js";
+import type { Envelope } from "./http.js";
 import type { Platform } from "./platform.js";
 import { newRequestId } from "./request-id.js";
-import { runQuery } from "./run-query.js";
 import { type PiecesOptions, writePieces } from "./stream-into.js";
 import { parseExactly } from "./timestamps.js";
 import { inTransaction, withoutBegin } from "./transaction.js";
@@ -19,24 +17,34 @@ import type {
   QueryAnswer,
   QueryOptions,
   Row,
+  TransactionOptions,
   TransactionStatement,
 } from "./types.js";
 import { RowReader, type ValueOptions } from "./values.js";
 
-/** @internal The transport, credentials and value settings that queries use. */
+/** @internal Sends statements to the server, and throws if one fails. */
+export type Send = (
+  sql: string,
+  params: readonly unknown[] | undefined,
+  options: QueryOptions,
+) => Promise<Envelope>;
+
+/** @internal The transport and value settings that queries use. */
 export interface QueryContext {
   platform: Platform;
-  http: Http;
-  tokens: TokenSource;
   values: ValueOptions;
   namespace: string | undefined;
-  /** Called after a successful request, which proves that the credentials are valid. */
-  onSuccess(): void;
+  send: Send;
+  /** Runs `body` in a new interactive transaction. It is absent inside a transaction. */
+  transact?: <T>(
+    body: (send: Send) => Promise<T>,
+    options: TransactionOptions,
+  ) => Promise<T>;
 }
 
 /**
- * The methods that run SQL over HTTP. The client has them, and `client.as(user)` returns a set that impersonates
- * another user.
+ * The methods that run SQL. The client has them, and `client.as(user)` returns a set that impersonates another user.
+ * The function of an interactive transaction receives a set that runs in the transaction.
  *
  * @example
  * ```ts
@@ -49,6 +57,7 @@ export class Queries {
   readonly #context: QueryContext;
   /** The `EXECUTE AS USER 'name'` prefix, when impersonating a user. */
   readonly #executeAsPrefix: string | undefined;
+  #isInSavepoint = false;
 
   /** @internal */
   constructor(context: QueryContext, executeAsPrefix?: string) {
@@ -90,13 +99,80 @@ export class Queries {
    * ]);
    * ```
    */
-  async transaction(
+  transaction(
     statements: readonly TransactionStatement[],
     options?: QueryOptions,
-  ): Promise<QueryAnswer> {
+  ): Promise<QueryAnswer>;
+  /**
+   * Runs `body` in an interactive transaction over the WebSocket, and returns its result. The transaction commits when
+   * `body` resolves, and rolls back when it throws. Inside a transaction, this creates a savepoint and takes no options.
+   *
+   * `body` runs again after a conflict, and after a lost connection before the commit. It should therefore have no
+   * effects outside the transaction. If the outcome of the commit is unknown, the call rejects with `COMMIT_UNKNOWN`.
+   *
+   * @example
+   * ```ts
+   * await client.transaction(async (tx) => {
+   *   const latest = await tx.queryOne<Message>("SELECT * FROM chat.messages ORDER BY id DESC LIMIT 1");
+   *   if (latest?.body !== "Hello") await tx.insert("chat.messages", { room: "lobby", body: "Hello" });
+   * });
+   * ```
+   */
+  transaction<T>(
+    body: (tx: Queries) => T | Promise<T>,
+    options?: TransactionOptions,
+  ): Promise<T>;
+  async transaction(
+    work: ((tx: Queries) => unknown) | readonly TransactionStatement[],
+    options?: QueryOptions & TransactionOptions,
+  ): Promise<unknown> {
     await loadCore(this.#context.platform.loadModule);
-    const { sql, params } = inTransaction(statements, (one) =>
-      this.#wrapForUser(one),
+    if (typeof work !== "function") return this.#inOneRequest(work, options);
+    const { transact, ...context } = this.#context;
+    if (!transact) return this.#inSavepoint(work, options);
+    const namespace = options?.namespace ?? context.namespace;
+    const body = async (send: Send) =>
+      work(new Queries({ ...context, namespace, send }, this.#executeAsPrefix));
+    return transact(body, options ?? {});
+  }
+
+  async #inSavepoint(
+    body: (tx: Queries) => unknown,
+    options: TransactionOptions | undefined,
+  ): Promise<unknown> {
+    if (options || this.#isInSavepoint)
+      throw invalid("nested transactions take no options, and cannot overlap");
+    this.#isInSavepoint = true;
+    // A name refers to its innermost savepoint, so one name serves all levels.
+    const run = (command: string) =>
+      this.#context.send(`${command} kalam_nested`, [], {});
+    try {
+      await run("SAVEPOINT");
+      try {
+        const tx = new Queries(this.#context, this.#executeAsPrefix);
+        const result = await body(tx);
+        await run("RELEASE");
+        return result;
+      } catch (error) {
+        // If this fails, the transaction cannot commit, and the first error is the more useful one.
+        await run("ROLLBACK TO kalam_nested; RELEASE").catch(() => {});
+        throw error;
+      }
+    } finally {
+      this.#isInSavepoint = false;
+    }
+  }
+
+  async #inOneRequest(
+    statements: readonly TransactionStatement[],
+    options: QueryOptions | undefined,
+  ): Promise<QueryAnswer> {
+    const { sql, params } = inTransaction(
+      statements,
+      (one) => this.#wrapForUser(one),
+      this.#context.transact
+        ? undefined
+        : ["SAVEPOINT kalam_batch", "RELEASE kalam_batch"],
     );
     const { results, took, rows } = await this.#send(
       sql,
@@ -218,12 +294,11 @@ export class Queries {
     params: readonly unknown[] | undefined,
     options: QueryOptions,
   ): Promise<QueryAnswer> {
-    const { http, tokens, values } = this.#context;
+    const { send, values } = this.#context;
     const namespace = options.namespace ?? this.#context.namespace;
     const request =
       namespace === undefined ? options : { ...options, namespace };
-    const envelope = await runQuery(http, tokens, sql, params, request);
-    this.#context.onSuccess();
+    const envelope = await send(sql, params, request);
     const { results, took } = envelope;
     return {
       results,

@@ -3,17 +3,21 @@ import { enclosable, renumbered } from "./core.js";
 import { KalamError } from "./errors.js";
 import type { TransactionStatement } from "./types.js";
 
-/** Joins statements into one BEGIN … COMMIT request and renumbers their parameters. The core must be loaded. */
+/** Joins statements into one request between `first` and `last`, and renumbers their parameters. Needs the core. */
 export function inTransaction(
   statements: readonly TransactionStatement[],
   enclose = (text: string) => text,
+  [first, last] = ["BEGIN", "COMMIT"],
 ): Statement {
   const params: unknown[] = [];
   const texts = statements.map((statement, index) => {
     const [sql, own = []] =
       typeof statement === "string" ? [statement] : statement;
     const whole = enclosable(sql);
-    if (whole === undefined || /^(begin|start|commit|rollback)\b/i.test(whole))
+    if (
+      whole === undefined ||
+      /^(begin|start|commit|end|rollback|abort)\b/i.test(whole)
+    )
       throw new KalamError({
         code: "INVALID_INPUT",
         message: `statement ${index + 1} must be one complete query or write`,
@@ -27,7 +31,7 @@ export function inTransaction(
     for (const param of own) params.push(param);
     return enclose(text);
   });
-  return { sql: ["BEGIN", ...texts, "COMMIT"].join("; "), params };
+  return { sql: [first, ...texts, last].join("; "), params };
 }
 
 /** Renumbers the error of a transaction of `count` statements: the server also counts BEGIN and COMMIT. */

@@ -128,6 +128,28 @@ export interface QueryOptions {
 }
 
 /**
+ * Options for an interactive transaction.
+ *
+ * @example
+ * ```ts
+ * const options: TransactionOptions = { isolation: "repeatable read", readOnly: true };
+ * await client.transaction((tx) => tx.query("SELECT count(*) FROM chat.messages"), options);
+ * ```
+ */
+export interface TransactionOptions {
+  /** The isolation level. Defaults to `"serializable"`. */
+  isolation?: "serializable" | "repeatable read" | "read committed";
+  /** Whether the server rejects writes. */
+  readOnly?: boolean;
+  /** How many times the function may run again after its first attempt. Defaults to 10. */
+  retries?: number;
+  /** Rejects the call and rolls the transaction back, unless its COMMIT has been sent. */
+  signal?: AbortSignal;
+  /** The namespace for unqualified table names. Defaults to the client's namespace. */
+  namespace?: string;
+}
+
+/**
  * Options for `subscribe`, `subscribeWithSql` and `follow`.
  *
  * @example

@@ -221,7 +221,8 @@ impl Link {
         self.feed(Input::Unsubscribe { id });
     }
 
-    /// Runs SQL over the WebSocket. The result is an `answer` event with the same `number`.
+    /// Runs SQL over the WebSocket. The result is an `answer` event with the same `number`. `transaction` is the id of
+    /// the query's interactive transaction, or 0 if it has none.
     ///
     /// # Errors
     ///
@@ -231,14 +232,22 @@ impl Link {
         number: u32,
         sql: String,
         params: Option<String>,
+        namespace: Option<String>,
+        transaction: u32,
     ) -> Result<(), JsError> {
-        self.feed(Input::Query(SocketQuery {
+        let query = SocketQuery {
             id: QueryId(number.into()),
             sql,
             params: read(params)?,
-            namespace: None,
+            namespace,
             request_id: None,
-        }));
+        };
+        if transaction == 0 {
+            self.feed(Input::Query(query));
+        } else {
+            self.session.query_in_transaction(query, transaction.into());
+            self.perform_outputs(self.now());
+        }
         Ok(())
     }
 
@@ -277,8 +286,16 @@ impl Link {
     }
 
     fn feed(&mut self, input: Input) {
-        let now = Millis(whole(self.host.now()));
+        let now = self.now();
         self.session.handle_input(input, now);
+        self.perform_outputs(now);
+    }
+
+    fn now(&self) -> Millis {
+        Millis(whole(self.host.now()))
+    }
+
+    fn perform_outputs(&mut self, now: Millis) {
         loop {
             match self.session.poll_output(now) {
                 Output::Wait(deadline) => {
