@@ -86,7 +86,7 @@ impl Comparison<'_> {
         }
         let rows = self.rows as f64;
         let unit = match self.expected {
-            ExpectedResponse::Rows(_) => "rows/s",
+            ExpectedResponse::Rows(_) | ExpectedResponse::RowsInAll(_) => "rows/s",
             ExpectedResponse::ArrowRows(_) => "rows/s as Arrow",
         };
         measurement

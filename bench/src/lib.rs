@@ -25,6 +25,7 @@ mod server_process;
 mod subscribers;
 mod table_setup;
 mod time_to_prompt;
+mod transfer;
 mod websocket_client;
 mod websocket_frame;
 
@@ -219,6 +220,9 @@ async fn scenarios(plan: &RunPlan) -> Result<(), Failure> {
     bulk_writes::run(plan).await?;
     if plan.includes("W7") {
         stream_tables::run(plan).await?;
+    }
+    if plan.includes_any(&["T1", "T2"]) {
+        transfers::run(plan).await?;
     }
     live::run(plan).await?;
     cluster::run(plan).await?;

@@ -19,6 +19,9 @@ use crate::run_plan::RunPlan;
 /// The longest that an open-loop operation may be delayed before the run fails because the server cannot keep up.
 const LATE_MAX: Duration = Duration::from_secs(10);
 
+/// The text before the row count of a result.
+const COUNT: &[u8] = br#""row_count":"#;
+
 /// Builds the request body for the n-th operation.
 pub type MakeBody = Arc<dyn Fn(u64) -> Bytes + Send + Sync>;
 
@@ -27,14 +30,17 @@ pub type MakeBody = Arc<dyn Fn(u64) -> Bytes + Send + Sync>;
 pub enum ExpectedResponse {
     /// A JSON response with this many returned or affected rows.
     Rows(u64),
+    /// A JSON response whose statements together returned or affected this many rows.
+    RowsInAll(u64),
     /// An Arrow stream with this many rows.
     ArrowRows(u64),
 }
 
 impl ExpectedResponse {
-    fn check(self, response: &[u8]) -> Result<(), Failure> {
+    pub fn check(self, response: &[u8]) -> Result<(), Failure> {
         let (expected, found) = match self {
             Self::Rows(rows) => (rows, row_count(response)?),
+            Self::RowsInAll(rows) => (rows, total_row_count(response)),
             Self::ArrowRows(rows) => (rows, arrow_rows(response)?),
         };
         if found == expected {
@@ -46,7 +52,6 @@ impl ExpectedResponse {
 }
 
 fn row_count(response: &[u8]) -> Result<u64, Failure> {
-    const COUNT: &[u8] = br#""row_count":"#;
     // `row_count` comes after the rows, close to the end of the response.
     const TAIL_BYTES: usize = 256;
     let tail = &response[response.len().saturating_sub(TAIL_BYTES)..];
@@ -58,6 +63,15 @@ fn row_count(response: &[u8]) -> Result<u64, Failure> {
         )
         .into()
     })
+}
+
+fn total_row_count(mut response: &[u8]) -> u64 {
+    let mut total = 0;
+    while let Some(at) = find(response, COUNT) {
+        response = &response[at + COUNT.len()..];
+        total += leading_number(response).unwrap_or_default();
+    }
+    total
 }
 
 fn arrow_rows(response: &[u8]) -> Result<u64, Failure> {

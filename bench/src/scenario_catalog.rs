@@ -148,6 +148,33 @@ pub const ALL: &[Entry] = &[
     ),
     with_goals(
         entry(
+            "W9",
+            "W1 into a table with one foreign key and one CHECK, compared with a plain table",
+            "≤ 1.3 × its time and its CPU",
+        ),
+        &[
+            Goal::at_most("time ratio", 1.3),
+            Goal::at_most("CPU ratio", 1.3),
+        ],
+    ),
+    with_goals(
+        entry(
+            "T1",
+            "transfer between two random accounts in one request, sync, 32 clients",
+            "≥ PostgreSQL",
+        ),
+        &[AS_FAST_AS_POSTGRES],
+    ),
+    with_goals(
+        entry(
+            "T2",
+            "the same as an interactive SERIALIZABLE transaction that also reads a balance",
+            "≥ PostgreSQL",
+        ),
+        &[AS_FAST_AS_POSTGRES],
+    ),
+    with_goals(
+        entry(
             "R1",
             "SELECT by key, 1 and 32 clients",
             "≥ 4.5 × stack, ≤ 0.2 × its CPU and its p50",

@@ -8,3 +8,4 @@ pub mod reads;
 pub mod single_inserts;
 pub mod startup;
 pub mod stream_tables;
+pub mod transfers;

@@ -102,6 +102,18 @@ impl Socket {
         self.read_responses(&mut Vec::new()).await
     }
 
+    /// Runs one statement and returns its response, whether it succeeded or not.
+    pub async fn exchange(&mut self, tail: &str) -> Result<Vec<u8>, Failure> {
+        self.enqueue(0, tail);
+        self.flush().await?;
+        loop {
+            if let Some(message) = self.next()? {
+                return Ok(message.to_vec());
+            }
+            self.read().await?;
+        }
+    }
+
     /// Returns the next message if it is fully buffered. Pongs are sent with the next flush.
     fn next(&mut self) -> Result<Option<&[u8]>, Failure> {
         while let Some(received) = websocket_frame::first(&self.received[self.taken..])? {

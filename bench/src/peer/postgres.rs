@@ -1,5 +1,7 @@
 //! The `postgres` peer. Like pgbench, it uses PostgreSQL's wire protocol with prepared statements.
 
+mod transfers;
+
 use std::fmt::Write as _;
 
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! Single-row INSERTs over HTTP: relaxed (W1), with an index (W8) and durable (W3, W4). The HTTP baseline is measured
-//! first, with the same requests.
+//! Single-row INSERTs over HTTP: relaxed (W1), with an index (W8), with constraints (W9) and durable (W3, W4). The HTTP
+//! baseline is measured first, with the same requests.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -23,6 +23,26 @@ use kalam_cli_common::text::pluralize;
 const INSERT: &str =
     "INSERT INTO bench.messages (id, conversation_id, author, body) VALUES ($1, $2, $3, $4)";
 
+/// The scenarios that add something to the plain table: their ids, their names and the statements that add it.
+const VARIANTS: [(&str, &str, &str); 2] = [
+    (
+        "W8",
+        "INSERT with an index, 32 clients",
+        "CREATE INDEX ON bench.messages (conversation_id, created_at)",
+    ),
+    (
+        "W9",
+        "INSERT with a foreign key and a CHECK, 32 clients",
+        "CREATE TABLE bench.conversations (id BIGINT PRIMARY KEY) WITH (TYPE='USER');
+         INSERT INTO bench.conversations SELECT * FROM generate_series(0, 99);
+         ALTER TABLE bench.messages ADD FOREIGN KEY (conversation_id) REFERENCES bench.conversations;
+         ALTER TABLE bench.messages ADD CHECK (length(body) <= 4000)",
+    ),
+];
+
+/// The longest duration of a run that only shows that the scenarios work. It needs no alternation.
+const TRIAL_MAX: Duration = Duration::from_secs(2);
+
 /// Returns the request that inserts the n-th message.
 pub fn insert(n: u64) -> Bytes {
     body(INSERT, message(n).to_vec().into())
@@ -36,8 +56,8 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
     if plan.includes("W1") {
         relaxed(plan).await?;
     }
-    if plan.includes("W8") {
-        indexed(plan).await?;
+    if plan.includes_any(&["W8", "W9"]) {
+        compare_with_plain_table(plan).await?;
     }
     if plan.includes_any(&["W3", "W4"]) {
         synced(plan).await?;
@@ -91,20 +111,21 @@ async fn relaxed(plan: &RunPlan) -> Result<(), Failure> {
     comparison.run(plan, &server, &root).await
 }
 
-/// Runs W8, alternating between a server with an index and one without. The CPU time includes the compaction that each
-/// run causes.
-async fn indexed(plan: &RunPlan) -> Result<(), Failure> {
+/// Runs W8 and W9, alternating between a server with a plain table and one for each scenario. The CPU time includes the
+/// compaction that each run causes.
+async fn compare_with_plain_table(plan: &RunPlan) -> Result<(), Failure> {
+    let mut variants = VARIANTS.to_vec();
+    variants.retain(|(scenario, ..)| plan.includes(scenario));
+    let mut setups = vec![None];
+    setups.extend(variants.iter().map(|(.., setup)| Some(*setup)));
     let mut sides = Vec::new();
-    for index in [
-        None,
-        Some("CREATE INDEX ON bench.messages (conversation_id, created_at)"),
-    ] {
+    for setup in setups {
         let directory = plan.data_directory()?;
         let server = ServerProcess::start(&plan.server, directory.path(), "relaxed").await?;
         let mut root = Client::sign_in(server.port).await?;
         create_tables(&mut root).await?;
-        if let Some(index) = index {
-            root.sql(index, json!([])).await?;
+        if let Some(setup) = setup {
+            root.sql(setup, json!(null)).await?;
         }
         sides.push(Side {
             cpu_before: server.cpu()?,
@@ -115,7 +136,8 @@ async fn indexed(plan: &RunPlan) -> Result<(), Failure> {
         });
     }
     let make: MakeBody = Arc::new(insert);
-    for _ in 0..TURNS {
+    let turns = if plan.duration > TRIAL_MAX { TURNS } else { 1 };
+    for _ in 0..turns {
         for Side {
             server,
             root,
@@ -132,29 +154,23 @@ async fn indexed(plan: &RunPlan) -> Result<(), Failure> {
             server.wait_until_idle().await?;
         }
     }
-    let (without, with) = (&sides[0], &sides[1]);
-    plan.record(
-        with.measured
-            .measurement("W8", "INSERT with an index, 32 clients")
-            .metric(
-                "time ratio",
-                without.measured.per_second() / with.measured.per_second(),
-            )
-            .metric(
-                "CPU ratio",
-                with.cpu_per_operation()? / without.cpu_per_operation()?,
-            ),
-    );
-    plan.record(
-        without
-            .measured
-            .measurement("W8", "the same without")
-            .into_reference(),
-    );
+    let plain = &sides[0];
+    for ((scenario, name, _), side) in variants.into_iter().zip(&sides[1..]) {
+        let time_ratio = plain.measured.per_second() / side.measured.per_second();
+        let cpu_ratio = side.cpu_per_operation()? / plain.cpu_per_operation()?;
+        plan.record(
+            side.measured
+                .measurement(scenario, name)
+                .metric("time ratio", time_ratio)
+                .metric("CPU ratio", cpu_ratio),
+        );
+        let reference = plain.measured.measurement(scenario, "the same without");
+        plan.record(reference.into_reference());
+    }
     Ok(())
 }
 
-/// One of the two servers in W8.
+/// One of the servers in W8 and W9.
 struct Side {
     server: ServerProcess,
     root: Client,
