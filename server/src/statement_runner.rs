@@ -51,7 +51,13 @@ impl StatementRunner {
             results,
             error,
             waits,
-        } = self.executor.execute(caller, request, meta).await;
+        } = match session {
+            // Boxed, so that the future of an ordinary request stays small.
+            Some(session) => {
+                Box::pin(self.executor.execute_in(session, caller, request, meta)).await
+            }
+            None => self.executor.execute(caller, request, meta).await,
+        };
         running.finish();
         if waits {
             running.exclude_from_latency();

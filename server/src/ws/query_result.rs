@@ -94,19 +94,77 @@ pub(super) async fn run_query(
     encode(query.id, response, serialization)
 }
 
-/// Checks a socket's credentials against a recent read index.
-async fn confirm(
-    statements: &StatementRunner,
-    credentials: &SocketCredentials,
-    caller: &Caller,
-    request: &SqlRequest,
-) -> Result<Freshness, RequestError> {
-    let age = statements
-        .executor
-        .catch_up(caller, request, PERMISSIONS_AGE_MAX)
-        .await?;
-    credentials.check(&caller.user)?;
-    Ok(Freshness::after_catch_up(age))
+    /// Runs the query in a session. Returns the session too, unless its transaction is closed.
+    pub(super) async fn run_in(
+        self,
+        mut session: Box<Session>,
+    ) -> (QueryResultFrame, Option<Box<Session>>) {
+        let (response, state) = self.execute(Some(&mut *session)).await;
+        let result = encode(self.id, response, Some(state), self.serialization);
+        (
+            result,
+            (state != TransactionState::Closed).then_some(session),
+        )
+    }
+
+    /// Returns the response and the state of the session's transaction. A rejected request closes the transaction
+    /// instead of failing it, because the client's ROLLBACK could be rejected too.
+    async fn execute(
+        &self,
+        mut session: Option<&mut Session>,
+    ) -> (EncodedResponse, TransactionState) {
+        let statements = &self.statements;
+        let running = RunningSql::begin(&statements.metrics);
+        let freshness = match self.admit().await {
+            Ok(freshness) => freshness,
+            Err(failure) => {
+                let response = statements.rejected(&failure, running);
+                return (response, TransactionState::Closed);
+            }
+        };
+        let meta = RequestMeta {
+            x_request_id: self.loggable_id(),
+            client_ip: Some(self.client_ip),
+            ws_origin: None,
+            rounded: self.rounded.as_deref(),
+            presence: Some(&self.presence),
+            bytes: self.bytes,
+            freshness,
+        };
+        let (caller, request) = (&self.caller, &self.request);
+        let run = statements.run_in(session.as_deref_mut(), caller, request, meta, running);
+        // Unwind safety: as with HTTP requests, a panic cannot leave shared state inconsistent.
+        let Ok(response) = AssertUnwindSafe(run).catch_unwind().await else {
+            statements.metrics.panicked();
+            tracing::error!(query_id = self.loggable_id(), "a statement panicked");
+            let failure = RequestError::new(ErrorCode::InternalError, "internal error");
+            let response = statements.rejected(&failure, RunningSql::begin(&statements.metrics));
+            return (response, TransactionState::Closed);
+        };
+        let state = match session.map(|session| session.status()) {
+            Some(TransactionStatus::Open) => TransactionState::Open,
+            Some(TransactionStatus::Failed) => TransactionState::Failed,
+            Some(TransactionStatus::Idle) | None => TransactionState::Closed,
+        };
+        (response, state)
+    }
+
+    /// Applies the rate limit. On a cluster member, also checks the socket's credentials against a recent read index.
+    async fn admit(&self) -> Result<Freshness, RequestError> {
+        self.statements.check_rate(&self.caller, &self.request)?;
+        let Some(credentials) = &self.credentials else {
+            return Ok(Freshness::Unconfirmed);
+        };
+        let executor = &self.statements.executor;
+        let age =
+            Box::pin(executor.catch_up(&self.caller, &self.request, PERMISSIONS_AGE_MAX)).await?;
+        credentials.check(&self.caller.user)?;
+        Ok(Freshness::after_catch_up(age))
+    }
+
+    fn loggable_id(&self) -> Option<&str> {
+        is_valid_request_id(self.id.as_bytes()).then_some(self.id.as_str())
+    }
 }
 
 /// Encodes the result of a `query` that is rejected without being run.
@@ -153,7 +211,10 @@ fn encode(
         Serialization::Msgpack => {
             let rows = |rows: EncodedRows| JsonText::from(Box::<RawValue>::from(rows));
             let columns = |columns: EncodedColumns| columns.to_vec();
-            Frame::encode(&message(id, response, rows, columns), serialization)
+            Frame::encode(
+                &message(id, response, transaction, rows, columns),
+                serialization,
+            )
         }
     };
     QueryResultFrame { frame, unsent }

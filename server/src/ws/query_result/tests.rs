@@ -65,7 +65,13 @@ fn floats_round_trip_exactly() {
             continue;
         }
         let rows = format!("[[{}]]", serde_json::to_string(&number).unwrap());
-        let frame = encode(String::new(), response_with(&rows), Serialization::Msgpack).frame;
+        let frame = encode(
+            String::new(),
+            response_with(&rows),
+            None,
+            Serialization::Msgpack,
+        )
+        .frame;
         let result = decode(&frame, Serialization::Msgpack);
         let read = result.results[0].rows.as_ref().unwrap()[0][0].as_f64();
         assert_eq!(read.map(f64::to_bits), Some(bits), "{rows}");
