@@ -157,11 +157,14 @@ pub struct HealthResponse {
 #[must_use]
 pub fn websocket_url(base: &str) -> String {
     let base = base.trim_end_matches('/');
-    let (scheme, rest) = match base.split_once("://") {
-        Some(("https", rest)) => ("wss", rest),
-        Some(("http", rest)) => ("ws", rest),
-        Some(_) => return base.to_owned(),
-        None => ("ws", base),
+    let (scheme, rest) = if let Some(rest) = base.strip_prefix("https://") {
+        ("wss", rest)
+    } else if let Some(rest) = base.strip_prefix("http://") {
+        ("ws", rest)
+    } else if base.as_bytes().windows(3).any(|three| three == b"://") {
+        return base.to_owned();
+    } else {
+        ("ws", base)
     };
     format!("{scheme}://{rest}/v1/ws")
 }

@@ -410,6 +410,17 @@ fn unescape(inner: &str) -> Option<String> {
     Some(text)
 }
 
+/// Joins items with commas. `slice::join` would add more than a kilobyte to the WebAssembly build.
+pub(crate) fn comma_separated<'a>(items: impl Iterator<Item = &'a str>) -> String {
+    let mut joined = String::new();
+    for item in items {
+        joined.push_str(item);
+        joined.push(',');
+    }
+    joined.pop();
+    joined
+}
+
 /// Appends `text` as a JSON string.
 pub fn append_string(text: &str, out: &mut String) {
     const HEX: &[u8; 16] = b"0123456789abcdef";

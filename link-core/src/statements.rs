@@ -288,7 +288,10 @@ impl<'a> Lexer<'a> {
             return Piece::Symbol;
         }
         let delimiter = &rest[..=tag];
-        let Some(end) = rest[delimiter.len()..].find(delimiter) else {
+        let body = &rest[delimiter.len()..];
+        // `str::find` would add its substring search to the WebAssembly build. A tag has no `$`, so this is linear too.
+        let mut dollars = body.match_indices('$');
+        let Some((end, _)) = dollars.find(|(at, _)| body[*at..].starts_with(delimiter)) else {
             self.at = self.text.len();
             return Piece::Unclosed(Open::DollarString);
         };

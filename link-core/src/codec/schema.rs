@@ -1,6 +1,6 @@
 //! Encodes column descriptions as JSON.
 
-use crate::json::Object;
+use crate::json::{Object, comma_separated};
 use crate::value::{DataType, Field, FieldFlag};
 
 /// Appends `schema` as a JSON array.
@@ -30,16 +30,12 @@ pub fn append_schema(schema: &[Field], out: &mut String) {
         }
         object.number("index", u64::try_from(field.index).ok());
         if !field.flags.is_empty() {
-            let flags: Vec<&str> = field
-                .flags
-                .iter()
-                .map(|flag| match flag {
-                    FieldFlag::PrimaryKey => "\"pk\"",
-                    FieldFlag::NotNull => "\"nn\"",
-                    FieldFlag::Unique => "\"uq\"",
-                })
-                .collect();
-            object.raw("flags", &format!("[{}]", flags.join(",")));
+            let flags = field.flags.iter().map(|flag| match flag {
+                FieldFlag::PrimaryKey => "\"pk\"",
+                FieldFlag::NotNull => "\"nn\"",
+                FieldFlag::Unique => "\"uq\"",
+            });
+            object.raw("flags", &format!("[{}]", comma_separated(flags)));
         }
         out.push_str(&object.end());
     }

@@ -10,6 +10,7 @@ use crate::BytesEncoding;
 use crate::auth::Token;
 use crate::codec::{Frame, authenticate_text};
 use crate::ids::{Role, UserId};
+use crate::json::comma_separated;
 use crate::message::{Authenticate, ClientMessage, Credentials, Feature, Protocol, Serialization};
 use crate::subscription::SeqSupport;
 use crate::time::Millis;
@@ -550,15 +551,11 @@ impl Session {
 
 /// Builds the query string with which a client that authenticates by header requests its protocol options.
 fn upgrade_query(protocol: &Protocol) -> String {
-    let features: Vec<&str> = protocol
-        .features
-        .iter()
-        .map(|feature| feature.as_str())
-        .collect();
+    let features = protocol.features.iter().map(|feature| feature.as_str());
     format!(
         "?serialization={}&compression={}&features={}",
         protocol.serialization.as_str(),
         protocol.compression.as_str(),
-        features.join(",")
+        comma_separated(features)
     )
 }
