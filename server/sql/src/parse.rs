@@ -13,6 +13,7 @@ pub mod saved_query;
 pub(crate) mod show_and_describe;
 mod text_params;
 pub mod topic;
+pub mod transaction;
 mod truncate;
 mod unsupported;
 mod user;
@@ -53,6 +54,8 @@ pub struct Parsed {
     pub range: Range<usize>,
     /// The highest `$n` in the statement, or 0 if it has no parameters.
     pub parameters: usize,
+    /// Whether the statement is a query with FOR UPDATE or FOR SHARE. Its syntax tree no longer has the clause.
+    pub has_locking_clause: bool,
 }
 
 /// Parses all statements of a request. Fails if any of them is invalid.
@@ -85,14 +88,10 @@ pub fn parse_with(text: &str, params: &[Json]) -> Result<Vec<Parsed>, Error> {
             ));
         }
         match parse_piece(piece.text, params) {
-            Ok((statement, parameters)) => {
-                let range = piece.start..piece.start + piece.text.len();
-                parsed.push(Parsed {
-                    statement,
-                    range,
-                    parameters,
-                });
-            }
+            Ok(one) => parsed.push(Parsed {
+                range: piece.start..piece.start + piece.text.len(),
+                ..one
+            }),
             Err(error) => {
                 let start = line_and_column(text, piece.start);
                 return Err(in_batch(offset_position(error, start), index, pieces.len()));
@@ -136,7 +135,7 @@ pub(crate) fn offset_position(error: Error, (start_line, start_column): (u64, u6
     }
 }
 
-fn parse_piece(text: &str, params: &[Json]) -> Result<(Statement, usize), Error> {
+fn parse_piece(text: &str, params: &[Json]) -> Result<Parsed, Error> {
     let dialect = KalamDialect::default();
     let mut tokens = Tokens::read(&dialect, text)?;
     text_params::bind_text_params(&mut tokens.list, params)?;
@@ -144,7 +143,12 @@ fn parse_piece(text: &str, params: &[Json]) -> Result<(Statement, usize), Error>
     let mut input = TokenReader::new(&dialect, tokens.list);
     let statement = statement(&mut input)?;
     input.expect_end()?;
-    Ok((statement, tokens.parameters))
+    Ok(Parsed {
+        statement,
+        range: 0..text.len(),
+        parameters: tokens.parameters,
+        has_locking_clause: input.has_locking_clause,
+    })
 }
 
 /// Rejects the obsolete suffix `AS USER 'name'`. These three tokens are valid only after EXECUTE.
@@ -249,9 +253,16 @@ fn checked_query(input: &mut TokenReader<'_>) -> Result<Box<Query>, Error> {
     Ok(query)
 }
 
+fn select(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    let mut query = input.query()?;
+    input.has_locking_clause = transaction::take_locking_clauses(&mut query)?;
+    check_query(&mut query)?;
+    Ok(Statement::Select(query))
+}
+
 fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     if *input.token() == Token::LParen {
-        return checked_query(input).map(Statement::Select);
+        return select(input);
     }
     unsupported::reject_obsolete(input)?;
     if let Some(statement) = statement_by_subject(input)? {
@@ -259,7 +270,7 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     }
     let first = input.word(0).unwrap_or_default();
     match first.as_str() {
-        "SELECT" | "VALUES" => checked_query(input).map(Statement::Select),
+        "SELECT" | "VALUES" => select(input),
         "WITH" => dml::with(input),
         "INSERT" => dml::insert(input),
         "UPDATE" => dml::update(input),
@@ -295,7 +306,6 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
                 name: show_and_describe::namespace_name(input)?,
             })
         }
-        "BEGIN" | "START" | "COMMIT" | "ROLLBACK" => transaction(input),
         "RESTORE" => {
             input.expect("RESTORE USER")?;
             Ok(Statement::RestoreUser {
@@ -340,6 +350,8 @@ fn statement_by_subject(input: &mut TokenReader<'_>) -> Result<Option<Statement>
         Some(Statement::Policy(statement))
     } else if let Some(statement) = user_data::statement(input)? {
         Some(Statement::UserData(statement))
+    } else if let Some(statement) = transaction::statement(input)? {
+        Some(statement)
     } else if let Some(statement) = topic::statement(input)? {
         Some(Statement::Topic(Box::new(statement)))
     } else {
@@ -434,29 +446,6 @@ fn drop(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     }
 }
 
-fn transaction(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    let statement = if input.eat("START TRANSACTION") {
-        return Ok(Statement::Begin);
-    } else if input.eat("BEGIN") {
-        Statement::Begin
-    } else if input.eat("COMMIT") {
-        Statement::Commit
-    } else if input.eat("ROLLBACK") {
-        Statement::Rollback
-    } else {
-        return Err(input.expected("a statement"));
-    };
-    if !input.eat("TRANSACTION") {
-        input.eat("WORK");
-    }
-    if let Some(word) = input.word(0) {
-        return Err(Error::unsupported(format!(
-            "{word} in a transaction statement"
-        )));
-    }
-    Ok(statement)
-}
-
 /// Parses the rest of `EXECUTE AS`.
 fn execute_as(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.eat("USER");
@@ -477,9 +466,10 @@ fn execute_as(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     }
     let inner = statement(input)?;
     match &inner {
-        Statement::Begin
+        Statement::Begin(_)
         | Statement::Commit
         | Statement::Rollback
+        | Statement::TransactionControl(_)
         | Statement::Subscribe(_)
         | Statement::UseNamespace { .. } => {
             return Err(Error::invalid(

@@ -15,6 +15,7 @@ use crate::parse::index::IndexStatement;
 use crate::parse::policy::PolicyStatement;
 use crate::parse::saved_query::SavedQueryStatement;
 use crate::parse::topic::TopicStatement;
+use crate::parse::transaction::{TransactionControl, TransactionModes};
 use crate::parse::user_data::UserDataStatement;
 use crate::subscribe::Subscription;
 
@@ -55,9 +56,10 @@ pub enum Statement {
     Truncate {
         table: TableRef,
     },
-    Begin,
+    Begin(TransactionModes),
     Commit,
     Rollback,
+    TransactionControl(TransactionControl),
     ExecuteAs {
         user: ImpersonatedUser,
         statement: Box<Statement>,

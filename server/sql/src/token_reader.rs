@@ -20,6 +20,8 @@ pub(crate) struct TokenReader<'a> {
     /// The line and column after the last token.
     end: (u64, u64),
     shown: Quotable,
+    /// Whether FOR UPDATE or FOR SHARE was removed from the statement.
+    pub has_locking_clause: bool,
 }
 
 /// The parts of a statement that an error message may quote.
@@ -55,6 +57,7 @@ impl<'a> TokenReader<'a> {
             dialect,
             end,
             shown: Quotable::Words,
+            has_locking_clause: false,
         }
     }
 

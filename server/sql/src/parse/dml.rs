@@ -52,6 +52,8 @@ pub(crate) fn with(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         query.body.as_mut()
     {
         read_returning_after_limit(input, write)?;
+    } else {
+        input.has_locking_clause = super::transaction::take_locking_clauses(&mut query)?;
     }
     convert_query(query)
 }

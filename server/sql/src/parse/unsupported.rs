@@ -28,7 +28,7 @@ pub(crate) fn reject_obsolete(input: &TokenReader<'_>) -> Result<(), Error> {
 }
 
 /// The first keywords of other databases' statements. They fail with UNSUPPORTED instead of a syntax error.
-pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 46] = [
+pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 42] = [
     "ANALYZE",
     "ATTACH",
     "CALL",
@@ -41,7 +41,6 @@ pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 46] = [
     "DETACH",
     "DISCARD",
     "DO",
-    "END",
     "EXEC",
     "EXECUTE",
     "EXPORT",
@@ -53,7 +52,6 @@ pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 46] = [
     "KILL",
     "LISTEN",
     "LOAD",
-    "LOCK",
     "MERGE",
     "MOVE",
     "MSCK",
@@ -63,12 +61,10 @@ pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 46] = [
     "PREPARE",
     "REFRESH",
     "REINDEX",
-    "RELEASE",
     "RENAME",
     "REPLACE",
     "RESET",
     "REVOKE",
-    "SAVEPOINT",
     "SET",
     "TABLE",
     "UNCACHE",

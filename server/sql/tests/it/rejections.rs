@@ -243,7 +243,6 @@ fn clauses_of_insert_update_delete() {
 fn clauses_of_queries() {
     insta::assert_snapshot!(error_texts(&[
         "SELECT 1 INTO x",
-        "SELECT * FROM t FOR UPDATE",
         "SELECT * FROM t FOR SHARE NOWAIT",
         "SELECT TOP 5 * FROM t",
         "SELECT * FROM t FETCH FIRST 5 ROWS WITH TIES",
@@ -357,10 +356,7 @@ fn other_statements() {
         "DESCRIBE t EXTENDED",
         "USE",
         "USE a b",
-        "BEGIN ISOLATION LEVEL SERIALIZABLE",
         "COMMIT AND CHAIN",
-        "ROLLBACK TO SAVEPOINT x",
-        "SAVEPOINT x",
         "EXECUTE x",
         "PREPARE x AS SELECT 1",
         "STORAGE",

@@ -2,6 +2,7 @@
 
 use kalam_link_core::Role;
 use kalam_model::TableKind;
+use kalam_sql::parse::transaction::TransactionModes;
 use kalam_sql::statement::{
     AlterUser, Cell, ConflictAction, CreateUser, Delete, DropBehavior, DropList, IfExists,
     ImpersonatedUser, Insert, InsertSource, NewAuthentication, Statement, TableRef, Update,
@@ -341,9 +342,9 @@ fn update_and_delete() {
 #[test]
 fn transactions() {
     for (text, statement) in [
-        ("BEGIN", Statement::Begin),
-        ("BEGIN TRANSACTION", Statement::Begin),
-        ("START TRANSACTION", Statement::Begin),
+        ("BEGIN", Statement::Begin(TransactionModes::default())),
+        ("BEGIN TRANSACTION", Statement::Begin(TransactionModes::default())),
+        ("START TRANSACTION", Statement::Begin(TransactionModes::default())),
         ("COMMIT", Statement::Commit),
         ("commit work", Statement::Commit),
         ("ROLLBACK", Statement::Rollback),
@@ -654,10 +655,10 @@ fn a_batch_is_parsed_as_a_whole() {
         format!("{} {error}", error.code()),
         "BATCH_PARSE_ERROR Statement 3 failed: expected a statement, found `SELEC` at line 3, column 3"
     );
-    let error = parse("SELECT 1; CLUSTER STATUS; SELECT * FROM t FOR UPDATE").unwrap_err();
+    let error = parse("SELECT 1; CLUSTER STATUS; SELECT 1 INTO x").unwrap_err();
     assert_eq!(
         format!("{} {error}", error.code()),
-        "UNSUPPORTED Statement 3 failed: FOR UPDATE is not supported"
+        "UNSUPPORTED Statement 3 failed: SELECT INTO is not supported"
     );
     for text in ["", " ; ;", "-- nothing"] {
         assert_eq!(parse(text).unwrap_err().code().as_str(), "EMPTY_SQL");

@@ -1,0 +1,237 @@
+//! Parses the statements that control a transaction, and the locking clause of SELECT.
+
+use std::ops::ControlFlow;
+
+use serde::{Deserialize, Serialize};
+use sqlparser::ast::{
+    LockClause, ObjectName, Query, TableFactor, Visit, VisitMut, Visitor, VisitorMut,
+};
+use sqlparser::tokenizer::Token;
+
+use crate::error::Error;
+use crate::statement::Statement;
+use crate::token_reader::{TokenReader, fold};
+
+/// The isolation level of a transaction. READ UNCOMMITTED is the same as READ COMMITTED, as in PostgreSQL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum IsolationLevel {
+    ReadCommitted,
+    RepeatableRead,
+    Serializable,
+}
+
+/// The access mode of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessMode {
+    ReadWrite,
+    ReadOnly,
+}
+
+/// The modes that BEGIN or SET TRANSACTION names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransactionModes {
+    pub isolation: Option<IsolationLevel>,
+    pub access: Option<AccessMode>,
+}
+
+/// A statement that changes the state of an open transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TransactionControl {
+    SetModes(TransactionModes),
+    Savepoint(String),
+    Release(String),
+    RollbackTo(String),
+}
+
+impl TransactionControl {
+    /// Returns the keywords that name the statement in a message.
+    #[must_use]
+    pub const fn keywords(&self) -> &'static str {
+        match self {
+            Self::SetModes(_) => "SET TRANSACTION",
+            Self::Savepoint(_) => "SAVEPOINT",
+            Self::Release(_) => "RELEASE SAVEPOINT",
+            Self::RollbackTo(_) => "ROLLBACK TO SAVEPOINT",
+        }
+    }
+}
+
+/// Parses a transaction statement. Returns `None` if another statement comes next.
+pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<Statement>, Error> {
+    const TWO_PHASE: [&str; 3] = [
+        "PREPARE TRANSACTION",
+        "COMMIT PREPARED",
+        "ROLLBACK PREPARED",
+    ];
+    if let Some(words) = TWO_PHASE.into_iter().find(|words| input.is(words)) {
+        let hint = "there is no two-phase commit: end the transaction with COMMIT or ROLLBACK";
+        return Err(unsupported(words, hint));
+    }
+    if input.is("LOCK") {
+        let hint = "transactions take no locks: use BEGIN ISOLATION LEVEL SERIALIZABLE";
+        return Err(unsupported("LOCK", hint));
+    }
+    let control = Statement::TransactionControl;
+    Ok(Some(
+        if input.eat("START TRANSACTION") || eat_verb(input, "BEGIN") {
+            Statement::Begin(modes(input)?)
+        } else if eat_verb(input, "COMMIT") || eat_verb(input, "END") {
+            reject_chain(input)?;
+            Statement::Commit
+        } else if eat_verb(input, "ROLLBACK") || eat_verb(input, "ABORT") {
+            if input.eat("TO") {
+                control(TransactionControl::RollbackTo(savepoint(input)?))
+            } else {
+                reject_chain(input)?;
+                Statement::Rollback
+            }
+        } else if input.eat("SAVEPOINT") {
+            control(TransactionControl::Savepoint(savepoint_name(input)?))
+        } else if input.eat("RELEASE") {
+            control(TransactionControl::Release(savepoint(input)?))
+        } else if input.eat("SET TRANSACTION") {
+            let modes = modes(input)?;
+            if modes == TransactionModes::default() {
+                return Err(input.expected("ISOLATION LEVEL, READ ONLY or READ WRITE"));
+            }
+            control(TransactionControl::SetModes(modes))
+        } else {
+            return Ok(None);
+        },
+    ))
+}
+
+/// Removes FOR UPDATE and FOR SHARE from a query and its subqueries, and returns whether there was such a clause. The
+/// clauses affect the transaction, not the rows of the query.
+pub(crate) fn take_locking_clauses(query: &mut Query) -> Result<bool, Error> {
+    let mut remover = LockingClauseRemover { has_found: false };
+    match VisitMut::visit(query, &mut remover) {
+        ControlFlow::Continue(()) => Ok(remover.has_found),
+        ControlFlow::Break(error) => Err(error),
+    }
+}
+
+/// Consumes `verb [TRANSACTION | WORK]`.
+fn eat_verb(input: &mut TokenReader<'_>, verb: &str) -> bool {
+    let is_found = input.eat(verb);
+    if is_found && !input.eat("TRANSACTION") {
+        input.eat("WORK");
+    }
+    is_found
+}
+
+/// Parses a list of modes, in which commas are optional.
+fn modes(input: &mut TokenReader<'_>) -> Result<TransactionModes, Error> {
+    let (mut modes, mut follows_comma) = (TransactionModes::default(), false);
+    loop {
+        if input.eat("ISOLATION LEVEL") {
+            modes.isolation = Some(isolation_level(input)?);
+        } else if input.eat("READ ONLY") {
+            modes.access = Some(AccessMode::ReadOnly);
+        } else if input.eat("READ WRITE") {
+            modes.access = Some(AccessMode::ReadWrite);
+        } else if !input.eat("DEFERRABLE") && !input.eat("NOT DEFERRABLE") {
+            // DEFERRABLE asks that a read-only transaction never conflict, which holds for every such transaction.
+            return match follows_comma {
+                true => Err(input.expected("a transaction mode")),
+                false => Ok(modes),
+            };
+        }
+        follows_comma = input.eat_token(&Token::Comma);
+    }
+}
+
+fn isolation_level(input: &mut TokenReader<'_>) -> Result<IsolationLevel, Error> {
+    if input.eat("READ COMMITTED") || input.eat("READ UNCOMMITTED") {
+        Ok(IsolationLevel::ReadCommitted)
+    } else if input.eat("REPEATABLE READ") {
+        Ok(IsolationLevel::RepeatableRead)
+    } else if input.eat("SERIALIZABLE") {
+        Ok(IsolationLevel::Serializable)
+    } else {
+        Err(input.expected("READ COMMITTED, REPEATABLE READ or SERIALIZABLE"))
+    }
+}
+
+fn reject_chain(input: &mut TokenReader<'_>) -> Result<(), Error> {
+    if input.is("AND CHAIN") {
+        return Err(unsupported("AND CHAIN", "send BEGIN as the next statement"));
+    }
+    input.eat("AND NO CHAIN");
+    Ok(())
+}
+
+/// Parses `[SAVEPOINT] name`.
+fn savepoint(input: &mut TokenReader<'_>) -> Result<String, Error> {
+    input.eat("SAVEPOINT");
+    savepoint_name(input)
+}
+
+fn savepoint_name(input: &mut TokenReader<'_>) -> Result<String, Error> {
+    input.name("the name of a savepoint")
+}
+
+fn unsupported(clause: impl ToString, hint: &'static str) -> Error {
+    Error::UnsupportedClause {
+        clause: clause.to_string(),
+        hint: Some(hint),
+    }
+}
+
+/// A visitor that checks and removes locking clauses.
+struct LockingClauseRemover {
+    has_found: bool,
+}
+
+impl VisitorMut for LockingClauseRemover {
+    type Break = Error;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
+        for clause in std::mem::take(&mut query.locks) {
+            self.has_found = true;
+            if let Err(error) = check_locking_clause(&clause, query) {
+                return ControlFlow::Break(error);
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn check_locking_clause(clause: &LockClause, query: &Query) -> Result<(), Error> {
+    if clause.nonblock.is_some() {
+        let hint = "rows are never locked: to claim jobs from a queue, use UPDATE … ORDER BY … LIMIT n RETURNING …";
+        return Err(unsupported(clause, hint));
+    }
+    match &clause.of {
+        Some(name) if Visit::visit(query, &mut RelationSearch(name)).is_continue() => Err(
+            Error::invalid(format!("`{name}` in {clause} is not in the FROM clause")),
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// A visitor that stops at a FROM item with the given name or alias.
+struct RelationSearch<'a>(&'a ObjectName);
+
+impl Visitor for RelationSearch<'_> {
+    type Break = ();
+
+    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
+        let last = |name: &ObjectName| name.0.last().and_then(|part| part.as_ident()).map(fold);
+        let name = match factor {
+            TableFactor::Table {
+                alias: Some(alias), ..
+            }
+            | TableFactor::Derived {
+                alias: Some(alias), ..
+            } => Some(fold(&alias.name)),
+            TableFactor::Table { name, .. } => last(name),
+            _ => None,
+        };
+        if name.is_some() && name == last(self.0) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    }
+}
