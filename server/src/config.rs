@@ -335,6 +335,12 @@ settings! {
         command_bytes_max: usize = kalam_query::Limits::default().command_bytes_max,
         /// Time limit for a statement.
         statement_timeout_ms: u64 = kalam_query::Limits::default().statement_timeout_ms,
+        /// Time from BEGIN after which a transaction that spans requests is rolled back; at most 30 minutes.
+        transaction_timeout_ms: u64 = kalam_query::Limits::default().transaction_timeout_ms,
+        /// Total memory for the open transactions that span requests.
+        transaction_memory_bytes: u64 = kalam_query::Limits::default().transaction_memory_bytes,
+        /// The part of `transaction_memory_bytes` that the transactions of one user can take.
+        transaction_memory_per_user_bytes: u64 = kalam_query::Limits::default().transaction_memory_per_user_bytes,
         /// Maximum number of rows in a result.
         result_rows_max: u64 = kalam_query::Limits::default().result_rows_max,
         /// Maximum total size of a request's results.
@@ -434,6 +440,12 @@ impl Config {
             self.limits.body_bytes_max == 0,
             "limits.body_bytes_max",
             "must be at least 1",
+        )?;
+        // A cluster keeps a replaced file of a bucket for at least an hour, whichever snapshots still read the file.
+        reject_if(
+            !(1..=1_800_000).contains(&self.limits.transaction_timeout_ms),
+            "limits.transaction_timeout_ms",
+            "must be between 1 and 1800000",
         )?;
         reject_if(
             self.limits.statement_timeout_ms == 0,

@@ -353,6 +353,9 @@ fn limits(config: &Config) -> Limits {
         statement_cache_bytes: config.limits.statement_cache_bytes,
         plan_cache_bytes: config.limits.plan_cache_bytes,
         direct_rows_max: config.limits.direct_rows_max,
+        transaction_timeout_ms: config.limits.transaction_timeout_ms,
+        transaction_memory_bytes: config.limits.transaction_memory_bytes,
+        transaction_memory_per_user_bytes: config.limits.transaction_memory_per_user_bytes,
     }
 }
 

@@ -5,3 +5,4 @@ pub(crate) mod read_view;
 pub(crate) mod running_queries;
 pub(crate) mod server_facts;
 pub(crate) mod statement_context;
+pub(crate) mod transaction_counters;

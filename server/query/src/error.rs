@@ -3,6 +3,7 @@
 mod datafusion_messages;
 pub(crate) mod from_datafusion;
 pub(crate) mod name_suggestions;
+pub(crate) mod transaction;
 pub(crate) mod user_data;
 
 use kalam_dialect::Error as DialectError;
@@ -199,6 +200,13 @@ pub enum Error {
     NoTransaction { word: &'static str },
     #[error("BEGIN inside a transaction")]
     NestedTransaction,
+    #[error(transparent)]
+    Transaction(#[from] transaction::TransactionError),
+    /// A replay has given another result than the client received.
+    #[error("a concurrent write has changed the result of a statement of the transaction")]
+    ResultChanged,
+    #[error("a concurrent write has changed `{table}`, all of whose rows the transaction has read")]
+    ScanConflict { table: String },
 
     // Planning and limits.
     #[error("{what} is not supported")]
@@ -293,6 +301,16 @@ impl Error {
         }
     }
 
+    /// Returns the error for naming the sequence number of a row that gets one only when its transaction commits.
+    pub(crate) fn pending_seq() -> Self {
+        Self::Unsupported {
+            what: "`_seq` of a row that the same transaction wrote".to_owned(),
+            hint: Some(
+                "sequence numbers are assigned at COMMIT: read `_seq` afterwards".to_owned(),
+            ),
+        }
+    }
+
     pub(crate) const fn internal(what: &'static str) -> Self {
         Self::Internal { what }
     }
@@ -318,6 +336,7 @@ impl Error {
             Self::Backup(error) => error.code(),
             Self::Forwarded(error) => error.code,
             Self::UserData(error) => error.code(),
+            Self::Transaction(error) => error.code(),
             Self::InvalidValue { source, .. } => source.code(),
             Self::Statement { source, .. } => source.code(),
             Self::ParamsWithBatch { .. } => ErrorCode::ParamsWithBatch,
@@ -359,7 +378,10 @@ impl Error {
             | Self::NullsPresent { .. }
             | Self::NoValueForRows { .. }
             | Self::ConflictTwice { .. } => ErrorCode::ConstraintViolation,
-            Self::RequestReused { .. } | Self::Conflict => ErrorCode::Conflict,
+            Self::RequestReused { .. }
+            | Self::Conflict
+            | Self::ResultChanged
+            | Self::ScanConflict { .. } => ErrorCode::Conflict,
             Self::Unsupported { .. } | Self::NotStreamable => ErrorCode::Unsupported,
             Self::Execution { .. } | Self::Killed => ErrorCode::SqlExecutionError,
             Self::Timeout { .. } | Self::NotRead { .. } => ErrorCode::StatementTimeout,
@@ -427,6 +449,11 @@ impl Error {
                 Some("to change a key, delete the row and insert a new one, or copy the rows into a new table".to_owned())
             }
             Self::Conflict => Some("try again".to_owned()),
+            Self::ResultChanged => Some("run the whole transaction again".to_owned()),
+            Self::ScanConflict { table } => Some(format!(
+                "run the whole transaction again; an index on the filtered columns of `{table}` avoids conflicts with writes to other rows"
+            )),
+            Self::Transaction(error) => error.hint(),
             Self::Evicted => {
                 Some("try again, run fewer queries concurrently, and read results promptly".to_owned())
             }
@@ -487,6 +514,7 @@ impl Error {
         match self {
             Self::Statement { source, .. } => source.details(),
             Self::Forwarded(error) => error.details.clone(),
+            Self::Transaction(error) => error.details().map(str::to_owned),
             Self::RequestReused { .. } => Some("REQUEST_ID_REUSED".to_owned()),
             _ => None,
         }

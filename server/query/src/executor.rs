@@ -1,6 +1,7 @@
 //! The entry point of the crate: parses a request, dispatches each statement and collects the results.
 
 mod run_forwarded;
+mod run_request;
 mod slow_query_log;
 
 use std::borrow::Cow;
@@ -25,11 +26,12 @@ use tokio_util::task::TaskTracker;
 use crate::cluster::overview::ClusterOverview;
 use crate::context::id_generator::IdGenerator;
 use crate::context::server_facts::ServerFacts;
+use crate::context::transaction_counters::{TransactionCounters, TransactionUsage};
 use crate::error::Error;
 use crate::exports::{ExportOptions, Exports};
 use crate::limits::{Limits, ResultBudget};
 use crate::output::json_encoding;
-use crate::output::result::{self, StatementResult};
+use crate::output::result::StatementResult;
 use crate::output::unsent_responses::UnsentResponses;
 use crate::planner::{Planner, QueryStream};
 use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
@@ -38,9 +40,10 @@ use crate::request::idempotency::RequestKey;
 use crate::request::long_polls;
 use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, StatementEnv};
 use crate::resources::ResourceUsage;
+use crate::session::{OpenTransactions, Session};
 use crate::statements::{
     api_keys, backups, cluster, cold_tier, ddl, dml, forwarding, kill_query, live_queries,
-    read_barrier, routing, saved_queries, topics, transaction, user_data, users,
+    read_barrier, routing, saved_queries, topics, user_data, users,
 };
 use crate::user_restore::UserRestores;
 use slow_query_log::{SlowQueryLog, StatementTimer};
@@ -68,6 +71,7 @@ pub struct Executor {
     state: Arc<ExecutorState>,
     cache: Arc<StatementCache>,
     slow_queries: SlowQueryLog,
+    open_transactions: Arc<OpenTransactions>,
 }
 
 impl Executor {
@@ -81,6 +85,7 @@ impl Executor {
         let unsent = UnsentResponses::new(limits.unsent_answers_bytes);
         let executor = Self {
             slow_queries: SlowQueryLog::new(limits.slow_query_ms),
+            open_transactions: Arc::new(OpenTransactions::new(&limits)),
             state: Arc::new(ExecutorState {
                 backups: Arc::new(Backups::new(Arc::clone(&engine))),
                 engine,
@@ -91,6 +96,7 @@ impl Executor {
                 user_restores: UserRestores::new(),
                 job_tasks: TaskTracker::new(),
                 unsent,
+                transactions: TransactionCounters::default(),
             }),
             cache: Arc::new(cache),
         };
@@ -108,24 +114,25 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Outcome {
-        let (mut results, mut waits) = (Vec::new(), false);
-        let ran = match self.expand_arrays(request) {
-            Ok((request, expanded)) => {
-                let log = &self.slow_queries;
-                let mut timer = log.start(&caller.user, meta.x_request_id, &request.sql);
-                let ran = self
-                    .run(caller, &request, meta, &mut results, &mut waits, &mut timer)
-                    .await;
-                ran.inspect_err(|error| timer.fail(error.code()))
-                    .map_err(|error| error.with_original_param_numbers(expanded.as_ref()))
-            }
-            Err(error) => Err(error),
-        };
-        Outcome {
-            results,
-            error: ran.err().map(|error| error.to_server_error()),
-            waits,
+        self.run_request(None, caller, request, meta).await
+    }
+
+    /// Works like [`execute`](Self::execute), but a transaction can stay open in the session when the request ends. An
+    /// error or a cancellation fails that transaction.
+    pub async fn execute_in(
+        &self,
+        session: &mut Session,
+        caller: &Caller,
+        request: &SqlRequest,
+        meta: RequestMeta<'_>,
+    ) -> Outcome {
+        let outcome = self
+            .run_request(Some(&mut *session), caller, request, meta)
+            .await;
+        if outcome.error.is_some() {
+            session.fail();
         }
+        outcome
     }
 
     /// Runs a request that consists of a single SELECT, and returns its rows as a stream of batches.
@@ -157,6 +164,12 @@ impl Executor {
     #[must_use]
     pub fn resource_usage(&self) -> ResourceUsage {
         self.state.planner.resource_usage()
+    }
+
+    #[must_use]
+    pub fn transaction_usage(&self) -> TransactionUsage {
+        self.open_transactions
+            .add_usage(self.state.transactions.usage())
     }
 
     /// Returns the number of statements that were written to the slow-query log.
@@ -247,77 +260,7 @@ impl Executor {
         Ok((Cow::Owned(request), Some(expanded)))
     }
 
-    async fn run(
-        &self,
-        caller: &Caller,
-        request: &SqlRequest,
-        meta: RequestMeta<'_>,
-        results: &mut Vec<StatementResult>,
-        waits: &mut bool,
-        timer: &mut StatementTimer<'_>,
-    ) -> Result<(), Error> {
-        let (script, mut env) = self.open(caller, request, meta)?;
-        let is_batch = script.statements.len() > 1;
-        let (mut index, mut freshness) = (0, meta.freshness);
-        while index < script.statements.len() {
-            let first_result = results.len();
-            timer.begin(&script, index);
-            if index > 0 {
-                env.restart();
-            }
-            *waits |= topics::waits(&script.statements[index].parsed.statement);
-            let part = is_batch.then_some(index);
-            let text = &request.sql[script.statements[index].parsed.range.clone()];
-            env.sql = text;
-            let key = env.request_key(request, part, text)?;
-            if self.state.engine.cluster().is_some() {
-                let passing = read_barrier::pass(&env, &script.statements[index], freshness);
-                freshness = Box::pin(passing).await.map_err(|error| match part {
-                    Some(index) => with_statement_number(error, index),
-                    None => error,
-                })?;
-            }
-            let done = match &script.statements[index].parsed.statement {
-                Statement::Begin => {
-                    let statements = &script.statements;
-                    let ran = transaction::run(&mut env, statements, index, request, results);
-                    let next = long_polls::write(request.sql.len(), Box::pin(ran)).await;
-                    next.map(|next| index = next)
-                }
-                Statement::UseNamespace { name } => {
-                    ddl::namespaces::switch(&env, name).map(|(namespace, result)| {
-                        env.namespace = namespace;
-                        results.push(result);
-                        index += 1;
-                    })
-                }
-                _ => env
-                    .run(&script.statements[index], key.as_ref())
-                    .await
-                    .map(|result| {
-                        results.push(result);
-                        index += 1;
-                    }),
-            };
-            done.map_err(|error| {
-                if is_batch {
-                    with_statement_number(error, index)
-                } else {
-                    error
-                }
-            })?;
-            let row_counts = results[first_result..].iter().map(|one| one.row_count);
-            timer.succeed(row_counts.sum());
-            for result in &mut results[first_result..] {
-                let rows = result.rows.as_ref().map_or(0, |rows| rows.get().len());
-                env.result_budget.charge(&result.schema, rows);
-                result::reserve_unsent(result, &self.state.unsent);
-            }
-        }
-        Ok(())
-    }
-
-    /// Parses the request, checks its parameters, and creates the environment for its statements.
+    /// Parses the request, and creates the environment for its statements.
     fn open<'a>(
         &'a self,
         caller: &'a Caller,
@@ -332,7 +275,6 @@ impl Executor {
         let script = long_polls::parse(&request.sql, || {
             self.cache.script(&namespace, &request.sql, params)
         })?;
-        script.check_shared_params(params)?;
         let env = StatementEnv {
             state: &self.state,
             caller,
@@ -340,7 +282,9 @@ impl Executor {
             sql: &request.sql,
             params,
             now: Timestamp::now(),
+            ids: &self.state.ids,
             read_view: None,
+            has_pending_writes: false,
             deadline: self.state.limits.deadline(),
             result_budget: ResultBudget::new(&self.state.limits),
             meta,
@@ -361,6 +305,7 @@ impl Executor {
         timer: &mut StatementTimer<'_>,
     ) -> Result<RowStream, Error> {
         let (script, env) = self.open(caller, request, meta)?;
+        script.check_shared_params(env.params)?;
         timer.begin(&script, 0);
         let [prepared] = script.statements.as_slice() else {
             return Err(Error::NotStreamable);
@@ -396,17 +341,6 @@ impl Executor {
             fields,
             batches: Box::pin(batches),
         })
-    }
-}
-
-/// Adds the statement's 1-based position in the request to an error.
-fn with_statement_number(error: Error, index: usize) -> Error {
-    match error {
-        numbered @ Error::Statement { .. } => numbered,
-        error => Error::Statement {
-            statement: index + 1,
-            source: Box::new(error),
-        },
     }
 }
 
@@ -551,7 +485,10 @@ impl StatementEnv<'_> {
             Statement::Commit => Err(Error::NoTransaction { word: "COMMIT" }),
             Statement::Rollback => Err(Error::NoTransaction { word: "ROLLBACK" }),
             Statement::UseNamespace { .. } => Err(Error::unsupported("USE inside EXECUTE AS USER")),
-            Statement::Begin => Err(Error::unsupported("BEGIN inside EXECUTE AS USER")),
+            Statement::TransactionControl(control) => Err(Error::NoTransaction {
+                word: control.keywords(),
+            }),
+            Statement::Begin(_) => Err(Error::unsupported("BEGIN inside EXECUTE AS USER")),
             Statement::ExecuteAs { .. } => {
                 Err(Error::unsupported("EXECUTE AS USER inside EXECUTE AS USER"))
             }

@@ -9,6 +9,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `executor` | Runs the statements of a request. |
+//! | `session` | Keeps a transaction open between requests, within time and memory limits. |
 //! | `statements` | Executes DDL, INSERT, UPDATE, DELETE, transactions and administrative statements. |
 //! | `read` | Executes SELECT and EXPLAIN: by primary key, directly, or through the planner. |
 //! | `prepared` | Caches parsed statements and the forms compiled from them. |
@@ -42,6 +43,7 @@ mod prepared;
 mod read;
 mod request;
 mod resources;
+mod session;
 mod statements;
 mod system;
 mod user_restore;
@@ -50,10 +52,12 @@ mod write_set;
 pub use cluster::node_report::NodeReport;
 pub use cluster::overview::{ClusterOverview, NodeOverview, NodeStatus};
 pub use context::server_facts::{LogLine, MetricsSample, RingBuffer, ServerFacts, SettingRow};
+pub use context::transaction_counters::TransactionUsage;
 pub use error::Error;
 pub use executor::{Executor, Outcome, RowStream};
 pub use exports::{Download, ExportOptions, Exports};
 pub use kalam_sql::RoundedParams;
+pub use kalam_sql::parse::transaction::IsolationLevel;
 pub use limits::Limits;
 pub use output::json_encoding::ndjson_rows;
 pub use output::result::{EncodedColumns, EncodedRows};
@@ -62,4 +66,5 @@ pub use request::rounded_parameters::{rounded_params, write_out_rounded};
 pub use request::statement_env::{Freshness, RequestMeta, WsOrigin};
 pub use resources::ResourceUsage;
 pub use resources::spill_directory::clear_spill_directory;
+pub use session::{Autocommit, Session, TransactionStatus};
 pub use statements::read_barrier::DIAGNOSTIC_WAIT_MAX;

@@ -40,6 +40,12 @@ pub struct Limits {
     pub plan_cache_bytes: u64,
     /// The number of rows that a direct read may read before it falls back to the planner.
     pub direct_rows_max: usize,
+    /// The time from BEGIN after which an interactive transaction is rolled back.
+    pub transaction_timeout_ms: u64,
+    /// The memory limit that all interactive transactions share.
+    pub transaction_memory_bytes: u64,
+    /// The part of that memory that one user's transactions may take.
+    pub transaction_memory_per_user_bytes: u64,
 }
 
 impl Default for Limits {
@@ -58,6 +64,9 @@ impl Default for Limits {
             statement_cache_bytes: 8 << 20,
             plan_cache_bytes: 16 << 20,
             direct_rows_max: 4_096,
+            transaction_timeout_ms: 300_000,
+            transaction_memory_bytes: 256 << 20,
+            transaction_memory_per_user_bytes: 64 << 20,
         }
     }
 }

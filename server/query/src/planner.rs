@@ -41,6 +41,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, PollSemaphore};
 
 use crate::cluster::node_ids::own_id;
+use crate::context::id_generator::IdGenerator;
 use crate::context::read_view::ReadView;
 use crate::context::running_queries::{Registration, RunningQueries};
 use crate::context::server_facts::ServerFacts;
@@ -292,6 +293,7 @@ impl PlannerState {
             params: Vec::new(),
             rounded: None,
             now,
+            ids: IdGenerator::new(Arc::clone(&self.engine)),
             read_view: ReadView::now(&self.engine),
             deadline: Instant::now() + Duration::from_millis(self.limits.statement_timeout_ms),
         };

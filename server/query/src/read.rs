@@ -2,7 +2,8 @@
 //! planner otherwise. All attempts use the same snapshot.
 
 mod direct_query;
-pub(crate) mod point_lookup;
+mod pending_seqs;
+mod point_lookup;
 pub(crate) mod source_rows;
 
 use std::sync::Arc;
@@ -48,6 +49,7 @@ async fn run_direct_or_planned(
     prepared: &Prepared,
     query: &ast::Query,
 ) -> Result<StatementResult, Error> {
+    pending_seqs::check(env, query)?;
     if let Some(plan) = prepared.direct(&read_view.catalog, &env.namespace, query)
         && let Some(rows) = plan.run(env, &read_view).await?
         && let Some(result) = rows.into_result(env)?
@@ -115,6 +117,7 @@ pub(crate) async fn explain(
     else {
         return Err(Error::internal("expected an EXPLAIN statement"));
     };
+    pending_seqs::check(env, query)?;
     let mode = match (analyze, verbose) {
         (true, true) => ExplainMode::AnalyzeVerbose,
         (true, false) => ExplainMode::Analyze,

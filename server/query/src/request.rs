@@ -3,6 +3,7 @@
 pub(crate) mod forwarded_call;
 pub(crate) mod idempotency;
 pub(crate) mod impersonation_audit;
+pub(crate) mod journal;
 pub(crate) mod long_polls;
 pub(crate) mod rounded_parameters;
 pub(crate) mod statement_env;

@@ -4,6 +4,7 @@ pub(crate) mod api_keys;
 pub(crate) mod backups;
 pub(crate) mod cluster;
 pub(crate) mod cold_tier;
+pub(crate) mod commit;
 pub(crate) mod ddl;
 pub(crate) mod dml;
 pub(crate) mod forwarding;

@@ -1,4 +1,4 @@
-//! The metrics of query memory, spilling and slow queries, which the executor counts itself.
+//! The metrics of query memory, spilling, slow queries and transactions, which the executor counts itself.
 
 use kalam_query::Executor;
 use metrics::{counter, describe_counter, describe_gauge, gauge, with_local_recorder};
@@ -8,7 +8,7 @@ use super::Metrics;
 impl Metrics {
     /// Reads the executor's current values. Call it before rendering.
     pub(crate) fn measure_queries(&self, executor: &Executor) {
-        let usage = executor.resource_usage();
+        let (usage, transactions) = (executor.resource_usage(), executor.transaction_usage());
         with_local_recorder(&self.recorder, || {
             for (name, help, value) in [
                 (
@@ -26,6 +26,26 @@ impl Metrics {
                     "Bytes written to spill files",
                     usage.spill_written_bytes,
                 ),
+                (
+                    "kalamdb_transaction_commits_total",
+                    "Transactions committed",
+                    transactions.commits,
+                ),
+                (
+                    "kalamdb_transaction_conflicts_total",
+                    "Commits of transactions that failed with CONFLICT",
+                    transactions.conflicts,
+                ),
+                (
+                    "kalamdb_transaction_replays_total",
+                    "Times that a transaction ran again on a newer snapshot",
+                    transactions.replays,
+                ),
+                (
+                    "kalamdb_transaction_timeouts_total",
+                    "Transactions rolled back at their time limit",
+                    transactions.timeouts,
+                ),
             ] {
                 describe_counter!(name, help);
                 counter!(name).absolute(value);
@@ -40,6 +60,16 @@ impl Metrics {
                     "kalamdb_spill_bytes",
                     "Size of the spill files of running queries",
                     usage.spill_bytes,
+                ),
+                (
+                    "kalamdb_transactions_open",
+                    "Open transactions that span requests",
+                    transactions.open,
+                ),
+                (
+                    "kalamdb_transaction_memory_bytes",
+                    "Estimated memory of the open transactions",
+                    transactions.memory_bytes,
                 ),
             ] {
                 describe_gauge!(name, help);

@@ -5,6 +5,7 @@ use std::time::Instant;
 use kalam_model::{Namespace, Timestamp};
 use kalam_sql::RoundedParams;
 
+use super::id_generator::IdGenerator;
 use super::read_view::ReadView;
 
 /// The planner's input for one statement. Unlike `StatementEnv`, it owns its data, so it can move to a planning thread.
@@ -22,6 +23,8 @@ pub(crate) struct StatementContext {
     pub rounded: Option<RoundedParams>,
     /// The value of `NOW()`.
     pub now: Timestamp,
+    /// The source of generated ids.
+    pub ids: IdGenerator,
     /// The state of the database that the statement reads.
     pub read_view: ReadView,
     /// The time at which the statement fails with `STATEMENT_TIMEOUT`.

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use kalam_sql::statement::Statement;
 use tokio::runtime::Handle;
 
 use super::Executor;
@@ -12,9 +11,9 @@ use crate::request::forwarded_call::{
     ForwardedAction, ForwardedCall, ForwardedResponse, ForwardedStatement,
 };
 use crate::request::statement_env::{RequestMeta, StatementEnv};
+use crate::statements::commit::{self, CommitUnit};
 use crate::statements::ddl::indexes;
-use crate::statements::dml::{self, Step};
-use crate::write_set::WriteUnit;
+use crate::statements::dml::Step;
 
 impl Executor {
     /// Starts to accept forwarded statements, if this node is a cluster member.
@@ -43,34 +42,33 @@ impl Executor {
             let [prepared] = script.statements.as_slice() else {
                 return Err(Error::internal("a forwarded text is not one statement"));
             };
-            let statement = match &prepared.parsed.statement {
-                Statement::ExecuteAs { statement, .. } => statement.as_ref(),
-                plain => plain,
-            };
-            steps.push(Step {
-                env: self.forwarded_env(call, forwarded, deadline),
+            steps.push(Step::new(
+                self.forwarded_env(call, forwarded, deadline),
                 prepared,
-                statement,
-            });
+            ));
         }
         let Some(first) = steps.first() else {
             return Ok(Vec::new());
         };
-        match &call.action {
+        let (unit, key) = match &call.action {
             ForwardedAction::Utility => {
-                Ok(vec![first.env.run_utility_boxed(first.statement).await?])
-            }
-            ForwardedAction::Write(key) => {
-                Box::pin(dml::run(&steps, WriteUnit::OneStatement, Some(key))).await
-            }
-            ForwardedAction::Transaction(key) => {
-                Box::pin(dml::run(&steps, WriteUnit::Transaction, Some(key))).await
+                return Ok(vec![first.env.run_utility_boxed(first.statement).await?]);
             }
             ForwardedAction::WaitForIndex { table, index } => {
                 indexes::wait_until_built(&first.env, table, index).await?;
-                Ok(Vec::new())
+                return Ok(Vec::new());
             }
-        }
+            ForwardedAction::Write(key) => (CommitUnit::Statement(first), key),
+            ForwardedAction::Transaction(key) => {
+                let (steps, modes) = (&steps[..], call.modes);
+                (CommitUnit::Request { steps, modes }, key)
+            }
+            ForwardedAction::Replay { key, journal } => {
+                let cache = &*self.cache;
+                (CommitUnit::Session { journal, cache }, key)
+            }
+        };
+        Box::pin(commit::run(&first.env, unit, Some(key), None)).await
     }
 
     fn forwarded_env<'a>(
@@ -86,7 +84,9 @@ impl Executor {
             sql: &statement.sql,
             params: &call.params,
             now: call.now,
+            ids: &self.state.ids,
             read_view: None,
+            has_pending_writes: false,
             deadline,
             result_budget: call.result_budget,
             meta: RequestMeta {

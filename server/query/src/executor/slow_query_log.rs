@@ -211,7 +211,7 @@ impl Drop for StatementTimer<'_> {
 fn first_unit(statements: &[Prepared]) -> &[Prepared] {
     let is_transaction = statements
         .first()
-        .is_some_and(|first| matches!(first.parsed.statement, Statement::Begin));
+        .is_some_and(|first| matches!(first.parsed.statement, Statement::Begin(_)));
     let is_last = |one: &Prepared| {
         !is_transaction
             || matches!(

@@ -79,7 +79,7 @@ impl<'a> NameScope<'a> {
         state: &'a SessionState,
     ) -> Self {
         let ReadView { snapshot, catalog } = context.read_view.clone();
-        let functions = StatementFunctions::new(engine, &caller.user, context.now);
+        let functions = StatementFunctions::new(&context.ids, &caller.user, context.now);
         Self {
             engine,
             facts,

@@ -16,16 +16,17 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature,
 };
-use kalam_engine::Engine;
 use kalam_model::{Timestamp, UserId};
+
+use crate::context::id_generator::IdGenerator;
 
 /// The functions of one statement, by name and alias.
 pub(crate) struct StatementFunctions(BTreeMap<String, Arc<ScalarUDF>>);
 
 impl StatementFunctions {
-    pub fn new(engine: &Arc<Engine>, user: &UserId, now: Timestamp) -> Self {
+    pub fn new(ids: &IdGenerator, user: &UserId, now: Timestamp) -> Self {
         let mut functions = BTreeMap::new();
-        for function in generated_ids::all(engine, now)
+        for function in generated_ids::all(ids, now)
             .into_iter()
             .chain(now_and_current_user::all(user, now))
             .map(Arc::new)

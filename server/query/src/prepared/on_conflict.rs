@@ -17,14 +17,14 @@ pub(crate) struct Arbiters {
     indexes: Vec<Arc<IndexDef>>,
 }
 
-/// The conflict detector for one statement. It also tracks the pending rows of the statement and its transaction, which
-/// are not in any index yet.
+/// The conflict detector for one statement. It also tracks the pending rows of the statement, which are not in any
+/// index yet.
 pub(crate) struct ConflictDetector<'a> {
     arbiters: &'a Arbiters,
     table: &'a Table,
     id: SliceId,
     /// For each index, a map from indexed values to the key of the pending row that has them, or had them earlier in
-    /// the transaction.
+    /// the statement.
     pending: Vec<HashMap<IndexValues, RowKey>>,
 }
 
@@ -71,21 +71,15 @@ impl<'a> ConflictDetector<'a> {
         write_set: &mut WriteSet,
         id: SliceId,
     ) -> Self {
-        let mut detector = Self {
+        write_set
+            .arbiters
+            .extend(arbiters.indexes.iter().map(|index| index.name.clone()));
+        Self {
             arbiters,
             table,
             id,
             pending: vec![HashMap::new(); arbiters.indexes.len()],
-        };
-        write_set
-            .arbiters
-            .extend(arbiters.indexes.iter().map(|index| index.name.clone()));
-        if !arbiters.indexes.is_empty() {
-            write_set
-                .pending_rows(id)
-                .for_each(|(key, row)| detector.record(key, row));
         }
-        detector
     }
 
     /// Records a row that the write set is going to write.

@@ -31,6 +31,15 @@ pub(crate) struct Script {
 }
 
 impl Script {
+    /// Checks the parameters of a request in a session, whose statements all share them.
+    pub fn check_session_params(&self, params: &[Json]) -> Result<(), Error> {
+        let highest = self
+            .statements
+            .iter()
+            .max_by_key(|one| one.parsed.parameters);
+        highest.map_or(Ok(()), |highest| highest.check_params(params))
+    }
+
     /// Checks the parameters of a request with several statements. Such a request may only have parameters if it is a
     /// single transaction, whose statements share them.
     pub fn check_shared_params(&self, params: &[Json]) -> Result<(), Error> {
@@ -43,7 +52,7 @@ impl Script {
                 Statement::Commit | Statement::Rollback
             )
         };
-        let is_transaction = first.parsed.statement == Statement::Begin
+        let is_transaction = matches!(first.parsed.statement, Statement::Begin(_))
             && is_end(last)
             && !inside.iter().any(is_end);
         match inside.iter().max_by_key(|one| one.parsed.parameters) {
@@ -249,7 +258,8 @@ fn is_cacheable(statement: &Statement) -> bool {
         | Statement::Update(_)
         | Statement::Delete(_)
         | Statement::Truncate { .. }
-        | Statement::Begin
+        | Statement::Begin(_)
+        | Statement::TransactionControl(_)
         | Statement::Commit
         | Statement::Rollback => true,
         Statement::ExecuteAs { statement, .. } => is_cacheable(statement),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kalam_dialect::folded_name;
 use kalam_engine::{Catalog, Table};
-use kalam_model::{RowKey, Scope, TableKind};
+use kalam_model::{RowKey, TableKind};
 use kalam_sql::ast::{self, SetExpr, TableFactor};
 use kalam_sql::{EvalContext, Limit, ScanBudget};
 use kalam_store::Lookup;
@@ -20,14 +20,12 @@ use crate::prepared::primary_key_filter::KeyFilter;
 use crate::prepared::row_projection::{RowProjection, RowSeq, mentions_seq};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
-use crate::write_set::policy_checks::RequiredPolicies;
-use crate::write_set::{FoundRow, SliceId, WriteSet};
+use crate::write_set::FoundRow;
 
-/// A primary key lookup whose table, scope and keys are resolved.
-pub(crate) struct PointRead {
-    pub table: Arc<Table>,
-    pub scope: Scope,
-    pub keys: Vec<RowKey>,
+/// A primary key lookup whose table and keys are resolved.
+struct PointRead {
+    table: Arc<Table>,
+    keys: Vec<RowKey>,
     plan: Arc<TablePlan>,
 }
 
@@ -46,34 +44,12 @@ pub(crate) async fn select(
     // Return rows in `_seq` order, like every other read path. An error is ignored here, and reported when the row is
     // read.
     read.keys.sort_by_cached_key(|key| reader.seq_of(key).ok());
-    read.run(env, RowSource::Stored(&mut Lookup::new(reader)))
-        .await
-}
-
-/// The place where a lookup finds its rows.
-pub(crate) enum RowSource<'a> {
-    Stored(&'a mut Lookup),
-    /// The stored rows plus a transaction's pending writes, filtered by the caller's policies.
-    Pending(&'a mut WriteSet, SliceId, &'a RequiredPolicies),
-}
-
-impl RowSource<'_> {
-    async fn find(&mut self, key: &RowKey, upcoming: &[RowKey]) -> Result<Option<FoundRow>, Error> {
-        match self {
-            Self::Stored(lookup) => Ok(lookup.by_key(key, upcoming).await?.map(FoundRow::stored)),
-            Self::Pending(write_set, id, required) => {
-                let Some(found) = write_set.find(*id, key, upcoming).await? else {
-                    return Ok(None);
-                };
-                Ok(required.allows(&found.row)?.then_some(found))
-            }
-        }
-    }
+    read.run(env, Lookup::new(reader)).await
 }
 
 impl PointRead {
     /// Resolves the table and keys of a query, or returns `None` if it is not a primary key lookup.
-    pub fn open(
+    fn open(
         env: &StatementEnv<'_>,
         catalog: &Catalog,
         prepared: &Prepared,
@@ -82,7 +58,7 @@ impl PointRead {
         let [id] = prepared.plain_tables(&env.namespace, query) else {
             return Ok(None);
         };
-        let Some((table, scope)) = table_lookup::readable(catalog, env.caller, id) else {
+        let Some((table, _)) = table_lookup::readable(catalog, env.caller, id) else {
             return Ok(None);
         };
         let plan = prepared.plan(table, || Ok(compile(query, table)))?;
@@ -101,17 +77,16 @@ impl PointRead {
         }
         Ok(Some(Self {
             table: Arc::clone(table),
-            scope,
             keys,
             plan,
         }))
     }
 
     /// Reads, filters and encodes the rows for the keys. Returns `None` if the query must fall back to the planner.
-    pub async fn run(
+    async fn run(
         &self,
         env: &StatementEnv<'_>,
-        mut source: RowSource<'_>,
+        mut lookup: Lookup,
     ) -> Result<Option<StatementResult>, Error> {
         let PlanKind::Select(select) = &self.plan.kind else {
             return Ok(None);
@@ -121,8 +96,9 @@ impl PointRead {
         let (mut encoded, mut count) = (Vec::with_capacity(256), 0);
         for (index, key) in self.keys.iter().enumerate() {
             let Some(found) = env
-                .read_with_deadline(source.find(key, &self.keys[index + 1..]))
+                .read_with_deadline(lookup.by_key(key, &self.keys[index + 1..]))
                 .await?
+                .map(FoundRow::stored)
             else {
                 continue;
             };

@@ -7,6 +7,7 @@ use futures::StreamExt as _;
 use kalam_link_core::{Field, Value};
 use kalam_sql::ast;
 
+use super::pending_seqs;
 use crate::error::Error;
 use crate::output::{arrow_conversion, json_encoding};
 use crate::planner::QueryStream;
@@ -37,6 +38,7 @@ pub(crate) enum SourceRows {
 impl SourceRows {
     /// Starts a query, as a direct read if possible.
     pub async fn open(env: &StatementEnv<'_>, query: &ast::Query) -> Result<Self, Error> {
+        pending_seqs::check(env, query)?;
         let read_view = env.read_view();
         if let Some(plan) =
             DirectPlan::compile(&read_view.catalog, &tables_of(&env.namespace, query), query)
@@ -85,6 +87,7 @@ pub(crate) struct PlannedRows {
 
 impl PlannedRows {
     pub async fn open(env: &StatementEnv<'_>, query: &ast::Query) -> Result<Self, Error> {
+        pending_seqs::check(env, query)?;
         let (planner, context) = (&env.state.planner, env.context());
         Ok(Self {
             query: Box::pin(planner.select_for_statement(env.caller, query, &context)).await?,

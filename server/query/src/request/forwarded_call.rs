@@ -8,11 +8,13 @@ use kalam_link_core::http::QueryResult;
 use kalam_link_core::{BytesEncoding, ServerError};
 use kalam_model::{Caller, IndexDef, Namespace, TableId, Timestamp};
 use kalam_sql::RoundedParams;
+use kalam_sql::parse::transaction::TransactionModes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use super::idempotency::RequestKey;
+use super::journal::Journal;
 use super::statement_env::StatementEnv;
 use crate::error::Error;
 use crate::limits::ResultBudget;
@@ -32,6 +34,9 @@ pub(crate) struct ForwardedCall {
     pub x_request_id: Option<String>,
     pub client_ip: Option<IpAddr>,
     pub bytes: BytesEncoding,
+    /// The modes of a forwarded BEGIN … COMMIT.
+    #[serde(default)]
+    pub modes: TransactionModes,
 }
 
 /// The work that the receiver does for the statements of a call.
@@ -45,6 +50,8 @@ pub(crate) enum ForwardedAction {
     Transaction(RequestKey),
     /// Waits for the index of a CREATE INDEX that the sender has run.
     WaitForIndex { table: TableId, index: IndexDef },
+    /// Replays and commits an interactive transaction. The only statement of the call is its COMMIT.
+    Replay { key: RequestKey, journal: Journal },
 }
 
 /// One statement of a call. The sender has already checked and audited any EXECUTE AS USER in `sql`, so `caller` is the
@@ -74,6 +81,7 @@ impl ForwardedCall {
             x_request_id: env.meta.x_request_id.map(str::to_owned),
             client_ip: env.meta.client_ip,
             bytes: env.meta.bytes,
+            modes: TransactionModes::default(),
         }
     }
 }

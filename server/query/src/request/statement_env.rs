@@ -24,6 +24,7 @@ use crate::context::id_generator::IdGenerator;
 use crate::context::read_view::ReadView;
 use crate::context::running_queries::SQL_CHARS_MAX;
 use crate::context::statement_context::StatementContext;
+use crate::context::transaction_counters::TransactionCounters;
 use crate::error::Error;
 use crate::exports::Exports;
 use crate::limits::{Limits, ResultBudget};
@@ -102,6 +103,7 @@ pub(crate) struct ExecutorState {
     /// The tasks of the jobs that can outlast their statements.
     pub job_tasks: TaskTracker,
     pub unsent: UnsentResponses,
+    pub transactions: TransactionCounters,
 }
 
 /// The environment of one statement: its caller, namespace, parameters, time, deadline and result budget.
@@ -114,8 +116,12 @@ pub(crate) struct StatementEnv<'a> {
     pub sql: &'a str,
     pub params: &'a [Json],
     pub now: Timestamp,
+    /// The source of generated ids, which an interactive transaction records.
+    pub ids: &'a IdGenerator,
     /// The pinned read view, if several reads must see the same state, as in a transaction.
     pub read_view: Option<ReadView>,
+    /// Whether the read view includes the writes of a transaction's earlier statements.
+    pub has_pending_writes: bool,
     pub deadline: Instant,
     pub result_budget: ResultBudget,
     pub meta: RequestMeta<'a>,
@@ -140,6 +146,7 @@ impl<'a> StatementEnv<'a> {
             params: self.params.to_vec(),
             rounded: self.meta.rounded.cloned(),
             now: self.now,
+            ids: self.ids.clone(),
             read_view: self.read_view(),
             deadline: self.deadline,
         }
@@ -176,7 +183,7 @@ impl<'a> StatementEnv<'a> {
             user: &self.caller.user,
             params: self.params,
             rounded: self.meta.rounded,
-            ids: &self.state.ids,
+            ids: self.ids,
             budget: ScanBudget::new(scan_bytes),
         }
     }

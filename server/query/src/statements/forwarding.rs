@@ -8,7 +8,7 @@ use kalam_engine::Error::OutcomeUnknown;
 use kalam_engine::cluster::Target;
 use kalam_model::{ErrorCode, IndexDef, TableId};
 
-use super::dml::Step;
+use super::commit::CommitUnit;
 use crate::error::Error;
 use crate::output::result::StatementResult;
 use crate::request::forwarded_call::{
@@ -16,7 +16,6 @@ use crate::request::forwarded_call::{
 };
 use crate::request::idempotency::RequestKey;
 use crate::request::statement_env::StatementEnv;
-use crate::write_set::WriteUnit;
 
 /// How long a response may take after the statement's deadline. The receiver awaits an accepted write even then.
 const RESPONSE_GRACE: Duration = Duration::from_secs(15);
@@ -42,8 +41,7 @@ pub(crate) async fn utility(
 /// Runs a write on the leader. A write without an idempotency key gets one, so that the call can be repeated.
 pub(crate) async fn write(
     env: &StatementEnv<'_>,
-    steps: &[Step<'_>],
-    unit: WriteUnit,
+    unit: CommitUnit<'_>,
     key: Option<&RequestKey>,
 ) -> Result<Vec<StatementResult>, Error> {
     tracing::debug!("a contended write is forwarded to the leader");
@@ -51,12 +49,22 @@ pub(crate) async fn write(
         Some(key) => key.clone(),
         None => RequestKey::random(env.caller)?,
     };
-    let action = match unit {
-        WriteUnit::OneStatement => ForwardedAction::Write(key),
-        WriteUnit::Transaction => ForwardedAction::Transaction(key),
+    let own = || vec![ForwardedStatement::of(env)];
+    let call = match unit {
+        CommitUnit::Statement(_) => ForwardedCall::new(env, ForwardedAction::Write(key), own()),
+        CommitUnit::Request { steps, modes } => {
+            let statements = steps.iter().map(|step| ForwardedStatement::of(&step.env));
+            let action = ForwardedAction::Transaction(key);
+            ForwardedCall {
+                modes,
+                ..ForwardedCall::new(env, action, statements.collect())
+            }
+        }
+        CommitUnit::Session { journal, .. } => {
+            let journal = journal.clone();
+            ForwardedCall::new(env, ForwardedAction::Replay { key, journal }, own())
+        }
     };
-    let statements = Vec::from_iter(steps.iter().map(|step| ForwardedStatement::of(&step.env)));
-    let call = ForwardedCall::new(env, action, statements);
     match send(env, Target::Leader, &call).await {
         Err(error) if is_interruption(&error) => {}
         outcome => return outcome,

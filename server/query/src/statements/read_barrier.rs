@@ -51,11 +51,7 @@ pub(crate) async fn pass(
         return Ok(freshness);
     }
     let engine = &env.state.engine;
-    // A forwarded write ends with a catch-up. If that failed after seconds, the node's read index is too old here.
-    let mut is_current = freshness == Freshness::Current
-        && engine
-            .cluster()
-            .is_none_or(|cluster| cluster.is_caught_up(PERMISSIONS_AGE_MAX));
+    let mut is_current = is_current(engine, freshness);
     if !is_current && reads(statement, has_policies) {
         let may_skip = || is_diagnostic(env.caller, &env.namespace, statement);
         is_current = catch_up(engine, Duration::ZERO, may_skip).await?.is_some();
@@ -65,6 +61,23 @@ pub(crate) async fn pass(
     } else {
         Freshness::Unconfirmed
     })
+}
+
+/// Catches up before an interactive transaction takes a snapshot. Its other statements need no read index.
+pub(crate) async fn before_snapshot(env: &StatementEnv<'_>) -> Result<(), Error> {
+    let engine = &env.state.engine;
+    if engine.cluster().is_some() && !is_current(engine, env.meta.freshness) {
+        Box::pin(engine.catch_up(Duration::ZERO)).await?;
+    }
+    Ok(())
+}
+
+fn is_current(engine: &Engine, freshness: Freshness) -> bool {
+    // A forwarded write ends with a catch-up. If that failed after seconds, the node's read index is too old here.
+    freshness == Freshness::Current
+        && engine
+            .cluster()
+            .is_none_or(|cluster| cluster.is_caught_up(PERMISSIONS_AGE_MAX))
 }
 
 /// Catches up to within `age_max`, and returns the actual age. Returns `None` if that takes too long and the request
@@ -143,7 +156,7 @@ fn ends_applied(statement: &Statement) -> bool {
         | Statement::Update(_)
         | Statement::Delete(_)
         | Statement::Truncate { .. }
-        | Statement::Begin
+        | Statement::Begin(_)
         | Statement::UseNamespace { .. } => true,
         Statement::ExecuteAs { statement, .. } => ends_applied(statement),
         _ => false,

@@ -1,143 +1,303 @@
-//! Runs BEGIN … COMMIT within one request. The transaction becomes one command, so it is atomic (I3).
+//! Runs statements on a snapshot with the transaction's earlier writes on top, and folds the writes for the commit.
 //!
-//! The statements are evaluated in order against one snapshot plus the transaction's earlier writes. The planner cannot
-//! see those writes, so a query that would need the planner to read them is rejected.
+//! Nothing is locked and nothing is stored before the commit, which is one command (I3). Each write statement fills its
+//! own write set, which is then applied to an overlay. Every later query reads through that overlay.
 
-use kalam_link_core::http::SqlRequest;
-use kalam_model::{Caller, PolicyPurpose};
-use kalam_sql::statement::{Cell, InsertSource, Statement};
+mod kept_view;
+pub(crate) mod one_request;
+pub(crate) mod replay;
+pub(crate) mod schema_changes;
 
+use kalam_engine::{Catalog, ConstraintChecks, Overlay};
+use kalam_link_core::SeqId;
+use kalam_model::TableWrite;
+use kalam_sql::parse::transaction::{
+    AccessMode, IsolationLevel, TransactionControl, TransactionModes,
+};
+use kalam_sql::statement::Statement;
+
+use super::commit::{self, Attempt};
+use super::ddl;
 use super::dml::{self, PendingResult, Step};
-use super::{ddl, users};
 use crate::error::Error;
-use crate::names::visibility;
+use crate::error::transaction::TransactionError;
 use crate::output::result::StatementResult;
-use crate::prepared::statement_cache::Prepared;
 use crate::read;
-use crate::read::point_lookup::{PointRead, RowSource};
 use crate::request::statement_env::StatementEnv;
-use crate::write_set::policy_checks::RequiredPolicies;
-use crate::write_set::{WriteSet, WriteUnit};
+use crate::write_set::{FoldedWrites, WriteBudget, WriteSet};
+use kept_view::KeptView;
 
-/// The maximum number of statements between BEGIN and COMMIT.
-const STATEMENTS_MAX: usize = 1_000;
+/// The memory that a savepoint can pin in the overlay.
+const SAVEPOINT_BYTES: usize = 8 << 10;
 
-/// The statement that ends a transaction.
-enum TransactionEnd {
-    Commit,
-    Rollback,
+/// The memory that a mutation takes in addition to its row data.
+const MUTATION_BYTES: usize = 128;
+
+/// The state of an open transaction.
+pub(crate) struct Transaction {
+    isolation: IsolationLevel,
+    access: AccessMode,
+    checks: ConstraintChecks,
+    /// The view of all further statements. READ COMMITTED keeps none before its first write or FOR UPDATE.
+    view: Option<KeptView>,
+    /// The writes that have not been rolled back, in order.
+    writes: Vec<StatementWrites>,
+    savepoints: Vec<Savepoint>,
+    /// The number of statements that have run.
+    steps: usize,
+    has_run_query: bool,
 }
 
-/// Runs the transaction that starts at index `begin`, and returns the index after its last statement. A failed
-/// transaction adds no results, because none of its statements took effect.
-pub(crate) async fn run(
-    env: &mut StatementEnv<'_>,
-    script: &[Prepared],
-    begin: usize,
-    request: &SqlRequest,
-    results: &mut Vec<StatementResult>,
-) -> Result<usize, Error> {
-    let (end, kind) = find_end(script, begin)?;
-    let inside = &script[begin + 1..end];
-    let mut callers: Vec<Option<Caller>> = Vec::with_capacity(inside.len());
-    for (offset, prepared) in inside.iter().enumerate() {
-        let at = |error| numbered(error, begin + 1 + offset);
-        callers.push(
-            users::unwrap_execute_as(env, &prepared.parsed.statement)
-                .await
-                .map_err(at)?
-                .0,
-        );
-    }
-    let text = &request.sql[script[begin].parsed.range.start..script[end].parsed.range.end];
-    let key = env.request_key(request, Some(begin), text)?;
-    let mut namespace = env.namespace.clone();
-    let mut steps = Vec::with_capacity(inside.len());
-    for (offset, (prepared, impersonated)) in inside.iter().zip(&callers).enumerate() {
-        let statement = match &prepared.parsed.statement {
-            Statement::ExecuteAs { statement, .. } => statement.as_ref(),
-            plain => plain,
-        };
-        let mut step = StatementEnv {
-            caller: impersonated.as_ref().unwrap_or(env.caller),
-            sql: &request.sql[prepared.parsed.range.clone()],
-            ..env.clone()
-        };
-        step.namespace = namespace.clone();
-        if let Statement::UseNamespace { name } = statement {
-            let switched = ddl::namespaces::switch(&step, name)
-                .map_err(|error| numbered(error, begin + 1 + offset));
-            namespace = switched?.0;
+/// The result of one statement of a transaction.
+pub(crate) enum StepResult {
+    Finished(StatementResult),
+    Pending(PendingResult),
+}
+
+/// The writes of one statement, as the overlay has applied them.
+struct StatementWrites {
+    /// The index of the statement in the transaction.
+    step: usize,
+    /// The provisional sequence number of the first mutation.
+    first_seq: SeqId,
+    writes: Vec<TableWrite>,
+    /// The unique indexes that the statement's ON CONFLICT has checked.
+    arbiters: Vec<String>,
+    /// The size of the transaction's writes up to and including this statement.
+    budget: WriteBudget,
+    /// The number of mutations up to and including this statement.
+    mutations: usize,
+}
+
+/// The state to which ROLLBACK TO returns.
+struct Savepoint {
+    name: String,
+    /// The overlay, or `None` if no view was kept yet.
+    overlay: Option<Overlay>,
+    /// The length of `Transaction::writes`.
+    writes: usize,
+    access: AccessMode,
+}
+
+impl Transaction {
+    /// Begins a transaction. Its snapshot is taken by its first query or write.
+    pub fn new(modes: TransactionModes, checks: ConstraintChecks) -> Self {
+        Self {
+            isolation: modes.isolation.unwrap_or(IsolationLevel::RepeatableRead),
+            access: modes.access.unwrap_or(AccessMode::ReadWrite),
+            checks,
+            view: None,
+            writes: Vec::new(),
+            savepoints: Vec::new(),
+            steps: 0,
+            has_run_query: false,
         }
-        check_kind(statement).map_err(|error| numbered(error, begin + 1 + offset))?;
-        steps.push(Step {
-            env: step,
-            prepared,
-            statement,
-        });
     }
-    let first = results.len();
-    let ran = match kind {
-        TransactionEnd::Commit => dml::run(&steps, WriteUnit::Transaction, key.as_ref()).await,
-        TransactionEnd::Rollback => dml::dry_run(&steps).await,
-    };
-    let step_results = ran.map_err(|error| shifted(error, begin + 1))?;
-    results.truncate(first);
-    results.push(env.message("Transaction started"));
-    results.extend(step_results);
-    results.push(env.message(match kind {
-        TransactionEnd::Commit => "Transaction committed",
-        TransactionEnd::Rollback => "Transaction rolled back",
-    }));
-    env.namespace = namespace;
-    Ok(end + 1)
-}
 
-/// Returns the index and kind of the statement that ends the transaction.
-fn find_end(script: &[Prepared], begin: usize) -> Result<(usize, TransactionEnd), Error> {
-    for (index, prepared) in script.iter().enumerate().skip(begin + 1) {
-        match prepared.parsed.statement {
-            Statement::Commit => return Ok((index, TransactionEnd::Commit)),
-            Statement::Rollback => return Ok((index, TransactionEnd::Rollback)),
-            Statement::Begin => return Err(numbered(Error::NestedTransaction, index)),
-            _ if index - begin > STATEMENTS_MAX => {
-                return Err(Error::unsupported(format!(
-                    "a transaction of more than {STATEMENTS_MAX} statements"
-                )));
+    /// Returns the catalog of the kept view, or `None` if the next statement takes a new snapshot.
+    pub fn kept_catalog(&self) -> Option<&Catalog> {
+        self.view.as_ref().map(|view| &*view.catalog)
+    }
+
+    pub fn has_writes(&self) -> bool {
+        !self.writes.is_empty()
+    }
+
+    pub fn has_savepoints(&self) -> bool {
+        !self.savepoints.is_empty()
+    }
+
+    /// Estimates the memory of the pending writes, the recorded reads and the savepoints.
+    pub fn memory_bytes(&self) -> usize {
+        let overlay = self
+            .view
+            .as_ref()
+            .map_or(0, |view| view.overlay.memory_bytes());
+        let writes = self.writes.last().map_or(0, |last| {
+            last.budget.row_bytes() + last.mutations * MUTATION_BYTES
+        });
+        overlay + writes + self.savepoints.len() * SAVEPOINT_BYTES
+    }
+
+    /// Runs a statement that has passed [`check_kind`]. A failed statement writes nothing.
+    pub async fn run(&mut self, mut step: Step<'_>) -> Result<StepResult, Error> {
+        self.steps += 1;
+        step.env.result_budget.check(0, 0)?;
+        match step.statement {
+            Statement::TransactionControl(control) => {
+                let message = self.control(control)?;
+                return Ok(StepResult::Finished(step.env.message(message)));
+            }
+            Statement::UseNamespace { name } => {
+                let (_, result) = ddl::namespaces::switch(&step.env, name)?;
+                return Ok(StepResult::Finished(result));
             }
             _ => {}
         }
+        let is_write = dml::table_of(step.statement).is_some();
+        let is_locking = step.prepared.parsed.has_locking_clause;
+        if self.access == AccessMode::ReadOnly && (is_write || is_locking) {
+            return Err(TransactionError::ReadOnly.into());
+        }
+        self.has_run_query = true;
+        let keeps_view =
+            self.view.is_some() || is_locking || self.isolation > IsolationLevel::ReadCommitted;
+        let new_view = || KeptView::now(&step.env.state.engine);
+        let mut view = self.view.take().unwrap_or_else(new_view);
+        if is_locking || self.isolation == IsolationLevel::Serializable {
+            view.validate_all_reads();
+        }
+        step.env.read_view = Some(view.read_view());
+        step.env.has_pending_writes = self.has_writes();
+        let result = if is_write {
+            self.write(&mut view, &step).await.map(StepResult::Pending)
+        } else {
+            let read = read::run(&step.env, step.prepared, step.statement);
+            read.await.map(StepResult::Finished)
+        };
+        if keeps_view || self.has_writes() {
+            self.view = Some(view);
+        }
+        result
     }
-    Err(Error::UnfinishedTransaction)
+
+    /// Folds the writes into one write set, and links the placeholders in the results of the steps to it.
+    pub fn into_attempt(
+        self,
+        env: &StatementEnv<'_>,
+        mut results: Vec<PendingResult>,
+    ) -> Result<Attempt, Error> {
+        let budget = WriteBudget::new(env.state.limits.command_bytes_max);
+        let Some(view) = self.view.filter(|_| !self.writes.is_empty()) else {
+            return Ok(Attempt {
+                write_set: WriteSet::new(None, budget),
+                results,
+                reads: Vec::new(),
+                as_of: SeqId::ZERO,
+            });
+        };
+        let committed = match self.checks {
+            ConstraintChecks::Immediate => view.newest_committed(&env.state.engine),
+            ConstraintChecks::Deferred => view.committed(),
+        };
+        let mut folded = FoldedWrites::new(committed, budget);
+        for statement in self.writes {
+            folded.add(statement.first_seq, statement.writes, statement.arbiters)?;
+            if let Some(result) = results.get_mut(statement.step) {
+                result.link_to_folded(&folded);
+            }
+        }
+        let (as_of, reads) = view.overlay.reads(&env.state.engine)?;
+        Ok(Attempt {
+            write_set: folded.into_write_set(),
+            results,
+            reads,
+            as_of,
+        })
+    }
+
+    async fn write(
+        &mut self,
+        view: &mut KeptView,
+        step: &Step<'_>,
+    ) -> Result<PendingResult, Error> {
+        let env = &step.env;
+        let (budget, earlier_mutations) = match self.writes.last() {
+            Some(last) => (last.budget, last.mutations),
+            None => (WriteBudget::new(env.state.limits.command_bytes_max), 0),
+        };
+        let mut write_set = WriteSet::new(env.read_view.clone(), budget);
+        let mut result = dml::evaluate_step(step, &mut write_set).await?;
+        let budget = write_set.budget();
+        let arbiters = Vec::from_iter(std::mem::take(&mut write_set.arbiters));
+        let sealed = write_set.seal_for_overlay();
+        if sealed.writes.is_empty() {
+            return Ok(result);
+        }
+        let outcome = match view
+            .overlay
+            .apply(&view.catalog, &sealed.writes, self.checks)?
+        {
+            Ok(outcome) => outcome,
+            Err(rejection) => {
+                commit::check_retryable(rejection, env, None, false)?;
+                return Err(Error::Conflict);
+            }
+        };
+        result.link_to_overlay(&sealed, outcome.first_seq);
+        let mutations = sealed.writes.iter().map(|write| write.mutations.len());
+        let mutations = earlier_mutations + mutations.sum::<usize>();
+        self.writes.push(StatementWrites {
+            step: self.steps - 1,
+            first_seq: outcome.first_seq,
+            writes: sealed.writes,
+            arbiters,
+            budget,
+            mutations,
+        });
+        Ok(result)
+    }
+
+    /// Runs SET TRANSACTION or a savepoint statement, and returns its message.
+    fn control(&mut self, control: &TransactionControl) -> Result<String, TransactionError> {
+        match control {
+            TransactionControl::SetModes(modes) => {
+                self.set_modes(*modes)?;
+                Ok("Transaction modes set".to_owned())
+            }
+            TransactionControl::Savepoint(name) => {
+                self.savepoints.push(Savepoint {
+                    name: name.clone(),
+                    overlay: self.view.as_ref().map(|view| view.overlay.clone()),
+                    writes: self.writes.len(),
+                    access: self.access,
+                });
+                Ok(format!("Savepoint '{name}' created"))
+            }
+            TransactionControl::Release(name) => {
+                let index = self.find_savepoint(name)?;
+                self.savepoints.truncate(index);
+                Ok(format!("Savepoint '{name}' released"))
+            }
+            TransactionControl::RollbackTo(name) => {
+                let index = self.find_savepoint(name)?;
+                self.savepoints.truncate(index + 1);
+                let savepoint = &self.savepoints[index];
+                self.writes.truncate(savepoint.writes);
+                self.access = savepoint.access;
+                if let Some(view) = &mut self.view {
+                    view.roll_back_to(savepoint.overlay.clone());
+                }
+                Ok(format!("Rolled back to savepoint '{name}'"))
+            }
+        }
+    }
+
+    /// Changes the modes. As in PostgreSQL, only READ ONLY can be chosen after a query or a savepoint.
+    fn set_modes(&mut self, modes: TransactionModes) -> Result<(), TransactionError> {
+        let isolation = modes.isolation.unwrap_or(self.isolation);
+        let access = modes.access.unwrap_or(self.access);
+        let allows_writes = access != self.access && access == AccessMode::ReadWrite;
+        if (self.has_run_query || self.has_savepoints())
+            && (isolation != self.isolation || allows_writes)
+        {
+            return Err(TransactionError::ModesAreFixed);
+        }
+        (self.isolation, self.access) = (isolation, access);
+        Ok(())
+    }
+
+    /// Returns the position of the newest savepoint with this name.
+    fn find_savepoint(&self, name: &str) -> Result<usize, TransactionError> {
+        let found = self.savepoints.iter().rposition(|one| one.name == name);
+        found.ok_or_else(|| TransactionError::NoSavepoint {
+            name: name.to_owned(),
+        })
+    }
 }
 
-fn numbered(error: Error, index: usize) -> Error {
-    Error::Statement {
-        statement: index + 1,
-        source: Box::new(error),
-    }
-}
-
-/// Converts the statement number in an error from a position in the transaction to a position in the request.
-fn shifted(error: Error, offset: usize) -> Error {
-    match error {
-        Error::Statement { statement, source } => Error::Statement {
-            statement: statement + offset,
-            source,
-        },
-        other => other,
-    }
-}
-
-/// Adds the step's number to an error that occurred inside a transaction.
-pub(crate) fn with_step_number(error: Error, unit: WriteUnit, index: usize) -> Error {
-    match unit {
-        WriteUnit::OneStatement => error,
-        WriteUnit::Transaction => numbered(error, index),
-    }
-}
-
-fn check_kind(statement: &Statement) -> Result<(), Error> {
+/// Rejects a statement that cannot be part of a transaction, because its effects cannot be rolled back or replayed.
+pub(crate) fn check_kind(statement: &Statement) -> Result<(), Error> {
     match statement {
         Statement::Select(_)
         | Statement::Explain { .. }
@@ -145,7 +305,10 @@ fn check_kind(statement: &Statement) -> Result<(), Error> {
         | Statement::Update(_)
         | Statement::Delete(_)
         | Statement::Truncate { .. }
+        | Statement::TransactionControl(_)
         | Statement::UseNamespace { .. } => Ok(()),
+        Statement::ExecuteAs { statement, .. } => check_kind(statement),
+        Statement::Begin(_) => Err(Error::NestedTransaction),
         _ => Err(Error::Unsupported {
             what: "this statement inside a transaction".to_owned(),
             hint: Some(
@@ -154,105 +317,4 @@ fn check_kind(statement: &Statement) -> Result<(), Error> {
             ),
         }),
     }
-}
-
-/// Evaluates a step that only reads.
-pub(crate) async fn read(
-    step: &Step<'_>,
-    write_set: &mut WriteSet,
-) -> Result<PendingResult, Error> {
-    let env = &step.env;
-    let query = match step.statement {
-        Statement::UseNamespace { name } => {
-            return Ok(PendingResult::from_result(
-                ddl::namespaces::switch(env, name)?.1,
-            ));
-        }
-        Statement::Select(query) | Statement::Explain { query, .. } => query,
-        _ => {
-            return Err(Error::internal(
-                "a statement that cannot be part of a transaction",
-            ));
-        }
-    };
-    if let Statement::Select(_) = step.statement
-        && let Some(read) = PointRead::open(env, &env.catalog(), step.prepared, query)?
-        && write_set.has_changed(env.caller, &read.table)
-    {
-        let id = write_set.slice(&read.table, &read.scope);
-        let required =
-            RequiredPolicies::of(env, write_set, &read.table.def, &[PolicyPurpose::Read]).await?;
-        if let Some(result) = read
-            .run(env, RowSource::Pending(write_set, id, &required))
-            .await?
-        {
-            return Ok(PendingResult::from_result(result));
-        }
-    }
-    require_unwritten(env, query, write_set)?;
-    read::run(env, step.prepared, step.statement)
-        .await
-        .map(PendingResult::from_result)
-}
-
-/// Applies [`require_unwritten`] to everything that a write statement reads: the source of an INSERT, and any
-/// subqueries.
-pub(crate) fn require_unwritten_sources(
-    step: &Step<'_>,
-    write_set: &WriteSet,
-) -> Result<(), Error> {
-    let env = &step.env;
-    let cell = |cell: &Cell| match cell {
-        Cell::Expr(expr) => require_unwritten(env, expr, write_set),
-        Cell::Default => Ok(()),
-    };
-    if write_set.is_empty() {
-        return Ok(());
-    }
-    if let Some(limit) = dml::limit_of(step.statement) {
-        require_unwritten(env, &limit.order_by, write_set)?;
-    }
-    match step.statement {
-        Statement::Insert(insert) => match &insert.source {
-            InsertSource::Query(query) => require_unwritten(env, query.as_ref(), write_set),
-            InsertSource::Values(rows) => rows.iter().flatten().try_for_each(cell),
-        },
-        Statement::Update(update) => {
-            let mut values = update.assignments.iter().map(|one| &one.value);
-            values.try_for_each(cell)?;
-            require_unwritten(env, &update.filter, write_set)
-        }
-        Statement::Delete(delete) => require_unwritten(env, &delete.filter, write_set),
-        _ => Ok(()),
-    }
-}
-
-/// Rejects a query on a table that the transaction has written, because the query would not see those writes. Queries
-/// on views are rejected too, unless the view is hidden from the caller (I8).
-fn require_unwritten(
-    env: &StatementEnv<'_>,
-    query: &impl kalam_sql::ast::Visit,
-    write_set: &WriteSet,
-) -> Result<(), Error> {
-    if write_set.is_empty() {
-        return Ok(());
-    }
-    let catalog = env.catalog();
-    for name in visibility::relations(query) {
-        let Some(id) = visibility::relation_id(&name, &env.namespace) else {
-            continue;
-        };
-        let written = catalog
-            .table(&id)
-            .is_some_and(|table| write_set.has_changed(env.caller, table));
-        let is_view = catalog
-            .view(&id)
-            .is_some_and(|view| visibility::sees_view(&catalog, env.caller, view));
-        if written || is_view {
-            return Err(Error::unsupported(format!(
-                "reading `{id}` other than by primary key after writing in the same transaction"
-            )));
-        }
-    }
-    Ok(())
 }

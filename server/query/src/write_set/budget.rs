@@ -27,6 +27,10 @@ impl WriteBudget {
         }
     }
 
+    pub const fn row_bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Fails if `more` additional bytes of row data would exceed a limit.
     pub fn check(&self, more: usize) -> Result<(), Error> {
         let bytes = self.bytes + more;

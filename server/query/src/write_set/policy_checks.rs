@@ -5,7 +5,6 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_model::{PolicyFilter, PolicyPurpose, Row, TableDef};
 
-use super::WriteSet;
 use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
@@ -14,10 +13,9 @@ use crate::request::statement_env::StatementEnv;
 pub(crate) struct RequiredPolicies(Vec<Arc<PolicyFilter>>);
 
 impl RequiredPolicies {
-    /// Builds the filters for `purposes`, taking the write set's pending membership changes into account.
+    /// Builds the filters for `purposes`.
     pub async fn of(
         env: &StatementEnv<'_>,
-        write_set: &WriteSet,
         table: &TableDef,
         purposes: &[PolicyPurpose],
     ) -> Result<Self, Error> {
@@ -27,25 +25,7 @@ impl RequiredPolicies {
         let read_view = env.read_view();
         let (permissions, mut filters) = (env.permissions(&read_view), Vec::new());
         for &purpose in purposes {
-            if table
-                .member_queries(purpose)
-                .any(|query| write_set.has_truncated(query.table))
-            {
-                return Err(Error::unsupported(format!(
-                    "using `{}` after a TRUNCATE, in the same transaction, of a table that its policies look up",
-                    table.id
-                )));
-            }
-            let pending = write_set.pending_members(table, purpose);
-            let filter = async {
-                if pending.is_empty() {
-                    permissions.policy_filter(table, purpose).await
-                } else {
-                    permissions
-                        .policy_filter_with(table, purpose, &pending)
-                        .await
-                }
-            };
+            let filter = permissions.policy_filter(table, purpose);
             filters.extend(env.read_with_deadline(Box::pin(filter)).await?);
         }
         Ok(Self(filters))
@@ -86,21 +66,11 @@ pub(crate) struct UpdatePolicies {
 }
 
 impl UpdatePolicies {
-    pub async fn of(
-        env: &StatementEnv<'_>,
-        write_set: &WriteSet,
-        table: &TableDef,
-    ) -> Result<Self, Error> {
+    pub async fn of(env: &StatementEnv<'_>, table: &TableDef) -> Result<Self, Error> {
         Ok(Self {
-            before: RequiredPolicies::of(
-                env,
-                write_set,
-                table,
-                &[PolicyPurpose::Read, PolicyPurpose::Update],
-            )
-            .await?,
-            after: RequiredPolicies::of(env, write_set, table, &[PolicyPurpose::UpdateResult])
+            before: RequiredPolicies::of(env, table, &[PolicyPurpose::Read, PolicyPurpose::Update])
                 .await?,
+            after: RequiredPolicies::of(env, table, &[PolicyPurpose::UpdateResult]).await?,
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Records which user wrote each pending row of a table that is a topic source. With EXECUTE AS USER, the statements of
 //! one transaction can write to a SHARED table as different users.
 
-use kalam_engine::Table;
+use kalam_engine::{Catalog, Table};
 use kalam_model::UserId;
 use kalam_model::topic::Author;
 
@@ -22,14 +22,20 @@ pub(crate) struct Authors {
 impl Authors {
     /// Sets the current author. Call it before a statement writes to the slice.
     pub fn begin(&mut self, env: &StatementEnv<'_>, table: &Table) {
-        let (catalog, number) = (env.catalog(), table.def.number);
+        let catalog = env.catalog();
         // A row that is deleted on disconnect needs its author at that time, and the table may have become a topic
         // source by then.
-        if catalog.topics().has_source(number) || table.def.options.deletes_on_disconnect {
-            self.is_needed = true;
-            self.needs_old_rows = catalog.topics().needs_old_rows(number);
-            self.current = Some(env.caller.user.clone());
+        if catalog.topics().has_source(table.def.number) || table.def.options.deletes_on_disconnect
+        {
+            self.set(&catalog, table, &env.caller.user);
         }
+    }
+
+    /// Records `user` as the author of the following writes.
+    pub fn set(&mut self, catalog: &Catalog, table: &Table, user: &UserId) {
+        self.is_needed = true;
+        self.needs_old_rows = catalog.topics().needs_old_rows(table.def.number);
+        self.current = Some(user.clone());
     }
 
     pub fn touch(&mut self, entry: usize) {

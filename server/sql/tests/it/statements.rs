@@ -343,8 +343,14 @@ fn update_and_delete() {
 fn transactions() {
     for (text, statement) in [
         ("BEGIN", Statement::Begin(TransactionModes::default())),
-        ("BEGIN TRANSACTION", Statement::Begin(TransactionModes::default())),
-        ("START TRANSACTION", Statement::Begin(TransactionModes::default())),
+        (
+            "BEGIN TRANSACTION",
+            Statement::Begin(TransactionModes::default()),
+        ),
+        (
+            "START TRANSACTION",
+            Statement::Begin(TransactionModes::default()),
+        ),
         ("COMMIT", Statement::Commit),
         ("commit work", Statement::Commit),
         ("ROLLBACK", Statement::Rollback),

@@ -10,7 +10,6 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
 };
-use kalam_engine::Engine;
 use kalam_link_core::DataType;
 use kalam_link_core::cell::UuidText;
 use kalam_model::Timestamp;
@@ -19,8 +18,8 @@ use kalam_store::arrow_types::{arrow_type, typed_field};
 
 use crate::context::id_generator::IdGenerator;
 
-pub(super) fn all(engine: &Arc<Engine>, now: Timestamp) -> [ScalarUDF; 3] {
-    let source = Arc::new(IdGenerator::new(Arc::clone(engine)));
+pub(super) fn all(ids: &IdGenerator, now: Timestamp) -> [ScalarUDF; 3] {
+    let source = Arc::new(ids.clone());
     [IdKind::Snowflake, IdKind::UuidV7, IdKind::Ulid].map(|kind| {
         let signature = Signature::exact(Vec::new(), Volatility::Volatile);
         ScalarUDF::new_from_impl(NewId {

@@ -67,7 +67,7 @@ pub(crate) async fn evaluate(
         None if plan.returning.is_empty() => &[PolicyPurpose::Insert],
         _ => &[PolicyPurpose::Insert, PolicyPurpose::Read],
     };
-    let required = RequiredPolicies::of(env, write_set, &table.def, purposes).await?;
+    let required = RequiredPolicies::of(env, &table.def, purposes).await?;
     rows.iter().try_for_each(|row| required.check(table, row))?;
     let mut pending = PendingResult::new("Inserted", &plan.returning);
     match &plan.conflict {
@@ -140,7 +140,7 @@ async fn upsert(
 ) -> Result<(), Error> {
     let policies = match conflict {
         Conflict::Nothing => UpdatePolicies::default(),
-        Conflict::Update { .. } => UpdatePolicies::of(env, write_set, &table.def).await?,
+        Conflict::Update { .. } => UpdatePolicies::of(env, &table.def).await?,
     };
     let mut touched = BTreeSet::new();
     let keys = rows

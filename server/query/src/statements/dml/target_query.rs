@@ -15,7 +15,6 @@ use crate::error::Error;
 use crate::prepared::row_projection::{RowProjection, SEQ};
 use crate::read::source_rows::SourceRows;
 use crate::request::statement_env::StatementEnv;
-use crate::write_set::WriteSet;
 use crate::write_set::policy_checks::RequiredPolicies;
 
 /// The factor by which the query's LIMIT grows when too many of its rows were excluded or repeated.
@@ -193,17 +192,7 @@ fn seq_of(values: &[Value]) -> Result<SeqId, Error> {
 
 impl<'a> TargetQuery<'a> {
     /// Starts the query.
-    pub async fn open(
-        self,
-        env: &StatementEnv<'_>,
-        write_set: &WriteSet,
-    ) -> Result<TargetRows<'a>, Error> {
-        if write_set.has_changed(env.caller, self.table) {
-            let id = &self.table.def.id;
-            return Err(Error::unsupported(format!(
-                "searching `{id}` other than by primary key after writing to it in the same transaction"
-            )));
-        }
+    pub async fn open(self, env: &StatementEnv<'_>) -> Result<TargetRows<'a>, Error> {
         let (columns, source_limit) = (self.columns(), self.limit.map(|limit| limit.rows));
         let query = self.select(&columns, source_limit)?;
         let source = SourceRows::open(env, &query).await?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::{SeqId, Value};
-use kalam_model::{Mutation, PolicyPurpose, Row, RowKey, TableKind};
+use kalam_model::{Mutation, PolicyPurpose, Row, RowKey, TableKind, is_provisional};
 use kalam_sql::statement::{self, Cell};
 use kalam_sql::{RowValues, ScanBudget};
 
@@ -27,7 +27,7 @@ pub(crate) async fn update(
     write_set: &mut WriteSet,
     id: SliceId,
 ) -> Result<PendingResult, Error> {
-    let UpdatePolicies { before, after } = UpdatePolicies::of(env, write_set, &table.def).await?;
+    let UpdatePolicies { before, after } = UpdatePolicies::of(env, &table.def).await?;
     let limit = RowLimit::bind(env, statement.limit.as_ref())?;
     let found = changes_by_key(env, table, plan, limit, &before, write_set, id).await;
     let (changes, joined_returning) = match found {
@@ -162,11 +162,14 @@ async fn changes_by_scan(
         extra: planned.collect(),
         returning: returning.as_ref(),
     };
-    let mut rows = scan.open(env, write_set).await?;
+    let mut rows = scan.open(env).await?;
     let returning = rows.joined_returning()?;
     let (mut changes, mut budget) = (Vec::new(), write_set.budget());
     while let Some(batch) = rows.next_batch(env).await? {
         for scanned in batch {
+            if plan.uses_seq && is_provisional(scanned.seq) {
+                return Err(Error::pending_seq());
+            }
             let values = RowValues::new(&scanned.row.0, scanned.seq);
             let planned = match extra {
                 ScanComputes::PlannedOnly => ComputedValues::PlannedOnly(&scanned.extra),
@@ -203,7 +206,6 @@ pub(crate) async fn delete(
 ) -> Result<PendingResult, Error> {
     let required = &RequiredPolicies::of(
         env,
-        write_set,
         &table.def,
         &[PolicyPurpose::Read, PolicyPurpose::Delete],
     )
@@ -270,7 +272,7 @@ async fn delete_by_scan(
     id: SliceId,
 ) -> Result<PendingResult, Error> {
     let table = scan.table;
-    let mut rows = scan.open(env, write_set).await?;
+    let mut rows = scan.open(env).await?;
     let joined_returning = rows.joined_returning()?;
     let returning = joined_returning.as_ref().unwrap_or(&plan.returning);
     let mut pending = PendingResult::new("Deleted", returning);

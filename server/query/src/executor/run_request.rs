@@ -1,0 +1,150 @@
+//! Runs the statements of a request in order: each on its own, as a transaction, or in the transaction of a session.
+
+use kalam_link_core::http::SqlRequest;
+use kalam_model::Caller;
+use kalam_sql::statement::Statement;
+
+use super::slow_query_log::StatementTimer;
+use super::{Executor, Outcome};
+use crate::error::Error;
+use crate::output::result::{self, StatementResult};
+use crate::prepared::statement_cache::Prepared;
+use crate::request::idempotency::RequestKey;
+use crate::request::long_polls;
+use crate::request::statement_env::{RequestMeta, StatementEnv};
+use crate::session::Session;
+use crate::statements::transaction::one_request;
+use crate::statements::{ddl, read_barrier, topics};
+
+impl Executor {
+    pub(super) async fn run_request(
+        &self,
+        session: Option<&mut Session>,
+        caller: &Caller,
+        request: &SqlRequest,
+        meta: RequestMeta<'_>,
+    ) -> Outcome {
+        let mut outcome = Outcome {
+            results: Vec::new(),
+            error: None,
+            waits: false,
+        };
+        let ran = match self.expand_arrays(request) {
+            Ok((request, expanded)) => {
+                let log = &self.slow_queries;
+                let mut timer = log.start(&caller.user, meta.x_request_id, &request.sql);
+                let ran = self
+                    .run_script(session, caller, &request, meta, &mut outcome, &mut timer)
+                    .await;
+                ran.inspect_err(|error| timer.fail(error.code()))
+                    .map_err(|error| error.with_original_param_numbers(expanded.as_ref()))
+            }
+            Err(error) => Err(error),
+        };
+        outcome.error = ran.err().map(|error| error.to_server_error());
+        outcome
+    }
+
+    async fn run_script(
+        &self,
+        mut session: Option<&mut Session>,
+        caller: &Caller,
+        request: &SqlRequest,
+        meta: RequestMeta<'_>,
+        outcome: &mut Outcome,
+        timer: &mut StatementTimer<'_>,
+    ) -> Result<(), Error> {
+        let (script, mut env) = self.open(caller, request, meta)?;
+        match session {
+            Some(_) => script.check_session_params(env.params)?,
+            None => script.check_shared_params(env.params)?,
+        }
+        let (statements, mut index) = (&script.statements[..], 0);
+        while let Some(prepared) = statements.get(index) {
+            let results = &mut outcome.results;
+            let first_result = results.len();
+            timer.begin(&script, index);
+            if index > 0 {
+                env.restart();
+            }
+            outcome.waits |= topics::waits(&prepared.parsed.statement);
+            env.sql = &request.sql[prepared.parsed.range.clone()];
+            let part = (statements.len() > 1).then_some(index);
+            let key = env.request_key(request, part, env.sql)?;
+            let next = match session.as_deref_mut() {
+                Some(session) if session.handles(&statements[index..]) => {
+                    let ran = self.run_in_session(session, &env, prepared, request).await;
+                    ran.map(|result| {
+                        results.push(result);
+                        index + 1
+                    })
+                }
+                session => {
+                    let (session, key) = (session.as_deref(), key.as_ref());
+                    run_unit(&mut env, session, statements, index, request, key, results).await
+                }
+            };
+            index = next.map_err(|error| match error {
+                numbered @ Error::Statement { .. } => numbered,
+                error if part.is_some() => one_request::numbered(error, index),
+                error => error,
+            })?;
+            let row_counts = results[first_result..].iter().map(|one| one.row_count);
+            timer.succeed(row_counts.sum());
+            for result in &mut results[first_result..] {
+                let rows = result.rows.as_ref().map_or(0, |rows| rows.get().len());
+                env.result_budget.charge(&result.schema, rows);
+                result::reserve_unsent(result, &self.state.unsent);
+            }
+        }
+        Ok(())
+    }
+
+    async fn run_in_session(
+        &self,
+        session: &mut Session,
+        env: &StatementEnv<'_>,
+        prepared: &Prepared,
+        request: &SqlRequest,
+    ) -> Result<StatementResult, Error> {
+        if request.request_id.is_some() {
+            return Err(Error::Unsupported {
+                what: "`request_id` in a transaction that spans requests".to_owned(),
+                hint: Some("send BEGIN … COMMIT in one request".to_owned()),
+            });
+        }
+        let running = session.run(env, prepared, &self.cache, &self.open_transactions);
+        long_polls::write(env.sql.len(), Box::pin(running)).await
+    }
+}
+
+/// Runs the autocommit statement or the whole transaction that starts at `index`, and returns the index after it.
+async fn run_unit(
+    env: &mut StatementEnv<'_>,
+    session: Option<&Session>,
+    statements: &[Prepared],
+    index: usize,
+    request: &SqlRequest,
+    key: Option<&RequestKey>,
+    results: &mut Vec<StatementResult>,
+) -> Result<usize, Error> {
+    let prepared = &statements[index];
+    if env.state.engine.cluster().is_some() {
+        let freshness = Box::pin(read_barrier::pass(env, prepared, env.meta.freshness)).await?;
+        env.meta.freshness = freshness;
+    }
+    match &prepared.parsed.statement {
+        Statement::Begin(modes) => {
+            let modes = session.map_or(*modes, |session| session.modes(*modes));
+            let running = one_request::run(env, statements, index, modes, request, results);
+            return long_polls::write(request.sql.len(), Box::pin(running)).await;
+        }
+        Statement::UseNamespace { name } => {
+            let (namespace, result) = ddl::namespaces::switch(env, name)?;
+            env.namespace = namespace;
+            results.push(result);
+        }
+        _ => results.push(env.run(prepared, key).await?),
+    }
+    Ok(index + 1)
+}

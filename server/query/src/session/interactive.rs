@@ -1,0 +1,145 @@
+//! A transaction that spans requests: it journals its statements, so that it can be replayed after a conflict.
+
+use std::collections::BTreeMap;
+
+use kalam_engine::ConstraintChecks;
+use kalam_link_core::{Role, UserId};
+use kalam_sql::parse::transaction::TransactionModes;
+use kalam_sql::statement::Statement;
+
+use super::open_transactions::Registration;
+use crate::context::id_generator::DrawnIds;
+use crate::error::Error;
+use crate::error::transaction::TransactionError;
+use crate::output::result::StatementResult;
+use crate::prepared::statement_cache::{Prepared, StatementCache};
+use crate::request::journal::{Journal, StatementOutcome};
+use crate::request::statement_env::StatementEnv;
+use crate::statements::commit::{self, CommitUnit};
+use crate::statements::dml::Step;
+use crate::statements::transaction::{Transaction, check_kind, replay, schema_changes};
+use crate::statements::{read_barrier, users};
+
+/// The snapshot, writes and journal of a session's transaction. Dropping it is the rollback.
+pub(super) struct InteractiveTransaction {
+    transaction: Transaction,
+    journal: Journal,
+    /// The users that statements have impersonated, each with the role that the account had first.
+    impersonated: BTreeMap<UserId, Role>,
+    registration: Registration,
+}
+
+impl InteractiveTransaction {
+    pub fn new(modes: TransactionModes, registration: Registration) -> Self {
+        Self {
+            transaction: Transaction::new(modes, ConstraintChecks::Immediate),
+            journal: Journal::new(modes),
+            impersonated: BTreeMap::new(),
+            registration,
+        }
+    }
+
+    pub fn has_savepoints(&self) -> bool {
+        self.transaction.has_savepoints()
+    }
+
+    /// Counts the transaction's current size towards the memory limits.
+    pub fn reserve_memory(&mut self) -> Result<(), TransactionError> {
+        let bytes = self.transaction.memory_bytes() + self.journal.memory_bytes();
+        self.registration.resize(bytes)
+    }
+
+    /// Runs a statement other than COMMIT and ROLLBACK, and journals it.
+    pub async fn run(
+        &mut self,
+        env: &StatementEnv<'_>,
+        prepared: &Prepared,
+        cache: &StatementCache,
+    ) -> Result<StatementResult, Error> {
+        let statement = &prepared.parsed.statement;
+        check_kind(statement)?;
+        let is_control = matches!(statement, Statement::TransactionControl(_));
+        let impersonated = match statement {
+            Statement::ExecuteAs { .. } => {
+                Box::pin(users::unwrap_execute_as(env, statement)).await?.0
+            }
+            _ => None,
+        };
+        if let Some(caller) = &impersonated {
+            let user = caller.user.clone();
+            self.impersonated.entry(user).or_insert(caller.role);
+        }
+        let ids = env.state.ids.recording(DrawnIds::default());
+        let env = StatementEnv {
+            caller: impersonated.as_ref().unwrap_or(env.caller),
+            ids: &ids,
+            ..env.clone()
+        };
+        if !is_control {
+            self.refresh_view(&env, cache).await?;
+        }
+        let step = Step::new(env.clone(), prepared);
+        // A query plan contains timings, and nothing depends on it.
+        let is_explain = matches!(step.statement, Statement::Explain { .. });
+        let result = replay::run_interactive(&mut self.transaction, step).await;
+        let is_journaled = if is_control {
+            result.is_ok()
+        } else {
+            self.transaction.kept_catalog().is_some() && !is_explain
+        };
+        if is_journaled && let Some(outcome) = StatementOutcome::of(&result) {
+            let parameters = prepared.parsed.parameters;
+            self.journal.record(&env, parameters, outcome);
+        }
+        result
+    }
+
+    /// Commits the writes. A transaction without writes proposes nothing, and therefore never conflicts.
+    pub async fn commit(self, env: &StatementEnv<'_>, cache: &StatementCache) -> Result<(), Error> {
+        let mut committed = Ok(());
+        if self.transaction.has_writes() {
+            self.check_accounts(env)?;
+            let first = Box::new(self.transaction.into_attempt(env, Vec::new())?);
+            let journal = &self.journal;
+            let unit = CommitUnit::Session { journal, cache };
+            committed = commit::run(env, unit, None, Some(first)).await.map(drop);
+        }
+        env.state.transactions.count_commit(committed)
+    }
+
+    /// Makes sure that the next statement reads a view that it may use. A new snapshot must include every acknowledged
+    /// write (I19). A kept snapshot is replaced, through a replay, if DDL has changed a table of the statement.
+    async fn refresh_view(
+        &mut self,
+        env: &StatementEnv<'_>,
+        cache: &StatementCache,
+    ) -> Result<(), Error> {
+        let Some(kept) = self.transaction.kept_catalog() else {
+            return read_barrier::before_snapshot(env).await;
+        };
+        if schema_changes::affect(kept, &env.state.engine.catalog(), env.caller, env.sql) {
+            env.state.transactions.count_replay();
+            self.transaction = Box::pin(replay::replay(env, &self.journal, cache)).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if an account has been dropped or changed since a statement ran as that user. `apply` knows no accounts,
+    /// so a late commit could otherwise store rows for a user whose data has been erased.
+    fn check_accounts(&self, env: &StatementEnv<'_>) -> Result<(), Error> {
+        let (users, caller) = (env.state.engine.users(), env.caller);
+        let changed = |user: &UserId| TransactionError::AccountChanged {
+            user: user.to_string(),
+        };
+        if users.active(&caller.user)?.is_none() && users.get(&caller.user)?.is_some() {
+            return Err(changed(&caller.user).into());
+        }
+        for (user, role) in &self.impersonated {
+            let account = users.active(user)?;
+            if !account.is_some_and(|one| one.role == *role && caller.may_impersonate(&one)) {
+                return Err(changed(user).into());
+            }
+        }
+        Ok(())
+    }
+}

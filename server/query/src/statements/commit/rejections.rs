@@ -1,0 +1,45 @@
+//! Decides whether a rejected write is retried, and which error the client receives otherwise.
+
+use kalam_model::{ApplyResult, Rejection};
+
+use crate::error::Error;
+use crate::request::idempotency::RequestKey;
+use crate::request::statement_env::StatementEnv;
+
+/// Returns `Ok` if a retry may succeed after this rejection, and the client's error otherwise.
+pub(crate) fn check_retryable(
+    rejection: Rejection,
+    env: &StatementEnv<'_>,
+    key: Option<&RequestKey>,
+    conditional: bool,
+) -> Result<(), Error> {
+    match rejection {
+        Rejection::SchemaChanged { .. } | Rejection::NoSuchTable { .. } => Ok(()),
+        // A concurrent plain INSERT added the key first. The next attempt finds its row, and ON CONFLICT handles it.
+        Rejection::DuplicateKey { .. } if conditional => Ok(()),
+        Rejection::DuplicateKey { table, mutation } => {
+            let catalog = env.state.engine.catalog();
+            let name = catalog
+                .table_by_number(table)
+                .map_or_else(String::new, |table| table.def.id.to_string());
+            Err(Error::PrimaryKey {
+                table: name,
+                row: Some(mutation + 1),
+            })
+        }
+        Rejection::KeyTooLong { mutation, .. } => Err(Error::KeyTooLong { row: mutation + 1 }),
+        Rejection::DuplicateValues { index, mutation } => Err(Error::Unique {
+            index,
+            row: mutation + 1,
+        }),
+        Rejection::ValuesTooLong { index, mutation } => Err(Error::IndexedTooLong {
+            index,
+            row: mutation + 1,
+        }),
+        Rejection::Topic(rejection) => Err(kalam_engine::Error::from(rejection).into()),
+        Rejection::RequestMismatch => Err(key.map_or(Error::Conflict, RequestKey::reused)),
+        other => Err(
+            kalam_engine::Error::UnexpectedResult(Box::new(ApplyResult::Rejected(other))).into(),
+        ),
+    }
+}

@@ -1,0 +1,46 @@
+//! Chooses the idempotency key of a write, and the slots in which its response is stored.
+
+use kalam_sql::statement::Statement;
+
+use super::CommitUnit;
+use crate::error::Error;
+use crate::request::idempotency::{RequestKey, RequestSlots};
+use crate::request::statement_env::StatementEnv;
+use crate::statements::dml::{Step, table_of, target};
+
+/// Returns the slots for the response to an idempotent request, which depend on the first write.
+pub(super) fn request_slots(
+    env: &StatementEnv<'_>,
+    unit: CommitUnit<'_>,
+) -> Result<RequestSlots, Error> {
+    let engine = &env.state.engine;
+    for (index, step) in unit.steps().iter().enumerate() {
+        if let Some(reference) = table_of(step.statement) {
+            let (table, scope) =
+                target(step, reference).map_err(|error| unit.with_step_number(error, index))?;
+            return Ok(RequestSlots::new(engine, Some((table.def.number, &scope))));
+        }
+    }
+    Ok(RequestSlots::new(engine, None))
+}
+
+/// Returns an idempotency key that is valid only on the request's socket, if the steps insert presence rows and write
+/// nothing else.
+///
+/// Presence rows are deleted when their socket closes, so a retry on another socket has to insert them again. Writes to
+/// other tables must not be repeated, so they keep the ordinary key.
+pub(super) fn key_for_socket(steps: &[Step<'_>], key: Option<&RequestKey>) -> Option<RequestKey> {
+    let (key, presence) = (key?, steps.first()?.env.meta.presence?);
+    let is_presence = |step, reference| {
+        target(step, reference).is_ok_and(|(table, _)| table.def.options.deletes_on_disconnect)
+    };
+    let inserts = steps
+        .iter()
+        .any(|step| matches!(step.statement, Statement::Insert(_)));
+    let writes_only_presence = || {
+        steps
+            .iter()
+            .all(|step| table_of(step.statement).is_none_or(|table| is_presence(step, table)))
+    };
+    (inserts && writes_only_presence()).then(|| key.for_socket(presence.id()))
+}

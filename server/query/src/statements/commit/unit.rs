@@ -1,0 +1,125 @@
+//! The kinds of work that commit as one command, and how each kind is evaluated for an attempt.
+
+use kalam_link_core::SeqId;
+use kalam_model::Read;
+use kalam_sql::parse::transaction::TransactionModes;
+use kalam_sql::statement::Statement;
+
+use crate::context::read_view::ReadView;
+use crate::error::Error;
+use crate::prepared::statement_cache::StatementCache;
+use crate::request::idempotency::WriteResult;
+use crate::request::journal::Journal;
+use crate::request::statement_env::StatementEnv;
+use crate::statements::dml::{self, PendingResult, Step};
+use crate::statements::transaction::{one_request, replay};
+use crate::write_set::{SealedWrites, WriteBudget, WriteSet};
+
+/// The statements that commit atomically.
+#[derive(Clone, Copy)]
+pub(crate) enum CommitUnit<'a> {
+    /// One autocommit statement.
+    Statement(&'a Step<'a>),
+    /// BEGIN … COMMIT within one request. The client has seen no result, so a retry may change the results.
+    Request {
+        steps: &'a [Step<'a>],
+        modes: TransactionModes,
+    },
+    /// A transaction that spanned requests. A retry replays its journal, and must reproduce every result.
+    Session {
+        journal: &'a Journal,
+        cache: &'a StatementCache,
+    },
+}
+
+/// The outcome of evaluating a unit on one snapshot.
+pub(crate) struct Attempt {
+    pub write_set: WriteSet,
+    /// The result of each step.
+    pub results: Vec<PendingResult>,
+    /// The reads that must be unchanged since the commit `as_of`.
+    pub reads: Vec<Read>,
+    pub as_of: SeqId,
+}
+
+impl<'a> CommitUnit<'a> {
+    /// Returns the statements whose results the client has not received yet.
+    pub(super) fn steps(self) -> &'a [Step<'a>] {
+        match self {
+            Self::Statement(step) => std::slice::from_ref(step),
+            Self::Request { steps, .. } => steps,
+            Self::Session { .. } => &[],
+        }
+    }
+
+    pub(super) fn is_transaction(self) -> bool {
+        !matches!(self, Self::Statement(_))
+    }
+
+    /// Returns whether a unique violation causes a retry. A replayed journal checks unique values itself. A transaction
+    /// within one request does not, so it is only retried once.
+    pub(super) fn retries_duplicates(self, earlier_violations: u32) -> bool {
+        match self {
+            Self::Statement(_) => false,
+            Self::Request { .. } => earlier_violations == 0,
+            Self::Session { .. } => true,
+        }
+    }
+
+    /// Adds the step's number to an error that occurred inside a transaction.
+    pub(super) fn with_step_number(self, error: Error, index: usize) -> Error {
+        match self {
+            Self::Request { .. } => one_request::numbered(error, index),
+            Self::Statement(_) | Self::Session { .. } => error,
+        }
+    }
+
+    /// Evaluates the statements on the current state of the database.
+    pub(super) async fn evaluate(self, env: &StatementEnv<'_>) -> Result<Attempt, Error> {
+        match self {
+            Self::Statement(step) => evaluate_statement(step).await,
+            Self::Request { steps, modes } => {
+                let (transaction, results) =
+                    Box::pin(one_request::evaluate(env, steps, modes)).await?;
+                transaction.into_attempt(env, results)
+            }
+            Self::Session { journal, cache } => {
+                let transaction = Box::pin(replay::replay(env, journal, cache)).await?;
+                transaction.into_attempt(env, Vec::new())
+            }
+        }
+    }
+
+    pub fn write_results(
+        self,
+        results: Vec<PendingResult>,
+        sealed: &SealedWrites,
+    ) -> Result<Vec<WriteResult>, Error> {
+        results
+            .into_iter()
+            .zip(self.steps())
+            .map(|(pending, step)| pending.into_write_result(&step.env.caller.user, sealed))
+            .collect()
+    }
+}
+
+/// Evaluates an autocommit statement. A plain INSERT needs no read view, because the engine checks for duplicate keys
+/// when it applies the command.
+async fn evaluate_statement(step: &Step<'_>) -> Result<Attempt, Error> {
+    let state = step.env.state;
+    let is_plain = matches!(step.statement, Statement::Insert(insert) if insert.conflict.is_none());
+    let read_view = (!is_plain).then(|| ReadView::now(&state.engine));
+    let budget = WriteBudget::new(state.limits.command_bytes_max);
+    let mut write_set = WriteSet::new(read_view.clone(), budget);
+    let env = StatementEnv {
+        read_view,
+        ..step.env.clone()
+    };
+    let result = dml::evaluate_step(&Step { env, ..*step }, &mut write_set).await?;
+    Ok(Attempt {
+        write_set,
+        results: vec![result],
+        reads: Vec::new(),
+        as_of: SeqId::ZERO,
+    })
+}

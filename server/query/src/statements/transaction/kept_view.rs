@@ -1,0 +1,70 @@
+//! The snapshot and catalog that a transaction keeps, with the overlay of its writes and the log of its reads.
+
+use std::sync::Arc;
+
+use kalam_engine::{Catalog, Engine, Overlay};
+use kalam_store::{ReadLog, ReadTracking, Snapshot};
+
+use crate::context::read_view::ReadView;
+
+/// The state of the database that the statements of a transaction share.
+pub(super) struct KeptView {
+    pub catalog: Arc<Catalog>,
+    pub overlay: Overlay,
+    /// The committed rows.
+    snapshot: Snapshot,
+    /// The reads of all statements, including those that were rolled back, because the client has seen their results.
+    log: ReadLog,
+}
+
+impl KeptView {
+    pub fn now(engine: &Engine) -> Self {
+        let ReadView { snapshot, catalog } = ReadView::now(engine);
+        let log = ReadLog::new(ReadTracking::Memberships);
+        Self {
+            catalog,
+            overlay: Overlay::new(snapshot.with_read_log(&log)),
+            snapshot,
+            log,
+        }
+    }
+
+    /// Makes the rest of the transaction serializable.
+    pub fn validate_all_reads(&self) {
+        self.log.track_everything();
+    }
+
+    /// Returns the view for a statement, which includes the writes so far.
+    pub fn read_view(&self) -> ReadView {
+        self.with_catalog(self.overlay.snapshot().clone())
+    }
+
+    /// Returns the view without the transaction's writes.
+    pub fn committed(&self) -> ReadView {
+        self.with_catalog(self.snapshot.clone())
+    }
+
+    /// Returns the newest view that has the same catalog. It shows which of the replaced rows were flushed while the
+    /// transaction was open, and `apply` needs the old values of those rows.
+    pub fn newest_committed(&self, engine: &Engine) -> ReadView {
+        let newest = ReadView::now(engine);
+        if Arc::ptr_eq(&newest.catalog, &self.catalog) {
+            newest
+        } else {
+            self.committed()
+        }
+    }
+
+    /// Restores the overlay of a savepoint. `None` discards all writes.
+    pub fn roll_back_to(&mut self, overlay: Option<Overlay>) {
+        let empty = || Overlay::new(self.snapshot.with_read_log(&self.log));
+        self.overlay = overlay.unwrap_or_else(empty);
+    }
+
+    fn with_catalog(&self, snapshot: Snapshot) -> ReadView {
+        ReadView {
+            snapshot,
+            catalog: Arc::clone(&self.catalog),
+        }
+    }
+}

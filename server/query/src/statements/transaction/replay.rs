@@ -1,0 +1,77 @@
+//! Runs the statements of an interactive transaction, and runs its journal again on a newer snapshot.
+//!
+//! A replay succeeds only if every statement has the outcome that the client saw, including every SELECT. Otherwise
+//! `UPDATE … SET n = n + 1; SELECT n` could hand out one number twice.
+
+use kalam_engine::{ConstraintChecks, InjectedBug};
+use kalam_link_core::SeqId;
+use kalam_sql::statement::Statement;
+
+use super::{StepResult, Transaction};
+use crate::error::Error;
+use crate::output::result::StatementResult;
+use crate::prepared::statement_cache::StatementCache;
+use crate::request::journal::{Journal, StatementOutcome};
+use crate::request::statement_env::{RequestMeta, StatementEnv};
+use crate::statements::dml::Step;
+use crate::write_set::SealedWrites;
+
+/// Runs a statement whose result the client receives before the commit.
+pub(crate) async fn run_interactive(
+    transaction: &mut Transaction,
+    step: Step<'_>,
+) -> Result<StatementResult, Error> {
+    let user = &step.env.caller.user;
+    match transaction.run(step).await? {
+        StepResult::Finished(result) => Ok(result),
+        StepResult::Pending(result) if result.has_placeholders() => Err(Error::pending_seq()),
+        StepResult::Pending(result) => {
+            let result = result.into_write_result(user, &SealedWrites::default())?;
+            Ok(result.finish(SeqId::ZERO))
+        }
+    }
+}
+
+/// Runs the journal in a new transaction, within the deadline of `env`.
+pub(crate) async fn replay(
+    env: &StatementEnv<'_>,
+    journal: &Journal,
+    cache: &StatementCache,
+) -> Result<Transaction, Error> {
+    let entries = journal.entries().ok_or(Error::Conflict)?;
+    let mut transaction = Transaction::new(journal.modes, ConstraintChecks::Immediate);
+    for entry in entries {
+        env.check_time()?;
+        // Key lookups never wait, so a long journal would occupy the thread.
+        tokio::task::coop::consume_budget().await;
+        let script = cache.script(&entry.namespace, &entry.sql, &entry.params)?;
+        let [prepared] = script.statements.as_slice() else {
+            return Err(Error::internal("a journal entry is not one statement"));
+        };
+        let ids = env.state.ids.recording(entry.ids.clone());
+        let entry_env = StatementEnv {
+            caller: &entry.caller,
+            namespace: entry.namespace.clone(),
+            sql: &entry.sql,
+            params: &entry.params,
+            now: entry.now,
+            ids: &ids,
+            result_budget: entry.result_budget,
+            meta: RequestMeta {
+                rounded: entry.rounded.as_ref(),
+                bytes: entry.bytes,
+                ..env.meta
+            },
+            ..env.clone()
+        };
+        let step = Step::new(entry_env, prepared);
+        let bugs = env.state.engine.injected_bugs();
+        let is_ignored = bugs.has(InjectedBug::QueriesNotCompared)
+            && matches!(step.statement, Statement::Select(_));
+        let result = run_interactive(&mut transaction, step).await;
+        if StatementOutcome::of(&result) != Some(entry.outcome) && !is_ignored {
+            return Err(result.err().unwrap_or(Error::ResultChanged));
+        }
+    }
+    Ok(transaction)
+}
