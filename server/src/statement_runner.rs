@@ -7,7 +7,7 @@ use kalam_link_core::http::{SqlRequest, SqlResponse, Status};
 use kalam_link_core::statements;
 use kalam_model::Caller;
 use kalam_query::{
-    EncodedColumns, EncodedRows, Executor, Outcome, RequestMeta, ResponseReservation,
+    EncodedColumns, EncodedRows, Executor, Outcome, RequestMeta, ResponseReservation, Session,
 };
 
 use crate::auth::rate_limit::RateLimit;
@@ -40,8 +40,20 @@ impl StatementRunner {
     }
 
     /// Runs a request that has passed the rate limit. Dropping the future cancels it.
-    pub(crate) async fn run(
+    pub(crate) fn run<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: &'a SqlRequest,
+        meta: RequestMeta<'a>,
+        running: RunningSql,
+    ) -> impl Future<Output = EncodedResponse> + use<'a> {
+        self.run_in(None, caller, request, meta, running)
+    }
+
+    /// Like [`run`](Self::run), in the transaction of `session` if there is one.
+    pub(crate) async fn run_in(
         &self,
+        session: Option<&mut Session>,
         caller: &Caller,
         request: &SqlRequest,
         meta: RequestMeta<'_>,

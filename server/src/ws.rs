@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! upgrade ─ PendingSocket ─> http::serve ─ ClientStream ─> Socket ── Reader ──> Conn ──> Outbox
+//!                                                            ├── Transactions: sessions and their queued statements
 //!                                                            └── BackgroundTasks: logins, loads, statements
 //! ```
 //!
@@ -14,6 +15,7 @@ mod gzip;
 mod query_result;
 mod send_queue;
 mod socket;
+mod transactions;
 pub(crate) mod upgrade;
 
 use std::sync::Arc;

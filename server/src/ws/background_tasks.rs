@@ -10,6 +10,7 @@ use std::time::Duration;
 use kalam_engine::Engine;
 use kalam_engine::live::{LoadJob, LoadResult};
 use kalam_model::Timestamp;
+use kalam_query::Session;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
@@ -64,8 +65,17 @@ pub(super) enum TaskOutcome {
     /// A subscription could not start, because this node could not catch up with its cluster.
     Unavailable(String),
     QueryFinished(QueryResultFrame),
+    TurnFinished(FinishedTurn),
     /// The task panicked, so the connection's state can no longer be trusted.
     Panicked,
+}
+
+/// The outcome of a query that belongs to a transaction.
+pub(super) struct FinishedTurn {
+    pub transaction: String,
+    /// `None` if the transaction is closed.
+    pub session: Option<Box<Session>>,
+    pub result: QueryResultFrame,
 }
 
 /// The background tasks of one socket. It allocates nothing while no task is running.
@@ -104,6 +114,14 @@ impl BackgroundTasks {
         running
             .tasks
             .spawn(async { TaskOutcome::QueryFinished(response.await) });
+    }
+
+    pub(super) fn turn(&mut self, turn: impl Future<Output = FinishedTurn> + Send + 'static) {
+        let running = self.running();
+        running.queries += 1;
+        running
+            .tasks
+            .spawn(async { TaskOutcome::TurnFinished(turn.await) });
     }
 
     pub(super) fn load(&mut self, job: LoadJob, limiter: Arc<LoadLimiter>) {
@@ -166,7 +184,7 @@ impl RunningTasks {
         });
         match done {
             TaskOutcome::Authenticated(_) => self.logins -= 1,
-            TaskOutcome::QueryFinished(_) => self.queries -= 1,
+            TaskOutcome::QueryFinished(_) | TaskOutcome::TurnFinished(_) => self.queries -= 1,
             TaskOutcome::Loaded(_) | TaskOutcome::Unavailable(_) => {
                 self.loads -= 1;
                 self.start_loads();

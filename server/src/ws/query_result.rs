@@ -9,11 +9,12 @@ use kalam_engine::Presence;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_link_core::codec::Frame;
 use kalam_link_core::http::{QueryResult, SqlRequest, Status};
-use kalam_link_core::message::{Query, Serialization};
+use kalam_link_core::message::{Serialization, TransactionState};
 use kalam_link_core::{BytesEncoding, ErrorCode, Field, JsonText, ServerError};
 use kalam_model::Caller;
 use kalam_query::{
     EncodedColumns, EncodedRows, Freshness, RequestMeta, ResponseReservation, RoundedParams,
+    Session, TransactionStatus,
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -30,69 +31,27 @@ pub(super) struct QueryResultFrame {
     pub unsent: Vec<ResponseReservation>,
 }
 
-/// The caller of a statement on a socket.
-pub(super) struct SocketCaller {
+/// A `query` with everything that it needs to run as a task. Dropping its future cancels the statement.
+pub(super) struct QueryJob {
+    pub statements: StatementRunner,
     pub caller: Caller,
     /// Present on a cluster member, which may not have learned of a revocation yet.
     pub credentials: Option<Box<SocketCredentials>>,
+    pub id: String,
+    pub request: SqlRequest,
+    /// The parameters that JSON parsing rounded.
+    pub rounded: Option<Box<RoundedParams>>,
+    pub presence: Arc<Presence>,
+    pub client_ip: IpAddr,
+    pub serialization: Serialization,
+    pub bytes: BytesEncoding,
 }
 
-/// Runs a `query` and encodes its result. Dropping the future cancels the statement. `rounded` holds the parameters
-/// that JSON parsing rounded.
-pub(super) async fn run_query(
-    statements: StatementRunner,
-    SocketCaller {
-        caller,
-        credentials,
-    }: SocketCaller,
-    query: Query,
-    rounded: Option<Box<RoundedParams>>,
-    presence: Arc<Presence>,
-    client_ip: IpAddr,
-    (serialization, bytes): (Serialization, BytesEncoding),
-) -> QueryResultFrame {
-    let request = SqlRequest {
-        sql: query.sql,
-        params: query.params,
-        namespace_id: query.namespace_id,
-        request_id: query.request_id,
-    };
-    let mut meta = RequestMeta {
-        x_request_id: is_valid_request_id(query.id.as_bytes()).then_some(query.id.as_str()),
-        client_ip: Some(client_ip),
-        ws_origin: None,
-        rounded: rounded.as_deref(),
-        presence: Some(&presence),
-        bytes,
-        freshness: Freshness::Unconfirmed,
-    };
-    let running = RunningSql::begin(&statements.metrics);
-    let mut admitted = statements.check_rate(&caller, &request);
-    if let (true, Some(credentials)) = (admitted.is_ok(), &credentials) {
-        let confirming = confirm(&statements, credentials, &caller, &request);
-        admitted = Box::pin(confirming)
-            .await
-            .map(|freshness| meta.freshness = freshness);
+impl QueryJob {
+    pub(super) async fn run(self) -> QueryResultFrame {
+        let (response, _) = self.execute(None).await;
+        encode(self.id, response, None, self.serialization)
     }
-    if let Err(failure) = admitted {
-        return encode(
-            query.id,
-            statements.rejected(&failure, running),
-            serialization,
-        );
-    }
-    // Unwind safety: as with HTTP requests, a panic cannot leave shared state inconsistent.
-    let ran = AssertUnwindSafe(statements.run(&caller, &request, meta, running))
-        .catch_unwind()
-        .await;
-    let response = ran.unwrap_or_else(|_| {
-        statements.metrics.panicked();
-        tracing::error!(query_id = meta.x_request_id, "a statement panicked");
-        let failure = RequestError::new(ErrorCode::InternalError, "internal error");
-        statements.rejected(&failure, RunningSql::begin(&statements.metrics))
-    });
-    encode(query.id, response, serialization)
-}
 
     /// Runs the query in a session. Returns the session too, unless its transaction is closed.
     pub(super) async fn run_in(
@@ -172,11 +131,12 @@ pub(super) fn reject_query(
     statements: &StatementRunner,
     id: String,
     error: ServerError,
+    transaction: Option<TransactionState>,
     serialization: Serialization,
-) -> Frame {
+) -> QueryResultFrame {
     let running = RunningSql::begin(&statements.metrics);
     let response = statements.rejected(&RequestError::from(error), running);
-    encode(id, response, serialization).frame
+    encode(id, response, transaction, serialization)
 }
 
 /// The wire format of a `query_result`.
@@ -190,11 +150,14 @@ struct Message<Rows, Columns> {
     took: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<ServerError>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transaction: Option<TransactionState>,
 }
 
 fn encode(
     id: String,
     mut response: EncodedResponse,
+    transaction: Option<TransactionState>,
     serialization: Serialization,
 ) -> QueryResultFrame {
     let unsent = take_unsent(&mut response);
@@ -203,7 +166,7 @@ fn encode(
             let mut text = Vec::with_capacity(rows_bytes(&response) + 512);
             serde_json::to_writer(
                 &mut text,
-                &message(id, response, |rows| rows, |columns| columns),
+                &message(id, response, transaction, |rows| rows, |columns| columns),
             )
             .expect("messages are plain data, and writing to memory does not fail");
             Frame::from_bytes(text, serialization)
@@ -223,6 +186,7 @@ fn encode(
 fn message<Rows, Columns>(
     id: String,
     response: EncodedResponse,
+    transaction: Option<TransactionState>,
     rows: impl Fn(EncodedRows) -> Rows,
     columns: impl Fn(EncodedColumns) -> Columns,
 ) -> Message<Rows, Columns> {
@@ -240,6 +204,7 @@ fn message<Rows, Columns>(
         results: response.results.into_iter().map(result).collect(),
         took: response.took,
         error: response.error,
+        transaction,
     }
 }
 

@@ -28,8 +28,8 @@ use tokio_util::sync::WaitForCancellationFuture;
 use super::background_tasks::{BackgroundTasks, TaskOutcome};
 use super::frames::{FrameKind, Reader, close, close_payload};
 use super::gzip;
-use super::query_result::{QueryResultFrame, reject_query};
 use super::send_queue::{Outbox, SLICES_MAX};
+use super::transactions::Transactions;
 use super::{PendingSocket, SocketContext};
 use crate::auth::Grantor;
 use crate::http::client_stream::ClientStream;
@@ -64,6 +64,7 @@ struct Socket {
     outbox: Outbox,
     conn: Conn,
     tasks: BackgroundTasks,
+    transactions: Transactions,
     sockets: Arc<SocketContext>,
     address: IpAddr,
     /// The protocol requested in the query string. It is applied when the client authenticates.
@@ -75,6 +76,8 @@ struct Socket {
     /// The parameters of the last message whose values were rounded by JSON parsing. One slot is enough, because no
     /// other message is read until `conn` has output that query.
     rounded: Option<Box<RoundedParams>>,
+    /// The `transaction` field of the last message, which is kept like `rounded`.
+    transaction: Option<String>,
     /// The socket's presence state, created at its first statement.
     presence: Option<Arc<Presence>>,
     /// Whether all buffered input has been parsed.
@@ -159,12 +162,14 @@ impl PendingSocket {
             outbox: Outbox::default(),
             conn,
             tasks: BackgroundTasks::default(),
+            transactions: Transactions::default(),
             address: self.peer.ip(),
             sockets: self.sockets,
             requested_protocol: self.protocol.map(Box::new),
             session: None,
             grantor: None,
             rounded: None,
+            transaction: None,
             presence: None,
             needs_input: false,
             blocked: false,
@@ -220,7 +225,8 @@ fn poll_write(
 }
 
 impl Socket {
-    /// Returns the stream and the unsent frames. Dropping the rest cancels the subscriptions and background tasks.
+    /// Returns the stream and the unsent frames. Dropping the rest cancels the subscriptions and background tasks, and
+    /// rolls back the open transactions.
     fn into_stream_and_outbox(self) -> (ClientStream, Outbox) {
         (self.stream, self.outbox)
     }
@@ -401,6 +407,7 @@ impl Socket {
             && !self.stopping
             && !self.is_congested()
             && self.tasks.accepts_messages()
+            && self.transactions.accepts_messages()
     }
 
     fn close(&mut self, code: u16, reason: &str) {
@@ -418,12 +425,8 @@ impl Socket {
                 self.conn.loaded(loaded, Timestamp::now());
             }
             TaskOutcome::Unavailable(reason) => self.close(close::TRY_AGAIN, &reason),
-            TaskOutcome::QueryFinished(QueryResultFrame { frame, unsent }) => {
-                self.conn.send(frame);
-                // The socket was not congested, so this drain moves the result into the outbox as its last frame.
-                self.drain(CONGESTED_BYTES);
-                self.outbox.attach_guards(unsent);
-            }
+            TaskOutcome::QueryFinished(result) => self.send_result(result),
+            TaskOutcome::TurnFinished(finished) => self.finish_turn(finished),
             TaskOutcome::Panicked => {
                 self.sockets.metrics.panicked();
                 tracing::error!("a background task of a socket panicked");
@@ -450,11 +453,7 @@ impl Socket {
             Output::Recheck(user) => self.recheck(&user),
             Output::Load(job) => self.tasks.load(job, Arc::clone(&self.sockets.loads)),
             Output::Query(query) => self.query(query),
-            Output::RejectQuery { id, error } => {
-                let serialization = self.conn.serialization();
-                let frame = reject_query(&self.sockets.statements, id, error, serialization);
-                self.send(frame, self.conn.compression());
-            }
+            Output::RejectQuery { id, error } => self.reject(id, error),
             Output::Ping => self.outbox.push(FrameKind::Ping, Vec::new()),
             Output::Close { code, reason } => self.close(code, &reason),
         }

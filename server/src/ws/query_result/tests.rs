@@ -30,7 +30,7 @@ fn decode(frame: &Frame, serialization: Serialization) -> message::QueryResult {
 
 /// Encodes `rows` and returns them as a client decodes them.
 fn read(rows: &str, serialization: Serialization) -> Json {
-    let frame = encode("7".to_owned(), response_with(rows), serialization).frame;
+    let frame = encode("7".to_owned(), response_with(rows), None, serialization).frame;
     let result = decode(&frame, serialization);
     assert_eq!((result.id.as_str(), result.took), ("7", 1.5));
     json!(result.results[0].rows)

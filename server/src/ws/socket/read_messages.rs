@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, ready};
 
 use kalam_link_core::BytesEncoding;
-use kalam_link_core::codec::{Frame, decode_client};
+use kalam_link_core::codec::{Frame, decode_client_with_transaction};
 use kalam_link_core::message::ClientMessage;
 use kalam_model::Timestamp;
 use kalam_query::{RoundedParams, rounded_params, write_out_rounded};
@@ -76,8 +76,9 @@ impl Socket {
 
     fn handle_message(&mut self, frame: &Frame) {
         self.sockets.metrics.socket_message_in();
-        match decode_client(frame, self.conn.serialization()) {
-            Ok(mut message) => {
+        match decode_client_with_transaction(frame, self.conn.serialization()) {
+            Ok((mut message, transaction)) => {
+                self.transaction = transaction;
                 self.rounded = rounded(&mut message, frame);
                 if let ClientMessage::Authenticate(authenticate) = &mut message {
                     let requested = self.requested_protocol.take().map(|requested| *requested);

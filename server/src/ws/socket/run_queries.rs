@@ -1,34 +1,109 @@
-//! Starts a socket's queries as background tasks.
+//! Starts a socket's queries as background tasks, and sends their results. Queries run concurrently, except that those
+//! of one transaction run in order.
 
 use std::sync::Arc;
 
 use kalam_engine::Presence;
-use kalam_link_core::message::Query;
+use kalam_link_core::ServerError;
+use kalam_link_core::http::SqlRequest;
+use kalam_link_core::message::{Query, TransactionState};
+use kalam_query::RoundedParams;
 use tokio::runtime::Handle;
 
-use super::Socket;
+use super::{CONGESTED_BYTES, Socket};
 use crate::auth::SocketCredentials;
-use crate::ws::query_result::{SocketCaller, run_query};
+use crate::ws::background_tasks::FinishedTurn;
+use crate::ws::query_result::{QueryJob, QueryResultFrame, reject_query};
+use crate::ws::transactions::{Request, Turn};
 
 impl Socket {
     pub(super) fn query(&mut self, query: Query) {
-        let Some(identity) = self.conn.identity() else {
-            return;
-        };
+        let rounded = self.rounded.take();
+        if let Some(transaction) = self.transaction.take() {
+            self.submit(transaction, Request::Run { query, rounded });
+        } else if let Some(job) = self.job(query, rounded) {
+            self.tasks.query(job.run());
+        }
+    }
+
+    /// Responds to a query that exceeded the message rate.
+    pub(super) fn reject(&mut self, id: String, error: ServerError) {
+        match self.transaction.take() {
+            Some(transaction) => self.submit(transaction, Request::Reject { id, error }),
+            None => self.send_rejection(id, error, None),
+        }
+    }
+
+    pub(super) fn send_result(&mut self, QueryResultFrame { frame, unsent }: QueryResultFrame) {
+        self.conn.send(frame);
+        // The socket was not congested, so this drain moves the result into the outbox as its last frame.
+        self.drain(CONGESTED_BYTES);
+        self.outbox.attach_guards(unsent);
+    }
+
+    /// Sends the result of a transaction's query, and starts its next query.
+    pub(super) fn finish_turn(&mut self, finished: FinishedTurn) {
+        self.send_result(finished.result);
+        let next = self
+            .transactions
+            .finish(finished.transaction, finished.session);
+        if let Some(turn) = next {
+            self.start_turn(turn);
+        }
+    }
+
+    fn submit(&mut self, transaction: String, request: Request) {
+        if let Some(error) = self.transactions.rejection(&transaction) {
+            let state = Some(TransactionState::Closed);
+            self.send_rejection(request.into_query_id(), error, state);
+        } else if let Some(turn) = self.transactions.submit(transaction, request) {
+            self.start_turn(turn);
+        }
+    }
+
+    fn start_turn(&mut self, turn: Turn) {
+        let Turn {
+            transaction,
+            session,
+            request,
+        } = turn;
+        match request {
+            Request::Run { query, rounded } => {
+                let Some(job) = self.job(query, rounded) else {
+                    return;
+                };
+                self.tasks.turn(async move {
+                    let (result, session) = job.run_in(session).await;
+                    FinishedTurn {
+                        transaction,
+                        session,
+                        result,
+                    }
+                });
+            }
+            Request::Reject { id, error } => {
+                let result = self.rejection(id, error, Some(TransactionState::Closed));
+                self.tasks.turn(std::future::ready(FinishedTurn {
+                    transaction,
+                    session: None,
+                    result,
+                }));
+            }
+        }
+    }
+
+    /// Binds a query to the socket's current caller. Returns `None` if the socket is closing.
+    fn job(&mut self, query: Query, rounded: Option<Box<RoundedParams>>) -> Option<QueryJob> {
+        let identity = self.conn.identity()?;
         let auth = &self.sockets.auth;
-        let caller = SocketCaller {
-            caller: identity.caller.clone(),
-            credentials: auth.is_clustered().then(|| {
-                Box::new(SocketCredentials {
-                    auth: Arc::clone(auth),
-                    user_version: identity.user_version,
-                    session: self.session.clone(),
-                    grantor: self.grantor.clone(),
-                })
-            }),
-        };
-        let statements = self.sockets.statements.clone();
-        let serialization = self.conn.serialization();
+        let credentials = auth.is_clustered().then(|| {
+            Box::new(SocketCredentials {
+                auth: Arc::clone(auth),
+                user_version: identity.user_version,
+                session: self.session.clone(),
+                grantor: self.grantor.clone(),
+            })
+        });
         let presence = self.presence.get_or_insert_with(|| {
             Presence::new(
                 Arc::clone(&self.sockets.engine),
@@ -36,14 +111,37 @@ impl Socket {
                 self.conn.queue(),
             )
         });
-        self.tasks.query(run_query(
-            statements,
-            caller,
-            query,
-            self.rounded.take(),
-            Arc::clone(presence),
-            self.address,
-            (serialization, self.conn.bytes_encoding()),
-        ));
+        Some(QueryJob {
+            statements: self.sockets.statements.clone(),
+            caller: identity.caller.clone(),
+            credentials,
+            id: query.id,
+            request: SqlRequest {
+                sql: query.sql,
+                params: query.params,
+                namespace_id: query.namespace_id,
+                request_id: query.request_id,
+            },
+            rounded,
+            presence: Arc::clone(presence),
+            client_ip: self.address,
+            serialization: self.conn.serialization(),
+            bytes: self.conn.bytes_encoding(),
+        })
+    }
+
+    fn send_rejection(&mut self, id: String, error: ServerError, state: Option<TransactionState>) {
+        let frame = self.rejection(id, error, state).frame;
+        self.send(frame, self.conn.compression());
+    }
+
+    fn rejection(
+        &self,
+        id: String,
+        error: ServerError,
+        state: Option<TransactionState>,
+    ) -> QueryResultFrame {
+        let serialization = self.conn.serialization();
+        reject_query(&self.sockets.statements, id, error, state, serialization)
     }
 }
