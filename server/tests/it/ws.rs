@@ -13,6 +13,7 @@ mod raw_client;
 mod restarts;
 mod rfc6455_conformance;
 pub mod test_client;
+mod transactions;
 mod user_isolation;
 
 use crate::harness::{TestNode, TestResponse};

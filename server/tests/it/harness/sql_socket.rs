@@ -31,6 +31,11 @@ impl SqlSocket {
         &self.state
     }
 
+    /// Reads until the server closes the socket.
+    pub async fn wait_until_closed(&mut self) {
+        self.client.read_until_closed().await;
+    }
+
     /// Runs a statement and returns the response, whether it succeeded or not.
     pub async fn sql(&mut self, sql: &str) -> Value {
         self.sql_params(sql, Value::Null).await
