@@ -9,9 +9,11 @@
 
 mod api_key;
 mod commit_effects;
+mod constraint_dependencies;
 mod ddl;
 mod draft;
 mod follow_up;
+mod foreign_keys;
 mod index;
 mod members;
 pub(crate) mod membership_changes;
@@ -56,7 +58,7 @@ pub(crate) use reconcile_schemas::reconcile;
 pub(crate) use topic::partition_of;
 use topic_sources::{DeferredMessages, TopicSources};
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, ForeignKeys};
 use crate::error::Error;
 use crate::usage_cache::UsageCache;
 
@@ -90,6 +92,8 @@ pub struct Applier {
     indexes: BTreeMap<TableNumber, Vec<IndexDef>>,
     /// The membership subqueries of the policies in `schemas`.
     member_queries: MemberQueries,
+    /// The foreign keys in `schemas`.
+    foreign_keys: Arc<ForeignKeys>,
     /// The data group's copies of the topic definitions.
     topic_sources: TopicSources,
     /// The segments that are being written, at most one per slice.
@@ -138,11 +142,12 @@ impl Applier {
             .map(|(number, defs)| (number, Arc::new(Layouts::new(defs))))
             .collect();
         let topics = kalam_store::topic::COPIES.under(snapshot, &GroupId::LOCAL)?;
-        Ok(Self {
+        let mut applier = Self {
             catalog: Arc::new(Catalog::load(snapshot)?),
             catalog_changed: false,
             topic_sources: TopicSources::new(topics, &schemas),
             member_queries: member_queries(&schemas),
+            foreign_keys: Arc::default(),
             schemas,
             indexes,
             pending_segments: store_meta::PENDING_SEGMENTS
@@ -160,7 +165,9 @@ impl Applier {
             watched: Arc::default(),
             deferred_messages: None,
             usage: Arc::default(),
-        })
+        };
+        applier.refresh_foreign_keys();
+        Ok(applier)
     }
 
     /// Reloads the state after a Raft snapshot has replaced the database's contents. Returns effects that report
@@ -319,6 +326,7 @@ impl Applier {
         let floors = store_meta::TABLE_FLOORS.get(batch, &key)?;
         store_meta::SCHEMAS.put(batch, &(key.0, number, table.schema_version), &table);
         self.schemas.insert(number, Arc::new(layouts));
+        self.refresh_foreign_keys();
         self.topic_sources.rebind_table(number, &self.schemas);
         // A schema change takes its own sequence number, so that a client that resumes from before it is told about the
         // new schema (I6).
@@ -358,6 +366,7 @@ impl Applier {
             self.refresh_member_queries(batch);
         }
         self.indexes.remove(&table);
+        self.refresh_foreign_keys();
         self.drop_source_copies(batch, table);
         self.durable = true;
         Ok(ApplyResult::Done)

@@ -3,17 +3,20 @@
 //! A catalog is immutable, and each change publishes a new one. A statement that holds a catalog therefore sees the
 //! same definitions from start to finish.
 
+mod foreign_keys;
 mod topics;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use kalam_model::{
-    ColumnId, IndexDef, IndexState, Namespace, NamespaceDef, TableDef, TableId, TableNumber,
-    ViewDef,
+    ColumnId, Constraint, ConstraintRule, IndexDef, IndexState, Namespace, NamespaceDef, TableDef,
+    TableId, TableNumber, ViewDef,
 };
+use kalam_sql::CheckCondition;
 use kalam_store::{Layouts, Reader, system_records};
 
+pub use foreign_keys::{ForeignKeyLink, ForeignKeys};
 pub use topics::TopicCatalog;
 
 use crate::error::Error;
@@ -29,7 +32,12 @@ pub struct Table {
     pub history: Vec<Arc<TableDef>>,
     /// The indexes, oldest first, including those that are being built.
     pub indexes: Vec<Arc<IndexDef>>,
+    /// The CHECK constraints of `def`, compiled by the first write.
+    checks: OnceLock<Result<Vec<CompiledCheck>, kalam_sql::Error>>,
 }
+
+/// The name and the condition of a CHECK constraint.
+type CompiledCheck = (String, CheckCondition);
 
 impl Table {
     /// Creates a table from a non-empty `history`, ordered from the oldest version to the current one.
@@ -46,12 +54,28 @@ impl Table {
             layouts,
             history,
             indexes: Vec::new(),
+            checks: OnceLock::new(),
         }
     }
 
     /// Creates a table with a single version.
-    pub(crate) fn of(def: TableDef) -> Self {
+    #[must_use]
+    pub fn of(def: TableDef) -> Self {
         Self::new(vec![Arc::new(def)])
+    }
+
+    /// Returns the name and the condition of each CHECK constraint.
+    pub fn checks(&self) -> Result<&[CompiledCheck], kalam_sql::Error> {
+        let compile = |one: &Constraint| match &one.rule {
+            ConstraintRule::Check { sql, .. } => {
+                let condition = CheckCondition::compile(sql, &self.def);
+                Some(condition.map(|condition| (one.name.clone(), condition)))
+            }
+            _ => None,
+        };
+        let compile_all = || self.def.constraints.iter().filter_map(compile).collect();
+        let checks = self.checks.get_or_init(compile_all);
+        checks.as_deref().map_err(Clone::clone)
     }
 
     /// Returns whether the column is the first column of the primary key or of a ready index.
@@ -76,6 +100,7 @@ impl Table {
             def,
             history,
             indexes: self.indexes.clone(),
+            checks: OnceLock::new(),
         }
     }
 }
@@ -89,6 +114,8 @@ pub struct Catalog {
     numbers: BTreeMap<TableNumber, Arc<Table>>,
     views: BTreeMap<TableId, Arc<ViewDef>>,
     topics: Arc<TopicCatalog>,
+    /// Resolved on first use, and reset whenever a table changes.
+    foreign_keys: OnceLock<Arc<ForeignKeys>>,
 }
 
 impl Catalog {
@@ -152,6 +179,23 @@ impl Catalog {
     #[must_use]
     pub fn topics(&self) -> &TopicCatalog {
         &self.topics
+    }
+
+    #[must_use]
+    pub fn foreign_keys(&self) -> &ForeignKeys {
+        self.foreign_keys.get_or_init(|| {
+            Arc::new(ForeignKeys::new(
+                self.numbers.values().map(|table| &table.layouts),
+                |number| self.numbers.get(&number).map(|table| &table.layouts),
+                |number| {
+                    self.numbers[&number]
+                        .indexes
+                        .iter()
+                        .map(AsRef::as_ref)
+                        .collect()
+                },
+            ))
+        })
     }
 
     /// Returns whether the table still exists and is unchanged.
@@ -273,12 +317,14 @@ impl Catalog {
     }
 
     fn put_table(&mut self, table: Table) {
+        self.foreign_keys.take();
         let table = Arc::new(table);
         self.numbers.insert(table.def.number, Arc::clone(&table));
         self.tables.insert(table.def.id.clone(), table);
     }
 
     pub(crate) fn remove_table(&mut self, id: &TableId) {
+        self.foreign_keys.take();
         if let Some(table) = self.tables.remove(id) {
             self.numbers.remove(&table.def.number);
         }

@@ -114,6 +114,10 @@ pub enum Error {
         "policy '{policy}' on `{table}` depends on an object that this statement would change or drop"
     )]
     NeededByPolicy { policy: String, table: TableId },
+    #[error(
+        "constraint '{constraint}' on `{table}` depends on an object that this statement would change or drop"
+    )]
+    NeededByConstraint { constraint: String, table: TableId },
     #[error("serial column '{column}' has reached the largest value of {data_type}")]
     SerialExhausted { column: String, data_type: DataType },
     #[error("namespace '{0}' is not empty")]
@@ -260,6 +264,7 @@ impl Error {
             | Self::UserNotFound(_) => ErrorCode::NotFound,
             Self::NamespaceNotEmpty(_)
             | Self::NeededByPolicy { .. }
+            | Self::NeededByConstraint { .. }
             | Self::NamespaceRequired(_)
             | Self::UserNotDeleted(_)
             | Self::UserPurged(_)

@@ -55,7 +55,7 @@ mod usage_cache;
 pub mod users;
 
 pub use apply::{Applier, ApplyFailure, ConstraintChecks, Effects, Overlay, first_stale_read};
-pub use catalog::{Catalog, Table, TopicCatalog};
+pub use catalog::{Catalog, ForeignKeyLink, ForeignKeys, Table, TopicCatalog};
 pub use disk_monitor::DiskMonitor;
 pub use engine::{COMMAND_BYTES_MAX, Engine, KeyGuard, RejectedWrites};
 pub use error::Error;

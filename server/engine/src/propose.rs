@@ -86,6 +86,9 @@ pub(crate) fn unexpected(applied: ApplyResult) -> Error {
         ApplyResult::Rejected(Rejection::NeededByPolicy { policy, table }) => {
             Error::NeededByPolicy { policy, table }
         }
+        ApplyResult::Rejected(Rejection::NeededByConstraint { constraint, table }) => {
+            Error::NeededByConstraint { constraint, table }
+        }
         other => Error::UnexpectedResult(Box::new(other)),
     }
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api_key::ApiKey;
 use crate::audit_log::AuditRecord;
+use crate::constraint::ForeignKeyViolation;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::member::MemberCommand;
 use crate::object_name::{Namespace, TableId};
@@ -453,9 +454,19 @@ pub enum MetaCommand {
         table: TableDef,
         views: Vec<(ViewDef, ViewDef)>,
     },
+    /// Creates a table together with the ready indexes of its constraints. `apply` assigns all numbers. Needs cluster
+    /// level 3.
+    CreateTableWithIndexes {
+        table: TableDef,
+        indexes: Vec<IndexDef>,
+    },
 }
 
 /// The result of applying a command.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a result is moved once, and never stored"
+)]
 #[derive(Clone, Debug, PartialEq)]
 pub enum ApplyResult {
     Written(WriteOutcome),
@@ -532,6 +543,14 @@ pub enum Rejection {
     /// A row does not match its table's schema, or a key column is NULL. This is a bug in the code that built the
     /// command.
     Malformed { table: TableNumber },
+    /// The write would leave a row of `table` without the parent that one of its foreign keys references.
+    ForeignKey {
+        table: TableNumber,
+        constraint: String,
+        violation: ForeignKeyViolation,
+    },
+    /// A constraint on `table` depends on the table, column or index that the command would change.
+    NeededByConstraint { constraint: String, table: TableId },
 }
 
 #[cfg(test)]

@@ -26,6 +26,27 @@ pub struct IndexDef {
     pub is_unique: bool,
     pub state: IndexState,
     pub created_at: Timestamp,
+    #[serde(default, skip_serializing_if = "IndexOrigin::is_statement")]
+    pub origin: IndexOrigin,
+}
+
+/// The reason why an index exists.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IndexOrigin {
+    /// CREATE INDEX.
+    #[default]
+    Statement,
+    /// The index is a UNIQUE constraint, and has its name.
+    UniqueConstraint,
+    /// A foreign key needed the index to find the children of a parent.
+    ForeignKey,
+}
+
+impl IndexOrigin {
+    #[must_use]
+    pub const fn is_statement(&self) -> bool {
+        matches!(self, Self::Statement)
+    }
 }
 
 /// An indexed column and its sort direction.

@@ -6,6 +6,7 @@ pub mod backup_location;
 pub mod caller;
 pub mod column_restriction;
 pub mod command;
+pub mod constraint;
 pub mod index;
 pub mod member;
 pub mod object_name;
@@ -40,7 +41,13 @@ pub use command::{
     ApplyResult, Command, MetaCommand, Mutation, Rejection, RequestRecord, TableWrite,
     WriteCommand, WriteOutcome,
 };
-pub use index::{IndexColumn, IndexDef, IndexEntry, IndexNumber, IndexState, IndexValues};
+pub use constraint::{
+    Constraint, ConstraintKind, ConstraintRule, ConstraintState, ForeignKey, ForeignKeyViolation,
+    OnDelete,
+};
+pub use index::{
+    IndexColumn, IndexDef, IndexEntry, IndexNumber, IndexOrigin, IndexState, IndexValues,
+};
 pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError, UserId, Value};
 pub use member::{ClusterDef, ClusterId, Member, MemberCommand, MemberId, MemberState};
 pub use object_name::{NameError, Namespace, TableId, check_identifier};

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use kalam_link_core::{DataType, SeqId, Value};
 use serde::{Deserialize, Serialize};
 
+use crate::constraint::Constraint;
 use crate::object_name::{Namespace, TableId};
 use crate::policy::{Policy, PolicyCommand};
 use crate::serial::SerialCounter;
@@ -247,6 +248,9 @@ pub struct TableDef {
     pub comment: Option<String>,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
+    /// The CHECK constraints, the foreign keys and the name of the primary key, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub constraints: Vec<Constraint>,
 }
 
 impl TableDef {
@@ -259,6 +263,11 @@ impl TableDef {
     #[must_use]
     pub fn position_of(&self, id: ColumnId) -> Option<usize> {
         self.columns.iter().position(|column| column.id == id)
+    }
+
+    #[must_use]
+    pub fn column(&self, id: ColumnId) -> Option<&ColumnDef> {
+        self.columns.iter().find(|column| column.id == id)
     }
 
     /// Returns whether a statement may write NULL to the column.

@@ -1,5 +1,6 @@
 //! The errors of a statement, with the code, message and hint that the client receives.
 
+pub(crate) mod constraint;
 mod datafusion_messages;
 pub(crate) mod from_datafusion;
 pub(crate) mod name_suggestions;
@@ -9,7 +10,7 @@ pub(crate) mod user_data;
 use kalam_dialect::Error as DialectError;
 use kalam_link_core::{ErrorCode, ServerError};
 use kalam_model::topic::TopicRejection;
-use kalam_model::{MemberId, NameError};
+use kalam_model::{ConstraintKind, MemberId, NameError, TableDef};
 
 /// The reason why a statement failed.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +25,8 @@ pub enum Error {
     Name(#[from] NameError),
     #[error(transparent)]
     UserData(#[from] user_data::UserDataError),
+    #[error(transparent)]
+    Constraint(#[from] constraint::ConstraintError),
 
     // The request.
     #[error(
@@ -126,7 +129,11 @@ pub enum Error {
     // Rows.
     /// A duplicate primary key. `row` is the 1-based position among the statement's rows.
     #[error("Primary key violation: a row with the same key already exists in `{table}`{}", row_suffix(*row))]
-    PrimaryKey { table: String, row: Option<u64> },
+    PrimaryKey {
+        table: String,
+        constraint: String,
+        row: Option<u64>,
+    },
     #[error(
         "the primary key is longer than {} bytes (row {row})",
         kalam_store::key_encoding::KEY_BYTES_MAX
@@ -311,6 +318,14 @@ impl Error {
         }
     }
 
+    pub(crate) fn duplicate_key(table: &TableDef, row: Option<u64>) -> Self {
+        Self::PrimaryKey {
+            table: table.id.to_string(),
+            constraint: table.primary_key_name(),
+            row,
+        }
+    }
+
     pub(crate) const fn internal(what: &'static str) -> Self {
         Self::Internal { what }
     }
@@ -371,6 +386,7 @@ impl Error {
             | Self::NestedTransaction
             | Self::Plan { .. } => ErrorCode::InvalidSql,
             Self::PrimaryKey { .. }
+            | Self::Constraint(_)
             | Self::KeyTooLong { .. }
             | Self::Unique { .. }
             | Self::IndexedTooLong { .. }
@@ -413,6 +429,10 @@ impl Error {
             Self::InvalidValue { source, .. } => source.hint().map(str::to_owned),
             Self::Statement { source, .. } => source.hint(),
             Self::Forwarded(error) => error.hint.clone(),
+            Self::Constraint(error) => error.hint(),
+            Self::Engine(kalam_engine::Error::NeededByConstraint { constraint, table }) => Some(
+                format!("ALTER TABLE {table} DROP CONSTRAINT \"{constraint}\" first"),
+            ),
             Self::IndexedColumn { index, .. } => Some(format!("DROP INDEX {index} first")),
             Self::TableNotFound { suggestion, .. }
             | Self::IndexNotFound { suggestion, .. }
@@ -509,12 +529,21 @@ impl Error {
         }
     }
 
-    /// Returns the marker of a reused request id, which is the only `CONFLICT` that a retry cannot resolve.
+    /// Returns the part of an error that programs can match on: the violated constraint, or the marker of a reused request
+    /// id, which is the only `CONFLICT` that a retry cannot resolve.
     fn details(&self) -> Option<String> {
         match self {
             Self::Statement { source, .. } => source.details(),
             Self::Forwarded(error) => error.details.clone(),
             Self::Transaction(error) => error.details().map(str::to_owned),
+            Self::Constraint(error) => Some(error.details()),
+            Self::PrimaryKey {
+                constraint: name, ..
+            } => Some(constraint::details(ConstraintKind::PrimaryKey, name)),
+            Self::Unique { index, .. } => Some(constraint::details(ConstraintKind::Unique, index)),
+            Self::NullColumn { column } | Self::NullsPresent { column } => {
+                Some(format!("NOT_NULL {column}"))
+            }
             Self::RequestReused { .. } => Some("REQUEST_ID_REUSED".to_owned()),
             _ => None,
         }

@@ -6,6 +6,7 @@ pub(crate) mod api_keys;
 mod audit_log;
 pub(crate) mod cluster;
 mod columns;
+pub(crate) mod constraints;
 pub(crate) mod context;
 mod datatypes;
 pub(crate) mod indexes;
@@ -25,6 +26,7 @@ mod saved_queries;
 mod server_logs;
 pub(crate) mod sessions;
 mod settings;
+mod standard_constraints;
 mod stats;
 mod storage_usage;
 mod storages;
@@ -71,7 +73,8 @@ enum Rows {
 }
 
 /// The system tables that every user may read. Their rows depend on the caller.
-const VISIBLE_TO_ALL: [&str; 5] = [
+const VISIBLE_TO_ALL: [&str; 6] = [
+    "constraints",
     "live",
     "live_queries",
     "queries",
@@ -85,13 +88,17 @@ const PRIVATE: [&str; 2] = ["query_history", "saved_queries"];
 /// All system tables, sorted by name.
 const TABLES: &[SystemTable] = &[
     information_schema::COLUMNS,
+    standard_constraints::KEY_COLUMN_USAGE,
+    standard_constraints::REFERENTIAL_CONSTRAINTS,
     information_schema::SCHEMATA,
+    standard_constraints::TABLE_CONSTRAINTS,
     information_schema::TABLES,
     api_keys::TABLE,
     audit_log::TABLE,
     cluster::TABLE,
     cluster::GROUPS,
     columns::TABLE,
+    constraints::TABLE,
     datatypes::TABLE,
     indexes::TABLE,
     job_nodes::TABLE,

@@ -4,6 +4,7 @@
 //! transaction, each statement's write set is first applied to the transaction's overlay.
 
 mod budget;
+pub(crate) mod constraint_checks;
 mod dependencies;
 mod fold;
 pub(crate) mod policy_checks;
@@ -199,6 +200,19 @@ impl WriteSet {
             Some(entry) => Ok(entry.row.is_some()),
             None => Ok(writes.stored()?.reader().seq_of(key)?.is_some()),
         }
+    }
+
+    /// Returns whether the write set deletes the row with this key.
+    pub fn is_deleted(&self, id: SliceId, key: &RowKey) -> bool {
+        let entry = self.slices[id.0].pending(key);
+        entry.is_some_and(|entry| entry.row.is_none())
+    }
+
+    /// Returns the keys of the rows that the write set deletes.
+    pub fn deleted_keys(&self, id: SliceId) -> Vec<RowKey> {
+        let entries = self.slices[id.0].entries.iter();
+        let deletes = entries.filter(|entry| entry.row.is_none());
+        deletes.filter_map(|entry| entry.key.clone()).collect()
     }
 
     pub fn pending_row(&self, id: SliceId, key: &RowKey) -> Option<&Row> {

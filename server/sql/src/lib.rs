@@ -4,6 +4,7 @@
 //! its tokens. The crate never accesses storage, and receives the current time and all randomness as arguments.
 
 mod array_params;
+mod check_constraint;
 mod coerce;
 mod column_defaults;
 mod column_restrictions;
@@ -33,6 +34,7 @@ mod type_names;
 mod vector_distance;
 
 pub use array_params::{ExpandedSql, expand_array_params};
+pub use check_constraint::CheckCondition;
 pub use coerce::assignment_cast::coerce_written;
 pub use coerce::{check_json, coerce};
 pub use column_defaults::compile_default;

@@ -4,6 +4,7 @@ pub mod api_key;
 pub mod backup;
 pub mod cluster;
 pub mod cold_tier;
+pub mod constraint;
 pub(crate) mod ddl;
 pub(crate) mod dml;
 pub mod index;

@@ -92,15 +92,20 @@ impl Predicate {
     ///
     /// Fails if the expression fails on this row, for example by dividing by zero or scanning too much text.
     pub fn matches(&self, row: &[Value], seq: SeqId) -> Result<bool, Error> {
+        Ok(self.truth(row, seq)? == Some(true))
+    }
+
+    /// Evaluates the filter for a row. `None` stands for NULL.
+    pub(crate) fn truth(&self, row: &[Value], seq: SeqId) -> Result<Option<bool>, Error> {
         match &self.0 {
             Filter::Equal { column, constant } => {
                 let value = row.get(*column).unwrap_or(&Value::Null);
-                Ok(compare(value, constant)? == Some(Ordering::Equal))
+                Ok(compare(value, constant)?.map(Ordering::is_eq))
             }
             Filter::Any(root) => {
                 let budget = ScanBudget::new(ScanBudget::SMALL);
                 let context = Context::without_statement(&budget);
-                Ok(root.truth(&RowValues::new(row, seq), context)? == Some(true))
+                root.truth(&RowValues::new(row, seq), context)
             }
         }
     }

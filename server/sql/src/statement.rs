@@ -11,6 +11,7 @@ use crate::parse::api_key::ApiKeyStatement;
 use crate::parse::backup::BackupStatement;
 use crate::parse::cluster::ClusterStatement;
 use crate::parse::cold_tier::StorageStatement;
+use crate::parse::constraint::{ConstraintChange, NewConstraint};
 use crate::parse::index::IndexStatement;
 use crate::parse::policy::PolicyStatement;
 use crate::parse::saved_query::SavedQueryStatement;
@@ -194,8 +195,10 @@ pub enum Cell {
 /// The ON CONFLICT clause of an INSERT.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OnConflict {
-    /// The conflict target. It may be empty only with DO NOTHING.
+    /// The columns of the conflict target. Only DO NOTHING may have neither these nor a constraint.
     pub target: Vec<String>,
+    /// The name after ON CONSTRAINT.
+    pub constraint: Option<String>,
     pub action: ConflictAction,
 }
 
@@ -274,6 +277,8 @@ pub struct CreateTable {
     pub columns: Vec<NewColumn>,
     /// The key columns in key order, from either a column constraint or a table constraint.
     pub primary_key: Vec<String>,
+    /// The column constraints and table constraints. The primary key is among them only if it has a name.
+    pub constraints: Vec<NewConstraint>,
     pub options: NewOptions,
 }
 
@@ -326,6 +331,8 @@ pub struct NewColumn {
     pub nullable: bool,
     /// A constant expression. SERIAL, AUTO_INCREMENT and IDENTITY become `nextval()` or `SNOWFLAKE_ID()`.
     pub default: Option<ast::Expr>,
+    /// The column constraints of ADD COLUMN. CREATE TABLE lists them with its table constraints.
+    pub constraints: Vec<NewConstraint>,
 }
 
 /// The table options that a statement sets. The others keep their current or default values.
@@ -385,6 +392,7 @@ pub enum AlterTable {
         column: Option<String>,
         comment: Option<String>,
     },
+    Constraint(ConstraintChange),
 }
 
 /// A parsed CREATE VIEW statement.

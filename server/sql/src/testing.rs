@@ -92,6 +92,7 @@ pub(crate) fn table_with_key(key: &[&str]) -> TableDef {
         comment: None,
         created_at: Timestamp(0),
         updated_at: Timestamp(0),
+        constraints: Vec::new(),
     }
 }
 

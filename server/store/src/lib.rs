@@ -12,6 +12,7 @@ pub mod cold_tier;
 mod db;
 pub mod erased_users;
 mod error;
+pub mod foreign_key;
 pub mod hot_tier;
 pub mod idempotent_requests;
 pub mod index;
@@ -50,9 +51,9 @@ pub use read_log::{ReadLog, ReadTracking};
 pub use row_codec::ColumnBuilders;
 pub use row_layout::{Layouts, widen, widens};
 pub use slice::{
-    AccessMethod, BatchScan, CandidateRows, ColdPart, ColumnBatch, FilterError, IndexSelector,
-    LISTED_ROWS_MAX, Lookup, PruningBounds, RowScan, RowSearch, ScanFilter, ScanRequest,
-    SliceReader, TopNScan, TopNStrategy,
+    AccessMethod, AllSlicesSearch, BatchScan, CandidateRows, ColdPart, ColumnBatch, FilterError,
+    IndexSelector, LISTED_ROWS_MAX, Lookup, PruningBounds, RowScan, RowSearch, ScanFilter,
+    ScanRequest, SliceReader, TopNScan, TopNStrategy,
 };
 pub use snapshot::Snapshot;
 pub use stream_table::Scan as StreamScan;

@@ -20,6 +20,7 @@ mod scan;
 mod scan_cold_tier;
 mod scan_hot_tier;
 mod scan_request;
+mod search_all_slices;
 mod top_n;
 
 use std::ops::Bound;
@@ -37,6 +38,7 @@ pub use lookup::Lookup;
 pub(crate) use policy_check::PolicyCheck;
 pub use scan::{BatchScan, RowScan};
 pub use scan_request::{ColumnBatch, FilterError, PruningBounds, ScanFilter, ScanRequest};
+pub use search_all_slices::AllSlicesSearch;
 pub use top_n::TopNScan;
 
 use crate::db::Reader as _;

@@ -218,6 +218,7 @@ pub(crate) fn table(types: &[DataType]) -> TableDef {
         comment: None,
         created_at: Timestamp(1),
         updated_at: Timestamp(2),
+        constraints: Vec::new(),
     }
 }
 

@@ -1,12 +1,15 @@
 //! Applies namespace, table and view DDL in the meta group.
 
+use std::sync::Arc;
+
 use kalam_model::{
-    ApplyResult, Namespace, NamespaceDef, Rejection, TableDef, TableId, TableNumber, Timestamp,
-    ViewDef,
+    ApplyResult, ConstraintRule, IndexDef, Namespace, NamespaceDef, Rejection, TableDef, TableId,
+    TableKind, TableNumber, Timestamp, ViewDef,
 };
 use kalam_store::{Batch, system_records, widens};
 
-use super::{Applier, ApplyError, policy_dependencies};
+use super::index::store_new_index;
+use super::{Applier, ApplyError, constraint_dependencies, policy_dependencies};
 use crate::catalog::Table;
 
 impl Applier {
@@ -76,11 +79,12 @@ impl Applier {
         Ok(ApplyResult::Done)
     }
 
-    /// Creates a table. Its number comes from a persistent counter, so numbers are never reused.
+    /// Creates a table with its indexes. Its number comes from a persistent counter, so numbers are never reused.
     pub(super) fn create_table(
         &mut self,
         batch: &mut Batch,
         mut table: TableDef,
+        indexes: Vec<IndexDef>,
     ) -> Result<ApplyResult, ApplyError> {
         self.require_namespace(&table.id.namespace)?;
         if self.catalog.is_taken(&table.id) {
@@ -91,9 +95,32 @@ impl Applier {
         }
         check_rows_stay_readable(&table, &[])?;
         let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
-        table.number = TableNumber(u32::try_from(number).expect("table numbers fit into 32 bits"));
+        let number = TableNumber(u32::try_from(number).expect("table numbers fit into 32 bits"));
+        assign_number(&mut table, number);
+        constraint_dependencies::check_definition(
+            &self.catalog,
+            &table,
+            &Vec::from_iter(&indexes),
+        )?;
+        let mut stored = Vec::new();
+        for mut index in indexes {
+            if table.kind == TableKind::Stream || !index.fits(&table) {
+                return Err(Rejection::Malformed { table: number }.into());
+            }
+            if self
+                .catalog
+                .index(&table.id.namespace, &index.name)
+                .is_some()
+            {
+                return Err(Rejection::Stale.into());
+            }
+            index.table = number;
+            stored.push(Arc::new(store_new_index(batch, index)?));
+        }
         store_table(batch, &table)?;
-        self.change_catalog().put_table_version(table.clone());
+        let catalog = self.change_catalog();
+        catalog.put_table_version(table.clone());
+        catalog.put_indexes(number, stored);
         Ok(ApplyResult::Table(table))
     }
 
@@ -112,6 +139,8 @@ impl Applier {
         check_rows_stay_readable(&table, &versions)?;
         self.check_topics_fit(&table)?;
         policy_dependencies::check_alter(&self.catalog, &stored.def, &table)?;
+        let indexes: Vec<&IndexDef> = stored.indexes.iter().map(AsRef::as_ref).collect();
+        constraint_dependencies::check_definition(&self.catalog, &table, &indexes)?;
         if table.policies.is_some() {
             batch.use_format_4()?;
         }
@@ -126,7 +155,9 @@ impl Applier {
         id: &TableId,
         number: TableNumber,
     ) -> Result<ApplyResult, ApplyError> {
-        policy_dependencies::check_drop_table(&self.catalog, &self.stored_table(id, number)?.def)?;
+        let def = &self.stored_table(id, number)?.def;
+        policy_dependencies::check_drop_table(&self.catalog, def)?;
+        constraint_dependencies::check_drop_table(&self.catalog, def)?;
         system_records::TABLES.delete(batch, id);
         system_records::TABLE_HISTORY.delete_under(batch, &number)?;
         system_records::INDEXES.delete_under(batch, &number)?;
@@ -208,8 +239,20 @@ fn check_rows_stay_readable(table: &TableDef, earlier: &[TableDef]) -> Result<()
     })
 }
 
+/// Replaces the placeholder number of a new table, also in the foreign keys with which it references itself.
+fn assign_number(table: &mut TableDef, number: TableNumber) {
+    let placeholder = std::mem::replace(&mut table.number, number);
+    for constraint in &mut table.constraints {
+        if let ConstraintRule::ForeignKey(key) = &mut constraint.rule
+            && key.parent == placeholder
+        {
+            key.parent = number;
+        }
+    }
+}
+
 pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), ApplyError> {
-    if table.has_serial_column() {
+    if table.has_serial_column() || !table.constraints.is_empty() {
         batch.use_format_8()?;
     }
     system_records::TABLES.put(batch, &table.id, table);

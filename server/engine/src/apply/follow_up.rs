@@ -1,7 +1,7 @@
 //! Brings a change of the meta group to the data group, in the same commit.
 
 use kalam_model::topic::TopicCommand;
-use kalam_model::{ApplyResult, Command, MetaCommand};
+use kalam_model::{ApplyResult, Command, MetaCommand, TableNumber};
 use kalam_store::Batch;
 
 use super::Applier;
@@ -24,6 +24,10 @@ impl Applier {
         command: Command,
     ) -> Result<ApplyResult, ApplyFailure> {
         let removal = removal_of(&command);
+        let has_indexes = matches!(
+            command,
+            Command::Meta(MetaCommand::CreateTableWithIndexes { .. })
+        );
         let applied = self.apply(batch, command).map_err(|error| ApplyFailure {
             error,
             is_half_applied: false,
@@ -43,11 +47,24 @@ impl Applier {
             (ApplyResult::Done, Some(removal)) => removal,
             _ => return Ok(applied),
         };
-        self.apply(batch, follow_up).map_err(|error| ApplyFailure {
-            error,
-            is_half_applied: true,
-        })?;
+        let indexes = match &applied {
+            ApplyResult::Table(table) if has_indexes => self.copy_of_indexes(table.number),
+            _ => None,
+        };
+        for command in std::iter::once(follow_up).chain(indexes) {
+            self.apply(batch, command).map_err(|error| ApplyFailure {
+                error,
+                is_half_applied: true,
+            })?;
+        }
         Ok(applied)
+    }
+
+    /// Returns the command that copies a table's indexes to the data group.
+    fn copy_of_indexes(&self, table: TableNumber) -> Option<Command> {
+        let indexes = self.catalog.table_by_number(table)?.indexes.iter();
+        let indexes = indexes.map(|index| (**index).clone()).collect();
+        Some(Command::PutIndexes { table, indexes })
     }
 }
 

@@ -12,14 +12,14 @@ use kalam_model::{
 use kalam_store::index::{self, IndexEntries, VALUES_BYTES_MAX};
 use kalam_store::{Batch, Slice, system_records};
 
-use super::{Applier, ApplyError, policy_dependencies};
+use super::{Applier, ApplyError, constraint_dependencies, policy_dependencies};
 
 /// Commands of the meta group.
 impl Applier {
     pub(super) fn create_index(
         &mut self,
         batch: &mut Batch,
-        mut index: IndexDef,
+        index: IndexDef,
     ) -> Result<ApplyResult, ApplyError> {
         let table = index.table;
         let def = &self
@@ -33,10 +33,7 @@ impl Applier {
         if self.catalog.index(&def.id.namespace, &index.name).is_some() {
             return Err(Rejection::Exists { name: index.name }.into());
         }
-        let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
-        index.number = IndexNumber(u32::try_from(number).expect("index numbers fit into 32 bits"));
-        batch.use_indexes()?;
-        system_records::INDEXES.put(batch, &(table, index.number), &index);
+        store_new_index(batch, index)?;
         self.effects.has_index_work = true;
         self.publish_indexes(batch, table)
     }
@@ -72,6 +69,7 @@ impl Applier {
             .ok_or(Rejection::Stale)?;
         if let Some(stored) = self.catalog.table_by_number(table) {
             policy_dependencies::check_drop_index(&self.catalog, stored, index)?;
+            constraint_dependencies::check_drop_index(stored, index)?;
         }
         system_records::INDEXES.delete(batch, &(table, index));
         self.publish_indexes(batch, table)
@@ -87,6 +85,21 @@ impl Applier {
             .put_indexes(table, indexes.iter().cloned().map(Arc::new).collect());
         Ok(ApplyResult::Indexes { table, indexes })
     }
+}
+
+/// Assigns a number to an index and stores its definition, which it returns.
+pub(super) fn store_new_index(
+    batch: &mut Batch,
+    mut index: IndexDef,
+) -> Result<IndexDef, ApplyError> {
+    let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
+    index.number = IndexNumber(u32::try_from(number).expect("index numbers fit into 32 bits"));
+    batch.use_indexes()?;
+    if !index.origin.is_statement() {
+        batch.use_format_8()?;
+    }
+    system_records::INDEXES.put(batch, &(index.table, index.number), &index);
+    Ok(index)
 }
 
 /// Commands of the data group.
@@ -106,6 +119,7 @@ impl Applier {
         }
         self.store_indexes(batch, table, &indexes)?;
         self.indexes.insert(table, indexes);
+        self.refresh_foreign_keys();
         self.durable = true;
         Ok(ApplyResult::Done)
     }

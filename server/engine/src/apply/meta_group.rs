@@ -19,7 +19,10 @@ impl Applier {
                 self.describe_namespace(batch, &name, description)
             }
             M::DropNamespace { name } => self.drop_namespace(batch, &name),
-            M::CreateTable { table } => self.create_table(batch, table),
+            M::CreateTable { table } => self.create_table(batch, table, Vec::new()),
+            M::CreateTableWithIndexes { table, indexes } => {
+                self.create_table(batch, table, indexes)
+            }
             M::AlterTable { table } => self.alter_table(batch, table),
             M::DropTable { id, number } => self.drop_table(batch, &id, number),
             M::RenameTable { table, views } => self.rename_table(batch, table, views),

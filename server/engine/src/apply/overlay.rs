@@ -9,6 +9,7 @@ use kalam_model::{
 use kalam_store::{Batch, ReadLog, Reader as _, Slice, Snapshot, cold_tier};
 
 use super::ApplyError;
+use super::foreign_keys::ReferenceChecks;
 use super::rows::{SliceWriter, outcome};
 use crate::catalog::Catalog;
 use crate::error::Error;
@@ -62,10 +63,7 @@ impl Overlay {
         checks: ConstraintChecks,
     ) -> Result<Result<WriteOutcome, Rejection>, Error> {
         let (mut batch, first) = (Batch::over(&self.snapshot), self.next_seq);
-        let applied = writes.iter().try_fold(first, |next, write| {
-            write_slice(&mut batch, catalog, write, (first, next), checks)
-        });
-        match applied {
+        match write_statement(&mut batch, catalog, writes, first, checks) {
             Ok(next) => {
                 let slice_of = |write: &TableWrite| Slice::new(write.table, &write.scope);
                 self.snapshot = batch.into_snapshot(writes.iter().map(slice_of));
@@ -76,6 +74,25 @@ impl Overlay {
             Err(ApplyError::Failed(error)) => Err(error),
         }
     }
+}
+
+/// Applies the writes of one statement, whose seqs start at `first`. Returns the next unused seq.
+fn write_statement(
+    batch: &mut Batch,
+    catalog: &Catalog,
+    writes: &[TableWrite],
+    first: SeqId,
+    checks: ConstraintChecks,
+) -> Result<SeqId, ApplyError> {
+    let (mut next, mut references) = (first, ReferenceChecks::new(first));
+    for write in writes {
+        if checks == ConstraintChecks::Immediate {
+            references.collect(catalog.foreign_keys(), &*batch, write, next)?;
+        }
+        next = write_slice(batch, catalog, write, (first, next), checks)?;
+    }
+    references.verify(&*batch)?;
+    Ok(next)
 }
 
 /// Applies the mutations of one slice. Takes the statement's first seq and the next unused seq, and returns the next

@@ -11,6 +11,7 @@ use kalam_model::{
 use kalam_store::system_records::{SWEEPS, Sweep};
 use kalam_store::{Batch, Layouts, Slice, idempotent_requests};
 
+use super::foreign_keys::ReferenceChecks;
 use super::membership_changes::MembershipChange;
 use super::rows::{SliceWriter, outcome};
 use super::topic_sources::{BoundTopicSource, CapturedChange, MessageWriter};
@@ -51,8 +52,14 @@ impl Applier {
             messages: MessageWriter::new(command.time, self.deferred_messages.take()),
             ..PendingEffects::default()
         };
-        for write in command.writes {
+        let (mut writes, mut references) =
+            (command.writes.into_iter(), ReferenceChecks::new(first));
+        while let Some(write) = match writes.next() {
+            None => references.next_cascade(&*batch)?,
+            write => write,
+        } {
             let layouts = self.check_schema(&write)?;
+            references.collect(&self.foreign_keys, &*batch, &write, next)?;
             let usage = self.usage.change_of(batch, &layouts, &write)?;
             pending.usage.extend(usage);
             if layouts.current().kind == TableKind::Stream {
@@ -64,6 +71,7 @@ impl Applier {
             next = self.write_slice(batch, write, &layouts, (first, next), &mut pending)?;
             self.collect_membership_changes(table, first_change, SeqId(next.0 - 1), &mut pending);
         }
+        references.verify(&*batch)?;
         let outcome = outcome(first, next);
         if let Some(request) = &command.request {
             idempotent_requests::put(batch, request, command.time, outcome);

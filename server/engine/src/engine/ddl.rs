@@ -71,8 +71,24 @@ impl Engine {
 
     /// Creates a table. It is assigned a new number, and `def.number` is ignored.
     pub async fn create_table(&self, def: TableDef) -> Result<Arc<Table>, Error> {
-        let id = def.id.clone();
-        match self.meta(MetaCommand::CreateTable { table: def }).await? {
+        self.create_table_with_indexes(def, Vec::new()).await
+    }
+
+    /// Creates a table and the ready indexes of its constraints atomically. Fails with `Conflict` if a parent table was
+    /// dropped or the name of an index was taken concurrently.
+    pub async fn create_table_with_indexes(
+        &self,
+        table: TableDef,
+        indexes: Vec<IndexDef>,
+    ) -> Result<Arc<Table>, Error> {
+        let id = table.id.clone();
+        let command = if indexes.is_empty() {
+            MetaCommand::CreateTable { table }
+        } else {
+            MetaCommand::CreateTableWithIndexes { table, indexes }
+        };
+        match self.meta(command).await? {
+            ApplyResult::Rejected(Rejection::Stale) => Err(Error::Conflict),
             ApplyResult::Table(def) => self.current_table(&def),
             ApplyResult::Rejected(Rejection::Missing { .. }) => {
                 Err(Error::NamespaceNotFound(id.namespace))

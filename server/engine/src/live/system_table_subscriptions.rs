@@ -268,6 +268,7 @@ fn definition(number: TableNumber, table: &LiveSystemTable) -> Result<TableDef, 
         comment: None,
         created_at: Timestamp::default(),
         updated_at: Timestamp::default(),
+        constraints: Vec::new(),
     })
 }
 

@@ -66,6 +66,7 @@ impl Fixture {
             comment: None,
             created_at: START,
             updated_at: START,
+            constraints: Vec::new(),
         };
         let mut fixture = Self {
             store,

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use kalam_engine::{Applier, Engine, EngineOptions, Table};
 use kalam_model::{
     AccessLevel, ApplyResult, ClusterDef, ClusterId, ColumnDef, ColumnId, Command, DataType,
-    IndexColumn, IndexDef, IndexNumber, IndexState, MemberId, MetaCommand, Mutation, Namespace,
-    PendingSegment, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber,
-    TableOptions, TableWrite, Timestamp, UserId, Value, WriteCommand, WriteOutcome,
+    IndexColumn, IndexDef, IndexNumber, IndexOrigin, IndexState, MemberId, MetaCommand, Mutation,
+    Namespace, PendingSegment, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableId, TableKind,
+    TableNumber, TableOptions, TableWrite, Timestamp, UserId, Value, WriteCommand, WriteOutcome,
 };
 use kalam_segment::block_on;
 use kalam_store::cluster_records::{CLUSTER, Identity};
@@ -67,6 +67,7 @@ pub fn table_def(name: &str, kind: TableKind) -> TableDef {
         comment: None,
         created_at: at(0),
         updated_at: at(0),
+        constraints: Vec::new(),
     }
 }
 
@@ -105,6 +106,7 @@ pub fn ready_indexes(table: TableNumber, columns: &[&[u32]]) -> Command {
         is_unique: false,
         state: IndexState::Ready,
         created_at: at(0),
+        origin: IndexOrigin::Statement,
     };
     Command::PutIndexes {
         table,

@@ -25,6 +25,7 @@ fn table(kind: TableKind, access_level: AccessLevel, write_level: WriteLevel) ->
         comment: None,
         created_at: Timestamp(0),
         updated_at: Timestamp(0),
+        constraints: Vec::new(),
     }
 }
 

@@ -143,7 +143,7 @@ pub(crate) fn insert(
         arbiters: statement
             .conflict
             .as_ref()
-            .map(|conflict| Arbiters::of(&conflict.target, table))
+            .map(|conflict| Arbiters::of(conflict, table))
             .transpose()?
             .unwrap_or_default(),
         returning: returning(&statement.returning, def, alias)?,

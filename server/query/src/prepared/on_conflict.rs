@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_model::{IndexDef, IndexState, IndexValues, Row, RowKey};
+use kalam_sql::statement::OnConflict;
 use kalam_store::index::values_of;
 
 use crate::error::Error;
@@ -29,9 +30,12 @@ pub(crate) struct ConflictDetector<'a> {
 }
 
 impl Arbiters {
-    /// Resolves a conflict target. `target` lists the columns that the statement names, in any order.
-    pub fn of(target: &[String], table: &Table) -> Result<Self, Error> {
-        let def = &table.def;
+    /// Resolves a conflict target. It names a constraint, or lists columns in any order.
+    pub fn of(conflict: &OnConflict, table: &Table) -> Result<Self, Error> {
+        if let Some(name) = &conflict.constraint {
+            return Self::of_constraint(name, table);
+        }
+        let (def, target) = (&table.def, &conflict.target);
         let mut unique = table.indexes.iter().filter(|index| index.is_unique);
         if target.is_empty() {
             return Ok(Self {
@@ -61,6 +65,21 @@ impl Arbiters {
                 table: def.id.to_string(),
             }),
         }
+    }
+
+    fn of_constraint(name: &str, table: &Table) -> Result<Self, Error> {
+        let has_key = name == table.def.primary_key_name();
+        let mut unique = table.indexes.iter().filter(|index| index.is_unique);
+        let index = unique.find(|index| index.name == name && index.state == IndexState::Ready);
+        if !has_key && index.is_none() {
+            return Err(Error::ConflictTarget {
+                table: table.def.id.to_string(),
+            });
+        }
+        Ok(Self {
+            has_key,
+            indexes: Vec::from_iter(index.filter(|_| !has_key).cloned()),
+        })
     }
 }
 
@@ -118,10 +137,7 @@ impl<'a> ConflictDetector<'a> {
             }
         }
         match write_set.has(self.id, key)? {
-            true if !self.arbiters.has_key => Err(Error::PrimaryKey {
-                table: def.id.to_string(),
-                row: None,
-            }),
+            true if !self.arbiters.has_key => Err(Error::duplicate_key(def, None)),
             is_taken => Ok(is_taken.then(|| key.clone())),
         }
     }

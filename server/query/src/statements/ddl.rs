@@ -4,6 +4,7 @@
 
 pub(crate) mod alter_table;
 mod column_definition;
+mod constraints;
 pub(crate) mod create_table_from;
 pub(crate) mod drop_relations;
 pub(crate) mod indexes;

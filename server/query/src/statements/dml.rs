@@ -1,5 +1,6 @@
 //! Evaluates an INSERT, UPDATE, DELETE or TRUNCATE into a [`WriteSet`]. The module `commit` proposes the write set.
 
+mod cascade;
 mod generated_query;
 mod insert;
 mod joined_returning;
@@ -26,7 +27,7 @@ use crate::prepared::dml_plan::{self, PlanKind, TablePlan, ValueSource};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::idempotency::RequestKey;
 use crate::request::statement_env::StatementEnv;
-use crate::write_set::{WriteBudget, WriteSet};
+use crate::write_set::{WriteBudget, WriteSet, constraint_checks};
 pub(crate) use pending_result::PendingResult;
 
 /// One statement of an atomic write, with its environment.
@@ -96,7 +97,12 @@ pub(crate) async fn evaluate_step(
             update_delete::update(env, statement, &table, plan, write_set, id).await
         }
         (PlanKind::Delete(plan), Statement::Delete(statement)) => {
-            update_delete::delete(env, statement, &table, plan, write_set, id).await
+            let deleted =
+                update_delete::delete(env, statement, &table, plan, write_set, id).await?;
+            if env.catalog().foreign_keys().has_cascades(table.def.number) {
+                Box::pin(cascade::expand(env, &table, &scope, write_set)).await?;
+            }
+            Ok(deleted)
         }
         _ => Err(Error::internal("the plan does not match its statement")),
     }
@@ -206,6 +212,7 @@ pub(crate) fn apply_assignments(
         row[*index] = value;
     }
     let row = Row(row);
+    constraint_checks::check_row(table, &row, None)?;
     budget.add(row.encoded_bytes())?;
     Ok(row)
 }

@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::output::json_encoding;
 
 /// The name of the only catalog.
-const CATALOG: &str = "kalamdb";
+pub(super) const CATALOG: &str = "kalamdb";
 
 pub(super) const TABLES: SystemTable = SystemTable {
     namespace: INFORMATION_SCHEMA,

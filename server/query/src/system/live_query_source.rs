@@ -18,6 +18,10 @@ const KEYS: &[(&str, &[&str])] = &[
         "columns",
         &["namespace_id", "table_name", "version", "column_id"],
     ),
+    (
+        "constraints",
+        &["namespace_id", "table_name", "constraint_name"],
+    ),
     ("datatypes", &["sql_name"]),
     ("indexes", &["index_id"]),
     ("job_nodes", &["job_id", "node_id"]),

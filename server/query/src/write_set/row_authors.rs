@@ -24,8 +24,10 @@ impl Authors {
     pub fn begin(&mut self, env: &StatementEnv<'_>, table: &Table) {
         let catalog = env.catalog();
         // A row that is deleted on disconnect needs its author at that time, and the table may have become a topic
-        // source by then.
-        if catalog.topics().has_source(table.def.number) || table.def.options.deletes_on_disconnect
+        // source by then. A delete needs its author for the cascades that `apply` completes.
+        if catalog.topics().has_source(table.def.number)
+            || table.def.options.deletes_on_disconnect
+            || catalog.foreign_keys().has_cascades(table.def.number)
         {
             self.set(&catalog, table, &env.caller.user);
         }

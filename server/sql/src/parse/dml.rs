@@ -270,16 +270,23 @@ fn convert_conflict(on: OnInsert) -> Result<OnConflict, Error> {
             hint: Some(UPSERT_HINT),
         });
     };
-    let target = match conflict_target {
-        None => Vec::new(),
-        Some(ConflictTarget::Columns(columns)) => columns
-            .iter()
-            .map(|column| simple_column(std::slice::from_ref(column)))
-            .collect::<Result<_, _>>()?,
-        Some(ConflictTarget::OnConstraint(_)) => {
-            return Err(Error::unsupported("ON CONFLICT ON CONSTRAINT"));
+    let (mut target, mut constraint) = (Vec::new(), None);
+    match conflict_target {
+        None => {}
+        Some(ConflictTarget::Columns(columns)) => {
+            for column in &columns {
+                target.push(simple_column(std::slice::from_ref(column))?);
+            }
         }
-    };
+        Some(ConflictTarget::OnConstraint(name)) => match identifiers(&name)?.as_slice() {
+            [name] => constraint = Some(crate::fold(name)),
+            _ => {
+                return Err(Error::invalid(
+                    "the name of a constraint cannot be qualified",
+                ));
+            }
+        },
+    }
     check_distinct(&target)?;
     let action = match action {
         OnConflictAction::DoNothing => ConflictAction::Nothing,
@@ -287,7 +294,7 @@ fn convert_conflict(on: OnInsert) -> Result<OnConflict, Error> {
             assignments,
             mut selection,
         }) => {
-            if target.is_empty() {
+            if target.is_empty() && constraint.is_none() {
                 return Err(Error::invalid(
                     "ON CONFLICT DO UPDATE needs the key columns: ON CONFLICT (key)",
                 ));
@@ -299,7 +306,11 @@ fn convert_conflict(on: OnInsert) -> Result<OnConflict, Error> {
             }
         }
     };
-    Ok(OnConflict { target, action })
+    Ok(OnConflict {
+        target,
+        constraint,
+        action,
+    })
 }
 
 fn convert_returning(

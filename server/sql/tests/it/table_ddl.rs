@@ -20,6 +20,7 @@ fn shown_column(column: &NewColumn) -> String {
         max_chars,
         nullable,
         default,
+        ..
     } = column;
     let chars = max_chars.map(|max| format!("[{max}]")).unwrap_or_default();
     let null = if *nullable { "" } else { " NOT NULL" };

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kalam_model::{
-    Authentication, FileTask, GroupId, NamespaceDef, ReplacedFile, Role, Scope, Segment, SeqId,
-    SeqRange, SliceDirectory, StorageLocation, TableDef, TableNumber, TableOptions, Timestamp,
-    UserId, UserRecord, Value,
+    Authentication, ConstraintRule, FileTask, GroupId, NamespaceDef, ReplacedFile, Role, Scope,
+    Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef, TableNumber, TableOptions,
+    Timestamp, UserId, UserRecord, Value,
 };
 use kalam_segment::manifest::Manifest;
 use kalam_segment::{FileOptions, block_on, file_names};
@@ -238,6 +238,8 @@ impl Recovery<'_> {
     /// is current. After a backup was restored, it may be the older one.
     fn register_version(&mut self, manifest: &Path, mut version: TableDef) -> Result<(), Error> {
         TableOptions::LOCAL_STORAGE.clone_into(&mut version.options.storage_id);
+        // Foreign keys do not survive, because their indexes are lost, and so are the parents that were still hot.
+        (version.constraints).retain(|one| !matches!(one.rule, ConstraintRule::ForeignKey(_)));
         let found = self
             .tables
             .entry(version.number)
@@ -294,7 +296,9 @@ impl Recovery<'_> {
         }
         for found in self.tables.values() {
             let current = found.current();
-            let needs_format_8 = |def: &TableDef| def.has_serial_column() || def.id != current.id;
+            let needs_format_8 = |def: &TableDef| {
+                def.has_serial_column() || !def.constraints.is_empty() || def.id != current.id
+            };
             if found.versions.iter().any(needs_format_8) {
                 batch.use_format_8()?;
             }

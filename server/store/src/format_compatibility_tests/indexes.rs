@@ -2,8 +2,8 @@
 //! directory that the server's tests open.
 
 use kalam_model::{
-    ColumnId, Command, IndexColumn, IndexDef, IndexEntry, IndexNumber, IndexState, IndexValues,
-    MetaCommand,
+    ColumnId, Command, IndexColumn, IndexDef, IndexEntry, IndexNumber, IndexOrigin, IndexState,
+    IndexValues, MetaCommand,
 };
 
 use super::*;
@@ -38,6 +38,7 @@ fn i11_commands_and_values_of_indexes_are_readable() {
         is_unique: true,
         state,
         created_at: Timestamp(1),
+        origin: IndexOrigin::Statement,
     };
     check_commands(
         "v3/commands.txt",

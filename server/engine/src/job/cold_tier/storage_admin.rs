@@ -293,6 +293,14 @@ fn delete_rows(
             ApplyResult::Rejected(
                 Rejection::Stale | Rejection::SchemaChanged { .. } | Rejection::NoSuchTable { .. },
             ) => return Err(Error::Conflict),
+            ApplyResult::Rejected(Rejection::ForeignKey {
+                table, constraint, ..
+            }) => {
+                let catalog = handles.state.catalog();
+                let child = catalog.table_by_number(table).ok_or(Error::Conflict)?;
+                let table = child.def.id.clone();
+                return Err(Error::NeededByConstraint { constraint, table });
+            }
             other => return Err(unexpected(other)),
         }
     }

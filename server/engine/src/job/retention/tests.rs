@@ -36,6 +36,7 @@ fn stream_table(ttl_seconds: u32) -> TableDef {
         comment: None,
         created_at: Timestamp(0),
         updated_at: Timestamp(0),
+        constraints: Vec::new(),
     }
 }
 

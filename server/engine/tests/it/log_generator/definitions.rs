@@ -2,7 +2,8 @@
 
 use kalam_model::{
     ColumnId, Command, Condition, DataType, IndexColumn, IndexDef, IndexEntry, IndexNumber,
-    IndexState, MemberQuery, Membership, MetaCommand, Policy, PolicyCommand, TableDef, TableKind,
+    IndexOrigin, IndexState, MemberQuery, Membership, MetaCommand, Policy, PolicyCommand, TableDef,
+    TableKind,
 };
 use kalam_store::index::values_of;
 use kalam_store::system_records::INDEXES;
@@ -61,6 +62,7 @@ impl LogGenerator {
                 is_unique: self.one_in(4),
                 state: self.pick(&[IndexState::Building, IndexState::Ready]),
                 created_at: at(0),
+                origin: IndexOrigin::Statement,
             };
             return Some(Command::Meta(MetaCommand::CreateIndex { index }));
         };

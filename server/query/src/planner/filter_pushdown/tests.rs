@@ -72,6 +72,7 @@ fn keyed(data_type: DataType) -> TableDef {
         comment: None,
         created_at: Timestamp(0),
         updated_at: Timestamp(0),
+        constraints: Vec::new(),
     }
 }
 

@@ -5,6 +5,7 @@ use kalam_model::{ApplyResult, Rejection};
 use crate::error::Error;
 use crate::request::idempotency::RequestKey;
 use crate::request::statement_env::StatementEnv;
+use crate::write_set::constraint_checks::foreign_key_rejection;
 
 /// Returns `Ok` if a retry may succeed after this rejection, and the client's error otherwise.
 pub(crate) fn check_retryable(
@@ -19,14 +20,16 @@ pub(crate) fn check_retryable(
         Rejection::DuplicateKey { .. } if conditional => Ok(()),
         Rejection::DuplicateKey { table, mutation } => {
             let catalog = env.state.engine.catalog();
-            let name = catalog
-                .table_by_number(table)
-                .map_or_else(String::new, |table| table.def.id.to_string());
-            Err(Error::PrimaryKey {
-                table: name,
-                row: Some(mutation + 1),
+            // The next attempt reports that the table was dropped.
+            catalog.table_by_number(table).map_or(Ok(()), |table| {
+                Err(Error::duplicate_key(&table.def, Some(mutation + 1)))
             })
         }
+        Rejection::ForeignKey {
+            table,
+            constraint,
+            violation,
+        } => foreign_key_rejection(env, table, &constraint, violation),
         Rejection::KeyTooLong { mutation, .. } => Err(Error::KeyTooLong { row: mutation + 1 }),
         Rejection::DuplicateValues { index, mutation } => Err(Error::Unique {
             index,

@@ -15,7 +15,9 @@ use kalam_store::stream_table;
 
 use self::not_null::{NullCheck, Rollback};
 use super::views::dependents;
-use super::{column_definition, rename_table, require_permission, show_tables, tables};
+use super::{
+    column_definition, constraints, rename_table, require_permission, show_tables, tables,
+};
 use crate::error::Error;
 use crate::output::result::StatementResult;
 use crate::prepared::dml_plan;
@@ -49,8 +51,14 @@ pub(crate) async fn run(
             dependents::bind_to(env, &table.def).await?;
             apply(env, reference, change).await?
         }
+        AlterTable::Constraint(change) => {
+            Box::pin(constraints::alter(env, reference, change)).await?
+        }
         _ => apply(env, reference, change).await?,
     };
+    if let (AlterTable::AddColumn { column, .. }, Outcome::Altered(_)) = (change, &outcome) {
+        Box::pin(add_column_constraints(env, reference, column)).await?;
+    }
     match outcome {
         Outcome::Unchanged(message) => Ok(env.message(message)),
         Outcome::Altered(table) => {
@@ -62,8 +70,25 @@ pub(crate) async fn run(
     }
 }
 
+/// Adds the constraints of a column that was just added. A failure drops the column again.
+async fn add_column_constraints(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    column: &NewColumn,
+) -> Result<(), Error> {
+    let added = constraints::add_to_column(env, reference, column).await;
+    if added.is_err() {
+        let undo = AlterTable::DropColumn {
+            name: column.name.clone(),
+            if_exists: IfExists::Ignore,
+        };
+        apply(env, reference, &undo).await?;
+    }
+    added
+}
+
 /// The result of one change.
-enum Outcome {
+pub(super) enum Outcome {
     /// IF [NOT] EXISTS made the change a no-op, which the message explains.
     Unchanged(String),
     Altered(Arc<Table>),
@@ -222,12 +247,13 @@ fn plan_change(
             stored.clone_from(comment);
             None
         }
-        AlterTable::RenameTable { .. } => {
+        AlterTable::RenameTable { .. } | AlterTable::Constraint(_) => {
             return Err(Error::internal(
-                "RENAME TO was planned as a change of columns",
+                "a rename or a constraint was planned as a change of columns",
             ));
         }
     };
+    constraints::follow_column_changes(table, &mut def)?;
     Ok(PlannedChange::Changed {
         def: Box::new(def),
         check,
@@ -282,6 +308,7 @@ fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Erro
             column: name.to_owned(),
         });
     }
+    constraints::check_drop_column(table, def.columns[index].id)?;
     if let Some(dependent) = table
         .indexes
         .iter()

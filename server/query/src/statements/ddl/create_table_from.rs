@@ -77,6 +77,7 @@ fn copy_columns(
             max_chars: column.max_chars,
             nullable: column.nullable,
             default: default.map(kalam_sql::parse_expr).transpose()?,
+            constraints: Vec::new(),
         });
     }
     let key_name = |index: usize| source.def.columns[index].name.clone();
@@ -113,6 +114,7 @@ async fn derive_columns(
             max_chars: None,
             nullable: true,
             default: None,
+            constraints: Vec::new(),
         });
     }
     if create.primary_key.is_empty() && create.kind != TableKind::Stream {

@@ -11,7 +11,7 @@ use kalam_model::{Action, TableDef, TableId, TableKind};
 use kalam_sql::statement::{DropBehavior, DropList, IfExists, TableRef};
 
 use super::views::dependents;
-use super::{policies, require_permission, tables};
+use super::{constraints, policies, require_permission, tables};
 use crate::error::Error;
 use crate::names::table_lookup;
 use crate::output::result::StatementResult;
@@ -38,9 +38,14 @@ pub(crate) async fn tables(
     let ids = BTreeSet::from_iter(found.keys().cloned());
     let catalog = env.state.engine.catalog();
     let views = cascaded_views(&catalog, &ids, list.behavior)?;
-    if found.len() > 1 || list.behavior == Some(DropBehavior::Cascade) {
-        let is_dropped = |table: &TableDef| ids.contains(&table.id);
+    let is_dropped = |table: &TableDef| ids.contains(&table.id);
+    let cascades = list.behavior == Some(DropBehavior::Cascade);
+    if !cascades {
+        constraints::check_unreferenced(&catalog, is_dropped)?;
+    }
+    if found.len() > 1 || cascades {
         policies::remove_all(env, &catalog, is_dropped).await?;
+        constraints::release_tables(env, is_dropped).await?;
     }
     for view in &views {
         messages.push(drop_view(env, view, IfExists::Ignore).await?);

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, Table};
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use kalam_model::{
-    Action, DataType, IndexColumn, IndexDef, IndexNumber, IndexState, TableId, TableKind, Timestamp,
+    Action, DataType, IndexColumn, IndexDef, IndexNumber, IndexOrigin, IndexState, TableId,
+    TableKind, Timestamp,
 };
 use kalam_sql::parse::index::{CreateIndex, IndexStatement};
 use kalam_sql::statement::{IfExists, TableRef};
@@ -23,7 +24,7 @@ use crate::system::indexes;
 const COLUMNS_MAX: usize = 16;
 
 /// The maximum number of indexes per table. Each index adds to the cost of every write.
-const INDEXES_MAX: usize = 32;
+pub(super) const INDEXES_MAX: usize = 32;
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
@@ -112,7 +113,7 @@ async fn exists(
 }
 
 /// Waits for the build of an index, which in a cluster runs on the leader.
-async fn wait_for_leader(
+pub(super) async fn wait_for_leader(
     env: &StatementEnv<'_>,
     table: &TableId,
     index: &IndexDef,
@@ -136,7 +137,11 @@ pub(crate) async fn wait_until_built(
     Ok(())
 }
 
-fn definition(table: &Table, statement: &CreateIndex, now: Timestamp) -> Result<IndexDef, Error> {
+pub(super) fn definition(
+    table: &Table,
+    statement: &CreateIndex,
+    now: Timestamp,
+) -> Result<IndexDef, Error> {
     let def = &table.def;
     if def.kind == TableKind::Stream {
         return Err(Error::WrongTableType {
@@ -163,6 +168,7 @@ fn definition(table: &Table, statement: &CreateIndex, now: Timestamp) -> Result<
         is_unique: statement.is_unique,
         state: IndexState::Building,
         created_at: now,
+        origin: IndexOrigin::Statement,
     };
     for named in &statement.columns {
         let column = &def.columns[dml_plan::column(&named.name, table)?];
@@ -242,6 +248,10 @@ async fn remove(
         if table.def.id.namespace.as_str() != namespace {
             suggestion = Some(format!("{}.{}", table.def.id.namespace, index.name));
             continue;
+        }
+        if index.origin == IndexOrigin::UniqueConstraint {
+            let (constraint, table) = (index.name.clone(), table.def.id.clone());
+            return Err(kalam_engine::Error::NeededByConstraint { constraint, table }.into());
         }
         match env.state.engine.drop_index(index).await {
             Err(kalam_engine::Error::IndexNotFound(_)) => break,

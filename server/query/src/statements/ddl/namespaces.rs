@@ -68,6 +68,7 @@ pub(crate) async fn remove(
     }
     if cascade {
         super::policies::remove_all(env, &catalog, |table| table.id.namespace == namespace).await?;
+        super::constraints::release_tables(env, |table| table.id.namespace == namespace).await?;
         for topic in catalog.topics().of_namespace(&namespace) {
             ignore_not_found(engine.drop_topic(topic).await)?;
         }

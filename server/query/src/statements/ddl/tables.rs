@@ -11,7 +11,7 @@ use kalam_model::{
 use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{CreateTable, IfExists, NewOptions, TableRef};
 
-use super::{column_definition, require_permission, storages};
+use super::{column_definition, constraints, require_permission, storages};
 use crate::error::Error;
 use crate::names::table_lookup;
 use crate::output::result::StatementResult;
@@ -43,10 +43,12 @@ pub(super) async fn create_unless_taken(
         return Ok(None);
     }
     let def = definition(env, id.clone(), statement)?;
-    match engine.create_table(def).await {
+    match constraints::create_table(env, def, &statement.constraints).await {
         Ok(table) => Ok(Some(table)),
-        Err(kalam_engine::Error::Exists { .. }) => Ok(None),
-        Err(error) => Err(error.into()),
+        Err(Error::Engine(kalam_engine::Error::Exists { .. })) => Ok(None),
+        // A concurrent statement that created the table has also taken the names of its indexes.
+        Err(Error::AlreadyExists { .. }) if engine.catalog().is_taken(id) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
@@ -117,6 +119,7 @@ fn definition(
         comment: None,
         created_at: env.now,
         updated_at: env.now,
+        constraints: Vec::new(),
     })
 }
 

@@ -18,6 +18,7 @@ use crate::prepared::dml_plan::{Conflict, Insert, ValueSource};
 use crate::prepared::on_conflict::ConflictDetector;
 use crate::read::source_rows::{PlannedRows, single_row};
 use crate::request::statement_env::StatementEnv;
+use crate::write_set::constraint_checks::check_row;
 use crate::write_set::policy_checks::{RequiredPolicies, UpdatePolicies};
 use crate::write_set::{FoundRow, SliceId, WriteBudget, WriteSet, key_of};
 
@@ -69,6 +70,7 @@ pub(crate) async fn evaluate(
     };
     let required = RequiredPolicies::of(env, &table.def, purposes).await?;
     rows.iter().try_for_each(|row| required.check(table, row))?;
+    (rows.iter().zip(1..)).try_for_each(|(row, number)| check_row(table, row, Some(number)))?;
     let mut pending = PendingResult::new("Inserted", &plan.returning);
     match &plan.conflict {
         None => {
@@ -94,14 +96,11 @@ pub(crate) async fn evaluate(
     Ok(pending)
 }
 
-fn with_row_number(error: Error, index: usize) -> Error {
-    match error {
-        Error::PrimaryKey { table, row: None } => Error::PrimaryKey {
-            table,
-            row: Some(index as u64 + 1),
-        },
-        other => other,
+fn with_row_number(mut error: Error, index: usize) -> Error {
+    if let Error::PrimaryKey { row, .. } = &mut error {
+        row.get_or_insert(index as u64 + 1);
     }
+    error
 }
 
 fn insert(

@@ -126,7 +126,7 @@ async fn i8_information_schema_lists_what_the_caller_sees() {
             "SELECT table_name FROM information_schema.tables WHERE table_schema = 'system' ORDER BY 1"
         )
         .await,
-        r#"[["live"],["live_queries"],["queries"],["query_history"],["saved_queries"],["sessions"],["storage_usage"]]"#
+        r#"[["constraints"],["live"],["live_queries"],["queries"],["query_history"],["saved_queries"],["sessions"],["storage_usage"]]"#
     );
     db.run(
         &root,

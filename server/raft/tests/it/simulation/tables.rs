@@ -89,6 +89,7 @@ fn definition(name: &str, kind: TableKind) -> TableDef {
         comment: None,
         created_at: START,
         updated_at: START,
+        constraints: Vec::new(),
     }
 }
 

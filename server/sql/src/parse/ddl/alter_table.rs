@@ -4,8 +4,9 @@ use sqlparser::ast::{CastKind, Expr};
 use sqlparser::tokenizer::Token;
 
 use super::column::{ParsedColumn, column, data_type, default};
-use super::create_table::table_constraint;
+use super::create_table::unsupported_element;
 use crate::error::Error;
+use crate::parse::constraint::{self, ConstraintChange, NewRule};
 use crate::parse::option_list;
 use crate::statement::{AlterTable, NewOptions, Statement};
 use crate::token_reader::{TokenReader, fold};
@@ -34,7 +35,9 @@ pub(crate) fn alter_table(input: &mut TokenReader<'_>) -> Result<Statement, Erro
 }
 
 fn alter_change(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
-    if input.eat("ADD") {
+    if let Some(change) = constraint::change(input)? {
+        Ok(AlterTable::Constraint(change))
+    } else if input.eat("ADD") {
         add_column(input)
     } else if input.eat("DROP") {
         drop_column(input)
@@ -94,11 +97,14 @@ fn other_namespace(clause: &str) -> Error {
 
 fn add_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     if !input.eat("COLUMN") {
-        if input.is("PRIMARY KEY") {
-            return Err(Error::unsupported("ADD PRIMARY KEY"));
+        if let Some(constraint) = constraint::table_constraint(input)? {
+            if matches!(constraint.rule, NewRule::PrimaryKey(_)) {
+                return Err(Error::unsupported("ADD PRIMARY KEY"));
+            }
+            return Ok(AlterTable::Constraint(ConstraintChange::Add(constraint)));
         }
-        if let Some(constraint) = table_constraint(input) {
-            return Err(Error::unsupported(format!("ADD {constraint}")));
+        if let Some(element) = unsupported_element(input) {
+            return Err(Error::unsupported(format!("ADD {element}")));
         }
     }
     let if_exists = input.if_not_exists();
@@ -114,7 +120,7 @@ fn add_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
 
 fn drop_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
     if !input.eat("COLUMN")
-        && let Some(what) = ["CONSTRAINT", "PRIMARY KEY", "INDEX"]
+        && let Some(what) = ["PRIMARY KEY", "INDEX"]
             .into_iter()
             .find(|words| input.is(words))
     {

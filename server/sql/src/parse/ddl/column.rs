@@ -6,6 +6,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::parse::check_round_trip;
+use crate::parse::constraint::{NewConstraint, NewRule, column_constraint};
 use crate::parser_dialect::call;
 use crate::query_allowlist::check_constant;
 use crate::statement::NewColumn;
@@ -27,7 +28,7 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
         None => data_type(input)?,
     };
     let mut clauses = ColumnClauses::default();
-    while clauses.read(input)? {}
+    while clauses.read(input, &name)? {}
     if serial.is_some() {
         clauses.use_counter(&name)?;
     }
@@ -39,6 +40,7 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
         default,
         is_key,
         is_generated: _,
+        constraints,
     } = clauses;
     if is_key && nullable == Some(true) {
         return Err(Error::invalid(format!(
@@ -53,6 +55,7 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
             max_chars,
             nullable,
             default,
+            constraints,
         },
         is_key,
     })
@@ -85,21 +88,26 @@ pub(super) fn data_type(input: &mut TokenReader<'_>) -> Result<(DataType, Option
     Ok((column.data_type, column.max_chars))
 }
 
-/// The clauses that follow a column's type. Each may appear at most once.
+/// The clauses that follow a column's type. Except for constraints, each may appear at most once.
 #[derive(Default)]
 struct ColumnClauses {
     nullable: Option<bool>,
     default: Option<Expr>,
     is_key: bool,
     is_generated: bool,
+    constraints: Vec<NewConstraint>,
 }
 
 impl ColumnClauses {
     /// Parses one clause. Returns false if no clause follows.
-    fn read(&mut self, input: &mut TokenReader<'_>) -> Result<bool, Error> {
-        if input.eat("PRIMARY KEY") {
-            once(!self.is_key, "PRIMARY KEY")?;
-            self.is_key = true;
+    fn read(&mut self, input: &mut TokenReader<'_>, column: &str) -> Result<bool, Error> {
+        if let Some(constraint) = column_constraint(input, column)? {
+            let is_key = matches!(constraint.rule, NewRule::PrimaryKey(_));
+            once(!(is_key && self.is_key), "PRIMARY KEY")?;
+            self.is_key |= is_key;
+            if !is_key || constraint.name.is_some() {
+                self.constraints.push(constraint);
+            }
         } else if input.eat("NOT NULL") {
             once(self.nullable.is_none(), "NULL or NOT NULL")?;
             self.nullable = Some(false);
@@ -201,11 +209,7 @@ pub(super) fn default(input: &mut TokenReader<'_>) -> Result<Expr, Error> {
 
 /// Recognizes the column clauses of other databases, so that the error names the clause instead of an unexpected token.
 fn unknown_clause(input: &TokenReader<'_>) -> Option<String> {
-    const KNOWN: [&str; 13] = [
-        "UNIQUE",
-        "CHECK",
-        "REFERENCES",
-        "CONSTRAINT",
+    const KNOWN: [&str; 9] = [
         "COLLATE",
         "ON UPDATE",
         "CHARACTER SET",

@@ -9,6 +9,7 @@ use super::COLUMNS_MAX;
 use super::column::column;
 use super::create_table_from::{self, NameList};
 use crate::error::Error;
+use crate::parse::constraint::{NewConstraint, NewRule, table_constraint};
 use crate::parse::option_list;
 use crate::statement::{CreateTable, CreateTableFrom, NewColumn, NewOptions, Statement};
 use crate::token_reader::TokenReader;
@@ -29,6 +30,7 @@ pub(crate) fn create_table(
         columns.read(input)?;
     }
     let (kind, options) = kind_and_options(input, kind)?;
+    let constraints = std::mem::take(&mut columns.constraints);
     let (columns, primary_key) = match names {
         Some(NameList { names, primary_key }) => {
             source = Some(create_table_from::query(input, names)?);
@@ -43,6 +45,7 @@ pub(crate) fn create_table(
         kind,
         columns,
         primary_key,
+        constraints,
         options,
     };
     Ok(match source {
@@ -121,11 +124,12 @@ pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error>
     reject(!is_applicable, "ACCESS_LEVEL")
 }
 
-/// The column definitions and primary key inside the parentheses of CREATE TABLE.
+/// The column definitions and constraints inside the parentheses of CREATE TABLE.
 #[derive(Default)]
 struct Columns {
     columns: Vec<NewColumn>,
     primary_key: Option<Vec<String>>,
+    constraints: Vec<NewConstraint>,
 }
 
 impl Columns {
@@ -144,17 +148,21 @@ impl Columns {
     }
 
     fn read_element(&mut self, input: &mut TokenReader<'_>) -> Result<(), Error> {
-        if input.is("PRIMARY KEY") {
-            input.expect("PRIMARY KEY")?;
-            input.expect_token(&Token::LParen)?;
-            let names = input.comma_separated(|input| input.name("the name of a column"))?;
-            input.expect_token(&Token::RParen)?;
-            return self.set_primary_key(names);
+        if let Some(constraint) = table_constraint(input)? {
+            if let NewRule::PrimaryKey(names) = &constraint.rule {
+                self.set_primary_key(names.clone())?;
+                if constraint.name.is_none() {
+                    return Ok(());
+                }
+            }
+            self.constraints.push(constraint);
+            return Ok(());
         }
-        if let Some(constraint) = table_constraint(input) {
-            return Err(Error::unsupported(constraint));
+        if let Some(element) = unsupported_element(input) {
+            return Err(Error::unsupported(element));
         }
-        let column = column(input)?;
+        let mut column = column(input)?;
+        self.constraints.append(&mut column.column.constraints);
         if column.is_key {
             self.set_primary_key(vec![column.column.name.clone()])?;
         }
@@ -216,37 +224,13 @@ impl Columns {
     }
 }
 
-/// Returns the keyword of the unsupported table constraint that comes next, if any. A column may be named after such a
-/// keyword, so this looks further ahead.
-pub(super) fn table_constraint(input: &TokenReader<'_>) -> Option<String> {
-    let constraint = [
-        "CONSTRAINT",
-        "FOREIGN KEY",
-        "UNIQUE",
-        "CHECK",
-        "INDEX",
-        "KEY",
-        "EXCLUDE",
-        "LIKE",
-    ]
-    .into_iter()
-    .find(|words| input.is(words))?;
-    let after = &input
-        .parser
-        .peek_nth_token_ref(constraint.split(' ').count())
-        .token;
-    // A column name is followed by its type. A type is a word, like a constraint name, but never a parenthesis.
-    let is_constraint = match constraint {
-        "CONSTRAINT" => {
-            let is_key = || input.parser.peek_nth_token_ref(4).token == Token::LParen;
-            match input.word(2).as_deref() {
-                Some("UNIQUE" | "CHECK" | "FOREIGN" | "EXCLUDE") => true,
-                Some("PRIMARY") => is_key(),
-                _ => false,
-            }
-        }
-        "FOREIGN KEY" => true,
-        _ => *after == Token::LParen,
-    };
-    is_constraint.then(|| constraint.to_owned())
+/// Returns the keyword of the unsupported table element that comes next, if any. A column may be named after such a
+/// keyword, but is then followed by its type, which is never a parenthesis.
+pub(super) fn unsupported_element(input: &TokenReader<'_>) -> Option<&'static str> {
+    if input.is("CONSTRAINT") && input.word(2).as_deref() == Some("EXCLUDE") {
+        return Some("EXCLUDE");
+    }
+    let has_list = input.parser.peek_nth_token_ref(1).token == Token::LParen;
+    let mut keywords = ["INDEX", "KEY", "EXCLUDE", "LIKE"].into_iter();
+    keywords.find(|word| has_list && input.is(word))
 }

@@ -1,0 +1,65 @@
+//! Rejects DDL that would break a constraint. A constraint depends on its columns. A foreign key also depends on its
+//! parent table, and on the index that finds the children of a parent.
+
+use kalam_model::{Constraint, ConstraintRule, IndexDef, IndexNumber, Rejection, TableDef};
+
+use crate::catalog::{Catalog, Table};
+
+/// Checks the constraints of a new table or a new version, which has these indexes.
+pub(super) fn check_definition(
+    catalog: &Catalog,
+    new: &TableDef,
+    indexes: &[&IndexDef],
+) -> Result<(), Rejection> {
+    let is_sound = |constraint: &Constraint| match &constraint.rule {
+        ConstraintRule::ForeignKey(key) => {
+            let other = || catalog.table_by_number(key.parent).map(|table| &*table.def);
+            let parent = (key.parent == new.number).then_some(new).or_else(other);
+            parent.is_some_and(|parent| key.fits(new, parent))
+                && key.is_indexed(new, indexes.iter().copied())
+        }
+        rule => rule.columns().iter().all(|id| new.column(*id).is_some()),
+    };
+    let Some(broken) = new.constraints.iter().find(|one| !is_sound(one)) else {
+        return Ok(());
+    };
+    let stored = catalog.table_by_number(new.number);
+    if stored.is_some_and(|stored| stored.def.constraint(&broken.name).is_some()) {
+        Err(needed_by(new, broken))
+    } else {
+        // The parent or the index of a new foreign key was dropped after the statement had found it.
+        Err(Rejection::Stale)
+    }
+}
+
+/// Checks a DROP TABLE. The table's own foreign keys are dropped with it and do not count.
+pub(super) fn check_drop_table(catalog: &Catalog, table: &TableDef) -> Result<(), Rejection> {
+    for child in catalog
+        .tables()
+        .filter(|one| one.def.number != table.number)
+    {
+        let mut keys = child.def.foreign_keys();
+        if let Some((constraint, _)) = keys.find(|(_, key)| key.parent == table.number) {
+            return Err(needed_by(&child.def, constraint));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn check_drop_index(table: &Table, index: IndexNumber) -> Result<(), Rejection> {
+    for (constraint, key) in table.def.foreign_keys() {
+        let indexes = table.indexes.iter().map(AsRef::as_ref);
+        let others = indexes.filter(|other: &&IndexDef| other.number != index);
+        if !key.is_indexed(&table.def, others) {
+            return Err(needed_by(&table.def, constraint));
+        }
+    }
+    Ok(())
+}
+
+fn needed_by(table: &TableDef, constraint: &Constraint) -> Rejection {
+    Rejection::NeededByConstraint {
+        constraint: constraint.name.clone(),
+        table: table.id.clone(),
+    }
+}

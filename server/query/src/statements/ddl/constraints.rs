@@ -1,0 +1,173 @@
+//! The constraints of CREATE TABLE and ALTER TABLE.
+//!
+//! `definition` resolves a constraint and `names` names it. `add` adds one to a table that has rows, which
+//! `existing_rows` searches. `remove` drops constraints, and `column_changes` keeps them in step with their columns.
+
+mod add;
+mod column_changes;
+mod definition;
+mod existing_rows;
+mod names;
+mod remove;
+
+use std::sync::Arc;
+
+use kalam_engine::Table;
+use kalam_model::constraint::CONSTRAINTS_MAX;
+use kalam_model::{
+    Constraint, ConstraintRule, ConstraintState, IndexDef, IndexOrigin, IndexState, TableDef,
+};
+use kalam_sql::parse::constraint::{ConstraintChange, NewConstraint, NewRule};
+use kalam_sql::statement::{IfExists, NewColumn, TableRef};
+
+pub(super) use self::column_changes::{check_drop_column, follow_column_changes};
+use self::names::Names;
+pub(super) use self::remove::{check_unreferenced, release_tables};
+use super::alter_table::Outcome;
+use super::indexes::INDEXES_MAX;
+use super::tables;
+use crate::error::Error;
+use crate::request::statement_env::StatementEnv;
+
+/// The cluster level at which every node enforces constraints.
+const CLUSTER_LEVEL: u32 = 3;
+
+/// Creates a table together with its constraints and their indexes.
+pub(super) async fn create_table(
+    env: &StatementEnv<'_>,
+    def: TableDef,
+    constraints: &[NewConstraint],
+) -> Result<Arc<Table>, Error> {
+    let (def, indexes) = with_constraints(env, def, constraints)?;
+    let engine = &env.state.engine;
+    if !def.constraints.is_empty() || !indexes.is_empty() {
+        engine.require_level(CLUSTER_LEVEL, "a constraint")?;
+    }
+    Ok(engine.create_table_with_indexes(def, indexes).await?)
+}
+
+/// Runs ADD, DROP or VALIDATE CONSTRAINT.
+pub(super) async fn alter(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    change: &ConstraintChange,
+) -> Result<Outcome, Error> {
+    match change {
+        ConstraintChange::Add(new) => drop(add::add(env, reference, new).await?),
+        ConstraintChange::Validate { name } => add::validate(env, reference, name).await?,
+        ConstraintChange::Drop { name, if_exists } => {
+            match (remove::by_name(env, reference, name).await?, if_exists) {
+                (true, _) => {}
+                (false, IfExists::Fail) => return Err(not_found(name)),
+                (false, IfExists::Ignore) => {
+                    return Ok(Outcome::Unchanged(format!("Constraint '{name}' not found")));
+                }
+            }
+        }
+    }
+    tables::target_table(env, reference).map(Outcome::Altered)
+}
+
+/// Adds the constraints of a column that ADD COLUMN has just added. After a failure, nothing depends on the column.
+pub(super) async fn add_to_column(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    column: &NewColumn,
+) -> Result<(), Error> {
+    let mut added = Vec::new();
+    for new in &column.constraints {
+        match add::add(env, reference, new).await {
+            Ok(name) => added.push(name),
+            Err(error) => {
+                for name in &added {
+                    remove::by_name(env, reference, name).await?;
+                }
+                remove::indexes_of_column(env, reference, &column.name).await?;
+                return Err(error);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the definition of a new table with its constraints, and the indexes that those need.
+fn with_constraints(
+    env: &StatementEnv<'_>,
+    mut def: TableDef,
+    constraints: &[NewConstraint],
+) -> Result<(TableDef, Vec<IndexDef>), Error> {
+    let (keys, others): (Vec<_>, Vec<_>) =
+        (constraints.iter()).partition(|new| matches!(new.rule, NewRule::PrimaryKey(_)));
+    check_count(&def, others.len())?;
+    if let Some(name) = keys.first().and_then(|key| key.name.clone())
+        && name != def.primary_key_name()
+    {
+        def.constraints.push(Constraint {
+            name,
+            rule: ConstraintRule::PrimaryKey,
+            state: ConstraintState::Valid,
+        });
+    }
+    let (catalog, table) = (env.state.engine.catalog(), Table::of(def.clone()));
+    let mut names = Names::new(&catalog, &table);
+    others.iter().try_for_each(|new| names.reserve(new))?;
+    let mut indexes = Vec::<IndexDef>::new();
+    for new in others {
+        let NewRule::Unique(columns) = &new.rule else {
+            let rule = definition::rule(env, &catalog, &table, &new.rule)?;
+            let name = names.of_rule(new, &rule);
+            let state = ConstraintState::Valid;
+            def.constraints.push(Constraint { name, rule, state });
+            continue;
+        };
+        let mut index = definition::unique_index(env, &table, columns)?;
+        // As in PostgreSQL, an unnamed constraint that repeats a key adds nothing.
+        let is_key = (index.columns.iter().map(|column| &column.id)).eq(&def.primary_key);
+        let is_repeated = is_key || indexes.iter().any(|other| other.is_equivalent(&index));
+        if new.name.is_some() || !is_repeated {
+            index.name = names.of_unique(new, columns);
+            indexes.push(index);
+        }
+    }
+    for (_, key) in def.foreign_keys() {
+        if !key.is_prefix_of(&def.primary_key) && !indexes.iter().any(|one| key.can_use(one)) {
+            indexes.push(definition::foreign_key_index(env, &table, key, &mut names)?);
+        }
+    }
+    check_index_count(&def, indexes.len())?;
+    for index in &mut indexes {
+        index.state = IndexState::Ready;
+    }
+    Ok((def, indexes))
+}
+
+/// Returns the indexes of a table that are UNIQUE constraints.
+fn unique_constraints(table: &Table) -> impl Iterator<Item = &Arc<IndexDef>> {
+    let indexes = table.indexes.iter();
+    indexes.filter(|index| index.origin == IndexOrigin::UniqueConstraint)
+}
+
+fn check_count(def: &TableDef, count: usize) -> Result<(), Error> {
+    if count > CONSTRAINTS_MAX {
+        let reason = format!("a table has at most {CONSTRAINTS_MAX} constraints");
+        return Err(Error::definition(&def.id, reason));
+    }
+    Ok(())
+}
+
+fn check_index_count(def: &TableDef, count: usize) -> Result<(), Error> {
+    if count > INDEXES_MAX {
+        let reason = format!(
+            "a table has at most {INDEXES_MAX} indexes, including those of its constraints"
+        );
+        return Err(Error::definition(&def.id, reason));
+    }
+    Ok(())
+}
+
+fn not_found(name: &str) -> Error {
+    Error::Engine(kalam_engine::Error::NotFound {
+        kind: "constraint",
+        name: name.to_owned(),
+    })
+}

@@ -1,0 +1,206 @@
+//! Resolves the columns and tables of a new constraint, and validates it.
+
+use kalam_engine::{Catalog, Table};
+use kalam_model::{
+    ColumnId, ConstraintRule, ForeignKey, IndexDef, IndexOrigin, OnDelete, TableDef, TableKind,
+};
+use kalam_sql::CheckCondition;
+use kalam_sql::parse::constraint::{NewAction, NewForeignKey, NewRule};
+use kalam_sql::parse::index::{CreateIndex, IndexedName};
+use kalam_sql::statement::{IfExists, TableRef};
+
+use super::names::Names;
+use crate::error::Error;
+use crate::names::table_lookup;
+use crate::prepared::dml_plan;
+use crate::request::statement_env::StatementEnv;
+use crate::statements::ddl::indexes;
+
+/// Returns the stored form of a CHECK constraint or a foreign key.
+pub(super) fn rule(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    table: &Table,
+    new: &NewRule,
+) -> Result<ConstraintRule, Error> {
+    match new {
+        NewRule::Check(condition) => Ok(CheckCondition::define(condition, &table.def)?),
+        NewRule::ForeignKey(key) => {
+            let id = table_lookup::table_id(&env.namespace, &key.parent);
+            if id.as_ref() == Some(&table.def.id) {
+                return foreign_key(table, table, key);
+            }
+            let parent =
+                table_lookup::visible_table(catalog, env.caller, &env.namespace, &key.parent)?;
+            foreign_key(table, &parent, key)
+        }
+        NewRule::PrimaryKey(_) | NewRule::Unique(_) => {
+            Err(Error::internal("a key was defined as a rule"))
+        }
+    }
+}
+
+/// Returns the index of a UNIQUE constraint, without its name.
+pub(super) fn unique_index(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    columns: &[String],
+) -> Result<IndexDef, Error> {
+    index(env, table, columns, IndexOrigin::UniqueConstraint)
+}
+
+/// Returns an index that finds the children of a parent.
+pub(super) fn foreign_key_index(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    key: &ForeignKey,
+    names: &mut Names<'_>,
+) -> Result<IndexDef, Error> {
+    let columns = names.column_names(&key.columns);
+    Ok(IndexDef {
+        name: names.of_foreign_key_index(&columns),
+        ..index(env, table, &columns, IndexOrigin::ForeignKey)?
+    })
+}
+
+fn index(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    columns: &[String],
+    origin: IndexOrigin,
+) -> Result<IndexDef, Error> {
+    let ascending = |name: &String| IndexedName {
+        name: name.clone(),
+        is_descending: false,
+    };
+    let statement = CreateIndex {
+        name: None,
+        table: TableRef {
+            namespace: None,
+            name: table.def.id.name.to_string(),
+        },
+        columns: columns.iter().map(ascending).collect(),
+        is_unique: origin == IndexOrigin::UniqueConstraint,
+        if_exists: IfExists::Fail,
+    };
+    Ok(IndexDef {
+        origin,
+        ..indexes::definition(table, &statement, env.now)?
+    })
+}
+
+fn foreign_key(
+    child: &Table,
+    parent: &Table,
+    new: &NewForeignKey,
+) -> Result<ConstraintRule, Error> {
+    check_table_types(&child.def, &parent.def)?;
+    let (written, key) = (column_ids(child, &new.columns)?, &parent.def.primary_key);
+    let mut referenced = column_ids(parent, &new.parent_columns)?;
+    if referenced.is_empty() {
+        referenced.clone_from(key);
+    }
+    if referenced.len() != key.len() || !key.iter().all(|id| referenced.contains(id)) {
+        return Err(Error::Unsupported {
+            what: format!(
+                "a foreign key to other columns of `{}` than its primary key",
+                parent.def.id
+            ),
+            hint: Some("reference all columns of the primary key".to_owned()),
+        });
+    }
+    if written.len() != key.len() {
+        let reason = format!(
+            "the foreign key has {} column(s), but the primary key of `{}` has {}",
+            written.len(),
+            parent.def.id,
+            key.len()
+        );
+        return Err(Error::definition(&child.def.id, reason));
+    }
+    let mut pairs = Vec::from_iter(written.into_iter().zip(referenced));
+    pairs.sort_by_key(|(_, referenced)| key.iter().position(|id| id == referenced));
+    for &pair in &pairs {
+        check_column_types(&child.def, &parent.def, pair)?;
+    }
+    let columns = Vec::from_iter(pairs.iter().map(|pair| pair.0));
+    Ok(ConstraintRule::ForeignKey(ForeignKey {
+        on_delete: action(child, &columns, &new.on_delete)?,
+        columns,
+        parent: parent.def.number,
+    }))
+}
+
+fn check_table_types(child: &TableDef, parent: &TableDef) -> Result<(), Error> {
+    let hint = match (child.kind, parent.kind) {
+        (TableKind::User, TableKind::User) | (TableKind::Shared, TableKind::Shared) => {
+            return Ok(());
+        }
+        (TableKind::Stream, _) | (_, TableKind::Stream) => {
+            "rows of a STREAM table expire on their own: use USER or SHARED tables"
+        }
+        _ => {
+            "both tables must have the same type: use CREATE SHARED TABLE for both, with a policy that limits users to their rows"
+        }
+    };
+    Err(Error::Unsupported {
+        what: format!(
+            "a foreign key from the {} table `{}` to the {} table `{}`",
+            child.kind, child.id, parent.kind, parent.id
+        ),
+        hint: Some(hint.to_owned()),
+    })
+}
+
+fn check_column_types(
+    child: &TableDef,
+    parent: &TableDef,
+    (column, referenced): (ColumnId, ColumnId),
+) -> Result<(), Error> {
+    match child.column(column).zip(parent.column(referenced)) {
+        Some((column, key)) if !ForeignKey::are_comparable(column.data_type, key.data_type) => {
+            let reason = format!(
+                "column '{}' of type {} cannot reference column '{}' of type {}",
+                column.name, column.data_type, key.name, key.data_type
+            );
+            Err(Error::definition(&child.id, reason))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn action(child: &Table, columns: &[ColumnId], new: &NewAction) -> Result<OnDelete, Error> {
+    let named = match new {
+        NewAction::NoAction => return Ok(OnDelete::NoAction),
+        NewAction::Restrict => return Ok(OnDelete::Restrict),
+        NewAction::Cascade => return Ok(OnDelete::Cascade),
+        NewAction::SetNull(names) => column_ids(child, names)?,
+    };
+    if !named.iter().all(|id| columns.contains(id)) {
+        let reason = "ON DELETE SET NULL names a column that is not part of the foreign key";
+        return Err(Error::definition(&child.def.id, reason));
+    }
+    let mut nulled = columns.to_vec();
+    nulled.retain(|id| named.is_empty() || named.contains(id));
+    if nulled.iter().any(|id| child.def.is_key(*id)) {
+        return Err(Error::Unsupported {
+            what: "ON DELETE SET NULL for a column of the primary key".to_owned(),
+            hint: Some("use CASCADE, or name the other columns: SET NULL (column)".to_owned()),
+        });
+    }
+    Ok(OnDelete::SetNull(nulled))
+}
+
+fn column_ids(table: &Table, names: &[String]) -> Result<Vec<ColumnId>, Error> {
+    let mut ids = Vec::new();
+    for name in names {
+        let id = table.def.columns[dml_plan::column(name, table)?].id;
+        if ids.contains(&id) {
+            return Err(Error::DuplicateColumn {
+                column: name.clone(),
+            });
+        }
+        ids.push(id);
+    }
+    Ok(ids)
+}

@@ -1,0 +1,150 @@
+//! Drops constraints, together with the indexes that only they needed.
+
+use std::sync::Arc;
+
+use kalam_engine::Error::{Conflict, IndexNotFound, NeededByConstraint, NeededByPolicy};
+use kalam_engine::{Catalog, Engine, ForeignKeyLink, Table};
+use kalam_model::{Constraint, ConstraintRule, IndexOrigin, TableDef, TableNumber, Timestamp};
+use kalam_sql::statement::TableRef;
+
+use super::unique_constraints;
+use crate::error::Error;
+use crate::prepared::dml_plan;
+use crate::request::statement_env::StatementEnv;
+use crate::statements::ddl::alter_table::ATTEMPTS_MAX;
+use crate::statements::ddl::tables;
+
+/// Drops a constraint. Returns false if the table has none with this name.
+pub(super) async fn by_name(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    name: &str,
+) -> Result<bool, Error> {
+    let (engine, table) = (&env.state.engine, tables::target_table(env, reference)?);
+    if !table.def.primary_key.is_empty() && name == table.def.primary_key_name() {
+        return Err(Error::Unsupported {
+            what: "dropping a primary key".to_owned(),
+            hint: Some("create a table with the new key, and copy the rows into it".to_owned()),
+        });
+    }
+    let unique = unique_constraints(&table).find(|one| one.name == name);
+    if let Some(index) = unique.cloned() {
+        return match engine.drop_index(&index).await {
+            Err(IndexNotFound(_)) => Ok(false),
+            dropped => Ok(dropped.map(|()| true)?),
+        };
+    }
+    let has_name = |one: &Constraint| one.name == name;
+    Ok(matching(engine, table.def.number, &has_name).await?)
+}
+
+/// Fails if a remaining table references one of the tables that are about to be dropped.
+pub(crate) fn check_unreferenced(
+    catalog: &Catalog,
+    is_dropped: impl Fn(&TableDef) -> bool,
+) -> Result<(), Error> {
+    let links = links_to(catalog, &is_dropped);
+    match links.iter().find(|link| !is_dropped(link.child.current())) {
+        Some(link) => Err(Error::Engine(NeededByConstraint {
+            constraint: link.name.clone(),
+            table: link.child.current().id.clone(),
+        })),
+        None => Ok(()),
+    }
+}
+
+/// Drops the foreign keys that reference tables which are about to be dropped, so that those can be dropped in any
+/// order.
+pub(crate) async fn release_tables(
+    env: &StatementEnv<'_>,
+    is_dropped: impl Fn(&TableDef) -> bool,
+) -> Result<(), Error> {
+    let engine = &env.state.engine;
+    let released = links_to(&engine.catalog(), &is_dropped);
+    for link in released {
+        let has_name = |one: &Constraint| one.name == link.name;
+        matching(engine, link.child_number(), &has_name).await?;
+    }
+    Ok(())
+}
+
+/// Returns the foreign keys through which other tables reference the dropped ones.
+fn links_to(
+    catalog: &Catalog,
+    is_dropped: &impl Fn(&TableDef) -> bool,
+) -> Vec<Arc<ForeignKeyLink>> {
+    let dropped = catalog.tables().filter(|table| is_dropped(&table.def));
+    let links = dropped.flat_map(|table| catalog.foreign_keys().referencing(table.def.number));
+    let from_others = links.filter(|link| link.child_number() != link.parent_number());
+    from_others.cloned().collect()
+}
+
+/// Drops the indexes that unfinished constraints have left on a column.
+pub(super) async fn indexes_of_column(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    column: &str,
+) -> Result<(), Error> {
+    let table = tables::target_table(env, reference)?;
+    let id = table.def.columns[dml_plan::column(column, &table)?].id;
+    for index in &table.indexes {
+        if !index.origin.is_statement() && index.has_column(id) {
+            ignore_if_needed(env.state.engine.drop_index(index).await)?;
+        }
+    }
+    Ok(())
+}
+
+/// Drops the CHECK constraint or foreign key that `is_removed` selects. Returns whether there was one.
+pub(super) async fn matching(
+    engine: &Engine,
+    table: TableNumber,
+    is_removed: &(dyn Fn(&Constraint) -> bool + Sync),
+) -> Result<bool, kalam_engine::Error> {
+    for _ in 0..ATTEMPTS_MAX {
+        let Some(current) = engine.catalog().table_by_number(table).cloned() else {
+            return Ok(false);
+        };
+        let mut def = TableDef::clone(&current.def);
+        let Some(position) = def.constraints.iter().position(is_removed) else {
+            return Ok(false);
+        };
+        let removed = def.constraints.remove(position);
+        def.schema_version += 1;
+        def.updated_at = Timestamp::now();
+        match engine.alter_table(def).await {
+            Err(Conflict) => {}
+            altered => {
+                return drop_index_of(engine, &*altered?, &removed)
+                    .await
+                    .map(|()| true);
+            }
+        }
+    }
+    Err(Conflict)
+}
+
+/// Drops the index that a removed foreign key had created.
+async fn drop_index_of(
+    engine: &Engine,
+    table: &Table,
+    removed: &Constraint,
+) -> Result<(), kalam_engine::Error> {
+    let ConstraintRule::ForeignKey(key) = &removed.rule else {
+        return Ok(());
+    };
+    for index in &table.indexes {
+        if index.origin == IndexOrigin::ForeignKey && key.can_use(index) {
+            ignore_if_needed(engine.drop_index(index).await)?;
+        }
+    }
+    Ok(())
+}
+
+/// Accepts that an index is gone already, or stays because another foreign key or a policy needs it.
+fn ignore_if_needed(dropped: Result<(), kalam_engine::Error>) -> Result<(), kalam_engine::Error> {
+    match dropped {
+        Err(IndexNotFound(_) | NeededByConstraint { .. } | NeededByPolicy { .. }) => Ok(()),
+        dropped => dropped,
+    }
+}

@@ -1,0 +1,268 @@
+//! Parses constraints in CREATE TABLE and ALTER TABLE. The executor resolves their columns and tables.
+
+use sqlparser::ast::Expr;
+use sqlparser::tokenizer::Token;
+
+use crate::error::Error;
+use crate::parse::check_round_trip;
+use crate::query_allowlist::check_expr;
+use crate::statement::{IfExists, TableRef};
+use crate::token_reader::TokenReader;
+
+/// The maximum number of columns in a foreign key, the same as in a primary key.
+const COLUMNS_MAX: usize = 16;
+
+/// A constraint as a statement defines it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NewConstraint {
+    /// `None` if the statement leaves the name to the server.
+    pub name: Option<String>,
+    pub rule: NewRule,
+    /// True with NOT VALID, which exempts the existing rows.
+    pub is_not_valid: bool,
+}
+
+/// The rule of a new constraint.
+#[derive(Clone, Debug, PartialEq)]
+pub enum NewRule {
+    PrimaryKey(Vec<String>),
+    Unique(Vec<String>),
+    Check(Box<Expr>),
+    ForeignKey(Box<NewForeignKey>),
+}
+
+/// A FOREIGN KEY or REFERENCES clause.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NewForeignKey {
+    pub columns: Vec<String>,
+    pub parent: TableRef,
+    /// Empty if the clause names no columns, which means the parent's primary key.
+    pub parent_columns: Vec<String>,
+    pub on_delete: NewAction,
+}
+
+/// A referential action.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NewAction {
+    NoAction,
+    Restrict,
+    Cascade,
+    /// The list is empty for all columns of the foreign key.
+    SetNull(Vec<String>),
+}
+
+/// The change that an ALTER TABLE makes to the table's constraints.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ConstraintChange {
+    Add(NewConstraint),
+    Drop { name: String, if_exists: IfExists },
+    Validate { name: String },
+}
+
+/// Parses a table constraint, if one comes next.
+pub(crate) fn table_constraint(
+    input: &mut TokenReader<'_>,
+) -> Result<Option<NewConstraint>, Error> {
+    if !is_table_constraint(input) {
+        return Ok(None);
+    }
+    let name = constraint_name(input)?;
+    let rule = if input.eat("PRIMARY KEY") {
+        NewRule::PrimaryKey(column_list(input)?)
+    } else if input.eat("UNIQUE") {
+        null_treatment(input)?;
+        NewRule::Unique(column_list(input)?)
+    } else if input.eat("CHECK") {
+        check(input)?
+    } else if input.eat("FOREIGN KEY") {
+        let columns = column_list(input)?;
+        input.expect("REFERENCES")?;
+        references(input, columns)?
+    } else {
+        return Err(input.expected("PRIMARY KEY, UNIQUE, CHECK or FOREIGN KEY"));
+    };
+    timing(input)?;
+    let can_skip_rows = matches!(rule, NewRule::Check(_) | NewRule::ForeignKey(_));
+    Ok(Some(NewConstraint {
+        name,
+        rule,
+        is_not_valid: can_skip_rows && input.eat("NOT VALID"),
+    }))
+}
+
+/// Parses a constraint in the definition of `column`, if one comes next.
+pub(crate) fn column_constraint(
+    input: &mut TokenReader<'_>,
+    column: &str,
+) -> Result<Option<NewConstraint>, Error> {
+    let name = constraint_name(input)?;
+    let columns = || vec![column.to_owned()];
+    let rule = if input.eat("PRIMARY KEY") {
+        NewRule::PrimaryKey(columns())
+    } else if input.eat("UNIQUE") {
+        null_treatment(input)?;
+        NewRule::Unique(columns())
+    } else if input.eat("CHECK") {
+        check(input)?
+    } else if input.eat("REFERENCES") {
+        references(input, columns())?
+    } else if name.is_some() {
+        return Err(input.expected("PRIMARY KEY, UNIQUE, CHECK or REFERENCES"));
+    } else {
+        return Ok(None);
+    };
+    timing(input)?;
+    Ok(Some(NewConstraint {
+        name,
+        rule,
+        is_not_valid: false,
+    }))
+}
+
+/// Parses `DROP CONSTRAINT …` or `VALIDATE CONSTRAINT …` in ALTER TABLE, if one comes next.
+pub(crate) fn change(input: &mut TokenReader<'_>) -> Result<Option<ConstraintChange>, Error> {
+    if input.eat("DROP CONSTRAINT") {
+        let if_exists = input.if_exists();
+        let name = input.name("the name of a constraint")?;
+        // Both mean the same, because no object can depend on a constraint that can be dropped.
+        let _ = input.eat("CASCADE") || input.eat("RESTRICT");
+        Ok(Some(ConstraintChange::Drop { name, if_exists }))
+    } else if input.eat("VALIDATE CONSTRAINT") {
+        let name = input.name("the name of a constraint")?;
+        Ok(Some(ConstraintChange::Validate { name }))
+    } else {
+        Ok(None)
+    }
+}
+
+/// Returns whether a table constraint comes next. A column may be named after one of its keywords, but is then followed
+/// by a type.
+fn is_table_constraint(input: &TokenReader<'_>) -> bool {
+    let has_parenthesis = |n| input.parser.peek_nth_token_ref(n).token == Token::LParen;
+    let at = if input.is("CONSTRAINT") { 2 } else { 0 };
+    match (input.word(at).as_deref(), input.word(at + 1).as_deref()) {
+        (Some("UNIQUE"), Some("NULLS")) | (Some("FOREIGN"), Some("KEY")) => true,
+        (Some("PRIMARY"), Some("KEY")) => at == 0 || has_parenthesis(at + 2),
+        (Some("UNIQUE" | "CHECK"), _) => has_parenthesis(at + 1),
+        _ => false,
+    }
+}
+
+fn constraint_name(input: &mut TokenReader<'_>) -> Result<Option<String>, Error> {
+    let is_named = input.eat("CONSTRAINT");
+    is_named
+        .then(|| input.name("the name of a constraint"))
+        .transpose()
+}
+
+fn column_list(input: &mut TokenReader<'_>) -> Result<Vec<String>, Error> {
+    input.expect_token(&Token::LParen)?;
+    let names = input.comma_separated(|input| input.name("the name of a column"))?;
+    input.expect_token(&Token::RParen)?;
+    Ok(names)
+}
+
+fn optional_column_list(input: &mut TokenReader<'_>) -> Result<Vec<String>, Error> {
+    if *input.token() == Token::LParen {
+        column_list(input)
+    } else {
+        Ok(Vec::new())
+    }
+}
+
+fn null_treatment(input: &mut TokenReader<'_>) -> Result<(), Error> {
+    if input.is("NULLS NOT DISTINCT") {
+        return Err(unsupported(
+            "NULLS NOT DISTINCT",
+            "make the columns NOT NULL, with a default that stands for a missing value",
+        ));
+    }
+    input.eat("NULLS DISTINCT");
+    Ok(())
+}
+
+fn check(input: &mut TokenReader<'_>) -> Result<NewRule, Error> {
+    input.expect_token(&Token::LParen)?;
+    let mut condition = input.expr()?;
+    input.expect_token(&Token::RParen)?;
+    check_expr(&mut condition)?;
+    check_round_trip(&condition)?;
+    Ok(NewRule::Check(Box::new(condition)))
+}
+
+/// Parses the rest of a REFERENCES clause.
+fn references(input: &mut TokenReader<'_>, columns: Vec<String>) -> Result<NewRule, Error> {
+    let parent = input.table("the name of a table")?;
+    let parent_columns = optional_column_list(input)?;
+    if columns.len().max(parent_columns.len()) > COLUMNS_MAX {
+        return Err(Error::TooMany {
+            what: "columns in a foreign key",
+            max: COLUMNS_MAX,
+        });
+    }
+    if input.is("MATCH FULL") || input.is("MATCH PARTIAL") {
+        return Err(unsupported(
+            "MATCH FULL or MATCH PARTIAL",
+            "remove the clause, and add CHECK ((a IS NULL) = (b IS NULL))",
+        ));
+    }
+    input.eat("MATCH SIMPLE");
+    // Every ON UPDATE action holds without any work, because a primary key never changes.
+    let has_update = input.eat("ON UPDATE");
+    if has_update {
+        action(input)?;
+    }
+    let on_delete = if input.eat("ON DELETE") {
+        action(input)?
+    } else {
+        NewAction::NoAction
+    };
+    if !has_update && input.eat("ON UPDATE") {
+        action(input)?;
+    }
+    Ok(NewRule::ForeignKey(Box::new(NewForeignKey {
+        columns,
+        parent,
+        parent_columns,
+        on_delete,
+    })))
+}
+
+fn action(input: &mut TokenReader<'_>) -> Result<NewAction, Error> {
+    if input.eat("NO ACTION") {
+        Ok(NewAction::NoAction)
+    } else if input.eat("RESTRICT") {
+        Ok(NewAction::Restrict)
+    } else if input.eat("CASCADE") {
+        Ok(NewAction::Cascade)
+    } else if input.eat("SET NULL") {
+        optional_column_list(input).map(NewAction::SetNull)
+    } else if input.is("SET DEFAULT") {
+        Err(unsupported(
+            "SET DEFAULT in a foreign key",
+            "use SET NULL, or update the referencing rows in the transaction that deletes the row",
+        ))
+    } else {
+        Err(input.expected("NO ACTION, RESTRICT, CASCADE or SET NULL"))
+    }
+}
+
+/// Parses the clauses that say when a constraint is checked. Only the defaults are supported.
+fn timing(input: &mut TokenReader<'_>) -> Result<(), Error> {
+    input.eat("NOT DEFERRABLE");
+    input.eat("INITIALLY IMMEDIATE");
+    if input.is("DEFERRABLE") || input.is("INITIALLY DEFERRED") {
+        return Err(unsupported(
+            "DEFERRABLE",
+            "send BEGIN … COMMIT as one request, which checks unique values and foreign keys at its end",
+        ));
+    }
+    Ok(())
+}
+
+fn unsupported(clause: &str, hint: &'static str) -> Error {
+    Error::UnsupportedClause {
+        clause: clause.to_owned(),
+        hint: Some(hint),
+    }
+}
