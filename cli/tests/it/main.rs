@@ -4,6 +4,7 @@
 mod codegen;
 mod doc_examples;
 mod doctor;
+mod dump;
 mod failover;
 mod import_export;
 mod import_export_harness;

@@ -465,6 +465,7 @@ impl StatementEnv<'_> {
             Statement::Describe { table, history } => {
                 ddl::show_tables::describe(self, table, *history).await
             }
+            Statement::ShowCreate(statement) => ddl::show_create::run(self, statement).await,
             Statement::ShowStats { table } => ddl::show_tables::stats(self, table).await,
             Statement::Index(statement) => ddl::indexes::run(self, statement).await,
             Statement::Policy(statement) => ddl::policies::run(self, statement).await,

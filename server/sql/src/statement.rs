@@ -109,6 +109,7 @@ pub enum Statement {
     ShowStats {
         table: TableRef,
     },
+    ShowCreate(ShowCreate),
 
     Index(IndexStatement),
     Policy(PolicyStatement),
@@ -402,6 +403,15 @@ pub struct CreateView {
     pub replace: bool,
     pub columns: Vec<String>,
     pub query: Box<ast::Query>,
+}
+
+/// The objects that SHOW CREATE describes.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ShowCreate {
+    /// A table or a view.
+    Relation(TableRef),
+    /// Namespaces, with all objects in them.
+    Namespaces(Vec<String>),
 }
 
 /// A parsed CREATE USER statement.

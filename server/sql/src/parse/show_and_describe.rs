@@ -1,9 +1,9 @@
-//! Parses SHOW NAMESPACES, SHOW TABLES, SHOW STATS and DESCRIBE.
+//! Parses SHOW NAMESPACES, SHOW TABLES, SHOW STATS, SHOW CREATE and DESCRIBE.
 
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
-use crate::statement::Statement;
+use crate::statement::{ShowCreate, Statement};
 use crate::token_reader::TokenReader;
 
 /// Parses the rest of `SHOW`.
@@ -21,8 +21,24 @@ pub(crate) fn show(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         Ok(Statement::ShowStats {
             table: input.table("the name of a table")?,
         })
+    } else if input.eat("CREATE") {
+        show_create(input).map(Statement::ShowCreate)
     } else {
-        Err(input.expected("NAMESPACES, TABLES, INDEXES, STORAGES, MANIFEST or STATS FOR TABLE"))
+        Err(input
+            .expected("NAMESPACES, TABLES, CREATE, INDEXES, STORAGES, MANIFEST or STATS FOR TABLE"))
+    }
+}
+
+/// Parses the rest of `SHOW CREATE`.
+fn show_create(input: &mut TokenReader<'_>) -> Result<ShowCreate, Error> {
+    if input.eat("TABLE") || input.eat("VIEW") {
+        let name = input.table("the name of a table or view")?;
+        Ok(ShowCreate::Relation(name))
+    } else if input.eat("NAMESPACE") || input.eat("SCHEMA") {
+        let names = input.comma_separated(|input| input.name("the name of a namespace"))?;
+        Ok(ShowCreate::Namespaces(names))
+    } else {
+        Err(input.expected("TABLE, VIEW or NAMESPACE"))
     }
 }
 

@@ -170,7 +170,7 @@ fn is_visible(catalog: &Catalog, caller: &Caller, namespace: &Namespace) -> bool
                 .any(|view| visibility::sees_view(catalog, caller, view)))
 }
 
-fn existing(catalog: &Catalog, name: &str) -> Result<Namespace, Error> {
+pub(super) fn existing(catalog: &Catalog, name: &str) -> Result<Namespace, Error> {
     Namespace::new(name)
         .ok()
         .filter(|namespace| catalog.namespace(namespace).is_some())

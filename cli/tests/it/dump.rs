@@ -1,0 +1,72 @@
+//! `kalam dump --schema`: a dump loads into an empty server, and describes the same schema there.
+
+use std::path::Path;
+
+use crate::test_server::Server;
+
+fn repository_path(path: &str) -> String {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    root.join(path).display().to_string()
+}
+
+/// Loads the dump of `source` into an empty server. Returns the dump and that server.
+fn copy_schema(source: &Server) -> (String, Server) {
+    let (dump, target) = (source.out(&["dump", "--schema"]), Server::start());
+    let path = target.path("schema.sql");
+    std::fs::write(&path, &dump).unwrap();
+    target.out(&["-f", path.to_str().unwrap()]);
+    (dump, target)
+}
+
+#[test]
+fn the_chat_example_survives_a_round_trip() {
+    let source = Server::start();
+    let migrations = repository_path("docs/examples/chat/migrations");
+    source.out(&["migrate", "up", "--dir", &migrations]);
+    source.out(&["-f", &repository_path("docs/examples/chat/seed.sql")]);
+    let (dump, target) = copy_schema(&source);
+    assert_eq!(target.out(&["dump", "--schema"]), dump);
+    for (part, count) in [
+        (" TABLE chat_app.messages (", 1),
+        ("REFERENCES chat_app.rooms (id) ON DELETE CASCADE", 3),
+        ("CREATE POLICY", 21),
+        ("ADD SOURCE", 1),
+        ("kalam_migrations", 0),
+        ("anna", 0),
+    ] {
+        assert_eq!(dump.matches(part).count(), count, "{part} in\n{dump}");
+    }
+}
+
+#[test]
+fn an_awkward_schema_keeps_its_meaning() {
+    let source = Server::start();
+    source.out(&["-f", &repository_path("cli/tests/samples/schema.sql")]);
+    let (dump, target) = copy_schema(&source);
+    insta::assert_snapshot!(dump);
+    let warnings = String::from_utf8(source.run(&["dump", "--schema"], "").stderr).unwrap();
+    assert!(
+        warnings.contains("view `shop.broken` is broken"),
+        "{warnings}"
+    );
+    source.out(&["-c", "DROP VIEW shop.broken"]);
+    let probe = r#"INSERT INTO shop.items VALUES (1, 10, 20, 30, 40), (2, 11, 21, 31, 41); DELETE FROM shop.items WHERE id = 2;
+        SELECT * FROM shop.z_all; SELECT * FROM shop.m_listed; SELECT * FROM "Odd".a_top; SELECT * FROM shop.shadow;
+        SELECT * FROM shop.qualified; SELECT * FROM shop.untouched;
+        INSERT INTO "Odd"."select" ("primary") VALUES (1) RETURNING *;
+        SELECT namespace_id, description FROM system.namespaces ORDER BY 1;
+        SELECT table_id, table_type, options, table_comment FROM system.tables ORDER BY 1;
+        SELECT table_name, column_name, data_type, default_value, nullable, comment FROM system.columns ORDER BY 1, 2;
+        SELECT * FROM system.constraints ORDER BY table_name, constraint_name;
+        SELECT index_name, column_names, is_unique FROM system.indexes ORDER BY 1;
+        CREATE USER 'ann' WITH PASSWORD 'correct-horse' ROLE user; INSERT INTO shop.locked VALUES (1);
+        EXECUTE AS USER 'ann' (SELECT * FROM shop.locked)"#;
+    for args in [&["dump", "--schema"][..], &["-F", "csv", "-c", probe]] {
+        assert_eq!(target.out(args), source.out(args));
+    }
+    let one = source.out(&["dump", "--schema", "-n", "Odd"]);
+    assert!(
+        one.contains("a_top") && !one.contains("CREATE NAMESPACE shop"),
+        "{one}"
+    );
+}

@@ -1,0 +1,197 @@
+//! SHOW CREATE TABLE, VIEW and NAMESPACE: the statements that recreate objects, in an order in which they can run.
+//!
+//! The text depends only on the current definitions, and not on their history, so equal schemas produce equal text.
+
+mod sql_text;
+mod table;
+mod view;
+
+use std::collections::BTreeSet;
+
+use kalam_engine::{Catalog, Table};
+use kalam_link_core::{DataType, ErrorCode, Value};
+use kalam_model::topic::{Payload, TopicDef, TopicSource};
+use kalam_model::{Action, Namespace, NamespaceDef, TableId, TableOptions, ViewDef};
+use kalam_sql::statement::{ShowCreate, TableRef};
+
+use self::sql_text::{commented_out, escape_strings, identifier, qualified, string};
+use super::views::dependents;
+use super::{namespaces, require_permission};
+use crate::error::Error;
+use crate::names::{table_lookup, visibility};
+use crate::output::result::{self, StatementResult};
+use crate::request::statement_env::StatementEnv;
+
+/// The rows of the result, and the notes for its message.
+#[derive(Default)]
+struct Script {
+    statements: Vec<String>,
+    notes: Vec<String>,
+}
+
+pub(crate) async fn run(
+    env: &StatementEnv<'_>,
+    statement: &ShowCreate,
+) -> Result<StatementResult, Error> {
+    let catalog = env.state.engine.catalog();
+    let mut script = Script::default();
+    match statement {
+        ShowCreate::Relation(reference) => script.add_relation(env, &catalog, reference).await?,
+        ShowCreate::Namespaces(names) => script.add_namespaces(env, &catalog, names).await?,
+    }
+    let row = |statement: String| vec![Value::Text(statement)];
+    let rows = Vec::from_iter(script.statements.into_iter().map(row));
+    let fields = result::fields(&[("create_statement", DataType::Text)]);
+    let mut result = result::rows(&env.caller.user, fields, &rows);
+    result.message = (!script.notes.is_empty()).then(|| script.notes.join(". "));
+    Ok(result)
+}
+
+impl Script {
+    async fn add_relation(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        reference: &TableRef,
+    ) -> Result<(), Error> {
+        let view = table_lookup::table_id(&env.namespace, reference)
+            .and_then(|id| catalog.view(&id))
+            .filter(|view| visibility::sees_view(catalog, env.caller, view));
+        if let Some(view) = view {
+            return self.add_view(env, catalog, view).await;
+        }
+        let table = table_lookup::visible_table(catalog, env.caller, &env.namespace, reference)?;
+        self.add_tables(env, catalog, &[table.as_ref()])
+    }
+
+    async fn add_namespaces(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        names: &[String],
+    ) -> Result<(), Error> {
+        require_permission(env, Action::Administer)?;
+        let mut chosen = BTreeSet::new();
+        for name in names {
+            chosen.insert(namespaces::existing(catalog, name)?);
+        }
+        let is_chosen = |id: &TableId| chosen.contains(&id.namespace);
+        for namespace in chosen.iter().filter_map(|name| catalog.namespace(name)) {
+            self.add(namespace_statements(namespace));
+        }
+        let mut tables: Vec<&Table> = catalog.tables().map(|table| &**table).collect();
+        tables.retain(|table| is_chosen(&table.def.id));
+        tables.sort_by(|a, b| a.def.id.cmp(&b.def.id));
+        self.add_tables(env, catalog, &tables)?;
+        let mut views: Vec<&ViewDef> = catalog.views().map(|view| &**view).collect();
+        views.retain(|view| is_chosen(&view.id));
+        views.sort_by_cached_key(|view| (view::views_below(catalog, view), view.id.clone()));
+        for view in views {
+            self.add_view(env, catalog, view).await?;
+        }
+        let mut topics = Vec::from_iter(catalog.topics().all().filter(|def| is_chosen(&def.id)));
+        topics.sort_by(|a, b| a.id.cmp(&b.id));
+        for topic in topics {
+            self.add(topic_statements(catalog, topic));
+        }
+        Ok(())
+    }
+
+    /// Adds foreign keys after all tables, because they may form cycles. Policies need the indexes of both.
+    fn add_tables(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        tables: &[&Table],
+    ) -> Result<(), Error> {
+        let storages = tables.iter().map(|table| &table.def.options.storage_id);
+        for storage in BTreeSet::from_iter(storages) {
+            if storage != TableOptions::LOCAL_STORAGE {
+                let note = format!("The storage {} must exist", string(storage));
+                self.statements.push(commented_out(&note));
+            }
+        }
+        let mut foreign_keys = Vec::new();
+        for table in tables {
+            let statements = table::statements(catalog, env.caller, table);
+            self.add(statements.definition);
+            foreign_keys.extend(statements.foreign_keys);
+        }
+        self.add(foreign_keys);
+        for table in tables.iter().filter(|table| table.def.policies.is_some()) {
+            if env.caller.may(Action::ChangeTable) {
+                self.add(table::policies(&table.def)?);
+            } else {
+                let note = "The table's policies are shown only to administrators";
+                self.notes.push(note.to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a view. A broken view cannot be created, so it becomes a comment and a warning.
+    async fn add_view(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        view: &ViewDef,
+    ) -> Result<(), Error> {
+        let statement = view::statement(catalog, view)?;
+        let cause = match dependents::fields(env, &view.id).await {
+            Ok(_) => {
+                self.add(vec![statement]);
+                return Ok(());
+            }
+            Err(Error::BrokenView { cause, .. }) => cause,
+            Err(error) if error.code() == ErrorCode::InvalidSql => error.to_string(),
+            Err(error) => return Err(error),
+        };
+        let warning = format!("Warning: view `{}` is broken: {cause}", view.id);
+        let comment = commented_out(&format!("{warning}\n{statement};"));
+        self.statements.push(comment);
+        self.notes.push(warning);
+        Ok(())
+    }
+
+    fn add(&mut self, statements: Vec<String>) {
+        let finish = |statement: &String| escape_strings(statement) + ";";
+        self.statements.extend(statements.iter().map(finish));
+    }
+}
+
+fn namespace_statements(namespace: &NamespaceDef) -> Vec<String> {
+    let name = identifier(namespace.name.as_str());
+    let mut statements = Vec::new();
+    if namespace.name != Namespace::default_namespace() {
+        statements.push(format!("CREATE NAMESPACE {name}"));
+    }
+    if let Some(description) = &namespace.description {
+        let description = string(description);
+        statements.push(format!(
+            "ALTER NAMESPACE {name} SET DESCRIPTION {description}"
+        ));
+    }
+    statements
+}
+
+fn topic_statements(catalog: &Catalog, topic: &TopicDef) -> Vec<String> {
+    let name = qualified(&topic.id);
+    let add_source = |source: &TopicSource| {
+        let table = qualified(&catalog.table_by_number(source.table)?.def.id);
+        let operation = source.operation.as_str().to_ascii_uppercase();
+        let mut sql = format!("ALTER TOPIC {name} ADD SOURCE {table} ON {operation}");
+        if let Some(condition) = &source.condition {
+            sql += &format!(" WHERE {condition}");
+        }
+        if source.payload != Payload::default() {
+            sql += &format!(" WITH (PAYLOAD='{}')", source.payload.as_str());
+        }
+        Some(sql)
+    };
+    let mut statements = Vec::from_iter(topic.sources.iter().filter_map(add_source));
+    statements.sort();
+    let (partitions, hours) = (topic.partitions, topic.retention_hours);
+    let create = format!("CREATE TOPIC {name} PARTITIONS {partitions} RETENTION_HOURS {hours}");
+    statements.insert(0, create);
+    statements
+}

@@ -1,0 +1,177 @@
+//! The statements that recreate one table, with its comments, indexes, constraints and policies.
+
+use std::ops::ControlFlow;
+
+use kalam_engine::{Catalog, Table};
+use kalam_model::{
+    AccessLevel, Caller, ColumnDef, Condition, ConstraintKind, IndexColumn, IndexDef, IndexOrigin,
+    TableDef, TableKind, TableOptions, WriteLevel,
+};
+use kalam_sql::ast::{self, Ident, ObjectName};
+
+use super::sql_text::{identifier, qualified, string};
+use crate::error::Error;
+use crate::statements::ddl::show_tables::shown_type;
+use crate::system::constraints;
+
+/// The statements of one table, without semicolons.
+pub(super) struct TableStatements {
+    /// The statements that depend on no other table.
+    pub definition: Vec<String>,
+    pub foreign_keys: Vec<String>,
+}
+
+pub(super) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> TableStatements {
+    let def = &*table.def;
+    let name = qualified(&def.id);
+    let mut elements = Vec::from_iter(def.columns.iter().map(column));
+    let mut foreign_keys = Vec::new();
+    for constraint in constraints::describe(catalog, caller, table) {
+        let named = format!(
+            "CONSTRAINT {} {}",
+            identifier(&constraint.name),
+            constraint.definition
+        );
+        match constraint.kind {
+            ConstraintKind::ForeignKey => {
+                foreign_keys.push(format!("ALTER TABLE {name} ADD {named}"))
+            }
+            ConstraintKind::PrimaryKey if constraint.name == format!("{}_pkey", def.id.name) => {
+                elements.push(constraint.definition);
+            }
+            _ => elements.push(named),
+        }
+    }
+    let (kind, elements) = (def.kind, elements.join(",\n  "));
+    let mut definition = vec![format!(
+        "CREATE {kind} TABLE {name} (\n  {elements}\n){}",
+        with_clause(def)
+    )];
+    definition.extend(comments(def));
+    let mut indexes = Vec::from_iter(&table.indexes);
+    indexes.retain(|index| index.origin == IndexOrigin::Statement);
+    indexes.sort_by(|a, b| a.name.cmp(&b.name));
+    definition.extend(indexes.into_iter().map(|index| create_index(def, index)));
+    TableStatements {
+        definition,
+        foreign_keys,
+    }
+}
+
+/// Returns the statements that enable row-level security for a table that has it.
+pub(super) fn policies(def: &TableDef) -> Result<Vec<String>, Error> {
+    let table = qualified(&def.id);
+    let mut policies = Vec::from_iter(def.each_policy());
+    if policies.is_empty() {
+        // Row-level security stays enabled after the last policy is dropped, and no other statement enables it.
+        return Ok(vec![
+            format!(
+                "CREATE POLICY enable_row_level_security ON {table} FOR INSERT WITH CHECK (false)"
+            ),
+            format!("DROP POLICY enable_row_level_security ON {table}"),
+        ]);
+    }
+    policies.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut statements = Vec::new();
+    for policy in policies {
+        let (name, command) = (identifier(&policy.name), policy.command);
+        let mut sql = format!("CREATE POLICY {name} ON {table} FOR {command}");
+        for (clause, condition) in [("USING", &policy.using), ("WITH CHECK", &policy.check)] {
+            if let Some(condition) = condition {
+                sql += &format!("\n  {clause} ({})", with_qualified_tables(condition)?);
+            }
+        }
+        statements.push(sql);
+    }
+    Ok(statements)
+}
+
+fn column(column: &ColumnDef) -> String {
+    let mut sql = format!("{} {}", identifier(&column.name), shown_type(column));
+    if !column.nullable {
+        sql += " NOT NULL";
+    }
+    if let Some(default) = &column.default {
+        sql += &format!(" DEFAULT {default}");
+    }
+    sql
+}
+
+/// Returns the options that differ from their defaults.
+fn with_clause(def: &TableDef) -> String {
+    let TableOptions {
+        storage_id,
+        flush_policy,
+        deleted_retention_hours: hours,
+        ttl_seconds,
+        access_level,
+        use_user_storage,
+        deletes_on_disconnect,
+        ..
+    } = &def.options;
+    let write_level = def.write_level();
+    let default_write_level = match def.kind {
+        TableKind::Shared => WriteLevel::Service,
+        TableKind::User | TableKind::Stream => WriteLevel::Public,
+    };
+    let options = [
+        ttl_seconds.map(|seconds| format!("TTL_SECONDS={seconds}")),
+        deletes_on_disconnect.then(|| "ON_DISCONNECT='DELETE'".to_owned()),
+        (*access_level != AccessLevel::default()).then(|| format!("ACCESS_LEVEL='{access_level}'")),
+        (write_level != default_write_level).then(|| format!("WRITE_LEVEL='{write_level}'")),
+        flush_policy.map(|policy| format!("FLUSH_POLICY='{policy}'")),
+        (storage_id != TableOptions::LOCAL_STORAGE)
+            .then(|| format!("STORAGE_ID={}", string(storage_id))),
+        use_user_storage.then(|| "USE_USER_STORAGE=true".to_owned()),
+        (*hours != TableOptions::DELETED_RETENTION_HOURS_DEFAULT)
+            .then(|| format!("DELETED_RETENTION_HOURS={hours}")),
+    ];
+    let options = Vec::from_iter(options.into_iter().flatten());
+    if options.is_empty() {
+        return String::new();
+    }
+    format!(" WITH ({})", options.join(", "))
+}
+
+fn comments(def: &TableDef) -> Vec<String> {
+    let table = qualified(&def.id);
+    let mut statements = Vec::new();
+    if let Some(comment) = &def.comment {
+        statements.push(format!("COMMENT ON TABLE {table} IS {}", string(comment)));
+    }
+    for column in &def.columns {
+        if let Some(comment) = &column.comment {
+            let (name, comment) = (identifier(&column.name), string(comment));
+            statements.push(format!("COMMENT ON COLUMN {table}.{name} IS {comment}"));
+        }
+    }
+    statements
+}
+
+fn create_index(def: &TableDef, index: &IndexDef) -> String {
+    let element = |(column, indexed): (&ColumnDef, &IndexColumn)| {
+        identifier(&column.name) + if indexed.is_descending { " DESC" } else { "" }
+    };
+    let columns = Vec::from_iter(index.columns_of(def).zip(&index.columns).map(element));
+    format!(
+        "CREATE {}INDEX {} ON {} ({})",
+        if index.is_unique { "UNIQUE " } else { "" },
+        identifier(&index.name),
+        qualified(&def.id),
+        columns.join(", ")
+    )
+}
+
+/// Returns the text of a condition. Its tables are stored as written, relative to the namespace of the creating request.
+fn with_qualified_tables(condition: &Condition) -> Result<String, Error> {
+    let mut expr = kalam_sql::parse_expr(&condition.sql)?;
+    let mut queries = condition.member_queries();
+    let _: ControlFlow<()> = ast::visit_relations_mut(&mut expr, |relation| {
+        if let Some(query) = queries.next() {
+            // An unquoted `Ident` is printed as it is, so it can hold a name that is already quoted.
+            *relation = ObjectName::from(vec![Ident::new(qualified(&query.table_id))]);
+        }
+        ControlFlow::Continue(())
+    });
+    Ok(kalam_sql::canonical(&expr))
+}
