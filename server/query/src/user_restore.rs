@@ -1,10 +1,13 @@
 //! Runs the jobs of RESTORE USER … FROM, which make one user's rows of USER tables equal to those in a backup.
 //!
-//! `table_pair` matches a table with its version in the backup. `check_rows` reads all of the user's rows in the backup
-//! before anything changes. `write_differences` then changes the rows that differ, with ordinary write commands.
+//! `table_pair` matches a table with its version in the backup. `check_rows` and `check_references` read all of the
+//! user's rows in the backup before anything changes. `write_differences` then changes the rows that differ, with
+//! ordinary write commands that `plan_command` and `related_rows` put together.
 
+mod check_references;
 mod check_rows;
 mod plan_command;
+mod related_rows;
 mod table_pair;
 mod write_differences;
 
@@ -21,6 +24,7 @@ use tokio_util::task::TaskTracker;
 
 use self::plan_command::RowCounts;
 use self::write_differences::DifferenceWriter;
+use crate::context::read_view::ReadView;
 use crate::error::Error;
 use crate::error::user_data::UserDataError;
 
@@ -89,10 +93,12 @@ impl UserRestore {
             return Err(UserDataError::NotInBackup { user }.into());
         }
         let (pairs, skipped) = table_pair::match_tables(&self.engine, backup, &self.user)?;
+        let pairs = related_rows::sort_parents_first(pairs, &self.engine.catalog());
         let mut total_rows = 0_u64;
         for pair in &pairs {
             total_rows += check_rows::check(pair, &self.engine.snapshot(), job)?;
         }
+        check_references::check(&pairs, &ReadView::now(&self.engine), &self.user, job)?;
         let report = |counts: &RowCounts, compared_rows: u64| {
             job.update(|info| {
                 info.progress = compared_rows as f64 / total_rows.max(1) as f64;
@@ -100,8 +106,7 @@ impl UserRestore {
             });
         };
         report(&RowCounts::default(), 0);
-        let mut writer = DifferenceWriter::new(&self.engine, job, &report);
-        pairs.iter().try_for_each(|pair| writer.restore_table(pair))
+        DifferenceWriter::new(&self.engine, &pairs, job, &report).restore()
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::hash::Hasher as _;
 
 use kalam_engine::Job;
-use kalam_model::SeqRange;
+use kalam_model::{ConstraintState, SeqRange};
 use kalam_segment::block_on;
 use kalam_store::index::{VALUES_BYTES_MAX, values_of};
 use kalam_store::{Direction, Snapshot};
@@ -17,11 +17,16 @@ use crate::error::user_data::UserDataError;
 
 /// Reads and checks the rows of one table, and returns their number. Blocks.
 ///
-/// Added columns are NULL here, so an index on such a column is checked only when the rows are written.
+/// Added columns are NULL here, so an index or a CHECK on such a column is checked only when the rows are written.
 pub(super) fn check(pair: &TablePair, current: &Snapshot, job: &Job) -> Result<u64, Error> {
     let (current, is_insertable) = (pair.current(current), pair.check_insertable().is_ok());
     let mut seen = vec![HashSet::<[u64; 2]>::new(); pair.new_indexes.len()];
     let mut saved = pair.backup.rows(SeqRange::ALL, Direction::Forward)?;
+    let is_decided = |name: &str| {
+        let constraint = pair.table.def.constraint(name);
+        constraint
+            .is_some_and(|one| one.state == ConstraintState::Valid && pair.has_saved_columns(one))
+    };
     let mut rows = 0;
     while let Some((_, row)) = block_on(saved.next())? {
         if job.is_finished() {
@@ -31,6 +36,7 @@ pub(super) fn check(pair: &TablePair, current: &Snapshot, job: &Job) -> Result<u
         if !is_insertable && current.seq_of(&key)?.is_none() {
             pair.check_insertable()?;
         }
+        pair.check_row(&row, is_decided)?;
         for (index, seen) in pair.new_indexes.iter().zip(&mut seen) {
             let values = values_of(index, &pair.table.def, &row);
             if values.bytes.len() > VALUES_BYTES_MAX {

@@ -1,19 +1,24 @@
-//! Compares some rows of a backup with the current rows, and builds the mutations of one write command.
+//! Compares some rows of a backup with the current rows, and builds one table's mutations for a write command.
 //!
 //! A restored row may need a unique value that another row holds now. That *holder* is restored in the same command,
 //! which may in turn need another holder. If such a chain outgrows the command, its last holder is *displaced*: this
-//! command deletes it, and the next one inserts it.
+//! command deletes it, and the next one inserts it. Rows of a table with foreign keys are never displaced.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use kalam_model::{IndexDef, IndexValues, Mutation, Row, RowKey, SeqId, versioned_msgpack};
+use kalam_engine::ForeignKeys;
+use kalam_model::{
+    IndexDef, IndexValues, Mutation, Row, RowKey, Scope, SeqId, TableDef, TableNumber,
+    versioned_msgpack,
+};
 use kalam_segment::block_on;
 use kalam_sql::EvalContext;
 use kalam_store::index::{IndexEntries, values_of};
-use kalam_store::{Lookup, Snapshot};
+use kalam_store::{Lookup, Slice, Snapshot, hot_tier};
 
 use super::table_pair::TablePair;
+use crate::context::read_view::ReadView;
 use crate::error::Error;
 
 /// The size at which a command takes no further rows. Small commands let other users' writes commit in between.
@@ -23,6 +28,10 @@ pub(super) const COMMAND_BYTES: usize = 1 << 20;
 /// The size up to which a command grows to include the holders of unique values.
 const CHAIN_ROWS_MAX: usize = 4_000;
 const CHAIN_BYTES_MAX: usize = 8 << 20;
+
+/// The size up to which a command grows if foreign keys forbid splitting it. It leaves room below the engine's limit.
+pub(super) const RELATED_ROWS_MAX: usize = 50_000;
+pub(super) const RELATED_BYTES_MAX: usize = 12 << 20;
 
 /// The state that a key must have after the restore.
 pub(super) enum Wanted {
@@ -41,14 +50,45 @@ pub(super) struct RowCounts {
     pub deleted: u64,
 }
 
+impl RowCounts {
+    pub const fn add(&mut self, more: Self) {
+        self.inserted += more.inserted;
+        self.updated += more.updated;
+        self.deleted += more.deleted;
+    }
+}
+
 /// The contents of one command.
 #[derive(Default)]
 pub(super) struct CommandPlan {
-    pub mutations: Vec<Mutation>,
+    pub writes: Vec<(Arc<TableDef>, Vec<Mutation>)>,
     /// The number of leading keys of the input that the command settles.
     pub settled: usize,
     pub displaced: Vec<(RowKey, Wanted)>,
     pub counts: RowCounts,
+}
+
+impl CommandPlan {
+    pub fn of<'a>(planners: impl Iterator<Item = CommandPlanner<'a>>, settled: usize) -> Self {
+        let mut plan = Self {
+            settled,
+            ..Self::default()
+        };
+        for planner in planners.filter(|planner| !planner.mutations.is_empty()) {
+            let def = Arc::clone(&planner.pair.table.def);
+            plan.writes.push((def, planner.mutations));
+            plan.displaced.extend(planner.displaced);
+            plan.counts.add(planner.counts);
+        }
+        plan
+    }
+}
+
+/// A row that must be restored in the same command as another, because of a foreign key.
+pub(super) struct RelatedRow {
+    pub table: TableNumber,
+    pub key: RowKey,
+    pub constraint: String,
 }
 
 /// A row that holds values which a restored row needs in a unique index.
@@ -58,16 +98,21 @@ struct Holder {
     values: IndexValues,
 }
 
-/// The builder of one command, from one snapshot.
+/// The builder of one table's part of a command, from one snapshot. Its methods block.
 pub(super) struct CommandPlanner<'a> {
     pair: &'a TablePair,
     snapshot: &'a Snapshot,
     indexes: &'a [Arc<IndexDef>],
+    foreign_keys: &'a ForeignKeys,
     context: &'a EvalContext<'a>,
     current: Lookup,
-    plan: CommandPlan,
+    saved: Lookup,
+    mutations: Vec<Mutation>,
+    displaced: Vec<(RowKey, Wanted)>,
+    counts: RowCounts,
     changed: HashSet<RowKey>,
     holders: Vec<Holder>,
+    related: Vec<RelatedRow>,
     /// The size of the old and new rows in the mutations.
     bytes: usize,
 }
@@ -75,71 +120,104 @@ pub(super) struct CommandPlanner<'a> {
 impl<'a> CommandPlanner<'a> {
     pub fn new(
         pair: &'a TablePair,
-        snapshot: &'a Snapshot,
-        indexes: &'a [Arc<IndexDef>],
+        view: &'a ReadView,
         context: &'a EvalContext<'a>,
-    ) -> Self {
-        Self {
+    ) -> Result<Self, Error> {
+        let table = view.catalog.table_by_number(pair.number());
+        let table = table.filter(|table| table.def.schema_version == pair.table.def.schema_version);
+        Ok(Self {
             pair,
-            snapshot,
-            indexes,
+            snapshot: &view.snapshot,
+            // An index can be created or dropped without a new schema version.
+            indexes: &table.ok_or_else(|| pair.table_changed())?.indexes,
+            foreign_keys: view.catalog.foreign_keys(),
             context,
-            current: Lookup::new(pair.current(snapshot)),
-            plan: CommandPlan::default(),
+            current: Lookup::new(pair.current(&view.snapshot)),
+            saved: Lookup::new(pair.backup.clone()),
+            mutations: Vec::new(),
+            displaced: Vec::new(),
+            counts: RowCounts::default(),
             changed: HashSet::new(),
             holders: Vec::new(),
+            related: Vec::new(),
             bytes: 0,
-        }
+        })
     }
 
-    /// Plans a command that settles at least the first key. Blocks.
-    pub fn plan(mut self, wanted: &[&(RowKey, Wanted)]) -> Result<CommandPlan, Error> {
+    /// Returns the number of mutations and the size of their rows.
+    pub fn size(&self) -> (usize, usize) {
+        (self.mutations.len(), self.bytes)
+    }
+
+    pub fn take_related(&mut self) -> Vec<RelatedRow> {
+        std::mem::take(&mut self.related)
+    }
+
+    /// Settles at least the first key, and returns the number of leading keys that it settled.
+    pub fn settle(&mut self, wanted: &[&(RowKey, Wanted)]) -> Result<usize, Error> {
+        let mut settled = 0;
         let keys = Vec::from_iter(wanted.iter().map(|(key, _)| key.clone()));
         for (position, (key, wanted)) in wanted.iter().enumerate() {
             if !self.changed.contains(key) {
                 let old = block_on(self.current.by_key(key, &keys[position + 1..]))?;
                 let new = self.complete(wanted, old.as_ref().map(|(_, row)| row))?;
                 let is_full = self.bytes + bytes_of(old.as_ref(), new.as_ref()) > COMMAND_BYTES;
-                if is_full && !self.plan.mutations.is_empty() {
+                if is_full && !self.mutations.is_empty() {
                     break;
                 }
-                match (&old, &new) {
-                    (None, None) => {}
-                    (Some((_, old)), Some(new)) if are_identical(old, new) => {}
-                    _ => {
-                        self.count(old.is_some(), wanted);
-                        self.add(key, old, new)?;
-                    }
+                if differs(old.as_ref(), new.as_ref()) {
+                    self.count(old.is_some(), wanted);
+                    self.add(key, old, new)?;
                 }
             }
-            self.plan.settled += 1;
+            settled += 1;
         }
-        let mut saved = Lookup::new(self.pair.backup.clone());
+        self.release_holders()?;
+        Ok(settled)
+    }
+
+    /// Restores rows that must change for the foreign key `constraint` to hold. Returns false as soon as the mutations
+    /// are larger than one command may be.
+    pub fn restore_related(&mut self, keys: &[RowKey], constraint: &str) -> Result<bool, Error> {
+        for (position, key) in keys.iter().enumerate() {
+            if self.changed.contains(key) {
+                continue;
+            }
+            let upcoming = &keys[position + 1..];
+            let wanted = self.saved_state(key, upcoming)?;
+            let old = block_on(self.current.by_key(key, upcoming))?;
+            let new = self.complete(&wanted, old.as_ref().map(|(_, row)| row))?;
+            if !differs(old.as_ref(), new.as_ref()) {
+                return Err(self.pair.broken_reference(constraint));
+            }
+            self.count(old.is_some(), &wanted);
+            self.add(key, old, new)?;
+            if self.bytes > RELATED_BYTES_MAX {
+                return Ok(false);
+            }
+        }
+        self.release_holders()?;
+        Ok(true)
+    }
+
+    fn release_holders(&mut self) -> Result<(), Error> {
         // All chains advance together, so that short ones finish first and cold rows are fetched in bulk.
         while !self.holders.is_empty() {
             let holders = std::mem::take(&mut self.holders);
             let keys = Vec::from_iter(holders.iter().map(|holder| holder.key.clone()));
             for (position, holder) in holders.iter().enumerate() {
                 if !self.changed.contains(&holder.key) {
-                    self.release(holder, &keys[position + 1..], &mut saved)?;
+                    self.release(holder, &keys[position + 1..])?;
                 }
             }
         }
-        Ok(self.plan)
+        Ok(())
     }
 
     /// Makes a holder give up its values, by restoring or displacing it.
-    fn release(
-        &mut self,
-        holder: &Holder,
-        upcoming: &[RowKey],
-        saved: &mut Lookup,
-    ) -> Result<(), Error> {
+    fn release(&mut self, holder: &Holder, upcoming: &[RowKey]) -> Result<(), Error> {
         let (pair, key) = (self.pair, &holder.key);
-        let wanted = match block_on(saved.by_key(key, upcoming))? {
-            Some((_, row)) => Wanted::Saved(pair.convert(row)?.1),
-            None => Wanted::Absent,
-        };
+        let wanted = self.saved_state(key, upcoming)?;
         let old = block_on(self.current.by_key(key, upcoming))?;
         let new = self.complete(&wanted, old.as_ref().map(|(_, row)| row))?;
         let keeps_values =
@@ -147,13 +225,18 @@ impl<'a> CommandPlanner<'a> {
         if new.as_ref().is_some_and(keeps_values) {
             return Err(pair.duplicate_values(&holder.index.name));
         }
-        let is_full = self.plan.mutations.len() >= CHAIN_ROWS_MAX
+        let is_full = self.mutations.len() >= CHAIN_ROWS_MAX
             || self.bytes + bytes_of(old.as_ref(), new.as_ref()) > CHAIN_BYTES_MAX;
+        let is_unrelated = self.foreign_keys.of(pair.number()).is_empty()
+            && self.foreign_keys.referencing(pair.number()).is_empty();
+        if !is_unrelated
+            && (self.mutations.len() > RELATED_ROWS_MAX || self.bytes > RELATED_BYTES_MAX)
+        {
+            return Err(pair.too_many_related_rows());
+        }
         match new {
-            Some(row) if is_full => {
-                self.plan
-                    .displaced
-                    .push((key.clone(), Wanted::Displaced(row)));
+            Some(row) if is_full && is_unrelated => {
+                self.displaced.push((key.clone(), Wanted::Displaced(row)));
                 self.add(key, old, None)
             }
             new => {
@@ -161,6 +244,13 @@ impl<'a> CommandPlanner<'a> {
                 self.add(key, old, new)
             }
         }
+    }
+
+    fn saved_state(&mut self, key: &RowKey, upcoming: &[RowKey]) -> Result<Wanted, Error> {
+        Ok(match block_on(self.saved.by_key(key, upcoming))? {
+            Some((_, row)) => Wanted::Saved(self.pair.convert(row)?.1),
+            None => Wanted::Absent,
+        })
     }
 
     /// Returns the whole row that a key must have, given its current row.
@@ -177,7 +267,7 @@ impl<'a> CommandPlanner<'a> {
     }
 
     fn count(&mut self, exists: bool, wanted: &Wanted) {
-        let counts = &mut self.plan.counts;
+        let counts = &mut self.counts;
         match wanted {
             Wanted::Absent => counts.deleted += 1,
             Wanted::Saved(_) if !exists => counts.inserted += 1,
@@ -195,9 +285,13 @@ impl<'a> CommandPlanner<'a> {
         self.bytes += bytes_of(old.as_ref(), new.as_ref());
         self.changed.insert(key.clone());
         if let Some(row) = &new {
+            self.pair.check_row(row, |_| true)?;
             self.find_holders(key, row)?;
+            self.find_missing_parents(row)?;
+        } else {
+            self.find_children(key)?;
         }
-        self.plan.mutations.extend(match (old, new) {
+        self.mutations.extend(match (old, new) {
             (None, None) => None,
             (None, Some(row)) => Some(Mutation::Insert { row }),
             (Some((old_seq, old)), Some(row)) => Some(Mutation::Update {
@@ -212,6 +306,45 @@ impl<'a> CommandPlanner<'a> {
             }),
         });
         Ok(())
+    }
+
+    fn find_missing_parents(&mut self, row: &Row) -> Result<(), Error> {
+        for link in self.foreign_keys.of(self.pair.number()) {
+            let table = link.parent_number();
+            if let Some(key) = link.to_parent.key_of(row)
+                && hot_tier::live_seq(self.snapshot, &self.slice_of(table), &key)?.is_none()
+            {
+                let constraint = link.name.clone();
+                self.related.push(RelatedRow {
+                    table,
+                    key,
+                    constraint,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn find_children(&mut self, key: &RowKey) -> Result<(), Error> {
+        for link in self.foreign_keys.referencing(self.pair.number()) {
+            let (table, slice) = (link.child_number(), self.slice_of(link.child_number()));
+            // One row beyond the limit is enough for the plan to fail.
+            let rows_max = RELATED_ROWS_MAX.saturating_sub(self.related.len()) + 1;
+            let mut children = link.to_children.scan(&slice, key)?;
+            for (key, _) in children.next_page(self.snapshot, rows_max)? {
+                let constraint = link.name.clone();
+                self.related.push(RelatedRow {
+                    table,
+                    key,
+                    constraint,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn slice_of(&self, table: TableNumber) -> Slice {
+        Slice::new(table, &Scope::User(self.pair.user.clone()))
     }
 
     fn find_holders(&mut self, key: &RowKey, row: &Row) -> Result<(), Error> {
@@ -238,6 +371,11 @@ fn bytes_of(old: Option<&(SeqId, Row)>, new: Option<&Row>) -> usize {
 }
 
 /// Compares rows by their encoding, in which NaN equals itself and -0 differs from 0.
-fn are_identical(old: &Row, new: &Row) -> bool {
-    versioned_msgpack::encode(old) == versioned_msgpack::encode(new)
+fn differs(old: Option<&(SeqId, Row)>, new: Option<&Row>) -> bool {
+    match (old, new) {
+        (Some((_, old)), Some(new)) => {
+            versioned_msgpack::encode(old) != versioned_msgpack::encode(new)
+        }
+        (old, new) => old.is_some() || new.is_some(),
+    }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use kalam_engine::{Catalog, Engine, Table};
 use kalam_model::{
-    ColumnDef, IndexDef, IndexState, Row, RowKey, Scope, TableDef, TableKind, Timestamp, UserId,
-    Value,
+    ColumnDef, Constraint, IndexDef, IndexState, Row, RowKey, Scope, TableDef, TableKind,
+    TableNumber, Timestamp, UserId, Value,
 };
 use kalam_sql::{EvalContext, Expr, RowValues};
 use kalam_store::system_records::{INDEXES, TABLES};
@@ -100,6 +100,27 @@ fn successor<'a>(
 }
 
 impl TablePair {
+    pub fn number(&self) -> TableNumber {
+        self.table.def.number
+    }
+
+    /// Returns whether the backup has every column that the constraint reads.
+    pub fn has_saved_columns(&self, constraint: &Constraint) -> bool {
+        let columns = constraint.rule.columns().iter();
+        let mut positions = columns.filter_map(|id| self.table.def.position_of(*id));
+        positions.all(|position| matches!(self.sources[position], ColumnSource::Backup(_)))
+    }
+
+    /// Fails if a row violates one of the CHECK constraints that `applies` selects by name.
+    pub fn check_row(&self, row: &Row, applies: impl Fn(&str) -> bool) -> Result<(), Error> {
+        for (name, condition) in self.table.checks()? {
+            if applies(name) && condition.allows(&row.0) != Ok(true) {
+                return Err(self.violation(format!("a row violates the CHECK constraint '{name}'")));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns a reader for the user's rows in the running database.
     pub fn current(&self, snapshot: &Snapshot) -> SliceReader {
         reader(snapshot, &self.table.layouts, &self.user)
@@ -165,6 +186,23 @@ impl TablePair {
         UserDataError::Violation { table, reason }.into()
     }
 
+    pub fn broken_reference(&self, constraint: &str) -> Error {
+        self.violation(format!(
+            "a row would lack the parent that the foreign key '{constraint}' references"
+        ))
+    }
+
+    pub fn too_many_related_rows(&self) -> Error {
+        let reason = "too many rows depend on each other: drop the table's foreign keys, restore, and add them again";
+        self.violation(reason.to_owned())
+    }
+
+    /// Returns the error for a table that was altered or dropped during the restore.
+    pub fn table_changed(&self) -> Error {
+        let table = self.table.def.id.clone();
+        UserDataError::TableChanged { table }.into()
+    }
+
     pub fn duplicate_values(&self, index: &str) -> Error {
         self.violation(format!(
             "two rows have the same values in the unique index '{index}'"
@@ -188,7 +226,7 @@ impl TablePair {
     }
 }
 
-fn reader(snapshot: &Snapshot, layouts: &Arc<Layouts>, user: &UserId) -> SliceReader {
+pub(super) fn reader(snapshot: &Snapshot, layouts: &Arc<Layouts>, user: &UserId) -> SliceReader {
     let slice = Slice::new(layouts.current().number, &Scope::User(user.clone()));
     // The time matters only for STREAM tables.
     SliceReader::new(snapshot, layouts, slice, Timestamp::default())

@@ -1,4 +1,4 @@
-//! Makes a user's rows of a table equal to those in a backup, with a series of conditional write commands (I10).
+//! Makes a user's rows equal to those in a backup, with a series of conditional write commands (I10).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,12 +10,11 @@ use kalam_model::{
 };
 use kalam_segment::block_on;
 use kalam_sql::{EvalContext, ScanBudget};
-use kalam_store::Direction;
+use kalam_store::{Direction, Slice};
 use tokio::runtime::Handle;
 
-use super::plan_command::{
-    COMMAND_BYTES, COMMAND_ROWS, CommandPlan, CommandPlanner, RowCounts, Wanted,
-};
+use super::plan_command::{COMMAND_BYTES, COMMAND_ROWS, CommandPlan, RowCounts, Wanted};
+use super::related_rows;
 use super::table_pair::TablePair;
 use crate::context::id_generator::IdGenerator;
 use crate::context::read_view::ReadView;
@@ -25,9 +24,18 @@ use crate::error::user_data::UserDataError;
 /// The maximum number of attempts for a command whose rows the user changes concurrently.
 const ATTEMPTS_MAX: usize = 64;
 
+/// What happens to the newer rows that still have children.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parents {
+    Keep,
+    Delete,
+}
+
 /// The writer of one restore. Its methods block, and need a runtime context.
 pub(super) struct DifferenceWriter<'a> {
     engine: &'a Arc<Engine>,
+    /// The tables, parents first.
+    pairs: &'a [TablePair],
     job: &'a Job,
     /// Receives the changes so far, and the number of rows of the backup that were compared.
     report: &'a dyn Fn(&RowCounts, u64),
@@ -39,9 +47,15 @@ pub(super) struct DifferenceWriter<'a> {
 }
 
 impl<'a> DifferenceWriter<'a> {
-    pub fn new(engine: &'a Arc<Engine>, job: &'a Job, report: &'a dyn Fn(&RowCounts, u64)) -> Self {
+    pub fn new(
+        engine: &'a Arc<Engine>,
+        pairs: &'a [TablePair],
+        job: &'a Job,
+        report: &'a dyn Fn(&RowCounts, u64),
+    ) -> Self {
         Self {
             engine,
+            pairs,
             job,
             report,
             ids: IdGenerator::new(Arc::clone(engine)),
@@ -52,9 +66,25 @@ impl<'a> DifferenceWriter<'a> {
         }
     }
 
-    /// Deletes come first, because they free unique values and storage quota.
-    pub fn restore_table(&mut self, pair: &TablePair) -> Result<(), Error> {
-        self.delete_newer_rows(pair)?;
+    /// Deletes come first, because they free unique values and storage quota. Only a row that has children waits until
+    /// those are restored.
+    pub fn restore(mut self) -> Result<(), Error> {
+        let (pairs, mut with_parents) = (self.pairs, Vec::new());
+        for pair in pairs.iter().rev() {
+            if self.delete_newer_rows(pair, Parents::Keep)? {
+                with_parents.push(pair);
+            }
+        }
+        for pair in pairs {
+            self.write_saved_rows(pair)?;
+        }
+        for pair in with_parents {
+            self.delete_newer_rows(pair, Parents::Delete)?;
+        }
+        Ok(())
+    }
+
+    fn write_saved_rows(&mut self, pair: &TablePair) -> Result<(), Error> {
         let mut saved = pair.backup.rows(SeqRange::ALL, Direction::Forward)?;
         while let Some((_, row)) = block_on(saved.next())? {
             let (key, row) = pair.convert(row)?;
@@ -65,20 +95,31 @@ impl<'a> DifferenceWriter<'a> {
         self.drain(pair)
     }
 
-    fn delete_newer_rows(&mut self, pair: &TablePair) -> Result<(), Error> {
-        let snapshot = self.read_view(pair)?.snapshot;
+    /// Deletes the rows that the backup does not have. Returns whether it kept any.
+    fn delete_newer_rows(&mut self, pair: &TablePair, parents: Parents) -> Result<bool, Error> {
+        let view = self.read_view(pair)?;
         let mut key_columns = Vec::from_iter(pair.table.def.key_indexes());
         key_columns.sort_unstable();
-        let reader = pair.current(&snapshot).of_columns(key_columns.into());
-        let mut current = reader.rows(SeqRange::ALL, Direction::Forward)?;
+        let reader = pair.current(&view.snapshot).of_columns(key_columns.into());
+        let direction = match parents {
+            Parents::Keep => Direction::Forward,
+            // In a table that references itself, a child is usually newer than its parent.
+            Parents::Delete => Direction::Reverse,
+        };
+        let (mut current, mut has_kept) = (reader.rows(SeqRange::ALL, direction)?, false);
         while let Some((_, row)) = block_on(current.next())? {
             self.check_running()?;
             let key = pair.key_of(&row)?;
-            if pair.backup.seq_of(&key)?.is_none() {
+            if pair.backup.seq_of(&key)?.is_some() {
+                continue;
+            }
+            if parents == Parents::Keep && has_children(pair, &view, &key)? {
+                has_kept = true;
+            } else {
                 self.push(pair, key, Wanted::Absent)?;
             }
         }
-        self.drain(pair)
+        self.drain(pair).map(|()| has_kept)
     }
 
     fn push(&mut self, pair: &TablePair, key: RowKey, wanted: Wanted) -> Result<(), Error> {
@@ -96,9 +137,7 @@ impl<'a> DifferenceWriter<'a> {
             for displaced in plan.displaced {
                 self.queue.push_front(displaced);
             }
-            self.counts.inserted += plan.counts.inserted;
-            self.counts.updated += plan.counts.updated;
-            self.counts.deleted += plan.counts.deleted;
+            self.counts.add(plan.counts);
             (self.report)(&self.counts, self.compared_rows);
         }
         self.queued_bytes = 0;
@@ -111,8 +150,14 @@ impl<'a> DifferenceWriter<'a> {
         let (mut keys_max, mut failure) = (COMMAND_ROWS, Error::Conflict);
         for _ in 0..ATTEMPTS_MAX {
             let view = self.read_view(pair)?;
-            let mut plan = self.plan(pair, &view, keys_max)?;
-            if plan.mutations.is_empty() {
+            let Some(mut plan) = self.plan(pair, &view, keys_max)? else {
+                if keys_max == 1 {
+                    return Err(pair.too_many_related_rows());
+                }
+                keys_max = keys_max.min(self.queue.len()).div_ceil(2);
+                continue;
+            };
+            if plan.writes.is_empty() {
                 return Ok(plan);
             }
             let command = command(pair, &view, &mut plan);
@@ -124,9 +169,10 @@ impl<'a> DifferenceWriter<'a> {
             failure = match rejection {
                 Rejection::Stale | Rejection::DuplicateKey { .. } => Error::Conflict,
                 Rejection::DuplicateValues { index, .. } => pair.duplicate_values(&index),
+                Rejection::ForeignKey { constraint, .. } => pair.broken_reference(&constraint),
                 Rejection::ValuesTooLong { index, .. } => return Err(pair.values_too_long(&index)),
                 Rejection::SchemaChanged { .. } | Rejection::NoSuchTable { .. } => {
-                    return Err(table_changed(pair));
+                    return Err(pair.table_changed());
                 }
                 Rejection::Topic(topic) => return Err(kalam_engine::Error::from(topic).into()),
                 other => return Err(unexpected(ApplyResult::Rejected(other))),
@@ -141,7 +187,7 @@ impl<'a> DifferenceWriter<'a> {
         pair: &TablePair,
         view: &ReadView,
         keys_max: usize,
-    ) -> Result<CommandPlan, Error> {
+    ) -> Result<Option<CommandPlan>, Error> {
         let context = EvalContext {
             now: Timestamp::now(),
             user: &pair.user,
@@ -150,11 +196,8 @@ impl<'a> DifferenceWriter<'a> {
             ids: &self.ids,
             budget: ScanBudget::new(ScanBudget::LARGE),
         };
-        // An index can be created or dropped without a new schema version.
-        let table = view.catalog.table_by_number(pair.table.def.number);
-        let indexes = &table.ok_or_else(|| table_changed(pair))?.indexes;
         let wanted = Vec::from_iter(self.queue.iter().take(keys_max));
-        CommandPlanner::new(pair, &view.snapshot, indexes, &context).plan(&wanted)
+        related_rows::plan(self.pairs, pair, view, &context, &wanted)
     }
 
     /// Returns the current state, after checking that the restore may continue.
@@ -168,7 +211,7 @@ impl<'a> DifferenceWriter<'a> {
         let (view, def) = (ReadView::now(self.engine), &pair.table.def);
         let table = view.catalog.table_by_number(def.number);
         if table.is_none_or(|table| table.def.schema_version != def.schema_version) {
-            return Err(table_changed(pair));
+            return Err(pair.table_changed());
         }
         Ok(view)
     }
@@ -183,32 +226,35 @@ impl<'a> DifferenceWriter<'a> {
 
 /// Moves the mutations of a plan into a command. Topics attribute them to the user who owns the rows.
 fn command(pair: &TablePair, view: &ReadView, plan: &mut CommandPlan) -> WriteCommand {
-    let def = &pair.table.def;
-    let author = view
-        .catalog
-        .topics()
-        .has_source(def.number)
-        .then(|| Author {
-            from: 0,
-            user: Some(pair.user.clone()),
-        });
-    WriteCommand {
-        time: Timestamp::now(),
-        writes: vec![TableWrite {
+    let mut writes = Vec::new();
+    for (def, mutations) in std::mem::take(&mut plan.writes) {
+        let is_source = view.catalog.topics().has_source(def.number);
+        let authors = is_source.then(|| Author::only(Some(pair.user.clone())));
+        writes.push(TableWrite {
             table: def.number,
             schema_version: def.schema_version,
             scope: Scope::User(pair.user.clone()),
             omits_old_rows: false,
-            mutations: std::mem::take(&mut plan.mutations),
-            authors: Vec::from_iter(author),
-        }],
+            mutations,
+            authors: authors.unwrap_or_default(),
+        });
+    }
+    WriteCommand {
+        time: Timestamp::now(),
+        writes,
         ..WriteCommand::default()
     }
 }
 
-fn table_changed(pair: &TablePair) -> Error {
-    let table = pair.table.def.id.clone();
-    UserDataError::TableChanged { table }.into()
+fn has_children(pair: &TablePair, view: &ReadView, key: &RowKey) -> Result<bool, Error> {
+    for link in view.catalog.foreign_keys().referencing(pair.number()) {
+        let slice = Slice::new(link.child_number(), &Scope::User(pair.user.clone()));
+        let mut children = link.to_children.scan(&slice, key)?;
+        if !children.next_page(&view.snapshot, 1)?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn unexpected(result: ApplyResult) -> Error {

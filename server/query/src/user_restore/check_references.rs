@@ -1,0 +1,74 @@
+//! Checks that every foreign key holds once a user's rows are restored, so that a restore that cannot succeed changes
+//! nothing. Skipped tables and added columns keep their current values, which may reference rows that the restore deletes.
+
+use kalam_engine::{ForeignKeyLink, Job};
+use kalam_model::{ConstraintState, SeqRange, UserId};
+use kalam_segment::block_on;
+use kalam_store::Direction;
+
+use super::table_pair::{TablePair, reader};
+use crate::context::read_view::ReadView;
+use crate::error::Error;
+use crate::error::user_data::UserDataError;
+
+/// Checks the validated foreign keys from and to the restored tables. Blocks.
+pub(super) fn check(
+    pairs: &[TablePair],
+    view: &ReadView,
+    user: &UserId,
+    job: &Job,
+) -> Result<(), Error> {
+    for table in view.catalog.tables() {
+        for link in view.catalog.foreign_keys().of(table.def.number) {
+            let constraint = table.def.constraint(&link.name);
+            if constraint.is_some_and(|one| one.state == ConstraintState::Valid) {
+                check_link(link, pairs, view, user, job)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn check_link(
+    link: &ForeignKeyLink,
+    pairs: &[TablePair],
+    view: &ReadView,
+    user: &UserId,
+    job: &Job,
+) -> Result<(), Error> {
+    let pair_of = |table| pairs.iter().find(|pair| pair.number() == table);
+    let (child, parent) = (pair_of(link.child_number()), pair_of(link.parent_number()));
+    let Some(restored) = child.or(parent) else {
+        return Ok(());
+    };
+    let parents = match parent {
+        Some(parent) => parent.backup.clone(),
+        None => reader(&view.snapshot, &link.parent, user),
+    };
+    // The table whose values come from the backup.
+    let saved = child.filter(|child| {
+        let constraint = child.table.def.constraint(&link.name);
+        constraint.is_some_and(|one| child.has_saved_columns(one))
+    });
+    let children = match saved {
+        Some(saved) => saved.backup.clone(),
+        None => reader(&view.snapshot, &link.child, user),
+    };
+    let mut rows = children.rows(SeqRange::ALL, Direction::Forward)?;
+    while let Some((_, mut row)) = block_on(rows.next())? {
+        if job.is_finished() {
+            return Err(UserDataError::Cancelled.into());
+        }
+        match (saved, child) {
+            (Some(saved), _) => row = saved.convert(row)?.1,
+            (None, Some(child)) if child.backup.seq_of(&child.key_of(&row)?)?.is_none() => continue,
+            (None, _) => {}
+        }
+        if let Some(key) = link.to_parent.key_of(&row)
+            && parents.seq_of(&key)?.is_none()
+        {
+            return Err(restored.broken_reference(&link.name));
+        }
+    }
+    Ok(())
+}
