@@ -29,6 +29,7 @@ test.each([
   'UPDATE t SET "where" = $1',
   "UPDATE t SET c = (SELECT max(c) FROM u WHERE id = 1)",
   "WITH u AS (SELECT 1 WHERE true) DELETE FROM t",
+  "WITH d AS (DELETE FROM t RETURNING *) SELECT * FROM d WHERE true",
   "EXECUTE AS USER 'alice' (DELETE FROM t)",
   "BEGIN; DELETE FROM t; UPDATE u SET c = 1 WHERE id = 1; COMMIT",
 ])("needs confirmation: %s", async (sql) => {

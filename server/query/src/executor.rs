@@ -285,6 +285,7 @@ impl Executor {
             ids: &self.state.ids,
             read_view: None,
             has_pending_writes: false,
+            cte_results: &[],
             deadline: self.state.limits.deadline(),
             result_budget: ResultBudget::new(&self.state.limits),
             meta,
@@ -372,6 +373,7 @@ impl StatementEnv<'_> {
             Statement::Insert(_)
                 | Statement::Update(_)
                 | Statement::Delete(_)
+                | Statement::CteWrites(_)
                 | Statement::Truncate { .. }
         );
         if !is_write {
@@ -403,6 +405,7 @@ impl StatementEnv<'_> {
             Statement::Insert(_)
             | Statement::Update(_)
             | Statement::Delete(_)
+            | Statement::CteWrites(_)
             | Statement::Truncate { .. } => {
                 prepared.check_params(self.params)?;
                 let write = Box::pin(dml::run_one(self, prepared, statement, key));
@@ -498,6 +501,7 @@ impl StatementEnv<'_> {
             | Statement::Insert(_)
             | Statement::Update(_)
             | Statement::Delete(_)
+            | Statement::CteWrites(_)
             | Statement::Truncate { .. }
             | Statement::Subscribe(_) => Err(Error::internal(
                 "a query or write was dispatched as a utility statement",

@@ -16,7 +16,9 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::SeqId;
-use kalam_model::{IndexDef, IndexValues, Row, RowKey, Scope, Timestamp, is_provisional};
+use kalam_model::{
+    IndexDef, IndexValues, Row, RowKey, Scope, TableKind, Timestamp, is_provisional,
+};
 use kalam_store::index::IndexEntries;
 use kalam_store::{Lookup, Slice, SliceReader, Snapshot};
 
@@ -200,6 +202,27 @@ impl WriteSet {
             Some(entry) => Ok(entry.row.is_some()),
             None => Ok(writes.stored()?.reader().seq_of(key)?.is_some()),
         }
+    }
+
+    /// Fails if a row that [`insert`](Self::insert) added has a duplicate key. In a command that also depends on reads,
+    /// the engine's rejection of such a row would be taken for a concurrent write, and retried.
+    pub fn check_inserted_keys(&self) -> Result<(), Error> {
+        for writes in &self.slices {
+            let def = &writes.table.def;
+            if def.kind == TableKind::Stream {
+                continue;
+            }
+            let stored = writes.stored.as_ref().ok_or(NO_READ_VIEW)?.reader();
+            let inserts = writes.entries.iter().filter(|entry| entry.key.is_none());
+            let mut keys = BTreeSet::new();
+            for (row, number) in inserts.filter_map(|entry| entry.row.as_ref()).zip(1..) {
+                let key = key_of(&writes.table, row)?;
+                if stored.seq_of(&key)?.is_some() || !keys.insert(key) {
+                    return Err(Error::duplicate_key(def, Some(number)));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether the write set deletes the row with this key.

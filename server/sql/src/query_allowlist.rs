@@ -321,7 +321,7 @@ fn check_query_clauses(query: &Query) -> Result<(), Error> {
     reject_if(!pipe_operators.is_empty(), "|>")
 }
 
-fn check_cte(cte: &Cte) -> Result<(), Error> {
+pub(crate) fn check_cte(cte: &Cte) -> Result<(), Error> {
     let Cte {
         alias,
         query: _,

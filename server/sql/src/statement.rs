@@ -54,6 +54,7 @@ pub enum Statement {
     Insert(Box<Insert>),
     Update(Box<Update>),
     Delete(Box<Delete>),
+    CteWrites(CteWrites),
     Truncate {
         table: TableRef,
     },
@@ -149,6 +150,19 @@ pub enum Statement {
     SavedQuery(SavedQueryStatement),
     /// Topics and their consumers.
     Topic(Box<TopicStatement>),
+}
+
+/// A statement whose WITH clause contains writes.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CteWrites {
+    /// The writes of the WITH clause in order, and then the main statement, which is a query or a write.
+    pub parts: Vec<Statement>,
+}
+
+impl CteWrites {
+    /// The namespace in which the later parts find the returned rows of part 0 as the table `_0`, and so on. No real
+    /// namespace begins with an underscore.
+    pub const NAMESPACE: &str = "_returning";
 }
 
 /// The user that EXECUTE AS USER names.

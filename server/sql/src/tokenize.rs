@@ -2,7 +2,7 @@
 //!
 //! Input that would make the parser recurse or backtrack without bound is rejected here, before a deep tree exists.
 
-mod standard_syntax;
+pub(crate) mod standard_syntax;
 
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Word};

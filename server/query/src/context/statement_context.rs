@@ -1,7 +1,9 @@
 //! The inputs of a statement that are fixed before it is planned.
 
+use std::sync::Arc;
 use std::time::Instant;
 
+use datafusion::catalog::TableProvider;
 use kalam_model::{Namespace, Timestamp};
 use kalam_sql::RoundedParams;
 
@@ -27,6 +29,8 @@ pub(crate) struct StatementContext {
     pub ids: IdGenerator,
     /// The state of the database that the statement reads.
     pub read_view: ReadView,
+    /// The rows that the earlier writes of the statement's WITH clause have returned.
+    pub cte_results: Vec<Arc<dyn TableProvider>>,
     /// The time at which the statement fails with `STATEMENT_TIMEOUT`.
     pub deadline: Instant,
 }

@@ -87,6 +87,7 @@ impl Executor {
             ids: &self.state.ids,
             read_view: None,
             has_pending_writes: false,
+            cte_results: &[],
             deadline,
             result_budget: call.result_budget,
             meta: RequestMeta {

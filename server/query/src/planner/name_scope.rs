@@ -32,6 +32,7 @@ use kalam_model::{
     Caller, MemberId, Namespace, TableBinding, TableId, TableKind, Timestamp, ViewDef,
 };
 use kalam_sql::RELATIONS_MAX;
+use kalam_sql::statement::CteWrites;
 use kalam_store::Snapshot;
 
 use super::plan_cache::{PlanCache, PlanDependencies};
@@ -57,6 +58,7 @@ pub(crate) struct NameScope<'a> {
     pub catalog: Arc<Catalog>,
     pub plans: &'a PlanCache,
     functions: StatementFunctions,
+    cte_results: Vec<Arc<dyn TableProvider>>,
     /// The tables and views used by the query that is being planned.
     sources: RefCell<PlanDependencies>,
     /// Whether only the columns of a view are being looked up. A view over `information_schema` then does not need that
@@ -90,6 +92,7 @@ impl<'a> NameScope<'a> {
             catalog,
             plans,
             functions,
+            cte_results: context.cte_results.clone(),
             sources: RefCell::default(),
             describing: Cell::new(false),
             relations: Cell::new(0),
@@ -324,6 +327,13 @@ impl NameResolver<'_> {
             (None, None) => self.namespace.as_str(),
         };
         let scope = self.scope;
+        if namespace == CteWrites::NAMESPACE
+            && let Some(Ok(part)) = name.table().strip_prefix('_').map(str::parse::<usize>)
+            && let Some(rows) = scope.cte_results.get(part)
+        {
+            scope.sources.borrow_mut().has_rows = true;
+            return Ok(Arc::clone(rows));
+        }
         if system::is_reserved_name(namespace, name.table()) {
             scope.sources.borrow_mut().has_rows = true;
             let source = scope

@@ -75,6 +75,8 @@ pub(crate) struct Prepared {
     plain_tables: OnceLock<Vec<TableId>>,
     /// The direct plan for one version of each table in `plain_tables`.
     direct: RwLock<Option<Arc<DirectPlan>>>,
+    /// The parts of a statement with writes inside WITH.
+    cte_parts: OnceLock<Vec<Prepared>>,
 }
 
 impl Prepared {
@@ -85,6 +87,7 @@ impl Prepared {
             plan: RwLock::new(None),
             plain_tables: OnceLock::new(),
             direct: RwLock::new(None),
+            cte_parts: OnceLock::new(),
         }
     }
 
@@ -94,6 +97,22 @@ impl Prepared {
         parsed
             .map(Self::new)
             .ok_or_else(|| Error::internal("a generated statement is empty"))
+    }
+
+    /// Returns the parts of `statement` if it has writes inside WITH. It is this statement without EXECUTE AS USER.
+    pub fn cte_parts(&self, statement: &Statement) -> &[Self] {
+        let Statement::CteWrites(writes) = statement else {
+            return &[];
+        };
+        let prepare = |part: &Statement| {
+            Self::new(Parsed {
+                statement: part.clone(),
+                range: self.parsed.range.clone(),
+                ..self.parsed
+            })
+        };
+        self.cte_parts
+            .get_or_init(|| writes.parts.iter().map(prepare).collect())
     }
 
     /// Returns the fully qualified table name. It can be cached, because a statement of a script always runs with the
@@ -257,6 +276,7 @@ fn is_cacheable(statement: &Statement) -> bool {
         | Statement::Insert(_)
         | Statement::Update(_)
         | Statement::Delete(_)
+        | Statement::CteWrites(_)
         | Statement::Truncate { .. }
         | Statement::Begin(_)
         | Statement::TransactionControl(_)

@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use datafusion::catalog::TableProvider;
 use futures::FutureExt as _;
 use kalam_backup::Backups;
 use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Permissions, Presence};
@@ -122,6 +123,8 @@ pub(crate) struct StatementEnv<'a> {
     pub read_view: Option<ReadView>,
     /// Whether the read view includes the writes of a transaction's earlier statements.
     pub has_pending_writes: bool,
+    /// The rows that the earlier writes of the statement's WITH clause have returned.
+    pub cte_results: &'a [Arc<dyn TableProvider>],
     pub deadline: Instant,
     pub result_budget: ResultBudget,
     pub meta: RequestMeta<'a>,
@@ -148,6 +151,7 @@ impl<'a> StatementEnv<'a> {
             now: self.now,
             ids: self.ids.clone(),
             read_view: self.read_view(),
+            cte_results: self.cte_results.to_vec(),
             deadline: self.deadline,
         }
     }

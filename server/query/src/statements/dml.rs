@@ -1,6 +1,7 @@
 //! Evaluates an INSERT, UPDATE, DELETE or TRUNCATE into a [`WriteSet`]. The module `commit` proposes the write set.
 
 mod cascade;
+mod cte_writes;
 mod generated_query;
 mod insert;
 mod joined_returning;
@@ -75,6 +76,21 @@ pub(crate) async fn evaluate_step(
     step: &Step<'_>,
     write_set: &mut WriteSet,
 ) -> Result<PendingResult, Error> {
+    if let Statement::CteWrites(_) = step.statement {
+        return Box::pin(cte_writes::evaluate(step, write_set)).await;
+    }
+    let result = evaluate_write(step, write_set).await?;
+    if let Statement::Delete(delete) = step.statement {
+        let (env, (table, scope)) = (&step.env, target(step, &delete.table)?);
+        if env.catalog().foreign_keys().has_cascades(table.def.number) {
+            Box::pin(cascade::expand(env, &table, &scope, write_set)).await?;
+        }
+    }
+    Ok(result)
+}
+
+/// Evaluates a write of one table, without its cascades.
+async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<PendingResult, Error> {
     let env = &step.env;
     env.result_budget.check(0, 0)?;
     let Some(reference) = table_of(step.statement) else {
@@ -97,12 +113,7 @@ pub(crate) async fn evaluate_step(
             update_delete::update(env, statement, &table, plan, write_set, id).await
         }
         (PlanKind::Delete(plan), Statement::Delete(statement)) => {
-            let deleted =
-                update_delete::delete(env, statement, &table, plan, write_set, id).await?;
-            if env.catalog().foreign_keys().has_cascades(table.def.number) {
-                Box::pin(cascade::expand(env, &table, &scope, write_set)).await?;
-            }
-            Ok(deleted)
+            update_delete::delete(env, statement, &table, plan, write_set, id).await
         }
         _ => Err(Error::internal("the plan does not match its statement")),
     }
@@ -117,12 +128,13 @@ fn compile(statement: &Statement, table: &Arc<Table>) -> Result<TablePlan, Error
     }
 }
 
-/// Returns the table that a statement writes, or `None` if it is not a write.
+/// Returns the first table that a statement writes, or `None` if it is not a write.
 pub(crate) fn table_of(statement: &Statement) -> Option<&TableRef> {
     match statement {
         Statement::Insert(insert) => Some(&insert.table),
         Statement::Update(update) => Some(&update.table),
         Statement::Delete(delete) => Some(&delete.table),
+        Statement::CteWrites(writes) => writes.parts.first().and_then(table_of),
         Statement::Truncate { table } => Some(table),
         _ => None,
     }

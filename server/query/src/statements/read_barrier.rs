@@ -155,6 +155,7 @@ fn ends_applied(statement: &Statement) -> bool {
         | Statement::Insert(_)
         | Statement::Update(_)
         | Statement::Delete(_)
+        | Statement::CteWrites(_)
         | Statement::Truncate { .. }
         | Statement::Begin(_)
         | Statement::UseNamespace { .. } => true,

@@ -304,6 +304,7 @@ pub(crate) fn check_kind(statement: &Statement) -> Result<(), Error> {
         | Statement::Insert(_)
         | Statement::Update(_)
         | Statement::Delete(_)
+        | Statement::CteWrites(_)
         | Statement::Truncate { .. }
         | Statement::TransactionControl(_)
         | Statement::UseNamespace { .. } => Ok(()),

@@ -1,6 +1,7 @@
 //! Converts sqlparser's AST of INSERT, UPDATE and DELETE into statements. Every AST field is either used or rejected,
 //! so no clause is silently ignored.
 
+mod cte_writes;
 mod set_clause;
 mod sources;
 
@@ -21,6 +22,7 @@ use crate::statement::{
     WriteLimit,
 };
 use crate::token_reader::{TokenReader, fold};
+use cte_writes::{convert_cte_writes, has_cte_writes};
 use set_clause::convert_assignments;
 use sources::{in_scope_of, write_sources};
 
@@ -52,8 +54,13 @@ pub(crate) fn with(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         query.body.as_mut()
     {
         read_returning_after_limit(input, write)?;
-    } else {
+    } else if !has_cte_writes(&query) {
         input.has_locking_clause = super::transaction::take_locking_clauses(&mut query)?;
+    }
+    if has_cte_writes(&query)
+        && let Some(with) = query.with.take()
+    {
+        return convert_cte_writes(with, query);
     }
     convert_query(query)
 }

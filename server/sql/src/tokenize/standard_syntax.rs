@@ -67,6 +67,12 @@ pub(super) fn has_insert_alias(tokens: &[TokenWithSpan]) -> bool {
     })
 }
 
+/// Returns the name in lower case if it belongs to a volatile function.
+pub(crate) fn volatile_function(name: &str) -> Option<&'static str> {
+    let mut known = VOLATILE_FUNCTIONS.into_iter();
+    known.find(|known| name.eq_ignore_ascii_case(known))
+}
+
 fn token(tokens: &[TokenWithSpan], index: usize) -> Option<&Token> {
     tokens.get(index).map(|token| &token.token)
 }
@@ -111,8 +117,7 @@ fn check_not_volatile(function: &Token) -> Result<(), Error> {
     let Token::Word(word) = function else {
         return Ok(());
     };
-    let is_called = |name: &&&str| word.value.eq_ignore_ascii_case(name);
-    match VOLATILE_FUNCTIONS.iter().find(is_called) {
+    match volatile_function(&word.value) {
         None => Ok(()),
         Some(name) => Err(Error::UnsupportedClause {
             clause: format!("`{name}` in a MATERIALIZED query"),

@@ -253,7 +253,7 @@ fn clauses_of_queries() {
         "SELECT * FROM t START WITH a CONNECT BY PRIOR b = c",
         "SELECT * EXCEPT (a) FROM t",
         "WITH x AS MATERIALIZED (SELECT random()) SELECT * FROM x",
-        "WITH x AS (DELETE FROM t RETURNING *) SELECT * FROM x",
+        "WITH x AS (DELETE FROM t) SELECT * FROM x",
         "(WITH x AS (SELECT 1) INSERT INTO t SELECT * FROM x)",
         "TABLE t",
         "FROM t SELECT a",

@@ -36,10 +36,22 @@ function topLevel(tokens: string[]): string[] {
   return words;
 }
 
+/** Returns the warning for the first destructive write in parentheses. */
+function warningInsideWith(tokens: string[]): string | undefined {
+  for (const [index, token] of tokens.entries()) {
+    if (tokens[index - 1] !== "(" || !/^(DELETE|UPDATE)$/.test(token)) continue;
+    const warning = warningFor(tokens.slice(index));
+    if (warning) return warning;
+  }
+  return undefined;
+}
+
 function warningFor(tokens: string[]): string | undefined {
   const words = topLevel(tokens);
   // Skip an EXECUTE AS USER or WITH prefix to find the main statement.
   if (words[0] === "EXECUTE" || words[0] === "WITH") {
+    const inside = words[0] === "WITH" && warningInsideWith(tokens);
+    if (inside) return inside;
     const rest = words[0] === "WITH" ? words.slice(1) : tokens;
     const start = rest.findIndex((token) => VERBS.test(token));
     return start < 0 ? undefined : warningFor(rest.slice(start));

@@ -11,7 +11,7 @@ use kalam_dialect::{folded_name, unnamed_column};
 use kalam_link_core::Field;
 use kalam_model::{ColumnDef, ColumnId, TableDef};
 use kalam_sql::ast::{
-    self, Expr, Ident, SelectItem, SelectItemQualifiedWildcardKind, VisitMut as _, VisitorMut,
+    self, Expr, SelectItem, SelectItemQualifiedWildcardKind, VisitMut as _, VisitorMut,
 };
 use kalam_sql::plain_query::is_plain_wildcard;
 use kalam_sql::statement::WriteSources;
@@ -96,6 +96,12 @@ impl<'a> JoinedReturning<'a> {
         });
     }
 
+    fn push_target_columns(&mut self) {
+        for own in &self.table.columns {
+            self.push(column(self.target_name(), &own.name), own.name.clone());
+        }
+    }
+
     /// Adds the columns of a wildcard. As in PostgreSQL, `*` includes the joined tables.
     async fn expand(
         &mut self,
@@ -105,7 +111,7 @@ impl<'a> JoinedReturning<'a> {
     ) -> Result<(), Error> {
         match wildcard {
             SelectItem::Wildcard(options) if is_plain_wildcard(options) => {
-                self.items.push(all_columns_of(self.target_name()));
+                self.push_target_columns()
             }
             SelectItem::QualifiedWildcard(
                 SelectItemQualifiedWildcardKind::ObjectName(name),
@@ -113,7 +119,7 @@ impl<'a> JoinedReturning<'a> {
             ) if is_plain_wildcard(options) => {
                 let table = name.0.last().and_then(|part| part.as_ident());
                 if table.is_some_and(|table| folded_name(table) == self.target_name()) {
-                    self.items.push(wildcard.clone());
+                    self.push_target_columns();
                     return Ok(());
                 }
             }
@@ -190,14 +196,6 @@ fn name_of(expr: &Expr) -> String {
         Expr::Nested(inner) if matches!(**inner, Expr::Identifier(_)) => name_of(inner),
         other => other.to_string(),
     }
-}
-
-fn all_columns_of(table: &str) -> SelectItem {
-    let name: Vec<Ident> = vec![quoted(table)];
-    SelectItem::QualifiedWildcard(
-        SelectItemQualifiedWildcardKind::ObjectName(name.into()),
-        ast::WildcardAdditionalOptions::default(),
-    )
 }
 
 fn reference_to(found: &Column) -> Expr {

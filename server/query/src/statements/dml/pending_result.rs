@@ -97,6 +97,11 @@ impl PendingResult {
             .extend(std::iter::repeat_n(Placeholder::Row(row_id), count.0));
     }
 
+    /// Returns the columns of RETURNING, and its rows as a JSON array.
+    pub fn returned(&self) -> (&[kalam_link_core::Field], Vec<u8>) {
+        (&self.schema, [b"[".as_slice(), &self.rows, b"]"].concat())
+    }
+
     pub fn has_placeholders(&self) -> bool {
         !self.placeholders.is_empty()
     }

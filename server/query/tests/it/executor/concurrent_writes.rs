@@ -53,6 +53,21 @@ async fn i10_concurrent_updates_of_one_row_are_not_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn i10_joined_updates_and_writes_inside_with_are_retried_as_a_whole() {
+    let db = counter().await;
+    db.run(&root(), "CREATE SHARED TABLE log (n BIGINT PRIMARY KEY)")
+        .await;
+    let sql = "WITH bumped AS (
+            UPDATE t SET n = t.n + other.id FROM t other WHERE t.id = 1 AND other.id = 2 RETURNING t.n
+        ) INSERT INTO log SELECT n FROM bumped";
+    for result in race(&db, std::iter::repeat_n(sql.to_owned(), 10)).await {
+        assert_eq!(result.unwrap(), 1);
+    }
+    let log = db.rows(&root(), "SELECT count(*), max(n) FROM log").await;
+    assert_eq!(log, r#"[["10","20"]]"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn i10_updates_of_two_rows_in_any_order_do_not_block_each_other() {
     let db = counter().await;
     let statements = (0..40).map(|index| {

@@ -42,6 +42,14 @@ async fn a_retried_write_returns_the_same_bytes() {
             "g",
             "INSERT INTO t (id, n) VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1 RETURNING n",
         ),
+        (
+            "h",
+            "UPDATE t SET n = n + s.value FROM generate_series(1, 1) s RETURNING t.id, s.value, _seq",
+        ),
+        (
+            "i",
+            "WITH added AS (INSERT INTO t (n) VALUES (7) RETURNING id) SELECT id FROM added",
+        ),
     ] {
         let first = send_with_id(&db, &root, id, sql).await.unwrap();
         let rows = db.rows(&root, "SELECT * FROM t ORDER BY id").await;

@@ -294,6 +294,18 @@ async fn i13_function_results_count_towards_the_memory_limit() {
 }
 
 #[tokio::test]
+async fn i13_repeated_matches_of_a_joined_write_take_no_memory() {
+    let db = limited(Limits {
+        query_memory_bytes: 4 << 20,
+        ..Limits::default()
+    })
+    .await;
+    db.run(&root(), "INSERT INTO t VALUES (1, 'a')").await;
+    let sql = "DELETE FROM t USING generate_series(1, 100000) s RETURNING id";
+    assert_eq!(db.rows(&root(), sql).await, "[[1]]");
+}
+
+#[tokio::test]
 async fn i13_responses_count_as_memory_until_they_are_sent() {
     let db = limited(Limits {
         query_memory_bytes: 4 << 20,

@@ -1,0 +1,162 @@
+//! Evaluates a statement whose WITH clause contains writes: `WITH moved AS (DELETE … RETURNING *) INSERT …`.
+//!
+//! As in PostgreSQL, all parts read the same snapshot, and see each other's effects only through RETURNING. They fill one
+//! write set, so they commit atomically.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use datafusion::catalog::TableProvider;
+use datafusion::datasource::MemTable;
+use datafusion::execution::memory_pool::MemoryReservation;
+use kalam_engine::{Catalog, Table};
+use kalam_link_core::cell::value_from_cell;
+use kalam_link_core::{BytesEncoding, Field, Value};
+use kalam_model::{Scope, TableNumber};
+use kalam_sql::statement::Statement;
+use serde_json::value::RawValue;
+
+use super::{PendingResult, Step, cascade, evaluate_write, table_of, target};
+use crate::error::Error;
+use crate::output::arrow_conversion::batch_of;
+use crate::read;
+use crate::request::statement_env::StatementEnv;
+use crate::write_set::WriteSet;
+
+/// The number of returned rows that are converted at a time.
+const BATCH_ROWS: usize = 1_024;
+
+/// The table that one part of the statement writes.
+struct WrittenTable {
+    table: Arc<Table>,
+    scope: Scope,
+    is_delete: bool,
+}
+
+/// Evaluates every part, and returns the result of the last one.
+pub(super) async fn evaluate(
+    step: &Step<'_>,
+    write_set: &mut WriteSet,
+) -> Result<PendingResult, Error> {
+    let env = &step.env;
+    let parts = step.prepared.cte_parts(step.statement);
+    let Some((main, writes)) = parts.split_last() else {
+        return Err(Error::internal("a WITH statement has no parts"));
+    };
+    let mut tables = Vec::with_capacity(parts.len());
+    for part in parts {
+        tables.extend(written_table(&Step::new(env.clone(), part))?);
+    }
+    check_disjoint(&env.catalog(), &tables)?;
+    let memory = env.state.planner.reservation(env.caller);
+    let (mut returned, mut budget) = (Vec::new(), env.result_budget);
+    for write in writes {
+        let mut part = Step::new(env.clone(), write);
+        part.env.cte_results = &returned;
+        part.env.result_budget = budget;
+        part.env.meta.bytes = BytesEncoding::default();
+        let result = evaluate_write(&part, write_set).await?;
+        result.charge(&mut budget);
+        returned.push(returned_rows(env, &result, &memory).await?);
+    }
+    let mut main = Step::new(env.clone(), main);
+    main.env.cte_results = &returned;
+    let result = match main.statement {
+        Statement::Select(_) => {
+            PendingResult::from_result(read::run(&main.env, main.prepared, main.statement).await?)
+        }
+        _ => evaluate_write(&main, write_set).await?,
+    };
+    write_set.check_inserted_keys()?;
+    tables.retain(|written| written.is_delete);
+    for deleted in &tables {
+        cascade::expand(env, &deleted.table, &deleted.scope, write_set).await?;
+    }
+    Ok(result)
+}
+
+fn written_table(part: &Step<'_>) -> Result<Option<WrittenTable>, Error> {
+    let Some(reference) = table_of(part.statement) else {
+        return Ok(None);
+    };
+    let (table, scope) = target(part, reference)?;
+    Ok(Some(WrittenTable {
+        table,
+        scope,
+        is_delete: matches!(part.statement, Statement::Delete(_)),
+    }))
+}
+
+/// Fails if two parts, or their cascades, could change the same row. Each part finds its rows in the snapshot, so one
+/// of them would undo the other's change. A cascade may delete a row that another part deletes too.
+fn check_disjoint(catalog: &Catalog, tables: &[WrittenTable]) -> Result<(), Error> {
+    let deleted = tables.iter().filter(|written| written.is_delete);
+    let deleted = deleted.map(|written| written.table.def.number);
+    let cascaded = cascaded_tables(catalog, deleted.collect());
+    let mut seen = BTreeSet::new();
+    for written in tables {
+        let def = &written.table.def;
+        if !seen.insert(def.number) || (!written.is_delete && cascaded.contains(&def.number)) {
+            return Err(Error::Unsupported {
+                what: format!("writing `{}` twice in one statement", def.id),
+                hint: Some("use separate statements in a transaction".to_owned()),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Returns the tables that deletes from `parents` can change through foreign keys.
+fn cascaded_tables(catalog: &Catalog, mut parents: Vec<TableNumber>) -> BTreeSet<TableNumber> {
+    let mut children = BTreeSet::new();
+    while let Some(parent) = parents.pop() {
+        for link in catalog.foreign_keys().referencing(parent) {
+            if link.on_delete.changes_children() && children.insert(link.child_number()) {
+                parents.push(link.child_number());
+            }
+        }
+    }
+    children
+}
+
+/// Converts the RETURNING rows of a write to a table that the planner can read.
+async fn returned_rows(
+    env: &StatementEnv<'_>,
+    result: &PendingResult,
+    memory: &MemoryReservation,
+) -> Result<Arc<dyn TableProvider>, Error> {
+    if result.has_placeholders() {
+        return Err(Error::unsupported(
+            "RETURNING the `_seq` of an uncommitted row inside WITH",
+        ));
+    }
+    let (fields, encoded) = result.returned();
+    let rows: Vec<&RawValue> = serde_json::from_slice(&encoded).map_err(Error::library)?;
+    let mut batches: Vec<RecordBatch> = Vec::new();
+    for chunk in rows.chunks(BATCH_ROWS) {
+        let values = chunk.iter().map(|row| decode(fields, row));
+        let (_, batch) = batch_of(fields, &values.collect::<Result<Vec<_>, _>>()?)?;
+        let counted = memory.try_grow(batch.get_array_memory_size());
+        counted.map_err(|_| env.state.planner.out_of_memory())?;
+        batches.push(batch);
+        env.check_time()?;
+        tokio::task::yield_now().await;
+    }
+    let (schema, _) = batch_of(fields, &[])?;
+    let table = MemTable::try_new(schema, vec![batches]).map_err(Error::library)?;
+    Ok(Arc::new(table))
+}
+
+fn decode(fields: &[Field], row: &RawValue) -> Result<Vec<Value>, Error> {
+    let cells: Vec<serde_json::Value> = serde_json::from_str(row.get()).map_err(Error::library)?;
+    let values = cells.iter().zip(fields).map(|(cell, field)| {
+        value_from_cell(cell, field.data_type).map_err(|_| Error::Plan {
+            message: format!(
+                "the type of `{}` in RETURNING is not known: add a cast",
+                field.name
+            ),
+        })
+    });
+    values.collect()
+}
