@@ -4,6 +4,7 @@
 
 mod error_messages;
 mod executor;
+mod histories;
 mod planner;
 mod random_queries;
 mod support;

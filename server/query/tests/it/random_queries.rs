@@ -1,19 +1,20 @@
 //! Tests that random queries return the same columns, rows and errors as direct reads and through the planner, with and
-//! without indexes, and on hot and cold rows.
+//! without indexes, and on hot, cold and uncommitted rows.
 //!
-//! `KALAMDB_LONG_TESTS=1` runs 100,000 queries.
+//! `KALAMDB_LONG_TESTS=1` runs about 117,000 queries.
 
 mod generator;
 
 use kalam_link_core::ServerError;
 use kalam_link_core::http::SqlRequest;
+use kalam_query::{Autocommit, IsolationLevel, RequestMeta, Session};
 use serde_json::Value as Json;
 
 use crate::support::database::Db;
-use crate::support::requests::{alice, root, send};
+use crate::support::requests::{alice, root};
 use generator::{Generator, Query};
 
-/// The number of queries in each of the two tests.
+/// The number of queries in a test. The test with uncommitted rows runs a third of them.
 const QUERIES: u64 = 1_500;
 const QUERIES_LONG: u64 = 50_000;
 
@@ -27,12 +28,26 @@ const INDEXED: &str = "indexed";
 
 #[tokio::test]
 async fn both_engines_agree_with_and_without_indexes() {
-    check(0, None).await;
+    check(0, Rows::Hot).await;
 }
 
 #[tokio::test]
 async fn i15_both_engines_agree_over_hot_cold_and_dead_rows() {
-    check(1 << 32, Some("STORAGE FLUSH ALL IN indexed")).await;
+    check(1 << 32, Rows::HotAndCold).await;
+}
+
+#[tokio::test]
+async fn uncommitted_rows_give_the_same_results_as_committed_rows() {
+    check(2 << 32, Rows::HalfUncommitted).await;
+}
+
+/// The state of the rows in `INDEXED`. Those in `UNINDEXED` are always hot and committed.
+#[derive(Clone, Copy, PartialEq)]
+enum Rows {
+    Hot,
+    HotAndCold,
+    /// Like `HotAndCold`, but the second half of the rows and all later writes are in a transaction that stays open.
+    HalfUncommitted,
 }
 
 /// Counts of the cases that the queries have covered.
@@ -51,14 +66,19 @@ struct Counts {
     clippy::print_stdout,
     reason = "reports which cases the queries covered"
 )]
-async fn check(first_seed: u64, flush: Option<&str>) {
+async fn check(first_seed: u64, rows: Rows) {
     let queries = std::env::var_os("KALAMDB_LONG_TESTS").map_or(QUERIES, |_| QUERIES_LONG);
+    let queries = if rows == Rows::HalfUncommitted {
+        queries / 3
+    } else {
+        queries
+    };
     let (mut counts, mut differences) = (Counts::default(), Vec::new());
     for seed in first_seed..first_seed + queries / PER_DATABASE {
         let mut generator = Generator::new(seed);
-        let executors = Executors::new(&mut generator, flush).await;
+        let mut executors = Executors::new(&mut generator, rows).await;
         for number in 0..PER_DATABASE {
-            let query = generator.query();
+            let query = generate(rows, || generator.query());
             differences.extend(
                 executors
                     .compare(&query, &mut counts)
@@ -67,7 +87,7 @@ async fn check(first_seed: u64, flush: Option<&str>) {
             );
             if number % PER_WRITE == 0 {
                 executors.explain(&query, &mut counts).await;
-                executors.write(&generator.write()).await;
+                executors.write(&generate(rows, || generator.write())).await;
             }
         }
     }
@@ -91,27 +111,44 @@ async fn check(first_seed: u64, flush: Option<&str>) {
     );
 }
 
+/// Returns the next statement that can run on the rows. An uncommitted row has no `_seq`.
+fn generate(rows: Rows, next: impl FnMut() -> Query) -> Query {
+    let can_run = |query: &Query| rows != Rows::HalfUncommitted || !query.sql.contains("_seq");
+    std::iter::repeat_with(next).find(can_run).unwrap()
+}
+
 /// Three executors for the same data, with different limits for direct reads.
 struct Executors {
-    direct: Db,
+    direct: Client,
     /// An executor whose low row limit makes many direct reads fall back to the planner partway through.
-    low_limit: Db,
-    planner: Db,
+    low_limit: Client,
+    planner: Client,
+}
+
+/// Alice's connection to one executor.
+struct Client {
+    db: Db,
+    /// The open transaction for the statements in `INDEXED`, if there is one.
+    transaction: Option<Session>,
 }
 
 impl Executors {
-    async fn new(generator: &mut Generator, flush: Option<&str>) -> Self {
-        let direct = if flush.is_some() {
-            Db::on_disk()
-        } else {
+    async fn new(generator: &mut Generator, rows: Rows) -> Self {
+        let direct = if rows == Rows::Hot {
             Db::open()
+        } else {
+            Db::on_disk()
         };
-        let executors = Self {
-            low_limit: direct.with_direct_rows(20),
-            planner: direct.with_direct_rows(0),
-            direct,
+        let client = |db| Client {
+            db,
+            transaction: None,
         };
-        let (db, tables) = (&executors.direct, generator.tables());
+        let mut executors = Self {
+            low_limit: client(direct.with_direct_rows(20)),
+            planner: client(direct.with_direct_rows(0)),
+            direct: client(direct),
+        };
+        let (db, tables) = (&executors.direct.db, generator.tables());
         for namespace in [UNINDEXED, INDEXED] {
             db.run(
                 &root(),
@@ -126,48 +163,70 @@ impl Executors {
         )
         .await;
         for _ in 0..3 {
-            if let Some(flush) = flush {
-                db.run(&root(), flush).await;
+            if rows != Rows::Hot {
+                let flush = format!("STORAGE FLUSH ALL IN {INDEXED}");
+                executors.direct.db.run(&root(), &flush).await;
             }
-            for (table, rows) in [("t", 40), ("u", 3)] {
-                executors.write(&generator.insert(table, rows)).await;
+            let count = if rows == Rows::HalfUncommitted {
+                20
+            } else {
+                40
+            };
+            for (table, count) in [("t", count), ("u", count / 13)] {
+                executors.write(&generator.insert(table, count)).await;
             }
             for table in ["t", "t", "t", "u"] {
-                db.run(
-                    &root(),
-                    &format!("USE {INDEXED}; {}", generator.index(table)),
-                )
-                .await;
+                let index = format!("USE {INDEXED}; {}", generator.index(table));
+                executors.direct.db.run(&root(), &index).await;
+            }
+        }
+        if rows == Rows::HalfUncommitted {
+            for client in [
+                &mut executors.direct,
+                &mut executors.low_limit,
+                &mut executors.planner,
+            ] {
+                client.transaction =
+                    Some(Session::new(IsolationLevel::Serializable, Autocommit::Off));
+                client.control("BEGIN").await;
+            }
+            for (table, count) in [("t", 80), ("u", 6)] {
+                executors.write(&generator.insert(table, count)).await;
             }
         }
         executors
     }
 
-    async fn write(&self, write: &Query) {
-        let expected = run_query(&self.planner, UNINDEXED, write).await;
+    async fn write(&mut self, write: &Query) {
+        let expected = self.planner.run(UNINDEXED, write).await;
         assert!(expected.is_ok(), "{write:?}: {expected:?}");
-        assert_eq!(
-            run_query(&self.direct, INDEXED, write).await,
-            expected,
-            "{write:?}"
-        );
+        if self.direct.transaction.is_none() {
+            return assert_eq!(self.direct.run(INDEXED, write).await, expected, "{write:?}");
+        }
+        for client in [&mut self.direct, &mut self.low_limit, &mut self.planner] {
+            assert_eq!(client.run(INDEXED, write).await, expected, "{write:?}");
+            client.control("SAVEPOINT written").await;
+        }
     }
 
-    async fn compare(&self, query: &Query, counts: &mut Counts) -> Option<String> {
-        let expected = run_query(&self.planner, UNINDEXED, query).await;
+    async fn compare(&mut self, query: &Query, counts: &mut Counts) -> Option<String> {
+        let expected = self.planner.run(UNINDEXED, query).await;
         counts.errors += u64::from(expected.is_err());
         counts.with_rows += u64::from(
             expected
                 .as_ref()
                 .is_ok_and(|result| result["row_count"] != 0),
         );
-        for (name, db, namespace) in [
-            ("direct", &self.direct, UNINDEXED),
-            ("direct", &self.direct, INDEXED),
-            ("low limit", &self.low_limit, INDEXED),
-            ("planner", &self.planner, INDEXED),
+        for (name, namespace, found) in [
+            ("direct", UNINDEXED, self.direct.run(UNINDEXED, query).await),
+            ("direct", INDEXED, self.direct.run(INDEXED, query).await),
+            (
+                "low limit",
+                INDEXED,
+                self.low_limit.run(INDEXED, query).await,
+            ),
+            ("planner", INDEXED, self.planner.run(INDEXED, query).await),
         ] {
-            let found = run_query(db, namespace, query).await;
             if found != expected {
                 let shown = |result: Result<Json, ServerError>| {
                     result.map_or_else(
@@ -185,13 +244,13 @@ impl Executors {
         None
     }
 
-    async fn explain(&self, query: &Query, counts: &mut Counts) {
+    async fn explain(&mut self, query: &Query, counts: &mut Counts) {
         let explain = Query {
             sql: format!("EXPLAIN {}", query.sql),
             params: query.params.clone(),
             has_order: true,
         };
-        let Ok(plans) = run_query(&self.direct, INDEXED, &explain).await else {
+        let Ok(plans) = self.direct.run(INDEXED, &explain).await else {
             return;
         };
         let has = |row: usize, part| {
@@ -209,19 +268,50 @@ impl Executors {
     }
 }
 
-async fn run_query(db: &Db, namespace: &str, query: &Query) -> Result<Json, ServerError> {
-    let request = SqlRequest {
-        sql: query.sql.clone(),
-        params: Some(query.params.clone()),
-        namespace_id: Some(namespace.to_owned()),
-        ..SqlRequest::default()
-    };
-    let mut result =
-        serde_json::from_str::<Json>(&send(db, &alice(), &request).await?).unwrap()[0].take();
-    if !query.has_order
-        && let Some(rows) = result["rows"].as_array_mut()
-    {
-        rows.sort_by_cached_key(Json::to_string);
+impl Client {
+    async fn run(&mut self, namespace: &str, query: &Query) -> Result<Json, ServerError> {
+        let request = SqlRequest {
+            sql: query.sql.clone(),
+            params: Some(query.params.clone()),
+            namespace_id: Some(namespace.to_owned()),
+            ..SqlRequest::default()
+        };
+        let (executor, meta) = (&self.db.executor, RequestMeta::default());
+        let transaction = self.transaction.as_mut().filter(|_| namespace == INDEXED);
+        let is_in_transaction = transaction.is_some();
+        let outcome = match transaction {
+            Some(session) => executor.execute_in(session, &alice(), &request, meta).await,
+            None => executor.execute(&alice(), &request, meta).await,
+        };
+        if let Some(error) = outcome.error {
+            if is_in_transaction {
+                self.control("ROLLBACK TO written").await;
+            }
+            return Err(error);
+        }
+        let mut result =
+            serde_json::from_str::<Json>(&serde_json::to_string(&outcome.results[0]).unwrap())
+                .unwrap();
+        if !query.has_order
+            && let Some(rows) = result["rows"].as_array_mut()
+        {
+            rows.sort_by_cached_key(Json::to_string);
+        }
+        Ok(result)
     }
-    Ok(result)
+
+    /// Runs a statement that controls the transaction.
+    async fn control(&mut self, sql: &str) {
+        let request = SqlRequest {
+            sql: sql.to_owned(),
+            ..SqlRequest::default()
+        };
+        let (session, meta) = (self.transaction.as_mut().unwrap(), RequestMeta::default());
+        let outcome = self
+            .db
+            .executor
+            .execute_in(session, &alice(), &request, meta)
+            .await;
+        assert_eq!(outcome.error, None, "{sql}");
+    }
 }
