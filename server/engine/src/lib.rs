@@ -66,7 +66,7 @@ pub use job::{
 };
 pub use node_state::LAST_SEEN_RESOLUTION_MS;
 pub use options::{Durability, EngineOptions};
-pub use policies::{PendingRows, Permissions, PolicyCache};
+pub use policies::{Permissions, PolicyCache};
 pub use presence::Presence;
 pub use propose::{JobResult, LocalProposer, PinSnapshots, Proposer, Proposing};
 pub use socket_monitor::SocketMonitor;

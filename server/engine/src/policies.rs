@@ -23,7 +23,6 @@ use kalam_store::{Reader as _, Slice, SliceReader, Snapshot};
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder};
 
-pub use memberships::PendingRows;
 pub(crate) use memberships::as_type;
 
 use self::memberships::{Members, Usage};
@@ -94,15 +93,14 @@ impl Permissions<'_> {
             .member_queries(purpose)
             .any(|query| self.has_pending_writes(query))
         {
-            return Box::pin(self.policy_filter_with(table, purpose, &PendingRows::new())).await;
+            return Box::pin(self.uncached_policy_filter(table, purpose)).await;
         }
         let (user, as_of) = (self.caller.user.clone(), self.changed_at(table, purpose)?);
         let key = (user, table.number, table.schema_version, purpose);
         if let Some(known) = self.policy_cache.filters.get(&key, as_of) {
             return Ok(known);
         }
-        let policy_filter =
-            Box::pin(self.policy_filter_with(table, purpose, &PendingRows::new())).await?;
+        let policy_filter = Box::pin(self.uncached_policy_filter(table, purpose)).await?;
         // A cached filter would keep its snapshot open.
         if policy_filter
             .as_deref()
@@ -119,20 +117,16 @@ impl Permissions<'_> {
             .insert(key, as_of, policy_filter, bytes))
     }
 
-    /// Returns the policy filter inside a transaction, taking the transaction's own membership changes into account.
-    pub async fn policy_filter_with(
+    async fn uncached_policy_filter(
         self,
         table: &TableDef,
         purpose: PolicyPurpose,
-        pending: &PendingRows<'_>,
     ) -> Result<Option<Arc<PolicyFilter>>, Error> {
         // The read log needs only the user's name, which `changed_at` validates more precisely than the rows that the
         // subqueries visit.
         let snapshot = &self.snapshot.without_read_log();
         let unlogged = Permissions { snapshot, ..self };
-        unlogged
-            .build(table, purpose, pending, Usage::Statement)
-            .await
+        unlogged.build(table, purpose, Usage::Statement).await
     }
 
     /// Returns whether the snapshot has uncommitted writes to the table that a subquery reads.
@@ -152,16 +146,13 @@ impl Permissions<'_> {
         self,
         table: &TableDef,
     ) -> Result<Option<Arc<PolicyFilter>>, Error> {
-        let pending = PendingRows::new();
-        self.build(table, PolicyPurpose::Read, &pending, Usage::Feed)
-            .await
+        self.build(table, PolicyPurpose::Read, Usage::Feed).await
     }
 
     async fn build(
         self,
         table: &TableDef,
         purpose: PolicyPurpose,
-        pending: &PendingRows<'_>,
         usage: Usage,
     ) -> Result<Option<Arc<PolicyFilter>>, Error> {
         let conditions = Vec::from_iter(table.conditions(purpose));
@@ -171,7 +162,7 @@ impl Permissions<'_> {
         }
         let (mut rules, mut columns) = (Vec::new(), Vec::new());
         for condition in conditions {
-            rules.extend(self.rule(table, condition, pending, usage).await?);
+            rules.extend(self.rule(table, condition, usage).await?);
             columns.extend(condition.columns().filter_map(|id| table.position_of(id)));
         }
         Ok(Some(Arc::new(PolicyFilter::new(rules, columns))))
@@ -192,7 +183,6 @@ impl Permissions<'_> {
         self,
         table: &TableDef,
         condition: &Condition,
-        pending: &PendingRows<'_>,
         usage: Usage,
     ) -> Result<Option<PolicyRule>, Error> {
         let mut rule = PolicyRule::default();
@@ -201,10 +191,7 @@ impl Permissions<'_> {
                 return Ok(None);
             };
             let data_type = table.columns[column].data_type;
-            match self
-                .members(&membership.query, data_type, pending, usage)
-                .await?
-            {
+            match self.members(&membership.query, data_type, usage).await? {
                 Members::Listed(values) => rule.lists.push((column, values)),
                 Members::Hashed(set) => {
                     let set: Arc<dyn LargeSet> = set;
@@ -239,18 +226,17 @@ impl Permissions<'_> {
         self,
         query: &MemberQuery,
         data_type: DataType,
-        pending: &PendingRows<'_>,
         usage: Usage,
     ) -> Result<Members, Error> {
-        if pending.contains_key(&query.table) || self.has_pending_writes(query) {
-            return memberships::read(self, query, data_type, pending, usage).await;
+        if self.has_pending_writes(query) {
+            return memberships::read(self, query, data_type, usage).await;
         }
         let as_of = changed_at(self.snapshot, query.table, &self.caller.user)?;
         let key = (self.caller.user.clone(), query.clone(), data_type, usage);
         if let Some(known) = self.policy_cache.memberships.get(&key, as_of) {
             return Ok(known);
         }
-        let members = memberships::read(self, query, data_type, pending, usage).await?;
+        let members = memberships::read(self, query, data_type, usage).await?;
         let bytes = members.memory_bytes();
         Ok(self
             .policy_cache

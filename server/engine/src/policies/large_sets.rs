@@ -4,13 +4,10 @@
 //! [`MembershipKeys`] looks each value up in the primary key of the membership table, in constant time and memory.
 //! [`HashedSet`] serves the subqueries for which that is impossible, and live queries.
 
-use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
-use kalam_model::{
-    DataType, LargeSet, LookupError, MemberQuery, Scope, SeqId, TableDef, Value, ValueSet,
-};
+use kalam_model::{DataType, LargeSet, LookupError, MemberQuery, Scope, TableDef, Value};
 use kalam_store::key_encoding::encode_key;
 use kalam_store::{Slice, Snapshot, hot_tier};
 
@@ -24,10 +21,6 @@ pub(super) struct MembershipKeys {
     is_user_first: bool,
     has_longer_key: bool,
     selected_type: DataType,
-    /// The values that a transaction has written.
-    pub(super) added: ValueSet,
-    /// The stored rows that a transaction has updated or deleted.
-    pub(super) replaced: HashSet<SeqId>,
 }
 
 impl MembershipKeys {
@@ -43,8 +36,6 @@ impl MembershipKeys {
             is_user_first,
             has_longer_key: key.len() > 2,
             selected_type: table.columns[selected].data_type,
-            added: ValueSet::default(),
-            replaced: HashSet::new(),
         })
     }
 
@@ -66,19 +57,14 @@ impl MembershipKeys {
         let Some(prefix) = encode_key(&columns) else {
             return Ok(false);
         };
-        if self.added.contains(&value) {
-            return Ok(true);
-        }
-        if !self.has_longer_key {
-            let seq = hot_tier::live_seq(snapshot, &self.slice, &prefix)?;
-            return Ok(seq.is_some_and(|seq| !self.replaced.contains(&seq)));
-        }
-        for seq in hot_tier::live_seqs_under(snapshot, &self.slice, &prefix) {
-            if !self.replaced.contains(&seq?) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let seq = if self.has_longer_key {
+            hot_tier::live_seqs_under(snapshot, &self.slice, &prefix)
+                .next()
+                .transpose()?
+        } else {
+            hot_tier::live_seq(snapshot, &self.slice, &prefix)?
+        };
+        Ok(seq.is_some())
     }
 }
 

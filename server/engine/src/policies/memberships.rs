@@ -1,11 +1,10 @@
 //! Runs a policy's membership subquery for one user. The policies of the table that the subquery reads are not applied.
 
-use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use kalam_model::{
-    AllowedValues, DataType, MemberQuery, Restriction, Row, RowFilter, RowKey, Scope, SeqId,
-    SeqRange, TableDef, TableNumber, Timestamp, UserId, Value, ValueSet,
+    AllowedValues, DataType, MemberQuery, Restriction, Row, RowFilter, Scope, SeqId, SeqRange,
+    TableDef, Timestamp, UserId, Value, ValueSet,
 };
 use kalam_segment::yield_now;
 use kalam_sql::Predicate;
@@ -21,10 +20,6 @@ const ROWS_PER_YIELD: usize = 1_024;
 
 /// The maximum number of a user's rows that are found through a key or an index. Beyond that, the table is scanned.
 const CANDIDATE_ROWS_MAX: usize = 1 << 20;
-
-/// A transaction's uncommitted writes to membership tables: each key with its new row, or with `None` if it was
-/// deleted.
-pub type PendingRows<'a> = BTreeMap<TableNumber, HashMap<&'a RowKey, Option<&'a Row>>>;
 
 /// The user of a policy filter, which decides whether the filter may read from storage.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -58,7 +53,6 @@ pub(super) async fn read(
     permissions: Permissions<'_>,
     query: &MemberQuery,
     data_type: DataType,
-    pending: &PendingRows<'_>,
     usage: Usage,
 ) -> Result<Members, Error> {
     let table = permissions.catalog.table_by_number(query.table);
@@ -67,35 +61,21 @@ pub(super) async fn read(
     let Some(bound) = table.map(AsRef::as_ref).and_then(bound) else {
         return Ok(Members::Listed(ValueSet::default()));
     };
-    let (pending, reader) = (pending.get(&query.table), bound.reader(permissions, query));
-    let mut values = Vec::new();
-    for row in pending.iter().flat_map(|rows| rows.values()).flatten() {
-        values.extend(bound.selected(row));
-    }
+    let (reader, mut values) = (bound.reader(permissions, query), Vec::new());
     let mut candidates = bound.candidates(&reader, LISTED_ROWS_MAX)?;
     if candidates.is_none() {
         if usage == Usage::Statement
             && query.filter.is_none()
-            && let Some(mut keys) = MembershipKeys::new(&bound.table.def, query, &bound.user)
+            && let Some(keys) = MembershipKeys::new(&bound.table.def, query, &bound.user)
         {
-            keys.added = ValueSet::new(values);
-            for key in pending.iter().flat_map(|rows| rows.keys()) {
-                keys.replaced.extend(reader.seq_of(key)?);
-            }
             return Ok(Members::Stored(Arc::new(keys)));
         }
         candidates = bound.candidates(&reader, CANDIDATE_ROWS_MAX)?;
     }
-    let is_replaced = |row: &Row| {
-        pending.is_some_and(|pending| {
-            let key = bound.table.layouts.key_of(row);
-            key.is_some_and(|key| pending.contains_key(&key))
-        })
-    };
     let mut rows = reader.rows_among(candidates.as_ref(), SeqRange::ALL, Direction::Forward)?;
     let (mut hashed, mut count) = (HashedSet::new(data_type), 0_usize);
     while let Some((_, row)) = rows.next().await? {
-        values.extend(bound.selected(&row).filter(|_| !is_replaced(&row)));
+        values.extend(bound.selected(&row));
         if values.len() > LISTED_ROWS_MAX {
             hashed.add(std::mem::take(&mut values));
         }
@@ -162,7 +142,6 @@ impl<'a> BoundSubquery<'a> {
     fn reader(&self, permissions: Permissions<'_>, query: &MemberQuery) -> SliceReader {
         let def = &self.table.def;
         let mut columns = Vec::from_iter(query.columns().filter_map(|id| def.position_of(id)));
-        columns.extend(def.key_indexes());
         columns.sort_unstable();
         columns.dedup();
         let (slice, layouts) = (Slice::new(def.number, &Scope::Shared), &self.table.layouts);
