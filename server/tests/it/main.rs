@@ -5,6 +5,7 @@ mod auth;
 mod backup;
 mod cluster;
 mod cold_tier;
+mod constraints;
 mod crash_recovery;
 mod deletion_markers;
 #[cfg(target_os = "linux")]

@@ -35,7 +35,7 @@ pub(super) fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error>
     if input.is("CASCADE") {
         return unsupported(
             "TRUNCATE … CASCADE",
-            "there are no foreign keys, so truncate each table between BEGIN and COMMIT",
+            "truncate each table between BEGIN and COMMIT, or use DELETE, which follows ON DELETE CASCADE",
         );
     }
     input.eat("RESTRICT");

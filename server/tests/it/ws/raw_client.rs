@@ -390,6 +390,11 @@ pub fn assert_known(message: &Value) {
             }
             written
         }
+        ServerMessage::PartialChange(change) => {
+            let mut written = serde_json::to_value(ServerMessage::Change(change.clone())).unwrap();
+            written["more"] = true.into();
+            written
+        }
         typed => serde_json::to_value(typed).unwrap(),
     };
     assert_eq!(&written, message, "{typed:?}");
