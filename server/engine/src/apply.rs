@@ -49,7 +49,7 @@ use kalam_store::{
 
 pub use commit_effects::Effects;
 pub(crate) use commit_effects::SliceName;
-pub(crate) use draft::Draft;
+pub use draft::Draft;
 pub use follow_up::ApplyFailure;
 use membership_changes::{MemberQueries, member_queries};
 pub use overlay::{ConstraintChecks, Overlay};

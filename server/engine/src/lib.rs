@@ -54,7 +54,7 @@ pub mod topics;
 mod usage_cache;
 pub mod users;
 
-pub use apply::{Applier, ApplyFailure, ConstraintChecks, Effects, Overlay, first_stale_read};
+pub use apply::{Applier, ApplyFailure, ConstraintChecks, Draft, Effects, Overlay, first_stale_read};
 pub use catalog::{Catalog, ForeignKeyLink, ForeignKeys, Table, TopicCatalog};
 pub use disk_monitor::DiskMonitor;
 pub use engine::{COMMAND_BYTES_MAX, Engine, KeyGuard, RejectedWrites};
@@ -68,6 +68,8 @@ pub use node_state::LAST_SEEN_RESOLUTION_MS;
 pub use options::{Durability, EngineOptions};
 pub use policies::{Permissions, PolicyCache};
 pub use presence::Presence;
-pub use propose::{JobResult, LocalProposer, PinSnapshots, Proposer, Proposing};
+pub use propose::{
+    DraftTimes, Drafter, JobResult, LocalProposer, PinSnapshots, Proposer, Proposing,
+};
 pub use socket_monitor::SocketMonitor;
 pub use users::{Credential, NewUser, UserChange, Users};

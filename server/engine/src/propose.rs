@@ -4,6 +4,7 @@
 //! each in its own savepoint of one batch, commits the batch with a single fsync and then returns all results.
 //! `kalam-raft` has the implementation for a cluster.
 
+mod drafter;
 mod job_proposer;
 mod local;
 mod sync_timer;
@@ -17,6 +18,7 @@ use parking_lot::RwLock;
 use crate::cluster::{BoxFuture, Cluster, Term};
 use crate::error::Error;
 
+pub use drafter::{DraftTimes, Drafter};
 pub(crate) use job_proposer::JobProposer;
 pub(crate) use local::LocalOptions;
 pub use local::LocalProposer;

@@ -52,6 +52,12 @@ impl UsageCache {
         usage
     }
 
+    pub fn contains(&self, user: &UserId) -> bool {
+        self.users
+            .get()
+            .is_some_and(|users| users.contains_key(user))
+    }
+
     /// Returns the change that a write is about to make, if its user is cached.
     pub fn change_of(
         &self,
@@ -59,12 +65,10 @@ impl UsageCache {
         layouts: &Layouts,
         write: &TableWrite,
     ) -> Result<Option<UsageChange>, kalam_store::Error> {
-        let (Some(users), Scope::User(user)) = (self.users.get(), &write.scope) else {
-            return Ok(None);
+        let user = match &write.scope {
+            Scope::User(user) if self.contains(user) => user,
+            _ => return Ok(None),
         };
-        if !users.contains_key(user) {
-            return Ok(None);
-        }
         let (slice, mut bytes) = (Slice::new(write.table, &write.scope), 0);
         let mut known_rows = 0;
         for (seq, _) in write

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Only `host` uses sockets, threads and the clock. The other modules get them from an [`Environment`], so a whole
-//! cluster can run in a deterministic simulation.
+//! cluster can run in a deterministic simulation. The engine's threads for drafts of large writes are an exception, but no
+//! result depends on them.
 //!
 //! The modules are layers, listed from top to bottom. A module may use only the modules below it, and a test checks the
 //! code against this table.

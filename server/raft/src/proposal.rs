@@ -56,7 +56,7 @@ impl ProposalId {
 }
 
 /// A list of encoded commands, each preceded by its length. Only the state machine decodes them.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Commands(Bytes);
 

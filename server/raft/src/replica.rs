@@ -4,6 +4,7 @@ mod call;
 mod change_membership;
 mod engine_traits;
 mod fast_failover;
+mod large_writes;
 mod leadership;
 mod log_retention;
 mod membership_plan;
@@ -36,10 +37,11 @@ use crate::log::Log;
 use crate::options::ClusterOptions;
 use crate::records::Position;
 use crate::send_queue::SendQueue;
-use crate::state_machine::{MarkedSnapshots, Outputs, StateMachine};
+use crate::state_machine::{Drafts, MarkedSnapshots, Outputs, StateMachine};
 use crate::transport::{Peer, Peers, RaftNetwork, SnapshotTransfers};
 use crate::types::{member_id, node_id};
 use crate::watched::Watched;
+use large_writes::Reservations;
 use read_index::Reads;
 
 /// A running cluster member. It implements the engine's `Proposer` and `Cluster` traits.
@@ -62,6 +64,8 @@ pub(crate) struct ReplicaState<E: Environment> {
     command_budget: Arc<Semaphore>,
     /// Signalled when the proposals in flight should be resent.
     resend: Notify,
+    drafts: Drafts,
+    reservations: Watched<Reservations>,
     reads: Reads,
     applied: Arc<Watched<Option<Position>>>,
     marked: Arc<MarkedSnapshots>,
@@ -123,6 +127,7 @@ impl<E: Environment> Replica<E> {
         let log = Log::open(&environment, &store)?;
         let state_machine =
             StateMachine::start(&environment, &store, log.clone(), applier, outputs)?;
+        let drafts = state_machine.drafts();
         let peers = Arc::new(Peers::new(
             Arc::clone(&environment),
             identity.cluster,
@@ -151,6 +156,8 @@ impl<E: Environment> Replica<E> {
             send_queue,
             command_budget: Arc::new(Semaphore::new(propose::UNANSWERED_BYTES_MAX)),
             resend: Notify::new(),
+            drafts,
+            reservations: Watched::default(),
             reads: Reads::default(),
             applied,
             marked,

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use crate::proposal::{Commands, ProposalId};
 
 /// The size at which a proposal takes no further command.
-const PROPOSAL_BYTES_MAX: usize = 1 << 20;
+pub(crate) const PROPOSAL_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of proposals that were sent and are not applied yet. Two overlap one proposal's
 /// replication with the next one's. More only make the proposals smaller, and each costs an fsync on every node.

@@ -3,6 +3,7 @@
 //! A Raft snapshot is not built. It is a RocksDB snapshot, which contains its own applied position.
 
 mod apply;
+mod draft;
 mod install;
 mod marked_snapshots;
 
@@ -10,15 +11,16 @@ use std::io;
 use std::sync::Arc;
 
 use futures::{Stream, TryStreamExt as _};
-use kalam_engine::Applier;
 use kalam_engine::live::Live;
-use kalam_model::MemberId;
+use kalam_engine::{Applier, Drafter};
+use kalam_model::{MemberId, Timestamp};
 use kalam_store::{Snapshot, Store};
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::{mpsc, oneshot};
 
+pub(crate) use draft::ExpectedWrite;
 pub(crate) use install::{StagedSnapshot, finish_interrupted_install};
 pub(crate) use marked_snapshots::MarkedSnapshots;
 
@@ -55,13 +57,43 @@ pub(crate) struct Outputs {
 enum Work {
     Apply(Vec<Entry>),
     Install(SnapshotData),
+    StartDraft(ExpectedWrite, oneshot::Sender<()>),
+    ExpireDraft(Timestamp),
+}
+
+/// A job, and the channel for its result.
+type QueuedWork = (Work, oneshot::Sender<io::Result<()>>);
+
+/// The handle through which a replica asks the `kalam-apply` thread for drafts of large writes.
+#[derive(Clone)]
+pub(crate) struct Drafts(mpsc::WeakSender<QueuedWork>);
+
+impl Drafts {
+    /// Drafts a write, and waits until the draft is ready or has failed.
+    pub async fn build(&self, write: ExpectedWrite) {
+        let (finished, closed) = oneshot::channel();
+        self.send(Work::StartDraft(write, finished)).await;
+        let _ = closed.await;
+    }
+
+    /// Frees the draft of the write with this time, if its entry has not arrived.
+    pub async fn expire(&self, time: Timestamp) {
+        self.send(Work::ExpireDraft(time)).await;
+    }
+
+    async fn send(&self, work: Work) {
+        if let Some(queue) = self.0.upgrade() {
+            // A thread that has stopped needs no drafts.
+            let _ = queue.send((work, oneshot::channel().0)).await;
+        }
+    }
 }
 
 /// The handle of the `kalam-apply` thread.
 pub(crate) struct StateMachine<E: Environment> {
     store: Store,
     log: Log<E>,
-    work: mpsc::Sender<(Work, oneshot::Sender<io::Result<()>>)>,
+    work: mpsc::Sender<QueuedWork>,
 }
 
 impl<E: Environment> StateMachine<E> {
@@ -82,13 +114,23 @@ impl<E: Environment> StateMachine<E> {
             state,
             outputs,
             marks: Vec::new(),
+            expected: None,
+            drafter: Drafter::default(),
         };
-        let (work, mut queue) = mpsc::channel::<(Work, oneshot::Sender<_>)>(1);
+        let (work, mut queue) = mpsc::channel::<QueuedWork>(1);
         environment.spawn_worker("kalam-apply", async move {
             while let Some((work, done)) = queue.recv().await {
                 let _ = done.send(match work {
                     Work::Apply(entries) => worker.apply(entries),
                     Work::Install(snapshot) => worker.install(snapshot).await,
+                    Work::StartDraft(write, finished) => {
+                        worker.start_draft(write, finished);
+                        Ok(())
+                    }
+                    Work::ExpireDraft(time) => {
+                        worker.expire_draft(time);
+                        Ok(())
+                    }
                 });
             }
         })?;
@@ -97,6 +139,10 @@ impl<E: Environment> StateMachine<E> {
             log,
             work,
         })
+    }
+
+    pub fn drafts(&self) -> Drafts {
+        Drafts(self.work.downgrade())
     }
 
     /// Applies entries once they are on this node's disk, which openraft does not wait for. An entry then precedes its

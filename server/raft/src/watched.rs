@@ -20,14 +20,20 @@ impl<T: Clone + PartialEq> Watched<T> {
 
     /// Sets the value, and returns whether it has changed.
     pub fn set(&self, value: T) -> bool {
+        self.update(|current| std::mem::replace(current, value) != *current)
+    }
+
+    /// Changes the value atomically, and returns the result of `change`.
+    pub fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
         let mut current = self.value.lock();
-        let has_changed = *current != value;
-        *current = value;
+        let before = current.clone();
+        let result = change(&mut current);
+        let has_changed = *current != before;
         drop(current);
         if has_changed {
             self.changed.notify_waiters();
         }
-        has_changed
+        result
     }
 
     /// Waits until the value satisfies `condition`, and returns the value.

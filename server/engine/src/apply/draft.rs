@@ -2,9 +2,10 @@
 //!
 //! The original adopts the resulting draft only if applying the write at that moment would give the same result (I2).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kalam_model::{ApplyResult, Command, SeqId, WriteCommand};
+use kalam_model::{ApplyResult, Command, Scope, SeqId, UserId, WriteCommand};
 use kalam_store::system_records::PENDING_SEGMENTS;
 use kalam_store::{Batch, ReadSet, Slice, Sync, WrittenKeys, topic};
 
@@ -13,13 +14,16 @@ use super::topic_sources::DeferredMessages;
 use crate::error::Error;
 
 /// A write that was applied to a copy of the state machine, and is ready to be committed.
-pub(crate) struct Draft {
+pub struct Draft {
     /// The copy after the write.
     copy: Applier,
     batch: Batch,
     result: ApplyResult,
     first_seq: SeqId,
-    slices: Vec<Slice>,
+    /// The slices that the write can change.
+    slices: BTreeSet<Slice>,
+    /// The owners of rows whose change in storage usage the draft has not collected.
+    uncounted_users: Vec<UserId>,
 }
 
 impl Applier {
@@ -35,8 +39,15 @@ impl Applier {
         sync: Sync,
     ) -> Result<(Draft, ReadSet), Error> {
         let first_seq = self.last_seq.next(command.time.unix_ms());
-        let writes = command.writes.iter();
-        let slices = Vec::from_iter(writes.map(|write| Slice::new(write.table, &write.scope)));
+        let slices = self.reachable_slices(&command);
+        let owners = command
+            .writes
+            .iter()
+            .filter_map(|write| match &write.scope {
+                Scope::User(user) => Some(user.clone()),
+                Scope::Shared => None,
+            });
+        let uncounted_users = Vec::from_iter(owners.filter(|user| !self.usage.contains(user)));
         batch.record_reads();
         for slice in &slices {
             // The write uses the copy of this record in memory, so it must conflict with a change to the record.
@@ -54,20 +65,40 @@ impl Applier {
             result,
             first_seq,
             slices,
+            uncounted_users,
         };
         Ok((draft, reads))
+    }
+
+    /// Returns the slices of a command, and those that its deletes can cascade to.
+    fn reachable_slices(&self, command: &WriteCommand) -> BTreeSet<Slice> {
+        let writes = command.writes.iter();
+        let mut unvisited = Vec::from_iter(writes.map(|write| (write.table, &write.scope)));
+        let mut slices = BTreeSet::new();
+        while let Some((table, scope)) = unvisited.pop() {
+            if slices.insert(Slice::new(table, scope)) {
+                let links = self.foreign_keys.referencing(table).iter();
+                unvisited.extend(links.map(|link| (link.child_number(), scope)));
+            }
+        }
+        slices
     }
 
     /// Returns whether a draft is still valid. `written` has the keys of all commits since its copy was cloned.
     pub(crate) fn can_adopt(&self, draft: &Draft, reads: &ReadSet, written: &WrittenKeys) -> bool {
         // Schemas, indexes, policies and topic sources only change together with the catalog.
         Arc::ptr_eq(&self.catalog, &draft.copy.catalog)
+            && self.cluster_buckets == draft.copy.cluster_buckets
             && self.last_seq < draft.first_seq
+            && !draft
+                .uncounted_users
+                .iter()
+                .any(|user| self.usage.contains(user))
             && !reads.conflicts_with(written)
     }
 
     /// Applies a valid draft as the only command of a commit, and returns its result and the batch to commit.
-    pub(crate) fn adopt(&mut self, draft: Draft) -> Result<(ApplyResult, Batch), Error> {
+    pub fn adopt(&mut self, draft: Draft) -> Result<(ApplyResult, Batch), Error> {
         let Draft {
             copy,
             mut batch,

@@ -12,6 +12,7 @@ use kalam_store::{Batch, Snapshot, Store, Sync};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
+use super::drafter::STACK_BYTES;
 use super::sync_timer::SyncTimer;
 use super::{Health, JobResult, PinSnapshots, Proposer, Proposing};
 use crate::apply::{Applier, Effects};
@@ -36,10 +37,6 @@ const LARGE_BYTES: usize = 64 << 10;
 
 /// The maximum total size of the large commands in the queue.
 const LARGE_WAITING_BYTES_MAX: usize = 128 << 20;
-
-/// The writer thread's stack size. Topic source conditions are parsed and evaluated recursively. Only the used part of
-/// a stack takes memory.
-const STACK_BYTES: usize = 8 << 20;
 
 /// The configuration of a [`LocalProposer`].
 pub(crate) struct LocalOptions {
@@ -295,7 +292,7 @@ impl Writer {
             .blocking_recv_many(&mut waiting, COMMIT_COMMANDS_MAX)
             > 0
         {
-            self.large_writes.take_from(&mut waiting);
+            self.queue_large_writes(&mut waiting);
             let mut waiting = waiting.drain(..).flatten().peekable();
             while waiting.peek().is_some() {
                 self.commit_some(&mut waiting, &mut replies);
@@ -406,7 +403,7 @@ impl Writer {
             return Ok(());
         }
         let effects = self.applier.finish(&mut batch);
-        self.large_writes.record_commit(&batch);
+        self.large_writes.drafter.record_commit(&batch);
         if !batch.is_empty() {
             let sync = self.sync_mode(&mut batch, &effects);
             batch.commit(sync)?;

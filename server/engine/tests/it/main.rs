@@ -9,6 +9,7 @@ mod commit_failure;
 mod crash_recovery;
 mod ddl;
 mod deterministic_replay;
+mod drafts;
 mod live_simulation;
 mod log_generator;
 mod members;

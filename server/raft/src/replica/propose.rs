@@ -8,11 +8,13 @@ use futures::future::join_all;
 use kalam_engine::cluster::{Leader, PERMISSIONS_AGE_MAX, Term};
 use kalam_engine::{Error, JobResult};
 use kalam_model::{ApplyResult, Command, MemberId, MetaCommand, Rejection};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::ReplicaState;
 use crate::environment::{Environment, sleep, timeout};
 use crate::proposal::{Commands, Proposal, ProposalId, Sender};
-use crate::transport::messages::{ForwardedProposal, Purpose, Request};
+use crate::send_queue::CommandOutcome;
+use crate::transport::messages::{DraftRequest, ForwardedProposal, Purpose, Request};
 use crate::types::{LeaderId, node_id};
 
 /// The maximum total size of the commands that have no result yet. Further callers wait.
@@ -36,20 +38,17 @@ impl<E: Environment> ReplicaState<E> {
         let (encoded, may_change_permissions) =
             (command.encode(), may_change_permissions(&command));
         let is_rotation = matches!(command, Command::Meta(MetaCommand::RotateRefresh { .. }));
+        let rows_to_draft = self.rows_to_draft(&command, encoded.len());
         drop(command);
         let bytes = encoded.len().clamp(COMMAND_BYTES_MIN, UNANSWERED_BYTES_MAX) as u32;
         let budget = Arc::clone(&self.command_budget)
             .acquire_many_owned(bytes)
-            .await;
-        for _ in 0..BATCHING_YIELDS {
-            tokio::task::yield_now().await;
-        }
-        let outcome = self.send_queue.submit(
-            encoded,
-            budget.map_err(|_| Error::ShuttingDown)?,
-            self.uptime(),
-        );
-        let (result, index) = outcome.await.map_err(|_| Error::ShuttingDown)??;
+            .await
+            .map_err(|_| Error::ShuttingDown)?;
+        let (result, index) = match rows_to_draft {
+            Some(rows) => self.submit_after_drafts(encoded, budget, rows).await?,
+            None => self.submit(encoded, budget).await?,
+        };
         let has_changed_permissions = match &result {
             // Reusing a refresh token revokes its family.
             ApplyResult::Rejected(rejection) => {
@@ -65,6 +64,37 @@ impl<E: Environment> ReplicaState<E> {
             waited.await.map_err(|_| Error::OutcomeUnknown)?;
         }
         Ok(result)
+    }
+
+    async fn submit(&self, encoded: Vec<u8>, budget: OwnedSemaphorePermit) -> CommandOutcome {
+        for _ in 0..BATCHING_YIELDS {
+            tokio::task::yield_now().await;
+        }
+        let outcome = self.send_queue.submit(encoded, budget, self.uptime());
+        outcome.await.map_err(|_| Error::ShuttingDown)?
+    }
+
+    /// Submits a large write once the members have drafted it. The task continues if the caller goes away, because it
+    /// must release its reservation.
+    async fn submit_after_drafts(
+        self: &Arc<Self>,
+        encoded: Vec<u8>,
+        budget: OwnedSemaphorePermit,
+        rows: u64,
+    ) -> CommandOutcome {
+        let (state, (reply, outcome)) = (Arc::clone(self), oneshot::channel());
+        self.environment.spawn(async move {
+            let commands = Commands::join(std::slice::from_ref(&encoded));
+            let reserved = state.draft_everywhere(commands, rows).await;
+            let outcome = state.submit(encoded, budget).await;
+            let index = outcome.as_ref().map_or(0, |(_, index)| *index);
+            let _ = reply.send(outcome);
+            if let Some((leader, time)) = reserved {
+                let release = DraftRequest::Release { time, index };
+                state.ask_for_draft(leader, release).await;
+            }
+        });
+        outcome.await.map_err(|_| Error::OutcomeUnknown)?
     }
 
     /// Waits until no member can authenticate a request without having applied the entry at `index`. Either each member
@@ -90,7 +120,7 @@ impl<E: Environment> ReplicaState<E> {
             return Err(Error::NotLeader);
         }
         let proposal = Proposal {
-            at: self.environment.now(),
+            at: self.time_of_entry(None, &commands),
             sender: Sender::Job { number },
             commands,
         };
@@ -127,7 +157,7 @@ impl<E: Environment> ReplicaState<E> {
             }
         }
         let proposal = Proposal {
-            at: self.environment.now(),
+            at: self.time_of_entry(Some(member), &commands),
             sender: Sender::Member(member, id),
             commands,
         };

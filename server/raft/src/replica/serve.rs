@@ -99,6 +99,9 @@ impl<E: Environment> ReplicaState<E> {
                 };
                 respond::<E, _>(connection, applied).await
             }
+            Request::Draft(request) => {
+                respond::<E, _>(connection, self.serve_draft(member, request)).await
+            }
             Request::Call {
                 name,
                 is_for_leader,

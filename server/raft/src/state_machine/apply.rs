@@ -2,14 +2,15 @@
 //! node's commands.
 
 use std::io;
+use std::iter::Peekable;
 use std::sync::Arc;
 
-use kalam_engine::Applier;
 use kalam_engine::cluster::MarkedSnapshot;
+use kalam_engine::{Applier, Draft, Drafter};
 use kalam_model::{ApplyResult, Command, MemberCommand, MetaCommand};
 use kalam_store::{Batch, Store};
 
-use super::Outputs;
+use super::{ExpectedWrite, Outputs};
 use crate::environment::{Environment, InjectedBug};
 use crate::proposal::{Proposal, Sender};
 use crate::records::{AppliedState, MembershipRecord, Position};
@@ -24,6 +25,9 @@ pub(super) struct Worker<E> {
     pub outputs: Outputs,
     /// The token and log index of each `MemberCommand::Mark` in the current commit.
     pub marks: Vec<(u64, u64)>,
+    /// The write whose draft `drafter` has.
+    pub expected: Option<ExpectedWrite>,
+    pub drafter: Drafter,
 }
 
 /// The results of a proposal that this node has sent.
@@ -36,7 +40,7 @@ struct OwnResults {
 impl<E: Environment> Worker<E> {
     /// Applies entries. After an error the node must stop, because it would otherwise differ from the other replicas.
     pub fn apply(&mut self, entries: Vec<Entry>) -> io::Result<()> {
-        let mut entries = entries.into_iter();
+        let mut entries = entries.into_iter().peekable();
         while entries.len() > 0 {
             let own = self.commit_some(&mut entries)?;
             self.outputs.applied.set(self.state.last);
@@ -63,16 +67,18 @@ impl<E: Environment> Worker<E> {
     ///
     /// The commit ends after a change to the catalog, because a reader must not find rows of a schema version that is
     /// not published yet. It also ends after an entry of one of this node's jobs, which gets a snapshot as of that entry.
-    /// So does a marked entry.
+    /// So does a marked entry. An entry with a draft has a commit to itself.
     fn commit_some(
         &mut self,
-        entries: &mut impl Iterator<Item = Entry>,
+        entries: &mut Peekable<impl Iterator<Item = Entry>>,
     ) -> io::Result<Vec<OwnResults>> {
+        let mut draft = entries.peek().and_then(|entry| self.take_draft(entry));
+        let has_draft = draft.is_some();
         let live = Arc::clone(&self.outputs.live);
         let _collecting = live.begin_commit(&mut self.applier);
         let (mut batch, mut own) = (self.store.batch(), Vec::new());
-        for entry in entries {
-            let results = self.apply_entry(&mut batch, entry)?;
+        while let Some(entry) = entries.next_if(|entry| !self.expects(entry)) {
+            let results = self.apply_entry(&mut batch, entry, draft.take())?;
             let is_own_job = matches!(
                 results,
                 Some(OwnResults {
@@ -81,12 +87,14 @@ impl<E: Environment> Worker<E> {
                 })
             );
             own.extend(results);
-            if is_own_job || !self.marks.is_empty() || self.applier.has_changed_catalog() {
+            let needs_snapshot = is_own_job || !self.marks.is_empty();
+            if needs_snapshot || has_draft || self.applier.has_changed_catalog() {
                 break;
             }
         }
         let effects = self.applier.finish(&mut batch);
         self.state.write_position(&mut batch);
+        self.drafter.record_commit(&batch);
         self.environment.commit(batch)?;
         live.committed(effects);
         for (token, log_index) in self.marks.drain(..) {
@@ -102,12 +110,17 @@ impl<E: Environment> Worker<E> {
         Ok(own)
     }
 
-    fn apply_entry(&mut self, batch: &mut Batch, entry: Entry) -> io::Result<Option<OwnResults>> {
+    fn apply_entry(
+        &mut self,
+        batch: &mut Batch,
+        entry: Entry,
+        draft: Option<Draft>,
+    ) -> io::Result<Option<OwnResults>> {
         let position = Position::from(entry.log_id);
         self.state.last = Some(position);
         match entry.payload {
             Payload::Blank => Ok(None),
-            Payload::Normal(proposal) => self.apply_proposal(batch, position, &proposal),
+            Payload::Normal(proposal) => self.apply_proposal(batch, position, &proposal, draft),
             Payload::Membership(membership) => {
                 let membership = MembershipRecord::from(&membership);
                 self.state
@@ -125,6 +138,7 @@ impl<E: Environment> Worker<E> {
         batch: &mut Batch,
         position: Position,
         proposal: &Proposal,
+        draft: Option<Draft>,
     ) -> io::Result<Option<OwnResults>> {
         let origin = match proposal.sender {
             Sender::Job { .. } => position.leader,
@@ -146,6 +160,29 @@ impl<E: Environment> Worker<E> {
                 node_id(member)
             }
         };
+        let results = match draft {
+            Some(draft) => {
+                // The entry is the first of its commit, so the batch is still empty.
+                let (result, filled) = self.applier.adopt(draft).map_err(io::Error::other)?;
+                *batch = filled;
+                vec![result]
+            }
+            None => self.apply_commands(batch, position, proposal)?,
+        };
+        let own = OwnResults {
+            sender: proposal.sender,
+            results,
+            index: position.index,
+        };
+        Ok((origin == node_id(self.outputs.member)).then_some(own))
+    }
+
+    fn apply_commands(
+        &mut self,
+        batch: &mut Batch,
+        position: Position,
+        proposal: &Proposal,
+    ) -> io::Result<Vec<ApplyResult>> {
         let time = if self.environment.injects(InjectedBug::ApplyReadsClock) {
             self.environment.now()
         } else {
@@ -160,11 +197,6 @@ impl<E: Environment> Worker<E> {
             let result = self.applier.apply_with_follow_up(batch, command);
             results.push(result.map_err(|failure| io::Error::other(failure.error))?);
         }
-        let own = OwnResults {
-            sender: proposal.sender,
-            results,
-            index: position.index,
-        };
-        Ok((origin == node_id(self.outputs.member)).then_some(own))
+        Ok(results)
     }
 }

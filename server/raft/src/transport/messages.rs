@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
-use kalam_model::{ClusterId, MemberId};
+use kalam_model::{ClusterId, MemberId, Timestamp};
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
 };
@@ -115,6 +115,27 @@ pub(crate) enum Request {
         is_for_leader: bool,
         request: Bytes,
     },
+    /// An `Option<DraftSlot>`, which is `Some` for a reservation.
+    Draft(DraftRequest),
+}
+
+/// A step in drafting a large write.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum DraftRequest {
+    /// Asks the leader for the time of a write, whose proposal will have `bytes` bytes.
+    Reserve { rows: u64, bytes: usize },
+    /// Asks a member to draft the write. The member responds when the draft is ready.
+    Start { commands: Commands, slot: DraftSlot },
+    /// Tells the leader the index at which the write was applied, or 0 if that is unknown.
+    Release { time: Timestamp, index: u64 },
+}
+
+/// The place of a large write among the other writes.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct DraftSlot {
+    pub time: Timestamp,
+    /// The log index that a member must have applied before it starts the draft.
+    pub after_index: u64,
 }
 
 /// A request for a vote.

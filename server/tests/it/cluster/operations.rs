@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::Command;
 
 use kalam_store::{Store, StoreOptions};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::harness::{ClusterProcess, eventually, unused_address};
 
@@ -96,16 +96,4 @@ async fn wait_for_members(node: &ClusterProcess, voters: usize, learners: usize)
         (response["results"][0]["rows"] == json!([[voters, voters + learners]])).then_some(())
     })
     .await;
-}
-
-/// Asserts that `CLUSTER CHECK` finds the same data on `count` nodes.
-async fn assert_replicas_agree(node: &ClusterProcess, count: usize) {
-    let statuses = eventually("a response from every replica", async || {
-        let response = node.sql("CLUSTER CHECK").await;
-        let rows = response["results"][0]["rows"].as_array()?;
-        let statuses = Vec::from_iter(rows.iter().map(|row| row[4].clone()));
-        (!statuses.contains(&json!("unavailable"))).then_some(statuses)
-    })
-    .await;
-    assert_eq!(statuses, vec![Value::from("ok"); count]);
 }

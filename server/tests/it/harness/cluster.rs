@@ -300,6 +300,18 @@ impl ClusterProcess {
     pub async fn rows(&self, sql: &str) -> Value {
         self.sql_ok(sql).await["results"][0]["rows"].take()
     }
+
+    /// Asserts that `CLUSTER CHECK` finds the same data on `count` nodes.
+    pub async fn assert_replicas_agree(&self, count: usize) {
+        let statuses = eventually("a response from every replica", async || {
+            let response = self.sql("CLUSTER CHECK").await;
+            let rows = response["results"][0]["rows"].as_array()?;
+            let statuses = Vec::from_iter(rows.iter().map(|row| row[4].clone()));
+            (!statuses.contains(&Value::from("unavailable"))).then_some(statuses)
+        })
+        .await;
+        assert_eq!(statuses, vec![Value::from("ok"); count]);
+    }
 }
 
 impl Drop for ClusterProcess {

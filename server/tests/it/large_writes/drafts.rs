@@ -5,7 +5,7 @@ use std::cell::Cell;
 use serde_json::{Value, json};
 
 use super::rows;
-use crate::harness::{ServerProcess, eventually};
+use crate::harness::{ServerProcess, TestCluster, eventually};
 use crate::ws::test_client::Client;
 
 const ROWS: i64 = 6_000;
@@ -173,4 +173,51 @@ async fn drafted_writes_reach_subscribers_and_are_idempotent() {
     assert_eq!(client.load("s").await.column("tag"), [json!("5")]);
     let sum = number(&server, "SELECT sum(id)::BIGINT FROM t").await;
     assert_eq!(sum, ROWS * (ROWS + 1) / 2);
+}
+
+/// The node that was stopped applies the same entries without drafts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i2_members_that_draft_a_write_store_the_same_bytes_as_one_that_does_not() {
+    let mut cluster = TestCluster::start(3, &[("KALAMDB_LOG_LEVEL", "debug")]).await;
+    let setup =
+        "CREATE SHARED TABLE t (id BIGINT PRIMARY KEY, body TEXT); CREATE INDEX ON t (body);
+        CREATE TOPIC news; ALTER TOPIC news ADD SOURCE t ON INSERT";
+    cluster[0].sql_ok(setup).await;
+    let stopped = cluster.follower().await;
+    cluster[stopped].stop().await;
+    let running = [(stopped + 1) % 3, (stopped + 2) % 3];
+    let (mut written, mut small_id) = (0, 0);
+    for round in 0.. {
+        assert!(round < 10, "no insert overtook a large write");
+        let (first, is_done) = (1 + round * ROWS, Cell::new(false));
+        let series = format!("generate_series({first}, {})", first + ROWS - 1);
+        let insert = format!("INSERT INTO t SELECT value, repeat('x', 200) FROM {series}");
+        let large = async {
+            cluster[running[round as usize % 2]].sql_ok(&insert).await;
+            is_done.set(true);
+        };
+        let small = async {
+            while !is_done.get() {
+                small_id -= 1;
+                let insert = format!("INSERT INTO t VALUES ({small_id}, 'small')");
+                cluster[running[0]].sql_ok(&insert).await;
+            }
+        };
+        tokio::join!(large, small);
+        written += ROWS;
+        let was_overtaken = |node: &usize| {
+            let log = cluster[*node].log();
+            let mut drafts = log.lines().filter(|line| line.contains(DRAFT_COMMITTED));
+            drafts.any(|line| !line.contains("after 0 other commits"))
+        };
+        if round > 0 && running.iter().all(was_overtaken) {
+            break;
+        }
+    }
+
+    cluster[stopped].start().await;
+    let seqs = cluster[stopped].rows("SELECT count(DISTINCT _seq)::INT FROM t");
+    assert_eq!(seqs.await, json!([[written - small_id]]));
+    assert!(!cluster[stopped].log().contains(DRAFT_COMMITTED));
+    cluster[stopped].assert_replicas_agree(3).await;
 }

@@ -5,8 +5,7 @@ use serde_json::json;
 
 use super::writers::Writers;
 use super::{
-    CREATE, assert_replicas_agree, assert_start_fails, list_alone, new_node, single_node,
-    wait_for_log, wait_for_members,
+    CREATE, assert_start_fails, list_alone, new_node, single_node, wait_for_log, wait_for_members,
 };
 use crate::harness::{ClusterProcess, Session, TestCluster, USER_PASSWORD, login};
 
@@ -78,7 +77,7 @@ async fn i12_a_single_node_grows_to_five_nodes_and_shrinks_to_three_under_load()
         let rows = &response["results"][0]["rows"];
         assert_eq!(*rows, json!([[1], [2], [3]]), "{response}");
     }
-    assert_replicas_agree(&cluster[0], 3).await;
+    cluster[0].assert_replicas_agree(3).await;
 }
 
 #[tokio::test]

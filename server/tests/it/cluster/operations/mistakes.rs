@@ -9,8 +9,8 @@ use kalam_store::system_records::EmptyKey;
 use serde_json::{Value, json};
 
 use super::{
-    CREATE, IDS, address, assert_replicas_agree, assert_start_fails, copy, list_alone, new_node,
-    open_database, set, single_node, wait_for_members,
+    CREATE, IDS, address, assert_start_fails, copy, list_alone, new_node, open_database, set,
+    single_node, wait_for_members,
 };
 use crate::harness::{
     CLUSTER_SECRET, ClusterProcess, TestCluster, client, eventually, unused_address,
@@ -182,5 +182,5 @@ async fn a_member_whose_disk_was_rolled_back_catches_up() {
     node.start().await;
     node.sql_ok("INSERT INTO notes (id) VALUES (3)").await;
     assert_eq!(node.rows(IDS).await, json!([[1], [2], [3]]));
-    assert_replicas_agree(node, 3).await;
+    node.assert_replicas_agree(3).await;
 }

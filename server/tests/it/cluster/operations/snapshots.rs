@@ -6,9 +6,7 @@ use kalam_store::cold_tier::storage_owner;
 use serde_json::json;
 
 use super::writers::Writers;
-use super::{
-    CREATE, assert_replicas_agree, copy, open_database, recover_single, single_node, wait_for_log,
-};
+use super::{CREATE, copy, open_database, recover_single, single_node, wait_for_log};
 use crate::harness::{ClusterProcess, TestCluster};
 
 const ROWS_PER_STATEMENT: u32 = 10_000;
@@ -66,7 +64,7 @@ async fn i12_a_node_returns_through_a_snapshot_although_it_is_killed_while_insta
     assert_has_rows(&absent, rows).await;
     writers.stop().await;
     writers.assert_stored_on(&absent).await;
-    assert_replicas_agree(&absent, 3).await;
+    absent.assert_replicas_agree(3).await;
 
     recover_single(&mut backup).await;
     backup.start().await;
