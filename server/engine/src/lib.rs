@@ -54,7 +54,9 @@ pub mod topics;
 mod usage_cache;
 pub mod users;
 
-pub use apply::{Applier, ApplyFailure, ConstraintChecks, Draft, Effects, Overlay, first_stale_read};
+pub use apply::{
+    Applier, ApplyFailure, ConstraintChecks, Draft, Effects, Overlay, first_stale_read,
+};
 pub use catalog::{Catalog, ForeignKeyLink, ForeignKeys, Table, TopicCatalog};
 pub use disk_monitor::DiskMonitor;
 pub use engine::{COMMAND_BYTES_MAX, Engine, KeyGuard, RejectedWrites};

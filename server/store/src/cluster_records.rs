@@ -29,6 +29,16 @@ pub fn level(reader: &impl Reader) -> Result<u32, Error> {
     Ok(cluster.map_or(CLUSTER_LEVEL, |cluster| cluster.level))
 }
 
+/// Raises the storage format to cover every record that the cluster's level allows. A member that installs a snapshot
+/// needs this, because it has not applied the commands that raise the format.
+pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
+    match level(batch)? {
+        ..=1 => batch.use_format_6(),
+        2 => batch.use_format_7(),
+        3.. => batch.use_format_8(),
+    }
+}
+
 /// The cluster member that a data directory belongs to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Identity {

@@ -7,7 +7,7 @@ use std::io;
 
 use kalam_store::cold_tier::file_records;
 use kalam_store::raft_records::{self, RaftKey};
-use kalam_store::{Store, replicated_keys};
+use kalam_store::{Store, cluster_records, replicated_keys};
 use serde::{Deserialize, Serialize};
 
 use super::SnapshotData;
@@ -75,6 +75,7 @@ impl StagedSnapshot {
         }
         file_records::queue_all_tasks(store, |batch| environment.commit(batch))?;
         let mut batch = store.batch();
+        cluster_records::use_format_of_level(&mut batch).map_err(io::Error::other)?;
         self.state.write_position(&mut batch);
         self.state.write_membership(&mut batch);
         RaftKey::Installing.delete(&mut batch);

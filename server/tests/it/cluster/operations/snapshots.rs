@@ -2,7 +2,9 @@
 //!
 //! `KALAM_SNAPSHOT_ROWS=1000000` runs the long form.
 
+use kalam_model::versioned_msgpack;
 use kalam_store::cold_tier::storage_owner;
+use kalam_store::{Family, Reader as _};
 use serde_json::json;
 
 use super::writers::Writers;
@@ -70,6 +72,14 @@ async fn i12_a_node_returns_through_a_snapshot_although_it_is_killed_while_insta
     backup.start().await;
     assert_has_rows(&backup, rows).await;
     backup.kill();
+    let database = open_database(&backup);
     // The backup must not write to storages that the cluster still uses.
-    assert!(storage_owner::is_copy(&open_database(&backup), "disk").unwrap());
+    assert!(storage_owner::is_copy(&database, "disk").unwrap());
+    // A snapshot can contain records of the newest format, which older servers must not open (I11).
+    let format = database
+        .snapshot()
+        .get(Family::Meta, &[1])
+        .unwrap()
+        .unwrap();
+    assert_eq!(versioned_msgpack::decode::<u32>(&format).unwrap(), 8);
 }
