@@ -29,6 +29,7 @@ mod sql_logic;
 mod startup_and_config;
 mod text_generator;
 mod topics;
+mod transactions;
 mod user_data;
 mod user_isolation;
 mod ws;

@@ -175,37 +175,47 @@ async fn inserting_an_existing_key_is_a_violation_whatever_comes_later() {
 }
 
 #[tokio::test]
-async fn reads_see_own_writes_or_are_rejected() {
+async fn every_statement_sees_earlier_writes() {
     let db = two_tables().await;
     let root = root();
+    db.run(&root, "CREATE VIEW v AS SELECT * FROM t; INSERT INTO u VALUES (1, 0)").await;
+    for read in [
+        "SELECT n FROM t WHERE id = 1",
+        "SELECT max(n) FROM t",
+        "SELECT n FROM v WHERE n > 20",
+        "SELECT (n + 99)::INT FROM u WHERE id IN (SELECT id FROM t WHERE n = 99)",
+        "UPDATE t SET n = n WHERE n = 99 RETURNING n",
+        "DELETE FROM t WHERE n = 99 RETURNING n",
+        "INSERT INTO u SELECT 5, n FROM t WHERE id = 1 RETURNING n",
+        "INSERT INTO u VALUES (5, (SELECT max(n) FROM t)) RETURNING n",
+        "UPDATE u SET n = (SELECT max(n) FROM t) WHERE id = 1 RETURNING n",
+        "DELETE FROM u WHERE id IN (SELECT id FROM t WHERE n = 99) RETURNING (n + 99)::INT",
+        "WITH w AS (SELECT * FROM t) SELECT max(n) FROM w",
+    ] {
+        let request = SqlRequest {
+            sql: format!("BEGIN; UPDATE t SET n = 99 WHERE id = 1; {read}; ROLLBACK"),
+            ..Default::default()
+        };
+        let response = send(&db, &root, &request).await.unwrap();
+        assert!(response.contains(r#""rows":[[99]]"#), "{read}: {response}");
+    }
+    assert_eq!(content(&db).await, "[[1,10],[2,20]] [[1,0]]");
+}
+
+#[tokio::test]
+async fn a_row_that_is_never_stored_returns_no_sequence_number() {
+    let db = two_tables().await;
     let request = SqlRequest {
-        sql: "BEGIN; UPDATE t SET n = 99 WHERE id = 1; SELECT n FROM t WHERE id = 1; SELECT count(*) FROM u; COMMIT"
+        sql: "BEGIN; SAVEPOINT s; INSERT INTO u VALUES (1, 1) RETURNING _seq; ROLLBACK TO s;
+            INSERT INTO u VALUES (2, 2), (3, 3) RETURNING _seq; DELETE FROM u WHERE n = 3 RETURNING _seq; COMMIT"
             .to_owned(),
         ..Default::default()
     };
-    let response = send(&db, &root, &request).await.unwrap();
-    assert!(response.contains(r#""rows":[[99]]"#), "{response}");
-    assert!(response.contains(r#""rows":[["0"]]"#), "{response}");
-    db.run(&root, "CREATE VIEW v AS SELECT * FROM t").await;
-    for read in [
-        "SELECT count(*) FROM t",
-        "SELECT * FROM v",
-        "SELECT * FROM u WHERE id IN (SELECT id FROM t)",
-        "UPDATE t SET n = 0 WHERE n = 99",
-        "DELETE FROM t WHERE n = 99",
-        "INSERT INTO u SELECT * FROM t",
-        "INSERT INTO u VALUES (5, (SELECT max(n) FROM t))",
-        "UPDATE u SET n = (SELECT max(n) FROM t) WHERE id = 1",
-        "DELETE FROM u WHERE id IN (SELECT id FROM t)",
-        "WITH w AS (SELECT * FROM t) SELECT * FROM w",
-    ] {
-        let sql = format!("BEGIN; UPDATE t SET n = 98 WHERE id = 1; {read}; COMMIT");
-        match db.try_run(&root, &sql, &[]).await {
-            Err(error) => assert_eq!(error.code, ErrorCode::Unsupported, "{read}: {error:?}"),
-            Ok(_) => panic!("{read} ignored the transaction's writes"),
-        }
-    }
-    assert_eq!(content(&db).await, "[[1,99],[2,20]] []");
+    let response = send(&db, &root(), &request).await.unwrap();
+    let results: Json = serde_json::from_str(&response).unwrap();
+    let stored = db.rows(&root(), "SELECT _seq FROM u").await;
+    let returned = [2, 4, 5].map(|index| results[index]["rows"].to_string());
+    assert_eq!(returned, ["[[null]]", &stored.replace("]]", "],[null]]"), "[[null]]"]);
 }
 
 /// A row gets its sequence number at commit, so a condition on an earlier value would have an arbitrary result.

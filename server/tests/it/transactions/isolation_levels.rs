@@ -1,0 +1,137 @@
+//! The anomalies that each isolation level allows and prevents.
+
+use serde_json::{Value, json};
+
+use super::{committed, start};
+use crate::harness::{SqlSocket, TestNode};
+
+const READ_COMMITTED: &str = "READ COMMITTED";
+const REPEATABLE_READ: &str = "REPEATABLE READ";
+const SERIALIZABLE: &str = "SERIALIZABLE";
+
+const SETUP: &str =
+    "CREATE SHARED TABLE t (id INT PRIMARY KEY, team INT, n INT); CREATE INDEX ON t (team)";
+
+/// Resets the table, and begins two transactions.
+async fn two_transactions(node: &TestNode, level: &str) -> (SqlSocket, SqlSocket) {
+    let reset = "DELETE FROM t; INSERT INTO t VALUES (1, 1, 10), (2, 1, 10)";
+    node.sql_ok("root", reset).await;
+    let begin = async || {
+        let mut socket = SqlSocket::open(node, "root").await;
+        socket.ok(&format!("BEGIN ISOLATION LEVEL {level}")).await;
+        socket
+    };
+    (begin().await, begin().await)
+}
+
+/// Lets two transactions run the same query, and then one write each. Returns the error code of the second commit, and
+/// the final values of `n`.
+async fn race(node: &TestNode, level: &str, query: &str, writes: [&str; 2]) -> (String, Value) {
+    let (mut a, mut b) = two_transactions(node, level).await;
+    assert_eq!(a.rows(query).await, b.rows(query).await);
+    a.ok(writes[0]).await;
+    a.ok("COMMIT").await;
+    b.ok(writes[1]).await;
+    let code = b.code("COMMIT").await;
+    assert_eq!(b.state(), "closed");
+    (code, committed(node, "SELECT n FROM t ORDER BY id").await)
+}
+
+#[tokio::test]
+async fn only_read_committed_loses_an_update_after_a_plain_select() {
+    let node = start(SETUP).await;
+    let writes = [
+        "UPDATE t SET n = 11 WHERE id = 1",
+        "UPDATE t SET n = 12 WHERE id = 1",
+    ];
+    for (level, clause, code, n) in [
+        (READ_COMMITTED, "", "", 12),
+        (READ_COMMITTED, "FOR UPDATE", "CONFLICT", 11),
+        (REPEATABLE_READ, "", "CONFLICT", 11),
+        (SERIALIZABLE, "", "CONFLICT", 11),
+    ] {
+        let query = format!("SELECT n FROM t WHERE id = 1 {clause}");
+        let expected = (code.to_owned(), json!([[n], [10]]));
+        let found = race(&node, level, &query, writes).await;
+        assert_eq!(found, expected, "{level} {clause}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn serializable_and_for_share_prevent_write_skew() {
+    let node = start(SETUP).await;
+    let writes = [
+        "UPDATE t SET n = 0 WHERE id = 1",
+        "UPDATE t SET n = 0 WHERE id = 2",
+    ];
+    for (level, clause, code, n) in [
+        (READ_COMMITTED, "", "", 0),
+        (REPEATABLE_READ, "", "", 0),
+        (REPEATABLE_READ, "FOR SHARE", "CONFLICT", 10),
+        (SERIALIZABLE, "", "CONFLICT", 10),
+    ] {
+        let query = format!("SELECT n FROM t WHERE id IN (1, 2) {clause}");
+        let expected = (code.to_owned(), json!([[0], [n]]));
+        let found = race(&node, level, &query, writes).await;
+        assert_eq!(found, expected, "{level} {clause}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn only_serializable_conflicts_with_a_phantom() {
+    let node = start(SETUP).await;
+    let writes = [
+        "INSERT INTO t VALUES (3, 1, 3)",
+        "INSERT INTO t VALUES (4, 1, 4)",
+    ];
+    for (level, code, rows) in [
+        (READ_COMMITTED, "", json!([[10], [10], [3], [4]])),
+        (REPEATABLE_READ, "", json!([[10], [10], [3], [4]])),
+        (SERIALIZABLE, "CONFLICT", json!([[10], [10], [3]])),
+    ] {
+        for filter in ["team = 1", "id < 9", "n > 0"] {
+            let query = format!("SELECT count(*) FROM t WHERE {filter}");
+            let found = race(&node, level, &query, writes).await;
+            assert_eq!(found, (code.to_owned(), rows.clone()), "{level} {filter}");
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn only_read_committed_sees_later_commits_and_no_level_sees_uncommitted_rows() {
+    let node = start(SETUP).await;
+    let count = "SELECT count(*)::INT FROM t WHERE team = 1";
+    for (level, later) in [
+        ("READ UNCOMMITTED", 3),
+        (READ_COMMITTED, 3),
+        (REPEATABLE_READ, 2),
+        (SERIALIZABLE, 2),
+    ] {
+        let (mut reader, mut writer) = two_transactions(&node, level).await;
+        writer.ok("INSERT INTO t VALUES (3, 1, 3)").await;
+        assert_eq!(writer.rows(count).await, json!([[3]]), "{level}");
+        assert_eq!(reader.rows(count).await, json!([[2]]), "{level}");
+        writer.ok("COMMIT").await;
+        assert_eq!(reader.rows(count).await, json!([[later]]), "{level}");
+        reader.ok("COMMIT").await;
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_first_query_takes_the_snapshot_and_fixes_the_level() {
+    let node = start(SETUP).await;
+    let (mut a, _) = two_transactions(&node, READ_COMMITTED).await;
+    a.ok("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await;
+    for deleted in [1, 2] {
+        let delete = format!("DELETE FROM t WHERE id = {deleted}");
+        node.sql_ok("root", &delete).await;
+        assert_eq!(a.rows("SELECT id FROM t").await, json!([[2]]));
+    }
+    let late = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE";
+    assert_eq!(a.code(late).await, "INVALID_SQL");
+    node.stop().await;
+}
