@@ -5,7 +5,8 @@ use serde_json::json;
 use super::{begin, committed, start};
 use crate::harness::SqlSocket;
 
-const SETUP: &str = "CREATE SHARED TABLE t (id INT PRIMARY KEY, n INT) WITH (ACCESS_LEVEL = 'PUBLIC');
+const SETUP: &str =
+    "CREATE SHARED TABLE t (id INT PRIMARY KEY, n INT) WITH (ACCESS_LEVEL = 'PUBLIC');
     INSERT INTO t VALUES (1, 0), (2, 0)";
 
 #[tokio::test]
@@ -15,8 +16,13 @@ async fn ddl_that_changes_no_result_goes_unnoticed() {
     a.ok("UPDATE t SET n = 1 WHERE id = 1").await;
     let ddl = "ALTER TABLE t ADD COLUMN note TEXT; CREATE SHARED TABLE u (id INT PRIMARY KEY)";
     node.sql_ok("root", ddl).await;
-    a.ok("UPDATE t SET note = 'new' WHERE n = 1; INSERT INTO u VALUES (1)").await;
-    node.sql_ok("root", "CREATE INDEX ON t (n); ALTER TABLE u ADD COLUMN n INT").await;
+    a.ok("UPDATE t SET note = 'new' WHERE n = 1; INSERT INTO u VALUES (1)")
+        .await;
+    node.sql_ok(
+        "root",
+        "CREATE INDEX ON t (n); ALTER TABLE u ADD COLUMN n INT",
+    )
+    .await;
     a.ok("COMMIT").await;
     let rows = committed(&node, "SELECT * FROM t JOIN u USING (id)").await;
     assert_eq!(rows, json!([[1, 1, "new", null]]));
@@ -31,7 +37,8 @@ async fn only_ddl_on_its_own_tables_disturbs_a_reader() {
     let unrelated = "UPDATE t SET n = 5; CREATE SHARED TABLE u (id INT PRIMARY KEY)";
     node.sql_ok("root", unrelated).await;
     assert_eq!(a.rows(query).await, json!([[0]]));
-    node.sql_ok("root", "ALTER TABLE t ADD COLUMN note TEXT").await;
+    node.sql_ok("root", "ALTER TABLE t ADD COLUMN note TEXT")
+        .await;
     assert_eq!(a.code(query).await, "CONFLICT");
     node.stop().await;
 }
@@ -61,7 +68,8 @@ async fn i16_new_policies_and_lost_memberships_reach_open_transactions() {
 
     a.ok("BEGIN ISOLATION LEVEL READ COMMITTED").await;
     a.ok("INSERT INTO t VALUES (3, 0)").await;
-    node.sql_ok("root", "DELETE FROM members WHERE id = 3").await;
+    node.sql_ok("root", "DELETE FROM members WHERE id = 3")
+        .await;
     assert_eq!(a.code("COMMIT").await, "PERMISSION_DENIED");
     node.stop().await;
 }
@@ -71,8 +79,10 @@ async fn a_write_on_behalf_of_a_dropped_user_does_not_commit() {
     let node = start("CREATE USER TABLE notes (id INT PRIMARY KEY)").await;
     node.create_user("alice", "user").await;
     let (mut kept, mut late) = (begin(&node, "root").await, begin(&node, "root").await);
-    kept.ok("EXECUTE AS USER 'alice' (INSERT INTO notes VALUES (1))").await;
-    late.ok("EXECUTE AS USER 'alice' (INSERT INTO notes VALUES (2))").await;
+    kept.ok("EXECUTE AS USER 'alice' (INSERT INTO notes VALUES (1))")
+        .await;
+    late.ok("EXECUTE AS USER 'alice' (INSERT INTO notes VALUES (2))")
+        .await;
     assert_eq!(kept.rows("SELECT id FROM notes").await, json!([]));
     kept.ok("COMMIT").await;
     node.sql_ok("root", "DROP USER 'alice'").await;
@@ -86,10 +96,12 @@ async fn a_write_on_behalf_of_a_dropped_user_does_not_commit() {
 #[tokio::test]
 async fn i14_a_flush_and_a_compaction_are_no_conflict() {
     let node = start(SETUP).await;
-    node.sql_ok("root", "STORAGE FLUSH TABLE t; INSERT INTO t VALUES (3, 0)").await;
+    node.sql_ok("root", "STORAGE FLUSH TABLE t; INSERT INTO t VALUES (3, 0)")
+        .await;
     let mut a = SqlSocket::open(&node, "root").await;
     a.ok("BEGIN ISOLATION LEVEL REPEATABLE READ").await;
-    a.ok("SELECT sum(n) FROM t; DELETE FROM t WHERE id = 3").await;
+    a.ok("SELECT sum(n) FROM t; DELETE FROM t WHERE id = 3")
+        .await;
     let rewrite = "UPDATE t SET n = 9 WHERE id = 2; STORAGE FLUSH TABLE t; STORAGE COMPACT TABLE t";
     node.sql_ok("root", rewrite).await;
     a.ok("UPDATE t SET n = 1 WHERE id = 1").await;

@@ -47,7 +47,10 @@ async fn check(nodes: Vec<TestNode>) {
 async fn commit(client: &mut SqlSocket) -> bool {
     let response = client.sql("COMMIT").await;
     let is_committed = response["status"] == "success";
-    assert!(is_committed || response["error"]["code"] == "CONFLICT", "{response}");
+    assert!(
+        is_committed || response["error"]["code"] == "CONFLICT",
+        "{response}"
+    );
     is_committed
 }
 
@@ -89,7 +92,11 @@ async fn debit(client: &mut SqlSocket, reads_first: bool) {
         let credits = number(client, "SELECT credits FROM accounts WHERE id = 1").await;
         if credits > 0 {
             let left = credits - 1;
-            client.ok(&format!("UPDATE accounts SET credits = {left} WHERE id = 1")).await;
+            client
+                .ok(&format!(
+                    "UPDATE accounts SET credits = {left} WHERE id = 1"
+                ))
+                .await;
         }
         credits > 0
     } else {
@@ -103,22 +110,31 @@ async fn debit(client: &mut SqlSocket, reads_first: bool) {
 
 async fn debits_never_exceed_the_credits(node: &TestNode, clients: &mut [SqlSocket]) {
     let remaining = &Cell::new(300);
-    join_all(clients.iter_mut().enumerate().map(|(id, client)| async move {
-        while remaining.get() > 0 {
-            remaining.set(remaining.get() - 1);
-            debit(client, id % 4 == 0).await;
-            while !commit(client).await {
-                debit(client, id % 4 == 0).await;
-            }
-        }
-    }))
+    join_all(
+        clients
+            .iter_mut()
+            .enumerate()
+            .map(|(id, client)| async move {
+                while remaining.get() > 0 {
+                    remaining.set(remaining.get() - 1);
+                    debit(client, id % 4 == 0).await;
+                    while !commit(client).await {
+                        debit(client, id % 4 == 0).await;
+                    }
+                }
+            }),
+    )
     .await;
     let totals = "SELECT credits, (SELECT count(*)::INT FROM ledger) FROM accounts WHERE id = 1";
     assert_eq!(committed(node, totals).await, json!([[0, 100]]));
 }
 
 async fn owners(node: &TestNode, org: u32) -> Value {
-    committed(node, &format!("SELECT count(*)::INT FROM owners WHERE org = {org}")).await
+    committed(
+        node,
+        &format!("SELECT count(*)::INT FROM owners WHERE org = {org}"),
+    )
+    .await
 }
 
 async fn the_last_owner_stays(node: &TestNode, clients: &mut [SqlSocket]) {

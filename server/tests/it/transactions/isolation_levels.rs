@@ -125,7 +125,8 @@ async fn only_read_committed_sees_later_commits_and_no_level_sees_uncommitted_ro
 async fn the_first_query_takes_the_snapshot_and_fixes_the_level() {
     let node = start(SETUP).await;
     let (mut a, _) = two_transactions(&node, READ_COMMITTED).await;
-    a.ok("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await;
+    a.ok("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        .await;
     for deleted in [1, 2] {
         let delete = format!("DELETE FROM t WHERE id = {deleted}");
         node.sql_ok("root", &delete).await;

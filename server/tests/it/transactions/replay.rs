@@ -18,7 +18,8 @@ async fn a_replay_repeats_parameters_times_and_generated_ids() {
     let insert = "INSERT INTO log (note) VALUES ($1), ($2)";
     let response = a.sql_params(insert, json!(["a", "b"])).await;
     assert_eq!(response["status"], "success", "{response}");
-    let planned = "INSERT INTO log (id, ulid, note) SELECT SNOWFLAKE_ID(), ULID(), 'c' FROM counter";
+    let planned =
+        "INSERT INTO log (id, ulid, note) SELECT SNOWFLAKE_ID(), ULID(), 'c' FROM counter";
     a.ok(planned).await;
     let log = "SELECT * FROM log ORDER BY note";
     let seen = a.rows(log).await;
@@ -26,7 +27,10 @@ async fn a_replay_repeats_parameters_times_and_generated_ids() {
     node.sql_ok("root", INCREMENT).await;
     a.ok("COMMIT").await;
     assert_eq!(committed(&node, log).await, seen);
-    assert_eq!(committed(&node, "SELECT n FROM counter").await, json!([[2]]));
+    assert_eq!(
+        committed(&node, "SELECT n FROM counter").await,
+        json!([[2]])
+    );
     node.stop().await;
 }
 
@@ -43,14 +47,20 @@ async fn a_replay_fails_if_the_client_saw_another_result() {
         node.sql_ok("root", INCREMENT).await;
         assert_eq!(a.code("COMMIT").await, "CONFLICT", "{sql}");
     }
-    assert_eq!(committed(&node, "SELECT n FROM counter").await, json!([[3]]));
+    assert_eq!(
+        committed(&node, "SELECT n FROM counter").await,
+        json!([[3]])
+    );
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_statement_that_fails_in_a_replay_gives_its_own_error() {
     let node = start(SETUP).await;
-    let (mut a, insert) = (begin(&node, "root").await, "INSERT INTO counter VALUES (2, 0)");
+    let (mut a, insert) = (
+        begin(&node, "root").await,
+        "INSERT INTO counter VALUES (2, 0)",
+    );
     a.ok(insert).await;
     node.sql_ok("root", insert).await;
     assert_eq!(a.code("COMMIT").await, "CONSTRAINT_VIOLATION");

@@ -22,14 +22,20 @@ async fn a_failed_transaction_accepts_only_a_rollback() {
         ("SUBSCRIBE TO t", "UNSUPPORTED"),
         ("SELECT _seq FROM t", "UNSUPPORTED"),
         ("DELETE FROM t WHERE id = 2 RETURNING _seq", "UNSUPPORTED"),
-        ("INSERT INTO t (id) VALUES (3) RETURNING _seq", "UNSUPPORTED"),
+        (
+            "INSERT INTO t (id) VALUES (3) RETURNING _seq",
+            "UNSUPPORTED",
+        ),
         ("SET TRANSACTION READ ONLY; DELETE FROM t", "INVALID_SQL"),
     ] {
         a.ok("INSERT INTO t VALUES (2, 'two')").await;
         assert_eq!(a.code(failing).await, code, "{failing}");
         for (sql, state) in [("SELECT 1", "failed"), ("COMMIT", "closed")] {
             let response = a.sql(sql).await;
-            assert_eq!(response["error"]["details"], "TRANSACTION_ABORTED", "{failing}");
+            assert_eq!(
+                response["error"]["details"], "TRANSACTION_ABORTED",
+                "{failing}"
+            );
             assert_eq!(a.state(), state, "{failing}");
         }
         a.ok("BEGIN").await;
@@ -54,7 +60,8 @@ async fn a_rollback_to_a_savepoint_recovers_from_an_error() {
     a.ok("ROLLBACK TO SAVEPOINT outer_point").await;
     assert_eq!(a.code("ROLLBACK TO inner_point").await, "INVALID_SQL");
     a.ok("ROLLBACK TO outer_point").await;
-    a.ok("INSERT INTO t VALUES (3, 'three'); RELEASE outer_point").await;
+    a.ok("INSERT INTO t VALUES (3, 'three'); RELEASE outer_point")
+        .await;
     assert_eq!(committed(&node, IDS).await, json!([[1]]));
     a.ok("COMMIT").await;
     assert_eq!(committed(&node, IDS).await, json!([[1], [2], [3]]));
@@ -71,7 +78,8 @@ async fn an_error_that_was_rolled_back_must_occur_again_at_the_commit() {
         let mut a = begin(&node, "root").await;
         let duplicate = "SAVEPOINT s; INSERT INTO t VALUES (1, 'new')";
         assert_eq!(a.code(duplicate).await, "CONSTRAINT_VIOLATION");
-        a.ok("ROLLBACK TO s; INSERT INTO t VALUES (2, 'fallback')").await;
+        a.ok("ROLLBACK TO s; INSERT INTO t VALUES (2, 'fallback')")
+            .await;
         node.sql_ok("root", concurrent).await;
         assert_eq!(a.code("COMMIT").await, code, "{concurrent}");
         node.sql_ok("root", "DELETE FROM t WHERE id = 2").await;

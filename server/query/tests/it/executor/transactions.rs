@@ -178,7 +178,11 @@ async fn inserting_an_existing_key_is_a_violation_whatever_comes_later() {
 async fn every_statement_sees_earlier_writes() {
     let db = two_tables().await;
     let root = root();
-    db.run(&root, "CREATE VIEW v AS SELECT * FROM t; INSERT INTO u VALUES (1, 0)").await;
+    db.run(
+        &root,
+        "CREATE VIEW v AS SELECT * FROM t; INSERT INTO u VALUES (1, 0)",
+    )
+    .await;
     for read in [
         "SELECT n FROM t WHERE id = 1",
         "SELECT max(n) FROM t",
@@ -215,7 +219,10 @@ async fn a_row_that_is_never_stored_returns_no_sequence_number() {
     let results: Json = serde_json::from_str(&response).unwrap();
     let stored = db.rows(&root(), "SELECT _seq FROM u").await;
     let returned = [2, 4, 5].map(|index| results[index]["rows"].to_string());
-    assert_eq!(returned, ["[[null]]", &stored.replace("]]", "],[null]]"), "[[null]]"]);
+    assert_eq!(
+        returned,
+        ["[[null]]", &stored.replace("]]", "],[null]]"), "[[null]]"]
+    );
 }
 
 /// A row gets its sequence number at commit, so a condition on an earlier value would have an arbitrary result.
