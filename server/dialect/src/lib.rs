@@ -35,6 +35,7 @@ pub use semantics::cast_types::CastTypePlanner;
 pub use semantics::checked_arithmetic::CheckedArithmetic;
 pub use semantics::functions::{aggregate_functions, expr_planners, scalar_functions};
 pub use semantics::syntax::from_clause::has_join;
+pub use semantics::syntax::function_calls::is_rewritten_scalar;
 pub use semantics::syntax::generated_names::name_subqueries;
 pub use semantics::syntax::ignored_clauses::{FunctionKind, check_clauses};
 pub use semantics::syntax::operators::rewrite_operators;

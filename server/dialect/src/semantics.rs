@@ -5,6 +5,7 @@
 //! bound. [`checked_arithmetic`] then replaces operators and casts with functions, which [`functions`] and the other
 //! modules implement. The module comments say what DataFusion would do instead.
 
+mod boolean_literals;
 mod canonical_floats;
 pub(crate) mod cast_types;
 pub(crate) mod checked_arithmetic;

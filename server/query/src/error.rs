@@ -3,6 +3,7 @@
 pub(crate) mod constraint;
 mod datafusion_messages;
 pub(crate) mod from_datafusion;
+mod missing_functions;
 pub(crate) mod name_suggestions;
 pub(crate) mod transaction;
 pub(crate) mod user_data;
@@ -436,10 +437,12 @@ impl Error {
             Self::IndexedColumn { index, .. } => Some(format!("DROP INDEX {index} first")),
             Self::TableNotFound { suggestion, .. }
             | Self::IndexNotFound { suggestion, .. }
-            | Self::FunctionNotFound { suggestion, .. }
             | Self::ColumnNotFound { suggestion, .. } => suggestion
                 .as_ref()
                 .map(|name| format!("did you mean `{name}`?")),
+            Self::FunctionNotFound { name, suggestion } => {
+                missing_functions::hint(name, suggestion.as_deref())
+            }
             Self::BrokenView { view, .. } => Some(format!(
                 "redefine it with CREATE OR REPLACE VIEW {view}, or drop it"
             )),

@@ -68,6 +68,9 @@ pub enum Error {
     Type { message: String },
     #[error("value out of range for {data_type}")]
     OutOfRange { data_type: DataType },
+    /// A value that a function does not accept, although it has the right type.
+    #[error("{message}")]
+    Argument { message: String },
     #[error("arithmetic overflow")]
     Overflow,
     #[error("division by zero")]
@@ -139,6 +142,7 @@ impl Error {
                 other => other,
             },
             Self::OutOfRange { .. }
+            | Self::Argument { .. }
             | Self::Overflow
             | Self::DivisionByZero
             | Self::TextBytes { .. }
@@ -190,6 +194,12 @@ impl Error {
         Self::UnsupportedClause {
             clause: clause.into(),
             hint: None,
+        }
+    }
+
+    pub(crate) fn argument(message: impl Into<String>) -> Self {
+        Self::Argument {
+            message: message.into(),
         }
     }
 

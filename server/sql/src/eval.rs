@@ -90,9 +90,17 @@ impl TypedNode {
                 if let Node::Parameter { index, .. } = input.node {
                     params::check_unit(context.statement()?.params, index, *target)?;
                 }
-                cast::cast(input.eval(rows, context)?, *target, *on_failure)?
+                let value = input.eval(rows, context)?;
+                // Topic filters must keep rejecting such a string, because `apply` evaluates them (I2).
+                let completed = context
+                    .statement
+                    .and_then(|_| cast::completed_time(&value, *target));
+                cast::cast(completed.map_or(value, Cow::Owned), *target, *on_failure)?
             }
-            Node::AddInterval { input, by } => by.add_to_value(&*input.eval(rows, context)?)?,
+            Node::AddInterval { input, by } => {
+                arithmetic::add_interval(&*input.eval(rows, context)?, *by)?
+            }
+            Node::Shared(call) => return call.eval(rows, context).map(Cow::Owned),
             Node::Negate(input) => arithmetic::negate(&*input.eval(rows, context)?)?,
             Node::Arithmetic { operator, operands } => {
                 calculate(*operator, operands, rows, context)?

@@ -17,12 +17,19 @@ use crate::params::bind_indexed;
 use crate::rounded_params::RoundedParams;
 
 pub(crate) mod bind_parameters;
+mod calls;
+mod choices;
+pub(crate) mod columns;
 pub(crate) mod compile;
 pub(crate) mod concat;
+mod conditions;
 mod interval;
 pub(crate) mod literal;
 pub(crate) mod operand_types;
+mod operators;
+mod origin;
 pub(crate) mod result_types;
+pub(crate) mod shared_call;
 mod vector_operators;
 
 pub(crate) use result_types::Ty;
@@ -85,6 +92,8 @@ impl<'a> RowValues<'a> {
 pub trait IdSource: Sync {
     fn snowflake(&self, now: Timestamp) -> i64;
     fn uuid_v7(&self, now: Timestamp) -> [u8; 16];
+    /// Returns a version 4 UUID.
+    fn random_uuid(&self) -> [u8; 16];
     /// Returns a ULID: 26 characters of Crockford's base 32.
     fn ulid(&self, now: Timestamp) -> String;
 }
@@ -117,6 +126,12 @@ pub(crate) struct Usage {
     pub parameters: bool,
     pub volatile: bool,
     pub user: bool,
+    /// Whether a table name stands for its whole row.
+    pub whole_row: bool,
+    /// Whether an [extended function](crate::extended_functions) is used.
+    pub extended: bool,
+    /// The name of a function whose result may differ between servers.
+    pub unportable: Option<&'static str>,
     /// The number of DECIMAL columns, casts to DECIMAL and literals too long for a DOUBLE that affect the result type.
     pub declared_decimals: usize,
 }
@@ -252,7 +267,7 @@ impl Expr {
         !self.uses.columns && !self.uses.parameters
     }
 
-    /// Returns whether the expression calls SNOWFLAKE_ID(), UUID_V7() or ULID(), which return a new value each time.
+    /// Returns whether the expression calls a function that returns a new id each time, such as UUID_V7().
     #[must_use]
     pub const fn is_volatile(&self) -> bool {
         self.uses.volatile
@@ -262,6 +277,22 @@ impl Expr {
     #[must_use]
     pub const fn reads_user(&self) -> bool {
         self.uses.user
+    }
+
+    /// Returns whether the expression uses a function, operator or cast that servers below cluster level 3 lack.
+    #[must_use]
+    pub const fn is_extended(&self) -> bool {
+        self.uses.extended
+    }
+
+    /// Returns whether the expression reads a whole row, as in `to_jsonb(t)`.
+    pub(crate) const fn reads_whole_row(&self) -> bool {
+        self.uses.whole_row
+    }
+
+    /// Returns the name of a function in the expression whose result may differ between servers.
+    pub(crate) const fn unportable_function(&self) -> Option<&'static str> {
+        self.uses.unportable
     }
 
     /// Returns the result type, or `None` if the result is NULL or its type depends on a parameter.
@@ -331,6 +362,7 @@ impl TypedNode {
                     .collect()
             }
             Node::Call { arguments, .. } => arguments.iter().collect(),
+            Node::Shared(call) => call.arguments.iter().collect(),
         }
     }
 }
@@ -358,7 +390,7 @@ pub(crate) enum Node {
     /// A date or timestamp plus an interval.
     AddInterval {
         input: Box<TypedNode>,
-        by: interval::Interval,
+        by: crate::functions::Interval,
     },
     Negate(Box<TypedNode>),
     Arithmetic {
@@ -400,6 +432,7 @@ pub(crate) enum Node {
         function: crate::scalar_functions::Function,
         arguments: Vec<TypedNode>,
     },
+    Shared(Box<shared_call::SharedCall>),
 }
 
 impl Node {

@@ -6,7 +6,7 @@ use std::cell::Cell;
 
 use sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, ObjectName, UnaryOperator,
+    FunctionArguments, Ident, ObjectName, UnaryOperator,
 };
 use sqlparser::dialect::{Dialect, Precedence};
 use sqlparser::keywords::{Keyword, RESERVED_FOR_IDENTIFIER};
@@ -89,6 +89,10 @@ impl Dialect for KalamDialect {
         self.has_insert_alias.get()
     }
 
+    fn supports_comma_separated_trim(&self) -> bool {
+        true
+    }
+
     fn supports_nested_comments(&self) -> bool {
         true
     }
@@ -160,12 +164,27 @@ impl Dialect for KalamDialect {
 
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         let next = &parser.peek_nth_token_ref(0).token;
-        if matches!(next, Token::Arrow | Token::LongArrow) {
+        if matches!(
+            next,
+            Token::Arrow
+                | Token::LongArrow
+                | Token::HashArrow
+                | Token::HashLongArrow
+                | Token::HashMinus
+        ) {
             // Same precedence as `||`, which is higher than that of comparisons.
             return Some(Ok(self.prec_value(Precedence::MulDivModOp)));
         }
-        if matches!(next, Token::CustomBinaryOperator(_)) {
-            // `<->` and `<#>` bind less tightly than arithmetic and more tightly than comparisons, as in PostgreSQL.
+        if matches!(
+            next,
+            Token::CustomBinaryOperator(_)
+                | Token::AtArrow
+                | Token::ArrowAt
+                | Token::Question
+                | Token::QuestionPipe
+                | Token::QuestionAnd
+        ) {
+            // `<->`, `@>` and `?` bind less tightly than arithmetic and more tightly than comparisons, as in PostgreSQL.
             return Some(Ok(self.prec_value(Precedence::Pipe)));
         }
         if *next == Token::Caret {
@@ -187,6 +206,9 @@ impl Dialect for KalamDialect {
                 op: UnaryOperator::Minus,
                 expr: Box::new(operand),
             }));
+        }
+        if let Some(root) = parse_root(parser, self.prec_value(Precedence::Pipe)) {
+            return Some(root);
         }
         let Token::Word(word) = &parser.peek_token_ref().token else {
             return None;
@@ -229,6 +251,7 @@ impl Dialect for KalamDialect {
                 (Keyword::AND, BinaryOperator::And)
             }
             Token::Word(word) if word.keyword == Keyword::OR => (Keyword::OR, BinaryOperator::Or),
+            Token::Minus => return parse_minus_before_concat(parser, left),
             Token::Sharp => return Some(parse_xor(parser, left, precedence)),
             _ => return None,
         };
@@ -280,6 +303,38 @@ fn parse_xor(parser: &mut Parser<'_>, left: &Expr, precedence: u8) -> Result<Exp
         op: BinaryOperator::PGBitwiseXor,
         right: Box::new(parser.parse_subexpr(precedence)?),
     })
+}
+
+/// Parses the prefix operators `|/` and `||/` into calls of `sqrt` and `cbrt`.
+fn parse_root(parser: &mut Parser<'_>, precedence: u8) -> Option<Result<Expr, ParserError>> {
+    let name = match parser.peek_token_ref().token {
+        Token::PGSquareRoot => "sqrt",
+        Token::PGCubeRoot => "cbrt",
+        _ => return None,
+    };
+    parser.advance_token();
+    let operand = parser.parse_subexpr(precedence);
+    Some(operand.map(|operand| Expr::Function(call(Ident::new(name).into(), vec![operand]))))
+}
+
+/// Parses `json - 'key' || more` as `(json - 'key') || more`, as PostgreSQL does. Otherwise `||` binds more tightly.
+fn parse_minus_before_concat(
+    parser: &mut Parser<'_>,
+    left: &Expr,
+) -> Option<Result<Expr, ParserError>> {
+    let is_key = matches!(
+        parser.peek_nth_token_ref(1).token,
+        Token::SingleQuotedString(_) | Token::Placeholder(_)
+    );
+    if !is_key || parser.peek_nth_token_ref(2).token != Token::StringConcat {
+        return None;
+    }
+    parser.advance_token();
+    Some(parser.parse_value().map(|key| Expr::BinaryOp {
+        left: Box::new(left.clone()),
+        op: BinaryOperator::Minus,
+        right: Box::new(Expr::Value(key)),
+    }))
 }
 
 fn is_keyword(token: &Token, keyword: Keyword) -> bool {

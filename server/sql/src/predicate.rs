@@ -17,6 +17,7 @@ use crate::eval::Context;
 use crate::eval::compare::compare;
 use crate::eval::scan_budget::ScanBudget;
 use crate::expr::bind_parameters::Binder;
+use crate::expr::shared_call::compile_patterns;
 use crate::expr::{ColumnScope, Comparison, Node, RowValues, TypedNode, compile};
 use crate::primary_key_filter::{KeyPart, equal_key};
 use crate::scalar_functions::Function;
@@ -46,6 +47,10 @@ impl Predicate {
         user: &UserId,
     ) -> Result<Self, Error> {
         let compiled = compile(filter, &ColumnScope::Table { table, alias })?;
+        // Policies and constraints find the columns that they depend on by name.
+        if compiled.reads_whole_row() {
+            return Err(Error::NeedsPlanner("a whole row".to_owned()));
+        }
         let binder = Binder {
             params,
             user,
@@ -53,6 +58,7 @@ impl Predicate {
             ast: filter,
         };
         let root = binder.filter(compiled.root)?;
+        compile_patterns(&root, &ScanBudget::new(ScanBudget::SMALL))?;
         Ok(Self(match column_equality(&root) {
             Some((column, constant)) => Filter::Equal {
                 column,

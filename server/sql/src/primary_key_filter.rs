@@ -9,7 +9,7 @@ use sqlparser::ast::{self, BinaryOperator};
 use crate::coerce::{normalize_f32, normalize_f64, time};
 use crate::error::Error;
 use crate::eval::cast::is_nonstandard_time;
-use crate::expr::compile::qualifies;
+use crate::expr::columns::qualifies;
 use crate::expr::operand_types::determines_parameter_type;
 use crate::expr::{ColumnScope, EvalContext, Expr, RowValues, compile};
 use crate::params;

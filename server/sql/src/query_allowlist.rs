@@ -3,7 +3,7 @@
 //! This guarantees that the planner ignores no part of a query, and that a query reaches only the tables that the
 //! caller can see.
 
-mod array_literal;
+pub(crate) mod array_literal;
 mod expr;
 mod rewrite;
 
@@ -614,7 +614,12 @@ fn check_table_function(name: &ObjectName) -> Result<(), Error> {
     }
     Err(Error::UnsupportedClause {
         clause: format!("the table function `{name}`"),
-        hint: Some("the supported table functions are generate_series, range and unnest"),
+        hint: Some(match folded {
+            Some(name) if name.starts_with("json") || name.ends_with("_to_table") => {
+                "call the function in the select list of a subquery: FROM (SELECT id, jsonb_array_elements(items) AS item FROM t) AS e"
+            }
+            _ => "the supported table functions are generate_series, range and unnest",
+        }),
     })
 }
 

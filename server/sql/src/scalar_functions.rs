@@ -1,4 +1,5 @@
-//! The scalar functions that are evaluated without the planner.
+//! The scalar functions that are part of the row evaluator: those that depend on the statement or skip arguments, and
+//! a few that ordinary writes and filters use most. All others are in [`crate::functions`].
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -23,6 +24,7 @@ pub(crate) enum Function {
     CurrentUser,
     SnowflakeId,
     UuidV7,
+    RandomUuid,
     Ulid,
     Lower,
     Upper,
@@ -107,6 +109,16 @@ impl Function {
         })
     }
 
+    /// Looks up a name that is [extended](crate::extended_functions).
+    pub(crate) fn find_extended(name: &str, argument_count: usize) -> Option<Self> {
+        match name {
+            "localtimestamp" => Some(Self::Now),
+            "gen_random_uuid" => Some(Self::RandomUuid),
+            "nvl" | "ifnull" if argument_count == 2 => Some(Self::Coalesce),
+            _ => None,
+        }
+    }
+
     pub(crate) fn accepts_argument_count(self, count: usize) -> bool {
         match self {
             Self::Now
@@ -114,6 +126,7 @@ impl Function {
             | Self::CurrentUser
             | Self::SnowflakeId
             | Self::UuidV7
+            | Self::RandomUuid
             | Self::Ulid => count == 0,
             Self::Lower | Self::Upper | Self::Length | Self::Abs => count == 1,
             Self::NullIf | Self::JsonGet | Self::JsonGetText | Self::Distance(_) => count == 2,
@@ -123,7 +136,10 @@ impl Function {
 
     /// Returns whether the function returns a new value on each call.
     pub(crate) const fn is_volatile(self) -> bool {
-        matches!(self, Self::SnowflakeId | Self::UuidV7 | Self::Ulid)
+        matches!(
+            self,
+            Self::SnowflakeId | Self::UuidV7 | Self::RandomUuid | Self::Ulid
+        )
     }
 
     /// Returns the rule that finds the arguments' common type, if the function returns one of its arguments.
@@ -147,7 +163,7 @@ impl Function {
             Self::Now => known(DataType::Timestamp),
             Self::CurrentDate => known(DataType::Date),
             Self::SnowflakeId => known(DataType::BigInt),
-            Self::UuidV7 => known(DataType::Uuid),
+            Self::UuidV7 | Self::RandomUuid => known(DataType::Uuid),
             Self::CurrentUser | Self::Ulid => known(DataType::Text),
             Self::Lower | Self::Upper if all(is_text) => known(DataType::Text),
             Self::Length if all(is_text) => known(DataType::Int),
@@ -183,6 +199,7 @@ impl Function {
                 let context = context.statement()?;
                 Value::Uuid(context.ids.uuid_v7(context.now))
             }
+            Self::RandomUuid => Value::Uuid(context.statement()?.ids.random_uuid()),
             Self::Ulid => {
                 let context = context.statement()?;
                 Value::Text(context.ids.ulid(context.now))

@@ -121,6 +121,9 @@ impl IdSource for Ids {
     fn uuid_v7(&self, _: Timestamp) -> [u8; 16] {
         Self::UUID
     }
+    fn random_uuid(&self) -> [u8; 16] {
+        Self::UUID
+    }
     fn ulid(&self, _: Timestamp) -> String {
         Self::ULID.to_owned()
     }

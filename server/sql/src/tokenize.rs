@@ -2,6 +2,7 @@
 //!
 //! Input that would make the parser recurse or backtrack without bound is rejected here, before a deep tree exists.
 
+mod json_syntax;
 pub(crate) mod standard_syntax;
 
 use sqlparser::keywords::Keyword;
@@ -41,7 +42,10 @@ impl Tokens {
                 column: error.location.column,
             })?;
         list.dedup_by(join_vector_operator);
+        list.dedup_by(json_syntax::join_operator);
         list.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+        json_syntax::mark_operators(&mut list);
+        json_syntax::rewrite_path_casts(&mut list);
         let mut parameters = 0;
         for token in &mut list {
             parameters = parameters.max(normalize(token)?);

@@ -34,6 +34,11 @@ pub(crate) fn with_size_limit(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     }
 }
 
+/// Returns whether calls of a function with this name are wrapped, and so have their memory accounted for.
+pub(crate) fn has_size_limit(name: &str) -> bool {
+    Growth::of(name).is_some()
+}
+
 /// The way in which the result of a function grows with its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Growth {

@@ -6,7 +6,7 @@
 //! - `||` on strings, so that it fails before memory runs out.
 //!
 //! The same traversal applies the other rewrites that need final types: rounding casts, normalized float results, size
-//! limits on functions, interval comparisons, and the removal of metadata from compared operands.
+//! limits on functions, timestamps without seconds, interval comparisons, and the removal of metadata from compared operands.
 
 use std::sync::{Arc, LazyLock};
 
@@ -25,6 +25,8 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 
 use super::canonical_floats::canonical_call;
+use super::functions::date_time::WithSeconds;
+use super::functions::scalar_function::Kernel as _;
 use super::interval_comparison::{compare_intervals_by_length, is_interval};
 use super::numeric_casts::cast_as_call;
 use crate::common::preserve_column_names::rewrite_expressions;
@@ -118,6 +120,14 @@ fn rewrite_expr(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             }
             _ => Ok(Transformed::no(Expr::Negative(inner))),
         },
+        Expr::Cast(mut cast) if may_lack_seconds(&cast.expr, cast.field.data_type(), schema) => {
+            *cast.expr = WithSeconds.call(vec![std::mem::take(&mut *cast.expr)]);
+            Ok(Transformed::yes(Expr::Cast(cast)))
+        }
+        Expr::TryCast(mut cast) if may_lack_seconds(&cast.expr, cast.field.data_type(), schema) => {
+            *cast.expr = WithSeconds.call(vec![std::mem::take(&mut *cast.expr)]);
+            Ok(Transformed::yes(Expr::TryCast(cast)))
+        }
         Expr::InList(_) | Expr::Between(_) => rewrite_comparison(expr, schema),
         Expr::Literal(value, types) if is_minus_zero(&value) => {
             let zero = ScalarValue::new_zero(&value.data_type())?;
@@ -141,6 +151,19 @@ fn rewrite_expr(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
 fn rewrite_comparison(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     strip_operand_metadata(expr)
         .transform_data(|expr| Ok(compare_intervals_by_length(expr, schema)))
+}
+
+/// Returns whether a cast may convert a string such as `2024-05-05 10:00` to a date or timestamp, which Arrow cannot do.
+fn may_lack_seconds(input: &Expr, target: &ArrowType, schema: &DFSchema) -> bool {
+    matches!(target, ArrowType::Timestamp(..) | ArrowType::Date32)
+        && match input.as_literal() {
+            Some(literal) => literal
+                .try_as_str()
+                .flatten()
+                .and_then(kalam_sql::with_seconds)
+                .is_some(),
+            None => input.get_type(schema).is_ok_and(|own| own.is_string()),
+        }
 }
 
 fn is_minus_zero(value: &ScalarValue) -> bool {

@@ -14,14 +14,18 @@ mod cte_scopes;
 mod expression_builders;
 pub(crate) mod from_clause;
 mod from_sources;
+pub(crate) mod function_calls;
 pub(crate) mod generated_names;
 mod group_by_key;
 pub(crate) mod ignored_clauses;
+mod json_aggregates;
 pub(crate) mod operators;
 mod row_comparisons;
 mod series_in_select;
+mod subquery_order;
 pub(crate) mod table_references;
 mod using_columns;
+mod whole_rows;
 mod wildcard_expansion;
 
 use std::ops::ControlFlow;

@@ -92,8 +92,8 @@ impl ScalarUDFImpl for TextCast {
         match (self.target, self.failure) {
             (DataType::Uuid, OnCastFailure::Error) => "to_uuid",
             (DataType::Uuid, OnCastFailure::Null) => "try_to_uuid",
-            (_, OnCastFailure::Error) => "to_json",
-            (_, OnCastFailure::Null) => "try_to_json",
+            (_, OnCastFailure::Error) => "validate_json",
+            (_, OnCastFailure::Null) => "try_validate_json",
         }
     }
 

@@ -252,7 +252,10 @@ fn assign_number(table: &mut TableDef, number: TableNumber) {
 }
 
 pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), ApplyError> {
-    if table.has_serial_column() || !table.constraints.is_empty() {
+    if table.has_serial_column()
+        || !table.constraints.is_empty()
+        || kalam_sql::table_is_extended(table)
+    {
         batch.use_format_8()?;
     }
     system_records::TABLES.put(batch, &table.id, table);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_model::topic::{
     AckedOffsets, GroupName, Incarnation, Partition, StartPosition, TopicCommand, TopicDef,
-    TopicNumber, TopicRejection,
+    TopicNumber, TopicRejection, TopicSource,
 };
 use kalam_model::{
     ApplyResult, GroupId, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId,
@@ -52,8 +52,18 @@ impl Applier {
         partition_of(&def, 0)?;
         self.check_sources(&def)?;
         batch.use_format_4()?;
+        if def.sources.iter().any(|source| self.is_extended(source)) {
+            batch.use_format_8()?;
+        }
         self.store_topic(batch, TopicDef::clone(&def));
         Ok(ApplyResult::Topic(def))
+    }
+
+    /// Returns whether the condition of a source uses a function that servers without format 8 lack.
+    fn is_extended(&self, source: &TopicSource) -> bool {
+        let table = self.catalog.table_by_number(source.table);
+        let condition = source.condition.as_deref().zip(table);
+        condition.is_some_and(|(sql, table)| kalam_sql::condition_is_extended(sql, &table.def))
     }
 
     fn check_sources(&self, def: &TopicDef) -> Result<(), ApplyError> {

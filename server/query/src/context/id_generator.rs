@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of ids of one kind that are recorded for a statement. So many exceed the size of a journal.
 const RECORDED_IDS_MAX: usize = 1 << 20;
 
-/// The generator behind `SNOWFLAKE_ID()`, `UUID_V7()` and `ULID()` on this server. Cheap to clone.
+/// The generator behind `SNOWFLAKE_ID()`, `UUID_V7()`, `GEN_RANDOM_UUID()` and `ULID()` on this server. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct IdGenerator {
     engine: Arc<Engine>,
@@ -26,6 +26,7 @@ enum IdKind {
     Snowflake,
     UuidV7,
     Ulid,
+    RandomUuid,
 }
 
 /// The ids that a statement has drawn. Its replay draws the same ids, because the client may have seen them.
@@ -112,6 +113,15 @@ impl IdSource for IdGenerator {
     fn uuid_v7(&self, now: Timestamp) -> [u8; 16] {
         self.draw(IdKind::UuidV7, || self.new_uuid_v7(now))
             .to_be_bytes()
+    }
+
+    fn random_uuid(&self) -> [u8; 16] {
+        let generate = || {
+            uuid::Builder::from_random_bytes(random())
+                .into_uuid()
+                .as_u128()
+        };
+        self.draw(IdKind::RandomUuid, generate).to_be_bytes()
     }
 
     fn ulid(&self, now: Timestamp) -> String {

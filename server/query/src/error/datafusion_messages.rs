@@ -96,7 +96,7 @@ const REWORDINGS: [(&str, &str); 13] = [
 ];
 
 /// Patterns for features that DataFusion does not implement, each with our name for the feature and a hint.
-const UNSUPPORTED: [(&str, &str, Option<&str>); 9] = [
+const UNSUPPORTED: [(&str, &str, Option<&str>); 7] = [
     (
         r"logical expression OuterReferenceColumn",
         "this use of an outer column in a LATERAL or correlated subquery",
@@ -113,16 +113,6 @@ const UNSUPPORTED: [(&str, &str, Option<&str>); 9] = [
         r"logical expression ",
         "this expression in this clause",
         None,
-    ),
-    (
-        r"operator 'AtArrow'",
-        "the operator @> on these types",
-        Some("read values from JSON with -> and ->>"),
-    ),
-    (
-        r"operator 'ArrowAt'",
-        "the operator <@ on these types",
-        Some("read values from JSON with -> and ->>"),
     ),
     (
         r"(?i)binary operator '\w+'|unary operator \w+",

@@ -10,6 +10,7 @@ use arrow::datatypes::{
 use kalam_dialect::wire_type;
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{BytesEncoding, Field, Value, append_cell, cell};
+use kalam_sql::functions::iso_interval;
 use serde_json::value::RawValue;
 
 use crate::error::Error;
@@ -438,35 +439,6 @@ fn interval_writer(array: &ArrayRef) -> Writer {
             i128::from(v)
         )),
     }
-}
-
-/// Formats an ISO 8601 duration such as `P1Y2M3DT4H5M6.5S`. Each component has its own sign.
-fn iso_interval(months: i64, days: i64, nanos: i128) -> String {
-    use std::fmt::Write as _;
-    let mut text = String::from("P");
-    for (number, unit) in [(months / 12, 'Y'), (months % 12, 'M'), (days, 'D')] {
-        if number != 0 {
-            write!(text, "{number}{unit}").expect("writing to memory cannot fail");
-        }
-    }
-    let (hours, rest) = (nanos / 3_600_000_000_000, nanos % 3_600_000_000_000);
-    let (minutes, rest) = (rest / 60_000_000_000, rest % 60_000_000_000);
-    if nanos != 0 {
-        text.push('T');
-    }
-    for (number, unit) in [(hours, 'H'), (minutes, 'M')] {
-        if number != 0 {
-            write!(text, "{number}{unit}").expect("writing to memory cannot fail");
-        }
-    }
-    if rest != 0 {
-        let sign = if rest < 0 { "-" } else { "" };
-        let rest = rest.unsigned_abs();
-        let seconds = format!("{}.{:09}", rest / 1_000_000_000, rest % 1_000_000_000);
-        let seconds = seconds.trim_end_matches('0').trim_end_matches('.');
-        write!(text, "{sign}{seconds}S").expect("writing to memory cannot fail");
-    }
-    if text == "P" { "PT0S".to_owned() } else { text }
 }
 
 fn list_writer(array: &ArrayRef) -> Result<Writer, Error> {

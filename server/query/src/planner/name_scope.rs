@@ -81,7 +81,7 @@ impl<'a> NameScope<'a> {
         state: &'a SessionState,
     ) -> Self {
         let ReadView { snapshot, catalog } = context.read_view.clone();
-        let functions = StatementFunctions::new(&context.ids, &caller.user, context.now);
+        let functions = StatementFunctions::new(context, &caller.user);
         Self {
             engine,
             facts,
@@ -193,7 +193,8 @@ impl<'a> NameScope<'a> {
         let scalar = self.functions.names().any(|own| own == name)
             || self.state.scalar_functions().contains_key(name)
             || self.state.higher_order_functions().contains_key(name)
-            || matches!(name, "unnest" | "unnest_outer");
+            || matches!(name, "unnest" | "unnest_outer")
+            || kalam_dialect::is_rewritten_scalar(name);
         if scalar {
             FunctionKind::Scalar
         } else if self.state.window_functions().contains_key(name) {

@@ -16,19 +16,23 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature,
 };
-use kalam_model::{Timestamp, UserId};
+use kalam_model::UserId;
 
-use crate::context::id_generator::IdGenerator;
+use crate::context::statement_context::StatementContext;
 
 /// The functions of one statement, by name and alias.
 pub(crate) struct StatementFunctions(BTreeMap<String, Arc<ScalarUDF>>);
 
 impl StatementFunctions {
-    pub fn new(ids: &IdGenerator, user: &UserId, now: Timestamp) -> Self {
+    pub fn new(context: &StatementContext, user: &UserId) -> Self {
         let mut functions = BTreeMap::new();
-        for function in generated_ids::all(ids, now)
+        for function in generated_ids::all(&context.ids, context.now)
             .into_iter()
-            .chain(now_and_current_user::all(user, now))
+            .chain(now_and_current_user::all(
+                user,
+                &context.namespace,
+                context.now,
+            ))
             .map(Arc::new)
         {
             for alias in function.aliases() {

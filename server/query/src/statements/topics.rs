@@ -156,6 +156,12 @@ async fn try_to_alter(
                 payload: *payload,
             };
             check_new_source(def, table, &source)?;
+            if condition
+                .as_ref()
+                .is_some_and(|sql| kalam_sql::condition_is_extended(sql, table))
+            {
+                engine.require_level(3, "this function in the condition of a source")?;
+            }
             next.sources.push(source);
         }
         AlterTopic::DropSource { table, operation } => {

@@ -83,6 +83,22 @@ pub(crate) fn parse_date_time(text: &str) -> Option<DateTime> {
     })
 }
 
+/// Adds the seconds to a date and time that is written without them. Returns `None` for any other string.
+#[must_use]
+pub fn with_seconds(text: &str) -> Option<String> {
+    let (up_to_minutes, rest) = text.split_at_checked("2026-01-31 18:30".len())?;
+    let lacks_seconds =
+        !rest.starts_with(':') && parse_date_time(text)?.precision == TimePrecision::NoSeconds;
+    lacks_seconds.then(|| format!("{up_to_minutes}:00{rest}"))
+}
+
+/// Parses `+HH:MM`, `+HHMM` or `+HH` into seconds east of UTC.
+pub(crate) fn parse_offset(text: &str) -> Option<i32> {
+    let mut scanner = Scanner(text.as_bytes());
+    let seconds = scanner.offset()?;
+    scanner.at_end().then_some(seconds)
+}
+
 /// A cursor over the unparsed bytes.
 struct Scanner<'a>(&'a [u8]);
 

@@ -8,6 +8,7 @@ use crate::coerce::{normalize_f32, normalize_f64};
 use crate::decimal_arithmetic::{self, PrecisionScale};
 use crate::error::Error;
 use crate::expr::{Arithmetic, Ty};
+use crate::functions::Interval;
 
 /// Computes `left operator right`. `types` are the operands' static types, which determine the scale of a decimal
 /// result.
@@ -57,6 +58,20 @@ pub(crate) fn apply(
             "a number",
             if integer(left).is_ok() { right } else { left },
         )),
+    }
+}
+
+/// Adds an interval to a timestamp.
+pub(crate) fn add_interval(value: &Value, interval: Interval) -> Result<Value, Error> {
+    let moved = |micros, data_type| {
+        let moved = interval.added_to(micros);
+        moved.map_err(|_| Error::OutOfRange { data_type })
+    };
+    match value {
+        Value::Null => Ok(Value::Null),
+        Value::Timestamp(micros) => moved(*micros, DataType::Timestamp).map(Value::Timestamp),
+        Value::DateTime(micros) => moved(*micros, DataType::DateTime).map(Value::DateTime),
+        other => Err(wrong_type("a time", other)),
     }
 }
 

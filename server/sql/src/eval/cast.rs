@@ -9,7 +9,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 use super::wrong_type;
 use crate::coerce::time::{
     DAY_MICROS, EPOCH_DAYS_FROM_CE, SECOND_MICROS, TimePrecision, parse_date, parse_date_time,
-    parse_time,
+    parse_time, with_seconds,
 };
 use crate::coerce::{check_json, embedding_from_json, normalize_f32, normalize_f64};
 use crate::decimal_arithmetic::{self, PrecisionScale};
@@ -53,6 +53,16 @@ pub(crate) fn is_nonstandard_time(text: &str, target: DataType) -> bool {
             parse_date_time(text).is_none_or(|time| time.precision != TimePrecision::Standard)
         }
         _ => false,
+    }
+}
+
+/// Returns `value` with seconds, if it is a string without them and `target` is a timestamp.
+pub(crate) fn completed_time(value: &Value, target: DataType) -> Option<Value> {
+    match (value, target) {
+        (Value::Text(text), DataType::Timestamp | DataType::DateTime) => {
+            with_seconds(text).map(Value::Text)
+        }
+        _ => None,
     }
 }
 

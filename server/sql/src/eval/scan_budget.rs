@@ -29,6 +29,11 @@ impl ScanBudget {
         Self(Cell::new(bytes))
     }
 
+    #[must_use]
+    pub const fn remaining(&self) -> usize {
+        self.0.get()
+    }
+
     pub(crate) fn spend(&self, bytes: usize) -> Result<(), Error> {
         let left = self.0.get().checked_sub(bytes);
         self.0.set(left.ok_or(Error::TooMuchText)?);
@@ -36,7 +41,7 @@ impl ScanBudget {
     }
 
     /// Charges the budget for scanning `value`.
-    pub(super) fn charge_for(&self, value: &Value) -> Result<(), Error> {
+    pub(crate) fn charge_for(&self, value: &Value) -> Result<(), Error> {
         match value {
             Value::Text(text) | Value::Json(text) => self.spend(text.len()),
             Value::Bytes(bytes) => self.spend(bytes.len()),

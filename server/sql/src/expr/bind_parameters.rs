@@ -70,7 +70,7 @@ impl Binder<'_> {
             }
             Node::Concat(operands) => {
                 let [left, right] = *operands;
-                let operands = [self.concat_operand(left)?, self.concat_operand(right)?];
+                let operands = [self.argument(left)?, self.argument(right)?];
                 return concatenation(operands, self.ast).map(fold);
             }
             Node::Case {
@@ -82,13 +82,19 @@ impl Binder<'_> {
                 function,
                 arguments,
             } => self.call(function, arguments)?,
+            Node::Shared(mut call) => {
+                let arguments = std::mem::take(&mut call.arguments).into_iter();
+                let arguments = arguments.map(|argument| self.argument(argument));
+                return call.with_arguments(arguments.collect::<Result<_, _>>()?, self.ast);
+            }
             test => (self.boolean_operator(test)?, ty),
         };
         Ok(fold(TypedNode { node, ty }))
     }
 
-    /// Binds an operand of `||`. A parameter is treated as a string literal, even if it was sent as an object or array.
-    fn concat_operand(&self, operand: TypedNode) -> Result<TypedNode, Error> {
+    /// Binds an operand of `||` or an argument of a function. A parameter is treated as a string literal, even if it was
+    /// sent as an object or array.
+    fn argument(&self, operand: TypedNode) -> Result<TypedNode, Error> {
         let is_parameter = matches!(operand.node, Node::Parameter { .. });
         let bound = self.expr(operand)?;
         Ok(match bound.node {

@@ -35,11 +35,24 @@ impl Compiler<'_> {
             .iter()
             .map(|ast| self.expr(ast))
             .collect::<Result<Vec<_>, _>>()?;
+        self.align_decimals(&mut operands, written, purpose, declared_before)?;
+        Ok(operands)
+    }
+
+    /// Applies the rule of [`operands`](Self::operands) to compiled operands. `declared_before` is the number of
+    /// declared decimals from before they were compiled.
+    pub(super) fn align_decimals(
+        &self,
+        operands: &mut [TypedNode],
+        written: &[&ast::Expr],
+        purpose: Purpose,
+        declared_before: usize,
+    ) -> Result<(), Error> {
         if !operands
             .iter()
             .any(|operand| operand.ty.known().is_some_and(is_decimal))
         {
-            return Ok(operands);
+            return Ok(());
         }
         let is_declared = self.uses.declared_decimals > declared_before;
         // In `f IN (0.5, $1)`, the parameter takes the type of the FLOAT column `f`, as it does in `f = $1`.
@@ -73,7 +86,7 @@ impl Compiler<'_> {
                 _ => {}
             }
         }
-        Ok(operands)
+        Ok(())
     }
 
     /// Like [`operands`](Self::operands), for a fixed number of operands.

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
+use crate::expr::{ColumnScope, compile};
 use crate::parse::option_list::{self, HOURS_MAX};
 use crate::parse::{canonical, check_round_trip, parse_expr};
 use crate::predicate::Predicate;
@@ -121,7 +122,17 @@ pub enum Report {
 
 /// Compiles a topic source's condition for this version of its table.
 pub fn bind_condition(condition: &str, table: &TableDef) -> Result<Predicate, Error> {
-    Predicate::bind_stored(&parse_expr(condition)?, table).map_err(|error| match error {
+    let ast = parse_expr(condition)?;
+    let compiled = compile(&ast, &ColumnScope::Table { table, alias: None });
+    if let Some(function) = compiled.ok().and_then(|expr| expr.unportable_function()) {
+        return Err(Error::UnsupportedClause {
+            clause: format!("{function}() in the WHERE clause of a source"),
+            hint: Some(
+                "its result can differ between servers: store the result in a column, or filter in the consumer",
+            ),
+        });
+    }
+    Predicate::bind_stored(&ast, table).map_err(|error| match error {
         Error::NeedsPlanner(shown) => Error::invalid(format!(
             "{shown} cannot be evaluated in the WHERE clause of a source"
         )),

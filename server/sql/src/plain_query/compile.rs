@@ -13,7 +13,8 @@ use super::{
     Aggregate, CompiledExpr, Join, JoinKind, NAME_CHARS_MAX, PlainQuery, QueryShape,
     is_plain_wildcard,
 };
-use crate::expr::compile::{SEQ, constant, qualifies};
+use crate::expr::columns::{SEQ, qualifies};
+use crate::expr::compile::constant;
 use crate::expr::result_types::is_decimal;
 use crate::expr::{ColumnScope, Node, Ty, TypedNode, compile};
 use crate::limit_clause::Limit;

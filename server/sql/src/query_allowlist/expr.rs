@@ -9,6 +9,7 @@ use sqlparser::ast::{
 
 use super::{check_order_list, reject_if, single_part};
 use crate::error::Error;
+use crate::functions::syntax::interval_arguments;
 use crate::token_reader::fold;
 
 /// The column that marked deleted rows in earlier versions.
@@ -45,7 +46,10 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
         },
         Expr::Trim {
             trim_characters, ..
-        } => reject_if(trim_characters.is_some(), "a second argument to TRIM"),
+        } => reject_if(
+            trim_characters.as_ref().is_some_and(|list| list.len() > 1),
+            "a third argument to TRIM",
+        ),
         Expr::TypedString(typed) => reject_if(typed.uses_odbc_syntax, "an ODBC literal"),
         Expr::Interval(interval) => check_interval(interval),
         Expr::CompoundFieldAccess {
@@ -199,7 +203,9 @@ fn check_function(function: &Function) -> Result<(), Error> {
             args,
             clauses,
         }) => {
-            args.iter().try_for_each(check_argument)?;
+            if interval_arguments(function).is_none() {
+                args.iter().try_for_each(check_argument)?;
+            }
             clauses.iter().try_for_each(|clause| match clause {
                 FunctionArgumentClause::IgnoreOrRespectNulls(_) => Ok(()),
                 FunctionArgumentClause::OrderBy(list) => check_order_list(list),
@@ -216,7 +222,12 @@ fn check_argument(argument: &FunctionArg) -> Result<(), Error> {
         }
         FunctionArg::Unnamed(_) => Ok(()),
         FunctionArg::Named { .. } | FunctionArg::ExprNamed { .. } => {
-            Err(Error::unsupported("a named function argument"))
+            Err(Error::UnsupportedClause {
+                clause: "a named function argument".to_owned(),
+                hint: Some(
+                    "pass the arguments by position; only make_interval takes names: years, months, weeks, days, hours, mins and secs",
+                ),
+            })
         }
     }
 }

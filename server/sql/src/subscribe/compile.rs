@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 use super::{ColumnName, SelectedName, Subscription, in_subscription};
 use crate::error::Error;
-use crate::expr::compile::{SEQ, qualifies};
+use crate::expr::columns::{SEQ, qualifies};
 use crate::limit_clause::Limit;
 use crate::predicate::Predicate;
 

@@ -7,9 +7,10 @@ use arrow::array::{Array as _, ArrayRef, AsArray as _, Int64Array, ListArray};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType as ArrowType, Field};
 use datafusion::common::{Result, exec_err, plan_err};
+use kalam_sql::functions::calendar::add_months;
 
-use super::date_time::{add_months, as_intervals, as_timestamps, fixed_micros, time_type};
-use super::scalar_function::{Kernel, strict_cast};
+use super::date_time::{as_intervals, as_timestamps, interval_of, time_type};
+use super::scalar_function::{Kernel, sql_error, strict_cast};
 use crate::limits::VALUES_BYTES_MAX;
 
 const VALUES_MAX: usize = VALUES_BYTES_MAX / size_of::<i64>();
@@ -88,9 +89,9 @@ fn item_type(types: &[ArrowType]) -> Result<ArrowType> {
 }
 
 fn time_steps(column: &ArrayRef) -> Result<Vec<Option<Step>>> {
-    let step = |interval| {
+    let step = |interval: arrow::datatypes::IntervalMonthDayNano| {
         Ok(Step {
-            units: fixed_micros(interval)?,
+            units: interval_of(interval).fixed_micros().map_err(sql_error)?,
             months: interval.months,
         })
     };
@@ -114,7 +115,7 @@ fn append(values: &mut Vec<i64>, start: i64, stop: i64, step: Step) -> Result<()
         let moved = if step.months == 0 {
             value
         } else {
-            add_months(value, step.months)?
+            add_months(value, step.months).map_err(sql_error)?
         };
         next = moved.checked_add(step.units);
     }

@@ -88,7 +88,11 @@ impl<'a, T> LastParsed<'a, T> {
         Self(None)
     }
 
-    pub fn get(&mut self, text: &'a str, parse: impl FnOnce(&'a str) -> Result<T>) -> Result<&T> {
+    pub fn get<E>(
+        &mut self,
+        text: &'a str,
+        parse: impl FnOnce(&'a str) -> Result<T, E>,
+    ) -> Result<&T, E> {
         let known = match self.0.take() {
             Some(known) if known.0 == text => known,
             _ => (text, parse(text)?),

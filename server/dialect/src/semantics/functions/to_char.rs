@@ -1,22 +1,21 @@
-//! `to_char(value, pattern)` with PostgreSQL's format patterns, in English and in UTC.
-//!
-//! A date or time pattern that contains a specifier such as `%Y` is treated as a `strftime` format instead.
+//! The kernel of `to_char`, which parses a pattern once per batch.
 
-mod number_patterns;
-mod time_patterns;
+use std::sync::Arc;
 
 use arrow::array::{Array as _, ArrayRef, AsArray as _};
 use arrow::datatypes::{DataType as ArrowType, Time64NanosecondType, TimeUnit};
 use arrow::util::display::{ArrayFormatter, DurationFormat, FormatOptions};
-use datafusion::common::{Result, exec_err, plan_err};
+use datafusion::common::{Result, plan_err};
+use kalam_sql::functions::Interval;
+use kalam_sql::functions::calendar::to_date_time;
+use kalam_sql::functions::to_char::{
+    NumberPattern, TimeParts, TimePattern, check_pattern_length, is_strftime,
+};
 
-use super::date_time::{TIMESTAMP, as_intervals, as_timestamps, to_date_time};
-use super::scalar_function::{Kernel, LastParsed, as_strings, collect_strings, strict_cast};
-use number_patterns::NumberPattern;
-use time_patterns::{TimeParts, TimePattern};
-
-/// The maximum length of a pattern. It also limits the output, which is at most a few times as long as the pattern.
-const PATTERN_BYTES_MAX: usize = 64 << 10;
+use super::date_time::{as_intervals, as_timestamps, interval_of};
+use super::scalar_function::{
+    Kernel, LastParsed, as_strings, collect_strings, sql_error, strict_cast,
+};
 
 /// The function `to_char`.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -41,12 +40,8 @@ impl Kernel for ToChar {
 
     fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
         let (values, patterns) = (&columns[0], as_strings(&columns[1])?);
-        if patterns
-            .iter()
-            .flatten()
-            .any(|pattern| pattern.len() > PATTERN_BYTES_MAX)
-        {
-            return exec_err!("the pattern of to_char is longer than {PATTERN_BYTES_MAX} bytes");
+        for pattern in patterns.iter().flatten() {
+            check_pattern_length(pattern).map_err(sql_error)?;
         }
         if values.data_type().is_numeric() {
             let (numbers, mut parsed) = (as_strings(values)?, LastParsed::new());
@@ -55,14 +50,15 @@ impl Kernel for ToChar {
                 Some(
                     parsed
                         .get(pattern?, NumberPattern::parse)
-                        .map(|pattern| pattern.write(number)),
+                        .map(|pattern| pattern.write(number))
+                        .map_err(sql_error),
                 )
             });
             return collect_strings(rows, self.name());
         }
         let values = match values.data_type() {
             own if own.is_string() || *own == ArrowType::Date32 => {
-                &strict_cast(values, &TIMESTAMP)?
+                &(Arc::new(as_timestamps(values)?) as ArrayRef)
             }
             _ => values,
         };
@@ -73,12 +69,13 @@ impl Kernel for ToChar {
             .enumerate()
             .map(|(row, (parts, pattern))| {
                 let (parts, pattern) = (parts?, pattern?);
-                Some(if is_for_arrow(pattern) {
+                Some(if is_strftime(pattern) {
                     format_with_arrow(values, row, pattern)
                 } else {
                     parsed
                         .get(pattern, |pattern| Ok(TimePattern::parse(pattern)))
                         .and_then(|pattern| pattern.write(&parts))
+                        .map_err(sql_error)
                 })
             });
         collect_strings(rows, self.name())
@@ -91,9 +88,7 @@ fn parts_of(values: &ArrayRef) -> Result<Vec<Option<TimeParts>>> {
             let intervals = as_intervals(values)?;
             Ok(intervals
                 .iter()
-                .map(|own| {
-                    own.map(|own| TimeParts::of_interval(own.months, own.days, own.nanoseconds))
-                })
+                .map(|own| own.map(|own| TimeParts::of_interval(interval_of(own))))
                 .collect())
         }
         ArrowType::Time32(_) | ArrowType::Time64(_) => {
@@ -101,7 +96,12 @@ fn parts_of(values: &ArrayRef) -> Result<Vec<Option<TimeParts>>> {
             let nanos = nanos.as_primitive::<Time64NanosecondType>();
             Ok(nanos
                 .iter()
-                .map(|nanos| Some(TimeParts::of_interval(0, 0, nanos?)))
+                .map(|nanos| {
+                    Some(TimeParts::of_interval(Interval {
+                        micros: nanos? / 1_000,
+                        ..Interval::default()
+                    }))
+                })
                 .collect())
         }
         own => {
@@ -110,21 +110,18 @@ fn parts_of(values: &ArrayRef) -> Result<Vec<Option<TimeParts>>> {
             } else {
                 ""
             };
-            let parts = |micros| Ok(TimeParts::of_time(to_date_time(micros)?, zone));
+            let parts = |micros| {
+                Ok(TimeParts::of_time(
+                    to_date_time(micros).map_err(sql_error)?,
+                    zone,
+                ))
+            };
             as_timestamps(values)?
                 .iter()
                 .map(|micros| micros.map(parts).transpose())
                 .collect()
         }
     }
-}
-
-/// Returns whether the pattern is a `strftime` format or the name of one of Arrow's duration formats.
-fn is_for_arrow(pattern: &str) -> bool {
-    let is_specifier = |rest: &str| {
-        rest.starts_with(|next: char| next.is_ascii_alphanumeric() || "-_.:+".contains(next))
-    };
-    matches!(pattern, "pretty" | "ISO8601") || pattern.split('%').skip(1).any(is_specifier)
 }
 
 fn format_with_arrow(values: &ArrayRef, row: usize, pattern: &str) -> Result<String> {
@@ -142,55 +139,4 @@ fn format_with_arrow(values: &ArrayRef, row: usize, pattern: &str) -> Result<Str
     Ok(ArrayFormatter::try_new(values, &options)?
         .value(row)
         .try_to_string()?)
-}
-
-/// Consumes `word` from the start of a pattern, if it appears there in upper or lower case.
-fn consume_keyword(rest: &mut &str, word: &str) -> bool {
-    let after = rest
-        .strip_prefix(word)
-        .or_else(|| rest.strip_prefix(&word.to_ascii_lowercase()));
-    after.map(|after| *rest = after).is_some()
-}
-
-/// Consumes literal text from the start of a pattern: a string in double quotes, or a single character.
-fn consume_literal(rest: &mut &str) -> String {
-    let mut characters = rest.chars();
-    let mut text = String::new();
-    match characters.next() {
-        Some('"') => {
-            while let Some(character) = characters.next().filter(|character| *character != '"') {
-                text.extend(if character == '\\' {
-                    characters.next()
-                } else {
-                    Some(character)
-                });
-            }
-        }
-        Some('\\') if characters.as_str().starts_with('"') => text.extend(characters.next()),
-        other => text.extend(other),
-    }
-    *rest = characters.as_str();
-    text
-}
-
-/// Returns the English ordinal suffix for a number.
-fn ordinal_suffix(digits: &str) -> &'static str {
-    match digits.as_bytes() {
-        [.., b'1', _] => "th",
-        [.., b'1'] => "st",
-        [.., b'2'] => "nd",
-        [.., b'3'] => "rd",
-        _ => "th",
-    }
-}
-
-/// Returns `text` in the letter case of a pattern such as `MONTH`, `Month` or `month`.
-fn in_case_of(pattern: &str, text: &str) -> String {
-    if !pattern.contains(char::is_lowercase) {
-        text.to_ascii_uppercase()
-    } else if pattern.starts_with(char::is_lowercase) {
-        text.to_ascii_lowercase()
-    } else {
-        text.to_owned()
-    }
 }

@@ -1,7 +1,8 @@
 //! Helpers that build and destructure expressions of the syntax tree.
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Value,
+    BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr,
+    FunctionArguments, Ident, Value,
 };
 
 use crate::common::identifiers::folded_name;
@@ -37,4 +38,22 @@ pub(super) fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
 /// Moves an expression out and leaves NULL in its place.
 pub(super) fn take(expr: &mut Expr) -> Expr {
     std::mem::replace(expr, Expr::value(Value::Null))
+}
+
+pub(super) fn as_json(expr: Expr) -> Expr {
+    Expr::Cast {
+        kind: CastKind::Cast,
+        expr: Box::new(expr),
+        data_type: DataType::JSON,
+        array: false,
+        format: None,
+    }
+}
+
+/// Replaces the arguments of an aggregate call by one argument, and makes it a call of `array_agg`.
+pub(super) fn collect(function: &mut Function, item: Expr) {
+    function.name = Ident::new("array_agg").into();
+    if let FunctionArguments::List(list) = &mut function.args {
+        list.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(item))];
+    }
 }

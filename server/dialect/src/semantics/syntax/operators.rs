@@ -14,7 +14,7 @@ use kalam_sql::VectorMetric;
 
 use super::expression_builders::{binary, call, call_parts, take};
 use super::row_comparisons::RowComparisons;
-use super::series_in_select;
+use super::{function_calls, series_in_select, subquery_order, whole_rows};
 use crate::error::Error;
 
 /// Rewrites the operators of `query`. It must run after the result columns were named, so that their names show the
@@ -36,6 +36,8 @@ impl VisitorMut for OperatorRewriter {
     type Break = Error;
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
+        subquery_order::keep_in_json_aggregates(select);
+        whole_rows::mark_whole_rows(select);
         series_in_select::expand_to_rows(select);
         ControlFlow::Continue(())
     }
@@ -51,8 +53,8 @@ impl VisitorMut for OperatorRewriter {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
         mark_vector_arguments(expr);
         mark_list_arguments(expr);
-        self.rows
-            .expand(expr)
+        function_calls::rewrite(expr)
+            .and_then(|()| self.rows.expand(expr))
             .map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 }

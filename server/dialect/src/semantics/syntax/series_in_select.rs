@@ -1,9 +1,12 @@
 //! Makes `generate_series` in a SELECT list return one row per value, as in PostgreSQL. DataFusion's version returns a
 //! single list.
+//!
+//! Other functions that return rows, such as `json_array_elements`, are expanded in the same places.
 
 use datafusion::sql::sqlparser::ast::{Expr, Select, SelectItem};
 
 use super::expression_builders::{call, call_parts, take};
+use super::function_calls::{is_row_function, rows_of};
 
 /// Substrings of the names of functions that take a list. A series that is passed to one of them remains a list.
 const LIST_FUNCTIONS: [&str; 9] = [
@@ -42,6 +45,7 @@ fn unnest_series(expr: &mut Expr) {
             unnest_series(right);
         }
         _ => match call_parts(expr) {
+            Some((name, mut args)) if is_row_function(&name) => *expr = rows_of(&name, &mut args),
             Some((name, args)) if name == "generate_series" && args.len() > 1 => {
                 let values = call("series_values", args.into_iter().map(take).collect());
                 *expr = call("unnest", vec![values]);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
-use datafusion::common::{Column, DFSchema, Result};
+use datafusion::common::{Column, DFSchema, Result, not_impl_err};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{
     Case, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Subquery, TryCast, binary_expr,
@@ -20,6 +20,7 @@ use super::{Input, ResolvedPlan, function_calls};
 use crate::common::plan_inspection::is_comparison;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::Kernel as _;
+use crate::semantics::functions::shared::{holds_json, resolve_call};
 use crate::semantics::json_concat::json_concat;
 
 const ARITHMETIC: [(Operator, Arithmetic); 5] = [
@@ -102,7 +103,18 @@ impl<'a> ExprScope<'a> {
                 )?;
             }
             Expr::Case(case) => *parts = branches(case, parts)?,
+            Expr::ScalarFunction(call) if call.name() == "json_sort_key" => {
+                if holds_json(&call.args[0], &self.schema) {
+                    return not_impl_err!(
+                        "json_agg with both DISTINCT and ORDER BY on JSON values is not supported"
+                    );
+                }
+                return Ok(call.args.pop());
+            }
             Expr::ScalarFunction(call) => {
+                if let Some(shared) = resolve_call(call, &self.schema) {
+                    return Ok(Some(shared));
+                }
                 return function_calls::scalar(
                     &call.func,
                     &mut Operand::all(&mut call.args, parts),

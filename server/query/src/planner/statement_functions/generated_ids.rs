@@ -1,4 +1,4 @@
-//! `SNOWFLAKE_ID()`, `UUID_V7()` and `ULID()`, which return a new value for every row.
+//! `SNOWFLAKE_ID()`, `UUID_V7()`, `GEN_RANDOM_UUID()` and `ULID()`, which return a new value for every row.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -18,9 +18,15 @@ use kalam_store::arrow_types::{arrow_type, typed_field};
 
 use crate::context::id_generator::IdGenerator;
 
-pub(super) fn all(ids: &IdGenerator, now: Timestamp) -> [ScalarUDF; 3] {
+pub(super) fn all(ids: &IdGenerator, now: Timestamp) -> [ScalarUDF; 4] {
     let source = Arc::new(ids.clone());
-    [IdKind::Snowflake, IdKind::UuidV7, IdKind::Ulid].map(|kind| {
+    [
+        IdKind::Snowflake,
+        IdKind::UuidV7,
+        IdKind::RandomUuid,
+        IdKind::Ulid,
+    ]
+    .map(|kind| {
         let signature = Signature::exact(Vec::new(), Volatility::Volatile);
         ScalarUDF::new_from_impl(NewId {
             kind,
@@ -36,6 +42,7 @@ pub(super) fn all(ids: &IdGenerator, now: Timestamp) -> [ScalarUDF; 3] {
 enum IdKind {
     Snowflake,
     UuidV7,
+    RandomUuid,
     Ulid,
 }
 
@@ -43,7 +50,7 @@ impl IdKind {
     const fn data_type(self) -> DataType {
         match self {
             Self::Snowflake => DataType::BigInt,
-            Self::UuidV7 => DataType::Uuid,
+            Self::UuidV7 | Self::RandomUuid => DataType::Uuid,
             Self::Ulid => DataType::Text,
         }
     }
@@ -84,6 +91,7 @@ impl ScalarUDFImpl for NewId {
         match self.kind {
             IdKind::Snowflake => "snowflake_id",
             IdKind::UuidV7 => "uuid_v7",
+            IdKind::RandomUuid => "gen_random_uuid",
             IdKind::Ulid => "ulid",
         }
     }
@@ -109,6 +117,10 @@ impl ScalarUDFImpl for NewId {
             ),
             IdKind::UuidV7 => Arc::new(
                 rows.map(|_| Some(UuidText(&self.source.uuid_v7(self.now)).to_string()))
+                    .collect::<StringArray>(),
+            ),
+            IdKind::RandomUuid => Arc::new(
+                rows.map(|_| Some(UuidText(&self.source.random_uuid()).to_string()))
                     .collect::<StringArray>(),
             ),
             IdKind::Ulid => Arc::new(

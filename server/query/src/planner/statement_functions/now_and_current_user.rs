@@ -1,13 +1,13 @@
-//! `NOW()` and `CURRENT_USER()`, which return the same value for every row of a statement.
+//! `NOW()`, `CURRENT_USER()` and `CURRENT_SCHEMA()`, which return the same value for every row of a statement.
 
 use arrow::datatypes::{DataType as ArrowType, TimeUnit};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
-use kalam_model::{Timestamp, UserId};
+use kalam_model::{Namespace, Timestamp, UserId};
 
-pub(super) fn all(user: &UserId, now: Timestamp) -> [ScalarUDF; 2] {
+pub(super) fn all(user: &UserId, namespace: &Namespace, now: Timestamp) -> [ScalarUDF; 3] {
     let fixed = |name, aliases: &[&str], value| {
         ScalarUDF::new_from_impl(ConstantFunction {
             name,
@@ -19,13 +19,18 @@ pub(super) fn all(user: &UserId, now: Timestamp) -> [ScalarUDF; 2] {
     [
         fixed(
             "now",
-            &["current_timestamp"],
+            &["current_timestamp", "localtimestamp"],
             ScalarValue::TimestampMicrosecond(Some(now.0), None),
         ),
         fixed(
             "current_user",
             &[],
             ScalarValue::Utf8(Some(user.to_string())),
+        ),
+        fixed(
+            "current_schema",
+            &[],
+            ScalarValue::Utf8(Some(namespace.as_str().to_owned())),
         ),
     ]
 }

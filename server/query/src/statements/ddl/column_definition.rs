@@ -45,7 +45,13 @@ pub(crate) fn set_default(
             return Err(Error::definition(&column.name, reason));
         }
     }
-    default_value(env, column).map(drop)
+    default_value(env, column)?;
+    if kalam_sql::compile_default(column)?.is_some_and(|default| default.is_extended()) {
+        env.state
+            .engine
+            .require_level(3, "this function in a default")?;
+    }
+    Ok(())
 }
 
 /// Evaluates the column's default now. Returns NULL if the column has none, or is a serial column.

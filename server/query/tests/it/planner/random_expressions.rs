@@ -32,6 +32,9 @@ impl IdSource for NoIds {
     fn uuid_v7(&self, _: Timestamp) -> [u8; 16] {
         [0; 16]
     }
+    fn random_uuid(&self) -> [u8; 16] {
+        [0; 16]
+    }
     fn ulid(&self, _: Timestamp) -> String {
         String::new()
     }

@@ -9,8 +9,9 @@ use kalam_model::{
 use sqlparser::ast::{self, BinaryOperator, Expr, SelectItem, SetExpr};
 
 use crate::error::Error;
-use crate::expr::compile::SEQ;
+use crate::expr::columns::SEQ;
 use crate::expr::{ColumnScope, Node, compile};
+use crate::extended_functions::condition_is_extended;
 use crate::parse::{canonical, parse_expr};
 use crate::parser_dialect::balanced;
 use crate::plain_query::QueryShape;
@@ -96,6 +97,15 @@ fn membership<E: From<Error>>(
         .min_by_key(|(_, id)| table.primary_key.first() != Some(id))
         .ok_or_else(|| not_allowed("a subquery without `text column = CURRENT_USER()`"))?;
     rest.remove(at);
+    let filter = members.filter(&rest, context.user)?;
+    // The storage format is chosen from a table's own definition, which does not give the types of this filter.
+    if filter.as_ref().is_some_and(|filter| condition_is_extended(&filter.sql, &table)) {
+        return Err(Error::Invalid {
+            message: "the filter of a membership check cannot use this function or operator".to_owned(),
+            hint: Some("store the result in a column of the membership table, and compare that column"),
+        }
+        .into());
+    }
     Ok(Membership {
         column: column.id,
         query: MemberQuery {
@@ -103,7 +113,7 @@ fn membership<E: From<Error>>(
             table_id: table.id.clone(),
             selected: selected.id,
             user_column,
-            filter: members.filter(&rest, context.user)?,
+            filter,
         },
     })
 }

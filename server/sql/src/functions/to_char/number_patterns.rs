@@ -1,16 +1,16 @@
 //! Numeric patterns of `to_char`, such as `FM9,999.00`. Patterns that shift the decimal point or change the notation
 //! are rejected as unsupported.
 
-use datafusion::common::{Result, exec_err, not_impl_err};
 use kalam_link_core::Decimal;
-use kalam_sql::decimal_arithmetic::{self, PrecisionScale};
 
 use super::{consume_keyword, consume_literal, in_case_of, ordinal_suffix};
+use crate::decimal_arithmetic::{self, PrecisionScale};
+use crate::error::Error;
 
 const UNSUPPORTED: [&str; 6] = ["EEEE", "PL", "PR", "RN", "V", "L"];
 
 /// A parsed numeric pattern.
-pub(super) struct NumberPattern {
+pub struct NumberPattern {
     items: Vec<Item>,
     /// Fill mode (`FM`), which suppresses padding spaces, and trailing zeros other than those of `0` positions.
     is_fill_mode: bool,
@@ -35,7 +35,7 @@ enum Item {
 }
 
 impl NumberPattern {
-    pub fn parse(mut rest: &str) -> Result<Self> {
+    pub fn parse(mut rest: &str) -> Result<Self, Error> {
         let mut pattern = Self {
             items: Vec::new(),
             is_fill_mode: false,
@@ -61,7 +61,9 @@ impl NumberPattern {
                     Item::Digit
                 }
                 Some("." | "D") if has_point => {
-                    return exec_err!("the pattern of to_char has two decimal points");
+                    return Err(Error::argument(
+                        "the pattern of to_char has two decimal points",
+                    ));
                 }
                 Some("." | "D") => {
                     has_point = true;
@@ -76,15 +78,19 @@ impl NumberPattern {
                 Some("SG") => Item::Sign('+'),
                 Some("S") => Item::AnchoredSign,
                 Some("TH") => Item::Ordinal(if is_lower_case { "th" } else { "TH" }),
-                Some(unsupported) => return not_impl_err!("the pattern {unsupported} of to_char"),
+                Some(unsupported) => {
+                    return Err(Error::unsupported(format!(
+                        "the pattern {unsupported} of to_char"
+                    )));
+                }
                 None => Item::Text(consume_literal(&mut rest)),
             };
             pattern.items.push(item);
         }
         if !pattern.items.contains(&Item::Digit) {
-            return exec_err!(
-                "to_char of a number needs a pattern with 9 or 0; for a time, cast the number to TIMESTAMP"
-            );
+            return Err(Error::argument(
+                "to_char of a number needs a pattern with 9 or 0; for a time, cast the number to TIMESTAMP",
+            ));
         }
         Ok(pattern)
     }

@@ -1,10 +1,11 @@
 //! Date, time and interval patterns of `to_char`, such as `YYYY-MM-DD HH24:MI`.
 
 use chrono::{Datelike as _, NaiveDate, NaiveDateTime, Timelike as _};
-use datafusion::common::{Result, exec_err};
 
 use super::{consume_keyword, consume_literal, in_case_of, ordinal_suffix};
-use crate::semantics::functions::date_time::SECOND_MICROS;
+use crate::coerce::time::SECOND_MICROS;
+use crate::error::Error;
+use crate::functions::Interval;
 
 /// The field names. A name comes before any name that is a prefix of it.
 const FIELDS: &str = "A.D. A.M. AD AM B.C. BC CC DAY Day DDD DD DY Dy D FF1 FF2 FF3 FF4 FF5 FF6 FX HH24 HH12 HH IDDD ID IW IYYY \
@@ -18,7 +19,7 @@ const ROMAN_MONTHS: [&str; 12] = [
 const JULIAN_DAYS_BEFORE_CE: i32 = 1_721_425;
 
 /// The components of a timestamp or an interval.
-pub(super) struct TimeParts {
+pub struct TimeParts {
     /// The date, or `None` for an interval.
     date: Option<NaiveDate>,
     year: i32,
@@ -48,13 +49,18 @@ impl TimeParts {
         }
     }
 
-    pub const fn of_interval(months: i32, days: i32, nanos: i64) -> Self {
+    pub const fn of_interval(interval: Interval) -> Self {
+        let Interval {
+            months,
+            days,
+            micros,
+        } = interval;
         Self {
             date: None,
             year: months / 12,
             month: months % 12,
             day: days,
-            micros: nanos / 1_000,
+            micros,
             zone: "",
         }
     }
@@ -134,7 +140,7 @@ fn last_digits(year: i32, digits: usize) -> FieldValue {
 }
 
 /// A parsed date and time pattern.
-pub(super) struct TimePattern<'a>(Vec<Item<'a>>);
+pub struct TimePattern<'a>(Vec<Item<'a>>);
 
 /// One element of a date and time pattern.
 enum Item<'a> {
@@ -180,7 +186,7 @@ impl<'a> TimePattern<'a> {
         Self(items)
     }
 
-    pub fn write(&self, parts: &TimeParts) -> Result<String> {
+    pub fn write(&self, parts: &TimeParts) -> Result<String, Error> {
         let mut text = String::new();
         for item in &self.0 {
             match item {
@@ -193,7 +199,7 @@ impl<'a> TimePattern<'a> {
 }
 
 impl Field<'_> {
-    fn write(&self, parts: &TimeParts) -> Result<String> {
+    fn write(&self, parts: &TimeParts) -> Result<String, Error> {
         match parts.field_value(self.name) {
             Some(FieldValue::Number(number, digits)) => {
                 let width = if self.prefix == Some("FM") {
@@ -211,7 +217,10 @@ impl Field<'_> {
                 let width = if self.prefix.is_some() { 0 } else { width };
                 Ok(format!("{:width$}", in_case_of(self.written, &word)))
             }
-            None => exec_err!("the pattern {} of to_char needs a date", self.written),
+            None => Err(Error::argument(format!(
+                "the pattern {} of to_char needs a date",
+                self.written
+            ))),
         }
     }
 }

@@ -1,0 +1,134 @@
+//! Rewrites calls of PostgreSQL's functions that DataFusion can express with its own functions and operators.
+
+use std::borrow::Cow;
+
+use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Ident, Value};
+use kalam_sql::functions::syntax;
+
+use super::expression_builders::{as_json, binary, call, call_parts, collect, take};
+use super::json_aggregates::{self, JSON_AGGREGATES, is_json_aggregate};
+use super::whole_rows::takes_rows;
+use crate::error::Error;
+
+/// The functions that return one row per element in a select list.
+const ROW_FUNCTIONS: [&str; 7] = [
+    "json_array_elements",
+    "jsonb_array_elements",
+    "json_array_elements_text",
+    "jsonb_array_elements_text",
+    "json_object_keys",
+    "jsonb_object_keys",
+    "regexp_split_to_table",
+];
+
+/// Returns whether `name` is a function that is not an aggregate, and that is rewritten instead of being registered.
+#[must_use]
+pub fn is_rewritten_scalar(name: &str) -> bool {
+    matches!(name, "mod" | "ceiling") || ROW_FUNCTIONS.contains(&name)
+}
+
+/// Rewrites one expression whose children have already been rewritten.
+pub(super) fn rewrite(expr: &mut Expr) -> Result<(), Error> {
+    if let Some((name, arguments)) = syntax::rewritten_call(expr) {
+        let arguments = arguments.into_iter().map(Cow::into_owned).collect();
+        *expr = call(name, arguments);
+        return Ok(());
+    }
+    let Some((name, mut arguments)) = call_parts(expr) else {
+        return Ok(());
+    };
+    match (name.as_str(), &mut arguments[..]) {
+        ("mod", [left, right]) => *expr = binary(take(left), BinaryOperator::Modulo, take(right)),
+        ("coalesce", [first, ..]) => {
+            let is_json = is_json_aggregate(first);
+            let choice = take(expr);
+            *expr = if is_json { as_json(choice) } else { choice };
+        }
+        ("ceiling", _) => rename(expr, "ceil"),
+        ("variance", _) => rename(expr, "var_samp"),
+        ("every", _) => rename(expr, "bool_and"),
+        ("mode", []) => mode(expr)?,
+        ("json_agg" | "jsonb_agg", [_]) | ("json_object_agg" | "jsonb_object_agg", [_, _]) => {
+            json_aggregates::rewrite(expr, &name)
+        }
+        ("mod" | "mode", _) => return Err(argument_count(&name, arguments.len())),
+        _ if is_row_function(&name) => {
+            return Err(Error::Unsupported {
+                what: format!("`{name}` in this position"),
+                hint: Some(
+                    "call it in the select list of a subquery, and use that column here".to_owned(),
+                ),
+            });
+        }
+        _ if JSON_AGGREGATES.contains(&name.as_str()) => {
+            return Err(argument_count(&name, arguments.len()));
+        }
+        (_, arguments) if takes_rows(&name) => {
+            arguments
+                .iter_mut()
+                .for_each(|argument| json_aggregates::rewrite_list(argument));
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn argument_count(function: &str, given: usize) -> Error {
+    let function = function.to_owned();
+    kalam_sql::Error::ArgumentCount { function, given }.into()
+}
+
+fn rename(expr: &mut Expr, name: &str) {
+    if let Expr::Function(function) = expr {
+        function.name = Ident::new(name).into();
+    }
+}
+
+/// Rewrites `mode() WITHIN GROUP (ORDER BY x)`.
+fn mode(expr: &mut Expr) -> Result<(), Error> {
+    let Expr::Function(function) = expr else {
+        return Ok(());
+    };
+    let Ok([key]) = <[_; 1]>::try_from(std::mem::take(&mut function.within_group)) else {
+        return Err(Error::Plan {
+            message: "mode() needs WITHIN GROUP (ORDER BY …) with one sort key".to_owned(),
+        });
+    };
+    let descending = Expr::value(Value::Boolean(key.options.asc == Some(false)));
+    collect(function, key.expr);
+    *expr = call("array_most_frequent", vec![take(expr), descending]);
+    Ok(())
+}
+
+pub(super) fn is_row_function(name: &str) -> bool {
+    ROW_FUNCTIONS.contains(&name)
+}
+
+/// Returns the replacement of a call in a select list, for a function that returns rows.
+pub(super) fn rows_of(name: &str, arguments: &mut [&mut Expr]) -> Expr {
+    let mut arguments: Vec<Expr> = arguments
+        .iter_mut()
+        .map(|argument| take(argument))
+        .collect();
+    if name.starts_with("jsonb") {
+        arguments = arguments
+            .into_iter()
+            .map(|json| call("to_jsonb", vec![as_json(json)]))
+            .collect();
+    }
+    let rows = |split, arrays| call("unnest", vec![call(split, arrays)]);
+    match name {
+        "json_array_elements" | "jsonb_array_elements" => {
+            as_json(rows("json_array_to_list", arguments))
+        }
+        "json_object_keys" | "jsonb_object_keys" => rows(
+            "json_array_to_text_list",
+            vec![call("json_keys_to_json", arguments)],
+        ),
+        "regexp_split_to_table" => rows(
+            "json_array_to_text_list",
+            vec![call("regexp_split_to_json", arguments)],
+        ),
+        _ => rows("json_array_to_text_list", arguments),
+    }
+}

@@ -1,0 +1,24 @@
+//! Names the form that works for PostgreSQL functions that KalamDB lacks.
+
+/// Returns the hint for an unknown function. `suggestion` is a known function with a similar name.
+pub(super) fn hint(name: &str, suggestion: Option<&str>) -> Option<String> {
+    let advice = match name {
+        "regexp_matches" => {
+            "regexp_match returns the groups of the first match, and regexp_substr(text, pattern, 1, n) returns the nth match"
+        }
+        "regexp_split_to_array" => {
+            "use regexp_split_to_table, or string_to_array for a fixed delimiter"
+        }
+        "pg_typeof" => "every result lists the types of its columns; for a table, use DESCRIBE",
+        "json_each" | "jsonb_each" | "json_each_text" | "jsonb_each_text" => {
+            "select jsonb_object_keys(j) AS key in a subquery, and read the values with j -> key"
+        }
+        "uuid_generate_v4" => "use gen_random_uuid()",
+        "digest" => "use md5, sha256 or sha512",
+        _ if name.starts_with("jsonb_path_") => {
+            "read values with ->, ->>, #> and #>>, and search with @> and ?"
+        }
+        _ => return suggestion.map(|name| format!("did you mean `{name}`?")),
+    };
+    Some(advice.to_owned())
+}

@@ -1,0 +1,178 @@
+//! Compiles function calls, including those that SQL writes with keywords, such as `EXTRACT(year FROM day)`.
+
+use kalam_link_core::{DataType, Decimal, Value};
+use sqlparser::ast::{self, BinaryOperator};
+
+use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
+use super::operand_types::Purpose;
+use super::origin::Origin;
+use super::shared_call::SharedCall;
+use super::{Arithmetic, Node, OnFailure, Ty, TypedNode};
+use crate::error::Error;
+use crate::functions::syntax::{is_instant, plain_call, rewritten_call};
+use crate::functions::{self, Kind, named};
+use crate::scalar_functions::{Function, simple_call};
+use crate::vector_distance::VectorMetric;
+
+impl Compiler<'_> {
+    pub(super) fn function(
+        &mut self,
+        function: &ast::Function,
+        ast: &ast::Expr,
+    ) -> Result<TypedNode, Error> {
+        let Some((name, arguments)) =
+            simple_call(function).filter(|_| rewritten_call(ast).is_none())
+        else {
+            return self.special_call(ast);
+        };
+        if let (Some(metric), &[left, right]) = (VectorMetric::of_function(&name), &arguments[..]) {
+            return self.distance(metric, [left, right], ast);
+        }
+        let built_in = Function::find(&name);
+        self.uses.extended |= built_in.is_none();
+        if let ("mod", &[left, right]) = (name.as_str(), &arguments[..]) {
+            let operator = (Arithmetic::Remainder, &BinaryOperator::Modulo);
+            return self.arithmetic(operator, [left, right], ast);
+        }
+        match built_in.or_else(|| Function::find_extended(&name, arguments.len())) {
+            Some(function) if function.accepts_argument_count(arguments.len()) => {
+                self.call(function, &arguments, ast)
+            }
+            Some(_) => Err(Error::ArgumentCount {
+                function: name,
+                given: arguments.len(),
+            }),
+            None => {
+                let function = functions::find(&name).ok_or_else(|| needs_planner(ast))?;
+                self.shared_call(function, &arguments, ast)
+            }
+        }
+    }
+
+    /// Compiles special syntax that stands for a function call.
+    pub(super) fn special_call(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
+        let (name, arguments) = plain_call(ast).ok_or_else(|| needs_planner(ast))?;
+        let arguments: Vec<&ast::Expr> = arguments.iter().map(|argument| &**argument).collect();
+        self.shared_call(named(name), &arguments, ast)
+    }
+
+    /// Compiles a call of a function that is part of the row evaluator.
+    pub(super) fn call(
+        &mut self,
+        function: Function,
+        arguments: &[&ast::Expr],
+        ast: &ast::Expr,
+    ) -> Result<TypedNode, Error> {
+        let arguments = self.operands(arguments, Purpose::ExactResult)?;
+        self.uses.volatile |= function.is_volatile();
+        self.uses.user |= function == Function::CurrentUser;
+        let types: Vec<Ty> = arguments.iter().map(|argument| argument.ty).collect();
+        let (arguments, ty) = match (function.common_type(), function.result_type(&types)) {
+            (Some(common), _) => self.unify_choices(arguments, common, ast)?,
+            (None, Some(ty)) => (arguments, ty),
+            (None, None) if function == Function::Concat => {
+                return self.shared(named("concat"), arguments, ast);
+            }
+            (None, None) if function == Function::Length => {
+                return self.shared(named("octet_length"), arguments, ast);
+            }
+            (None, None) => return Err(needs_planner(ast)),
+        };
+        Ok(TypedNode {
+            node: Node::Call {
+                function,
+                arguments,
+            },
+            ty,
+        })
+    }
+
+    /// Compiles the arguments of a shared function, and then its call.
+    pub(super) fn shared_call(
+        &mut self,
+        function: &'static functions::Function,
+        written: &[&ast::Expr],
+        ast: &ast::Expr,
+    ) -> Result<TypedNode, Error> {
+        let mut arguments = Vec::with_capacity(written.len() + 1);
+        for (index, argument) in written.iter().enumerate() {
+            arguments.push(self.argument(function, index, argument)?);
+        }
+        match (function.name(), written) {
+            ("timezone", [_, time])
+                if is_instant(time) && arguments[1].ty == Ty::Known(DataType::Timestamp) =>
+            {
+                let time = arguments.remove(1);
+                arguments.push(cast_to(time, DataType::DateTime, OnFailure::Error, ast)?);
+            }
+            ("round" | "trunc", [number, ..]) => {
+                let is_exact = as_written_decimal(&mut arguments[0], number)
+                    || self.origin != Origin::Declared;
+                if is_exact && written.len() == 1 {
+                    // With a number of places, ties are rounded away from zero.
+                    arguments.push(constant(Value::BigInt(0)));
+                }
+            }
+            _ => {}
+        }
+        self.shared(function, arguments, ast)
+    }
+
+    /// Builds the call of a shared function from compiled arguments.
+    pub(super) fn shared(
+        &mut self,
+        function: &'static functions::Function,
+        arguments: Vec<TypedNode>,
+        ast: &ast::Expr,
+    ) -> Result<TypedNode, Error> {
+        self.uses.extended = true;
+        if !function.is_portable() {
+            self.uses.unportable = Some(function.name());
+        }
+        SharedCall::new(function).with_arguments(arguments, ast)
+    }
+
+    /// Compiles the argument at `index`. A list or a whole row becomes JSON, where the function takes one.
+    pub(super) fn argument(
+        &mut self,
+        function: &functions::Function,
+        index: usize,
+        ast: &ast::Expr,
+    ) -> Result<TypedNode, Error> {
+        match (function.parameter(index), ast) {
+            (Some(Kind::Path), ast::Expr::Array(list)) => {
+                let items = list.elem.iter().map(|item| self.expr(item));
+                let items = items.collect::<Result<_, _>>()?;
+                self.shared(named("json_build_array"), items, ast)
+            }
+            (Some(Kind::Any), ast::Expr::Identifier(name)) if function.takes_rows() => {
+                match self.whole_row(name) {
+                    Some(columns) => {
+                        let pairs = columns
+                            .into_iter()
+                            .flat_map(|(name, value)| [constant(Value::Text(name)), value]);
+                        self.shared(named("json_build_row"), pairs.collect(), ast)
+                    }
+                    None => self.operand(ast),
+                }
+            }
+            (Some(Kind::Any), _) => self.operand_keeping_json(ast),
+            _ => self.operand(ast),
+        }
+    }
+}
+
+/// Treats a parameter or a literal with an exponent as the decimal that the client wrote. Returns whether it is one.
+fn as_written_decimal(number: &mut TypedNode, ast: &ast::Expr) -> bool {
+    match number.node {
+        Node::Parameter { index, .. } => number.node = Node::NumberParameter(index),
+        Node::Constant(Value::Double(float)) if numeric_literal(ast).is_some() => {
+            let Ok(exact) = Decimal::from_double(float) else {
+                return false;
+            };
+            *number = constant(Value::Decimal(exact));
+        }
+        _ => return false,
+    }
+    true
+}

@@ -1,0 +1,169 @@
+//! Functions that build, truncate, convert and format dates and times.
+
+use chrono::{Datelike as _, NaiveDate, NaiveTime};
+use kalam_link_core::DataType;
+
+use super::Kind::{Any, Integer, Interval, Number, Text, Timestamp};
+use super::calendar::{Bins, out_of_range};
+use super::interval::whole;
+use super::signature::{BIGINT, DATE, DATETIME, Returns, TEXT, TIME, TIMESTAMP};
+use super::time_zones::Zone;
+use super::to_char::to_char;
+use super::{Argument, Call, Datum, Function, Type};
+use crate::coerce::time::{DAY_MICROS, EPOCH_DAYS_FROM_CE, SECOND_MICROS};
+use crate::error::Error;
+
+/// The result type of a function that keeps the time zone of its second argument.
+const LIKE_SECOND: Returns = Returns::Computed(|arguments| Some(timestamp_type(arguments[1].ty)));
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    Function::new(
+        "date_trunc datetrunc",
+        &[Text, Timestamp],
+        LIKE_SECOND,
+        |call| {
+            let start = Bins::of_unit(call.text(0)?)?.start_of(call.timestamp(1)?)?;
+            Ok(timestamp(call, start))
+        },
+    )
+    .with_kernel(),
+    Function::new(
+        "date_bin",
+        &[Interval, Timestamp, Timestamp],
+        LIKE_SECOND,
+        |call| {
+            let origin = call.optional(2, Call::timestamp)?.unwrap_or(0);
+            let bins = Bins::of_stride(call.interval(0)?, origin)?;
+            Ok(timestamp(call, bins.start_of(call.timestamp(1)?)?))
+        },
+    )
+    .optional(1)
+    .with_kernel(),
+    Function::new(
+        "timezone",
+        &[Text, Timestamp],
+        Returns::Computed(timezone_type),
+        |call| {
+            let (zone, time) = (Zone::parse(call.text(0)?)?, call.timestamp(1)?);
+            match call.arguments[1] {
+                Datum::Timestamp(_) => zone.to_utc(time).map(Datum::DateTime),
+                _ => zone.to_local(time).map(Datum::Timestamp),
+            }
+        },
+    )
+    .with_kernel()
+    .platform_dependent(),
+    Function::new("to_char date_format", &[Any, Text], TEXT, to_char).with_kernel(),
+    Function::new("to_local_time", &[Timestamp], TIMESTAMP, |call| {
+        call.timestamp(0).map(Datum::Timestamp)
+    })
+    .with_kernel(),
+    Function::new("to_unixtime", &[Timestamp], BIGINT, |call| {
+        Ok(Datum::Integer(call.timestamp(0)? / SECOND_MICROS))
+    })
+    .with_kernel(),
+    Function::new(
+        "from_unixtime to_timestamp_seconds",
+        &[Integer],
+        TIMESTAMP,
+        |call| from_epoch(call, SECOND_MICROS),
+    )
+    .with_kernel(),
+    Function::new("to_timestamp_millis", &[Integer], TIMESTAMP, |call| {
+        from_epoch(call, 1_000)
+    })
+    .with_kernel(),
+    Function::new("to_timestamp_micros", &[Integer], TIMESTAMP, |call| {
+        from_epoch(call, 1)
+    })
+    .with_kernel(),
+    Function::new("make_date", &[Integer, Integer, Integer], DATE, |call| {
+        make_date(call).map(Datum::Date)
+    }),
+    Function::new("make_time", &[Integer, Integer, Integer], TIME, |call| {
+        make_time(call, 0).map(Datum::Time)
+    }),
+    Function::new(
+        "make_timestamp",
+        &[Integer, Integer, Integer, Integer, Integer, Number],
+        TIMESTAMP,
+        |call| make_timestamp(call).map(Datum::Timestamp),
+    ),
+    Function::new(
+        "make_timestamptz",
+        &[Integer, Integer, Integer, Integer, Integer, Number],
+        DATETIME,
+        |call| make_timestamp(call).map(Datum::DateTime),
+    ),
+];
+
+/// Returns DATETIME for a DATETIME, and TIMESTAMP for any other known type.
+pub(super) const fn timestamp_type(ty: Type) -> Type {
+    match ty {
+        Type::Unknown | Type::Of(DataType::DateTime) => ty,
+        _ => Type::Of(DataType::Timestamp),
+    }
+}
+
+/// Returns microseconds since the Unix epoch as the result type of `call`.
+pub(super) const fn timestamp(call: &Call<'_>, micros: i64) -> Datum<'static> {
+    match call.result {
+        Type::Of(DataType::DateTime) => Datum::DateTime(micros),
+        _ => Datum::Timestamp(micros),
+    }
+}
+
+fn timezone_type(arguments: &[Argument<'_>]) -> Option<Type> {
+    Some(match arguments[1].ty {
+        Type::Unknown => Type::Unknown,
+        Type::Of(DataType::Timestamp) => Type::Of(DataType::DateTime),
+        _ => Type::Of(DataType::Timestamp),
+    })
+}
+
+fn from_epoch<'a>(call: &Call<'a>, unit_micros: i64) -> Result<Datum<'a>, Error> {
+    let micros = call.integer(0)?.checked_mul(unit_micros);
+    micros.map(Datum::Timestamp).ok_or_else(out_of_range)
+}
+
+/// Returns the number of days since the Unix epoch.
+pub(super) fn days_of(date: NaiveDate) -> i32 {
+    date.num_days_from_ce() - EPOCH_DAYS_FROM_CE
+}
+
+/// Returns the number of microseconds since midnight.
+pub(super) fn micros_of(time: NaiveTime) -> i64 {
+    let since_midnight = time.signed_duration_since(NaiveTime::MIN);
+    since_midnight.num_microseconds().unwrap_or_default()
+}
+
+fn make_date(call: &Call<'_>) -> Result<i32, Error> {
+    let (year, month, day) = (call.integer(0)?, call.integer(1)?, call.integer(2)?);
+    let date = || {
+        let (month, day) = (month.try_into().ok()?, day.try_into().ok()?);
+        NaiveDate::from_ymd_opt(year.try_into().ok()?, month, day)
+    };
+    date()
+        .map(days_of)
+        .ok_or_else(|| Error::argument(format!("{year}-{month:02}-{day:02} is not a valid DATE")))
+}
+
+/// Reads the hours, minutes and seconds that start at the argument `first`.
+fn make_time(call: &Call<'_>, first: usize) -> Result<i64, Error> {
+    let (hours, minutes) = (call.integer(first)?, call.integer(first + 1)?);
+    let seconds = call.double(first + 2)?;
+    let micros = whole(seconds * 1e6)?;
+    if !(0..24).contains(&hours)
+        || !(0..60).contains(&minutes)
+        || !(0..60 * SECOND_MICROS).contains(&micros)
+    {
+        return Err(Error::argument(format!(
+            "{hours:02}:{minutes:02}:{seconds:02} is not a valid TIME"
+        )));
+    }
+    Ok((hours * 60 + minutes) * 60 * SECOND_MICROS + micros)
+}
+
+fn make_timestamp(call: &Call<'_>) -> Result<i64, Error> {
+    Ok(i64::from(make_date(call)?) * DAY_MICROS + make_time(call, 3)?)
+}

@@ -1,0 +1,176 @@
+//! Translates SQL's special syntax into plain function calls, such as `SUBSTRING(a FROM b)` into `substr(a, b)`.
+
+use std::borrow::Cow;
+
+use sqlparser::ast::{
+    self, CeilFloorKind, DateTimeField, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
+    Ident, TrimWhereField, UnaryOperator,
+};
+
+use crate::scalar_functions::simple_call;
+use crate::token_reader::fold;
+
+/// The parameter names of `make_interval`, which is the only function that takes named arguments.
+const INTERVAL_FIELDS: [&str; 7] = ["years", "months", "weeks", "days", "hours", "mins", "secs"];
+
+/// A function name with its arguments.
+pub type PlainCall<'a> = (&'static str, Vec<Cow<'a, Expr>>);
+
+/// Returns the call for syntax that DataFusion does not know.
+#[must_use]
+pub fn rewritten_call(expr: &Expr) -> Option<PlainCall<'_>> {
+    match expr {
+        Expr::UnaryOp {
+            op: UnaryOperator::BitwiseNot,
+            expr,
+        } => Some(("bitwise_not", borrowed([&**expr]))),
+        Expr::Substring {
+            expr,
+            substring_from: Some(pattern),
+            substring_for: None,
+            shorthand: false,
+            ..
+        } if is_string(pattern) => Some(("substring_match", borrowed([&**expr, &**pattern]))),
+        Expr::Function(function) => match simple_call(function) {
+            Some((name, arguments)) if name == "age" && arguments.len() == 1 => {
+                let today = crate::call(Ident::new("current_date").into(), Vec::new());
+                let today = Cow::Owned(Expr::Function(today));
+                Some(("age", vec![today, Cow::Borrowed(arguments[0])]))
+            }
+            Some(_) => None,
+            None => Some(("make_interval", interval_arguments(function)?)),
+        },
+        _ => None,
+    }
+}
+
+/// Returns the call for any special syntax that stands for one function.
+pub(crate) fn plain_call(expr: &Expr) -> Option<PlainCall<'_>> {
+    if let Some(call) = rewritten_call(expr) {
+        return Some(call);
+    }
+    Some(match expr {
+        Expr::Substring {
+            expr,
+            substring_from,
+            substring_for,
+            ..
+        } => {
+            let start = substring_from.as_deref();
+            let start = start.map_or_else(|| Cow::Owned(number("1")), Cow::Borrowed);
+            let mut arguments = vec![Cow::Borrowed(&**expr), start];
+            arguments.extend(substring_for.as_deref().map(Cow::Borrowed));
+            ("substr", arguments)
+        }
+        Expr::Trim {
+            expr,
+            trim_where,
+            trim_what,
+            trim_characters,
+        } => {
+            let name = match trim_where {
+                Some(TrimWhereField::Leading) => "ltrim",
+                Some(TrimWhereField::Trailing) => "rtrim",
+                Some(TrimWhereField::Both) | None => "btrim",
+            };
+            let characters = trim_what.as_deref().into_iter();
+            let characters = characters.chain(trim_characters.iter().flatten());
+            (name, borrowed([&**expr].into_iter().chain(characters)))
+        }
+        Expr::Overlay {
+            expr,
+            overlay_what,
+            overlay_from,
+            overlay_for,
+        } => {
+            let required = [&**expr, &**overlay_what, &**overlay_from].into_iter();
+            ("overlay", borrowed(required.chain(overlay_for.as_deref())))
+        }
+        Expr::Position { expr, r#in } => ("strpos", borrowed([&**r#in, &**expr])),
+        Expr::Extract { field, expr, .. } => {
+            let field = Cow::Owned(string(field.to_string()));
+            ("date_part", vec![field, Cow::Borrowed(&**expr)])
+        }
+        Expr::Ceil {
+            expr,
+            field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime),
+        } => ("ceil", borrowed([&**expr])),
+        Expr::Floor {
+            expr,
+            field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime),
+        } => ("floor", borrowed([&**expr])),
+        Expr::AtTimeZone {
+            timestamp,
+            time_zone,
+        } => ("timezone", borrowed([&**time_zone, &**timestamp])),
+        _ => return None,
+    })
+}
+
+/// Returns the arguments of `make_interval(days => 3)` in positional order. Returns `None` for any other call, and if a
+/// name is unknown or repeated.
+pub(crate) fn interval_arguments(function: &ast::Function) -> Option<Vec<Cow<'_, Expr>>> {
+    let ([name], FunctionArguments::List(list)) = (&function.name.0[..], &function.args) else {
+        return None;
+    };
+    let has_clauses = function.filter.is_some()
+        || function.over.is_some()
+        || !function.within_group.is_empty()
+        || list.duplicate_treatment.is_some()
+        || !list.clauses.is_empty();
+    if fold(name.as_ident()?) != "make_interval" || has_clauses {
+        return None;
+    }
+    let mut values = [None; INTERVAL_FIELDS.len()];
+    for (position, argument) in list.args.iter().enumerate() {
+        let (index, value) = match argument {
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => (position, value),
+            FunctionArg::Named {
+                name,
+                arg: FunctionArgExpr::Expr(value),
+                ..
+            } => {
+                let name = fold(name);
+                (INTERVAL_FIELDS.iter().position(|own| *own == name)?, value)
+            }
+            _ => return None,
+        };
+        if values.get_mut(index)?.replace(value).is_some() {
+            return None;
+        }
+    }
+    let values = values.map(|value| value.map_or_else(|| Cow::Owned(number("0")), Cow::Borrowed));
+    Some(values.into())
+}
+
+/// Returns whether a TIMESTAMP denotes an instant, as NOW() does. AT TIME ZONE converts it to local time.
+pub(crate) fn is_instant(time: &Expr) -> bool {
+    match time {
+        Expr::Nested(inner) => is_instant(inner),
+        Expr::BinaryOp { left, right, .. } => is_instant(left) || is_instant(right),
+        Expr::Function(function) => {
+            simple_call(function).is_some_and(|(name, arguments)| match name.as_str() {
+                "now" | "current_timestamp" | "to_timestamp" => true,
+                "date_trunc" | "date_bin" => arguments.into_iter().any(is_instant),
+                _ => false,
+            })
+        }
+        _ => false,
+    }
+}
+
+fn borrowed<'a>(arguments: impl IntoIterator<Item = &'a Expr>) -> Vec<Cow<'a, Expr>> {
+    arguments.into_iter().map(Cow::Borrowed).collect()
+}
+
+fn number(digits: &str) -> Expr {
+    Expr::value(ast::Value::Number(digits.to_owned(), false))
+}
+
+fn string(text: String) -> Expr {
+    Expr::value(ast::Value::SingleQuotedString(text))
+}
+
+fn is_string(expr: &Expr) -> bool {
+    matches!(expr, Expr::Value(value) if matches!(value.value, ast::Value::SingleQuotedString(_)))
+}

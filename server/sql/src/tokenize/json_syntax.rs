@@ -1,0 +1,106 @@
+//! Rewrites the tokens of JSON operators. The tokenizer takes the question mark in `?`, `?|` and `?&` for a parameter,
+//! and the parser knows no array types.
+
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, TokenWithSpan, Whitespace};
+
+/// Joins `?|` and `?&`. Returns whether `next` became part of `previous`.
+pub(super) fn join_operator(next: &mut TokenWithSpan, previous: &mut TokenWithSpan) -> bool {
+    let joined = match next.token {
+        Token::Pipe => Token::QuestionPipe,
+        Token::Ampersand => Token::QuestionAnd,
+        _ => return false,
+    };
+    let joins = is_question_mark(&previous.token);
+    if joins {
+        previous.token = joined;
+        previous.span.end = next.span.end;
+    }
+    joins
+}
+
+/// Turns each `?` that follows an operand into the operator. Any other `?` is rejected as a malformed parameter.
+pub(super) fn mark_operators(tokens: &mut [TokenWithSpan]) {
+    for index in 1..tokens.len().saturating_sub(1) {
+        if is_question_mark(&tokens[index].token) && ends_operand(&tokens[index - 1].token) {
+            tokens[index].token = Token::Question;
+        }
+    }
+}
+
+/// Rewrites `'{a,b}'::text[]` and `$1::text[]` to calls, where they follow a JSON operator or another argument.
+pub(super) fn rewrite_path_casts(tokens: &mut Vec<TokenWithSpan>) {
+    const LENGTH: usize = 6;
+    const REMOVED: Token = Token::Whitespace(Whitespace::Space);
+    let mut has_removed = false;
+    for start in 0..(tokens.len() + 1).saturating_sub(LENGTH) {
+        if let [before, list, colons, name, open, close] = &mut tokens[start..start + LENGTH]
+            && (&colons.token, &open.token, &close.token)
+                == (&Token::DoubleColon, &Token::LBracket, &Token::RBracket)
+            && matches!(&name.token, Token::Word(word) if word.keyword == Keyword::TEXT)
+            && matches!(
+                list.token,
+                Token::SingleQuotedString(_) | Token::Placeholder(_)
+            )
+            && precedes_path(&before.token)
+        {
+            name.token = std::mem::replace(
+                &mut list.token,
+                Token::make_word("text_array_to_json", None),
+            );
+            (colons.token, open.token, close.token) = (Token::LParen, Token::RParen, REMOVED);
+            has_removed = true;
+        }
+    }
+    if has_removed {
+        tokens.retain(|token| token.token != REMOVED);
+    }
+}
+
+const fn precedes_path(token: &Token) -> bool {
+    matches!(
+        token,
+        Token::Comma
+            | Token::Minus
+            | Token::HashArrow
+            | Token::HashLongArrow
+            | Token::HashMinus
+            | Token::QuestionPipe
+            | Token::QuestionAnd
+    )
+}
+
+fn is_question_mark(token: &Token) -> bool {
+    matches!(token, Token::Placeholder(name) if name == "?")
+}
+
+fn ends_operand(token: &Token) -> bool {
+    use Keyword as K;
+    match token {
+        Token::Word(word) => !matches!(
+            word.keyword,
+            K::SELECT
+                | K::WHERE
+                | K::HAVING
+                | K::ON
+                | K::AND
+                | K::OR
+                | K::NOT
+                | K::BETWEEN
+                | K::LIKE
+                | K::ILIKE
+                | K::CASE
+                | K::WHEN
+                | K::THEN
+                | K::ELSE
+                | K::BY
+                | K::FROM
+                | K::LIMIT
+                | K::OFFSET
+        ),
+        Token::RParen | Token::Number(..) | Token::SingleQuotedString(_) => true,
+        Token::DollarQuotedString(_) | Token::EscapedStringLiteral(_) => true,
+        Token::Placeholder(name) => name.starts_with('$'),
+        _ => false,
+    }
+}
