@@ -100,9 +100,9 @@ async fn errors_name_the_mistake() {
             None,
         ),
         (
-            "SELECT sha256('a')",
+            "SELECT crc64('a')",
             InvalidSql,
-            "function not found: `sha256`",
+            "function not found: `crc64`",
             None,
         ),
         (

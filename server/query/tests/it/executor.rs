@@ -2,6 +2,7 @@
 
 mod concurrent_writes;
 mod ddl;
+mod extended_functions;
 mod idempotency;
 mod indexes;
 mod limits;

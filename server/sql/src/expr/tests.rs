@@ -135,7 +135,7 @@ fn integer_arithmetic_is_checked() {
         "data + 1",
         "vector + vector",
         "-name",
-        "1 | 2",
+        "1 | 2.5",
     ]);
 }
 
@@ -263,7 +263,7 @@ fn functions_of_text_and_numbers() {
     ]);
     check_needs_planner(&[
         "LOWER(1)",
-        "LENGTH(data)",
+        "LENGTH(1)",
         "ABS('1')",
         "COALESCE(name, 1)",
         "now() OVER ()",

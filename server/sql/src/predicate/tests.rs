@@ -92,7 +92,7 @@ fn a_filter_that_depends_on_more_than_the_row_is_rejected() {
         "name = ULID()",
         "int IN (SELECT 1)",
         "count(*) > 1",
-        "regexp_like(name, 'a')",
+        "regexp_like(name, name)",
     ] {
         let error = bound(filter, &[]).expect_err(filter);
         assert!(

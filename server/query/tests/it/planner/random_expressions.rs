@@ -1,6 +1,8 @@
 //! Compares `kalam_sql`'s evaluator with DataFusion on random expressions. The evaluator must return the same values or
 //! `NeedsPlanner`. A live query must return the same rows or be rejected.
 
+mod functions;
+
 use std::sync::Arc;
 
 use kalam_link_core::{Role, UserId, Value, append_cell};

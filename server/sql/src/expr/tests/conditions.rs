@@ -205,7 +205,7 @@ fn like_matches_patterns() {
         "1 LIKE '1'",
         "name LIKE 1",
         "data LIKE 'a'",
-        "name SIMILAR TO 'a'",
+        "name SIMILAR TO name",
     ]);
     assert!(matches!(
         fails("name LIKE 'a' ESCAPE 'xy'"),

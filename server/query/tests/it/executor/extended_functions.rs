@@ -1,0 +1,71 @@
+//! Tests that a stored expression with a function that older servers lack needs cluster level 3 and storage format 8.
+
+use kalam_link_core::ErrorCode;
+use kalam_model::{ClusterDef, ClusterId, versioned_msgpack};
+use kalam_store::cluster_records::CLUSTER;
+use kalam_store::system_records::EmptyKey;
+use kalam_store::{Family, Reader as _, Sync};
+
+use crate::support::database::Db;
+use crate::support::requests::{outcome_of, root};
+
+const SETUP: &str = "CREATE SHARED TABLE t (id INT PRIMARY KEY, s TEXT, j JSON, a TIMESTAMP, b TIMESTAMP); CREATE TOPIC news";
+
+const BASIC: [&str; 3] = [
+    "ALTER TABLE t ALTER COLUMN a SET DEFAULT NOW() + INTERVAL '1 day'",
+    "CREATE POLICY basic ON t FOR INSERT WITH CHECK (lower(s) <> '2026-01-31 18:30')",
+    "ALTER TOPIC news ADD SOURCE t ON UPDATE WHERE j ->> 'a' = coalesce(s, '') AND CAST(id * 0.5 AS INT) > 1",
+];
+
+const EXTENDED: [&str; 9] = [
+    "ALTER TABLE t ALTER COLUMN s SET DEFAULT md5('a')",
+    "CREATE TABLE u (id UUID PRIMARY KEY DEFAULT gen_random_uuid())",
+    "CREATE POLICY extended ON t FOR INSERT WITH CHECK (s ~ 'a')",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE j ? 'a'",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE mod(id, 2) = 0",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE concat(a) = s",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE b - a > INTERVAL '1 hour'",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE a > '2026-01-31 18:30'",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE s::jsonb ->> 'a' = 'b'",
+];
+
+async fn with_basic_expressions() -> Db {
+    let db = Db::open();
+    db.run(&root(), SETUP).await;
+    db.run(&root(), &BASIC.join("; ")).await;
+    db
+}
+
+fn format_version(db: &Db) -> u32 {
+    let record = db.engine.snapshot().get(Family::Meta, &[1]).unwrap();
+    versioned_msgpack::decode(&record.unwrap()).unwrap()
+}
+
+#[tokio::test]
+async fn i11_only_an_extended_function_raises_the_format() {
+    for sql in EXTENDED {
+        let db = with_basic_expressions().await;
+        assert!(format_version(&db) < 8);
+        db.run(&root(), sql).await;
+        assert_eq!(format_version(&db), 8, "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn i2_an_extended_function_waits_for_the_cluster_level() {
+    let db = Db::open();
+    db.run(&root(), SETUP).await;
+    let mut batch = db.engine.store().batch();
+    let cluster = ClusterDef {
+        id: ClusterId(1),
+        level: 2,
+        awaited_voters: None,
+    };
+    CLUSTER.put(&mut batch, &EmptyKey, &cluster);
+    batch.commit(Sync::Yes).unwrap();
+    db.run(&root(), &BASIC.join("; ")).await;
+    for sql in EXTENDED {
+        let outcome = outcome_of(&db, &root(), sql).await;
+        assert_eq!(outcome, Err(ErrorCode::Unsupported), "{sql}");
+    }
+}
