@@ -28,5 +28,7 @@ pub fn policy_is_extended(policy: &Policy, table: &TableDef) -> bool {
 pub fn table_is_extended(table: &TableDef) -> bool {
     let mut defaults = table.columns.iter().map(compile_default);
     defaults.any(|default| matches!(default, Ok(Some(expr)) if expr.is_extended()))
-        || table.each_policy().any(|policy| policy_is_extended(policy, table))
+        || table
+            .each_policy()
+            .any(|policy| policy_is_extended(policy, table))
 }

@@ -187,7 +187,9 @@ fn definition(
         created_at: env.now,
     };
     if kalam_sql::policy_is_extended(&policy, table) {
-        env.state.engine.require_level(3, "this function in a policy")?;
+        env.state
+            .engine
+            .require_level(3, "this function in a policy")?;
     }
     let catalog = env.catalog();
     let problem = non_key_column_error(table, &policy).or_else(|| {

@@ -99,10 +99,16 @@ fn membership<E: From<Error>>(
     rest.remove(at);
     let filter = members.filter(&rest, context.user)?;
     // The storage format is chosen from a table's own definition, which does not give the types of this filter.
-    if filter.as_ref().is_some_and(|filter| condition_is_extended(&filter.sql, &table)) {
+    if filter
+        .as_ref()
+        .is_some_and(|filter| condition_is_extended(&filter.sql, &table))
+    {
         return Err(Error::Invalid {
-            message: "the filter of a membership check cannot use this function or operator".to_owned(),
-            hint: Some("store the result in a column of the membership table, and compare that column"),
+            message: "the filter of a membership check cannot use this function or operator"
+                .to_owned(),
+            hint: Some(
+                "store the result in a column of the membership table, and compare that column",
+            ),
         }
         .into());
     }

@@ -50,8 +50,15 @@ const CALLS: &str = "acos(#); acosh(#); asin(#); asinh(#); atan(#); atanh(#); cb
 /// Returns [`CALLS`] with columns in place of `#` and `@`.
 fn calls() -> Vec<String> {
     let expand = |call: &str, mark: &str, columns: &[&str]| -> Vec<String> {
-        let columns = &columns[..if call.contains(mark) { columns.len() } else { 1 }];
-        columns.iter().map(|column| call.replace(mark, column)).collect()
+        let columns = &columns[..if call.contains(mark) {
+            columns.len()
+        } else {
+            1
+        }];
+        columns
+            .iter()
+            .map(|column| call.replace(mark, column))
+            .collect()
     };
     CALLS
         .split("; ")
@@ -68,27 +75,37 @@ fn is_row_function(name: &str, table: &TableDef) -> bool {
         kalam_sql::compile(&ast, &ColumnScope::Table { table, alias: None }).is_ok()
     };
     let arguments = ["NULL", "d", "CAST(x AS EMBEDDING(2))"];
-    arguments.iter().any(|argument| (0..=6).any(|count| compiles(argument, count)))
+    arguments
+        .iter()
+        .any(|argument| (0..=6).any(|count| compiles(argument, count)))
 }
 
 #[tokio::test]
 async fn row_expressions_have_every_deterministic_function_of_the_planner() {
     let Fixture { table, .. } = fixture().await;
-    let mut listed: Vec<_> = PLANNER_ONLY.iter().flat_map(|names| names.split(' ')).collect();
+    let mut listed: Vec<_> = PLANNER_ONLY
+        .iter()
+        .flat_map(|names| names.split(' '))
+        .collect();
     let mut missing = Vec::new();
     let functions = kalam_dialect::scalar_functions();
     for function in &functions {
         let aliases = function.aliases().iter().map(String::as_str);
         missing.extend(aliases.chain([function.name()]).filter(|name| {
             function.signature().volatility == Volatility::Immutable
-                && !NESTED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+                && !NESTED_PREFIXES
+                    .iter()
+                    .any(|prefix| name.starts_with(prefix))
                 && !is_row_function(name, &table)
         }));
     }
     listed.sort_unstable();
     missing.sort_unstable();
     missing.dedup();
-    assert_eq!(missing, listed, "add a new function to kalam_sql::functions");
+    assert_eq!(
+        missing, listed,
+        "add a new function to kalam_sql::functions"
+    );
 }
 
 #[test]
@@ -102,11 +119,22 @@ fn every_function_with_a_kernel_is_compared() {
 #[tokio::test(flavor = "multi_thread")]
 async fn kernels_return_the_same_as_row_expressions() {
     const CALLS_PER_QUERY: usize = 16;
-    let Fixture { db, root, table, rows } = fixture().await;
+    let Fixture {
+        db,
+        root,
+        table,
+        rows,
+    } = fixture().await;
     let mut mismatches = Vec::new();
     for calls in calls().chunks(CALLS_PER_QUERY) {
-        let items = calls.iter().enumerate().map(|(index, call)| format!("{call} AS c{index}"));
-        let sql = format!("SELECT {} FROM p.t ORDER BY id", Vec::from_iter(items).join(", "));
+        let items = calls
+            .iter()
+            .enumerate()
+            .map(|(index, call)| format!("{call} AS c{index}"));
+        let sql = format!(
+            "SELECT {} FROM p.t ORDER BY id",
+            Vec::from_iter(items).join(", ")
+        );
         let reply = match db.try_run(&root, &sql, &[]).await {
             Ok(reply) => reply,
             Err(error) => {
@@ -120,8 +148,16 @@ async fn kernels_return_the_same_as_row_expressions() {
                 mismatches.push(format!("{call} fails in a row expression"));
                 continue;
             };
-            let (ast, scope) = (kalam_sql::parse_expr(call).unwrap(), ColumnScope::Table { table: &table, alias: None });
-            let own_type = serde_json::to_value(kalam_sql::compile(&ast, &scope).unwrap().output_type()).unwrap();
+            let (ast, scope) = (
+                kalam_sql::parse_expr(call).unwrap(),
+                ColumnScope::Table {
+                    table: &table,
+                    alias: None,
+                },
+            );
+            let own_type =
+                serde_json::to_value(kalam_sql::compile(&ast, &scope).unwrap().output_type())
+                    .unwrap();
             let values = own.iter().zip(planned.iter().map(|row| &row[index]));
             let mut results = values.chain([(&own_type, &reply.types[index])]);
             if let Some((own, planned)) = results.find(|(own, planned)| own != planned) {
