@@ -1,4 +1,5 @@
-//! The stored state of SERIAL columns and renamed tables: crashes, recovery, backups, live queries and clusters.
+//! The stored state of SERIAL columns and renamed tables: crashes, recovery, backups, live queries, replays and
+//! clusters.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,7 +7,7 @@ use std::fs;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use crate::harness::{ServerProcess, TestCluster, TestNode, eventually};
+use crate::harness::{ServerProcess, SqlSocket, TestCluster, TestNode, eventually};
 use crate::ws::test_client::Client;
 
 fn last_rows(response: &Value) -> Value {
@@ -90,6 +91,36 @@ async fn restore_user_follows_a_rename_and_subscriptions_end() {
         json!([[1]])
     );
     drop(client);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replayed_transaction_keeps_its_numbers_and_notices_a_rename() {
+    let node = TestNode::start().await;
+    let set_up =
+        "CREATE SHARED TABLE t (id SERIAL PRIMARY KEY, n INT); INSERT INTO t (n) VALUES (0)";
+    node.sql_ok("root", set_up).await;
+    let mut socket = SqlSocket::open(&node, "root").await;
+    socket
+        .ok("BEGIN; UPDATE t SET n = n + 1 WHERE id = 1")
+        .await;
+    let ids = socket
+        .rows("INSERT INTO t (n) VALUES (20), (30) RETURNING id")
+        .await;
+    assert_eq!(ids, json!([[2], [3]]));
+    let conflicting = "UPDATE t SET n = n + 1 WHERE id = 1; INSERT INTO t (n) VALUES (40)";
+    node.sql_ok("root", conflicting).await;
+    socket.ok("COMMIT").await;
+    let all = json!([[1, 2], [2, 20], [3, 30], [4, 40]]);
+    let rows = node.sql_ok("root", "SELECT * FROM t ORDER BY id").await;
+    assert_eq!(last_rows(&rows), all);
+
+    socket.ok("BEGIN; INSERT INTO t (n) VALUES (50)").await;
+    node.sql_ok("root", "ALTER TABLE t RENAME TO u").await;
+    assert_eq!(socket.code("COMMIT").await, "TABLE_NOT_FOUND");
+    let rows = node.sql_ok("root", "SELECT * FROM u ORDER BY id").await;
+    assert_eq!(last_rows(&rows), all);
+    drop(socket);
     node.stop().await;
 }
 

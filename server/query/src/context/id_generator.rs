@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_engine::Engine;
-use kalam_model::Timestamp;
+use kalam_model::{ColumnDef, ColumnId, TableDef, TableNumber, Timestamp};
 use kalam_sql::IdSource;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of ids of one kind that are recorded for a statement. So many exceed the size of a journal.
 const RECORDED_IDS_MAX: usize = 1 << 20;
 
-/// The generator behind `SNOWFLAKE_ID()`, `UUID_V7()`, `GEN_RANDOM_UUID()` and `ULID()` on this server. Cheap to clone.
+/// The generator behind `SNOWFLAKE_ID()`, `UUID_V7()`, `GEN_RANDOM_UUID()`, `ULID()` and serial columns on this server.
+/// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct IdGenerator {
     engine: Arc<Engine>,
@@ -27,6 +28,7 @@ enum IdKind {
     UuidV7,
     Ulid,
     RandomUuid,
+    Serial(TableNumber, ColumnId),
 }
 
 /// The ids that a statement has drawn. Its replay draws the same ids, because the client may have seen them.
@@ -67,6 +69,37 @@ impl IdGenerator {
     pub fn take_drawn(&self) -> DrawnIds {
         let recording = self.recording.as_ref();
         recording.map_or_else(DrawnIds::default, |one| std::mem::take(&mut one.lock().ids))
+    }
+
+    /// Returns the next `count` numbers of a serial column.
+    pub async fn serials(
+        &self,
+        table: &TableDef,
+        column: &ColumnDef,
+        count: usize,
+    ) -> Result<Vec<i64>, kalam_engine::Error> {
+        let kind = IdKind::Serial(table.number, column.id);
+        let missing = count.saturating_sub(self.recorded_left(kind));
+        let mut new = self
+            .engine
+            .next_serials(table, column, missing)
+            .await?
+            .into_iter();
+        let draw = |_| {
+            let generate = || u128::from(new.next().expect("each number is recorded or new"));
+            i64::try_from(self.draw(kind, generate)).expect("a serial number fits its column")
+        };
+        Ok((0..count).map(draw).collect())
+    }
+
+    /// Returns the number of recorded ids of this kind that this run has not drawn yet.
+    fn recorded_left(&self, kind: IdKind) -> usize {
+        let Some(recording) = &self.recording else {
+            return 0;
+        };
+        let Recording { ids, drawn } = &*recording.lock();
+        let recorded = ids.0.get(&kind).map_or(0, Vec::len);
+        recorded.saturating_sub(drawn.get(&kind).copied().unwrap_or_default())
     }
 
     /// Returns the next recorded id of this kind, or else an id from `generate`.

@@ -26,10 +26,10 @@ pub(super) async fn fill(
         if omitted.is_empty() {
             continue;
         }
-        let drawing = env.state.engine.next_serials(table, column, omitted.len());
+        let drawing = env.ids.serials(table, column, omitted.len());
         let numbers = env.read_with_deadline(drawing).await?;
         for (row, number) in omitted.into_iter().zip(numbers) {
-            rows[row].0[index] = coerce(Value::BigInt(number.cast_signed()), column)?;
+            rows[row].0[index] = coerce(Value::BigInt(number), column)?;
         }
     }
     Ok(())
