@@ -316,6 +316,57 @@ async fn i11_the_first_truncate_or_quota_upgrades_to_format_7() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_the_first_constraint_serial_column_or_rename_upgrades_to_format_8() {
+    for (sql, version) in [
+        ("CREATE TABLE x (id INT PRIMARY KEY, n INT NOT NULL)", 7),
+        ("CREATE TABLE x (id INT PRIMARY KEY CHECK (id > 0))", 8),
+        ("CREATE TABLE x (id INT PRIMARY KEY, n INT UNIQUE)", 8),
+        ("CREATE TABLE x (id INT PRIMARY KEY REFERENCES drafts)", 8),
+        ("CREATE TABLE x (id SERIAL PRIMARY KEY)", 8),
+        ("ALTER TABLE drafts RENAME TO x", 8),
+    ] {
+        let node = TestNode::start()
+            .await
+            .restart_after(|data| unpack(7, data))
+            .await;
+        run(&node, &[sql]).await;
+        let check = |data: &Path| assert_eq!(format_of(data).0, version, "{sql}");
+        node.restart_after(check).await.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_constraints_serial_columns_and_renames_of_format_8_are_readable() {
+    let unpack_and_check = |data: &Path| {
+        unpack(8, data);
+        assert_eq!(format_of(data).0, 8);
+    };
+    let node = TestNode::start()
+        .await
+        .restart_after(unpack_and_check)
+        .await;
+    for (sql, constraint) in [
+        ("INSERT INTO teams (id) VALUES (1)", "PRIMARY_KEY team"),
+        ("INSERT INTO teams (id, name) VALUES (3, 'a')", "UNIQUE teams_name_key"),
+        ("UPDATE chores SET owner = 9", "FOREIGN_KEY tasks_owner_fkey"),
+        ("UPDATE chores SET hours = 0", "CHECK tasks_hours_check"),
+        ("UPDATE chores SET hours = 100", "CHECK tasks_hours_check1"),
+    ] {
+        let response = node.sql("root", sql).await;
+        assert_eq!(response["error"]["details"], constraint, "{response}");
+    }
+    let statements = [
+        "DELETE FROM teams WHERE id = 1",
+        "INSERT INTO chores (helper) VALUES (2)",
+        "SELECT * FROM helpers ORDER BY id",
+    ];
+    assert_eq!(run(&node, &statements).await, json!([[50, null], [1050, 2]]));
+    let hash = "INSERT INTO teams (id) VALUES (4) RETURNING hash = md5('a')";
+    assert_eq!(run(&node, &[hash]).await, json!([[true]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_truncations_and_quotas_of_format_7_are_readable() {
     let unpack_and_check = |data: &Path| {
         unpack(7, data);
