@@ -347,8 +347,14 @@ async fn i11_constraints_serial_columns_and_renames_of_format_8_are_readable() {
         .await;
     for (sql, constraint) in [
         ("INSERT INTO teams (id) VALUES (1)", "PRIMARY_KEY team"),
-        ("INSERT INTO teams (id, name) VALUES (3, 'a')", "UNIQUE teams_name_key"),
-        ("UPDATE chores SET owner = 9", "FOREIGN_KEY tasks_owner_fkey"),
+        (
+            "INSERT INTO teams (id, name) VALUES (3, 'a')",
+            "UNIQUE teams_name_key",
+        ),
+        (
+            "UPDATE chores SET owner = 9",
+            "FOREIGN_KEY tasks_owner_fkey",
+        ),
         ("UPDATE chores SET hours = 0", "CHECK tasks_hours_check"),
         ("UPDATE chores SET hours = 100", "CHECK tasks_hours_check1"),
     ] {
@@ -360,7 +366,10 @@ async fn i11_constraints_serial_columns_and_renames_of_format_8_are_readable() {
         "INSERT INTO chores (helper) VALUES (2)",
         "SELECT * FROM helpers ORDER BY id",
     ];
-    assert_eq!(run(&node, &statements).await, json!([[50, null], [1050, 2]]));
+    assert_eq!(
+        run(&node, &statements).await,
+        json!([[50, null], [1050, 2]])
+    );
     let hash = "INSERT INTO teams (id) VALUES (4) RETURNING hash = md5('a')";
     assert_eq!(run(&node, &[hash]).await, json!([[true]]));
     node.stop().await;
