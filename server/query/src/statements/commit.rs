@@ -276,10 +276,10 @@ impl Retries {
         Ok(stale.is_none())
     }
 
-    /// Names the table to index if a conflict follows a scan.
+    /// Names the table to index if no replay is left after a scan. A changed result gets no such hint: an index would not
+    /// help, and the hint would reveal writes to hidden rows (I16).
     fn explain(&self, env: &StatementEnv<'_>, error: Error) -> Error {
-        let (Error::Conflict | Error::ResultChanged, Some(slice)) = (&error, &self.changed_scan)
-        else {
+        let (Error::Conflict, Some(slice)) = (&error, &self.changed_scan) else {
             return error;
         };
         match env.state.engine.catalog().table_by_number(slice.table()) {

@@ -185,7 +185,10 @@ impl History {
             let (model, changed) = self.rerun(client, &open);
             if let Some(changed) = changed {
                 if self.send(client, &sql).await.is_ok() {
-                    return Err(format!("a replay succeeded although `{}` has another result now", changed.sql()));
+                    return Err(format!(
+                        "a replay succeeded although `{}` has another result now",
+                        changed.sql()
+                    ));
                 }
                 self.record("conflict after DDL");
                 return self.control(client, "ROLLBACK").await;
@@ -251,7 +254,11 @@ impl History {
     }
 
     /// Runs a transaction on the current model. Also returns the first statement whose result is different there.
-    fn rerun(&self, client: &Client, open: &OpenTransaction) -> (ModelTransaction, Option<Statement>) {
+    fn rerun(
+        &self,
+        client: &Client,
+        open: &OpenTransaction,
+    ) -> (ModelTransaction, Option<Statement>) {
         let mut model = ModelTransaction::new(&self.committed, client.user);
         let mut statements = open.statements.iter();
         let changed = statements.find(|(statement, reply)| model.run(*statement) != *reply);
@@ -269,7 +276,10 @@ impl History {
             5..8 if !self.indexed.contains(indexed) => {
                 self.indexed.insert(indexed);
                 self.altered.push(indexed);
-                ("index build", format!("CREATE INDEX {indexed}_by_group ON {indexed} (grp)"))
+                (
+                    "index build",
+                    format!("CREATE INDEX {indexed}_by_group ON {indexed} (grp)"),
+                )
             }
             5 => {
                 self.indexed.remove(indexed);
@@ -343,7 +353,8 @@ impl History {
             .await;
         let shown = match &outcome.error {
             Some(error) => format!("{error:?}"),
-            None => serde_json::to_string(&(&outcome.results[0].message, &outcome.results[0].rows)).unwrap(),
+            None => serde_json::to_string(&(&outcome.results[0].message, &outcome.results[0].rows))
+                .unwrap(),
         };
         self.transcript
             .lines
