@@ -9,8 +9,8 @@ pub(crate) mod replay;
 pub(crate) mod schema_changes;
 
 use kalam_engine::{Catalog, ConstraintChecks, Overlay};
-use kalam_link_core::SeqId;
-use kalam_model::TableWrite;
+use kalam_link_core::{Role, SeqId};
+use kalam_model::{Policy, TableWrite};
 use kalam_sql::parse::transaction::{
     AccessMode, IsolationLevel, TransactionControl, TransactionModes,
 };
@@ -214,10 +214,16 @@ impl Transaction {
         if sealed.writes.is_empty() {
             return Ok(result);
         }
-        let outcome = match view
-            .overlay
-            .apply(&view.catalog, &sealed.writes, self.checks)?
-        {
+        let checks = match self.checks {
+            ConstraintChecks::Deferred
+                if env.caller.role == Role::User
+                    && writes_memberships(&view.catalog, &sealed.writes) =>
+            {
+                ConstraintChecks::Immediate
+            }
+            checks => checks,
+        };
+        let outcome = match view.overlay.apply(&view.catalog, &sealed.writes, checks)? {
             Ok(outcome) => outcome,
             Err(rejection) => {
                 commit::check_retryable(rejection, env, None, false)?;
@@ -294,6 +300,21 @@ impl Transaction {
             name: name.to_owned(),
         })
     }
+}
+
+/// Returns whether a statement writes a membership table that has a unique index or a foreign key. These constraints
+/// cannot wait for the commit: an invalid membership would let the next statement read hidden rows (I16).
+fn writes_memberships(catalog: &Catalog, writes: &[TableWrite]) -> bool {
+    writes.iter().any(|write| {
+        let is_constrained = catalog.table_by_number(write.table).is_some_and(|table| {
+            table.def.has_one_scope()
+                && (table.indexes.iter().any(|index| index.is_unique)
+                    || table.def.foreign_keys().next().is_some())
+        });
+        let policies = catalog.tables().flat_map(|table| table.def.each_policy());
+        let mut queries = policies.flat_map(Policy::member_queries);
+        is_constrained && queries.any(|query| query.table == write.table)
+    })
 }
 
 /// Rejects a statement that cannot be part of a transaction, because its effects cannot be rolled back or replayed.
