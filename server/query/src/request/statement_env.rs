@@ -227,6 +227,16 @@ impl<'a> StatementEnv<'a> {
         }
     }
 
+    /// Checks the deadline after a row that was expensive to evaluate, such as one with `repeat('x', 1000000)`.
+    /// `context` comes from [`eval`](Self::eval). A cheap row does not pay for reading the clock.
+    pub fn check_time_after(&self, context: &EvalContext<'_>) -> Result<(), Error> {
+        const CHEAP_BYTES_MAX: usize = 64 << 10;
+        if ScanBudget::LARGE - context.budget.remaining() > CHEAP_BYTES_MAX {
+            return self.check_time();
+        }
+        Ok(())
+    }
+
     /// Awaits `future`, or fails at the statement's deadline.
     pub async fn with_deadline<T>(&self, future: impl Future<Output = T>) -> Result<T, Error> {
         tokio::time::timeout_at(self.deadline.into(), future)

@@ -223,6 +223,7 @@ pub(crate) fn apply_assignments(
         budget.check(new_bytes)?;
         row[*index] = value;
     }
+    env.check_time_after(&context)?;
     let row = Row(row);
     constraint_checks::check_row(table, &row, None)?;
     budget.add(row.encoded_bytes())?;

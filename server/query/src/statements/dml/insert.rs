@@ -216,8 +216,9 @@ fn merged(
     if let Some(filter) = filter
         && !filter.is_true(&values, &context)?
     {
-        return Ok(None);
+        return env.check_time_after(&context).map(|()| None);
     }
+    env.check_time_after(&context)?;
     apply_assignments(
         env,
         table,
@@ -293,10 +294,12 @@ fn row_of_values(
             }
             Some(ValueSource::Default) | None => plan.defaults[column_index].as_ref(),
         };
+        let is_written = |position: usize| matches!(sources[position], ValueSource::Expr(_));
         let value = match expr {
             None => Value::Null,
             Some(expr) => match expr.write(&RowValues::NONE, &context, column) {
-                Err(kalam_sql::Error::NeedsPlanner(_)) => {
+                // The planner cannot take over a default.
+                Err(kalam_sql::Error::NeedsPlanner(_)) if position.is_some_and(is_written) => {
                     deferred.extend(position.map(|position| DeferredValue {
                         row: index,
                         position,
@@ -310,6 +313,7 @@ fn row_of_values(
         budget.check(bytes)?;
         values.push(value);
     }
+    env.check_time_after(&context)?;
     Ok(Row(values))
 }
 
@@ -359,10 +363,10 @@ async fn from_query(
         });
     }
     let rounded = rounded_numbers(env);
-    let context = env.eval();
     let mut rows = Vec::new();
     while let Some(batch) = found.next_batch(env).await? {
         for mut source in batch {
+            let context = env.eval();
             let mut values = Vec::with_capacity(plan.positions.len());
             for (column_index, column) in table.def.columns.iter().enumerate() {
                 let value = match (plan.positions[column_index], &plan.defaults[column_index]) {
@@ -376,6 +380,7 @@ async fn from_query(
                 };
                 values.push(value.map_err(|source| value_error(source, rows.len()))?);
             }
+            env.check_time_after(&context)?;
             let row = Row(values);
             // ON CONFLICT may skip the row.
             if plan.conflict.is_none() {

@@ -79,7 +79,9 @@ impl PendingResult {
         }
         let known = seq.filter(|seq| !is_provisional(*seq));
         let row_seq = known.map_or(RowSeq::Pending, RowSeq::Known);
-        let mut count = returning.append(row, row_seq, &env.eval(), env, &mut self.rows)?;
+        let context = env.eval();
+        let mut count = returning.append(row, row_seq, &context, env, &mut self.rows)?;
+        env.check_time_after(&context)?;
         env.result_budget
             .check(self.row_count + 1, self.rows.len())?;
         if let Some(seq) = seq {
