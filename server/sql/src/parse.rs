@@ -322,7 +322,7 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
             hint: Some("use INSERT … ON CONFLICT (key) DO UPDATE SET …"),
         }),
         keyword if unsupported::UNSUPPORTED_KEYWORDS.contains(&keyword) => {
-            Err(Error::unsupported(keyword))
+            Err(unsupported::unsupported_statement(keyword))
         }
         _ => Err(input.expected("a statement")),
     }

@@ -27,6 +27,31 @@ pub(crate) fn reject_obsolete(input: &TokenReader<'_>) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns the error for a statement that starts with one of the [`UNSUPPORTED_KEYWORDS`].
+pub(crate) fn unsupported_statement(keyword: &str) -> Error {
+    let hint = match keyword {
+        "ANALYZE" | "VACUUM" => {
+            Some("remove the statement: the server maintains its tables automatically")
+        }
+        "COPY" => Some("use kalam import and kalam export, or \\copy in the kalam shell"),
+        "DO" => {
+            Some("send the statements themselves, between BEGIN and COMMIT if they must be atomic")
+        }
+        "GRANT" | "REVOKE" => Some(
+            "control access with a user's role, a table's ACCESS_LEVEL and WRITE_LEVEL, or CREATE POLICY",
+        ),
+        "MERGE" => Some("use INSERT … ON CONFLICT, UPDATE … FROM or DELETE … USING"),
+        "PREPARE" | "DEALLOCATE" => {
+            Some("send the statement with parameters: the server caches its plan")
+        }
+        _ => None,
+    };
+    Error::UnsupportedClause {
+        clause: keyword.to_owned(),
+        hint,
+    }
+}
+
 /// The first keywords of other databases' statements. They fail with UNSUPPORTED instead of a syntax error.
 pub(crate) const UNSUPPORTED_KEYWORDS: [&str; 42] = [
     "ANALYZE",
