@@ -34,7 +34,7 @@ struct Shared {
     progress: Mutex<Progress>,
 }
 
-/// What the responses so far have shown about a transaction.
+/// The state of a transaction, as far as the responses have shown it.
 #[derive(Debug)]
 struct Progress {
     state: TransactionState,

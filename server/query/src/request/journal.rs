@@ -45,7 +45,7 @@ pub(crate) struct JournalEntry {
     pub outcome: StatementOutcome,
 }
 
-/// What the client has learned from a statement.
+/// The outcome of a statement, as the client has seen it.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StatementOutcome {
     /// A hash of the row count and the rows.

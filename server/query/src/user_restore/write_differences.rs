@@ -24,7 +24,7 @@ use crate::error::user_data::UserDataError;
 /// The maximum number of attempts for a command whose rows the user changes concurrently.
 const ATTEMPTS_MAX: usize = 64;
 
-/// What happens to the newer rows that still have children.
+/// The treatment of newer rows that still have children.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Parents {
     Keep,
