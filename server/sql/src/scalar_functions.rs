@@ -112,7 +112,6 @@ impl Function {
     /// Looks up a name that is [extended](crate::extended_functions).
     pub(crate) fn find_extended(name: &str, argument_count: usize) -> Option<Self> {
         match name {
-            "localtimestamp" => Some(Self::Now),
             "gen_random_uuid" => Some(Self::RandomUuid),
             "nvl" | "ifnull" if argument_count == 2 => Some(Self::Coalesce),
             _ => None,

@@ -19,7 +19,7 @@ pub(super) fn all(user: &UserId, namespace: &Namespace, now: Timestamp) -> [Scal
     [
         fixed(
             "now",
-            &["current_timestamp", "localtimestamp"],
+            &["current_timestamp"],
             ScalarValue::TimestampMicrosecond(Some(now.0), None),
         ),
         fixed(
