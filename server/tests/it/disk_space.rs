@@ -109,11 +109,7 @@ async fn a_user_cannot_fill_the_disk_and_deletes_free_it_again() {
     assert_eq!(node.sql_response("alice", &once).await.status, 200);
     let rows = fill_to_reserve(&node, "t").await;
     assert!(rows > 30, "only {rows} rows fit");
-    // A RocksDB flush or compaction in progress holds its input and its output.
-    eventually("half of the reserve is free", async || {
-        (metric(&node, "kalamdb_disk_free_bytes").await > RESERVE_BYTES / 2).then_some(())
-    })
-    .await;
+    assert!(metric(&node, "kalamdb_disk_free_bytes").await > RESERVE_BYTES / 2);
     stay_at_reserve(&node.url(), &disk).await;
 
     let health = get(&node.url(), "/health").await;

@@ -193,8 +193,6 @@ async fn a_quota_covers_the_writes_through_all_nodes() {
     let nodes = TestNode::start_cluster(&SETTINGS).await;
     prepare(&nodes[0]).await;
     for (id, node) in (0..12).zip(nodes.iter().cycle()) {
-        // A node counts the writes that it has applied. The query waits for the previous node's write.
-        node.sql_ok("alice", "SELECT count(*) FROM t").await;
         let expected = if id < 10 { "OK" } else { "QUOTA_EXCEEDED" };
         assert_eq!(run(node, "alice", &insert("t", id)).await, expected, "{id}");
     }
