@@ -6,9 +6,9 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::tokenizer::Span;
-use kalam_dialect::folded_name;
+use kalam_dialect::{folded_name, has_join};
 use kalam_model::TableId;
-use kalam_sql::ast;
+use kalam_sql::ast::{self, Visit as _, Visitor};
 use kalam_store::Slice;
 
 use crate::error::Error;
@@ -45,21 +45,47 @@ pub(crate) fn check(env: &StatementEnv<'_>, query: &ast::Query) -> Result<(), Er
     Ok(())
 }
 
-/// Returns whether the SQL text of the query names `_seq`. The server adds `_seq` to the query that finds the rows of an
-/// UPDATE or DELETE, but that identifier has no position in a text.
+/// Returns whether the SQL text of the query names `_seq`, in an expression or in the USING list of a join.
 fn names_seq(query: &ast::Query) -> bool {
-    let found = ast::visit_expressions(query, |expr| {
+    query.visit(&mut SeqSearch).is_break()
+}
+
+/// A visitor that stops at the first `_seq`.
+struct SeqSearch;
+
+impl Visitor for SeqSearch {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<()> {
         let column = match expr {
             ast::Expr::Identifier(ident) => Some(ident),
             ast::Expr::CompoundIdentifier(parts) => parts.last(),
             _ => None,
         };
-        match column {
-            Some(ident) if ident.span != Span::empty() && folded_name(ident) == SEQ => {
-                ControlFlow::Break(())
-            }
-            _ => ControlFlow::Continue(()),
+        if column.is_some_and(is_seq) {
+            return ControlFlow::Break(());
         }
-    });
-    found.is_break()
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_select(&mut self, select: &ast::Select) -> ControlFlow<()> {
+        let uses_seq = |constraint: &ast::JoinConstraint| match constraint {
+            ast::JoinConstraint::Using(columns) => columns
+                .iter()
+                .filter_map(|name| name.0.last()?.as_ident())
+                .any(is_seq),
+            _ => false,
+        };
+        let mut items = select.from.iter();
+        if items.any(|from| has_join(&mut from.clone(), &uses_seq)) {
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// The server adds `_seq` to the query that finds the rows of an UPDATE or DELETE, but that identifier has no position
+/// in a text.
+fn is_seq(ident: &ast::Ident) -> bool {
+    ident.span != Span::empty() && folded_name(ident) == SEQ
 }
