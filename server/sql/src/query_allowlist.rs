@@ -313,7 +313,11 @@ fn check_query_clauses(query: &Query) -> Result<(), Error> {
         });
     }
     if let Some(lock) = locks.first() {
-        return Err(Error::unsupported(lock.to_string()));
+        let hint = "the clause only affects a SELECT statement; to protect the reads of a write, use BEGIN ISOLATION LEVEL SERIALIZABLE";
+        return Err(Error::UnsupportedClause {
+            clause: lock.to_string(),
+            hint: Some(hint),
+        });
     }
     reject_if(for_clause.is_some(), "FOR XML or FOR JSON")?;
     reject_if(settings.is_some(), "SETTINGS")?;
