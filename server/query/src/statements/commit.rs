@@ -204,7 +204,7 @@ impl Retries {
             && engine.cluster().is_some_and(|cluster| {
                 cluster.leader().map(|leader| leader.member) != Some(cluster.member())
             })
-            && (!matches!(unit, CommitUnit::Session { .. }) || has_level_3(env))
+            && (!unit.needs_upgraded_leader() || has_level_3(env))
     }
 
     /// Evaluates the unit. If that takes too long while locks are held, releases the locks and starts again. This

@@ -2,7 +2,7 @@
 
 use kalam_link_core::SeqId;
 use kalam_model::Read;
-use kalam_sql::parse::transaction::TransactionModes;
+use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::Statement;
 
 use crate::context::read_view::ReadView;
@@ -54,6 +54,16 @@ impl<'a> CommitUnit<'a> {
 
     pub(super) fn is_transaction(self) -> bool {
         !matches!(self, Self::Statement(_))
+    }
+
+    /// Returns whether the unit may only be forwarded from cluster level 3 on. An older leader cannot replay a journal,
+    /// and would ignore the isolation level.
+    pub(super) fn needs_upgraded_leader(self) -> bool {
+        match self {
+            Self::Statement(_) => false,
+            Self::Request { modes, .. } => modes.isolation == Some(IsolationLevel::Serializable),
+            Self::Session { .. } => true,
+        }
     }
 
     /// Returns whether a unique violation causes a retry. A replayed journal checks unique values itself. A transaction
