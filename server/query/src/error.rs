@@ -435,6 +435,11 @@ impl Error {
                 format!("ALTER TABLE {table} DROP CONSTRAINT \"{constraint}\" first"),
             ),
             Self::IndexedColumn { index, .. } => Some(format!("DROP INDEX {index} first")),
+            Self::ColumnNotFound {
+                column,
+                suggestion: None,
+                ..
+            } => kalam_sql::local_time_hint(column).map(str::to_owned),
             Self::TableNotFound { suggestion, .. }
             | Self::IndexNotFound { suggestion, .. }
             | Self::ColumnNotFound { suggestion, .. } => suggestion

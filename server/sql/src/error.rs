@@ -164,6 +164,7 @@ impl Error {
         match self {
             Self::UnsupportedClause { hint, .. } | Self::Invalid { hint, .. } => *hint,
             Self::Replaced { hint, .. } => Some(hint),
+            Self::UnknownColumn { column } => local_time_hint(column),
             Self::Batch { source, .. }
             | Self::Column { source, .. }
             | Self::Parameter { source, .. } => source.hint(),
@@ -208,6 +209,16 @@ impl Error {
             message: message.into(),
             hint: None,
         }
+    }
+}
+
+/// Returns the replacement for LOCALTIMESTAMP or LOCALTIME. Both are parsed as column names, which tables may use.
+#[must_use]
+pub fn local_time_hint(name: &str) -> Option<&'static str> {
+    match name.to_ascii_lowercase().as_str() {
+        "localtimestamp" => Some("use NOW() for the current date and time"),
+        "localtime" => Some("use CAST(NOW() AS TIME) for the current time of day"),
+        _ => None,
     }
 }
 

@@ -41,7 +41,7 @@ pub use coerce::assignment_cast::coerce_written;
 pub use coerce::time::with_seconds;
 pub use coerce::{check_json, coerce};
 pub use column_defaults::compile_default;
-pub use error::Error;
+pub use error::{Error, local_time_hint};
 pub use eval::TEXT_BYTES_MAX;
 pub use eval::cast::timestamp_in_text;
 pub use eval::scan_budget::ScanBudget;

@@ -202,9 +202,9 @@ fn schema_error(error: SchemaError) -> Error {
                     table: relation.to_string(),
                     suggestion,
                 },
-                None => Error::Plan {
-                    message: format!("column not found: `{}`", field.name),
-                },
+                None => Error::Sql(kalam_sql::Error::UnknownColumn {
+                    column: field.name.clone(),
+                }),
             }
         }
         other => Error::Plan {

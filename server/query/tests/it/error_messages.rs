@@ -143,3 +143,19 @@ async fn errors_name_the_mistake() {
         assert_eq!(found, (code, message, hint), "{sql}");
     }
 }
+
+#[tokio::test]
+async fn localtimestamp_is_rejected_with_its_replacement() {
+    let db = shop().await;
+    for sql in [
+        "SELECT LOCALTIMESTAMP",
+        "SELECT id, LOCALTIMESTAMP FROM shop.customers",
+        "INSERT INTO shop.orders (id, created_at) VALUES (9, LOCALTIMESTAMP)",
+        "UPDATE shop.orders SET created_at = LOCALTIMESTAMP WHERE id = 1",
+        "CREATE TABLE shop.clocks (id INT PRIMARY KEY, seen TIMESTAMP DEFAULT LOCALTIMESTAMP)",
+    ] {
+        let error = db.error(&root(), sql).await;
+        let expected = "use NOW() for the current date and time";
+        assert_eq!(error.hint.as_deref(), Some(expected), "{sql}");
+    }
+}

@@ -103,7 +103,9 @@ pub(super) fn broken_view(catalog: &Catalog, view: &ViewDef, error: Error) -> Er
                 |(table, _)| format!("column `{column}` of `{table}` was dropped"),
             ),
         Error::TableNotFound { name, .. } => format!("`{name}` was dropped"),
-        Error::Plan { message } => message.clone(),
+        Error::Plan { .. } | Error::Sql(kalam_sql::Error::UnknownColumn { .. }) => {
+            error.to_string()
+        }
         _ => return error,
     };
     Error::BrokenView {

@@ -57,9 +57,10 @@ pub(crate) fn set_default(
 /// Evaluates the column's default now. Returns NULL if the column has none, or is a serial column.
 pub(crate) fn default_value(env: &StatementEnv<'_>, column: &ColumnDef) -> Result<Value, Error> {
     let invalid = |error: kalam_sql::Error| match error {
-        kalam_sql::Error::NeedsPlanner(what) => {
-            Error::unsupported(format!("`{what}` in a default"))
-        }
+        kalam_sql::Error::NeedsPlanner(what) => Error::Unsupported {
+            hint: kalam_sql::local_time_hint(&what).map(str::to_owned),
+            what: format!("`{what}` in a default"),
+        },
         other => Error::definition(&column.name, format!("invalid default: {other}")),
     };
     match kalam_sql::compile_default(column).map_err(invalid)? {
