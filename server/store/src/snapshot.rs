@@ -14,6 +14,7 @@ use rocksdb::{DBPinnableSlice, ReadOptions, SnapshotWithThreadMode};
 pub(crate) use cursor::{Cursor, Item};
 use pending_writes::{FamilyWrites, PendingWrites};
 
+use crate::db::reclaim::garbage::stop_counting;
 use crate::db::{Database, Family, Reader, StoreState, Visit};
 use crate::error::Error;
 use crate::key_encoding::Slice;
@@ -57,6 +58,7 @@ struct Pinned {
 
 impl Snapshot {
     pub(crate) fn new(inner: Arc<StoreState>) -> Self {
+        stop_counting();
         let database = std::ptr::from_ref(&inner.database);
         // SAFETY: the database is inside the `Arc`, so it neither moves nor is freed before `inner` is dropped, and
         // `Pinned` drops the snapshot before `inner`. The reference does not escape.

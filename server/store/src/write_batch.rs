@@ -14,7 +14,9 @@ use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
 pub use conflicts::{ReadSet, WrittenKeys};
 
-use crate::db::reclaim::garbage::{DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter};
+use crate::db::reclaim::garbage::{
+    DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter, stop_counting,
+};
 use crate::db::{
     FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES,
     FORMAT_WITH_QUOTAS, FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState,
@@ -98,6 +100,7 @@ enum Undo {
 
 impl Batch {
     pub(crate) fn new(inner: Arc<StoreState>) -> Self {
+        stop_counting();
         Self {
             inner,
             overlays: Default::default(),

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::Thread;
 
+use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::{DBRawIteratorWithThreadMode, PerfContext, PerfMetric};
 use serde::{Deserialize, Serialize};
 
@@ -185,7 +186,7 @@ impl<K: AsRef<[u8]>> MarkerCounter<K> {
         key: &[u8],
     ) {
         self.steps_since_seek = 0;
-        let before = Counts::read(direction);
+        let before = Counts::start(direction);
         match direction {
             Direction::Forward => iterator.seek(key),
             Direction::Reverse => iterator.seek_for_prev(key),
@@ -201,7 +202,7 @@ impl<K: AsRef<[u8]>> MarkerCounter<K> {
         iterator: &mut RawIterator<'_>,
         direction: Direction,
     ) {
-        let before = (self.steps_since_seek < COUNTED_STEPS).then(|| Counts::read(direction));
+        let before = (self.steps_since_seek < COUNTED_STEPS).then(|| Counts::start(direction));
         match direction {
             Direction::Forward => iterator.next(),
             Direction::Reverse => iterator.prev(),
@@ -220,6 +221,7 @@ impl<K: AsRef<[u8]>> MarkerCounter<K> {
         before: Counts,
     ) {
         let markers = Counts::read(direction).markers_since(before);
+        stop_counting();
         if markers > 0 {
             garbage
                 .skipped_markers
@@ -240,6 +242,12 @@ impl<K: AsRef<[u8]>> MarkerCounter<K> {
     }
 }
 
+/// Turns RocksDB's counters off for the current thread. They are on by default, and slow down every key comparison in a
+/// memtable. Only a [`MarkerCounter`] needs them, and it turns them on for each move that it counts.
+pub(crate) fn stop_counting() {
+    set_perf_stats(PerfStatsLevel::Disable);
+}
+
 /// A reading of the current thread's counters.
 #[derive(Clone, Copy)]
 struct Counts {
@@ -248,6 +256,12 @@ struct Counts {
 }
 
 impl Counts {
+    /// Turns the counters on and reads them.
+    fn start(direction: Direction) -> Self {
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        Self::read(direction)
+    }
+
     fn read(direction: Direction) -> Self {
         COUNTERS.with(|counters| Self {
             markers: counters.metric(PerfMetric::InternalDeleteSkippedCount),
