@@ -168,9 +168,17 @@ impl Snapshot {
     ) -> Result<Vec<Option<BorrowedValue<'_>>>, Error> {
         let Pinned { reading, inner, .. } = &*self.pinned;
         let pending = self.pending_in(family);
-        inner
-            .database
-            .batched_multi_get_cf_opt(inner.family(family), keys, false, reading)
+        let (database, handle) = (&inner.database, inner.family(family));
+        // RocksDB sorts the keys unless they are ascending, which takes a tenth of the time.
+        let values = if keys.iter().rev().is_sorted() {
+            let mut values =
+                database.batched_multi_get_cf_opt(handle, keys.iter().rev(), true, reading);
+            values.reverse();
+            values
+        } else {
+            database.batched_multi_get_cf_opt(handle, keys, keys.is_sorted(), reading)
+        };
+        values
             .into_iter()
             .zip(keys)
             .map(

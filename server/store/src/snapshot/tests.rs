@@ -41,6 +41,13 @@ fn write(batch: &mut Batch, model: &mut Model, (kind, key, other): (u8, u8, u8))
 /// Checks the point reads, and the scans of one range from every key in both directions.
 fn check(snapshot: &Snapshot, model: &Model, bounds: Range<u8>) {
     let keys = Vec::from_iter((0..KEYS).map(|key| vec![key]));
+    let descending = Vec::from_iter(keys.iter().rev().cloned());
+    for keys in [&descending, &[&keys[..], &descending[..]].concat()] {
+        let values = snapshot.get_many(Family::Keys, keys).unwrap();
+        for (key, value) in keys.iter().zip(values) {
+            assert_eq!(value.as_deref(), model.get(key).map(Vec::as_slice));
+        }
+    }
     let values = snapshot.get_many(Family::Keys, &keys).unwrap();
     let (start, end) = ([bounds.start], [bounds.end]);
     let mut cursor = snapshot.cursor(Family::Keys, &start[..]..&end[..]);
