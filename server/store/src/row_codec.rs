@@ -103,11 +103,12 @@ pub(crate) fn encoded_bytes(layouts: &Layouts, row: &Row) -> usize {
 /// Decodes a row of any version into the current columns.
 pub fn decode(layouts: &Layouts, bytes: &[u8]) -> Result<Row, Error> {
     let stored = StoredRow::parse(layouts, bytes)?;
-    let columns = 0..layouts.current().columns.len();
-    columns
-        .map(|column| stored.value(layouts, column))
-        .collect::<Result<_, _>>()
-        .map(Row)
+    let width = layouts.current().columns.len();
+    let mut row = Vec::with_capacity(width);
+    for column in 0..width {
+        row.push(stored.value(layouts, column)?);
+    }
+    Ok(Row(row))
 }
 
 /// Decodes only `columns`, which must be in ascending order, and leaves the other values NULL.
@@ -122,11 +123,18 @@ pub(crate) fn decode_partly(
     );
     let mut row = Vec::with_capacity(width);
     for &column in columns {
-        row.resize_with(column, || Value::Null);
+        fill_with_nulls(&mut row, column);
         row.push(stored.value(layouts, column)?);
     }
-    row.resize_with(width, || Value::Null);
+    fill_with_nulls(&mut row, width);
     Ok(Row(row))
+}
+
+#[inline]
+fn fill_with_nulls(row: &mut Vec<Value>, width: usize) {
+    while row.len() < width {
+        row.push(Value::Null);
+    }
 }
 
 /// Decodes the current columns at the positions in `projection`.
@@ -163,7 +171,7 @@ struct StoredRow<'a> {
 }
 
 impl<'a> StoredRow<'a> {
-    #[inline]
+    #[inline(always)]
     fn parse(layouts: &'a Layouts, bytes: &'a [u8]) -> Result<Self, Error> {
         let Some((&VERSION, rest)) = bytes.split_first() else {
             return Err(corrupt("unknown version"));
@@ -228,6 +236,7 @@ impl<'a> StoredRow<'a> {
     }
 
     /// Decodes the value of a column of the current version.
+    #[inline(always)]
     fn value(&self, layouts: &Layouts, column: usize) -> Result<Value, Error> {
         let Some(column_layout) = &self.layout.sources[column] else {
             return Ok(layouts.initial(column).clone());
@@ -251,6 +260,7 @@ fn widen_stored(value: Value, data_type: DataType) -> Result<Value, Error> {
     widen(value, data_type).ok_or(corrupt("a value does not match its column type"))
 }
 
+#[inline(always)]
 fn read_value(data_type: DataType, bytes: &[u8]) -> Result<Value, Error> {
     Ok(match data_type {
         DataType::Boolean => Value::Boolean(read_boolean(bytes)?),

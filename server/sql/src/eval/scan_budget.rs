@@ -34,6 +34,7 @@ impl ScanBudget {
         self.0.get()
     }
 
+    #[inline]
     pub(crate) fn spend(&self, bytes: usize) -> Result<(), Error> {
         let left = self.0.get().checked_sub(bytes);
         self.0.set(left.ok_or(Error::TooMuchText)?);
@@ -41,6 +42,7 @@ impl ScanBudget {
     }
 
     /// Charges the budget for scanning `value`.
+    #[inline]
     pub(crate) fn charge_for(&self, value: &Value) -> Result<(), Error> {
         match value {
             Value::Text(text) | Value::Json(text) => self.spend(text.len()),

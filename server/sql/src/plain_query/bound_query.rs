@@ -265,17 +265,25 @@ impl BoundQuery<'_> {
     }
 
     /// Evaluates one field of a row that [`finish`](Self::finish) returned.
+    #[inline]
     pub fn cell<'r>(
         &'r self,
         field: usize,
         seq: SeqId,
         row: &'r Row,
     ) -> Result<Cow<'r, Value>, Error> {
-        if self.query.aggregates.is_empty() {
-            self.eval(&self.outputs[field], seq, row)
-        } else {
-            Ok(Cow::Borrowed(&row.0[field]))
+        if !self.query.aggregates.is_empty() {
+            return Ok(Cow::Borrowed(&row.0[field]));
         }
+        let output = &self.outputs[field];
+        // Most outputs are columns, for which calling the evaluator would be most of the cost.
+        if let Node::Column(index) = output.node
+            && let Some(value) = row.0.get(index)
+        {
+            self.budget.charge_for(value)?;
+            return Ok(Cow::Borrowed(value));
+        }
+        self.eval(output, seq, row)
     }
 
     fn aggregate(&self, rows: &[(SeqId, Row)]) -> Result<Row, Error> {
