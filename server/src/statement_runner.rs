@@ -51,6 +51,7 @@ impl StatementRunner {
     }
 
     /// Like [`run`](Self::run), in the transaction of `session` if there is one.
+    #[inline]
     pub(crate) async fn run_in(
         &self,
         session: Option<&mut Session>,

@@ -233,6 +233,7 @@ impl Engine {
     }
 
     /// Proposes a row write, after checking it against [`COMMAND_BYTES_MAX`], the disk reserve and the quotas.
+    #[inline]
     pub async fn write(&self, command: WriteCommand) -> Result<ApplyResult, Error> {
         self.write_as(command, Command::Write).await
     }

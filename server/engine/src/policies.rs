@@ -66,6 +66,7 @@ impl PolicyCache {
 impl Permissions<'_> {
     /// Returns a reader for the caller's slice of a table, restricted by the table's policies. The scope and the policy
     /// filter are always applied together (I8, I16). `now` determines which rows of a STREAM table have expired.
+    #[inline]
     pub async fn reader(self, table: &Table, now: Timestamp) -> Result<SliceReader, Error> {
         let hidden = |_| Error::TableNotFound(table.def.id.clone());
         let scope = self.caller.may_read(&table.def).map_err(hidden)?;

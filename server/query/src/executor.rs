@@ -108,6 +108,7 @@ impl Executor {
     /// failure.
     ///
     /// Dropping the future cancels the current statement, unless it is a write that the engine has already accepted.
+    #[inline]
     pub async fn execute(
         &self,
         caller: &Caller,
@@ -347,6 +348,7 @@ impl Executor {
 
 impl StatementEnv<'_> {
     /// Runs one statement that is not USE and not part of a transaction.
+    #[inline]
     async fn run(
         &self,
         prepared: &Prepared,
@@ -391,6 +393,7 @@ impl StatementEnv<'_> {
 
     /// Runs a statement other than EXECUTE AS USER. Every path except reads is boxed, which keeps the future small for
     /// primary key lookups.
+    #[inline]
     async fn run_plain(
         &self,
         prepared: &Prepared,

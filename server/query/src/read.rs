@@ -27,6 +27,7 @@ use crate::request::statement_env::StatementEnv;
 const UNCOUNTED_BYTES_MAX: usize = 1 << 20;
 
 /// Runs a SELECT or EXPLAIN and returns its complete result.
+#[inline]
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
     prepared: &Prepared,
@@ -43,6 +44,7 @@ pub(crate) async fn run(
     }
 }
 
+#[inline]
 async fn run_direct_or_planned(
     env: &StatementEnv<'_>,
     read_view: ReadView,

@@ -49,6 +49,7 @@ impl Dispatcher {
         self.router.clone().oneshot(request).await
     }
 
+    #[inline]
     async fn handle_sql(&self, request: Request<Incoming>, peer: Peer) -> Response {
         let (parts, mut body) = request.into_parts();
         let in_flight = self.middleware.start_request(&parts.headers);

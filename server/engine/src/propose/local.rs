@@ -143,6 +143,7 @@ impl LocalProposer {
         Ok(results)
     }
 
+    #[inline]
     async fn enqueue(&self, proposal: Proposal) -> Result<(), Error> {
         match self.health.check() {
             // The writer thread tries to resume before it rejects the command.
@@ -165,6 +166,7 @@ impl LocalProposer {
             })
     }
 
+    #[inline]
     async fn send(&self, group: GroupId, command: Command) -> Result<ApplyResult, Error> {
         if command.is_meta() != (group == GroupId::Meta) {
             return Err(Error::WrongGroup(group));

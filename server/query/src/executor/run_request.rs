@@ -17,6 +17,7 @@ use crate::statements::transaction::one_request;
 use crate::statements::{ddl, read_barrier, topics};
 
 impl Executor {
+    #[inline]
     pub(super) async fn run_request(
         &self,
         session: Option<&mut Session>,
@@ -45,6 +46,7 @@ impl Executor {
         outcome
     }
 
+    #[inline]
     async fn run_script(
         &self,
         mut session: Option<&mut Session>,
@@ -119,6 +121,7 @@ impl Executor {
 }
 
 /// Runs the autocommit statement or the whole transaction that starts at `index`, and returns the index after it.
+#[inline]
 async fn run_unit(
     env: &mut StatementEnv<'_>,
     session: Option<&Session>,

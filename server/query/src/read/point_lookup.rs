@@ -30,6 +30,7 @@ struct PointRead {
 }
 
 /// Runs a SELECT as a primary key lookup. Returns `None` if it is not one, or if the table is missing or hidden.
+#[inline]
 pub(crate) async fn select(
     env: &StatementEnv<'_>,
     read_view: &ReadView,
@@ -83,6 +84,7 @@ impl PointRead {
     }
 
     /// Reads, filters and encodes the rows for the keys. Returns `None` if the query must fall back to the planner.
+    #[inline]
     async fn run(
         &self,
         env: &StatementEnv<'_>,

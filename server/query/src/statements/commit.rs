@@ -60,6 +60,7 @@ const LOCKED_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Commits the unit atomically, and returns the results of its steps. `first` is the first attempt, if the unit has
 /// already been evaluated.
+#[inline]
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
     unit: CommitUnit<'_>,
@@ -209,6 +210,7 @@ impl Retries {
 
     /// Evaluates the unit. If that takes too long while locks are held, releases the locks and starts again. This
     /// happens only once, because a slow statement on a frequently updated row can only succeed under the locks.
+    #[inline]
     async fn evaluate(
         &mut self,
         env: &StatementEnv<'_>,
@@ -230,6 +232,7 @@ impl Retries {
 
     /// Completes the attempt's write set and locks its keys. Returns whether the attempt depends on any key, or `None`
     /// if `apply` would reject it as stale.
+    #[inline]
     async fn prepare(
         &mut self,
         env: &StatementEnv<'_>,
@@ -252,6 +255,7 @@ impl Retries {
 
     /// Returns whether the reads are still valid. If rows have changed, it locks the empty key of their slice.
     /// Transactions that invalidate each other's reads then take turns, even if they write different keys.
+    #[inline]
     async fn check_reads(
         &mut self,
         env: &StatementEnv<'_>,
@@ -302,6 +306,7 @@ fn is_unknown_to_leader(env: &StatementEnv<'_>, error: &Error) -> bool {
 
 /// Proposes the command to the engine. No deadline applies: once the engine has accepted a write, the client must
 /// receive its real outcome.
+#[inline]
 async fn propose(
     env: &StatementEnv<'_>,
     command: WriteCommand,

@@ -54,6 +54,7 @@ impl<'a> Step<'a> {
 }
 
 /// Runs a single write statement.
+#[inline]
 pub(crate) async fn run_one(
     env: &StatementEnv<'_>,
     prepared: &Prepared,
@@ -72,6 +73,7 @@ pub(crate) async fn run_one(
 }
 
 /// Evaluates a write statement into the write set. The step and the write set must have the same read view.
+#[inline]
 pub(crate) async fn evaluate_step(
     step: &Step<'_>,
     write_set: &mut WriteSet,
@@ -90,6 +92,7 @@ pub(crate) async fn evaluate_step(
 }
 
 /// Evaluates a write of one table, without its cascades.
+#[inline]
 async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<PendingResult, Error> {
     let env = &step.env;
     env.result_budget.check(0, 0)?;

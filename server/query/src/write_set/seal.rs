@@ -53,6 +53,7 @@ enum DeletedKeys {
 impl WriteSet {
     /// Fetches the old values of replaced cold rows. Subscriptions and topics need old values, and the engine reads no
     /// segment files while it applies a command, so the command has to include them.
+    #[inline]
     pub async fn fetch_old_rows(&mut self, old_rows: OldRows) -> Result<(), Error> {
         let mut bytes = 0;
         for writes in &mut self.slices {

@@ -39,6 +39,7 @@ impl Lookup {
     }
 
     /// Returns the live row with this key. `upcoming` lists the keys that will be requested next.
+    #[inline]
     pub async fn by_key(
         &mut self,
         key: &RowKey,

@@ -72,6 +72,7 @@ impl Locks {
 
 /// Makes one user's writes with a LIMIT on the same slice run one at a time. The workers of a job queue would otherwise
 /// all choose the first row, and all but one would retry, only to choose the same row again.
+#[inline]
 pub(super) async fn wait_for_turn(
     env: &StatementEnv<'_>,
     steps: &[Step<'_>],

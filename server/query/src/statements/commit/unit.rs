@@ -85,6 +85,7 @@ impl<'a> CommitUnit<'a> {
     }
 
     /// Evaluates the statements on the current state of the database.
+    #[inline]
     pub(super) async fn evaluate(self, env: &StatementEnv<'_>) -> Result<Attempt, Error> {
         match self {
             Self::Statement(step) => evaluate_statement(step).await,
@@ -115,6 +116,7 @@ impl<'a> CommitUnit<'a> {
 
 /// Evaluates an autocommit statement. A plain INSERT needs no read view, because the engine checks for duplicate keys
 /// when it applies the command.
+#[inline]
 async fn evaluate_statement(step: &Step<'_>) -> Result<Attempt, Error> {
     let state = step.env.state;
     let is_plain = matches!(step.statement, Statement::Insert(insert) if insert.conflict.is_none());

@@ -25,6 +25,7 @@ use crate::write_set::{FoundRow, SliceId, WriteBudget, WriteSet, key_of};
 /// The maximum number of VALUES expressions that one planner query evaluates.
 const PLANNED_VALUES_MAX: usize = 256;
 
+#[inline]
 pub(crate) async fn evaluate(
     env: &StatementEnv<'_>,
     statement: &statement::Insert,
@@ -238,6 +239,7 @@ struct ValuesList<'a> {
     cells: &'a [Vec<Cell>],
 }
 
+#[inline]
 async fn from_values(
     env: &StatementEnv<'_>,
     table: &Arc<Table>,

@@ -19,6 +19,7 @@ use crate::request::statement_env::StatementEnv;
 use crate::write_set::policy_checks::{RequiredPolicies, UpdatePolicies};
 use crate::write_set::{FoundRow, SliceId, WriteSet, key_of};
 
+#[inline]
 pub(crate) async fn update(
     env: &StatementEnv<'_>,
     statement: &statement::Update,
@@ -86,6 +87,7 @@ enum ScanComputes {
     All,
 }
 
+#[inline]
 async fn changes_by_key(
     env: &StatementEnv<'_>,
     table: &Table,
