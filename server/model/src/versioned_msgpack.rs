@@ -24,7 +24,8 @@ pub enum RecordError {
 
 #[must_use]
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
+    let mut bytes = Vec::with_capacity(64);
+    bytes.push(VERSION);
     let mut serializer = Serializer::new(&mut bytes)
         .with_struct_map()
         .with_bytes(BytesMode::ForceIterables);

@@ -135,7 +135,7 @@ impl WriteSet {
     pub fn new(read_view: Option<ReadView>, budget: WriteBudget) -> Self {
         Self {
             read_view,
-            slices: Vec::new(),
+            slices: Vec::with_capacity(1),
             arbiters: BTreeSet::new(),
             budget,
         }
@@ -163,7 +163,7 @@ impl WriteSet {
             slice: Slice::new(table.def.number, scope),
             table: Arc::clone(table),
             scope: scope.clone(),
-            entries: Vec::new(),
+            entries: Vec::with_capacity(1),
             by_key: HashMap::new(),
             is_truncated: false,
             stored: None,

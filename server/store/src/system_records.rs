@@ -268,7 +268,8 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
     }
 
     pub(crate) fn key(&self, key: &(impl MetaKey + ?Sized)) -> Vec<u8> {
-        let mut bytes = vec![self.tag];
+        let mut bytes = Vec::with_capacity(32);
+        bytes.push(self.tag);
         key.push_to(&mut bytes);
         bytes
     }

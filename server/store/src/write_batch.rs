@@ -36,6 +36,9 @@ const SINGLE_DELETES_MAX: usize = 1_024;
 /// More data than this gets a range delete even if it has few keys, because only then is its space reclaimed promptly.
 const SINGLE_DELETES_BYTES_MAX: usize = 256 << 10;
 
+/// The initial capacity of an encoded commit. It is enough for a typical row, with its key.
+const SMALL_COMMIT_BYTES: usize = 512;
+
 /// The choice of whether a commit waits for an fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sync {
@@ -323,7 +326,7 @@ impl Batch {
                 encoded.writes
             }
             None => {
-                let mut writes = WriteBatch::default();
+                let mut writes = WriteBatch::with_capacity_bytes(SMALL_COMMIT_BYTES);
                 if sync == Sync::Yes {
                     inspect_wal::mark_synced(&mut writes);
                 }

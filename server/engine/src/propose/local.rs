@@ -48,7 +48,8 @@ type ReplySender = oneshot::Sender<Result<ApplyResult, Error>>;
 
 /// A queued command.
 struct Proposal {
-    command: Command,
+    /// Boxed, because a proposal is moved many times on its way through the queue.
+    command: Box<Command>,
     bytes: usize,
     reply: ReplySender,
     /// A channel for a snapshot taken right after the command. Only commands that change no rows may request one,
@@ -122,7 +123,7 @@ impl LocalProposer {
             let (pin, snapshot) = (pin == PinSnapshots::Yes).then(oneshot::channel).unzip();
             self.enqueue(Proposal {
                 bytes: bytes_of(&command),
-                command,
+                command: Box::new(command),
                 reply,
                 pin,
                 budget: None,
@@ -186,7 +187,7 @@ impl LocalProposer {
         };
         let (reply, reply_receiver) = oneshot::channel();
         let proposal = Proposal {
-            command,
+            command: Box::new(command),
             bytes,
             reply,
             pin: None,
@@ -365,7 +366,7 @@ impl Writer {
             let applied = self
                 .health
                 .check_failure()
-                .and_then(|()| self.apply(&mut batch, proposal.command));
+                .and_then(|()| self.apply(&mut batch, *proposal.command));
             replies.push((proposal.reply, applied));
         }
         if let Err(error) = self.commit(batch) {

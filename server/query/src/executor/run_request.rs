@@ -26,7 +26,7 @@ impl Executor {
         meta: RequestMeta<'_>,
     ) -> Outcome {
         let mut outcome = Outcome {
-            results: Vec::new(),
+            results: Vec::with_capacity(1),
             error: None,
             waits: false,
         };

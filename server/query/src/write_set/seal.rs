@@ -97,7 +97,11 @@ impl WriteSet {
     }
 
     fn seal_with(self, keys: DeletedKeys) -> SealedWrites {
-        let mut sealed = SealedWrites::default();
+        let mut sealed = SealedWrites {
+            writes: Vec::with_capacity(self.slices.len()),
+            has_presence_rows: false,
+            offsets: Vec::with_capacity(self.slices.len()),
+        };
         let mut next = 0;
         for mut writes in self.slices {
             let omits_old_rows = writes.cold.values().any(Option::is_none);

@@ -68,7 +68,7 @@ impl Writer {
     pub(super) fn queue_large_writes(&mut self, received: &mut [Option<Proposal>]) {
         for slot in received {
             let Some(proposal) = slot else { continue };
-            match &mut proposal.command {
+            match &mut *proposal.command {
                 // A purge that overtook a write of the same user would leave the write's rows behind.
                 Command::Meta(MetaCommand::PurgeUser { .. }) => self.complete_large_writes(),
                 Command::Write(write) => {
@@ -154,7 +154,7 @@ impl Writer {
         let mut command = Arc::unwrap_or_clone(write.command);
         command.time = Timestamp::now();
         let proposal = Proposal {
-            command: Command::Write(command),
+            command: Box::new(Command::Write(command)),
             bytes: 0,
             reply: write.reply,
             pin: None,

@@ -141,7 +141,7 @@ impl PendingResult {
     ) -> Result<WriteResult, Error> {
         let message = match (self.verb, self.message) {
             ("", message) => message,
-            (verb, _) => Some(format!("{verb} {} row(s)", self.row_count)),
+            (verb, _) => Some([verb, " ", self.row_count.to_string().as_str(), " row(s)"].concat()),
         };
         Ok(WriteResult {
             message,
