@@ -177,36 +177,72 @@ pub enum Destructive {
     Drop,
 }
 
+/// A keyword or unquoted name, in upper case.
+struct Word {
+    text: String,
+    /// The number of parentheses around the word.
+    depth: usize,
+    follows_parenthesis: bool,
+}
+
 /// Detects a DROP, a TRUNCATE, or an UPDATE or DELETE with neither WHERE nor LIMIT.
 #[must_use]
 pub fn detect_destructive(sql: &str) -> Option<Destructive> {
     split(sql).find_map(|statement| {
-        let mut depth = 0_usize;
-        let mut words = pieces(statement.text).filter_map(|(piece, text)| {
+        let mut words = words_of(statement.text);
+        let mut first = words.next()?;
+        if first.text == "EXECUTE" {
+            // In `EXECUTE AS USER 'name' (statement)` the name is a string, so the inner statement starts at the fourth
+            // word.
+            first = words.nth(2)?;
+        }
+        let changes_all = match first.text.as_str() {
+            "DROP" => return Some(Destructive::Drop),
+            "TRUNCATE" => true,
+            "UPDATE" | "DELETE" => !is_restricted(first.depth, &mut words),
+            "WITH" => has_unrestricted_write(words),
+            _ => false,
+        };
+        changes_all.then_some(Destructive::WholeTable)
+    })
+}
+
+fn words_of(sql: &str) -> impl Iterator<Item = Word> {
+    let (mut depth, mut is_parenthesis) = (0_usize, false);
+    pieces(sql)
+        .filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment))
+        .filter_map(move |(piece, text)| {
+            let follows_parenthesis = is_parenthesis;
+            is_parenthesis = matches!(text, "(" | ")");
             match text {
                 "(" => depth += 1,
                 ")" => depth = depth.saturating_sub(1),
                 _ => {}
             }
-            (piece == Piece::Word).then(|| (depth, text.to_ascii_uppercase()))
-        });
-        let (mut level, mut first) = words.next()?;
-        if first == "EXECUTE" {
-            // In `EXECUTE AS USER 'name' (statement)` the name is a string, so the inner statement starts at the fourth
-            // word.
-            (level, first) = words.nth(2)?;
+            (piece == Piece::Word).then(|| Word {
+                text: text.to_ascii_uppercase(),
+                depth,
+                follows_parenthesis,
+            })
+        })
+}
+
+/// Returns whether the rest of a write at `depth` has a WHERE or LIMIT. A deeper clause belongs to a subquery.
+fn is_restricted(depth: usize, rest: impl Iterator<Item = Word>) -> bool {
+    rest.take_while(|word| word.depth >= depth)
+        .any(|word| word.depth == depth && matches!(word.text.as_str(), "WHERE" | "LIMIT"))
+}
+
+/// Checks the words after WITH for an unrestricted UPDATE or DELETE, in a named query or as the main statement.
+fn has_unrestricted_write(mut words: impl Iterator<Item = Word>) -> bool {
+    let is_write =
+        |word: &Word| word.follows_parenthesis && matches!(word.text.as_str(), "UPDATE" | "DELETE");
+    while let Some(write) = words.find(is_write) {
+        if !is_restricted(write.depth, &mut words) {
+            return true;
         }
-        // A clause at a deeper nesting level belongs to a subquery.
-        let mut is_restricted = || {
-            words.any(|(depth, word)| depth == level && matches!(word.as_str(), "WHERE" | "LIMIT"))
-        };
-        match first.as_str() {
-            "DROP" => Some(Destructive::Drop),
-            "TRUNCATE" => Some(Destructive::WholeTable),
-            "UPDATE" | "DELETE" if !is_restricted() => Some(Destructive::WholeTable),
-            _ => None,
-        }
-    })
+    }
+    false
 }
 
 /// Returns the namespace that `USE ns`, `USE NAMESPACE ns` or `SET NAMESPACE ns` selects.

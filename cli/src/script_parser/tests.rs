@@ -159,6 +159,22 @@ fn where_in_a_subquery_does_not_limit_the_outer_statement() {
 }
 
 #[test]
+fn writes_in_and_after_with_are_destructive() {
+    for (sql, is_destructive) in [
+        ("WITH a AS (SELECT 1 WHERE true) DELETE FROM t", true),
+        (
+            "WITH a AS ( DELETE FROM t), b AS (SELECT 1 WHERE true) SELECT 1",
+            true,
+        ),
+        ("WITH a AS (DELETE FROM t WHERE b) UPDATE u SET c = 1", true),
+        ("WITH a AS (DELETE FROM t WHERE b) SELECT 1", false),
+        ("WITH a AS (SELECT b FROM t FOR UPDATE) SELECT 1", false),
+    ] {
+        assert_eq!(detect_destructive(sql).is_some(), is_destructive, "{sql}");
+    }
+}
+
+#[test]
 fn use_statement_selects_a_namespace() {
     assert_eq!(chosen_namespace("USE Chat"), Some("chat".into()));
     assert_eq!(
