@@ -245,9 +245,15 @@ fn has_unrestricted_write(mut words: impl Iterator<Item = Word>) -> bool {
     false
 }
 
-/// Returns the namespace that `USE ns`, `USE NAMESPACE ns` or `SET NAMESPACE ns` selects.
+/// Returns the namespace that the last `USE ns`, `USE NAMESPACE ns` or `SET NAMESPACE ns` in `sql` selects.
 #[must_use]
 pub fn chosen_namespace(sql: &str) -> Option<String> {
+    split(sql)
+        .filter_map(|statement| used_namespace(statement.text))
+        .last()
+}
+
+fn used_namespace(sql: &str) -> Option<String> {
     let mut words =
         pieces(sql).filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment));
     let first = words.next()?.1.to_ascii_uppercase();

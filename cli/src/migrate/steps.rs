@@ -57,8 +57,7 @@ pub fn split_file(text: &str, path: &str) -> Result<Vec<Step>, MigrateError> {
             namespace: namespace.clone(),
             kind,
         });
-        let chosen = split(sql).filter_map(|one| chosen_namespace(one.text));
-        namespace = chosen.last().or(namespace);
+        namespace = chosen_namespace(sql).or(namespace);
     }
     Ok(steps)
 }

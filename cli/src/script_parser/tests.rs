@@ -182,6 +182,8 @@ fn use_statement_selects_a_namespace() {
         Some("Chat".into())
     );
     assert_eq!(chosen_namespace("SET NAMESPACE chat"), Some("chat".into()));
+    let block = "BEGIN; USE a; USE b; COMMIT";
+    assert_eq!(chosen_namespace(block), Some("b".into()));
     assert_eq!(chosen_namespace("SELECT 1"), None);
     assert_eq!(chosen_namespace("SET x = 1"), None);
 }
