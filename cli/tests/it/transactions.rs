@@ -78,6 +78,26 @@ fn a_script_commits_no_part_of_a_broken_transaction() {
 }
 
 #[test]
+fn ctrl_c_during_a_statement_rolls_the_transaction_back() {
+    let server = server();
+    let mut terminal = Terminal::start(server.kalam());
+    terminal.wait_for("> ");
+    let terminal = &mut terminal;
+    enter(terminal, &server, "BEGIN;", "started", "*");
+    let insert = "INSERT INTO t VALUES (1);";
+    enter(terminal, &server, insert, "Inserted", "*");
+    terminal.send(
+        "SELECT count(*) FROM generate_series(1, 1000000) a, generate_series(1, 1000000) b;\r",
+    );
+    terminal.wait_for("Ctrl-C cancels");
+    terminal.send("\x03");
+    terminal.wait_for("!>");
+    enter(terminal, &server, "SELECT 1;", "not run", "!");
+    enter(terminal, &server, "COMMIT;", "nothing was committed", "");
+    assert_eq!(ids(&server), "");
+}
+
+#[test]
 fn the_prompt_shows_an_open_or_failed_transaction() {
     let mut server = server();
     let mut terminal = Terminal::start(server.kalam());
