@@ -45,7 +45,7 @@ pub struct Args {
 enum Action {
     /// Create the next migration file
     New {
-        /// What the migration does, such as `add rooms`
+        /// Name of the migration, such as `add rooms`
         #[arg(required = true)]
         name: Vec<String>,
     },

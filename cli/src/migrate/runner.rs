@@ -26,7 +26,7 @@ pub struct Options {
     /// How long to wait for another runner
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     wait: u64,
-    /// What to do with a statement that an earlier run started, and whose outcome is unknown
+    /// Action for a statement that an earlier run started, and whose outcome is unknown
     #[arg(long, value_enum, value_name = "ACTION")]
     interrupted: Option<Resolution>,
 }
