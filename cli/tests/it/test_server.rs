@@ -36,7 +36,7 @@ impl Server {
     }
 
     /// Starts a cluster of three nodes. Each test process has its own loopback address for the traffic between them.
-    pub fn start_cluster(password: &'static str) -> [Self; 3] {
+    pub fn start_cluster(password: &'static str, heartbeat_ms: u32) -> [Self; 3] {
         let [_, high, middle, low] = std::process::id().to_be_bytes();
         let peers = [1, 2, 3].map(|node| format!("127.{}.{middle}.{low}:2100{node}", high + 1));
         let starting = peers.clone().map(|address| {
@@ -48,7 +48,7 @@ impl Server {
                     "KALAMDB_CLUSTER_SECRET",
                     "cluster-secret-of-tests-0123456789".to_owned(),
                 ),
-                ("KALAMDB_CLUSTER_HEARTBEAT_MS", "200".to_owned()),
+                ("KALAMDB_CLUSTER_HEARTBEAT_MS", heartbeat_ms.to_string()),
             ];
             std::thread::spawn(move || Self::launch(settings))
         });

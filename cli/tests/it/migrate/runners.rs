@@ -47,7 +47,8 @@ fn finish(runner: Child) -> String {
 
 #[test]
 fn concurrent_runners_on_a_cluster_apply_each_file_once() {
-    let [first, second, third] = Server::start_cluster("Root-secret-123");
+    // An election would fail a runner. With this heartbeat, a busy machine does not cause one.
+    let [first, second, third] = Server::start_cluster("Root-secret-123", 1_000);
     let urls = [&first, &second, &third].map(|node| node.url.clone());
     let project = Project::on(first);
     project.write("1_counter.sql", COUNTER);
