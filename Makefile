@@ -12,20 +12,30 @@ export NEXTEST_TEST_THREADS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 CARGO_TEST := $(shell PATH="$(PATH)" sh -c 'command -v cargo-nextest' >/dev/null 2>&1 && echo 'nextest run' || echo test)
 WASM := wasm32-unknown-unknown
 
-.PHONY: setup setup-rust setup-js setup-ui ui run cluster shell chat test test-rust test-wasm test-js check check-rust check-js release dist
+.PHONY: setup setup-rust setup-js setup-ui ui run cluster shell chat test test-rust test-wasm test-js check check-rust lint-rust check-js release dist
 
 setup: setup-rust setup-js
 
 setup-rust setup-js setup-ui: setup-%:
 	@scripts/setup.sh $*
 
+# A failed build must not leave a target that looks up to date.
+.DELETE_ON_ERROR:
+
+# The npm package takes a minute to build, so it is rebuilt only when its sources change. LINK stands for all its files.
+LINK := link-ts/dist/wasm/kalam_link_wasm_bg.wasm
+LINK_SOURCES := Cargo.toml Cargo.lock rust-toolchain.toml package-lock.json LICENSE link-core/Cargo.toml link-wasm/Cargo.toml \
+	link-ts/build.mjs link-ts/package.json link-ts/tsconfig.json $(shell find link-ts/src link-wasm/src link-core/src)
+
+$(LINK): $(LINK_SOURCES) | setup-ui
+	npm run --silent --workspace kalam-link build
+
 # The server embeds the Admin UI. The UI is rebuilt only when its sources change, because that recompiles the server.
-UI_SOURCES := package-lock.json ui/index.html ui/vite.config.ts $(shell find ui/src link-ts/src link-wasm/src link-core/src)
+UI_SOURCES := $(LINK) ui/index.html ui/vite.config.ts $(shell find ui/src)
 
 ui: ui/dist/index.html.gz
 
 ui/dist/index.html.gz: $(UI_SOURCES) | setup-ui
-	npm run --silent --workspace kalam-link build
 	npm run --silent --workspace ui build
 
 # Runs a development build. With `--workspace --examples`, Cargo enables the same dependency features as for
@@ -48,14 +58,13 @@ shell: setup-rust
 	@exec "$(CARGO_TARGET_DIR)/debug/kalam" $(ARGS)
 
 # Serves the web app in docs/examples/chat, which connects to the server of `make run`.
-chat: setup-rust setup-js
-	npm run --silent --workspace kalam-link build
+chat: setup-rust setup-js $(LINK)
 	npm run --workspace kalam-example-chat dev
 
 test: test-rust test-wasm test-js
 
 test-rust: setup-rust ui
-	cargo $(CARGO_TEST) --workspace --locked
+	cargo $(CARGO_TEST) --workspace --locked --no-fail-fast
 
 # The client core must compile to WebAssembly without depending on a runtime, and must pass its tests there.
 test-wasm: setup-rust setup-js
@@ -71,21 +80,21 @@ test-wasm: setup-rust setup-js
 # Tests the npm package and the Admin UI in Node and Chromium, against a development build of the server.
 test-js: setup-rust setup-js ui
 	cargo build --quiet --locked --workspace --bins --examples
-	npm run --silent --workspace kalam-link build
 	npm run --silent --workspace kalam-link test
 	npm run --silent --workspace ui test
 
 check: check-rust check-js
 
-check-rust: setup-rust
+check-rust: lint-rust
+	cargo test --quiet --locked --package kalam-model --test it tidy
+
+lint-rust: setup-rust
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo clippy --package kalam-rust-browser --target $(WASM) --locked -- -D warnings
-	cargo test --quiet --locked --package kalam-model --test it tidy
 
-check-js: setup-rust setup-js
+check-js: setup-rust setup-js $(LINK)
 	npm run --silent lint
-	npm run --silent --workspace kalam-link build
 	npm run --silent --workspace kalam-link check
 	npm run --silent --workspace ui check
 
