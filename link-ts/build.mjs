@@ -79,7 +79,19 @@ async function trapOnPanic() {
   module.dispose();
 }
 
-/** Resolves `virtual:core` to the wasm, deflated and in base64. */
+/** Returns the wasm, deflated and in base64. */
+async function pack() {
+  // Zopfli's output is 5% smaller than zlib's, but takes seconds instead of milliseconds. It is imported late
+  // because, once loaded, it prints its own source with every error.
+  const { zlibAsync } = await import("@gfx/zopfli");
+  const deflated = await zlibAsync(readFileSync(WASM_FILE), {});
+  return Buffer.from(deflated).toString("base64");
+}
+
+/** The result of `pack`, which all bundles share. */
+let packed;
+
+/** Resolves `virtual:core` to the packed wasm. */
 const packedCore = {
   name: "packed-core",
   setup({ onResolve, onLoad }) {
@@ -88,13 +100,8 @@ const packedCore = {
       namespace: "packed",
     }));
     onLoad({ filter: /.*/, namespace: "packed" }, async () => {
-      // Zopfli's output is 5% smaller than zlib's, but takes seconds instead of milliseconds. It is imported late
-      // because, once loaded, it prints its own source with every error.
-      const { zlibAsync } = await import("@gfx/zopfli");
-      const packed = Buffer.from(await zlibAsync(readFileSync(WASM_FILE), {}));
-      return {
-        contents: `export default ${JSON.stringify(packed.toString("base64"))};`,
-      };
+      packed ??= pack();
+      return { contents: `export default ${JSON.stringify(await packed)};` };
     });
   },
 };
