@@ -22,6 +22,26 @@ const TYPES: Record<string, string> = {
   wasm: "application/wasm",
 };
 
+const DISABLED_FEATURES = [
+  // Each window preloads the pages of its address bar, which takes over a second of CPU time, even in headless mode.
+  "WebUIOmniboxPopup",
+  "WebUIOmniboxAimPopup",
+  // Playwright's own list for Chromium on Linux. It is repeated because Chromium reads only the last `--disable-features`.
+  "AimEnabled",
+  "AvoidCorsURLLoaderRestartOnRedirect",
+  "AvoidUnnecessaryBeforeUnloadCheckSync",
+  "DestroyProfileOnBrowserClose",
+  "HttpsFirstBalancedModeAutoEnable",
+  "HttpsUpgrades",
+  "LensOverlay",
+  "MediaRouter",
+  "NetworkTimeServiceQuerying",
+  "OptimizationHints",
+  "PaintHolding",
+  "PreconnectToSearch",
+  "ThirdPartyStoragePartitioning",
+];
+
 export function launch(...args: string[]): Promise<Browser> {
   const executablePath = BROWSERS.find(existsSync);
   if (!executablePath) throw new Error("there is no Chromium: make setup");
@@ -32,6 +52,7 @@ export function launch(...args: string[]): Promise<Browser> {
       "--disable-gpu",
       "--disable-background-networking",
       "--disable-sync",
+      `--disable-features=${DISABLED_FEATURES.join()}`,
       ...args,
     ],
   });
