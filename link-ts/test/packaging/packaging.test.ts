@@ -292,6 +292,10 @@ test("types resolve in every module resolution mode", {
       tsc,
       "--noEmit",
       "--strict",
+      // Check the package's declarations, but not those of TypeScript itself or of Jest's dependencies.
+      "--skipDefaultLibCheck",
+      "--types",
+      "node",
       "--lib",
       "es2022,dom",
       "--target",
