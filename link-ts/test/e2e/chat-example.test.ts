@@ -31,6 +31,8 @@ let assistant: ChildProcess;
 /** A lifetime short enough for tokens to expire several times during a test. */
 const TOKEN_SECONDS = 6;
 const OFFLINE_SECONDS = process.env.KALAMDB_LONG_TESTS ? 60 : TOKEN_SECONDS + 1;
+/** The length of the scrolled history. The rendering time grows with the square of this number. */
+const HISTORY_MESSAGES = process.env.KALAMDB_LONG_TESTS ? 10_000 : 2_000;
 
 async function screenshot(page: Page, name: string): Promise<void> {
   const directory = process.env.KALAM_SCREENSHOTS;
@@ -337,10 +339,10 @@ test("two users chat over https and wss", async () => {
   expect([...protocols].sort()).toEqual(["https:", "wss:"]);
 });
 
-test("scrolling loads 10,000 older messages, each once, and they stay live", {
+test("scrolling loads thousands of older messages, each once, and they stay live", {
   timeout: 600_000,
 }, async () => {
-  const count = 10_000;
+  const count = HISTORY_MESSAGES;
   server.shell(
     "-c",
     `INSERT INTO chat_app.messages (id, room, author, body) SELECT value, 'travel', CASE WHEN value % 3 = 0 THEN 'anna' ELSE 'ben' END, 'Postcard ' || value FROM generate_series(1, ${count})`,
@@ -363,7 +365,7 @@ test("scrolling loads 10,000 older messages, each once, and they stay live", {
   );
   server.shell(
     "-c",
-    "DELETE FROM chat_app.messages WHERE id IN (2, 5000, 9801)",
+    `DELETE FROM chat_app.messages WHERE id IN (2, ${count / 2}, ${count - 199})`,
   );
   await shows(page, count - 3);
   await screenshot(page, "chat-history");

@@ -1,4 +1,6 @@
-//! A thousand users write realistic text. Each one reads back exactly their own rows, including after a restart.
+//! Many users write realistic text. Each one reads back exactly their own rows, including after a restart.
+//!
+//! `KALAMDB_LONG_TESTS=1` uses a thousand users.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +9,15 @@ use serde_json::{Value, json};
 use crate::harness::TestNode;
 use crate::text_generator::{SeededRng, message};
 
-const USERS: u64 = 1_000;
+const USERS: u64 = 100;
+const USERS_LONG: u64 = 1_000;
 const MESSAGES_PER_USER: u64 = 100;
 /// The number of rows per INSERT.
 const BATCH: u64 = 50;
+
+fn users() -> u64 {
+    std::env::var_os("KALAMDB_LONG_TESTS").map_or(USERS, |_| USERS_LONG)
+}
 
 fn name(user: u64) -> String {
     format!("person_{user:04}")
@@ -30,7 +37,7 @@ fn messages_of(user: u64) -> BTreeMap<i64, String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i8_a_thousand_users_read_exactly_their_own_messages() {
+async fn i8_many_users_read_exactly_their_own_messages() {
     let node = TestNode::start().await;
     node.sql_ok("root", "CREATE NAMESPACE chat").await;
     node.sql_ok(
@@ -39,7 +46,7 @@ async fn i8_a_thousand_users_read_exactly_their_own_messages() {
          WITH (TYPE='USER', FLUSH_POLICY='rows:1000')",
     )
     .await;
-    for user in 0..USERS {
+    for user in 0..users() {
         node.create_user(&name(user), "user").await;
         write_all(&node, user).await;
     }
@@ -73,7 +80,7 @@ async fn write_all(node: &TestNode, user: u64) {
 }
 
 async fn check_all(node: &TestNode) {
-    for user in 0..USERS {
+    for user in 0..users() {
         let response = node
             .sql_ok(
                 &name(user),

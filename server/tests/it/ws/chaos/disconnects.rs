@@ -1,4 +1,4 @@
-//! Cuts connections repeatedly while many clients write.
+//! Cuts connections repeatedly while many clients write. `KALAMDB_LONG_TESTS=1` cuts 200 times.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,7 +12,8 @@ use crate::text_generator::SeededRng;
 use crate::ws::fault_proxy::Proxy;
 use crate::ws::prepared;
 
-const CUTS: u64 = 200;
+const CUTS: u64 = 60;
+const CUTS_LONG: u64 = 200;
 const USERS: u64 = 4;
 const WRITERS_PER_USER: u64 = 5;
 
@@ -77,7 +78,7 @@ struct Progress {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i6_subscribers_converge_to_select_after_200_disconnects() {
+async fn i6_subscribers_converge_to_select_after_many_disconnects() {
     let node = Arc::new(prepared(TABLES).await);
     for user in 0..USERS {
         node.create_user(&name(user), "user").await;
@@ -112,7 +113,8 @@ async fn subscribe(node: &TestNode, proxy: &Proxy) -> Vec<Live> {
 
 async fn cut(proxy: &Proxy, progress: &Progress) {
     let mut rng = SeededRng::seeded(200);
-    for cuts in 0..CUTS {
+    let count = std::env::var_os("KALAMDB_LONG_TESTS").map_or(CUTS, |_| CUTS_LONG);
+    for cuts in 0..count {
         let enough = cuts * WRITES_BETWEEN;
         until(|| progress.written.load(Ordering::Relaxed) >= enough).await;
         let choice = rng.next();
