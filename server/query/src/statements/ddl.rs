@@ -11,6 +11,7 @@ pub(crate) mod indexes;
 pub(crate) mod namespaces;
 pub(crate) mod policies;
 mod rename_table;
+mod rollback;
 pub(crate) mod show_create;
 pub(crate) mod show_tables;
 pub(crate) mod storages;

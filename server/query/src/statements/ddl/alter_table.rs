@@ -13,7 +13,8 @@ use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef
 use kalam_sql::{COLUMNS_MAX, coerce};
 use kalam_store::stream_table;
 
-use self::not_null::{NullCheck, Rollback};
+use self::not_null::NullCheck;
+use super::rollback::Rollback;
 use super::views::dependents;
 use super::{
     column_definition, constraints, rename_table, require_permission, show_tables, tables,
@@ -102,11 +103,7 @@ async fn apply(
 ) -> Result<Outcome, Error> {
     let mut rollback = Rollback::default();
     let outcome = apply_with_retries(env, reference, change, &mut rollback).await;
-    if outcome.is_ok() {
-        rollback.cancel();
-    } else {
-        rollback.run().await;
-    }
+    rollback.finish(outcome.is_err()).await;
     outcome
 }
 

@@ -12,8 +12,8 @@ use kalam_model::{Action, TableDef, TableKind};
 use kalam_sql::ast::{Query, SelectItem, SetExpr, TableFactor};
 use kalam_sql::statement::{ColumnSource, CreateTable, CreateTableFrom, NewColumn, TableRef};
 use kalam_sql::{ColumnScope, fold};
-use tokio::runtime::Handle;
 
+use super::rollback::Rollback;
 use super::{require_permission, tables};
 use crate::error::Error;
 use crate::names::{table_lookup, visibility};
@@ -186,14 +186,10 @@ async fn fill(env: &StatementEnv<'_>, table: Arc<Table>, query: &Query) -> Resul
         columns.join(", "),
         kalam_sql::canonical_query(query)
     );
-    let mut unfilled = UnfilledTable(Some((Arc::clone(&env.state.engine), table)));
+    let mut rollback = Rollback::default();
+    rollback.set(discard(Arc::clone(&env.state.engine), table));
     let inserted = insert(env, &sql).await;
-    if inserted.is_err()
-        && let Some((engine, table)) = &unfilled.0
-    {
-        discard(engine, table).await;
-    }
-    unfilled.0 = None;
+    rollback.finish(inserted.is_err()).await;
     inserted
 }
 
@@ -204,22 +200,8 @@ async fn insert(env: &StatementEnv<'_>, sql: &str) -> Result<u64, Error> {
     Ok(Box::pin(inserting).await?.row_count)
 }
 
-/// A new table whose INSERT has not finished. Dropping it drops the table in the background, because a statement is
-/// dropped when its client disconnects.
-struct UnfilledTable(Option<(Arc<Engine>, Arc<Table>)>);
-
-impl Drop for UnfilledTable {
-    fn drop(&mut self) {
-        if let Some((engine, table)) = self.0.take()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            runtime.spawn(async move { discard(&engine, &table).await });
-        }
-    }
-}
-
-async fn discard(engine: &Engine, table: &Table) {
-    if let Err(error) = engine.drop_table(table).await {
+async fn discard(engine: Arc<Engine>, table: Arc<Table>) {
+    if let Err(error) = engine.drop_table(&table).await {
         tracing::warn!(%error, table = %table.def.id, "the table of a failed CREATE TABLE … AS was not dropped");
     }
 }

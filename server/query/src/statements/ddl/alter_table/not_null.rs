@@ -11,14 +11,14 @@ use std::sync::Arc;
 
 use kalam_engine::Error::Conflict;
 use kalam_engine::{Engine, Table};
-use kalam_model::{ColumnId, TableDef, TableNumber, Timestamp, WriteCommand};
+use kalam_model::{ColumnId, TableDef, TableNumber, Timestamp};
 use kalam_store::RowSearch;
-use tokio::runtime::Handle;
 
 use super::{ATTEMPTS_MAX, next_version};
 use crate::context::read_view::ReadView;
 use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
+use crate::statements::ddl::rollback::{Rollback, wait_for_queued_commands};
 
 /// A column that must have a value in every existing row.
 pub(super) struct NullCheck {
@@ -44,14 +44,16 @@ pub(super) async fn alter(
         is_new: table.def.position_of(column).is_none(),
     };
     if table.def.options.pending_not_null.contains(&column) {
-        rollback.0.get_or_insert(pending);
+        if !rollback.is_set() {
+            rollback.set(pending.revert());
+        }
     } else {
         // Most failures are found here, before writers and subscribers are disturbed.
         if finds_null(env, &def, column).await? {
             return Err(check.violation);
         }
         let marked = with_pending_column(env, table, &def, column);
-        rollback.0 = Some(pending);
+        rollback.set(pending.revert());
         let committed = engine.alter_table(marked).await;
         if matches!(committed, Err(Conflict)) {
             rollback.cancel();
@@ -105,34 +107,6 @@ async fn finds_null(
     env.blocking(move || search.finds()).await
 }
 
-/// The pending column that a statement must revert unless it succeeds. Dropping it reverts the column in the
-/// background, because a statement is dropped when its client disconnects.
-#[derive(Default)]
-pub(super) struct Rollback(Option<PendingColumn>);
-
-impl Rollback {
-    pub fn cancel(&mut self) {
-        self.0 = None;
-    }
-
-    pub async fn run(&mut self) {
-        if let Some(pending) = &self.0 {
-            pending.revert().await;
-        }
-        self.cancel();
-    }
-}
-
-impl Drop for Rollback {
-    fn drop(&mut self) {
-        if let Some(pending) = self.0.take()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            runtime.spawn(async move { pending.revert().await });
-        }
-    }
-}
-
 /// A column that a statement has marked as pending.
 struct PendingColumn {
     engine: Arc<Engine>,
@@ -143,19 +117,14 @@ struct PendingColumn {
 }
 
 impl PendingColumn {
-    async fn revert(&self) {
+    async fn revert(self) {
         if let Err(error) = self.try_revert().await {
             tracing::warn!(%error, "an unfinished ALTER TABLE was not reverted, so its column still rejects NULL");
         }
     }
 
     async fn try_revert(&self) -> Result<(), kalam_engine::Error> {
-        // The first version may still be queued. An empty write waits until it has been applied.
-        let barrier = WriteCommand {
-            time: Timestamp::now(),
-            ..WriteCommand::default()
-        };
-        self.engine.write(barrier).await?;
+        wait_for_queued_commands(&self.engine).await?;
         for _ in 0..ATTEMPTS_MAX {
             let Some(table) = self.engine.catalog().table_by_number(self.table).cloned() else {
                 return Ok(());

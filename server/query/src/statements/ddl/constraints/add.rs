@@ -16,11 +16,9 @@ use kalam_engine::{Catalog, Engine, Table};
 use kalam_link_core::ErrorCode;
 use kalam_model::{
     Constraint, ConstraintRule, ConstraintState, ForeignKey, IndexDef, IndexState, TableNumber,
-    Timestamp, WriteCommand,
 };
 use kalam_sql::parse::constraint::{NewConstraint, NewRule};
 use kalam_sql::statement::TableRef;
-use tokio::runtime::Handle;
 
 use super::names::Names;
 use super::{
@@ -31,6 +29,7 @@ use crate::error::Error;
 use crate::error::constraint::ConstraintError;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::alter_table::{ATTEMPTS_MAX, next_version};
+use crate::statements::ddl::rollback::{Rollback, wait_for_queued_commands};
 use crate::statements::ddl::{indexes, tables};
 
 /// Adds a constraint, and returns its name.
@@ -43,15 +42,12 @@ pub(super) async fn add(
     engine.require_level(CLUSTER_LEVEL, "a constraint")?;
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, reference)?;
-        let mut rollback = Rollback(None);
+        let mut rollback = Rollback::default();
         let added = match &new.rule {
             NewRule::Unique(columns) => add_unique(env, &table, new, columns).await,
             _ => add_rule(env, reference, &table, new, &mut rollback).await,
         };
-        if let (Err(_), Some(pending)) = (&added, &rollback.0) {
-            pending.revert().await;
-        }
-        rollback.0 = None;
+        rollback.finish(added.is_err()).await;
         match added {
             // The table was altered concurrently, or the name of an index was taken.
             Err(Error::Engine(Conflict | kalam_engine::Error::Exists { .. })) => {}
@@ -131,7 +127,7 @@ async fn add_rule(
         one.state == ConstraintState::Validating && one.rule == rule && has_name(new, &one.name)
     });
     if let Some(unfinished) = unfinished.filter(|_| !new.is_not_valid) {
-        rollback.watch(engine, table, &unfinished.name);
+        rollback.set(PendingConstraint::new(engine, table, &unfinished.name).revert());
         validate(env, reference, &unfinished.name).await?;
         return Ok(unfinished.name.clone());
     }
@@ -151,10 +147,10 @@ async fn add_rule(
     }
     let mut def = next_version(env, table);
     def.constraints.push(constraint);
-    rollback.watch(engine, table, &name);
+    rollback.set(PendingConstraint::new(engine, table, &name).revert());
     let committed = engine.alter_table(def).await;
     if matches!(committed, Err(Conflict)) {
-        rollback.0 = None;
+        rollback.cancel();
     }
     committed?;
     if !new.is_not_valid {
@@ -215,30 +211,6 @@ async fn create_index(
     Ok(env.state.engine.create_index(table, index).await?)
 }
 
-/// The constraint that a statement must remove unless it succeeds. Dropping it removes the constraint in the background,
-/// because a statement is dropped when its client disconnects.
-struct Rollback(Option<PendingConstraint>);
-
-impl Rollback {
-    fn watch(&mut self, engine: &Arc<Engine>, table: &Table, name: &str) {
-        self.0 = Some(PendingConstraint {
-            engine: Arc::clone(engine),
-            table: table.def.number,
-            name: name.to_owned(),
-        });
-    }
-}
-
-impl Drop for Rollback {
-    fn drop(&mut self) {
-        if let Some(pending) = self.0.take()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            runtime.spawn(async move { pending.revert().await });
-        }
-    }
-}
-
 /// A constraint that a statement has added as `Validating`.
 struct PendingConstraint {
     engine: Arc<Engine>,
@@ -247,19 +219,22 @@ struct PendingConstraint {
 }
 
 impl PendingConstraint {
-    async fn revert(&self) {
+    fn new(engine: &Arc<Engine>, table: &Table, name: &str) -> Self {
+        Self {
+            engine: Arc::clone(engine),
+            table: table.def.number,
+            name: name.to_owned(),
+        }
+    }
+
+    async fn revert(self) {
         if let Err(error) = self.try_revert().await {
             tracing::warn!(%error, "an unfinished ADD CONSTRAINT was not reverted, so its constraint still checks new writes");
         }
     }
 
     async fn try_revert(&self) -> Result<bool, kalam_engine::Error> {
-        // The first version may still be queued. An empty write waits until it has been applied.
-        let barrier = WriteCommand {
-            time: Timestamp::now(),
-            ..WriteCommand::default()
-        };
-        self.engine.write(barrier).await?;
+        wait_for_queued_commands(&self.engine).await?;
         let is_pending =
             |one: &Constraint| one.name == self.name && one.state == ConstraintState::Validating;
         remove::matching(&self.engine, self.table, &is_pending).await
