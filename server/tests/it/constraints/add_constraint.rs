@@ -1,4 +1,4 @@
-//! ADD CONSTRAINT while other nodes write, and with a crash at each of its steps.
+//! ADD CONSTRAINT while other nodes write, and with a disconnect or a crash at each of its steps.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use super::{count, succeeds};
-use crate::harness::{ServerProcess, TestNode};
+use crate::harness::{ServerProcess, TestNode, eventually};
 
 const ROUNDS: u64 = 16;
 
@@ -132,6 +132,29 @@ async fn add_constraint_continues_after_a_crash_at_each_step() {
         &server.sql("INSERT INTO children VALUES (-1, 1, 7)").await
     ));
     server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disconnect_never_leaves_a_new_column_without_its_foreign_key() {
+    let node = TestNode::start().await;
+    let tables = "CREATE SHARED TABLE parents (id INT PRIMARY KEY); INSERT INTO parents VALUES (1);
+        CREATE SHARED TABLE children (id BIGINT PRIMARY KEY);
+        INSERT INTO children SELECT value FROM range(10000)";
+    node.sql_ok("root", tables).await;
+    let add = "ALTER TABLE children ADD COLUMN linked INT DEFAULT 1 REFERENCES parents";
+    let index_is_created =
+        async { while super::rows(&node, "root", HAS_INDEX).await == json!([]) {} };
+    tokio::select! {
+        _ = node.sql_ok("root", add) => {}
+        () = index_is_created => {}
+    }
+    eventually("the column is complete or dropped", async || {
+        let columns = count(&node, "system.columns WHERE column_name = 'linked'").await;
+        let keys = "system.constraints WHERE column_names = 'linked' AND is_validated";
+        (columns == count(&node, keys).await).then_some(())
+    })
+    .await;
+    node.stop().await;
 }
 
 async fn rows(server: &ServerProcess, sql: &str) -> Value {

@@ -57,8 +57,8 @@ pub(crate) async fn run(
         }
         _ => apply(env, reference, change).await?,
     };
-    if let (AlterTable::AddColumn { column, .. }, Outcome::Altered(_)) = (change, &outcome) {
-        Box::pin(add_column_constraints(env, reference, column)).await?;
+    if let (AlterTable::AddColumn { column, .. }, Outcome::Altered(table)) = (change, &outcome) {
+        Box::pin(constraints::add_to_column(env, reference, table, column)).await?;
     }
     match outcome {
         Outcome::Unchanged(message) => Ok(env.message(message)),
@@ -69,23 +69,6 @@ pub(crate) async fn run(
             Ok(dependents::report(env, message, |changed| changed == id).await)
         }
     }
-}
-
-/// Adds the constraints of a column that was just added. A failure drops the column again.
-async fn add_column_constraints(
-    env: &StatementEnv<'_>,
-    reference: &TableRef,
-    column: &NewColumn,
-) -> Result<(), Error> {
-    let added = constraints::add_to_column(env, reference, column).await;
-    if added.is_err() {
-        let undo = AlterTable::DropColumn {
-            name: column.name.clone(),
-            if_exists: IfExists::Ignore,
-        };
-        apply(env, reference, &undo).await?;
-    }
-    added
 }
 
 /// The result of one change.

@@ -2,12 +2,14 @@
 //!
 //! `definition` resolves a constraint and `names` names it. `add` adds one to a table that has rows, which
 //! `existing_rows` searches. `remove` drops constraints, and `column_changes` keeps them in step with their columns.
+//! `new_column` adds the constraints of ADD COLUMN.
 
 mod add;
 mod column_changes;
 mod definition;
 mod existing_rows;
 mod names;
+mod new_column;
 mod remove;
 
 use std::sync::Arc;
@@ -18,10 +20,11 @@ use kalam_model::{
     Constraint, ConstraintRule, ConstraintState, IndexDef, IndexOrigin, IndexState, TableDef,
 };
 use kalam_sql::parse::constraint::{ConstraintChange, NewConstraint, NewRule};
-use kalam_sql::statement::{IfExists, NewColumn, TableRef};
+use kalam_sql::statement::{IfExists, TableRef};
 
 pub(super) use self::column_changes::{check_drop_column, follow_column_changes};
 use self::names::Names;
+pub(super) use self::new_column::add_to_column;
 pub(super) use self::remove::{check_unreferenced, release_tables};
 use super::alter_table::Outcome;
 use super::indexes::INDEXES_MAX;
@@ -66,28 +69,6 @@ pub(super) async fn alter(
         }
     }
     tables::target_table(env, reference).map(Outcome::Altered)
-}
-
-/// Adds the constraints of a column that ADD COLUMN has just added. After a failure, nothing depends on the column.
-pub(super) async fn add_to_column(
-    env: &StatementEnv<'_>,
-    reference: &TableRef,
-    column: &NewColumn,
-) -> Result<(), Error> {
-    let mut added = Vec::new();
-    for new in &column.constraints {
-        match add::add(env, reference, new).await {
-            Ok(name) => added.push(name),
-            Err(error) => {
-                for name in &added {
-                    remove::by_name(env, reference, name).await?;
-                }
-                remove::indexes_of_column(env, reference, &column.name).await?;
-                return Err(error);
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Returns the definition of a new table with its constraints, and the indexes that those need.

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use kalam_engine::Error::{Conflict, IndexNotFound, NeededByConstraint, NeededByPolicy};
 use kalam_engine::{Catalog, Engine, ForeignKeyLink, Table};
-use kalam_model::{Constraint, ConstraintRule, IndexOrigin, TableDef, TableNumber, Timestamp};
+use kalam_model::{
+    ColumnId, Constraint, ConstraintRule, IndexOrigin, TableDef, TableNumber, Timestamp,
+};
 use kalam_sql::statement::TableRef;
 
 use super::unique_constraints;
 use crate::error::Error;
-use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
 use crate::statements::ddl::alter_table::ATTEMPTS_MAX;
 use crate::statements::ddl::tables;
@@ -81,15 +82,13 @@ fn links_to(
 
 /// Drops the indexes that unfinished constraints have left on a column.
 pub(super) async fn indexes_of_column(
-    env: &StatementEnv<'_>,
-    reference: &TableRef,
-    column: &str,
-) -> Result<(), Error> {
-    let table = tables::target_table(env, reference)?;
-    let id = table.def.columns[dml_plan::column(column, &table)?].id;
+    engine: &Engine,
+    table: &Table,
+    column: ColumnId,
+) -> Result<(), kalam_engine::Error> {
     for index in &table.indexes {
-        if !index.origin.is_statement() && index.has_column(id) {
-            ignore_if_needed(env.state.engine.drop_index(index).await)?;
+        if !index.origin.is_statement() && index.has_column(column) {
+            ignore_if_needed(engine.drop_index(index).await)?;
         }
     }
     Ok(())
