@@ -24,6 +24,7 @@
 //! | `usage_cache` | The storage usage of users with a quota. |
 //! | `disk_reserve` | Rejects new data when a disk has only its reserve left. |
 //! | `resume_safety` | Startup checks that keep clients from resuming after changes that were lost. |
+//! | `recovered_format` | Completes the format version of a database that was rebuilt from segments. |
 //! | `catalog` | Immutable snapshots of all namespace, table, view and topic definitions. |
 //! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
 //! | `injected_bugs` | Bugs that tests inject to prove that they would detect them. |
@@ -48,6 +49,7 @@ mod options;
 mod policies;
 mod presence;
 mod propose;
+mod recovered_format;
 mod resume_safety;
 mod socket_monitor;
 pub mod topics;
@@ -73,5 +75,6 @@ pub use presence::Presence;
 pub use propose::{
     DraftTimes, Drafter, JobResult, LocalProposer, PinSnapshots, Proposer, Proposing,
 };
+pub use recovered_format::raise_recovered_format;
 pub use socket_monitor::SocketMonitor;
 pub use users::{Credential, NewUser, UserChange, Users};

@@ -136,6 +136,7 @@ pub(super) fn repair(config: &Config) -> Result<(), Error> {
             kalam_engine::users::ROOT,
             Timestamp::now(),
         )?;
+        kalam_engine::raise_recovered_format(&Store::open(&database, &StoreOptions::default())?)?;
         tracing::warn!(
             tables,
             rows,

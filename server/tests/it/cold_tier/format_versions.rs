@@ -29,6 +29,14 @@ fn unpack(version: u32, data: &Path) {
     );
 }
 
+/// Rebuilds the database of a data directory from its segments.
+fn recover(data: &Path) {
+    fs::remove_dir_all(data.join("db")).unwrap();
+    let mut config = kalam_server::config::Config::default();
+    data.clone_into(&mut config.data.dir);
+    kalam_server::recover(&config).unwrap();
+}
+
 /// Returns a data directory's format version, and whether it has records that version 1 does not know.
 fn format_of(data: &Path) -> (u32, bool) {
     let snapshot = Store::open(&data.join("db"), &StoreOptions::default())
@@ -97,12 +105,6 @@ async fn i11_credentials_and_manifests_of_format_2_are_readable() {
         .await;
     // This decrypts the credentials without sending a request.
     run(&node, &["ALTER STORAGE archive SET NAME 'Archive'"]).await;
-    let recover = |data: &Path| {
-        fs::remove_dir_all(data.join("db")).unwrap();
-        let mut config = kalam_server::config::Config::default();
-        data.clone_into(&mut config.data.dir);
-        kalam_server::recover(&config).unwrap();
-    };
     let node = node.restart_after(recover).await;
     assert_eq!(
         run(&node, &["SELECT count(*)::INT, max(later) FROM t"]).await,
@@ -333,6 +335,19 @@ async fn i11_the_first_constraint_serial_column_or_rename_upgrades_to_format_8()
         let check = |data: &Path| assert_eq!(format_of(data).0, version, "{sql}");
         node.restart_after(check).await.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_a_recovered_default_with_an_extended_function_needs_format_8() {
+    let node = TestNode::start().await;
+    let set_up = "CREATE TABLE x (id INT PRIMARY KEY, hash TEXT DEFAULT md5('a'));
+        INSERT INTO x (id) VALUES (1); STORAGE FLUSH TABLE x";
+    node.sql_ok("root", set_up).await;
+    let check = |data: &Path| {
+        recover(data);
+        assert_eq!(format_of(data).0, 8);
+    };
+    node.restart_after(check).await.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,15 @@
+//! Completes the format version of a database that `--recover` has rebuilt. The store cannot do that alone, because it
+//! cannot compile the expressions in a table's definition.
+
+use kalam_store::{Store, Sync, system_records};
+
+/// Raises the storage format to 8 if a default or a policy of a recovered table uses an extended function.
+pub fn raise_recovered_format(store: &Store) -> Result<(), kalam_store::Error> {
+    let versions = system_records::TABLE_HISTORY.all(&store.snapshot())?;
+    if !versions.iter().any(kalam_sql::table_is_extended) {
+        return Ok(());
+    }
+    let mut batch = store.batch();
+    batch.use_format_8()?;
+    batch.commit(Sync::Yes)
+}
