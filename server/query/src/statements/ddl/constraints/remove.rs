@@ -22,12 +22,6 @@ pub(super) async fn by_name(
     name: &str,
 ) -> Result<bool, Error> {
     let (engine, table) = (&env.state.engine, tables::target_table(env, reference)?);
-    if !table.def.primary_key.is_empty() && name == table.def.primary_key_name() {
-        return Err(Error::Unsupported {
-            what: "dropping a primary key".to_owned(),
-            hint: Some("create a table with the new key, and copy the rows into it".to_owned()),
-        });
-    }
     let unique = unique_constraints(&table).find(|one| one.name == name);
     if let Some(index) = unique.cloned() {
         return match engine.drop_index(&index).await {
@@ -35,8 +29,18 @@ pub(super) async fn by_name(
             dropped => Ok(dropped.map(|()| true)?),
         };
     }
-    let has_name = |one: &Constraint| one.name == name;
-    Ok(matching(engine, table.def.number, &has_name).await?)
+    let has_name = |one: &Constraint| one.name == name && one.rule != ConstraintRule::PrimaryKey;
+    if matching(engine, table.def.number, &has_name).await? {
+        return Ok(true);
+    }
+    // The primary key comes last, because RENAME TO can give its default name to another constraint too.
+    if !table.def.primary_key.is_empty() && name == table.def.primary_key_name() {
+        return Err(Error::Unsupported {
+            what: "dropping a primary key".to_owned(),
+            hint: Some("create a table with the new key, and copy the rows into it".to_owned()),
+        });
+    }
+    Ok(false)
 }
 
 /// Fails if a remaining table references one of the tables that are about to be dropped.
