@@ -208,3 +208,17 @@ async fn a_purge_removes_segments_that_were_replaced_after_the_restored_backup()
         .stop()
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_removes_a_renamed_table_and_the_rows_that_reference_it() {
+    let node = start().await;
+    flush_twice(&node).await;
+    let changes = "ALTER TABLE notes RENAME TO memos; CREATE USER TABLE notes (
+        id TEXT PRIMARY KEY, kept TEXT REFERENCES memos, owner TEXT REFERENCES memos ON DELETE CASCADE)";
+    run(&node, "root", changes).await;
+    let child = "INSERT INTO notes VALUES ('{hot key}', '{cold key}', '{cold key}')";
+    run(&node, "ann", child).await;
+    run(&node, "root", "STORAGE FLUSH TABLE notes; DROP USER 'ann'").await;
+    let node = node.restart_after(|data| purge(data, &[])).await;
+    node.stop().await;
+}

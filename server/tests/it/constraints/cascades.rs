@@ -1,11 +1,13 @@
-//! Cascades together with live queries, topics, interactive transactions and a steady stream of new children.
+//! Cascades together with live queries, topics, transactions, quotas, lost segments and a steady stream of new children.
+
+use std::fs;
 
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::{count, rows, succeeds};
-use crate::harness::{SqlSocket, TestNode};
+use crate::harness::{SqlSocket, TestNode, eventually};
 use crate::ws::test_client::Client;
 
 const WRITERS: usize = 6;
@@ -154,5 +156,42 @@ async fn a_cascade_beyond_the_size_limit_deletes_nothing() {
     )
     .await;
     assert_eq!(count(&node, "children").await, 0);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_quota_allows_a_cascade_and_a_discarded_segment_never_cascades() {
+    let node = TestNode::start().await;
+    node.create_user("ann", "user").await;
+    let tables = "CREATE TABLE parents (id INT PRIMARY KEY); CREATE TABLE children (id INT PRIMARY KEY,
+        parent INT REFERENCES parents ON DELETE CASCADE, linked INT REFERENCES parents ON DELETE SET NULL)";
+    node.sql_ok("root", tables).await;
+    let fill =
+        "INSERT INTO parents VALUES (1), (2); INSERT INTO children VALUES (1, 1, 2), (2, 2, 1)";
+    node.sql_ok("ann", fill).await;
+    let limit = "STORAGE FLUSH ALL; ALTER USER 'ann' SET QUOTA 0";
+    node.sql_ok("root", limit).await;
+    node.sql_ok("ann", "DELETE FROM parents WHERE id = 1").await;
+    let (children, left) = ("SELECT * FROM children", json!([[2, 2, null]]));
+    assert_eq!(rows(&node, "ann", children).await, left);
+
+    // After a compaction, no background work replaces the segment.
+    node.sql_ok("root", "STORAGE COMPACT TABLE parents").await;
+    let directory = "user/ann/default.parents";
+    let path = node.data().join("storage").join(directory);
+    let name = eventually("one segment is left", async || {
+        let files = fs::read_dir(&path).unwrap().flatten();
+        let names = files.map(|file| file.file_name().into_string().unwrap());
+        let mut segments = Vec::from_iter(names.filter(|name| name.ends_with(".parquet")));
+        segments.pop().filter(|_| segments.is_empty())
+    })
+    .await;
+    fs::remove_file(path.join(&name)).unwrap();
+    let discard = format!("STORAGE DISCARD local FILE '{directory}/{name}'");
+    let response = node.sql("root", &discard).await;
+    assert_eq!(response["error"]["code"], "INVALID_INPUT", "{response}");
+    let unlink = "ALTER TABLE children DROP CONSTRAINT children_parent_fkey";
+    node.sql_ok("root", &format!("{unlink}; {discard}")).await;
+    assert_eq!(rows(&node, "ann", children).await, left);
     node.stop().await;
 }

@@ -97,6 +97,8 @@ async fn an_export_has_the_live_hot_and_cold_rows_of_one_user() {
     node.sql_ok("ann", writes).await;
     node.sql_ok("bob", "INSERT INTO notes VALUES (9, 'bob', 1)")
         .await;
+    node.sql_ok("root", "ALTER TABLE notes RENAME TO memos")
+        .await;
 
     let body = node.sql_ok("ann", "EXPORT USER DATA").await;
     let shown = node.sql_ok("ann", "SHOW EXPORT").await["results"][0].clone();
@@ -121,7 +123,7 @@ async fn an_export_has_the_live_hot_and_cold_rows_of_one_user() {
     assert_eq!(response.header("content-type"), Some("application/zip"));
     let expected = json!({
         "app/typing/part-00000.parquet": ["key=k"],
-        "default/notes/part-00000.parquet":
+        "default/memos/part-00000.parquet":
             ["id=1 content=cold stars=5", "id=2 content=new stars=5", "id=4 content=hot stars=1"],
     });
     assert_eq!(json!(contents(&response)), expected);
