@@ -97,7 +97,8 @@ fn family_options(family: Family, options: &StoreOptions, cache: &Cache) -> Opti
     settings.set_compression_type(DBCompressionType::Lz4);
     settings.set_write_buffer_size(options.write_buffer_bytes / 2);
     settings.set_max_write_buffer_number(3);
-    settings.set_target_file_size_base(32 << 20);
+    // A compaction needs disk space for every file that it rewrites, so the files shrink with the write buffer.
+    settings.set_target_file_size_base(options.write_buffer_bytes as u64);
     match family {
         Family::Keys => {
             // Every INSERT looks up a key that does not exist yet.
