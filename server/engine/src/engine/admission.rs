@@ -105,8 +105,14 @@ impl Engine {
         command: &WriteCommand,
         bytes: usize,
     ) -> Result<Admission<'_>, Error> {
+        let mut users = self.added_by_users_with_quota(command)?;
+        if !users.is_empty() && self.cluster().is_some() {
+            // Another node may have just acknowledged a write, a delete or a new quota for these users.
+            Box::pin(self.catch_up(Duration::ZERO)).await?;
+            users = self.added_by_users_with_quota(command)?;
+        }
         let mut quotas = Vec::new();
-        for (user, (quota_bytes, added)) in self.added_by_users_with_quota(command)? {
+        for (user, (quota_bytes, added)) in users {
             let usage = self.state.usage.of(&user);
             let reserved = usage.reserve(added, quota_bytes);
             quotas.extend(match reserved {
@@ -155,8 +161,6 @@ impl Engine {
         added: u64,
         quota_bytes: u64,
     ) -> Result<Option<Reservation>, Error> {
-        // The user may have just deleted rows through another node.
-        self.catch_up(Duration::ZERO).await?;
         let measuring = Arc::clone(&usage.measuring).lock_owned().await;
         let (store, cache) = (self.store.clone(), Arc::clone(&self.state.usage));
         let (old_versions, user) = (self.old_versions(command, user), user.clone());
