@@ -109,19 +109,23 @@ impl BackgroundTasks {
         &mut self,
         response: impl Future<Output = QueryResultFrame> + Send + 'static,
     ) {
-        let running = self.running();
-        running.queries += 1;
-        running
-            .tasks
-            .spawn(async { TaskOutcome::QueryFinished(response.await) });
+        self.start_query(response, TaskOutcome::QueryFinished);
     }
 
     pub(super) fn turn(&mut self, turn: impl Future<Output = FinishedTurn> + Send + 'static) {
+        self.start_query(turn, TaskOutcome::TurnFinished);
+    }
+
+    fn start_query<T: 'static>(
+        &mut self,
+        query: impl Future<Output = T> + Send + 'static,
+        outcome: fn(T) -> TaskOutcome,
+    ) {
+        // The future has several kilobytes, which spawning and joining would copy about ten times.
+        let query = Box::pin(query);
         let running = self.running();
         running.queries += 1;
-        running
-            .tasks
-            .spawn(async { TaskOutcome::TurnFinished(turn.await) });
+        running.tasks.spawn(async move { outcome(query.await) });
     }
 
     pub(super) fn load(&mut self, job: LoadJob, limiter: Arc<LoadLimiter>) {
