@@ -35,7 +35,8 @@ pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
     match level(batch)? {
         ..=1 => batch.use_format_6(),
         2 => batch.use_format_7(),
-        3.. => batch.use_format_8(),
+        3 => batch.use_format_8(),
+        4.. => batch.use_format_9(),
     }
 }
 

@@ -40,7 +40,10 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 8;
+pub(crate) const FORMAT_VERSION: u32 = 9;
+
+/// A directory with a constraint or a serial column has this version until it stores a record of version 9.
+pub(crate) const FORMAT_WITH_CONSTRAINTS: u32 = 8;
 
 /// A directory with a truncation or a quota has this version until it stores a record of version 8.
 pub(crate) const FORMAT_WITH_QUOTAS: u32 = 7;

@@ -18,9 +18,9 @@ use crate::db::reclaim::garbage::{
     DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter, stop_counting,
 };
 use crate::db::{
-    FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES,
-    FORMAT_WITH_QUOTAS, FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState,
-    Visit,
+    FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_CONSTRAINTS, FORMAT_WITH_INDEXES,
+    FORMAT_WITH_POLICIES, FORMAT_WITH_QUOTAS, FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES,
+    Family, Reader, StoreState, Visit,
 };
 use crate::error::Error;
 use crate::hot_tier::Direction;
@@ -289,6 +289,12 @@ impl Batch {
     /// Raises the storage format to 8, so that servers that know only formats 1 to 7 reject the directory. Call it
     /// before storing a record that they would misread.
     pub fn use_format_8(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITH_CONSTRAINTS)
+    }
+
+    /// Raises the storage format to 9, so that servers that know only formats 1 to 8 reject the directory. Call it
+    /// before storing a record that they would misread.
+    pub fn use_format_9(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }
 
