@@ -158,13 +158,16 @@ impl Expr {
         context: &EvalContext<'_>,
     ) -> Result<Value, Error> {
         Ok(match self.eval(rows, context)? {
-            Value::Decimal(number)
-                if self.uses.declared_decimals == 0 && self.parameter().is_none() =>
-            {
+            Value::Decimal(number) if self.returns_decimal_as_double() => {
                 Value::Double(decimal_arithmetic::to_double(number))
             }
             other => other,
         })
+    }
+
+    /// Returns whether a decimal result is computed only from literals and integers.
+    pub(crate) fn returns_decimal_as_double(&self) -> bool {
+        self.uses.declared_decimals == 0 && self.parameter().is_none()
     }
 
     /// Returns the type of the value that [`eval_output`](Self::eval_output) returns.

@@ -1,4 +1,4 @@
-//! Parses the SQL of a subscription: one table, its columns, a filter, an order and a limit. Any other clause is
+//! Parses the SQL of a subscription: one table, a select list, a filter, an order and a limit. Any other clause is
 //! rejected by name with INVALID_SQL.
 
 use std::fmt::Write as _;
@@ -25,6 +25,7 @@ use crate::token_reader::{TokenReader, fold};
 use crate::tokenize::Tokens;
 
 pub(crate) mod compile;
+pub(crate) mod projection;
 
 /// A parsed subscription whose names are not resolved yet.
 #[derive(Clone, Debug, PartialEq)]
@@ -57,6 +58,11 @@ pub enum SelectedName {
         qualifier: Vec<String>,
     },
     Column(ColumnName),
+    /// An expression, or a column under another name.
+    Expression {
+        expr: Box<Expr>,
+        alias: Option<String>,
+    },
 }
 
 /// An unresolved ORDER BY term.
@@ -209,6 +215,7 @@ fn select(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
     };
     check_select(&select)?;
     let (table, alias) = table(select.from)?;
+    let in_columns = highest_parameter(&select.projection);
     let columns = select
         .projection
         .into_iter()
@@ -224,7 +231,7 @@ fn select(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
         table,
         alias,
         columns,
-        parameters: filter.as_ref().map_or(0, highest_parameter).max(in_limit),
+        parameters: filter.as_ref().map_or(0, highest_parameter).max(in_columns).max(in_limit),
         filter,
         order_by: order_by.map_or_else(|| Ok(Vec::new()), order)?,
         limit,
@@ -266,13 +273,9 @@ fn table(from: Vec<ast::TableWithJoins>) -> Result<(TableRef, Option<String>), E
 
 fn selected(item: SelectItem) -> Result<SelectedName, Error> {
     let (qualifier, options) = match item {
-        SelectItem::UnnamedExpr(expr) => return column(&expr).map(SelectedName::Column),
+        SelectItem::UnnamedExpr(expr) => return selected_expression(expr, None),
         SelectItem::ExprWithAlias { expr, alias } => {
-            let column = column(&expr)?;
-            if column.name != fold(&alias) {
-                return Err(unsupported_clause(format!("the column alias {alias}")));
-            }
-            return Ok(SelectedName::Column(column));
+            return selected_expression(expr, Some(fold(&alias)));
         }
         SelectItem::Wildcard(options) => (Vec::new(), options),
         SelectItem::QualifiedWildcard(
@@ -284,6 +287,17 @@ fn selected(item: SelectItem) -> Result<SelectedName, Error> {
     reject_if(options.opt_exclude.is_some(), "* EXCLUDE")?;
     reject_if(options.opt_replace.is_some(), "* REPLACE")?;
     Ok(SelectedName::All { qualifier })
+}
+
+fn selected_expression(expr: Expr, alias: Option<String>) -> Result<SelectedName, Error> {
+    if matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_)) {
+        let column = column(&expr)?;
+        if alias.as_ref().is_none_or(|alias| *alias == column.name) {
+            return Ok(SelectedName::Column(column));
+        }
+    }
+    let expr = Box::new(expr);
+    Ok(SelectedName::Expression { expr, alias })
 }
 
 fn column(expr: &Expr) -> Result<ColumnName, Error> {
@@ -348,6 +362,11 @@ impl Subscription {
             .map(|item| match item {
                 SelectedName::All { qualifier } => dotted(qualifier, None),
                 SelectedName::Column(column) => column.to_string(),
+                SelectedName::Expression { expr, alias: None } => canonical(expr),
+                SelectedName::Expression {
+                    expr,
+                    alias: Some(alias),
+                } => format!("{} AS {}", canonical(expr), quoted(alias)),
             })
             .collect();
         let namespace = self.table.namespace.as_deref().unwrap_or(namespace);

@@ -20,11 +20,12 @@ pub(crate) fn acknowledgement(
     now: Timestamp,
 ) -> SubscriptionAck {
     let def = &feed.table().def;
+    let projection = &feed.shape.query.projection;
     let name_of = |column: &SelectedColumn| match column {
-        SelectedColumn::Column(index) => {
-            let column = &def.columns[*index];
-            (column.name.clone(), column.data_type)
-        }
+        SelectedColumn::Column(index) => (
+            projection.name(def, *index).to_owned(),
+            def.columns[*index].data_type,
+        ),
         SelectedColumn::Seq => ("_seq".to_owned(), DataType::BigInt),
     };
     SubscriptionAck {
@@ -35,7 +36,7 @@ pub(crate) fn acknowledgement(
         key: def
             .key_indexes()
             .map(|index| KeyField {
-                name: def.columns[index].name.clone(),
+                name: projection.name(def, index).to_owned(),
                 data_type: def.columns[index].data_type,
             })
             .collect(),
@@ -82,17 +83,18 @@ fn schema(query: &LiveQuery, def: &kalam_model::TableDef) -> Vec<Field> {
                 flags: vec![FieldFlag::NotNull],
             },
             SelectedColumn::Column(at) => {
-                let column = &def.columns[*at];
+                // A computed column has no definition, and no flags.
+                let column = def.columns.get(*at);
                 let mut flags = Vec::new();
-                if def.is_key(column.id) {
+                if column.is_some_and(|column| def.is_key(column.id)) {
                     flags.push(FieldFlag::PrimaryKey);
                 }
-                if !column.nullable {
+                if column.is_some_and(|column| !column.nullable) {
                     flags.push(FieldFlag::NotNull);
                 }
                 Field {
-                    name: column.name.clone(),
-                    data_type: column.data_type,
+                    name: query.projection.name(def, *at).to_owned(),
+                    data_type: query.projection.data_type(def, *at),
                     index,
                     flags,
                 }

@@ -1,6 +1,7 @@
 //! A feed: one live query on one slice, shared by all subscriptions to that query. It determines how each row change
 //! affects the query's result.
 
+use std::hash::Hash;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -26,7 +27,7 @@ pub(crate) struct QueryShape {
     row: RowEncoder,
     /// The encoder for the primary key, which is all that remains of a row that was deleted earlier.
     key: RowEncoder,
-    /// Whether the table has a BYTES column. If not, all clients share one encoding of each change.
+    /// Whether rows have a BYTES column. If not, all clients share one encoding of each change.
     has_bytes: bool,
 }
 
@@ -36,12 +37,13 @@ impl QueryShape {
             RowEncoder::new(
                 columns
                     .iter()
-                    .map(|index| table.def.columns[*index].name.as_str()),
+                    .map(|index| query.projection.name(&table.def, *index)),
             )
         };
         let key: Vec<usize> = table.def.key_indexes().collect();
-        let mut columns = table.def.columns.iter();
-        let has_bytes = columns.any(|column| column.data_type == DataType::Bytes);
+        let mut carried = query.carried.iter();
+        let has_bytes =
+            carried.any(|index| query.projection.data_type(&table.def, *index) == DataType::Bytes);
         let mut query = query.clone();
         query.predicate = None;
         query.limit = None;
@@ -54,10 +56,46 @@ impl QueryShape {
         }
     }
 
-    pub(crate) fn matches_query(&self, query: &LiveQuery) -> bool {
-        self.query.selected == query.selected && self.query.order_by == query.order_by
+    /// Returns the parts of a query that determine its shape.
+    pub(crate) fn identity(query: &LiveQuery) -> impl Hash + Eq {
+        (&query.selected, &query.projection, &query.order_by)
     }
 
+    pub(crate) fn matches_query(&self, query: &LiveQuery) -> bool {
+        Self::identity(&self.query) == Self::identity(query)
+    }
+
+    /// Appends the values of the select list's expressions to a row of the table. Call it only for a row that the
+    /// subscriber may see, because an error reveals something about the row (I16).
+    pub(crate) fn add_computed(&self, row: &mut Row, seq: SeqId) -> Result<(), kalam_sql::Error> {
+        self.query.projection.extend(&mut row.0, seq)
+    }
+
+    /// Returns the change with the computed values of the row versions that `effect` sends.
+    pub(crate) fn with_computed(
+        &self,
+        change: &Arc<Change>,
+        effect: ResultChange,
+    ) -> Result<Arc<Change>, kalam_sql::Error> {
+        if !self.query.projection.has_computed() {
+            return Ok(Arc::clone(change));
+        }
+        let mut change = Change::clone(change);
+        if let ChangeKind::Update { old, old_seq, .. } | ChangeKind::Delete { old, old_seq } =
+            &mut change.kind
+            && !matches!(effect, ResultChange::Insert { .. })
+        {
+            self.add_computed(old, *old_seq)?;
+        }
+        if let ChangeKind::Update { new, .. } | ChangeKind::Insert { new } = &mut change.kind
+            && !matches!(effect, ResultChange::Delete { .. })
+        {
+            self.add_computed(new, change.seq)?;
+        }
+        Ok(Arc::new(change))
+    }
+
+    /// Encodes a row that has its computed values.
     pub(crate) fn append_row(
         &self,
         serialization: Serialization,

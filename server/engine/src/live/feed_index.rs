@@ -26,7 +26,10 @@ use by_membership::{ColumnValue, MembershipIndex, remove_from_list};
 #[derive(Default)]
 pub(crate) struct FeedIndex {
     slices: HashMap<Arc<Slice>, SliceFeeds>,
-    shapes: HashMap<(TableNumber, u32), Vec<Weak<QueryShape>>>,
+    /// The shapes by table, schema version and hash. A select list with `CURRENT_USER()` has one shape per user.
+    shapes: HashMap<(TableNumber, u32, u64), Vec<Weak<QueryShape>>>,
+    /// The size of `shapes` above which the unused ones are removed.
+    shapes_max: usize,
     /// The feeds that policies restrict, by user.
     by_user: HashMap<UserId, Vec<Arc<Feed>>>,
     hasher: ValueHasher,
@@ -285,8 +288,12 @@ impl FeedIndex {
 
     /// Returns the shared shape for a query, and creates it if needed.
     pub(crate) fn shape(&mut self, table: &Arc<Table>, query: &LiveQuery) -> Arc<QueryShape> {
-        let version = (table.def.number, table.def.schema_version);
-        let known = self.shapes.entry(version).or_default();
+        if self.shapes.len() > self.shapes_max {
+            self.remove_unused_shapes();
+        }
+        let hash = self.shapes.hasher().hash_one(QueryShape::identity(query));
+        let key = (table.def.number, table.def.schema_version, hash);
+        let known = self.shapes.entry(key).or_default();
         known.retain(|shape| shape.strong_count() > 0);
         if let Some(shape) = known
             .iter()
@@ -306,6 +313,8 @@ impl FeedIndex {
             shapes.retain(|shape| shape.strong_count() > 0);
             !shapes.is_empty()
         });
+        self.shapes.shrink_to_fit();
+        self.shapes_max = 2 * self.shapes.len();
     }
 
     pub(crate) fn feeds(&self) -> impl Iterator<Item = &Arc<Feed>> {

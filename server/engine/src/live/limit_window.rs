@@ -39,7 +39,7 @@ pub(crate) type SeqRow = (SeqId, Row);
 #[derive(Debug)]
 pub(crate) struct Window {
     limit: usize,
-    /// The first rows in query order, without gaps.
+    /// The first rows in query order, without gaps. Once loaded, they include their computed values.
     rows: Vec<SeqRow>,
     /// The memory used by those rows.
     bytes: usize,
@@ -88,7 +88,32 @@ impl Window {
             })?;
         }
         window.sort(feed)?;
+        if feed.shape.query.projection.has_computed() {
+            window.add_computed(feed, scan_control)?;
+        }
         Ok(window)
+    }
+
+    /// Evaluates the select list for the sorted rows. The spare rows end before one that fails or does not fit, so that
+    /// such a row fails the subscription only once it is visible.
+    fn add_computed(&mut self, feed: &Feed, scan_control: &ScanControl<'_>) -> Result<(), LoadError> {
+        self.bytes = 0;
+        for (seq, mut row) in std::mem::take(&mut self.rows) {
+            scan_control.count_row()?;
+            let computed = feed.shape.add_computed(&mut row, seq);
+            let bytes = self.bytes + row.memory_bytes();
+            if computed.is_err() || bytes > ORDERED_BYTES_MAX {
+                if self.rows.len() < self.limit {
+                    computed?;
+                    return Err(LoadError::SortLimitExceeded);
+                }
+                self.complete = false;
+                break;
+            }
+            self.bytes = bytes;
+            self.rows.push((seq, row));
+        }
+        Ok(())
     }
 
     /// Adds a row during loading. Up to twice the capacity is collected, so that the rows are not sorted for each one.

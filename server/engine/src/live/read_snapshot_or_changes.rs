@@ -89,7 +89,7 @@ pub(crate) struct ScanControl<'a> {
 
 impl ScanControl<'_> {
     /// Counts a row that is about to be read, and periodically yields and checks for cancellation.
-    fn count_row(&self) -> Result<(), LoadError> {
+    pub(crate) fn count_row(&self) -> Result<(), LoadError> {
         let rows = self.rows.get() + 1;
         self.rows.set(rows);
         if rows.is_multiple_of(ROWS_PER_YIELD) {
@@ -575,7 +575,8 @@ impl RowLoader {
                     scan_control.wait(lookup.by_seq(seq, &ordered.make_contiguous()[..upcoming]))?
                 }
             };
-            if let Some(row) = row {
+            if let Some(mut row) = row {
+                feed.shape.add_computed(&mut row, seq)?;
                 bytes += row.memory_bytes();
                 rows.push((seq, row));
             }
@@ -664,7 +665,7 @@ impl BatchBuilder<'_> {
     }
 
     /// Adds a row. Returns false if it belongs to the next batch.
-    fn add_row(&mut self, load: &RowLoader, seq: SeqId, row: Row) -> Result<bool, LoadError> {
+    fn add_row(&mut self, load: &RowLoader, seq: SeqId, mut row: Row) -> Result<bool, LoadError> {
         if !self.feed.matches(&row, seq)? {
             // An older version of the row may have matched. Rows of a STREAM table have no older versions.
             if seq > load.progress.deletes_after && self.feed.ttl_seconds().is_none() {
@@ -677,6 +678,7 @@ impl BatchBuilder<'_> {
         if self.batch.rows.len() >= self.rows_max || self.bytes >= BATCH_BYTES {
             return Ok(false);
         }
+        self.feed.shape.add_computed(&mut row, seq)?;
         self.bytes += row.memory_bytes();
         self.batch.rows.push((seq, row));
         self.batch.last = Some(seq);

@@ -507,12 +507,19 @@ fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, encodings: &mut Vec<A
             let known = encodings
                 .iter()
                 .position(|encoding| encoding.has_same_encoding(shape, effect, more));
-            let at = known.unwrap_or_else(|| {
-                encodings.truncate(SHARED_ENCODINGS_MAX - 1);
-                let routed = RoutedChange::new(Arc::clone(change), Arc::clone(shape), effect, more);
-                encodings.push(Arc::new(routed));
-                encodings.len() - 1
-            });
+            let at = match known {
+                Some(at) => at,
+                None => {
+                    // Reading from storage fails the subscription if the client needs this version of the row.
+                    let Ok(change) = shape.with_computed(change, effect) else {
+                        return feed.overflow();
+                    };
+                    encodings.truncate(SHARED_ENCODINGS_MAX - 1);
+                    let routed = RoutedChange::new(change, Arc::clone(shape), effect, more);
+                    encodings.push(Arc::new(routed));
+                    encodings.len() - 1
+                }
+            };
             for subscriber in feed.subscribers.lock().iter() {
                 subscriber
                     .queue

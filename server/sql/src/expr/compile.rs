@@ -296,7 +296,7 @@ pub(super) const fn has_text_form(data_type: DataType) -> bool {
     !matches!(data_type, DataType::Bytes | DataType::Embedding(_))
 }
 
-pub(super) fn cast_to(
+pub(crate) fn cast_to(
     mut input: TypedNode,
     target: DataType,
     on_failure: OnFailure,

@@ -6,7 +6,8 @@ use kalam_link_core::{DataType, SeqId, UserId, Value};
 use kalam_model::{OrderColumn, TableDef};
 use serde_json::Value as Json;
 
-use super::{ColumnName, SelectedName, Subscription, in_subscription};
+use super::projection::{Projection, SelectListBinder};
+use super::{ColumnName, Subscription, in_subscription};
 use crate::error::Error;
 use crate::expr::columns::{SEQ, qualifies};
 use crate::limit_clause::Limit;
@@ -17,6 +18,7 @@ use crate::predicate::Predicate;
 pub struct LiveQuery {
     /// The select list.
     pub selected: Vec<SelectedColumn>,
+    pub projection: Projection,
     /// The distinct columns that are sent to the subscriber: the selected columns, the primary key and the ORDER BY
     /// columns.
     pub carried: Vec<usize>,
@@ -29,16 +31,16 @@ pub struct LiveQuery {
 }
 
 /// A resolved column in the select list or in ORDER BY.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SelectedColumn {
-    /// The column's index in the table.
+    /// The column's index in the table. In the select list, higher indexes are those of computed columns.
     Column(usize),
     /// `_seq`.
     Seq,
 }
 
 /// A resolved ORDER BY term.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct OrderTerm {
     pub column: SelectedColumn,
     pub descending: bool,
@@ -73,6 +75,15 @@ impl LiveQuery {
             }))
             .find(|order| order.is_ne())
             .unwrap_or_else(|| a.1.cmp(&b.1))
+    }
+}
+
+impl SelectedColumn {
+    pub(super) const fn position(self) -> Option<usize> {
+        match self {
+            Self::Column(index) => Some(index),
+            Self::Seq => None,
+        }
     }
 }
 
@@ -113,12 +124,13 @@ impl Subscription {
             .map(|filter| Predicate::bind(filter, table, self.alias.as_deref(), params, user))
             .transpose()
             .map_err(in_subscription)?;
-        let selected = self.selected(table)?;
+        let mut select_list = SelectListBinder::new(table, self.alias.as_deref(), params, user);
+        let selected = select_list.select(&self.columns)?;
         let order_by = self
             .order_by
             .iter()
             .map(|term| {
-                let column = self.column(&term.column, table)?;
+                let column = select_list.order_column(&term.column)?;
                 check_order(column, table)?;
                 Ok(OrderTerm {
                     column,
@@ -129,54 +141,18 @@ impl Subscription {
             })
             .collect::<Result<Vec<_>, Error>>()?;
         let key: Vec<usize> = table.key_indexes().collect();
+        let sorted = order_by.iter().filter_map(|term| term.column.position());
+        select_list.rename_shadowed(key.iter().copied(), "_key_");
+        select_list.rename_shadowed(sorted, "_order_");
         Ok(LiveQuery {
             carried: carried(&selected, &key, &order_by),
             selected,
+            projection: select_list.finish(),
             predicate,
             order_by,
             limit: self.limit_of(params)?,
             key,
         })
-    }
-
-    fn selected(&self, table: &TableDef) -> Result<Vec<SelectedColumn>, Error> {
-        let mut selected = Vec::new();
-        for item in &self.columns {
-            match item {
-                SelectedName::All { qualifier } => {
-                    if !qualifies(qualifier, table, self.alias.as_deref()) {
-                        return Err(Error::UnknownColumn {
-                            column: format!("{}.*", qualifier.join(".")),
-                        });
-                    }
-                    selected.extend((0..table.columns.len()).map(SelectedColumn::Column));
-                }
-                SelectedName::Column(name) => {
-                    let column = self.column(name, table)?;
-                    if selected.contains(&column) {
-                        return Err(Error::invalid(format!(
-                            "column {name} is selected more than once"
-                        )));
-                    }
-                    selected.push(column);
-                }
-            }
-        }
-        Ok(selected)
-    }
-
-    fn column(&self, name: &ColumnName, table: &TableDef) -> Result<SelectedColumn, Error> {
-        let unknown = || Error::UnknownColumn {
-            column: name.to_string(),
-        };
-        if !qualifies(&name.qualifier, table, self.alias.as_deref()) {
-            return Err(unknown());
-        }
-        if name.name == SEQ {
-            return Ok(SelectedColumn::Seq);
-        }
-        let index = table.column_index(&name.name).ok_or_else(unknown)?;
-        Ok(SelectedColumn::Column(index))
     }
 
     fn limit_of(&self, params: &[Json]) -> Result<Option<u64>, Error> {
@@ -201,6 +177,24 @@ impl Subscription {
     }
 }
 
+pub(super) fn resolve_column(
+    name: &ColumnName,
+    table: &TableDef,
+    alias: Option<&str>,
+) -> Result<SelectedColumn, Error> {
+    let unknown = || Error::UnknownColumn {
+        column: name.to_string(),
+    };
+    if !qualifies(&name.qualifier, table, alias) {
+        return Err(unknown());
+    }
+    if name.name == SEQ {
+        return Ok(SelectedColumn::Seq);
+    }
+    let index = table.column_index(&name.name).ok_or_else(unknown)?;
+    Ok(SelectedColumn::Column(index))
+}
+
 fn check_order(column: SelectedColumn, table: &TableDef) -> Result<(), Error> {
     let SelectedColumn::Column(index) = column else {
         return Ok(());
@@ -216,16 +210,12 @@ fn check_order(column: SelectedColumn, table: &TableDef) -> Result<(), Error> {
 }
 
 fn carried(selected: &[SelectedColumn], key: &[usize], order_by: &[OrderTerm]) -> Vec<usize> {
-    let position = |column: &SelectedColumn| match column {
-        SelectedColumn::Column(index) => Some(*index),
-        SelectedColumn::Seq => None,
-    };
     let mut carried: Vec<usize> = Vec::new();
     let all = selected
         .iter()
-        .filter_map(position)
+        .filter_map(|column| column.position())
         .chain(key.iter().copied())
-        .chain(order_by.iter().filter_map(|term| position(&term.column)));
+        .chain(order_by.iter().filter_map(|term| term.column.position()));
     for index in all {
         if !carried.contains(&index) {
             carried.push(index);

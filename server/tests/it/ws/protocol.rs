@@ -10,6 +10,7 @@ mod limit_subscriptions;
 mod login;
 mod overload;
 mod resume;
+mod select_list;
 mod sql_over_socket;
 mod subscription_sql;
 mod termination;
