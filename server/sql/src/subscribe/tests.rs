@@ -202,17 +202,10 @@ fn unsupported_clauses_are_rejected_by_name() {
 }
 
 #[test]
-fn only_columns_are_selected() {
+fn wildcard_options_and_sort_expressions_are_declined() {
     for (text, named) in [
-        ("SELECT a + 1 FROM t", "the expression a + 1"),
-        ("SELECT count(*) FROM t", "the expression count(*)"),
-        ("SELECT lower(a) AS a FROM t", "the expression lower(a)"),
-        ("SELECT 1 FROM t", "the expression 1"),
-        ("SELECT (a) FROM t", "the expression (a)"),
-        ("SELECT a AS b FROM t", "the column alias b"),
         ("SELECT * EXCLUDE (a) FROM t", "EXCLUDE"),
         ("SELECT * REPLACE (1 AS a) FROM t", "REPLACE"),
-        ("SELECT (SELECT 1) FROM t", "the expression (SELECT 1)"),
         ("SELECT a FROM t ORDER BY a + 1", "ORDER BY a + 1"),
         ("SELECT a FROM t ORDER BY 1", "ORDER BY 1"),
         ("SELECT a FROM t ORDER BY ALL", "ORDER BY ALL"),
