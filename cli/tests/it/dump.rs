@@ -29,7 +29,7 @@ fn the_chat_example_survives_a_round_trip() {
     for (part, count) in [
         (" TABLE chat_app.messages (", 1),
         ("REFERENCES chat_app.rooms (id) ON DELETE CASCADE", 3),
-        ("CREATE POLICY", 21),
+        ("CREATE POLICY", 25),
         ("ADD SOURCE", 1),
         ("kalam_migrations", 0),
         ("anna", 0),

@@ -17,14 +17,17 @@ const client = createClient({
 
 /**
  * Generates the reply. A real assistant would call a language model here.
- * The `service` role bypasses row-level security, so this query must restrict itself to the question's room.
+ * The `service` role bypasses row-level security, so this query must restrict itself to the question's room, and
+ * must skip drafts and deleted messages.
  * @param {Message} question
  * @param {AbortSignal} signal
  */
 async function* think({ id, room, body }, signal) {
   const word = body.slice(CALL.length).trim();
   const found = await client.queryOne(
-    "SELECT author, body FROM messages WHERE room = $1 AND id < $2 AND strpos(lower(body), lower($3)) > 0 ORDER BY id LIMIT 1",
+    `SELECT author, body FROM messages
+     WHERE room = $1 AND id < $2 AND NOT is_draft AND deleted_at IS NULL AND strpos(lower(body), lower($3)) > 0
+     ORDER BY id LIMIT 1`,
     [room, id, word],
     { signal },
   );
@@ -43,7 +46,9 @@ async function* think({ id, room, body }, signal) {
  * @param {import("kalam-link").TopicEvent<Message>} event
  */
 async function answer({ row: question, signal }) {
-  const { room, id } = question;
+  const { room, id, is_draft } = question;
+  // Sending a draft inserts a new message, which arrives as another event.
+  if (is_draft) return;
   const message = await client.queryOne(
     `INSERT INTO messages (room, answers, body, is_writing) VALUES ($1, $2, '', true)
      ON CONFLICT (room, answers) DO UPDATE SET is_writing = messages.is_writing RETURNING id, is_writing`,

@@ -8,3 +8,4 @@ INSERT INTO chat_app.rooms (id, name, owner) VALUES ('general', 'general', NULL)
 INSERT INTO chat_app.members (room, name) VALUES
   ('general', 'anna'), ('music', 'anna'), ('travel', 'anna'),
   ('general', 'ben'), ('music', 'ben'), ('travel', 'ben');
+INSERT INTO chat_app.profiles (name, display_name) VALUES ('anna', 'Anna Lindgren'), ('ben', 'Ben Okafor');

@@ -201,6 +201,8 @@ const PRIVATE = [
   "messages",
   "online",
   "typing",
+  "profiles",
+  "history",
 ];
 
 /** Makes the page request more than the app does: it follows every table in full, and `readAll` queries them. */
@@ -402,10 +404,9 @@ test("two users share a private room, and an outsider's browser receives none of
   await shows(ben, 3);
   const reply = "First said by anna: “The cake hides in the boathouse”";
   expect((await lines(ben)).at(-1)).toBe(reply);
-  // The reply was streamed in chunks.
-  expect(toBen.frames.some((frame) => frame.includes('"body":"First"'))).toBe(
-    true,
-  );
+  // The reply was streamed in chunks. A live join may skip some of them.
+  const isPartial = (frame: string) => /"body":"First[^"”]*"/.test(frame);
+  expect(toBen.frames.some(isPartial)).toBe(true);
 
   await anna.click(".edit");
   await anna
@@ -479,6 +480,82 @@ test("two users share a private room, and an outsider's browser receives none of
   await screenshot(ben, "chat-phone");
 });
 
+/** Signs in Anna and Ben, who share a new room and both have it open. */
+async function sharedRoom(name: string) {
+  const toBen = new Received();
+  const anna = await signIn("anna");
+  const ben = await signIn("ben", server.url, toBen.watch);
+  await createRoom(anna, name);
+  await fill(anna, "User name", "ben");
+  await ben.click(`.invitations article:has-text('${name}') .primary`);
+  await ben.waitForSelector(`h2:text-is("# ${name}")`);
+  return { anna, ben, toBen };
+}
+
+/** Waits until a room that is not open shows this many unread messages. */
+async function hasUnread(page: Page, room: string, count: number) {
+  const badge = `nav button[aria-current=false]:has-text('${room}') .unread`;
+  if (count === 0) await page.waitForSelector(badge, { state: "detached" });
+  else await page.waitForSelector(`${badge}:text-is("${count}")`);
+}
+
+test("unread counts and author names follow messages, read markers and profiles", async () => {
+  const { anna, ben } = await sharedRoom("garden");
+  await ben.click("nav button:has-text('general')");
+  for (const body of ["Tulips", "Roses", "Weeds"]) await say(anna, body);
+  await hasUnread(ben, "garden", 3);
+  await screenshot(ben, "chat-unread");
+  await anna.click(".message:has-text('Weeds') .delete");
+  await hasUnread(ben, "garden", 2);
+
+  await ben.click("nav button:has-text('garden')");
+  await ben.waitForSelector(".bubble strong:text-is('Anna Lindgren')");
+  await fill(anna, "Display name", "Anna the gardener");
+  await ben.waitForSelector(".bubble strong:text-is('Anna the gardener')");
+  expect(await lines(ben)).toEqual(["Tulips", "Roses"]);
+
+  await ben.click("nav button:has-text('general')");
+  await ben.waitForSelector('h2:text-is("# general")');
+  await hasUnread(ben, "garden", 0);
+  await say(anna, "Lilies");
+  await hasUnread(ben, "garden", 1);
+});
+
+test("only the author receives a draft or a deleted message", async () => {
+  const { anna, ben, toBen } = await sharedRoom("poetry");
+  for (const body of ["@assistant limerick", "An ode"]) {
+    await anna.fill(".composer input", body);
+    await anna.click("button:text-is('Save draft')");
+    await anna.waitForSelector(`.drafts article:has-text('${body}')`);
+    await anna.waitForSelector(".composer input[value='']:not([readonly])");
+  }
+  await say(anna, "A sonnet");
+  await shows(ben, 1);
+  expect(await toBen.all()).not.toContain("An ode");
+
+  await anna.click(".message:has-text('sonnet') .delete");
+  await anna.waitForSelector(".deleted");
+  await shows(ben, 0);
+  await screenshot(anna, "chat-drafts");
+  // The assistant bypasses the policies, but neither answers nor quotes what they hide.
+  for (const [index, word] of ["sonnet", "ode"].entries()) {
+    await say(ben, `@assistant ${word}`);
+    await shows(ben, 2 * index + 2);
+    expect((await lines(ben)).at(-1)).toBe(
+      `Nobody has mentioned “${word}” here.`,
+    );
+  }
+
+  await anna.click("button:text-is('Restore')");
+  await anna.click("article:has-text('ode') button:text-is('Send draft')");
+  await shows(ben, 6);
+  const shown = await lines(ben);
+  expect([shown[0], shown[5]]).toEqual(["A sonnet", "An ode"]);
+  await anna.click("article:has-text('limerick') button:text-is('Discard')");
+  await anna.waitForSelector(".drafts article", { state: "detached" });
+  expect(await toBen.all()).not.toContain("limerick");
+});
+
 test("users cannot add themselves to a room or write as another user", async () => {
   const [anna, ben, cleo] = [
     clientOf("anna"),
@@ -524,7 +601,12 @@ test("users cannot add themselves to a room or write as another user", async () 
   await denied(
     anna,
     "UPDATE messages SET author = 'ben' WHERE room = 'attic' AND id = 1",
+    "UPDATE messages SET sent_at = NOW() WHERE room = 'attic' AND id = 1",
+    "INSERT INTO profiles (name, display_name) VALUES ('cleo', 'Impostor')",
   );
+  expect(await anna.delete("messages", message)).toBe(0);
+  const deleted = { deleted_at: new Date() };
+  expect(await ben.update("messages", message, deleted)).toBe(0);
 
   await anna.transaction([
     "UPDATE rooms SET owner = NULL WHERE id = 'attic'",

@@ -2,6 +2,7 @@ import { useKalam, useLiveQuery } from "kalam-link/react";
 import { Fragment, useState } from "react";
 import { Avatar } from "./avatar";
 import { Composer } from "./composer";
+import { Drafts } from "./drafts";
 import { Invitations } from "./invitations";
 import { createRoom } from "./membership";
 import { Messages } from "./messages";
@@ -11,6 +12,7 @@ import { useOutbox } from "./outbox";
 import { People } from "./room-members";
 import type { Rooms } from "./schema";
 import { Typing } from "./typing";
+import { useUnreadCounts } from "./unread";
 
 const STATUS = {
   loading: "Loading",
@@ -19,6 +21,9 @@ const STATUS = {
   offline: "Offline, reconnecting",
   failed: "Stopped",
 };
+
+const SET_DISPLAY_NAME = `INSERT INTO chat_app.profiles (display_name) VALUES ($1)
+  ON CONFLICT (name) DO UPDATE SET display_name = excluded.display_name`;
 
 export function Chat(props: { user: string; onSignOut: () => void }) {
   const { user } = props;
@@ -30,6 +35,7 @@ export function Chat(props: { user: string; onSignOut: () => void }) {
   const [chosen, choose] = useState<string>();
   const room = rooms.find(({ id }) => id === chosen) ?? rooms[0];
   const outbox = useOutbox();
+  const unread = useUnreadCounts();
   return (
     <div className="chat">
       <nav>
@@ -42,7 +48,12 @@ export function Chat(props: { user: string; onSignOut: () => void }) {
                 aria-current={id === room?.id}
                 onClick={() => choose(id)}
               >
-                # {name}
+                <span># {name}</span>
+                {id !== room?.id && unread.has(id) && (
+                  <span className="unread" title="Unread messages">
+                    {String(unread.get(id))}
+                  </span>
+                )}
               </button>
             </li>
           ))}
@@ -60,6 +71,11 @@ export function Chat(props: { user: string; onSignOut: () => void }) {
             Sign out
           </button>
         </footer>
+        <NameForm
+          label="Display name"
+          button="Set"
+          onName={(name) => client.query(SET_DISPLAY_NAME, [name])}
+        />
       </nav>
       <header>
         <div>
@@ -75,6 +91,7 @@ export function Chat(props: { user: string; onSignOut: () => void }) {
           <main>
             <Messages room={room.id} user={user} outbox={outbox} />
             <Typing room={room.id} user={user} />
+            <Drafts room={room.id} />
             <Composer room={room} user={user} send={outbox.send} />
           </main>
           <People room={room} />

@@ -1,6 +1,7 @@
 import { useKalam } from "kalam-link/react";
 import { type FormEvent, useRef, useState } from "react";
 import type { Rooms } from "./schema";
+import { useAction } from "./use-action";
 
 // Half the TTL of the `typing` table.
 const TELL_EVERY_MS = 2_000;
@@ -14,6 +15,7 @@ export function Composer(props: {
   const typing = { room: props.room.id, author: props.user };
   const [body, setBody] = useState("");
   const toldAt = useRef(Number.NEGATIVE_INFINITY);
+  const { run, isBusy, failure } = useAction();
 
   const change = (text: string) => {
     setBody(text);
@@ -24,14 +26,24 @@ export function Composer(props: {
     client.insert("chat_app.typing", typing).catch(() => {});
   };
 
-  const submit = (event: FormEvent) => {
-    event.preventDefault();
-    const text = body.trim();
-    if (text === "") return;
-    props.send(props.room.id, text);
+  const clear = () => {
     setBody("");
     toldAt.current = Number.NEGATIVE_INFINITY;
     client.delete("chat_app.typing", typing).catch(() => {});
+  };
+
+  const submit = (event: FormEvent) => {
+    event.preventDefault();
+    const text = body.trim();
+    if (text === "" || isBusy) return;
+    props.send(props.room.id, text);
+    clear();
+  };
+
+  const saveDraft = async () => {
+    const draft = { room: props.room.id, body: body.trim(), is_draft: true };
+    await client.insert("chat_app.messages", draft);
+    clear();
   };
 
   return (
@@ -40,11 +52,20 @@ export function Composer(props: {
         aria-label="Message"
         placeholder={`Message #${props.room.name}, or ask @assistant`}
         value={body}
+        readOnly={isBusy}
         onChange={(event) => change(event.target.value)}
       />
-      <button type="submit" disabled={body.trim() === ""}>
+      <button
+        type="button"
+        disabled={isBusy || body.trim() === ""}
+        onClick={() => run(saveDraft)}
+      >
+        Save draft
+      </button>
+      <button type="submit" disabled={isBusy || body.trim() === ""}>
         Send
       </button>
+      {failure && <p role="alert">{failure}</p>}
     </form>
   );
 }

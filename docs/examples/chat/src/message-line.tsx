@@ -1,8 +1,13 @@
 import { useKalam } from "kalam-link/react";
 import { type FormEvent, memo, useState } from "react";
 import { Avatar } from "./avatar";
-import type { Messages as Message } from "./schema";
+import type { Messages } from "./schema";
 import { useAction } from "./use-action";
+
+/** A row of the view `history`. The generated type is less precise, because a view declares no column as NOT NULL. */
+export interface Message extends Omit<Messages, "answers" | "is_draft"> {
+  author_name: string;
+}
 
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
 
@@ -12,33 +17,71 @@ export const Line = memo(function Line(props: {
   isOwn: boolean;
   isFirst: boolean;
 }) {
-  const { author, body, sent_at, is_writing } = props.message;
+  const { author, author_name, body, sent_at, is_writing } = props.message;
   const [isEditing, setIsEditing] = useState(false);
   if (isEditing)
     return <Editor message={props.message} onEnd={() => setIsEditing(false)} />;
+  // The server sends a deleted message only to its author.
+  if (props.message.deleted_at)
+    return (
+      <li className="message own deleted">
+        <DeleteButton message={props.message} />
+        <p>You deleted this message.</p>
+      </li>
+    );
   return (
     <li className={props.isOwn ? "message own" : "message"}>
       {props.isOwn ? (
-        <button
-          type="button"
-          className="edit"
-          onClick={() => setIsEditing(true)}
-        >
-          Edit
-        </button>
+        <>
+          <button
+            type="button"
+            className="edit"
+            onClick={() => setIsEditing(true)}
+          >
+            Edit
+          </button>
+          <DeleteButton message={props.message} />
+        </>
       ) : props.isFirst ? (
         <Avatar name={author} />
       ) : (
         <span className="avatar none" />
       )}
       <div className="bubble" aria-busy={is_writing}>
-        {props.isFirst && !props.isOwn && <strong>{author}</strong>}
+        {props.isFirst && !props.isOwn && (
+          <strong title={author}>{author_name}</strong>
+        )}
         {body}
         {!is_writing && <small>{TIME.format(sent_at)}</small>}
       </div>
     </li>
   );
 });
+
+/** Soft-deletes a message, or restores a deleted one. */
+function DeleteButton({ message }: { message: Message }) {
+  const client = useKalam();
+  const { run, isBusy, failure } = useAction();
+  const toggle = () =>
+    client.update(
+      "chat_app.messages",
+      { room: message.room, id: message.id },
+      { deleted_at: message.deleted_at ? null : new Date() },
+    );
+  return (
+    <>
+      <button
+        type="button"
+        className="delete"
+        disabled={isBusy}
+        onClick={() => run(toggle)}
+      >
+        {message.deleted_at ? "Restore" : "Delete"}
+      </button>
+      {failure && <small role="alert">{failure}</small>}
+    </>
+  );
+}
 
 function Editor({ message, onEnd }: { message: Message; onEnd: () => void }) {
   const client = useKalam();

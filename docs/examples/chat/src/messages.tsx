@@ -1,8 +1,8 @@
 import { useLiveList } from "kalam-link/react";
 import { type UIEvent, useLayoutEffect, useRef } from "react";
-import { Line } from "./message-line";
+import { Line, type Message } from "./message-line";
 import type { Outbox } from "./outbox";
-import type { Messages as Message } from "./schema";
+import { useMarkRead } from "./unread";
 
 export function Messages(props: {
   room: string;
@@ -11,13 +11,14 @@ export function Messages(props: {
 }) {
   const { rows, status, error, hasMore, isLoadingMore, loadMore } =
     useLiveList<Message>({
-      table: "chat_app.messages",
+      table: "chat_app.history",
       where: "room = $1",
       params: [props.room],
       by: "id",
       descending: true,
       pageSize: 200,
     });
+  useMarkRead(props.room, status === "live" ? rows[0]?.id : undefined);
   const unsent = props.outbox.unsent.filter(({ room }) => room === props.room);
   // The list is anchored at the bottom, so loading older rows does not shift it, and it stays on the latest message.
   const history = useRef<HTMLDivElement>(null);

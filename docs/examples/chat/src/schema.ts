@@ -5,6 +5,18 @@ export interface Agents {
   name: string;
 }
 
+/** A row of `chat_app.history`. */
+export interface History {
+  room: string | null;
+  id: bigint | null;
+  author: string | null;
+  author_name: string | null;
+  body: string | null;
+  sent_at: Date | null;
+  is_writing: boolean | null;
+  deleted_at: Date | null;
+}
+
 /** A row of `chat_app.invitations`. */
 export interface Invitations {
   room: string;
@@ -28,12 +40,26 @@ export interface Messages {
   sent_at: Date;
   answers: bigint | null;
   is_writing: boolean;
+  is_draft: boolean;
+  deleted_at: Date | null;
 }
 
 /** A row of `chat_app.online`. */
 export interface Online {
   room: string;
   name: string;
+}
+
+/** A row of `chat_app.profiles`. */
+export interface Profiles {
+  name: string;
+  display_name: string;
+}
+
+/** A row of `chat_app.read_markers`. */
+export interface ReadMarkers {
+  room: string;
+  last_read: bigint;
 }
 
 /** A row of `chat_app.rooms`. */
@@ -52,10 +78,13 @@ export interface Typing {
 /** The tables of `chat_app` by name. */
 export interface Tables {
   "chat_app.agents": Agents;
+  "chat_app.history": History;
   "chat_app.invitations": Invitations;
   "chat_app.members": Members;
   "chat_app.messages": Messages;
   "chat_app.online": Online;
+  "chat_app.profiles": Profiles;
+  "chat_app.read_markers": ReadMarkers;
   "chat_app.rooms": Rooms;
   "chat_app.typing": Typing;
 }

@@ -27,6 +27,7 @@ async fn invitations_do_not_lock_a_user_out_of_the_chat_example() {
     for file in [
         "migrations/0001_tables.sql",
         "migrations/0002_policies.sql",
+        "migrations/0004_names_unread_drafts.sql",
         "seed.sql",
     ] {
         let sql = std::fs::read_to_string(example.join(file)).unwrap();
