@@ -94,7 +94,51 @@ pub fn renumbered(text: &str, before: usize, count: usize) -> Option<String> {
     (highest == count).then_some(written)
 }
 
-/// Returns the byte offset of a live query's table name, if that name has no namespace.
+/// Makes `namespace`, which is a SQL identifier, the namespace of a live query's unqualified names. The subscribe
+/// message has no field for it.
+///
+/// A query on one table gets the namespace before the table's name, which every server accepts. Any other query gets a
+/// USE statement before it.
+#[must_use]
+pub fn in_namespace(text: &str, namespace: &str) -> String {
+    let (at, before, after) = match (has_one_plain_table(text), bare_table(text)) {
+        (false, _) => (0, "USE ", "; "),
+        (true, Some(at)) => (at, "", "."),
+        (true, None) => return text.to_owned(),
+    };
+    let mut written = String::new();
+    for part in [&text[..at], before, namespace, after, &text[at..]] {
+        written.push_str(part);
+    }
+    written
+}
+
+/// Returns whether a live query certainly reads one table, and its first FROM introduces that table.
+fn has_one_plain_table(text: &str) -> bool {
+    let is = |piece: &str, word| piece.eq_ignore_ascii_case(word);
+    let (mut before, mut is_after_from, mut is_after_table) = ("", false, false);
+    for (kind, piece) in pieces(text) {
+        if matches!(kind, Piece::Space | Piece::Comment) {
+            continue;
+        }
+        // After a dot or AS, a keyword is a name.
+        if before != "." && !is(before, "AS") {
+            is_after_table |=
+                is(piece, "WHERE") || is(piece, "ORDER") || (is(before, "OPTIONS") && piece == "(");
+            is_after_from |= is(piece, "FROM");
+            let is_subquery = is(piece, "SELECT") && !before.is_empty() && !is(before, "TO");
+            let may_add_from = piece == "(" || is(piece, "DISTINCT");
+            let adds_table = is(piece, "JOIN") || (is_after_from && piece == ",");
+            if is_subquery || (!is_after_table && (may_add_from || adds_table)) {
+                return false;
+            }
+        }
+        before = piece;
+    }
+    true
+}
+
+/// Returns the byte offset of a live query's table name, if that name has no namespace. The query must read one table.
 #[must_use]
 pub fn bare_table(text: &str) -> Option<usize> {
     let is = |piece: &str, word| piece.eq_ignore_ascii_case(word);
@@ -104,7 +148,6 @@ pub fn bare_table(text: &str) -> Option<usize> {
             if name.is_some() {
                 return name.filter(|_| piece != ".");
             }
-            // A live query selects only plain columns, so the first FROM introduces its table.
             if (is(before[1], "FROM") && before[0] != ".")
                 || (is(before[0], "SUBSCRIBE") && is(before[1], "TO") && !is(piece, "SELECT"))
             {

@@ -18,7 +18,7 @@ import { checkTableName, quoted } from "./build-statements.js";
  * ```
  */
 export interface LiveListOptions<T> {
-  /** The table to read. */
+  /** The table or view to read. Use a view to paginate a join. */
   table: string;
   /**
    * The column to sort and paginate by. Rows in which it is NULL are omitted. For best performance, use the primary key
@@ -165,11 +165,17 @@ export class LiveList<T> {
       ahead.rows.length > size ? (ahead.rows[size - 1] as Row)[by] : undefined;
     let [kept, pages] = [ranges.length, 1];
     for (; ranges[kept - 1]?.pages === pages; kept -= 1) pages *= 2;
+    const loadRange = () =>
+      this.#load(signal, { after: ranges[kept - 1]?.last, last });
     // Keep `ahead` open until the range has loaded, to detect a resync that would move the page boundary.
-    const query = await this.#load(signal, {
-      after: ranges[kept - 1]?.last,
-      last,
-    }).finally(() => ahead.close());
+    const query = await loadRange()
+      .catch((error: KalamError) => {
+        if (pages === 1 || error.code !== "SUBSCRIPTION_FAILED") throw error;
+        // The merged range may exceed the server's limit for one result, so load the page by itself.
+        [kept, pages] = [ranges.length, 1];
+        return loadRange();
+      })
+      .finally(() => ahead.close());
     for (const range of ranges.splice(kept)) range.query.close();
     ranges.push({ query, pages, last });
     query.onRows(() => this.#notify());

@@ -164,15 +164,12 @@ export class Subscriptions {
 
   selectsFrom(table: string): boolean {
     const plain = (text: string) => text.toLowerCase().replaceAll('"', "");
-    return [...this.#entries.values()].some(({ info }) => {
-      const sql = plain(info.sql);
-      const at = sql.search(/\bfrom\b/);
-      const [name = ""] = sql
-        .slice(at + 4)
-        .trim()
-        .split(/[\s,;)]/, 1);
-      return plain(qualified(name, this.#owner.namespace)) === plain(table);
-    });
+    return [...this.#entries.values()].some(({ info }) =>
+      [...plain(info.sql).matchAll(/\b(?:from|join)\b\s*([^\s,;()]*)/g)].some(
+        ([, name = ""]) =>
+          plain(qualified(name, this.#owner.namespace)) === plain(table),
+      ),
+    );
   }
 
   /** Routes an event from the core to its subscription. */

@@ -17,14 +17,14 @@ pub fn renumbered(text: &str, before: usize, count: usize) -> Option<String> {
     statements::renumbered(text, before, count)
 }
 
-/// Inserts `prefix` before a live query's table name, unless that name has a namespace.
+/// Applies a default namespace to a live query. `prefix` is the namespace and a dot, or empty if there is none.
 #[wasm_bindgen(js_name = withNamespace)]
 #[must_use]
-pub fn with_namespace(mut text: String, prefix: &str) -> String {
-    if let Some(at) = statements::bare_table(&text) {
-        text.insert_str(at, prefix);
+pub fn with_namespace(text: String, prefix: &str) -> String {
+    match prefix.strip_suffix('.') {
+        Some(namespace) => statements::in_namespace(&text, namespace),
+        None => text,
     }
-    text
 }
 
 /// Returns the start and end of each statement, in UTF-16 code units.

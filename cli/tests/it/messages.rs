@@ -208,10 +208,7 @@ fn every_class_of_error() {
         vec!["-c", "BEGIN"],
         vec!["-c", ""],
         vec!["-c", "SUBSCRIBE TO chat.nothing"],
-        vec![
-            "-c",
-            "SUBSCRIBE TO SELECT a.id FROM chat.rooms a JOIN chat.rooms b ON a.id = b.id",
-        ],
+        vec!["-c", "SUBSCRIBE TO SELECT id, NOW() FROM chat.rooms"],
         // This precedes the first sign-in, because one wrong password in 256 matches the key of a cached token.
         vec!["--user", "ann", "--password", "wrong", "-c", "SELECT 1"],
         ann("CREATE NAMESPACE mine"),

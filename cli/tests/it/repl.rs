@@ -128,6 +128,32 @@ fn ctrl_c_stops_statements_subscriptions_and_live_tables() {
 }
 
 #[test]
+fn live_joins_and_aggregates_use_the_namespace_of_the_session() {
+    let server = Server::start();
+    server.out(&["-c", "CREATE NAMESPACE c; USE c; CREATE TABLE t (id INT PRIMARY KEY, u INT); CREATE TABLE u (id INT PRIMARY KEY, name TEXT);
+        INSERT INTO t VALUES (1, 7); INSERT INTO u VALUES (7, 'ann')"]);
+    let start = || {
+        let mut command = server.kalam();
+        command.args(["-n", "c"]);
+        let terminal = Terminal::start(command);
+        terminal.wait_for("> ");
+        terminal
+    };
+
+    let mut terminal = start();
+    terminal.send("\\subscribe SELECT count(*) AS n FROM t JOIN u ON u.id = t.u\r");
+    terminal.wait_for("live after 1 row;");
+    server.out(&["-c", "INSERT INTO c.t VALUES (2, 7)"]);
+    terminal.wait_for("n=1 → 2");
+
+    let mut terminal = start();
+    terminal.send("\\live SELECT t.id, upper(name) AS who FROM t JOIN u ON u.id = t.u\r");
+    terminal.wait_for("live, 2 rows");
+    server.out(&["-c", "UPDATE c.u SET name = 'anna' WHERE id = 7"]);
+    terminal.wait_for("2 │ ANNA");
+}
+
+#[test]
 fn ten_thousand_rows_go_through_the_pager() {
     let server = Server::start();
     let mut command = server.kalam();

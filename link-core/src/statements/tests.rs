@@ -184,3 +184,35 @@ fn a_table_without_namespace_is_found() {
         assert_eq!(bare_table(text).map(|at| &text[at..]), rest, "{text}");
     }
 }
+
+#[test]
+fn a_query_on_one_table_gets_the_namespace_before_the_table() {
+    for expected in [
+        "SELECT a AS b, c + 1, t.join FROM chat.t WHERE a IN (1, 2) AND b IS DISTINCT FROM 'select'",
+        "SELECT * FROM /* join */ chat.\"M\" m ORDER BY a, b",
+        "SUBSCRIBE TO chat.t OPTIONS (last_rows=1, batch_size=2)",
+        "SUBSCRIBE TO SELECT a FROM chat.t OPTIONS (last_rows=1, batch_size=2)",
+        "SELECT * FROM other.t",
+        "SELECT 1",
+    ] {
+        let text = expected.replace("chat.", "");
+        assert_eq!(in_namespace(&text, "chat"), expected);
+    }
+}
+
+#[test]
+fn any_other_query_gets_a_use_statement() {
+    for text in [
+        "SELECT * FROM a JOIN b ON a.id = b.id",
+        "SELECT a.order, b AS order FROM other.a, b",
+        "SELECT extract(year FROM at) FROM t",
+        "SELECT a IS DISTINCT FROM b FROM t",
+        "SELECT * FROM t WHERE a IN (SELECT a FROM u)",
+        "SELECT a FROM t WHERE a > 1 UNION SELECT a FROM u",
+        "SUBSCRIBE TO t WHERE EXISTS (SELECT 1 FROM u)",
+        "WITH u AS (SELECT 1) SELECT * FROM u",
+        "SELECT * FROM generate_series(1, 3)",
+    ] {
+        assert_eq!(in_namespace(text, "chat"), format!("USE chat; {text}"));
+    }
+}

@@ -124,6 +124,19 @@ test("useLiveQuery tracks its rows and parameters, and closes on unmount", async
   await page.close();
 });
 
+test("useLiveQuery keeps the groups of an aggregate sorted", async () => {
+  const { page, errors } = await open(browser, pages.url);
+  const add = (id: number, room: string) =>
+    page.evaluate((row) => client.insert("hooks.notes", row), { id, room });
+  await add(40, "wing a");
+  await shows(page, "counts", "WING A 1");
+  await add(41, "wing b");
+  await add(42, "wing b");
+  await shows(page, "counts", "WING B 2,WING A 1");
+  expect(errors).toEqual([]);
+  await page.close();
+});
+
 test("parameters that are objects are compared by their values", async () => {
   const { page } = await open(browser, pages.url);
   await shows(page, "objects", "1 1");

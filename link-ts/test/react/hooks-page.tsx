@@ -84,6 +84,18 @@ function Objects() {
   );
 }
 
+/** Shows the number of notes in each wing. */
+function Counts() {
+  const { rows } = useLiveQuery<{ name: string; notes: bigint }>(
+    "SELECT upper(room) AS name, count(*) AS notes FROM hooks.notes WHERE room LIKE 'wing%' GROUP BY room ORDER BY notes DESC",
+  );
+  return (
+    <p id="counts">
+      {rows.map(({ name, notes }) => `${name} ${notes}`).join()}
+    </p>
+  );
+}
+
 function Shelf() {
   const { rows, status } = useLiveQuery(
     "SELECT * FROM hooks.notes WHERE room = 'shelf'",
@@ -118,6 +130,7 @@ function Page() {
       <Chosen room={room} />
       <Failing />
       <Objects />
+      <Counts />
       <Hidden />
       <button id="room" type="button" onClick={() => setRoom("attic")}>
         attic

@@ -231,7 +231,11 @@ fn select(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
         table,
         alias,
         columns,
-        parameters: filter.as_ref().map_or(0, highest_parameter).max(in_columns).max(in_limit),
+        parameters: filter
+            .as_ref()
+            .map_or(0, highest_parameter)
+            .max(in_columns)
+            .max(in_limit),
         filter,
         order_by: order_by.map_or_else(|| Ok(Vec::new()), order)?,
         limit,

@@ -12,6 +12,7 @@ mod protocol;
 mod raw_client;
 mod restarts;
 mod rfc6455_conformance;
+mod rust_client_live;
 pub mod test_client;
 mod transactions;
 mod user_isolation;

@@ -56,6 +56,7 @@ struct Printer {
     schema: Vec<Field>,
     rows: u64,
     changes: u64,
+    is_offline: bool,
 }
 
 impl Printer {
@@ -63,8 +64,12 @@ impl Printer {
         match event {
             SubscriptionEvent::Acknowledged { ack, load } => {
                 self.schema = ack.schema;
+                let was_offline = std::mem::take(&mut self.is_offline);
                 if load == Load::Resumed {
                     note(shell, "reconnected; missed changes follow");
+                } else if was_offline {
+                    self.rows = 0;
+                    note(shell, "reconnected; discard the rows printed so far");
                 }
             }
             SubscriptionEvent::Batch { rows, .. } => {
@@ -87,12 +92,16 @@ impl Printer {
                 self.change(shell, &change)?;
             }
             SubscriptionEvent::Resync { reason } => {
+                (self.rows, self.is_offline) = (0, false);
                 note(
                     shell,
                     &format!("resync ({reason:?}): discard the rows printed so far"),
                 );
             }
-            SubscriptionEvent::Offline => note(shell, "connection lost; reconnecting"),
+            SubscriptionEvent::Offline => {
+                self.is_offline = true;
+                note(shell, "connection lost; reconnecting");
+            }
             SubscriptionEvent::RowsChanged | SubscriptionEvent::Ended(_) => {}
         }
         Ok(())

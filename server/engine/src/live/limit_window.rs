@@ -96,7 +96,11 @@ impl Window {
 
     /// Evaluates the select list for the sorted rows. The spare rows end before one that fails or does not fit, so that
     /// such a row fails the subscription only once it is visible.
-    fn add_computed(&mut self, feed: &Feed, scan_control: &ScanControl<'_>) -> Result<(), LoadError> {
+    fn add_computed(
+        &mut self,
+        feed: &Feed,
+        scan_control: &ScanControl<'_>,
+    ) -> Result<(), LoadError> {
         self.bytes = 0;
         for (seq, mut row) in std::mem::take(&mut self.rows) {
             scan_control.count_row()?;

@@ -133,7 +133,10 @@ fn projections_are_equal_only_if_they_compute_the_same_values() {
 #[test]
 fn a_name_cannot_be_used_twice() {
     for (list, named) in [
-        ("big AS a, small AS a", "column a is selected more than once"),
+        (
+            "big AS a, small AS a",
+            "column a is selected more than once",
+        ),
         ("upper(name) AS name, *", "column name is selected more"),
         ("big AS _seq", "cannot be named _seq"),
     ] {

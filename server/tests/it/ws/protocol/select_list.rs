@@ -141,7 +141,10 @@ async fn a_window_equals_its_query_under_random_writes() {
         let (id, n) = (rng.below(80), rng.below(100));
         let write = match round % 5 {
             // Removes all rows that the window keeps, so that it is read again.
-            2 => format!("UPDATE app.board SET n = n - 100 WHERE n > {}", 30 - round * 5),
+            2 => format!(
+                "UPDATE app.board SET n = n - 100 WHERE n > {}",
+                30 - round * 5
+            ),
             3 => format!("DELETE FROM app.board WHERE id = {id}"),
             _ => format!("UPDATE app.board SET n = {n}, body = 'v{round}' WHERE id = {id}"),
         };

@@ -1,0 +1,64 @@
+//! The Rust client's live queries with aliases, expressions, joins and aggregates, against a real server.
+
+use futures::StreamExt as _;
+use kalam_link::{Auth, Client, Live, Row};
+use serde_json::Value;
+
+use super::prepared;
+use super::raw_client::HANG_TIMEOUT;
+
+/// Waits until the selected columns of the rows equal `expected`, in order.
+async fn wait_for(live: &mut Live, expected: &Value) {
+    loop {
+        let schema = live.schema();
+        let cells = |row: &Row| -> Value {
+            let values = schema.iter().map(|field| row.get(&field.name).unwrap());
+            values.collect()
+        };
+        let rows: Value = live.rows().iter().map(|row| cells(row)).collect();
+        if rows == *expected {
+            return;
+        }
+        let next = tokio::time::timeout(HANG_TIMEOUT, live.next()).await;
+        let next = next.unwrap_or_else(|_| panic!("{rows} did not become {expected}"));
+        next.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_rows_of_every_kind_of_live_query_equal_its_select() {
+    let node = prepared(&[
+        "CREATE TABLE app.people (id INT PRIMARY KEY, name TEXT)",
+        "CREATE TABLE app.posts (id INT PRIMARY KEY, author INT, body TEXT)",
+        "CREATE VIEW app.authors AS SELECT author FROM app.posts",
+        "INSERT INTO app.people VALUES (1, 'Ann'), (2, 'Bob')",
+        "INSERT INTO app.posts VALUES (1, 1, 'a'), (2, 2, 'b')",
+    ])
+    .await;
+    let auth = Auth::jwt(node.token("root").await);
+    let client = Client::connect(node.url(), auth).await.unwrap();
+    let mut queries = Vec::new();
+    for sql in [
+        "SELECT id AS post, upper(body) AS body FROM app.posts ORDER BY post DESC LIMIT 2",
+        "SELECT upper(body) AS loud FROM app.posts ORDER BY loud DESC",
+        "SELECT a.name, p.body FROM app.posts p JOIN app.people a ON a.id = p.author ORDER BY p.id DESC",
+        "SELECT count(*) AS posts, max(body) AS last FROM app.posts",
+        "SELECT author, count(*) AS posts FROM app.posts GROUP BY author ORDER BY posts DESC, author",
+        "SELECT author FROM app.authors ORDER BY author",
+    ] {
+        queries.push((sql, client.live(sql, &[]).await.unwrap()));
+    }
+    for write in [
+        "INSERT INTO app.posts VALUES (3, 2, 'c')",
+        "UPDATE app.people SET name = 'Bert' WHERE id = 2",
+        "UPDATE app.posts SET author = 1, body = 'z' WHERE id = 2",
+        "DELETE FROM app.posts WHERE id = 1",
+    ] {
+        node.sql_ok("root", write).await;
+        for (sql, live) in &mut queries {
+            let response = node.sql_ok("root", sql).await;
+            wait_for(live, &response["results"][0]["rows"]).await;
+        }
+    }
+    node.stop().await;
+}
