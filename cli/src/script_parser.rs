@@ -192,9 +192,8 @@ pub fn detect_destructive(sql: &str) -> Option<Destructive> {
         let mut words = words_of(statement.text);
         let mut first = words.next()?;
         if first.text == "EXECUTE" {
-            // In `EXECUTE AS USER 'name' (statement)` the name is a string, so the inner statement starts at the fourth
-            // word.
-            first = words.nth(2)?;
+            // The statement of EXECUTE AS USER or EXECUTE FOR ALL USERS is in parentheses.
+            first = words.find(|word| word.depth > 0)?;
         }
         let changes_all = match first.text.as_str() {
             "DROP" => return Some(Destructive::Drop),

@@ -63,6 +63,7 @@ pub struct Node {
     housekeeping: JoinHandle<()>,
     key_refresh: JoinHandle<()>,
     cluster_contact: JoinHandle<()>,
+    all_users_runner: JoinHandle<()>,
 }
 
 /// The root password that was generated at the first start.
@@ -187,6 +188,7 @@ impl Node {
         };
         let socket_monitor = SocketMonitor::start(&engine);
         let disk_monitor = DiskMonitor::start(&engine);
+        let all_users_runner = executor.spawn_all_users_runner();
         let dispatcher = http::dispatcher(parts, config, extra);
         let server = Server::start(listener, dispatcher, &config.server, lifecycle, metrics);
         tracing::info!(%address, version = env!("CARGO_PKG_VERSION"), "started");
@@ -204,6 +206,7 @@ impl Node {
             housekeeping,
             key_refresh,
             cluster_contact,
+            all_users_runner,
         })
     }
 
@@ -242,6 +245,8 @@ impl Node {
         let _ = self.key_refresh.await;
         self.cluster_contact.abort();
         let _ = self.cluster_contact.await;
+        self.all_users_runner.abort();
+        let _ = self.all_users_runner.await;
         if self.host.is_some() {
             let _ = tokio::time::timeout(LAST_SEEN_WAIT_MAX, store_last_seen(&self.engine)).await;
         } else {

@@ -172,7 +172,9 @@ impl Runner<'_> {
             self.check_not_stopping()?;
             match request.send().await? {
                 StepOutcome::Applied(messages) => {
-                    let warnings = messages.iter().filter(|one| one.contains("Warning: "));
+                    let warnings = messages
+                        .iter()
+                        .filter(|one| one.contains("Warning: ") || one.contains("Notice: "));
                     warnings.for_each(|warning| print(warning));
                 }
                 StepOutcome::Overtaken => return Ok(Pass::Overtaken),

@@ -127,6 +127,7 @@ pub fn is_fenced(error: &ServerError, completed: &[QueryResult]) -> bool {
 fn may_have_taken_effect(error: &ServerError) -> bool {
     match error.code.as_str() {
         "STATEMENT_TIMEOUT" => true,
+        _ if error.details.as_deref() == Some("JOB_STARTED") => true,
         "UNSUPPORTED" => false,
         _ => error.code.http_status() >= 500,
     }

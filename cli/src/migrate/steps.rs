@@ -111,6 +111,10 @@ fn check_closed(statement: Statement<'_>) -> Result<(), &'static str> {
 
 fn statement_kind(sql: &str) -> StepKind {
     let verb = match starts_with(sql, &["EXECUTE"]) {
+        // EXECUTE FOR ALL USERS commits for each user, so it cannot be part of a transaction.
+        true if starts_with(tokens(sql).nth(1).unwrap_or_default(), &["FOR"]) => {
+            return StepKind::Standalone;
+        }
         true => tokens(sql).skip_while(|token| *token != "(").nth(1),
         false => tokens(sql).next(),
     };

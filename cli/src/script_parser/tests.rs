@@ -155,6 +155,8 @@ fn where_in_a_subquery_does_not_limit_the_outer_statement() {
         assert_eq!(detect_destructive(sql), expected, "{sql}");
         let as_user = format!("EXECUTE AS USER 'u' ({sql})");
         assert_eq!(detect_destructive(&as_user), expected, "{as_user}");
+        let for_all = format!("EXECUTE FOR ALL USERS ({sql})");
+        assert_eq!(detect_destructive(&for_all), expected, "{for_all}");
     }
 }
 

@@ -51,6 +51,28 @@ impl Project {
 }
 
 #[test]
+fn a_backfill_reaches_other_users_only_with_execute_for_all_users() {
+    let project = Project::start();
+    project.sql(
+        "CREATE USER TABLE t (id INT PRIMARY KEY, n INT CHECK (n < 2)); CREATE USER 'ann' WITH INTERNAL;
+        EXECUTE AS USER 'ann' (INSERT INTO t VALUES (1, 0))",
+    );
+    let notice = "Notice: `default.t` is a USER table";
+    let shown = project.server.run(&["-c", "SELECT * FROM t"], "");
+    assert!(String::from_utf8(shown.stderr).unwrap().contains(notice));
+    let increment = "UPDATE t SET n = n + 1;";
+    project.write("0001_plain.sql", increment);
+    project.check("up", 0, notice);
+    let increment = "EXECUTE FOR ALL USERS (UPDATE t SET n = n + 1);";
+    project.write("0002_all.sql", increment);
+    project.check("up", 0, "0002_all");
+    assert_eq!(project.sql("SELECT n FROM all_users('t')"), "1");
+    // A job that fails for one user may have changed the others, so it must not be repeated automatically.
+    project.write("0003_again.sql", increment);
+    project.check("up", 1, "may have taken effect");
+}
+
+#[test]
 fn a_corrected_file_resumes_where_it_failed() {
     let project = Project::start();
     project.check(

@@ -7,6 +7,7 @@
 //! Each command runs in a savepoint of the batch, so a rejected command leaves no trace (I3), and each command sees the
 //! commands before it. In-memory state is changed last, after everything that can fail.
 
+mod all_users_jobs;
 mod api_key;
 mod commit_effects;
 mod constraint_dependencies;
@@ -238,7 +239,8 @@ impl Applier {
                 scopes,
             } => self.purge_tombstones(batch, table, below, &scopes),
             Command::ExpireStream { table, below } => self.expire_stream(batch, table, below),
-            Command::PurgeRequests { before } => idempotent_requests::purge(batch, before)
+            Command::PurgeRequests { before } => all_users_jobs::purge(batch, before)
+                .and_then(|()| idempotent_requests::purge(batch, before))
                 .map(purge_result)
                 .map_err(ApplyError::from),
             Command::PurgeRequestsOfUsers { slot, users } => {
@@ -277,6 +279,7 @@ impl Applier {
             Command::Topic { topic, command } => self.apply_topic(batch, topic, command),
             Command::Presence(command) => self.apply_presence(batch, command),
             Command::Meta(command) => self.apply_meta(batch, command),
+            Command::AllUsers { job, command } => self.apply_all_users(batch, &job, command),
         };
         match result {
             Ok(applied) => Ok(applied),

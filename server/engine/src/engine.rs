@@ -164,6 +164,18 @@ impl Engine {
         self.proposer.cluster()
     }
 
+    /// Returns whether this node runs the background jobs, as a single node and the leader of a cluster do.
+    #[must_use]
+    pub fn runs_jobs(&self) -> bool {
+        self.proposer.leading_term().is_some()
+    }
+
+    /// Returns a receiver that is notified when a job of EXECUTE FOR ALL USERS or [`runs_jobs`](Self::runs_jobs) changes.
+    #[must_use]
+    pub fn watch_all_users_jobs(&self) -> tokio::sync::watch::Receiver<()> {
+        self.state.all_users_jobs.subscribe()
+    }
+
     /// Fails if a member of the cluster may still run a release below `level`, which does not support `feature`.
     pub fn require_level(&self, level: u32, feature: &'static str) -> Result<(), Error> {
         if cluster_records::level(&self.store.snapshot())? < level {

@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use kalam_model::{SeqId, TableNumber};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 pub use account_last_seen::LAST_SEEN_RESOLUTION_MS;
 pub(crate) use cold_tier_inbox::SLICES_MAX;
@@ -42,6 +43,8 @@ pub(crate) struct NodeState {
     pub(crate) indexer: OnceLock<SyncSender<()>>,
     /// The function that wakes the retention thread of a cluster member.
     pub(crate) retention: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// The channel that wakes the runner of EXECUTE FOR ALL USERS, and the statements that wait for it.
+    pub(crate) all_users_jobs: watch::Sender<()>,
     /// The newest seq of each STREAM table that has received rows since startup. It lets the retention job skip idle
     /// tables.
     streams: Mutex<BTreeMap<TableNumber, SeqId>>,
@@ -64,6 +67,7 @@ impl NodeState {
             usage: Arc::default(),
             indexer: OnceLock::new(),
             retention: OnceLock::new(),
+            all_users_jobs: watch::Sender::new(()),
             streams: Mutex::default(),
             started_at,
         }
@@ -91,6 +95,7 @@ impl NodeState {
         self.wake_indexer();
         self.wake_retention();
         self.cold_tier_inbox.notify(Vec::new(), true);
+        self.all_users_jobs.send_replace(());
     }
 
     /// Returns an upper bound on the seqs of a STREAM table's rows.
@@ -131,6 +136,9 @@ impl NodeState {
         }
         if effects.has_index_work {
             self.wake_indexer();
+        }
+        if effects.has_changed_all_users_jobs {
+            self.all_users_jobs.send_replace(());
         }
         for user in &effects.users {
             self.users.invalidate(user);

@@ -8,6 +8,7 @@ use std::ops::Range;
 use kalam_link_core::{SeqId, UserId};
 use serde::{Deserialize, Serialize};
 
+use crate::all_users_job::{AllUsersCommand, JobStep};
 use crate::api_key::ApiKey;
 use crate::audit_log::AuditRecord;
 use crate::constraint::ForeignKeyViolation;
@@ -54,7 +55,8 @@ pub enum Command {
     },
     /// Removes the rows of a STREAM table whose sequence number is less than `below`, in whole time buckets.
     ExpireStream { table: TableNumber, below: SeqId },
-    /// Deletes the stored responses of idempotent requests that are older than `before`.
+    /// Deletes the stored responses of idempotent requests that are older than `before`, and the expired jobs of EXECUTE
+    /// FOR ALL USERS.
     PurgeRequests { before: Timestamp },
     /// Deletes the requests in a slot that were made by or on behalf of purged users.
     PurgeRequestsOfUsers { slot: Slot, users: BTreeSet<UserId> },
@@ -104,6 +106,11 @@ pub enum Command {
     Presence(PresenceCommand),
     /// Changes the catalog, users or settings.
     Meta(MetaCommand),
+    /// Changes a job of EXECUTE FOR ALL USERS. Needs cluster level 4.
+    AllUsers {
+        job: String,
+        command: AllUsersCommand,
+    },
 }
 
 impl Command {
@@ -148,6 +155,10 @@ pub struct WriteCommand {
     /// The reads of a transaction. The command is stale if one of them is. Needs cluster level 3.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reads: Vec<Read>,
+    /// Set if the write is part of EXECUTE FOR ALL USERS. If the job has finished, or is done with the user, nothing is
+    /// written and the result is `Done`. Needs cluster level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job_step: Option<Box<JobStep>>,
 }
 
 fn is_zero(seq: &SeqId) -> bool {
@@ -165,7 +176,11 @@ impl WriteCommand {
             .as_ref()
             .map_or(0, RequestRecord::encoded_bytes);
         let reads = self.reads.iter().map(Read::encoded_bytes);
-        FRAME_BYTES + writes.chain(reads).sum::<usize>() + request
+        let step = self.job_step.as_ref().map_or(0, |step| {
+            const STEP_FRAME_BYTES: usize = 40;
+            STEP_FRAME_BYTES + step.job.len() + step.user.as_str().len()
+        });
+        FRAME_BYTES + writes.chain(reads).sum::<usize>() + request + step
     }
 
     /// Returns the part of the encoded size that is spent on the old rows and keys of cold row versions.

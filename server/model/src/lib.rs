@@ -1,5 +1,6 @@
 //! The server's domain types: tables, rows, scopes, callers and replicated commands. This crate does no I/O.
 
+pub mod all_users_job;
 pub mod api_key;
 pub mod audit_log;
 pub mod backup_location;
@@ -32,6 +33,7 @@ pub mod user;
 pub mod versioned_msgpack;
 mod view;
 
+pub use all_users_job::{AllUsersCommand, AllUsersJob, JobError, JobFailure, JobProgress, JobStep};
 pub use api_key::{ApiKey, ApiKeyStatus};
 pub use audit_log::AuditRecord;
 pub use backup_location::{BackupLocation, BackupSource};

@@ -11,7 +11,7 @@ pub(crate) mod user_data;
 use kalam_dialect::Error as DialectError;
 use kalam_link_core::{ErrorCode, ServerError};
 use kalam_model::topic::TopicRejection;
-use kalam_model::{ConstraintKind, MemberId, NameError, TableDef};
+use kalam_model::{AllUsersJob, ConstraintKind, MemberId, NameError, TableDef};
 
 /// The reason why a statement failed.
 #[derive(Debug, thiserror::Error)]
@@ -469,6 +469,9 @@ impl Error {
                 Some("a write is safe to repeat with the same `request_id`, on any node".to_owned())
             }
             Self::Job { id, .. } if id.starts_with("UE-") => Some("see SHOW EXPORT".to_owned()),
+            Self::Job { id, .. } if id.starts_with(AllUsersJob::ID_PREFIX) => Some(format!(
+                "see the rows with job_id = '{id}' in system.jobs and system.job_failures; repeating the statement runs it again for every user"
+            )),
             Self::Job { id, .. } => Some(format!(
                 "see SELECT * FROM system.jobs WHERE job_id = '{id}'"
             )),
@@ -537,8 +540,8 @@ impl Error {
         }
     }
 
-    /// Returns the part of an error that programs can match on: the violated constraint, or the marker of a reused request
-    /// id, which is the only `CONFLICT` that a retry cannot resolve.
+    /// Returns the part of an error that programs can match on: the violated constraint, the marker of a job that may have
+    /// changed some users, or the marker of a reused request id, which is the only `CONFLICT` that a retry cannot resolve.
     fn details(&self) -> Option<String> {
         match self {
             Self::Statement { source, .. } => source.details(),
@@ -553,6 +556,9 @@ impl Error {
                 Some(format!("NOT_NULL {column}"))
             }
             Self::RequestReused { .. } => Some("REQUEST_ID_REUSED".to_owned()),
+            Self::Job { id, .. } if id.starts_with(AllUsersJob::ID_PREFIX) => {
+                Some("JOB_STARTED".to_owned())
+            }
             _ => None,
         }
     }

@@ -21,6 +21,7 @@ use kalam_link_core::{Field, ServerError};
 use kalam_model::{Caller, Namespace, Timestamp};
 use kalam_sql::ExpandedSql;
 use kalam_sql::statement::{ImpersonatedUser, Statement};
+use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
 use crate::cluster::overview::ClusterOverview;
@@ -42,8 +43,8 @@ use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, State
 use crate::resources::ResourceUsage;
 use crate::session::{OpenTransactions, Session};
 use crate::statements::{
-    api_keys, backups, cluster, cold_tier, ddl, dml, forwarding, kill_query, live_queries,
-    read_barrier, routing, saved_queries, topics, user_data, users,
+    all_users, api_keys, backups, cluster, cold_tier, ddl, dml, forwarding, kill_query,
+    live_queries, read_barrier, routing, saved_queries, topics, user_data, users,
 };
 use crate::user_restore::UserRestores;
 use slow_query_log::{SlowQueryLog, StatementTimer};
@@ -183,6 +184,15 @@ impl Executor {
     pub fn open_exports(&self, options: ExportOptions) -> Arc<Exports> {
         let open = || Exports::open(Arc::clone(&self.state.engine), options);
         Arc::clone(self.state.exports.get_or_init(open))
+    }
+
+    /// Starts the task that runs the jobs of EXECUTE FOR ALL USERS. Abort it before the engine closes: the jobs then
+    /// continue after the next start, or on the next leader.
+    #[must_use]
+    pub fn spawn_all_users_runner(&self) -> JoinHandle<()> {
+        let runner: BoxFuture<'static, ()> =
+            Box::pin(all_users::runner::run(Arc::clone(&self.state)));
+        tokio::spawn(runner)
     }
 
     /// Waits for the tasks of the jobs that work on one user's rows. Close the engine first, which stops those jobs.
@@ -414,6 +424,11 @@ impl StatementEnv<'_> {
                 let write = Box::pin(dml::run_one(self, prepared, statement, key));
                 long_polls::write(self.sql.len(), write).await
             }
+            Statement::ExecuteForAllUsers(write) => {
+                let running: BoxFuture<'_, _> =
+                    Box::pin(all_users::execute(self, prepared, write, key));
+                running.await
+            }
             Statement::Subscribe(subscription) => {
                 prepared.check_params(self.params)?;
                 live_queries::subscribe(self, subscription)
@@ -506,6 +521,7 @@ impl StatementEnv<'_> {
             | Statement::Delete(_)
             | Statement::CteWrites(_)
             | Statement::Truncate { .. }
+            | Statement::ExecuteForAllUsers(_)
             | Statement::Subscribe(_) => Err(Error::internal(
                 "a query or write was dispatched as a utility statement",
             )),

@@ -20,6 +20,7 @@ mod table_provider;
 mod table_scan;
 mod tie_breaking;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -36,7 +37,7 @@ use kalam_dialect::{
 };
 use kalam_engine::Engine;
 use kalam_link_core::Field;
-use kalam_model::{Caller, Namespace, Row, Timestamp};
+use kalam_model::{Caller, Namespace, Row, TableId, Timestamp};
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, PollSemaphore};
 
@@ -234,6 +235,13 @@ impl Planner {
         // the query as `cancelling`.
         let cancel = task.registration.token.clone().drop_guard();
         let planned = task.plan(Spilling::Off).await?;
+        if !planned.all_users_tables.is_empty() {
+            let (engine, tables) = (&self.shared.engine, &planned.all_users_tables);
+            Box::pin(name_scope::all_users_calls::audit(
+                engine, caller, context, tables,
+            ))
+            .await?;
+        }
         let stream = if planned.can_spill && self.shared.resources.has_spill_directory() {
             planned.executable.resources.memory.allow_restart();
             let in_memory = task.start(planned.executable);
@@ -290,6 +298,7 @@ impl PlannerState {
             namespace: Namespace::default_namespace(),
             sql: String::new(),
             x_request_id: None,
+            client_ip: None,
             params: Vec::new(),
             rounded: None,
             now,
@@ -338,6 +347,8 @@ struct PlannedQuery {
     schema: SchemaRef,
     /// Whether the plan has an operator that could spill.
     can_spill: bool,
+    /// The tables that the query reads through `all_users`.
+    all_users_tables: BTreeSet<TableId>,
     executable: Executable,
 }
 
@@ -444,6 +455,7 @@ impl PlanningTask {
         let (physical, task) = self
             .physical(&plan, &state)
             .map_err(|error| optimizer_error(error, &state))?;
+        let all_users_tables = names.all_users_tables.take();
         drop(names);
         let schema = result_schema(&plan, &physical);
         let can_spill = spilling::can_spill(&physical).map_err(Error::library)?;
@@ -452,6 +464,7 @@ impl PlanningTask {
             logical: Arc::clone(plan.schema()),
             schema,
             can_spill,
+            all_users_tables,
             executable: Executable {
                 plan: physical,
                 task: Arc::new(task.with_runtime(runtime)),

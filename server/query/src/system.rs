@@ -11,6 +11,7 @@ pub(crate) mod context;
 mod datatypes;
 pub(crate) mod indexes;
 mod information_schema;
+mod job_failures;
 mod job_nodes;
 mod jobs;
 pub(crate) mod live;
@@ -101,6 +102,7 @@ const TABLES: &[SystemTable] = &[
     constraints::TABLE,
     datatypes::TABLE,
     indexes::TABLE,
+    job_failures::TABLE,
     job_nodes::TABLE,
     jobs::TABLE,
     live::TABLE,

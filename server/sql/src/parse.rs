@@ -1,5 +1,6 @@
 //! The parser's entry points. Splits a request into statements and dispatches each one on its leading keywords.
 
+pub mod all_users;
 pub mod api_key;
 pub mod backup;
 pub mod cluster;
@@ -317,6 +318,7 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
             name: input.name("the name of a namespace")?,
         }),
         "EXECUTE" if input.eat("EXECUTE AS") => execute_as(input),
+        "EXECUTE" if input.eat("EXECUTE FOR") => all_users::execute_for(input),
         "REPLACE" => Err(Error::UnsupportedClause {
             clause: "REPLACE".to_owned(),
             hint: Some("use INSERT … ON CONFLICT (key) DO UPDATE SET …"),
@@ -471,6 +473,7 @@ fn execute_as(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         | Statement::Commit
         | Statement::Rollback
         | Statement::TransactionControl(_)
+        | Statement::ExecuteForAllUsers(_)
         | Statement::Subscribe(_)
         | Statement::UseNamespace { .. } => {
             return Err(Error::invalid(

@@ -19,6 +19,7 @@ use sqlparser::ast::{
 };
 
 use crate::error::Error;
+use crate::parse::all_users;
 use crate::token_reader::fold;
 pub(crate) use expr::check_column;
 use rewrite::rewrite;
@@ -77,11 +78,18 @@ pub(crate) fn check_constant(expr: &mut Expr) -> Result<(), Error> {
     finish(Visit::visit(expr, &mut ConstantCheck))
 }
 
-/// Checks that a query has no parameters, so that it can be stored.
+/// Checks that a query can be stored as a view: it has no parameters, and does not call `all_users`.
 pub(crate) fn check_stored(query: &Query) -> Result<(), Error> {
     struct Stored;
     impl Visitor for Stored {
         type Break = Error;
+        fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<Error> {
+            flow(reject_with_hint(
+                all_users::called_table(factor).is_some(),
+                "`all_users` in a view",
+                "a view shows each caller their own rows: call all_users in the query, or keep the query with SAVE QUERY",
+            ))
+        }
         fn pre_visit_value(&mut self, value: &ValueWithSpan) -> ControlFlow<Error> {
             match value.value {
                 Value::Placeholder(_) => {
@@ -589,7 +597,10 @@ fn check_named_table(factor: &TableFactor) -> Result<(), Error> {
     reject_if(!index_hints.is_empty(), "an index hint")?;
     if let Some(args) = args {
         reject_if(args.settings.is_some(), "SETTINGS")?;
-        check_table_function(name)?;
+        match all_users::called_table(factor) {
+            Some(table) => table.map(drop)?,
+            None => check_table_function(name)?,
+        }
     } else {
         check_table_name(name)?;
     }
@@ -622,7 +633,7 @@ fn check_table_function(name: &ObjectName) -> Result<(), Error> {
             Some(name) if name.starts_with("json") || name.ends_with("_to_table") => {
                 "call the function in the select list of a subquery: FROM (SELECT id, jsonb_array_elements(items) AS item FROM t) AS e"
             }
-            _ => "the supported table functions are generate_series, range and unnest",
+            _ => "the supported table functions are all_users, generate_series, range and unnest",
         }),
     })
 }

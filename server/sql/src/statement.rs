@@ -66,6 +66,8 @@ pub enum Statement {
         user: ImpersonatedUser,
         statement: Box<Statement>,
     },
+    /// An INSERT, UPDATE or DELETE without RETURNING, which runs once for each user.
+    ExecuteForAllUsers(Box<Statement>),
 
     // Namespaces.
     CreateNamespace {

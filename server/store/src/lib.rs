@@ -5,6 +5,7 @@
 //! one [`Snapshot`] (I4). Both implement [`Reader`]. The byte formats are described in [`key_encoding`] for keys, [`row_codec`]
 //! for rows and [`system_records`] for system records.
 
+pub mod all_users_jobs;
 pub mod arrow_types;
 pub mod arrow_values;
 pub mod cluster_records;

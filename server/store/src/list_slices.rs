@@ -83,11 +83,25 @@ impl SliceLister {
         snapshot: &Snapshot,
         count_max: u64,
     ) -> Result<Vec<ListedSlice>, Error> {
+        self.list(snapshot, count_max, PAGE_SLICES)
+    }
+
+    /// Returns the scope of the next slice, or `None` at the end.
+    pub fn next_scope(&mut self, snapshot: &Snapshot) -> Result<Option<Scope>, Error> {
+        Ok(self.list(snapshot, 1, 1)?.pop().map(|slice| slice.scope))
+    }
+
+    fn list(
+        &mut self,
+        snapshot: &Snapshot,
+        count_max: u64,
+        slices_max: usize,
+    ) -> Result<Vec<ListedSlice>, Error> {
         let end = key_encoding::joined(&self.space, &SLOTS.to_be_bytes());
         let mut cursor = snapshot.uncached_cursor(self.family, &self.next..&end);
         cursor.seek(&self.next);
         let (mut page, mut keys) = (Vec::new(), 0);
-        while page.len() < PAGE_SLICES
+        while page.len() < slices_max
             && keys < PAGE_KEYS
             && let Some((found, _)) = cursor.item()?
         {

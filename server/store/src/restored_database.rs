@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use kalam_model::{
     FileTask, GroupId, PathTemplates, Scope, Segment, SeqId, SliceDirectory, StorageLocation,
-    TableDef, TableId, TableNumber, TableOptions,
+    TableDef, TableId, TableNumber, TableOptions, Timestamp,
 };
 use kalam_segment::file_names;
 
@@ -22,7 +22,7 @@ use crate::system_records::{
     SCHEMAS, SEGMENTS, STORAGE_OWNERS, STORAGES, TABLE_HISTORY, TABLES, USERS,
 };
 use crate::write_batch::{Batch, Sync};
-use crate::{presence_records, raft_records};
+use crate::{all_users_jobs, presence_records, raft_records};
 
 const LOCAL: &str = TableOptions::LOCAL_STORAGE;
 
@@ -73,6 +73,12 @@ pub fn detach(store: &Store) -> Result<Detached, Error> {
     let dropped_storages = Vec::from_iter(STORAGES.all(&batch)?.into_iter().map(|def| def.id));
     delete_file_records(&mut batch)?;
     assign_tables_to_local(&mut batch)?;
+    // The purpose of the restore may be to undo such a job.
+    for job in all_users_jobs::all(&batch)? {
+        if job.progress.finished_at.is_none() {
+            all_users_jobs::cancel(&mut batch, job, Timestamp::now())?;
+        }
+    }
     // Subscribers of the original have seen changes that the copy lacks. This makes the first start raise the resume
     // floors, so that they resync (I6).
     AT_RISK.put(&mut batch, &EmptyKey, &AtRisk::Everything);

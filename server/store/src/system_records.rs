@@ -275,6 +275,15 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
     }
 }
 
+/// Returns the cursor from which the pages of [`USERS`] start with the first name that is at least `name`.
+#[must_use]
+pub fn users_cursor(name: &str) -> Vec<u8> {
+    let mut cursor = USERS.key(name);
+    // Without the last byte of its terminator, a key sorts between itself and the keys of all smaller names.
+    cursor.pop();
+    cursor
+}
+
 /// Appends a record to the audit log.
 pub fn append_audit(batch: &mut Batch, record: &AuditRecord) -> Result<(), Error> {
     let number = next_number(batch, AUDIT_COUNTER)?;

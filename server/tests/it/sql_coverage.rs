@@ -171,6 +171,10 @@ const SUPPORTED: &[&str] = &[
     "VALUES ( $1 , $2",
     "EXECUTE AS USER _ ( SELECT",
     "EXECUTE AS USER _ ( INSERT",
+    "FROM ALL_USERS ( _ )",
+    "EXECUTE FOR ALL USERS ( INSERT",
+    "EXECUTE FOR ALL USERS ( UPDATE",
+    "EXECUTE FOR ALL USERS ( DELETE",
     // Live queries.
     "SUBSCRIBE TO _ ;",
     "SUBSCRIBE TO _ WHERE",

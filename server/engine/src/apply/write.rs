@@ -8,6 +8,7 @@ use kalam_model::{
     ApplyResult, Change, ChangeKind, FileTask, Mutation, Rejection, RequestRecord, Scope, Segment,
     SeqId, SliceDirectory, TableKind, TableNumber, TableWrite, WriteCommand,
 };
+use kalam_store::all_users_jobs::STEPS;
 use kalam_store::system_records::{SWEEPS, Sweep};
 use kalam_store::{Batch, Layouts, Slice, idempotent_requests};
 
@@ -15,7 +16,7 @@ use super::foreign_keys::ReferenceChecks;
 use super::membership_changes::MembershipChange;
 use super::rows::{SliceWriter, outcome};
 use super::topic_sources::{BoundTopicSource, CapturedChange, MessageWriter};
-use super::{Applier, ApplyError, first_stale_read};
+use super::{Applier, ApplyError, all_users_jobs, first_stale_read};
 use crate::usage_cache::UsageChange;
 
 /// The side effects of a write, which take effect only if the whole command succeeds.
@@ -41,12 +42,18 @@ impl Applier {
         {
             return replay(request, earlier);
         }
+        if let Some(step) = &command.job_step {
+            if !all_users_jobs::is_wanted(batch, step)? {
+                return Ok(ApplyResult::Done);
+            }
+            STEPS.put(batch, &(step.job.clone(), step.user.clone()), step);
+        }
         if first_stale_read(batch, command.as_of, &command.reads)?.is_some() {
             return Err(Rejection::Stale.into());
         }
         let first = self.last_seq.next(command.time.unix_ms());
         let mut next = first;
-        let mut durable = command.request.is_some();
+        let mut durable = command.request.is_some() || command.job_step.is_some();
         let mut streams = Vec::new();
         let mut pending = PendingEffects {
             messages: MessageWriter::new(command.time, self.deferred_messages.take()),

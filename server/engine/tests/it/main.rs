@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests are tests
 
+mod all_users_jobs;
 mod api_keys_and_oidc;
 mod apply_randomized;
 mod cold_tier;

@@ -1,5 +1,6 @@
 //! The inputs of a statement that are fixed before it is planned.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -19,6 +20,8 @@ pub(crate) struct StatementContext {
     pub sql: String,
     /// The `X-Request-ID` header, by which a client finds its query in `system.queries`.
     pub x_request_id: Option<String>,
+    /// The client's address, for the audit log.
+    pub client_ip: Option<IpAddr>,
     /// The values of `$1`, `$2`, …
     pub params: Vec<serde_json::Value>,
     /// The numeric parameters that lost precision when the request's JSON was parsed.

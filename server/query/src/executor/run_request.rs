@@ -14,7 +14,7 @@ use crate::request::long_polls;
 use crate::request::statement_env::{RequestMeta, StatementEnv};
 use crate::session::Session;
 use crate::statements::transaction::one_request;
-use crate::statements::{ddl, read_barrier, topics};
+use crate::statements::{all_users, ddl, read_barrier, topics};
 
 impl Executor {
     #[inline]
@@ -64,7 +64,7 @@ impl Executor {
         let (statements, mut index) = (&script.statements[..], 0);
         while let Some(prepared) = statements.get(index) {
             let results = &mut outcome.results;
-            let first_result = results.len();
+            let (first_statement, first_result) = (index, results.len());
             timer.begin(&script, index);
             if index > 0 {
                 env.restart();
@@ -91,6 +91,8 @@ impl Executor {
                 error if part.is_some() => one_request::numbered(error, index),
                 error => error,
             })?;
+            let ran = &statements[first_statement..index];
+            all_users::notice::add(&env, ran, &mut results[first_result..]);
             let row_counts = results[first_result..].iter().map(|one| one.row_count);
             timer.succeed(row_counts.sum());
             for result in &mut results[first_result..] {

@@ -62,6 +62,27 @@ pub(crate) fn visible_table(
         .ok_or_else(|| not_found(catalog, caller, namespace, reference))
 }
 
+/// Works like [`visible_table`], but fails unless each user has their own rows in the table.
+pub(crate) fn per_user_table(
+    catalog: &Catalog,
+    caller: &Caller,
+    namespace: &Namespace,
+    reference: &TableRef,
+) -> Result<Arc<Table>, Error> {
+    if let Some(view) = table_id(namespace, reference).and_then(|id| catalog.view(&id)) {
+        let name = view.id.to_string();
+        return Err(Error::IsView { name });
+    }
+    let table = visible_table(catalog, caller, namespace, reference)?;
+    if table.def.has_one_scope() {
+        return Err(Error::Sql(kalam_sql::Error::Invalid {
+            message: format!("`{}` has no separate rows for each user", table.def.id),
+            hint: Some("a plain statement reaches all rows of a SHARED or public STREAM table"),
+        }));
+    }
+    Ok(table)
+}
+
 /// Returns the table and the scope that the caller reads in it, or `None` if the table is missing or hidden.
 pub(crate) fn readable<'a>(
     catalog: &'a Catalog,

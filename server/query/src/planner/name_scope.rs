@@ -1,5 +1,6 @@
 //! Resolves the names in a statement for its caller. This is the planner's only source of tables and functions.
 
+pub(super) mod all_users_calls;
 mod view_binding;
 
 use std::cell::{Cell, RefCell};
@@ -37,6 +38,7 @@ use kalam_store::Snapshot;
 
 use super::plan_cache::{PlanCache, PlanDependencies};
 use super::statement_functions::StatementFunctions;
+use super::table_scan::all_users_source::{AllUsersSource, USER_COLUMN};
 use super::tie_breaking;
 use crate::context::read_view::ReadView;
 use crate::context::server_facts::ServerFacts;
@@ -57,6 +59,8 @@ pub(crate) struct NameScope<'a> {
     pub snapshot: Snapshot,
     pub catalog: Arc<Catalog>,
     pub plans: &'a PlanCache,
+    /// The tables that the statement reads through `all_users`, which must be audited before it runs.
+    pub all_users_tables: RefCell<BTreeSet<TableId>>,
     functions: StatementFunctions,
     cte_results: Vec<Arc<dyn TableProvider>>,
     /// The tables and views used by the query that is being planned.
@@ -91,6 +95,7 @@ impl<'a> NameScope<'a> {
             snapshot,
             catalog,
             plans,
+            all_users_tables: RefCell::default(),
             functions,
             cte_results: context.cte_results.clone(),
             sources: RefCell::default(),
@@ -170,6 +175,9 @@ impl<'a> NameScope<'a> {
             depth,
         };
         let mut query = query.clone();
+        if view.is_none() {
+            all_users_calls::replace(self, namespace, &mut query)?;
+        }
         tie_breaking::break_ties(
             &mut query,
             |name| names.key_of(name),
@@ -320,7 +328,13 @@ impl NameResolver<'_> {
         self.scope.relations.set(self.scope.relations.get() + 1);
         check_relations(self.scope.relations.get())?;
         let namespace = match (name.catalog(), name.schema()) {
-            (Some(catalog), _) => {
+            (Some(catalog), schema) => {
+                let parts = [catalog, schema.unwrap_or_default(), name.table()];
+                if let Some(table) = all_users_calls::table(&self.scope.catalog, parts)
+                    && self.scope.all_users_tables.borrow().contains(&table.def.id)
+                {
+                    return Ok(Arc::new(AllUsersSource::new(Arc::clone(table), self.seq)));
+                }
                 let namespace = format!("{catalog}.{}", name.schema().unwrap_or_default());
                 return Err(self.not_found(&namespace, name.table()));
             }
@@ -380,6 +394,11 @@ impl NameResolver<'_> {
         self.scope.caller.may_read(&table.def).ok().map(|_| table)
     }
 
+    /// Returns the table of the `all_users` call that `name` has replaced.
+    fn all_users_table(&self, name: &ast::ObjectName) -> Option<&Arc<Table>> {
+        all_users_calls::named_table(&self.scope.catalog, name)
+    }
+
     fn key_of(&self, name: &ast::ObjectName) -> Option<Vec<&str>> {
         let table = self.readable_table(name)?;
         view_binding::key_names(table, self.binding(table))
@@ -394,7 +413,7 @@ impl RelationLookup for NameResolver<'_> {
     type Error = Error;
 
     fn has_seq(&self, name: &ast::ObjectName) -> bool {
-        self.readable_table(name).is_some()
+        self.readable_table(name).is_some() || self.all_users_table(name).is_some()
     }
 
     fn columns(&self, name: &ast::ObjectName) -> Result<Option<Vec<String>>, Error> {
@@ -402,6 +421,12 @@ impl RelationLookup for NameResolver<'_> {
             let columns = view_binding::columns(table, self.binding(table));
             return Ok(Some(
                 columns.iter().map(|(name, _)| (*name).to_owned()).collect(),
+            ));
+        }
+        if let Some(table) = self.all_users_table(name) {
+            let own = table.def.columns.iter().map(|column| column.name.clone());
+            return Ok(Some(
+                std::iter::once(USER_COLUMN.to_owned()).chain(own).collect(),
             ));
         }
         let Some(id) = visibility::relation_id(name, self.namespace) else {
@@ -419,6 +444,10 @@ impl RelationLookup for NameResolver<'_> {
     }
 
     fn unique_key(&self, name: &ast::ObjectName) -> Option<Vec<String>> {
+        if let Some(table) = self.all_users_table(name) {
+            let key = std::iter::once(USER_COLUMN).chain(view_binding::key_names(table, None)?);
+            return (table.def.kind != TableKind::Stream).then(|| key.map(str::to_owned).collect());
+        }
         if self.readable_table(name)?.def.kind == TableKind::Stream {
             return None;
         }

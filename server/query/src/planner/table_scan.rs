@@ -3,6 +3,9 @@
 //! Rows are decoded on demand, column by column, in batches of at most [`BATCH_ROWS`]. If there is a filter, its
 //! columns are decoded first, and the other columns only for matching rows.
 
+mod account_pages;
+mod all_users_scan;
+pub(crate) mod all_users_source;
 mod distribute_ranges;
 pub(crate) mod index_join_rule;
 mod join_key_lookup;

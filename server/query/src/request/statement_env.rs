@@ -146,6 +146,7 @@ impl<'a> StatementEnv<'a> {
             namespace: self.namespace.clone(),
             sql: self.sql.chars().take(SQL_CHARS_MAX).collect(),
             x_request_id: self.meta.x_request_id.map(str::to_owned),
+            client_ip: self.meta.client_ip,
             params: self.params.to_vec(),
             rounded: self.meta.rounded.cloned(),
             now: self.now,

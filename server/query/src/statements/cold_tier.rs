@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use kalam_engine::{JobInfo, JobKind, JobRequest, Table, table_job_parameters};
 use kalam_link_core::{DataType, Value};
-use kalam_model::TableKind;
+use kalam_model::{AllUsersJob, TableKind};
 use kalam_sql::parse::cold_tier::{StorageStatement, Tables};
 use serde_json::json;
 
 use super::ddl::{namespaces, storages, tables};
-use super::users;
+use super::{all_users, users};
 use crate::error::Error;
 use crate::output::json_encoding;
 use crate::output::result::{self, StatementResult};
@@ -69,7 +69,11 @@ pub(crate) async fn run(
         S::Compact(tables) => flush_or_compact(env, JobRequest::Compact, tables).await,
         S::ShowManifest(tables) => show_manifest(env, tables).await,
         S::KillJob { id } => {
-            env.state.engine.cold().jobs().kill(id)?;
+            if id.starts_with(AllUsersJob::ID_PREFIX) {
+                all_users::kill(env, id).await?;
+            } else {
+                env.state.engine.cold().jobs().kill(id)?;
+            }
             env.audit("KILL_JOB", id, "success").await?;
             Ok(env.message(format!("Job '{id}' cancelled")))
         }

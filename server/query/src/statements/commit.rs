@@ -130,11 +130,16 @@ pub(crate) async fn run(
             request: request.map(|(key, slots)| key.record(slots.current, &results)),
             as_of: attempt.as_of,
             reads: attempt.reads.clone(),
+            job_step: unit.job_step(&results),
         };
         match propose(env, command, writes_presence).await? {
             ApplyResult::Written(outcome) => return Ok(finish(results, outcome.first_seq)),
             ApplyResult::Replayed { outcome, answer } => {
                 return Ok(finish(WriteResult::decode_all(&answer)?, outcome.first_seq));
+            }
+            // The job has finished, or has changed this user through another attempt.
+            ApplyResult::Done if matches!(unit, CommitUnit::ForAllUsers { .. }) => {
+                return Ok(Vec::new());
             }
             ApplyResult::Rejected(Rejection::Stale) => {
                 retries.old_rows = OldRows::All;

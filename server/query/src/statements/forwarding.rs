@@ -52,6 +52,9 @@ pub(crate) async fn write(
     let own = || vec![ForwardedStatement::of(env)];
     let call = match unit {
         CommitUnit::Statement(_) => ForwardedCall::new(env, ForwardedAction::Write(key), own()),
+        CommitUnit::ForAllUsers { .. } => {
+            return Err(Error::internal("the write of a job was forwarded"));
+        }
         CommitUnit::Request { steps, modes } => {
             let statements = steps.iter().map(|step| ForwardedStatement::of(&step.env));
             let action = ForwardedAction::Transaction(key);

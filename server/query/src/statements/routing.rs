@@ -2,6 +2,7 @@
 
 use kalam_engine::Jobs;
 use kalam_engine::cluster::Target;
+use kalam_model::AllUsersJob;
 use kalam_sql::parse::backup::BackupStatement;
 use kalam_sql::parse::cold_tier::StorageStatement;
 use kalam_sql::parse::user_data::UserDataStatement;
@@ -39,6 +40,7 @@ fn required_node(statement: &Statement) -> Option<Target> {
             | S::CheckExtended { .. }
             | S::Discard { .. }
             | S::Drop { .. } => Some(Target::Leader),
+            S::KillJob { id } if id.starts_with(AllUsersJob::ID_PREFIX) => None,
             S::KillJob { id } => Jobs::node_of(id).map(Target::Member),
             _ => None,
         },

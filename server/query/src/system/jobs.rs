@@ -1,7 +1,10 @@
-//! `system.jobs`: the flushes, compactions, backups and other background jobs since the server started.
+//! `system.jobs`: the flushes, compactions, backups and other background jobs since the server started, and the stored
+//! jobs of EXECUTE FOR ALL USERS.
 
-use kalam_engine::{JobInfo, JobKind, JobStatus};
+use kalam_engine::{JobInfo, JobKind, JobStatus, table_job_parameters};
 use kalam_link_core::{DataType, Value};
+use kalam_model::AllUsersJob;
+use kalam_store::all_users_jobs;
 use serde_json::json;
 
 use super::per_node_rows::NodeContext;
@@ -31,14 +34,62 @@ pub(super) const TABLE: SystemTable = SystemTable {
 };
 
 fn rows(context: &NodeContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    Ok(context
+    let jobs = context.engine.cold().jobs().all();
+    let mut rows = Vec::from_iter(jobs.into_iter().map(|job| row(job, context)));
+    if context.runs_statement {
+        let stored = all_users_jobs::all(&context.engine.snapshot())?;
+        rows.extend(stored.iter().map(|job| all_users_row(job, context)));
+    }
+    Ok(rows)
+}
+
+/// Returns the row for an EXECUTE FOR ALL USERS. Only administrators see its statement and the names of users.
+fn all_users_row(job: &AllUsersJob, context: &NodeContext<'_>) -> Vec<Value> {
+    let (progress, is_admin) = (&job.progress, context.caller.role.is_admin());
+    let status = match (progress.finished_at, &progress.error) {
+        (None, _) if progress.started_at.is_none() => JobStatus::Queued,
+        (None, None) => JobStatus::Running,
+        (None, Some(_)) => JobStatus::Retrying,
+        (Some(_), _) if progress.is_cancelled => JobStatus::Cancelled,
+        (Some(_), None) if progress.failed_users == 0 => JobStatus::Completed,
+        (Some(_), _) => JobStatus::Failed,
+    };
+    let (rows, changed, failed) = (progress.rows, progress.changed_users, progress.failed_users);
+    let mut parameters = json!({});
+    let mut result = json!({"rows": rows, "changed_users": changed, "failed_users": failed});
+    if is_admin {
+        parameters = json!({"statement": job.summary, "started_by": job.started_by});
+        result["last_user"] = json!(progress.last_user);
+        result["later_users"] = json!(progress.later_users);
+    }
+    let error = match &progress.error {
+        Some(error) if is_admin => Some(error.message.clone()),
+        Some(error) => Some(error.code.to_string()),
+        None => {
+            (failed > 0).then(|| format!("failed for {failed} user(s): see system.job_failures"))
+        }
+    };
+    let accounts = job.accounts.max(progress.accounts_done).max(1);
+    let leader = context
         .engine
-        .cold()
-        .jobs()
-        .all()
-        .into_iter()
-        .map(|job| row(job, context))
-        .collect())
+        .cluster()
+        .and_then(|cluster| cluster.leader());
+    let node = leader.map_or_else(|| own_id(context.engine), |leader| leader.member);
+    vec![
+        text(job.id.as_str()),
+        text("all_users"),
+        text(status.as_str()),
+        Value::Json(table_job_parameters(&job.table, parameters).to_string()),
+        Value::Json(result.to_string()),
+        text(format!("{rows} row(s) of {changed} user(s)")),
+        optional_text(error),
+        Value::Double(progress.accounts_done as f64 / accounts as f64),
+        time(job.created_at),
+        optional_time(progress.started_at),
+        optional_time(progress.finished_at),
+        text(node.to_string()),
+        text(node.to_string()),
+    ]
 }
 
 /// Returns the row for a job. Only administrators see a storage's error response, and services see the error code.

@@ -24,6 +24,7 @@ const KEYS: &[(&str, &[&str])] = &[
     ),
     ("datatypes", &["sql_name"]),
     ("indexes", &["index_id"]),
+    ("job_failures", &["job_id", "user_id"]),
     ("job_nodes", &["job_id", "node_id"]),
     ("jobs", &["job_id"]),
     ("live", &["live_id"]),

@@ -20,6 +20,8 @@ pub(super) struct NodeContext<'a> {
     pub engine: &'a Engine,
     pub queries: &'a RunningQueries,
     pub caller: &'a Caller,
+    /// Whether the statement runs on this node. Only that node adds the rows that all nodes store.
+    pub runs_statement: bool,
 }
 
 /// A function that returns the rows of this node that the caller may see.
@@ -70,6 +72,7 @@ pub(super) fn gather(
         engine: context.engine,
         queries: &queries,
         caller: context.caller,
+        runs_statement: true,
     })?;
     let Some(cluster) = context.engine.cluster() else {
         return Ok(rows);
@@ -114,6 +117,7 @@ fn read(
             engine,
             queries,
             caller: &caller,
+            runs_statement: false,
         }),
         // The table is from a later release, so this node has no rows in it.
         _ => Ok(Vec::new()),

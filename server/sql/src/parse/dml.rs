@@ -477,6 +477,14 @@ pub(crate) fn target(
             "{statement} needs the name of a table"
         )));
     };
+    if args.is_some() && super::all_users::is_all_users(&name) {
+        return Err(Error::UnsupportedClause {
+            clause: format!("`all_users` as the table of {statement}"),
+            hint: Some(
+                "all_users only reads, and cannot be live: change all users' rows with EXECUTE FOR ALL USERS (…), and follow their changes with a topic",
+            ),
+        });
+    }
     reject_if(args.is_some(), &format!("a table function in {statement}"))?;
     reject_if(
         !with_hints.is_empty() || !index_hints.is_empty(),

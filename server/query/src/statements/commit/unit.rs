@@ -1,7 +1,7 @@
 //! The kinds of work that commit as one command, and how each kind is evaluated for an attempt.
 
 use kalam_link_core::SeqId;
-use kalam_model::Read;
+use kalam_model::{JobStep, Read};
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::Statement;
 
@@ -20,6 +20,8 @@ use crate::write_set::{SealedWrites, WriteBudget, WriteSet};
 pub(crate) enum CommitUnit<'a> {
     /// One autocommit statement.
     Statement(&'a Step<'a>),
+    /// The statement of EXECUTE FOR ALL USERS for one user, which `job` applies at most once.
+    ForAllUsers { step: &'a Step<'a>, job: &'a str },
     /// BEGIN … COMMIT within one request. The client has seen no result, so a retry may change the results.
     Request {
         steps: &'a [Step<'a>],
@@ -46,21 +48,21 @@ impl<'a> CommitUnit<'a> {
     /// Returns the statements whose results the client has not received yet.
     pub(super) fn steps(self) -> &'a [Step<'a>] {
         match self {
-            Self::Statement(step) => std::slice::from_ref(step),
+            Self::Statement(step) | Self::ForAllUsers { step, .. } => std::slice::from_ref(step),
             Self::Request { steps, .. } => steps,
             Self::Session { .. } => &[],
         }
     }
 
     pub(super) fn is_transaction(self) -> bool {
-        !matches!(self, Self::Statement(_))
+        matches!(self, Self::Request { .. } | Self::Session { .. })
     }
 
     /// Returns whether the unit may only be forwarded from cluster level 3 on. An older leader cannot replay a journal,
     /// and would ignore the isolation level.
     pub(super) fn needs_upgraded_leader(self) -> bool {
         match self {
-            Self::Statement(_) => false,
+            Self::Statement(_) | Self::ForAllUsers { .. } => false,
             Self::Request { modes, .. } => modes.isolation == Some(IsolationLevel::Serializable),
             Self::Session { .. } => true,
         }
@@ -70,7 +72,7 @@ impl<'a> CommitUnit<'a> {
     /// within one request does not, so it is only retried once.
     pub(super) fn retries_duplicates(self, earlier_violations: u32) -> bool {
         match self {
-            Self::Statement(_) => false,
+            Self::Statement(_) | Self::ForAllUsers { .. } => false,
             Self::Request { .. } => earlier_violations == 0,
             Self::Session { .. } => true,
         }
@@ -80,7 +82,7 @@ impl<'a> CommitUnit<'a> {
     pub(super) fn with_step_number(self, error: Error, index: usize) -> Error {
         match self {
             Self::Request { .. } => one_request::numbered(error, index),
-            Self::Statement(_) | Self::Session { .. } => error,
+            Self::Statement(_) | Self::ForAllUsers { .. } | Self::Session { .. } => error,
         }
     }
 
@@ -88,7 +90,9 @@ impl<'a> CommitUnit<'a> {
     #[inline]
     pub(super) async fn evaluate(self, env: &StatementEnv<'_>) -> Result<Attempt, Error> {
         match self {
-            Self::Statement(step) => evaluate_statement(step).await,
+            Self::Statement(step) | Self::ForAllUsers { step, .. } => {
+                evaluate_statement(step).await
+            }
             Self::Request { steps, modes } => {
                 let (transaction, results) =
                     Box::pin(one_request::evaluate(env, steps, modes)).await?;
@@ -99,6 +103,18 @@ impl<'a> CommitUnit<'a> {
                 transaction.into_attempt(env, Vec::new())
             }
         }
+    }
+
+    /// Returns the record that a job of EXECUTE FOR ALL USERS stores with the unit's rows.
+    pub(super) fn job_step(self, results: &[WriteResult]) -> Option<Box<JobStep>> {
+        let Self::ForAllUsers { step, job } = self else {
+            return None;
+        };
+        Some(Box::new(JobStep {
+            job: job.to_owned(),
+            user: step.env.caller.user.clone(),
+            rows: results.iter().map(|result| result.row_count).sum(),
+        }))
     }
 
     pub fn write_results(

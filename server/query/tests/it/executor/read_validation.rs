@@ -167,6 +167,7 @@ impl<'a> Transaction<'a> {
             request: None,
             as_of,
             reads,
+            job_step: None,
         };
         match self.db.engine.write(command).await.unwrap() {
             ApplyResult::Written(outcome) => Some(outcome.first_seq),

@@ -190,7 +190,7 @@ fn rejection(table: &Table, column: &ColumnDef, reason: String) -> Error {
     steps += match table.def.kind {
         TableKind::Stream => "; existing rows have NULL until they expire",
         TableKind::Shared => "; fill existing rows with UPDATE in batches",
-        TableKind::User => "; fill each user's rows with EXECUTE AS USER … (UPDATE …)",
+        TableKind::User => "; fill existing rows with EXECUTE FOR ALL USERS (UPDATE …)",
     };
     if column.is_serial() {
         steps += "; continue after those numbers with RESTART WITH n";

@@ -1,0 +1,94 @@
+//! Parses the two ways in which an administrator reaches the rows of all users: the table function `all_users`, and
+//! EXECUTE FOR ALL USERS.
+
+use sqlparser::ast::{
+    Expr, FunctionArg, FunctionArgExpr, ObjectName, TableFactor, Value, ValueWithSpan,
+};
+use sqlparser::tokenizer::Token;
+
+use crate::error::Error;
+use crate::parser_dialect::KalamDialect;
+use crate::statement::{Statement, TableRef};
+use crate::token_reader::{TokenReader, fold};
+use crate::tokenize::Tokens;
+
+/// The name of the table function.
+pub const ALL_USERS: &str = "all_users";
+
+/// More than the length of any quoted and qualified table name.
+const NAME_BYTES_MAX: usize = 256;
+
+/// Returns the table that a call of `all_users` names, or `None` if `factor` is not such a call.
+#[must_use]
+pub fn called_table(factor: &TableFactor) -> Option<Result<TableRef, Error>> {
+    let TableFactor::Table {
+        name,
+        args: Some(args),
+        ..
+    } = factor
+    else {
+        return None;
+    };
+    if !is_all_users(name) {
+        return None;
+    }
+    let table = match args.args.as_slice() {
+        [
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(ValueWithSpan {
+                value: Value::SingleQuotedString(text),
+                ..
+            }))),
+        ] if text.len() <= NAME_BYTES_MAX => table_name(text).ok(),
+        _ => None,
+    };
+    Some(table.ok_or_else(|| Error::Invalid {
+        message:
+            "`all_users` takes one argument: the name of a table as a string constant".to_owned(),
+        hint: Some("write all_users('namespace.table')"),
+    }))
+}
+
+pub(crate) fn is_all_users(name: &ObjectName) -> bool {
+    matches!(name.0.as_slice(), [only] if only.as_ident().is_some_and(|name| fold(name) == ALL_USERS))
+}
+
+/// Parses the rest of `EXECUTE FOR`.
+pub(super) fn execute_for(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    input.expect("ALL USERS")?;
+    input.expect_token(&Token::LParen)?;
+    // The keyword is checked first, so that nesting cannot exhaust the stack.
+    let inner = match input.word(0).as_deref() {
+        Some("INSERT" | "UPDATE" | "DELETE" | "WITH") => Some(super::statement(input)?),
+        _ => None,
+    };
+    let returning = match &inner {
+        Some(Statement::Insert(insert)) => &insert.returning,
+        Some(Statement::Update(update)) => &update.returning,
+        Some(Statement::Delete(delete)) => &delete.returning,
+        _ => return Err(not_a_write()),
+    };
+    if !returning.is_empty() {
+        return Err(Error::UnsupportedClause {
+            clause: "RETURNING in EXECUTE FOR ALL USERS".to_owned(),
+            hint: Some("read the rows afterwards with SELECT … FROM all_users('namespace.table')"),
+        });
+    }
+    let inner = inner.ok_or_else(not_a_write)?;
+    input.expect_token(&Token::RParen)?;
+    Ok(Statement::ExecuteForAllUsers(Box::new(inner)))
+}
+
+fn not_a_write() -> Error {
+    Error::Invalid {
+        message: "EXECUTE FOR ALL USERS takes a single INSERT, UPDATE or DELETE".to_owned(),
+        hint: Some("to read the rows of all users, use SELECT … FROM all_users('namespace.table')"),
+    }
+}
+
+fn table_name(text: &str) -> Result<TableRef, Error> {
+    let dialect = KalamDialect::default();
+    let mut input = TokenReader::new(&dialect, Tokens::read(&dialect, text)?.list);
+    let table = input.table("the name of a table")?;
+    input.expect_end()?;
+    Ok(table)
+}
