@@ -285,6 +285,7 @@ impl Metrics {
             "kalamdb_subscriptions",
             engine.live().subscriptions() as u64,
         );
+        counter!("kalamdb_live_query_executions_total").absolute(engine.live().derived_runs());
         set("kalamdb_store_memtable_bytes", store.memtable_bytes);
         set("kalamdb_store_block_cache_bytes", store.block_cache_bytes);
         set("kalamdb_store_table_reader_bytes", store.table_reader_bytes);
@@ -400,6 +401,10 @@ fn describe() {
     describe_gauge!(
         "kalamdb_subscriptions",
         "Active subscriptions across all WebSockets"
+    );
+    describe_counter!(
+        "kalamdb_live_query_executions_total",
+        "Executions of live joins and aggregates"
     );
     describe_counter!(
         "kalamdb_socket_messages_total",

@@ -10,8 +10,11 @@
 //! A *feed* is one query on one slice, shared by all subscriptions to that query. A subscription joins its feed before
 //! it takes its snapshot, so that no change is missed between the two (I6). This module does no network I/O: the server
 //! crate drives one [`Conn`] per WebSocket.
+//!
+//! A query that cannot be evaluated one row at a time has a *derived feed* instead, which re-executes it.
 
 mod connection;
+mod derived;
 mod encode_ack_and_window;
 mod feed;
 mod feed_index;
@@ -30,10 +33,14 @@ use std::sync::{Arc, OnceLock};
 use kalam_link_core::UserId;
 use kalam_link_core::message::LiveErrorCode;
 use kalam_model::object_name::NameError;
-use kalam_model::{Caller, Timestamp};
+use kalam_model::{Caller, TableId, Timestamp};
 use kalam_store::Store;
 
 pub use connection::{Conn, ConnOptions, Identity, Output};
+pub use derived::{
+    DerivedFailure, DerivedQuery, PrepareDerived, QueryRows, QuerySources, RESULT_BYTES_MAX,
+    RESULT_ROWS_MAX, ResultLayout,
+};
 pub use limit_window::check_limit;
 pub use load_job::{LoadJob, LoadResult};
 pub use outbound_queue::{ConnQueue, Peer, QueueLimits};
@@ -58,6 +65,7 @@ pub struct Live {
     /// The routing thread. Without one, commits are routed on the thread that publishes them.
     router: Option<Router>,
     system_tables: OnceLock<Arc<SystemTablePoller>>,
+    prepare_derived: OnceLock<PrepareDerived>,
 }
 
 impl Live {
@@ -70,6 +78,7 @@ impl Live {
             state,
             router: Some(router),
             system_tables: OnceLock::new(),
+            prepare_derived: OnceLock::new(),
         }))
     }
 
@@ -84,6 +93,7 @@ impl Live {
             state,
             router: None,
             system_tables: OnceLock::new(),
+            prepare_derived: OnceLock::new(),
         })
     }
 
@@ -96,6 +106,17 @@ impl Live {
         let poller = SystemTablePoller::new(&self.registry, tables, read)?;
         self.system_tables.get_or_init(|| poller);
         Ok(())
+    }
+
+    /// Enables the live queries that are re-executed. Only the first call has an effect.
+    pub fn register_derived_queries(&self, prepare: PrepareDerived) {
+        self.prepare_derived.get_or_init(|| prepare);
+    }
+
+    /// Returns how often such queries have been executed.
+    #[must_use]
+    pub fn derived_runs(&self) -> u64 {
+        self.registry.derived.runs()
     }
 
     /// Returns the system table with this name, if it supports subscriptions.
@@ -143,6 +164,7 @@ impl Live {
         self.state.usage.clear();
         self.state.consumers.wake_all();
         self.state.wake_jobs();
+        self.registry.derived.run_all();
         self.ask_to_reconnect("this node had fallen behind its cluster");
     }
 
@@ -205,11 +227,19 @@ impl Live {
                 connections.insert(number, (user.clone(), Arc::clone(&connected.queue)));
             }
         });
-        let info = |(feed, subscriber): &(Arc<Feed>, Arc<Subscriber>)| {
+        let info = |table: Option<&TableId>, sql: &str, subscriber: &Subscriber| {
             let (user, queue) = connections.get(&subscriber.queue.connection())?;
-            Some(live_info(feed, subscriber, user, queue))
+            Some(live_info(table, sql, subscriber, user, queue))
         };
-        subscribers.iter().filter_map(info).collect()
+        let mut found = Vec::new();
+        for (feed, subscriber) in &subscribers {
+            found.extend(info(Some(&feed.table().def.id), feed.sql(), subscriber));
+        }
+        for (feed, subscriber) in &self.registry.derived.all_subscribers() {
+            let first = feed.sources.tables.first().map(|table| &table.id);
+            found.extend(info(first, feed.sql(), subscriber));
+        }
+        found
     }
 
     /// Returns all connections.
@@ -278,17 +308,22 @@ impl Live {
     }
 }
 
-/// Builds a row of `system.live`.
-fn live_info(feed: &Feed, subscriber: &Subscriber, user: &UserId, queue: &ConnQueue) -> LiveInfo {
-    let table = &feed.table().def.id;
+/// Builds a row of `system.live`. `table` is the first table that the query reads.
+fn live_info(
+    table: Option<&TableId>,
+    sql: &str,
+    subscriber: &Subscriber,
+    user: &UserId,
+    queue: &ConnQueue,
+) -> LiveInfo {
     LiveInfo {
         live_id: subscriber.live_id(),
         connection_id: queue.connection().to_string(),
         subscription_id: subscriber.id.to_string(),
-        namespace_id: table.namespace.to_string(),
-        table_name: table.name.to_string(),
+        namespace_id: table.map_or_else(String::new, |table| table.namespace.to_string()),
+        table_name: table.map_or_else(String::new, |table| table.name.to_string()),
         user_id: user.clone(),
-        query: feed.sql().to_owned(),
+        query: sql.to_owned(),
         options: serde_json::to_string(&subscriber.options).expect("options are plain data"),
         status: subscriber.status().as_str(),
         created_at_ms: subscriber.created_at.unix_ms(),

@@ -102,6 +102,7 @@ impl Executor {
             cache: Arc::new(cache),
         };
         executor.serve_forwarded();
+        crate::derived::serve(&executor.state);
         executor
     }
 
@@ -429,9 +430,9 @@ impl StatementEnv<'_> {
                     Box::pin(all_users::execute(self, prepared, write, key));
                 running.await
             }
-            Statement::Subscribe(subscription) => {
+            Statement::Subscribe(select) => {
                 prepared.check_params(self.params)?;
-                live_queries::subscribe(self, subscription)
+                Box::pin(live_queries::subscribe(self, select)).await
             }
             other => {
                 if !self.params.is_empty() {

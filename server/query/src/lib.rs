@@ -11,6 +11,7 @@
 //! | `executor` | Runs the statements of a request. |
 //! | `session` | Keeps a transaction open between requests, within time and memory limits. |
 //! | `statements` | Executes DDL, INSERT, UPDATE, DELETE, transactions and administrative statements. |
+//! | `derived` | Executes the live queries that are re-executed after a change, such as joins and aggregates. |
 //! | `read` | Executes SELECT and EXPLAIN: by primary key, directly, or through the planner. |
 //! | `prepared` | Caches parsed statements and the forms compiled from them. |
 //! | `write_set` | Collects the pending writes of a statement or transaction. |
@@ -32,6 +33,7 @@
 
 mod cluster;
 mod context;
+mod derived;
 mod error;
 mod executor;
 mod exports;

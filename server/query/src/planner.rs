@@ -211,6 +211,18 @@ impl Planner {
         Ok(task.plan(Spilling::Off).await?.fields)
     }
 
+    /// Plans a query without running it, and returns the Arrow schema of its result.
+    pub async fn schema(
+        &self,
+        caller: &Caller,
+        query: &ast::Query,
+        context: &StatementContext,
+    ) -> Result<SchemaRef, Error> {
+        let target = PlanTarget::Rows(ResultConsumer::Client);
+        let task = self.task(caller, query, context, target)?;
+        Ok(task.plan(Spilling::Off).await?.schema)
+    }
+
     /// Plans a query without running it, and returns its result columns qualified by their source tables.
     pub async fn columns(
         &self,

@@ -57,6 +57,9 @@ pub enum Error {
     /// there is no fallback, such as where a constant is required.
     #[error("{0} cannot be evaluated here")]
     NeedsPlanner(String),
+    /// A live query cannot be evaluated one changed row at a time, so the caller should re-execute it instead.
+    #[error("{0}")]
+    NotRowByRow(String),
     #[error("column not found: `{column}`")]
     UnknownColumn { column: String },
     #[error("function not found: `{function}`")]
@@ -129,6 +132,7 @@ impl Error {
             | Self::TooDeep { .. }
             | Self::TooMany { .. }
             | Self::NeedsPlanner(_)
+            | Self::NotRowByRow(_)
             | Self::UnknownColumn { .. }
             | Self::UnknownFunction { .. }
             | Self::ArgumentCount { .. }

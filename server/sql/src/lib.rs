@@ -65,6 +65,7 @@ pub use rounded_params::RoundedParams;
 pub use scalar_functions::upper;
 pub use sqlparser::ast;
 pub use subscribe::compile::{LiveQuery, OrderTerm, SelectedColumn};
+pub use subscribe::live_select::{LiveSelect, check_deterministic};
 pub use subscribe::projection::Projection;
 pub use subscribe::{ColumnName, OrderName, SelectedName, Subscription, parse_subscription};
 pub use token_reader::fold;

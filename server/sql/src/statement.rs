@@ -18,7 +18,7 @@ use crate::parse::saved_query::SavedQueryStatement;
 use crate::parse::topic::TopicStatement;
 use crate::parse::transaction::{TransactionControl, TransactionModes};
 use crate::parse::user_data::UserDataStatement;
-use crate::subscribe::Subscription;
+use crate::subscribe::live_select::LiveSelect;
 
 /// The name of a table, view, index or topic. Unquoted names are folded to lower case. Without a namespace, the
 /// request's default namespace applies.
@@ -138,7 +138,7 @@ pub enum Statement {
     UserData(UserDataStatement),
 
     // Live queries.
-    Subscribe(Box<Subscription>),
+    Subscribe(Box<LiveSelect>),
     KillLiveQuery {
         id: String,
     },

@@ -1,10 +1,9 @@
-//! Parses the SQL of a subscription: one table, a select list, a filter, an order and a limit. Any other clause is
-//! rejected by name with INVALID_SQL.
+//! The live queries that can be evaluated one row at a time: one table, a select list, a filter, an order and a limit.
+//! Any other clause fails with [`Error::NotRowByRow`], and the server then re-executes the query instead.
 
 use std::fmt::Write as _;
 
 use kalam_link_core::message::SubscribeOptions;
-use kalam_link_core::statements::{line_and_column, split};
 use sqlparser::ast::{
     self, Distinct, Expr, GroupByExpr, LimitClause, OrderByKind, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, TableFactor, Visit, Visitor,
@@ -15,16 +14,15 @@ use crate::error::Error;
 use crate::expr::compile::shorten;
 use crate::limit_clause::Limit;
 use crate::params::highest_parameter;
-use crate::parse::option_list::subscribe_options;
-use crate::parse::{CODE_BYTES_MAX, canonical, dml, offset_position, reject_inline_user};
-use crate::parser_dialect::KalamDialect;
+use crate::parse::{canonical, dml};
 use crate::query_allowlist;
-use crate::query_allowlist::{check_column, check_expr, check_query};
+use crate::query_allowlist::check_column;
 use crate::statement::TableRef;
 use crate::token_reader::{TokenReader, fold};
-use crate::tokenize::Tokens;
+use live_select::LiveSelect;
 
 pub(crate) mod compile;
+pub(crate) mod live_select;
 pub(crate) mod projection;
 
 /// A parsed subscription whose names are not resolved yet.
@@ -73,40 +71,14 @@ pub struct OrderName {
     pub nulls_first: Option<bool>,
 }
 
-/// Parses the SQL of a WebSocket subscription: `SELECT …`, or `SUBSCRIBE TO …` as over HTTP.
+/// Parses the SQL of a WebSocket subscription that can be evaluated one row at a time.
 pub fn parse_subscription(text: &str) -> Result<Subscription, Error> {
-    let mut pieces = split(text);
-    let piece = pieces.next().ok_or(Error::Empty)?;
-    if pieces.next().is_some() {
-        return Err(Error::invalid("a subscription must be a single statement"));
-    }
-    if piece.code_bytes > CODE_BYTES_MAX {
-        return Err(Error::TooLong {
-            max: CODE_BYTES_MAX,
-        });
-    }
-    parse_piece(piece.text).map_err(|error| {
-        in_subscription(offset_position(error, line_and_column(text, piece.start)))
-    })
-}
-
-fn parse_piece(text: &str) -> Result<Subscription, Error> {
-    let dialect = KalamDialect::default();
-    let tokens = Tokens::read(&dialect, text)?;
-    reject_inline_user(&tokens.list)?;
-    let mut input = TokenReader::new(&dialect, tokens.list);
-    let subscription = match input.word(0).as_deref() {
-        Some("SELECT") => select(&mut input)?,
-        Some("SUBSCRIBE") => subscribe_to(&mut input)?,
-        _ => return Err(input.expected("SELECT or SUBSCRIBE TO")),
-    };
-    input.expect_end()?;
-    Ok(subscription)
+    LiveSelect::parse(text)?.row_by_row()
 }
 
 /// Parses SUBSCRIBE TO, starting at the keyword.
-pub(crate) fn subscribe(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
-    subscribe_to(input).map_err(in_subscription)
+pub(crate) fn subscribe(input: &mut TokenReader<'_>) -> Result<LiveSelect, Error> {
+    live_select::subscribe_to(input).map_err(in_subscription)
 }
 
 /// Converts an error in a subscription's SQL to one with the code INVALID_SQL.
@@ -114,7 +86,7 @@ pub(crate) fn in_subscription(error: Error) -> Error {
     use kalam_link_core::ErrorCode;
     match error {
         Error::NeedsPlanner(shown) => {
-            Error::invalid(format!("{shown} cannot be evaluated in a subscription"))
+            Error::NotRowByRow(format!("{shown} cannot be evaluated in a subscription"))
         }
         other
             if matches!(
@@ -132,7 +104,7 @@ pub(crate) fn in_subscription(error: Error) -> Error {
 }
 
 fn unsupported_clause(clause: impl std::fmt::Display) -> Error {
-    Error::invalid(format!("{clause} is not supported in a subscription"))
+    Error::NotRowByRow(format!("{clause} is not supported in a subscription"))
 }
 
 fn reject_if(present: bool, clause: &str) -> Result<(), Error> {
@@ -143,43 +115,7 @@ fn reject_if(present: bool, clause: &str) -> Result<(), Error> {
     }
 }
 
-fn subscribe_to(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
-    input.expect("SUBSCRIBE TO")?;
-    let mut subscription = if input.is("SELECT") {
-        input.options_follow();
-        select(input)?
-    } else {
-        whole_rows(input)?
-    };
-    if input.eat("OPTIONS") {
-        subscription.options = subscribe_options(input)?;
-    }
-    Ok(subscription)
-}
-
-/// Parses the short form `t [WHERE …]`.
-fn whole_rows(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
-    let table = input.table("SELECT or the name of a table")?;
-    let mut filter = None;
-    if input.eat("WHERE") {
-        filter = Some(input.expr()?);
-    }
-    let filter = checked_filter(filter)?;
-    Ok(Subscription {
-        table,
-        alias: None,
-        columns: vec![SelectedName::All {
-            qualifier: Vec::new(),
-        }],
-        parameters: filter.as_ref().map_or(0, highest_parameter),
-        filter,
-        order_by: Vec::new(),
-        limit: None,
-        options: SubscribeOptions::default(),
-    })
-}
-
-fn checked_filter(mut filter: Option<Expr>) -> Result<Option<Expr>, Error> {
+fn checked_filter(filter: Option<Expr>) -> Result<Option<Expr>, Error> {
     struct Subqueries;
     impl Visitor for Subqueries {
         type Break = ();
@@ -187,17 +123,14 @@ fn checked_filter(mut filter: Option<Expr>) -> Result<Option<Expr>, Error> {
             std::ops::ControlFlow::Break(())
         }
     }
-    if let Some(filter) = &mut filter {
-        check_expr(filter)?;
+    if let Some(filter) = &filter {
         reject_if(filter.visit(&mut Subqueries).is_break(), "a subquery")?;
     }
     Ok(filter)
 }
 
-/// Parses the SELECT of a subscription, starting at the keyword.
-fn select(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
-    let mut query = input.query()?;
-    check_query(&mut query)?;
+/// Converts a query that has passed the allow-list.
+fn row_by_row(query: ast::Query) -> Result<Subscription, Error> {
     // The allow-list has already rejected the remaining clauses.
     let ast::Query {
         with,
@@ -205,7 +138,7 @@ fn select(input: &mut TokenReader<'_>) -> Result<Subscription, Error> {
         order_by,
         limit_clause,
         ..
-    } = *query;
+    } = query;
     reject_if(with.is_some(), "WITH")?;
     let select = match *body {
         SetExpr::Select(select) => *select,

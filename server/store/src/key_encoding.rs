@@ -289,6 +289,18 @@ pub fn encode_key(values: &[&Value]) -> Option<RowKey> {
     Some(RowKey(bytes))
 }
 
+/// Encodes values that may be NULL, so that the bytes sort as the values do. NULL sorts last.
+#[must_use]
+pub fn encode_tuple<'a>(values: impl IntoIterator<Item = &'a Value>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for value in values {
+        let is_null = value.is_null();
+        bytes.push(if is_null { INDEXED_NULL } else { INDEXED_VALUE });
+        let _ = push_value(&mut bytes, value);
+    }
+    bytes
+}
+
 /// Decodes a primary key whose columns have these types.
 pub fn decode_key(key: &RowKey, types: &[DataType]) -> Result<Vec<Value>, Error> {
     let mut rest = KeyParser(&key.0);

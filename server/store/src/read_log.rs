@@ -1,4 +1,5 @@
-//! Records what a transaction reads, so that its commit can be rejected if any of it has changed.
+//! Records what a transaction reads, so that its commit can be rejected if any of it has changed. A live query
+//! that is re-executed records its reads in the same way.
 //!
 //! A read through the primary key or an index is recorded as a key range, which also covers the keys that did not
 //! exist. Any other read is recorded as the whole slice. [`summary`] turns the log into the reads of a command, and
@@ -21,6 +22,9 @@ const BYTES_MAX: usize = 16 << 20;
 
 /// The memory of a log entry without its keys.
 const ENTRY_BYTES: usize = 96;
+
+/// Ranges of index entries, or of primary keys if the index is `None`. They are sorted by index and then by start.
+pub type ReadRanges = Vec<(Option<IndexNumber>, KeyRange)>;
 
 /// The reads that a [`ReadLog`] records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +84,22 @@ impl ReadLog {
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.lock().bytes
+    }
+
+    /// Returns the slices whose rows were read, each with its ranges, or `None` if the whole slice was read.
+    #[must_use]
+    pub fn slices(&self) -> Vec<(Slice, Option<ReadRanges>)> {
+        let listed = |ranges: &BTreeSet<LoggedRange>| -> ReadRanges {
+            let ranges = ranges.iter();
+            ranges
+                .map(|range| (range.index, range.keys.clone()))
+                .collect()
+        };
+        let reads = self.lock();
+        let slices = reads.slices.iter();
+        slices
+            .map(|(slice, ranges)| (slice.clone(), ranges.as_ref().map(listed)))
+            .collect()
     }
 
     /// Records that a policy looked up the user's rows in a membership table.

@@ -4,6 +4,7 @@
 mod encode_frames;
 mod read_batches;
 mod subscribe;
+mod subscribe_derived;
 
 use std::cell::Cell;
 use std::sync::{Arc, Weak};
@@ -13,6 +14,9 @@ use kalam_link_core::message::{LiveErrorCode, Protocol, ResyncReason, SubscribeO
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId};
 use kalam_model::{Caller, SeqId, Timestamp};
 use kalam_store::Snapshot;
+
+pub(crate) use read_batches::BATCH_ROWS_MAX;
+pub(crate) use subscribe_derived::DerivedStart;
 
 use super::Live;
 use super::feed::{Feed, Subscriber};
@@ -118,6 +122,8 @@ pub(crate) enum LoadOutcome {
         frames: Vec<Frame>,
         next: NextAction,
     },
+    /// The subscription has joined a derived feed, which delivers its rows.
+    Derived(Box<DerivedStart>),
     Continued {
         frames: Vec<Frame>,
         next: NextAction,
@@ -145,6 +151,8 @@ pub(crate) enum NextAction {
 struct SubscriptionFailure {
     code: LiveErrorCode,
     message: String,
+    /// Whether the query cannot be evaluated row by row, but may be valid for a derived feed.
+    needs_re_execution: bool,
 }
 
 impl SubscriptionFailure {
@@ -152,6 +160,7 @@ impl SubscriptionFailure {
         Self {
             code,
             message: message.into(),
+            needs_re_execution: false,
         }
     }
 }
@@ -183,7 +192,10 @@ impl From<kalam_sql::Error> for SubscriptionFailure {
             ErrorCode::Unsupported => LiveErrorCode::Unsupported,
             _ => LiveErrorCode::InvalidSql,
         };
-        Self::new(code, error.to_string())
+        Self {
+            needs_re_execution: matches!(error, kalam_sql::Error::NotRowByRow(_)),
+            ..Self::new(code, error.to_string())
+        }
     }
 }
 
@@ -250,7 +262,13 @@ impl LoadJob {
         context.scan_control.check_cancelled()?;
         let (frames, next) = match task {
             LoadTask::Subscribe { request, resync } => {
-                return context.subscribe(slot, *request, resync);
+                let outcome = context.subscribe(slot, &request, resync);
+                return match (outcome, live.prepare_derived.get()) {
+                    (Err(failure), Some(prepare)) if failure.needs_re_execution => {
+                        context.subscribe_derived(prepare, slot, *request, resync)
+                    }
+                    (outcome, _) => outcome,
+                };
             }
             LoadTask::Batch {
                 subscriber,

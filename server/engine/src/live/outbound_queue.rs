@@ -52,6 +52,10 @@ pub(crate) enum Event {
     PermissionsChanged {
         slot: Slot,
     },
+    /// A derived feed has put a delivery into the subscription's mailbox.
+    Derived {
+        slot: Slot,
+    },
     Killed {
         slot: Slot,
     },

@@ -40,7 +40,7 @@ const SKIPPED_ROWS_MAX: usize = 8_192;
 const DELETES_MAX: usize = 1_000;
 
 /// The size at which a batch takes no further row.
-const BATCH_BYTES: usize = 512 << 10;
+pub(crate) const BATCH_BYTES: usize = 512 << 10;
 
 /// The maximum number of rows that are sorted in memory for one subscription.
 const ORDERED_ROWS_MAX: usize = 100_000;

@@ -16,6 +16,7 @@ use kalam_model::{Change, SeqId, TableNumber, Timestamp, UserId};
 use kalam_store::Slice;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
+use super::derived::{Commit, DerivedFeeds};
 use super::feed::{Feed, FeedKey, RoutedChange, Subscriber};
 use super::feed_index::FeedIndex;
 use super::outbound_queue::{ConnQueue, ConnectionEntry, Event, Peer, Slot};
@@ -118,6 +119,8 @@ pub(crate) struct SubscriptionRegistry {
     /// and no change is delivered while it is held.
     index: Mutex<FeedIndex>,
     subscriptions: AtomicUsize,
+    /// The feeds whose queries are re-executed.
+    pub(crate) derived: DerivedFeeds,
     connections: Mutex<BTreeMap<u64, ConnectionEntry>>,
     next_connection: AtomicU64,
     /// The size of the rows in the router's queue.
@@ -145,6 +148,7 @@ impl SubscriptionRegistry {
             feed_counts: Mutex::default(),
             index: Mutex::default(),
             subscriptions: AtomicUsize::new(0),
+            derived: DerivedFeeds::default(),
             connections: Mutex::default(),
             next_connection: AtomicU64::new(1),
             waiting_bytes: AtomicUsize::new(0),
@@ -213,7 +217,7 @@ impl SubscriptionRegistry {
     }
 
     pub(crate) fn subscriptions(&self) -> usize {
-        self.subscriptions.load(Ordering::Relaxed)
+        self.subscriptions.load(Ordering::Relaxed) + self.derived.subscriptions()
     }
 
     fn join(
@@ -265,7 +269,7 @@ impl SubscriptionRegistry {
     }
 
     /// Returns once every later commit collects the table's changes. This may wait for the commit in progress.
-    fn watch(&self, table: TableNumber) {
+    pub(crate) fn watch(&self, table: TableNumber) {
         *self.feed_counts.lock().entry(table).or_default() += 1;
         // Every caller checks, because the first one may still be waiting for the lock.
         let is_watched = self.watched.read().contains(&table);
@@ -276,7 +280,7 @@ impl SubscriptionRegistry {
 
     /// Stops collecting a table's changes after its last feed, without waiting for the writer thread. If the lock is
     /// busy, the table stays watched until its next feed closes, which only costs reads of old rows.
-    fn unwatch(&self, table: TableNumber) {
+    pub(crate) fn unwatch(&self, table: TableNumber) {
         let mut feed_counts = self.feed_counts.lock();
         let Some(feeds) = feed_counts.get_mut(&table) else {
             return;
@@ -316,10 +320,18 @@ impl SubscriptionRegistry {
                 .for_each(|feed| feed.overflow());
         }
         let tables = tables_of(&committed.changes);
-        self.catch_panic(&tables, || self.route_changes(committed.changes));
+        let changes = Vec::from_iter(committed.changes.into_iter().map(Arc::new));
+        self.catch_panic(&tables, || self.route_changes(&changes));
         if dropped.altered || committed.altered {
             self.close_outdated_feeds();
+            self.derived.close_outdated(|| self.state.catalog());
         }
+        self.derived.route(&Commit {
+            changes: &changes,
+            incomplete_slices: &committed.incomplete_slices,
+            membership_changes: &committed.membership_changes,
+            dropped_tables: &dropped.tables,
+        });
     }
 
     /// Runs `route` and catches a panic. The subscribers of `tables` then catch up from storage, and later commits are
@@ -333,11 +345,10 @@ impl SubscriptionRegistry {
         }
     }
 
-    fn route_changes(&self, changes: Vec<Change>) {
-        let changes: Vec<_> = changes.into_iter().map(Arc::new).collect();
+    fn route_changes(&self, changes: &[Arc<Change>]) {
         let mut feeds = Vec::new();
         let mut encodings = Vec::new();
-        if let [change] = &changes[..] {
+        if let [change] = changes {
             return self
                 .candidates(change, &mut feeds)
                 .for_each(|feed| deliver(&feed, change, change.seq, &mut encodings));
@@ -354,7 +365,7 @@ impl SubscriptionRegistry {
                 }
             }
         }
-        for change in &changes {
+        for change in changes {
             encodings.clear();
             for feed in self.candidates(change, &mut feeds) {
                 if let Some(&(last, _)) = lasts.get(&Arc::as_ptr(&feed))
@@ -382,7 +393,8 @@ impl SubscriptionRegistry {
     /// Routes changes to system tables, which are found by polling. Calls for one table must not overlap.
     pub(crate) fn route_polled(&self, changes: Vec<Change>) {
         let tables = tables_of(&changes);
-        self.catch_panic(&tables, || self.route_changes(changes));
+        let changes = Vec::from_iter(changes.into_iter().map(Arc::new));
+        self.catch_panic(&tables, || self.route_changes(&changes));
     }
 
     /// Returns whether the table has any subscriber.
@@ -459,11 +471,10 @@ impl SubscriptionRegistry {
 
     /// Terminates a subscription. Returns false if there is none with this id.
     pub(crate) fn kill(&self, live_id: &str) -> bool {
-        let all = self.all_subscribers();
-        let Some((_, found)) = all
-            .iter()
-            .find(|(_, subscriber)| subscriber.live_id() == live_id)
-        else {
+        let row_by_row = self.all_subscribers().into_iter().map(|found| found.1);
+        let derived = self.derived.all_subscribers().into_iter();
+        let mut all = row_by_row.chain(derived.map(|found| found.1));
+        let Some(found) = all.find(|subscriber| subscriber.live_id() == live_id) else {
             return false;
         };
         found.queue.push(Event::Killed { slot: found.slot });

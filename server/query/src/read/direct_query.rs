@@ -127,7 +127,8 @@ impl DirectRows<'_> {
         )))
     }
 
-    fn values(&self) -> Option<Vec<Vec<Value>>> {
+    /// Computes the result. Returns `None` if an expression fails.
+    pub fn values(&self) -> Option<Vec<Vec<Value>>> {
         let cells = |(seq, row): &(SeqId, Row)| {
             (0..self.plan.columns.len())
                 .map(|field| self.query.cell(field, *seq, row).map(Cow::into_owned).ok())

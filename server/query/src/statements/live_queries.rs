@@ -10,9 +10,10 @@ use kalam_engine::live::check_limit;
 use kalam_link_core::message::SubscriptionRequest;
 use kalam_link_core::{DataType, SubscriptionId, Value};
 use kalam_model::Action;
-use kalam_sql::{IdSource as _, Subscription};
+use kalam_sql::{IdSource as _, LiveSelect, Subscription};
 
 use crate::cluster::node_ids::public_id;
+use crate::derived;
 use crate::error::Error;
 use crate::names::{table_lookup, visibility};
 use crate::output::result::{self, StatementResult};
@@ -23,22 +24,25 @@ use crate::system;
 const PATH: &str = "/v1/ws";
 
 /// Validates a subscription and returns the message that starts it.
-pub(crate) fn subscribe(
+pub(crate) async fn subscribe(
     env: &StatementEnv<'_>,
-    subscription: &Subscription,
+    select: &LiveSelect,
 ) -> Result<StatementResult, Error> {
-    let table = subscribed_table(env, subscription)?;
     let mut params = env.params.to_vec();
     if let Some(rounded) = env.meta.rounded {
         rounded.replace_with_strings(&mut params);
     }
-    let query = subscription.bind(&table.def, &params, &env.caller.user)?;
-    check_limit(&query)?;
+    let sql = match row_by_row_sql(env, select, &params) {
+        Err(Error::Sql(kalam_sql::Error::NotRowByRow(_)) | Error::IsView { .. }) => {
+            derived::checked_sql(env, &select.query).await?
+        }
+        sql => sql?,
+    };
     let request = SubscriptionRequest {
         id: SubscriptionId::new(env.state.ids.ulid(env.now)),
-        sql: subscription.to_select(env.namespace.as_str()),
+        sql,
         params: (!params.is_empty()).then_some(params),
-        options: Some(subscription.options),
+        options: Some(select.options),
     };
     let request = serde_json::to_string(&request).map_err(Error::library)?;
     let origin = env
@@ -58,6 +62,18 @@ pub(crate) fn subscribe(
         Value::Text("send `subscription` in a subscribe message over the WebSocket".to_owned()),
     ];
     Ok(result::rows(&env.caller.user, fields, &[row]))
+}
+
+/// Validates a subscription that is evaluated row by row, and returns its SELECT with a qualified table name.
+fn row_by_row_sql(
+    env: &StatementEnv<'_>,
+    select: &LiveSelect,
+    params: &[serde_json::Value],
+) -> Result<String, Error> {
+    let subscription = select.clone().row_by_row()?;
+    let table = subscribed_table(env, &subscription)?;
+    check_limit(&subscription.bind(&table.def, params, &env.caller.user)?)?;
+    Ok(subscription.to_select(env.namespace.as_str()))
 }
 
 fn subscribed_table(

@@ -255,9 +255,7 @@ fn a_filter_has_no_subquery() {
 fn other_statements_are_not_subscriptions() {
     for text in [
         "INSERT INTO t VALUES (1)",
-        "WITH u AS (SELECT 1) SELECT * FROM t",
         "VALUES (1)",
-        "(SELECT * FROM t)",
         "EXECUTE AS USER 'u' (SELECT * FROM t)",
         "EXPLAIN SELECT * FROM t",
         "t",
@@ -292,6 +290,32 @@ fn other_statements_are_not_subscriptions() {
     let long = format!("SELECT * FROM t WHERE a = {}", "1+".repeat(600_000));
     let error = parse_subscription(&long).unwrap_err();
     assert_eq!(error.code(), ErrorCode::StatementTooLarge);
+}
+
+#[test]
+fn other_queries_are_left_to_re_execution() {
+    for text in [
+        "WITH u AS (SELECT 1) SELECT * FROM t",
+        "(SELECT a FROM t) UNION (SELECT a FROM u)",
+        "SELECT a FROM t JOIN u ON true",
+        "SELECT a FROM t LIMIT 1 + 1",
+    ] {
+        for text in [text.to_owned(), format!("SUBSCRIBE TO {text}")] {
+            let error = LiveSelect::parse(&text).unwrap().row_by_row().unwrap_err();
+            assert!(matches!(error, Error::NotRowByRow(_)), "{text}: {error}");
+        }
+    }
+    assert_eq!(read("SUBSCRIBE TO with WHERE a").table.name, "with");
+}
+
+#[test]
+fn use_sets_the_namespace_of_unqualified_names() {
+    assert_eq!(
+        read("USE chat; SELECT a FROM t"),
+        read("SELECT a FROM chat.t")
+    );
+    assert_eq!(read("USE chat; SUBSCRIBE TO b.t"), read("SUBSCRIBE TO b.t"));
+    check_rejected("USE a; USE b; SELECT a FROM t", "a single statement");
 }
 
 #[test]

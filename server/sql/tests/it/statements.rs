@@ -538,7 +538,7 @@ fn parameters_are_counted() {
 #[track_caller]
 fn subscription(text: &str) -> Subscription {
     match parsed(text) {
-        Statement::Subscribe(subscription) => *subscription,
+        Statement::Subscribe(select) => select.row_by_row().unwrap(),
         other => panic!("{text}\nwas parsed as {other:?}"),
     }
 }

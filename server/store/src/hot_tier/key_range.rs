@@ -1,5 +1,7 @@
 //! Ranges of primary keys or index entries within a slice.
 
+use std::cmp::Ordering;
+
 use kalam_model::{IndexNumber, RangeRead, RowKey};
 
 use crate::key_encoding;
@@ -47,6 +49,39 @@ impl KeyRange {
         }
     }
 
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.to.as_ref().is_some_and(|to| *to <= self.from)
+    }
+
+    /// Returns where the range lies relative to `key`: `Equal` if it contains the key.
+    #[must_use]
+    pub fn compare(&self, key: &[u8]) -> Ordering {
+        if self.from.as_slice() > key {
+            Ordering::Greater
+        } else if self.to.as_deref().is_some_and(|to| to <= key) {
+            Ordering::Less
+        } else {
+            Ordering::Equal
+        }
+    }
+
+    /// Returns the longest prefix that all keys in the range share, up to `bytes_max` bytes.
+    #[must_use]
+    pub fn common_prefix(&self, bytes_max: usize) -> &[u8] {
+        let Some(to) = &self.to else {
+            return &[];
+        };
+        let from = &self.from[..self.from.len().min(bytes_max)];
+        let mut length = from.iter().zip(to).take_while(|(a, b)| a == b).count();
+        while length < from.len()
+            && key_encoding::after_prefix(&from[..=length]).is_none_or(|end| *to <= end)
+        {
+            length += 1;
+        }
+        &from[..length]
+    }
+
     /// Returns the inclusive start and exclusive end of the range, with `prefix` prepended.
     pub(crate) fn under(&self, prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let to = match &self.to {
@@ -58,7 +93,7 @@ impl KeyRange {
 
     /// Extends the range to include `later`, which must not start before it. Returns false if there is a gap between
     /// them.
-    pub(crate) fn absorb(&mut self, later: &Self) -> bool {
+    pub fn absorb(&mut self, later: &Self) -> bool {
         let Some(to) = &self.to else {
             return true;
         };
@@ -71,7 +106,8 @@ impl KeyRange {
         true
     }
 
-    pub(crate) fn heap_bytes(&self) -> usize {
+    #[must_use]
+    pub fn heap_bytes(&self) -> usize {
         self.from.len() + self.to.as_ref().map_or(0, Vec::len)
     }
 
@@ -101,5 +137,28 @@ impl KeyRange {
         if self.to.as_ref().is_none_or(|old| to < *old) {
             self.to = Some(to);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_common_prefix_is_shared_by_every_key_in_the_range() {
+        let key = |bytes: &[u8]| RowKey(bytes.to_vec());
+        for prefix in [&[7, 3][..], &[7, 0xff], &[7, 0xff, 0xff]] {
+            let mut range = KeyRange::with_prefix(&key(prefix));
+            assert_eq!(range.common_prefix(64), prefix);
+            assert_eq!(range.common_prefix(1), [7]);
+            range.above(&key(&[prefix, &[9, 9]].concat()));
+            assert_eq!(range.common_prefix(64), prefix);
+            assert!(range.compare(&[prefix, &[9, 9]].concat()).is_gt());
+            assert!(range.compare(&[prefix, &[9, 10]].concat()).is_eq());
+            assert!(range.compare(&[8]).is_lt());
+        }
+        let mut unbounded = KeyRange::default();
+        unbounded.at_least(&key(&[7, 3]));
+        assert!(unbounded.common_prefix(64).is_empty());
     }
 }

@@ -8,6 +8,8 @@
 //! Changes are buffered until a subscription is live, and those that its snapshot already contains are then skipped. If
 //! the buffer overflows, the changes are dropped and read from storage instead.
 
+mod derived;
+
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
@@ -28,6 +30,7 @@ use crate::live::outbound_queue::{QueueLimits, Slot};
 use crate::live::read_snapshot_or_changes::{LoadProgress, RowLoader};
 use crate::live::resume::resync_message;
 use crate::live::routing::FeedRegistration;
+use derived::DerivedSubscription;
 
 /// One subscription of a connection.
 struct ActiveSubscription {
@@ -76,6 +79,8 @@ enum State {
         /// The time at which the next row of the window expires.
         until: Option<Timestamp>,
     },
+    /// The query is re-executed by a derived feed. The subscription has no `registration`.
+    Derived(Box<DerivedSubscription>),
 }
 
 impl ActiveSubscription {
@@ -252,7 +257,7 @@ impl Conn {
         };
         let slot = sub.slot;
         let Some(registration) = &sub.registration else {
-            return;
+            return self.next_derived_batch(slot, now);
         };
         let (feed, subscriber) = (
             Arc::clone(&registration.feed),
@@ -371,6 +376,7 @@ impl Conn {
                 sub.registration = Some(registration);
                 (frames, next)
             }
+            LoadOutcome::Derived(start) => return self.start_derived(slot, *start, now),
             LoadOutcome::Continued { frames, next } => (frames, next),
         };
         // Nothing has been sent yet, and a feed with an outdated schema or policy filter receives no further changes.
@@ -482,7 +488,7 @@ impl Conn {
                 buffered.push(change, self.options.queue_limits);
             }
             // The change is read from storage when the client continues.
-            State::Stalled { .. } => {}
+            State::Stalled { .. } | State::Derived(_) => {}
             State::Live { after } => {
                 if change.seq() <= *after {
                     return;
@@ -594,7 +600,7 @@ impl Conn {
             | State::Waiting { buffered, .. } => {
                 buffered.overflow();
             }
-            State::Stalled { .. } => {}
+            State::Stalled { .. } | State::Derived(_) => {}
             State::Window { .. } => self.refresh(slot, now),
             State::Live { after } => {
                 let after = *after;

@@ -12,7 +12,7 @@ use crate::live::read_snapshot_or_changes::{Interleaving, LoadProgress, RowLoade
 use crate::live::resume::cannot_resume;
 
 /// The largest batch size that a client may request.
-const BATCH_ROWS_MAX: u32 = 10_000;
+pub(crate) const BATCH_ROWS_MAX: u32 = 10_000;
 
 const PERMISSIONS_CHANGED: Progress = (Vec::new(), NextAction::Resync(ResyncReason::RightsChanged));
 

@@ -27,7 +27,7 @@ impl JobContext<'_> {
     pub(super) fn subscribe(
         &self,
         slot: Slot,
-        request: SubscribeRequest,
+        request: &SubscribeRequest,
         resync: Option<Resync>,
     ) -> Result<LoadOutcome, SubscriptionFailure> {
         let expanded = kalam_sql::expand_array_params(&request.sql, &request.params)?;
@@ -37,7 +37,7 @@ impl JobContext<'_> {
                 (&expanded.sql, &expanded.params)
             });
         let parsed = kalam_sql::parse_subscription(sql)?;
-        let options = self.options(&request, &parsed);
+        let options = self.options(request, parsed.options);
         let subscriber = Arc::new(Subscriber::new(
             Arc::clone(&self.client.queue),
             slot,
@@ -46,7 +46,7 @@ impl JobContext<'_> {
             self.scan_control.now,
         ));
         loop {
-            let registration = self.join(&request, &parsed, params, &subscriber)?;
+            let registration = self.join(request, &parsed, params, &subscriber)?;
             let view = self.table_snapshot(&registration.feed)?;
             // A feed that is created after the outdated feeds of an altered table were closed gets no notification. The
             // catalog reveals that case: it is published before they are closed, and before any row of the new schema
@@ -129,12 +129,18 @@ impl JobContext<'_> {
         catalog
             .table(&id)
             .map(Arc::clone)
-            .ok_or_else(|| not_found(parsed))
+            .ok_or_else(|| SubscriptionFailure {
+                needs_re_execution: catalog.view(&id).is_some(),
+                ..not_found(parsed)
+            })
     }
 
     /// Merges the subscription options. Those in the message take precedence over those in the SQL, field by field.
-    fn options(&self, request: &SubscribeRequest, parsed: &Subscription) -> SubscribeOptions {
-        let in_sql = parsed.options;
+    pub(super) fn options(
+        &self,
+        request: &SubscribeRequest,
+        in_sql: SubscribeOptions,
+    ) -> SubscribeOptions {
         let mut options = match request.options {
             Some(sent) => SubscribeOptions {
                 batch_size: sent.batch_size.or(in_sql.batch_size),

@@ -1,0 +1,242 @@
+//! The task of a derived feed: decides when the query must be re-executed, and publishes its results.
+//!
+//! The reads of an execution are known only when it has finished. Until then the feed listens for every change to its
+//! slices, so no change after the snapshot is missed (I6).
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use kalam_link_core::message::LiveErrorCode;
+use kalam_model::{Caller, Change, GroupId, PolicyPurpose, SeqId};
+use kalam_store::{ReadLog, ReadTracking, Slice, Store, system_records};
+
+use super::WatchedTables;
+use super::dependencies::Dependencies;
+use super::feed::{Delivery, DerivedFeed, DerivedSubscriber, Work};
+use super::query::{DerivedFailure, DerivedQuery, QueryRows};
+use super::result::DerivedResult;
+use super::triggers::{Listener, Trigger, TriggerSet};
+use super::turns::{MemoryCharge, USER_BYTES_MAX};
+use crate::live::Live;
+use crate::live::routing::SubscriptionRegistry;
+use crate::node_state::NodeState;
+
+/// The minimum pause between two executions of a feed, unless a subscriber waits for its first result.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+
+/// The minimum pause as a multiple of the last execution's duration.
+const PAUSE_PER_RUN: u32 = 4;
+
+/// The state that only the task of a feed uses.
+pub(super) struct FeedTask {
+    feed: Arc<DerivedFeed>,
+    query: Box<dyn DerivedQuery>,
+    registry: Arc<SubscriptionRegistry>,
+    state: Arc<NodeState>,
+    store: Store,
+    /// The slices that the query may read.
+    slices: Vec<Slice>,
+    dependencies: Dependencies,
+    /// The listener for `dependencies`.
+    listener: Option<Listener>,
+    result: Option<Arc<DerivedResult>>,
+    /// The seq up to which `result` reflects all changes.
+    seq: SeqId,
+    /// The end and the duration of the last execution.
+    last_run: (Instant, Duration),
+    memory: Option<MemoryCharge>,
+    /// The listener for memberships, and for changes whose rows are unknown.
+    _permanent: Listener,
+    _watched: WatchedTables,
+}
+
+impl FeedTask {
+    /// Creates the task. Any subscriber's caller reads the same slices, or the feed would not be shared.
+    pub(super) fn new(
+        live: &Live,
+        feed: &Arc<DerivedFeed>,
+        caller: &Caller,
+        query: Box<dyn DerivedQuery>,
+        watched: WatchedTables,
+    ) -> Self {
+        let (mut slices, mut triggers) = (Vec::new(), TriggerSet::default());
+        for table in &feed.sources.tables {
+            let Ok(scope) = caller.may_read(table) else {
+                continue;
+            };
+            let slice = Slice::new(table.number, &scope);
+            triggers.add(&Trigger::Table(table.number));
+            triggers.add(&Trigger::Slice(&slice));
+            slices.push(slice);
+            if caller.is_subject_to_policies(table) {
+                for lookup in table.member_queries(PolicyPurpose::Read) {
+                    triggers.add(&Trigger::AnyMemberships(lookup.table));
+                    triggers.add(&Trigger::Memberships(lookup.table, &caller.user));
+                }
+            }
+        }
+        Self {
+            feed: Arc::clone(feed),
+            query,
+            registry: Arc::clone(&live.registry),
+            state: Arc::clone(&live.state),
+            store: live.store.clone(),
+            slices,
+            dependencies: Dependencies::default(),
+            listener: None,
+            result: None,
+            seq: SeqId::ZERO,
+            last_run: (Instant::now(), Duration::ZERO),
+            memory: None,
+            _permanent: live.registry.derived.triggers.listen(feed, triggers),
+            _watched: watched,
+        }
+    }
+
+    /// Runs until the feed fails or is outdated, or until the task is aborted.
+    pub(super) async fn run(mut self) {
+        let feed = Arc::clone(&self.feed);
+        let last = match AssertUnwindSafe(self.work()).catch_unwind().await {
+            Ok(last) => last,
+            Err(_) => Delivery::Failed(DerivedFailure::internal(&"the task panicked")),
+        };
+        feed.close(&last);
+    }
+
+    /// Returns the last delivery of the feed.
+    async fn work(&mut self) -> Delivery {
+        let feed = Arc::clone(&self.feed);
+        loop {
+            let outcome = match feed.next_work().await {
+                Work::Changes(changes) => self.update(changes).map_err(Delivery::Failed),
+                // Boxed, because most tasks are idle.
+                Work::Run => Box::pin(self.run_in_turn()).await,
+            };
+            if let Err(last) = outcome {
+                return last;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Applies changes to the result if the query can do that, and requests an execution otherwise.
+    fn update(&mut self, mut changes: Vec<Arc<Change>>) -> Result<(), DerivedFailure> {
+        changes.retain(|change| change.seq > self.seq && self.dependencies.contain(change));
+        changes.sort_by_key(|change| change.seq);
+        changes.dedup_by_key(|change| change.seq);
+        let Some(last) = changes.last() else {
+            return Ok(());
+        };
+        let Some(rows) = self.query.update(&changes) else {
+            self.feed.request_run();
+            return Ok(());
+        };
+        self.seq = last.seq;
+        let next = self.next_result(rows)?;
+        self.publish(next);
+        Ok(())
+    }
+
+    async fn run_in_turn(&mut self) -> Result<(), Delivery> {
+        let (feed, registry) = (Arc::clone(&self.feed), Arc::clone(&self.registry));
+        let (ended, took) = self.last_run;
+        let mut pause = took * PAUSE_PER_RUN;
+        if !feed.has_new_subscribers() {
+            pause = pause.max(PAUSE_MIN);
+        }
+        if ended.elapsed() < pause {
+            tokio::time::sleep_until((ended + pause).into()).await;
+        }
+        let (member, _turn) = feed.next_turn().await;
+        match registry.derived.turns.in_slot(self.execute(&member)).await {
+            Err(Delivery::Failed(failure)) if failure.is_personal => {
+                feed.fail_user(&member.caller.user, &failure);
+                feed.request_run();
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Executes the query as one of the subscribers, and publishes the result.
+    async fn execute(&mut self, member: &DerivedSubscriber) -> Result<(), Delivery> {
+        let (started, mut all_rows) = (Instant::now(), TriggerSet::default());
+        for slice in &self.slices {
+            all_rows.add_keys(slice, None, &[]);
+        }
+        let _all_rows = self.registry.derived.triggers.listen(&self.feed, all_rows);
+        self.feed.begin_run();
+        self.registry.derived.runs.fetch_add(1, Ordering::Relaxed);
+        let (snapshot, log) = (
+            self.store.snapshot(),
+            ReadLog::new(ReadTracking::Everything),
+        );
+        let logged = snapshot.with_read_log(&log);
+        let rows = self.query.run(&member.caller, logged).await;
+        // The definitions were current during the execution if they still are.
+        if !self.feed.sources.are_current(&self.state.catalog()) {
+            return Err(Delivery::Outdated);
+        }
+        let seq = system_records::LAST_SEQ.get(&snapshot, &GroupId::LOCAL);
+        let seq = seq.map_err(|error| Delivery::Failed(DerivedFailure::internal(&error)))?;
+        self.seq = seq.unwrap_or_default();
+        let outcome = rows.and_then(|rows| self.finish_run(rows, &log, member));
+        self.last_run = (Instant::now(), started.elapsed());
+        outcome.map_err(Delivery::Failed)
+    }
+
+    fn finish_run(
+        &mut self,
+        rows: QueryRows,
+        log: &ReadLog,
+        member: &DerivedSubscriber,
+    ) -> Result<(), DerivedFailure> {
+        let (dependencies, triggers) = Dependencies::of(log, &self.state.catalog());
+        if !(dependencies.slices()).all(|slice| self.slices.contains(slice)) {
+            return Err(DerivedFailure::internal(
+                &"the query read a slice that its feed does not watch",
+            ));
+        }
+        let next = self.next_result(rows)?;
+        let result = next.as_ref().or(self.result.as_ref());
+        let bytes = result.map_or(0, |result| result.memory_bytes()) + dependencies.memory_bytes();
+        self.memory = None;
+        self.memory = Some(member.share.charge(bytes).ok_or_else(out_of_memory)?);
+        self.dependencies = dependencies;
+        if self.listener.as_ref().map(Listener::triggers) != Some(&triggers) {
+            self.listener = Some(self.registry.derived.triggers.listen(&self.feed, triggers));
+        }
+        self.publish(next);
+        Ok(())
+    }
+
+    /// Returns `None` if the rows are the same as in the last result.
+    fn next_result(&self, rows: QueryRows) -> Result<Option<Arc<DerivedResult>>, DerivedFailure> {
+        let next = DerivedResult::next(self.result.as_deref(), rows, self.seq)?;
+        Ok(next.map(Arc::new))
+    }
+
+    fn publish(&mut self, next: Option<Arc<DerivedResult>>) {
+        let is_new = next.is_some();
+        if is_new {
+            self.result = next;
+        }
+        if let Some(result) = &self.result {
+            self.feed.publish(result, is_new);
+        }
+    }
+}
+
+fn out_of_memory() -> DerivedFailure {
+    DerivedFailure {
+        code: LiveErrorCode::SubscriptionFailed,
+        message: format!(
+            "the user's live joins and aggregates need more than {USER_BYTES_MAX} bytes of memory: \
+             close some of them, or select fewer rows"
+        ),
+        is_personal: true,
+    }
+}

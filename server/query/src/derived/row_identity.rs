@@ -1,0 +1,258 @@
+//! Chooses the columns by which clients identify and sort the rows of a live query that is re-executed.
+//!
+//! | Query | Key |
+//! |---|---|
+//! | An aggregate without GROUP BY | None, because there is one row |
+//! | GROUP BY | The grouped expressions |
+//! | Tables, joined or not | Their primary keys |
+//! | Any other | All columns, and the number of the row among its duplicates |
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::LazyLock;
+
+use kalam_dialect::{aggregate_functions, folded_name, is_rewritten_scalar};
+use kalam_engine::Catalog;
+use kalam_link_core::Field;
+use kalam_model::{Namespace, OrderColumn};
+use kalam_sql::ast::{
+    self, Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, OrderByOptions, Select,
+    SetExpr, TableFactor, Visit as _, Visitor,
+};
+use kalam_sql::plain_query::QueryShape;
+
+use super::result_columns::ResultColumns;
+use crate::names::visibility;
+use crate::prepared::direct_plan::DirectPlan;
+
+/// The names of DataFusion's aggregate functions. With another aggregate, adding the primary key makes the query
+/// invalid, and its row is identified by position.
+static AGGREGATES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+    let mut names = BTreeSet::new();
+    for function in aggregate_functions() {
+        names.insert(function.name().to_owned());
+        names.extend(function.aliases().iter().cloned());
+    }
+    names
+});
+
+/// The identity and the order of a result's rows.
+pub(super) struct RowIdentity {
+    pub key: Vec<usize>,
+    /// Whether several rows can have the same key, so that they must be numbered.
+    pub is_numbered: bool,
+    pub order_by: Vec<OrderColumn>,
+}
+
+impl RowIdentity {
+    /// Returns the identity that numbers all rows in the order of the result. It is valid for any query, but one new
+    /// row changes all later ones.
+    pub(super) const fn by_position() -> Self {
+        Self {
+            key: Vec::new(),
+            is_numbered: true,
+            order_by: Vec::new(),
+        }
+    }
+}
+
+/// Adds the key and ORDER BY values that a valid query does not select to its select list. `fields` are its result
+/// columns. Returns `None` if its order cannot be expressed by columns.
+pub(super) fn add_columns(
+    query: &mut ast::Query,
+    fields: &[Field],
+    direct: Option<&DirectPlan>,
+    catalog: &Catalog,
+    namespace: &Namespace,
+) -> Option<RowIdentity> {
+    let terms = match (query.order_by.as_ref().map(|by| &by.kind), &*query.body) {
+        (Some(OrderByKind::Expressions(terms)), _) => terms.clone(),
+        // A query in parentheses may have its own ORDER BY.
+        (Some(OrderByKind::All(_)), _) | (None, SetExpr::Query(_)) => return None,
+        (None, _) => Vec::new(),
+    };
+    // A direct read joins each row of its first table to at most one row of each other table.
+    let keyed_tables = if direct.is_some() { 1 } else { usize::MAX };
+    let primary_keys = primary_keys(query, keyed_tables, catalog, namespace);
+    let select = match &mut *query.body {
+        SetExpr::Select(select) => Some(&mut **select),
+        _ => None,
+    };
+    let names = fields.iter().map(|field| field.name.clone()).collect();
+    let mut columns = ResultColumns::new(select, names);
+    let mut order_by = Vec::new();
+    for OrderByExpr { expr, options, .. } in &terms {
+        let found = columns.at_position(expr).or_else(|| columns.named(expr));
+        let found = found.or_else(|| columns.selecting(expr));
+        let is_descending = options.asc == Some(false);
+        order_by.push(OrderColumn {
+            column: found.or_else(|| columns.add(expr, "_order"))?,
+            is_descending,
+            nulls_first: options.nulls_first.unwrap_or(is_descending),
+        });
+    }
+    let Some((key, is_numbered)) = key_columns(&mut columns, primary_keys) else {
+        return Some(RowIdentity {
+            key: (0..fields.len()).collect(),
+            is_numbered: true,
+            order_by,
+        });
+    };
+    break_ties(query, &key, &order_by);
+    Some(RowIdentity {
+        key,
+        is_numbered,
+        order_by,
+    })
+}
+
+/// Returns the key, and whether it might not be unique. Returns `None` if the query has no known key.
+fn key_columns(
+    columns: &mut ResultColumns<'_>,
+    primary_keys: Option<Vec<Expr>>,
+) -> Option<(Vec<usize>, bool)> {
+    let select = columns.select()?;
+    let GroupByExpr::Expressions(groups, modifiers) = &select.group_by else {
+        return None;
+    };
+    let calls = own_calls(select);
+    let returns_rows = |name: &String| {
+        name.starts_with("unnest") || name == "generate_series" || is_rewritten_scalar(name)
+    };
+    let is_set = |group: &Expr| {
+        matches!(
+            group,
+            Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_) | Expr::Tuple(_)
+        )
+    };
+    if !matches!(select.distinct, None | Some(Distinct::All))
+        || calls.iter().any(returns_rows)
+        || !modifiers.is_empty()
+        || groups.iter().any(is_set)
+    {
+        return None;
+    }
+    let is_aggregate =
+        select.having.is_some() || calls.iter().any(|name| AGGREGATES.contains(name));
+    let exprs = if is_aggregate || !groups.is_empty() {
+        groups.clone()
+    } else {
+        primary_keys?
+    };
+    let (mut key, mut is_numbered) = (Vec::new(), false);
+    for expr in &exprs {
+        let mut found = columns
+            .at_position(expr)
+            .or_else(|| columns.selecting(expr));
+        if found.is_none() {
+            found = columns.named(expr);
+            // GROUP BY prefers a table's column to an alias with the same name.
+            is_numbered |= found.is_some();
+        }
+        let column = found.or_else(|| columns.add(expr, "_key"))?;
+        if !key.contains(&column) {
+            key.push(column);
+        }
+    }
+    Some((key, is_numbered))
+}
+
+/// Returns the primary key columns of the first `tables_max` items in FROM, or `None` if one of them is not a table.
+fn primary_keys(
+    query: &ast::Query,
+    tables_max: usize,
+    catalog: &Catalog,
+    namespace: &Namespace,
+) -> Option<Vec<Expr>> {
+    let SetExpr::Select(select) = &*query.body else {
+        return None;
+    };
+    let factors = select.from.iter().flat_map(|from| {
+        std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
+    });
+    let mut columns = Vec::new();
+    for factor in factors.take(tables_max) {
+        let TableFactor::Table {
+            name,
+            alias,
+            args: None,
+            ..
+        } = factor
+        else {
+            return None;
+        };
+        let qualifier: Vec<Ident> = match alias {
+            Some(alias) if alias.columns.is_empty() => vec![alias.name.clone()],
+            Some(_) => return None,
+            None => (name.0.iter().filter_map(|part| part.as_ident().cloned())).collect(),
+        };
+        let id = visibility::relation_id(name, namespace)?;
+        let mut ctes = query.with.iter().flat_map(|with| &with.cte_tables);
+        if ctes.any(|cte| folded_name(&cte.alias.name) == *id.name) {
+            return None;
+        }
+        let table = &catalog.table(&id)?.def;
+        for column in table.key_indexes() {
+            let column = Ident::with_quote('"', table.columns[column].name.as_str());
+            let parts = qualifier.iter().cloned().chain([column]);
+            columns.push(Expr::CompoundIdentifier(parts.collect()));
+        }
+    }
+    Some(columns)
+}
+
+/// Appends the key to the ORDER BY of a query with LIMIT, so that every execution picks the same rows among ties. The
+/// planner does that itself for a plain query.
+fn break_ties(query: &mut ast::Query, key: &[usize], order_by: &[OrderColumn]) {
+    if query.limit_clause.is_none() || QueryShape::of(query).is_some() {
+        return;
+    }
+    let Some(OrderByKind::Expressions(terms)) = query.order_by.as_mut().map(|by| &mut by.kind)
+    else {
+        return;
+    };
+    for column in key {
+        if order_by.iter().all(|term| term.column != *column) {
+            terms.push(OrderByExpr {
+                expr: Expr::value(ast::Value::Number((column + 1).to_string(), false)),
+                options: OrderByOptions::default(),
+                with_fill: None,
+            });
+        }
+    }
+}
+
+/// Returns the names of the functions that the select list calls outside of subqueries and without OVER.
+fn own_calls(select: &Select) -> Vec<String> {
+    #[derive(Default)]
+    struct Calls {
+        names: Vec<String>,
+        subqueries: usize,
+    }
+    impl Visitor for Calls {
+        type Break = ();
+
+        fn pre_visit_query(&mut self, _: &ast::Query) -> ControlFlow<()> {
+            self.subqueries += 1;
+            ControlFlow::Continue(())
+        }
+
+        fn post_visit_query(&mut self, _: &ast::Query) -> ControlFlow<()> {
+            self.subqueries -= 1;
+            ControlFlow::Continue(())
+        }
+
+        fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+            if let (0, Expr::Function(function)) = (self.subqueries, expr)
+                && function.over.is_none()
+            {
+                let name = function.name.0.last().and_then(|part| part.as_ident());
+                self.names.extend(name.map(folded_name));
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    let mut calls = Calls::default();
+    let _ = select.projection.visit(&mut calls);
+    calls.names
+}
