@@ -18,6 +18,9 @@ use crate::shell::{Messages, Pager, Shell};
 /// The system column that holds a row's sequence number.
 const SEQ: &str = "_seq";
 
+/// The column with which the server numbers equal rows of a result.
+const ROW_NUMBER: &str = "_row";
+
 /// Runs a SUBSCRIBE TO statement and prints its events. Ctrl-C returns to the prompt, or aborts a script.
 ///
 /// # Errors
@@ -199,7 +202,7 @@ impl Printer {
         let is_selected = |name: &str| self.schema.iter().any(|field| field.name == name);
         let others = row
             .iter()
-            .filter(move |(name, _)| !is_selected(name) && *name != SEQ)
+            .filter(move |(name, _)| !is_selected(name) && *name != SEQ && *name != ROW_NUMBER)
             .map(|(name, cell)| (name, DataType::Text, cell));
         selected.chain(others)
     }
