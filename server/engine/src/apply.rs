@@ -361,6 +361,7 @@ impl Applier {
         store_meta::SCHEMAS.delete_under(batch, &(GroupId::LOCAL, table))?;
         store_meta::TABLE_FLOORS.delete(batch, &(GroupId::LOCAL, table));
         store_meta::MEMBER_CHANGES.delete_under(batch, &table)?;
+        store_meta::LOOKUP_CHANGES.delete_under(batch, &table)?;
         store_meta::TRUNCATIONS.delete_under(batch, &table)?;
         self.request_file_work(batch, FileTask::DroppedTable(table));
         self.abandon_segments(batch, |slice| slice.table() == table)?;

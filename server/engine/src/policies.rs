@@ -2,45 +2,47 @@
 //! (I16).
 //!
 //! A user's memberships are read once and cached for all tables, statements and subscriptions. `apply` records when
-//! each user's memberships last changed, so a single read shows whether a cached value is valid for a snapshot.
+//! each user's memberships last changed, so a single read shows whether a cached value is valid for a snapshot. For a
+//! nested subquery, that read only shows whether any of its rows have changed. If so, the records of the values that it
+//! looked up decide.
 //!
 //! A transaction that has written a membership table bypasses the caches. Its memberships are uncommitted, and would
-//! otherwise be cached as those of its snapshot.
+//! otherwise be cached as those of its snapshot. A condition that uses the time bypasses them too.
 //!
-//! Memberships that are too many to list are tested through [`large_sets`].
+//! [`memberships`] runs the subqueries, and [`rules`] builds the filter from their results. Memberships that are too
+//! many to list are tested through [`large_sets`].
 
 mod large_sets;
 mod memberships;
+mod rules;
+mod versioned_cache;
 
 use std::hash::Hash;
 use std::sync::Arc;
 
 use kalam_model::{
-    AllowedValues, Caller, Condition, DataType, LargeSet, MemberQuery, PolicyFilter, PolicyPurpose,
-    PolicyRule, Scope, SeqId, TableDef, TableNumber, Timestamp, UserId, ValueSet,
+    Caller, Condition, DataType, LookupKey, MemberLookup, MemberOperator, MemberQuery, Policy,
+    PolicyFilter, PolicyPurpose, Scope, SeqId, TableDef, TableNumber, Timestamp, UserId,
 };
 use kalam_store::{Reader as _, Slice, SliceReader, Snapshot};
-use quick_cache::sync::{Cache, DefaultLifecycle};
-use quick_cache::{DefaultHashBuilder, OptionsBuilder};
 
 pub(crate) use memberships::as_type;
 
-use self::memberships::{Members, Usage};
-use crate::apply::membership_changes::changed_at;
+use self::memberships::{Members, Subquery, Usage};
+use self::rules::RuleBuilder;
+use self::versioned_cache::VersionedCache;
+use crate::apply::membership_changes::{changed_at, lookups_changed_at};
 use crate::catalog::{Catalog, Table};
 use crate::error::Error;
 use crate::injected_bugs::{InjectedBug, InjectedBugs};
 
-/// The memory limit of each cache. A user who is a member of 200 chat rooms takes 7 KB.
-const CACHE_BYTES_MAX: u64 = 64 << 20;
-
-/// The initial capacity of each cache. The caches grow beyond it.
-const CACHE_ENTRIES: usize = 1_024;
+/// The inputs of a subquery's result. The types are those of the columns that the result is compared with.
+type MembersKey = (UserId, MemberQuery, Vec<DataType>, MemberOperator, Usage);
 
 /// The cached policy filters and memberships of recently active users.
 pub struct PolicyCache {
-    filters: VersionedCache<(UserId, TableNumber, u32, PolicyPurpose), Option<Arc<PolicyFilter>>>,
-    memberships: VersionedCache<(UserId, MemberQuery, DataType, Usage), Members>,
+    filters: VersionedCache<(UserId, TableNumber, u32, PolicyPurpose), Arc<PolicyFilter>>,
+    memberships: VersionedCache<MembersKey, Arc<Members>>,
     injected_bugs: InjectedBugs,
 }
 
@@ -77,57 +79,178 @@ impl Permissions<'_> {
 
     /// Returns the caller's policy filter for a table, or `None` if all rows are allowed. A filter with large sets may
     /// keep the snapshot open, so it must not outlive the statement.
+    ///
+    /// No row satisfies a condition that uses the time, so a write needs [`policy_filter_at`](Self::policy_filter_at).
     pub async fn policy_filter(
         self,
         table: &TableDef,
         purpose: PolicyPurpose,
     ) -> Result<Option<Arc<PolicyFilter>>, Error> {
-        if !self.caller.is_subject_to_policies(table) {
-            return Ok(None);
-        }
-        if let Some(log) = self.snapshot.read_log() {
-            for query in table.member_queries(purpose) {
-                log.add_memberships(query.table, &self.caller.user);
-            }
-        }
-        if table
-            .member_queries(purpose)
-            .any(|query| self.has_pending_writes(query))
-        {
-            return Box::pin(self.uncached_policy_filter(table, purpose)).await;
-        }
-        let (user, as_of) = (self.caller.user.clone(), self.changed_at(table, purpose)?);
-        let key = (user, table.number, table.schema_version, purpose);
-        if let Some(known) = self.policy_cache.filters.get(&key, as_of) {
-            return Ok(known);
-        }
-        let policy_filter = Box::pin(self.uncached_policy_filter(table, purpose)).await?;
-        // A cached filter would keep its snapshot open.
-        if policy_filter
-            .as_deref()
-            .is_some_and(PolicyFilter::has_large_sets)
-        {
-            return Ok(policy_filter);
-        }
-        let bytes = policy_filter
-            .as_ref()
-            .map_or(0, |policy_filter| policy_filter.memory_bytes());
-        Ok(self
-            .policy_cache
-            .filters
-            .insert(key, as_of, policy_filter, bytes))
+        self.policy_filter_at(table, purpose, None).await
     }
 
-    async fn uncached_policy_filter(
+    /// Like [`policy_filter`](Self::policy_filter), with the value of NOW().
+    pub async fn policy_filter_at(
         self,
         table: &TableDef,
         purpose: PolicyPurpose,
+        now: Option<Timestamp>,
     ) -> Result<Option<Arc<PolicyFilter>>, Error> {
-        // The read log needs only the user's name, which `changed_at` validates more precisely than the rows that the
-        // subqueries visit.
+        if self.allows_all_rows(table, purpose) {
+            return Ok(None);
+        }
+        let queries = Vec::from_iter(table.member_queries(purpose));
+        let uses_time = table.conditions(purpose).any(Condition::uses_time);
+        let key = (
+            self.caller.user.clone(),
+            table.number,
+            table.schema_version,
+            purpose,
+        );
+        let as_of = self.cache_version(&queries, uses_time)?;
+        let cache = &self.policy_cache.filters;
+        let filter = match self.cached(cache, &key, &queries, as_of, |filter| filter.lookups())? {
+            Some(known) => known,
+            None => {
+                let filter = Box::pin(self.build(table, purpose, now, Usage::Statement)).await?;
+                // A cached filter with large sets would keep its snapshot open.
+                match as_of.filter(|_| !filter.has_large_sets()) {
+                    Some(as_of) => {
+                        cache.insert(key, as_of, Arc::clone(&filter), filter.memory_bytes())
+                    }
+                    None => filter,
+                }
+            }
+        };
+        if let Some(log) = self.snapshot.read_log() {
+            for query in queries
+                .iter()
+                .filter(|query| query.lookup == MemberLookup::CurrentUser)
+            {
+                log.add_memberships(query.table, &self.caller.user);
+            }
+            log.add_lookups(filter.lookups());
+        }
+        Ok(Some(filter))
+    }
+
+    /// Returns a policy filter for reads that never accesses storage.
+    pub(crate) async fn in_memory_policy_filter(
+        self,
+        table: &TableDef,
+    ) -> Result<Option<Arc<PolicyFilter>>, Error> {
+        if self.allows_all_rows(table, PolicyPurpose::Read) {
+            return Ok(None);
+        }
+        Ok(Some(
+            self.build(table, PolicyPurpose::Read, None, Usage::Feed)
+                .await?,
+        ))
+    }
+
+    /// Returns the seq of the last change to a membership on which the caller's policy filter may depend. For a nested
+    /// subquery, that is the last change for any user.
+    pub fn changed_at(self, table: &TableDef, purpose: PolicyPurpose) -> Result<SeqId, Error> {
+        self.last_change(&Vec::from_iter(table.member_queries(purpose)))
+    }
+
+    /// Returns whether a filter for reads is valid in this snapshot. `as_of` is the result of
+    /// [`changed_at`](Self::changed_at) in the filter's own snapshot.
+    pub fn is_current(
+        self,
+        table: &TableDef,
+        filter: &PolicyFilter,
+        as_of: SeqId,
+    ) -> Result<bool, Error> {
+        let queries = Vec::from_iter(table.member_queries(PolicyPurpose::Read));
+        let newest = self.last_change(&queries)?;
+        Ok(newest == as_of
+            || (newest > as_of && !self.has_changed(&queries, filter.lookups(), as_of)?))
+    }
+
+    /// Returns whether the caller may access all rows, whatever the memberships are.
+    fn allows_all_rows(self, table: &TableDef, purpose: PolicyPurpose) -> bool {
+        let is_true = |policy: &Policy| policy.condition(purpose).map(|one| one.root.is_empty());
+        let opens = |policy: &Policy| !policy.is_restrictive && is_true(policy) == Some(true);
+        let restricts = |policy: &Policy| policy.is_restrictive && is_true(policy) == Some(false);
+        !self.caller.is_subject_to_policies(table)
+            || (table.each_policy().any(opens) && !table.each_policy().any(restricts))
+    }
+
+    async fn build(
+        self,
+        table: &TableDef,
+        purpose: PolicyPurpose,
+        now: Option<Timestamp>,
+        usage: Usage,
+    ) -> Result<Arc<PolicyFilter>, Error> {
+        // The read log needs only the values that were looked up, which are validated more precisely than the rows that
+        // the subqueries visit.
         let snapshot = &self.snapshot.without_read_log();
         let unlogged = Permissions { snapshot, ..self };
-        unlogged.build(table, purpose, Usage::Statement).await
+        let mut subqueries = Vec::new();
+        for condition in table.conditions(purpose) {
+            subqueries.extend(
+                rules::subqueries(self.catalog, table, &condition.root).unwrap_or_default(),
+            );
+        }
+        let mut builder = RuleBuilder {
+            user: &self.caller.user,
+            now,
+            snapshot,
+            results: Vec::with_capacity(subqueries.len()),
+        };
+        for subquery in &subqueries {
+            let members = unlogged.members(subquery, &builder, usage).await?;
+            builder.results.push((subquery.check, members));
+        }
+        Ok(Arc::new(builder.policy_filter(table, purpose)))
+    }
+
+    /// Returns the result of a subquery. `builder` has the results of the subqueries within it.
+    async fn members(
+        self,
+        subquery: &Subquery<'_>,
+        builder: &RuleBuilder<'_>,
+        usage: Usage,
+    ) -> Result<Arc<Members>, Error> {
+        let (query, operator) = (&subquery.check.query, subquery.check.operator);
+        let types = Vec::from_iter(subquery.selected.iter().map(|(_, data_type)| *data_type));
+        let key = (
+            self.caller.user.clone(),
+            query.clone(),
+            types,
+            operator,
+            usage,
+        );
+        let queries = query.with_nested();
+        let as_of = self.cache_version(&queries, query.uses_time())?;
+        let cache = &self.policy_cache.memberships;
+        if let Some(known) = self.cached(cache, &key, &queries, as_of, |known| {
+            known.lookups.as_slice()
+        })? {
+            return Ok(known);
+        }
+        let rules = builder.filter_of(subquery);
+        let mut members = subquery.read(self, &rules, usage).await?;
+        members.lookups.extend(builder.lookups_within(query));
+        let (bytes, members) = (members.memory_bytes(), Arc::new(members));
+        Ok(match as_of {
+            Some(as_of) => cache.insert(key, as_of, members, bytes),
+            None => members,
+        })
+    }
+
+    /// Returns the version under which a value that depends on `queries` is cached, or `None` if it cannot be cached.
+    fn cache_version(
+        self,
+        queries: &[&MemberQuery],
+        uses_time: bool,
+    ) -> Result<Option<SeqId>, Error> {
+        if uses_time || queries.iter().any(|query| self.has_pending_writes(query)) {
+            return Ok(None);
+        }
+        self.last_change(queries).map(Some)
     }
 
     /// Returns whether the snapshot has uncommitted writes to the table that a subquery reads.
@@ -142,182 +265,71 @@ impl Permissions<'_> {
                 .has(InjectedBug::PendingMembershipsCached)
     }
 
-    /// Returns a policy filter for reads that never accesses storage.
-    pub(crate) async fn in_memory_policy_filter(
+    /// Returns the cached value if it is valid for the version `as_of`. `lookups` returns the keys that a value
+    /// depends on.
+    fn cached<K: Clone + Eq + Hash, V: Clone>(
         self,
-        table: &TableDef,
-    ) -> Result<Option<Arc<PolicyFilter>>, Error> {
-        self.build(table, PolicyPurpose::Read, Usage::Feed).await
-    }
-
-    async fn build(
-        self,
-        table: &TableDef,
-        purpose: PolicyPurpose,
-        usage: Usage,
-    ) -> Result<Option<Arc<PolicyFilter>>, Error> {
-        let conditions = Vec::from_iter(table.conditions(purpose));
-        let allows_all = |one: &&Condition| one.filter.is_none() && one.memberships.is_empty();
-        if !self.caller.is_subject_to_policies(table) || conditions.iter().any(allows_all) {
+        cache: &VersionedCache<K, V>,
+        key: &K,
+        queries: &[&MemberQuery],
+        as_of: Option<SeqId>,
+        lookups: fn(&V) -> &[LookupKey],
+    ) -> Result<Option<V>, Error> {
+        let Some((as_of, entry)) = as_of.zip(cache.get(key)) else {
+            return Ok(None);
+        };
+        if entry.as_of == as_of {
+            return Ok(Some(entry.value));
+        }
+        if entry.as_of > as_of || self.has_changed(queries, lookups(&entry.value), entry.as_of)? {
             return Ok(None);
         }
-        let (mut rules, mut columns) = (Vec::new(), Vec::new());
-        for condition in conditions {
-            rules.extend(self.rule(table, condition, usage).await?);
-            columns.extend(condition.columns().filter_map(|id| table.position_of(id)));
-        }
-        Ok(Some(Arc::new(PolicyFilter::new(rules, columns))))
+        Ok(Some(cache.insert(
+            key.clone(),
+            as_of,
+            entry.value,
+            entry.bytes,
+        )))
     }
 
-    /// Returns the seq of the last change to a membership on which the caller's policy filter depends.
-    pub fn changed_at(self, table: &TableDef, purpose: PolicyPurpose) -> Result<SeqId, Error> {
+    /// Returns the seq of the last change that may affect the caller's results of these subqueries.
+    fn last_change(self, queries: &[&MemberQuery]) -> Result<SeqId, Error> {
         let mut newest = SeqId::ZERO;
-        for query in table.member_queries(purpose) {
-            newest = newest.max(changed_at(self.snapshot, query.table, &self.caller.user)?);
+        for query in queries {
+            newest = newest.max(match query.lookup {
+                MemberLookup::CurrentUser => {
+                    changed_at(self.snapshot, query.table, &self.caller.user)?
+                }
+                MemberLookup::Nested => lookups_changed_at(
+                    self.snapshot,
+                    query.table,
+                    [LookupKey::any(query.table).hash],
+                )?,
+            });
         }
         Ok(newest)
     }
 
-    /// Builds the rule for one policy condition. Returns `None` if no row can satisfy it for this user. A row on which
-    /// the condition raises an error is hidden, because the error would reveal that row.
-    async fn rule(
+    /// Returns whether the caller's own rows, or those with the keys in `lookups`, have changed after `since`.
+    fn has_changed(
         self,
-        table: &TableDef,
-        condition: &Condition,
-        usage: Usage,
-    ) -> Result<Option<PolicyRule>, Error> {
-        let mut rule = PolicyRule::default();
-        for membership in &condition.memberships {
-            let Some(column) = table.position_of(membership.column) else {
-                return Ok(None);
-            };
-            let data_type = table.columns[column].data_type;
-            match self.members(&membership.query, data_type, usage).await? {
-                Members::Listed(values) => rule.lists.push((column, values)),
-                Members::Hashed(set) => {
-                    let set: Arc<dyn LargeSet> = set;
-                    rule.large_sets.push((column, set));
-                }
-                Members::Stored(keys) => rule
-                    .large_sets
-                    .push((column, keys.in_snapshot(self.snapshot))),
+        queries: &[&MemberQuery],
+        lookups: &[LookupKey],
+        since: SeqId,
+    ) -> Result<bool, Error> {
+        for query in queries {
+            if query.lookup == MemberLookup::CurrentUser
+                && changed_at(self.snapshot, query.table, &self.caller.user)? > since
+            {
+                return Ok(true);
             }
         }
-        let Some(filter) = &condition.filter else {
-            return Ok(Some(rule));
-        };
-        let Some(predicate) = memberships::bind(filter, table, &self.caller.user) else {
-            return Ok(None);
-        };
-        for restriction in predicate.restrictions(table) {
-            match restriction.allowed {
-                AllowedValues::OneOf(values) if !values.iter().any(|value| value.is_null()) => {
-                    rule.lists.push((restriction.column, ValueSet::new(values)));
-                }
-                _ => rule.bounds.push(restriction),
+        for keys in lookups.chunk_by(|a, b| a.table == b.table) {
+            let hashes = keys.iter().map(|key| key.hash);
+            if lookups_changed_at(self.snapshot, keys[0].table, hashes)? > since {
+                return Ok(true);
             }
         }
-        rule.test = Some(Arc::new(move |row| {
-            predicate.matches(row, SeqId::ZERO) == Ok(true)
-        }));
-        Ok(Some(rule))
-    }
-
-    async fn members(
-        self,
-        query: &MemberQuery,
-        data_type: DataType,
-        usage: Usage,
-    ) -> Result<Members, Error> {
-        if self.has_pending_writes(query) {
-            return memberships::read(self, query, data_type, usage).await;
-        }
-        let as_of = changed_at(self.snapshot, query.table, &self.caller.user)?;
-        let key = (self.caller.user.clone(), query.clone(), data_type, usage);
-        if let Some(known) = self.policy_cache.memberships.get(&key, as_of) {
-            return Ok(known);
-        }
-        let members = memberships::read(self, query, data_type, usage).await?;
-        let bytes = members.memory_bytes();
-        Ok(self
-            .policy_cache
-            .memberships
-            .insert(key, as_of, members, bytes))
-    }
-}
-
-/// A cache that holds the newest version of each key's value.
-struct VersionedCache<K, V>(Cache<K, Entry<V>, ByBytes>);
-
-/// A cached value with its version and size.
-#[derive(Clone)]
-struct Entry<V> {
-    /// The seq of the last membership change that the value reflects.
-    as_of: SeqId,
-    value: V,
-    bytes: usize,
-}
-
-/// The cache weighter that measures entries in bytes.
-#[derive(Clone)]
-struct ByBytes;
-
-impl<K, V> quick_cache::Weighter<K, Entry<V>> for ByBytes {
-    fn weight(&self, _: &K, entry: &Entry<V>) -> u64 {
-        const KEY_AND_FILTER_BYTES: usize = 512;
-        (KEY_AND_FILTER_BYTES + entry.bytes) as u64
-    }
-}
-
-impl<K: Eq + Hash, V: Clone> VersionedCache<K, V> {
-    fn new() -> Self {
-        Self(Cache::with_weighter(
-            CACHE_ENTRIES,
-            CACHE_BYTES_MAX,
-            ByBytes,
-        ))
-    }
-
-    /// Creates a cache in which one value may take nearly all the memory. A sharded cache rejects a value that exceeds
-    /// its shard.
-    fn unsharded() -> Self {
-        let options = OptionsBuilder::new()
-            .shards(1)
-            .estimated_items_capacity(CACHE_ENTRIES)
-            .weight_capacity(CACHE_BYTES_MAX)
-            .build()
-            .expect("both capacities are set");
-        Self(Cache::with_options(
-            options,
-            ByBytes,
-            DefaultHashBuilder::default(),
-            DefaultLifecycle::default(),
-        ))
-    }
-
-    fn get(&self, key: &K, as_of: SeqId) -> Option<V> {
-        let entry = self.0.get(key)?;
-        (entry.as_of == as_of).then_some(entry.value)
-    }
-
-    /// Caches a value and returns the shared instance, which is another thread's if that thread cached the same version
-    /// first.
-    fn insert(&self, key: K, as_of: SeqId, value: V, bytes: usize) -> V {
-        match self.0.get(&key) {
-            Some(known) if known.as_of == as_of => return known.value,
-            Some(known) if known.as_of > as_of => {}
-            _ => {
-                let value = value.clone();
-                self.0.insert(
-                    key,
-                    Entry {
-                        as_of,
-                        value,
-                        bytes,
-                    },
-                );
-            }
-        }
-        value
+        Ok(false)
     }
 }

@@ -4,7 +4,7 @@ use kalam_link_core::{Role, UserId};
 use serde::{Deserialize, Serialize};
 
 use crate::slice_scope::Scope;
-use crate::table::{AccessLevel, TableDef, TableKind, WriteLevel};
+use crate::table::{AccessLevel, ColumnId, TableDef, TableKind, WriteLevel};
 use crate::user::UserRecord;
 
 /// The authenticated user that a statement runs as.
@@ -93,15 +93,26 @@ impl Caller {
     /// Checks that the caller may write `table`, and returns the scope to write.
     pub fn may_write(&self, table: &TableDef) -> Result<Scope, AccessDenied> {
         let scope = self.may_read(table)?;
-        // A service can only write to a user's slice through EXECUTE AS, which the role `user` may not run. An
-        // impersonated write to a per-user table therefore counts as a write by a service.
-        let is_service =
-            self.role >= Role::Service || (self.actor.is_some() && !table.has_one_scope());
-        if is_service || table.policies.is_some() || table.write_level() == WriteLevel::Public {
+        if self.writes_as_service(table)
+            || table.policies.is_some()
+            || table.write_level() == WriteLevel::Public
+        {
             Ok(scope)
         } else {
             Err(AccessDenied::Forbidden)
         }
+    }
+
+    /// Returns whether a caller who may write `table` may also update this column.
+    #[must_use]
+    pub fn may_update(&self, table: &TableDef, column: ColumnId) -> bool {
+        table.options.updatable_columns.contains(column) || self.writes_as_service(table)
+    }
+
+    /// A service can only write to a user's slice through EXECUTE AS, which the role `user` may not run. An
+    /// impersonated write to a per-user table therefore counts as a write by a service.
+    fn writes_as_service(&self, table: &TableDef) -> bool {
+        self.role >= Role::Service || (self.actor.is_some() && !table.has_one_scope())
     }
 
     /// Returns whether the caller may run statements as this account, which includes reading its rows.

@@ -5,6 +5,7 @@ pub mod api_key;
 pub mod audit_log;
 pub mod backup_location;
 pub mod caller;
+mod column_privileges;
 pub mod column_restriction;
 pub mod command;
 pub mod constraint;
@@ -38,6 +39,7 @@ pub use api_key::{ApiKey, ApiKeyStatus};
 pub use audit_log::AuditRecord;
 pub use backup_location::{BackupLocation, BackupSource};
 pub use caller::{AccessDenied, Action, Caller};
+pub use column_privileges::{PrivilegeChange, UpdatableColumns};
 pub use column_restriction::{AllowedValues, OrderColumn, Restriction};
 pub use command::{
     ApplyResult, Command, MetaCommand, Mutation, Rejection, RequestRecord, TableWrite,
@@ -54,10 +56,11 @@ pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError
 pub use member::{ClusterDef, ClusterId, Member, MemberCommand, MemberId, MemberState};
 pub use object_name::{NameError, Namespace, TableId, check_identifier};
 pub use policy::{
-    Condition, MemberQuery, Membership, Policy, PolicyCommand, PolicyPurpose, RowFilter,
+    Condition, Conjunction, MemberLookup, MemberOperator, MemberQuery, Membership, Policy,
+    PolicyCommand, PolicyPurpose, RowFilter,
 };
 pub use policy_filter::{
-    LargeSet, LookupError, PolicyFilter, PolicyRule, RuleRestrictions, ValueSet,
+    LargeSet, LookupError, LookupKey, PolicyFilter, PolicyRule, RuleRestrictions, ValueSet,
 };
 pub use presence::{PresenceCommand, SocketId};
 pub use refresh_token::RefreshFamily;

@@ -4,22 +4,32 @@
 //! Policies are part of the table's definition, so every change creates a new schema version. Evaluating them for one
 //! user at one point in time yields a [`PolicyFilter`](crate::PolicyFilter).
 
+mod condition;
+mod stored_condition;
+
 use serde::{Deserialize, Serialize};
 
-use crate::object_name::TableId;
-use crate::table::{ColumnId, TableDef, TableNumber};
+pub use condition::{
+    Condition, Conjunction, MemberLookup, MemberOperator, MemberQuery, Membership, RowFilter,
+};
+
+use crate::table::TableDef;
 use crate::timestamp::Timestamp;
 
-/// A row-level security policy. Policies that apply to the same operation are combined with OR.
+/// A row-level security policy. Of the policies that apply to an operation, a row must satisfy one permissive policy
+/// and all restrictive ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
     pub name: String,
     pub command: PolicyCommand,
-    /// The USING condition, which selects the existing rows. Only an INSERT policy has none.
+    /// The USING condition, which selects the existing rows. An INSERT policy has none, and a restrictive policy may
+    /// have none.
     pub using: Option<Condition>,
     /// The WITH CHECK condition, which new rows must satisfy. Defaults to `using`.
     pub check: Option<Condition>,
     pub created_at: Timestamp,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restrictive: bool,
 }
 
 /// The statement type in the FOR clause of a policy.
@@ -44,100 +54,43 @@ pub enum PolicyPurpose {
     Delete,
 }
 
-/// The expression of a USING or WITH CHECK clause, split into a row filter and membership tests. All parts must be
-/// true.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Condition {
-    /// The SQL text of the whole expression, for display.
-    pub sql: String,
-    pub filter: Option<RowFilter>,
-    pub memberships: Vec<Membership>,
-}
-
-/// A boolean expression over the columns of one row, constants and CURRENT_USER().
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct RowFilter {
-    /// The SQL text, with unqualified column names.
-    pub sql: String,
-    pub columns: Vec<ColumnId>,
-}
-
-/// A membership test of the form `column IN (query)`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Membership {
-    pub column: ColumnId,
-    pub query: MemberQuery,
-}
-
-/// The subquery of a membership test: `SELECT selected FROM table WHERE user_column = CURRENT_USER() AND filter`. The
-/// table is a SHARED table.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct MemberQuery {
-    pub table: TableNumber,
-    /// The table's name. The number alone is not enough: after `--recover`, the table may be missing and another table
-    /// may have its number.
-    pub table_id: TableId,
-    pub selected: ColumnId,
-    pub user_column: ColumnId,
-    pub filter: Option<RowFilter>,
+impl PolicyPurpose {
+    /// Returns the command whose policies apply, in addition to the policies FOR ALL.
+    #[must_use]
+    pub const fn command(self) -> PolicyCommand {
+        match self {
+            Self::Read => PolicyCommand::Select,
+            Self::Insert => PolicyCommand::Insert,
+            Self::Update | Self::UpdateResult => PolicyCommand::Update,
+            Self::Delete => PolicyCommand::Delete,
+        }
+    }
 }
 
 impl Policy {
     /// Returns the policy's condition for `purpose`, or `None` if the policy does not apply to it.
     #[must_use]
     pub fn condition(&self, purpose: PolicyPurpose) -> Option<&Condition> {
-        let (command, check) = match purpose {
-            PolicyPurpose::Read => (PolicyCommand::Select, None),
-            PolicyPurpose::Insert => (PolicyCommand::Insert, self.check.as_ref()),
-            PolicyPurpose::Update => (PolicyCommand::Update, None),
-            PolicyPurpose::UpdateResult => (PolicyCommand::Update, self.check.as_ref()),
-            PolicyPurpose::Delete => (PolicyCommand::Delete, None),
-        };
-        check
-            .or(self.using.as_ref())
-            .filter(|_| self.command == command || self.command == PolicyCommand::All)
+        let is_new_row = matches!(purpose, PolicyPurpose::Insert | PolicyPurpose::UpdateResult);
+        let check = self.check.as_ref().filter(|_| is_new_row);
+        let applies = self.command == purpose.command() || self.command == PolicyCommand::All;
+        check.or(self.using.as_ref()).filter(|_| applies)
     }
 
     pub fn conditions(&self) -> impl Iterator<Item = &Condition> {
         self.using.iter().chain(&self.check)
     }
 
+    /// Returns all subqueries of the policy, including nested ones.
     pub fn member_queries(&self) -> impl Iterator<Item = &MemberQuery> {
         self.conditions().flat_map(Condition::member_queries)
     }
-}
 
-impl Condition {
-    /// Returns the columns of the policy's own table that the condition reads.
-    pub fn columns(&self) -> impl Iterator<Item = ColumnId> {
-        let listed = self.memberships.iter().map(|membership| membership.column);
-        listed.chain(columns_of(self.filter.as_ref()))
-    }
-
-    pub fn member_queries(&self) -> impl Iterator<Item = &MemberQuery> {
-        self.memberships.iter().map(|membership| &membership.query)
-    }
-}
-
-impl MemberQuery {
-    /// Returns the columns that the query reads. Changes to other columns cannot affect memberships.
-    pub fn columns(&self) -> impl Iterator<Item = ColumnId> {
-        [self.selected, self.user_column]
-            .into_iter()
-            .chain(columns_of(self.filter.as_ref()))
-    }
-
+    /// Returns whether a server without storage format 9 and cluster level 4 would misread the policy.
     #[must_use]
-    pub fn reads(&self, table: &TableDef) -> bool {
-        self.table == table.number && self.table_id == table.id
+    pub fn needs_format_9(&self) -> bool {
+        self.is_restrictive || self.conditions().any(|condition| condition.needs_format_9)
     }
-}
-
-fn columns_of(filter: Option<&RowFilter>) -> impl Iterator<Item = ColumnId> {
-    filter
-        .into_iter()
-        .flat_map(|filter| &filter.columns)
-        .copied()
 }
 
 impl TableDef {
@@ -146,14 +99,36 @@ impl TableDef {
         self.policies.iter().flatten()
     }
 
-    /// Returns the conditions that apply to `purpose`. A row is allowed if it satisfies any of them.
+    /// Returns the conditions that apply to `purpose`, of permissive and restrictive policies alike.
     pub fn conditions(&self, purpose: PolicyPurpose) -> impl Iterator<Item = &Condition> {
         self.each_policy()
             .filter_map(move |policy| policy.condition(purpose))
     }
 
-    /// Returns the membership subqueries of the conditions that apply to `purpose`.
+    /// Returns the subqueries of the conditions that apply to `purpose`, including nested ones.
     pub fn member_queries(&self, purpose: PolicyPurpose) -> impl Iterator<Item = &MemberQuery> {
         self.conditions(purpose).flat_map(Condition::member_queries)
+    }
+
+    /// Returns whether the primary key alone decides if a user may read a row. An update then never hides or reveals
+    /// the row.
+    #[must_use]
+    pub fn has_key_only_policies(&self) -> bool {
+        self.conditions(PolicyPurpose::Read)
+            .all(|condition| condition.root.is_key_only(self))
+    }
+
+    /// Returns whether a policy for reading looks up rows by the result of another subquery.
+    #[must_use]
+    pub fn has_nested_policies(&self) -> bool {
+        self.member_queries(PolicyPurpose::Read)
+            .any(|query| query.lookup == MemberLookup::Nested)
+    }
+
+    /// Returns whether a server without storage format 9 would misread the table's policies or column privileges.
+    #[must_use]
+    pub fn needs_format_9(&self) -> bool {
+        !self.options.updatable_columns.is_unrestricted()
+            || self.each_policy().any(Policy::needs_format_9)
     }
 }

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use kalam_link_core::{DataType, SeqId, Value};
 use serde::{Deserialize, Serialize};
 
+use crate::column_privileges::UpdatableColumns;
 use crate::constraint::Constraint;
 use crate::object_name::{Namespace, TableId};
 use crate::policy::{Policy, PolicyCommand};
@@ -182,6 +183,9 @@ pub struct TableOptions {
     /// The latest `RESTART` of each serial column that has had one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub serial_restarts: BTreeMap<ColumnId, SerialCounter>,
+    /// The columns that the role `user` may update.
+    #[serde(default, skip_serializing_if = "UpdatableColumns::is_unrestricted")]
+    pub updatable_columns: UpdatableColumns,
 }
 
 impl TableOptions {
@@ -206,6 +210,7 @@ impl Default for TableOptions {
             deletes_on_disconnect: false,
             pending_not_null: BTreeSet::new(),
             serial_restarts: BTreeMap::new(),
+            updatable_columns: UpdatableColumns::default(),
         }
     }
 }

@@ -27,6 +27,12 @@ pub enum Read {
         table: TableNumber,
         user: UserId,
     },
+    /// The rows of a membership table that a nested subquery looked up, by the hashes of their
+    /// [`LookupKey`](crate::LookupKey)s. Needs cluster level 4.
+    MemberValues {
+        table: TableNumber,
+        hashes: Vec<u64>,
+    },
 }
 
 /// The rows that were read from one slice, including those that did not exist.
@@ -59,7 +65,9 @@ impl Read {
     #[must_use]
     pub const fn table(&self) -> TableNumber {
         match self {
-            Self::Rows(SliceRead { table, .. }) | Self::Members { table, .. } => *table,
+            Self::Rows(SliceRead { table, .. })
+            | Self::Members { table, .. }
+            | Self::MemberValues { table, .. } => *table,
         }
     }
 
@@ -69,6 +77,7 @@ impl Read {
         FRAME_BYTES
             + match self {
                 Self::Members { user, .. } => user.as_str().len(),
+                Self::MemberValues { hashes, .. } => (1 + size_of::<u64>()) * hashes.len(),
                 Self::Rows(SliceRead { scope, ranges, .. }) => {
                     let user = match scope {
                         Scope::Shared => 0,

@@ -85,6 +85,12 @@ pub enum Error {
     AlreadyExists { kind: &'static str, name: String },
     #[error("permission denied: {action}")]
     PermissionDenied { action: String },
+    /// A write that the table's policies reject.
+    #[error("permission denied: {reason}")]
+    PolicyViolation {
+        reason: String,
+        hint: Option<&'static str>,
+    },
 
     // Definitions.
     #[error("invalid definition of `{name}`: {reason}")]
@@ -374,7 +380,9 @@ impl Error {
             | Self::IndexNotFound { .. }
             | Self::LiveQueryNotFound { .. } => ErrorCode::NotFound,
             Self::AlreadyExists { .. } => ErrorCode::AlreadyExists,
-            Self::PermissionDenied { .. } => ErrorCode::PermissionDenied,
+            Self::PermissionDenied { .. } | Self::PolicyViolation { .. } => {
+                ErrorCode::PermissionDenied
+            }
             Self::ColumnNotFound { .. }
             | Self::FunctionNotFound { .. }
             | Self::IsView { .. }
@@ -455,6 +463,7 @@ impl Error {
             Self::TypeChange { .. } => Some(kalam_sql::TYPE_CHANGE_HINT.to_owned()),
             Self::Backfill { steps, .. } => Some(steps.clone()),
             Self::Unsupported { hint, .. } => hint.clone(),
+            Self::PolicyViolation { hint, .. } => hint.map(str::to_owned),
             Self::Engine(kalam_engine::Error::NamespaceNotEmpty(_)) => {
                 Some("DROP NAMESPACE … CASCADE also drops the objects in it".to_owned())
             }

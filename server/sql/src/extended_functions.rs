@@ -15,11 +15,12 @@ pub fn condition_is_extended(condition: &str, table: &TableDef) -> bool {
     compiled.is_ok_and(|expr| expr.is_extended())
 }
 
-/// Returns whether a row filter of one of the table's policies uses an extended function.
+/// Returns whether a row filter of one of the table's policies uses an extended function. Filters within an OR or a
+/// subquery are not examined: a condition with such a function there needs storage format 9.
 #[must_use]
 pub fn policy_is_extended(policy: &Policy, table: &TableDef) -> bool {
     let conditions = policy.using.iter().chain(&policy.check);
-    let mut filters = conditions.filter_map(|condition| condition.filter.as_ref());
+    let mut filters = conditions.filter_map(|condition| condition.root.filter.as_ref());
     filters.any(|filter| condition_is_extended(&filter.sql, table))
 }
 

@@ -7,7 +7,7 @@
 use std::cmp::Ordering;
 
 use kalam_link_core::{SeqId, UserId, Value};
-use kalam_model::{AllowedValues, Restriction, TableDef};
+use kalam_model::{AllowedValues, Restriction, TableDef, Timestamp};
 use serde_json::Value as Json;
 use sqlparser::ast;
 
@@ -46,6 +46,18 @@ impl Predicate {
         params: &[Json],
         user: &UserId,
     ) -> Result<Self, Error> {
+        Self::bind_at(filter, table, alias, params, user, None)
+    }
+
+    /// Like [`bind`](Self::bind), but the filter may also use the time if `now` is given.
+    pub fn bind_at(
+        filter: &ast::Expr,
+        table: &TableDef,
+        alias: Option<&str>,
+        params: &[Json],
+        user: &UserId,
+        now: Option<Timestamp>,
+    ) -> Result<Self, Error> {
         let compiled = compile(filter, &ColumnScope::Table { table, alias })?;
         // Policies and constraints find the columns that they depend on by name.
         if compiled.reads_whole_row() {
@@ -54,7 +66,7 @@ impl Predicate {
         let binder = Binder {
             params,
             user,
-            now: None,
+            now,
             ast: filter,
         };
         let root = binder.filter(compiled.root)?;

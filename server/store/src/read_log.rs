@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kalam_model::{IndexNumber, RowKey, TableNumber, UserId};
+use kalam_model::{IndexNumber, LookupKey, RowKey, TableNumber, UserId};
 
 use crate::hot_tier::KeyRange;
 use crate::key_encoding::Slice;
@@ -22,6 +22,9 @@ const BYTES_MAX: usize = 16 << 20;
 
 /// The memory of a log entry without its keys.
 const ENTRY_BYTES: usize = 96;
+
+/// The maximum number of lookups by nested subqueries. Beyond it, a lookup counts as one of the whole table.
+const LOOKUPS_MAX: usize = 1_024;
 
 /// Ranges of index entries, or of primary keys if the index is `None`. They are sorted by index and then by start.
 pub type ReadRanges = Vec<(Option<IndexNumber>, KeyRange)>;
@@ -49,6 +52,7 @@ struct LoggedReads {
     /// The ranges that were read in each slice, or `None` if the whole slice was read.
     slices: BTreeMap<Slice, Option<BTreeSet<LoggedRange>>>,
     memberships: BTreeSet<(TableNumber, UserId)>,
+    lookups: BTreeSet<LookupKey>,
     bytes: usize,
 }
 
@@ -107,6 +111,22 @@ impl ReadLog {
         let mut reads = self.lock();
         if reads.memberships.insert((table, user.clone())) {
             reads.bytes += ENTRY_BYTES + user.as_str().len();
+        }
+    }
+
+    /// Records the keys that the nested subqueries of a policy looked up.
+    pub fn add_lookups(&self, keys: &[LookupKey]) {
+        let mut reads = self.lock();
+        for key in keys {
+            let has_room = reads.lookups.len() < LOOKUPS_MAX || reads.lookups.contains(key);
+            let key = if has_room {
+                *key
+            } else {
+                LookupKey::any(key.table)
+            };
+            if reads.lookups.insert(key) {
+                reads.bytes += size_of::<LookupKey>();
+            }
         }
     }
 

@@ -3,7 +3,8 @@
 //! dead rows, then RocksDB. No merge by key is needed (I14).
 //!
 //! A reader with a [`PolicyFilter`] reveals nothing about hidden rows: no key, sequence number, tombstone or count.
-//! Query filters never see those rows either (I16).
+//! Query filters never see those rows either (I16). [`SliceReader::seq_of`] is an exception if the filter reads columns
+//! outside the primary key.
 //!
 //! In a transaction, a reader records what it reads in the snapshot's [`ReadLog`].
 //!
@@ -22,6 +23,7 @@ mod scan_hot_tier;
 mod scan_request;
 mod search_all_slices;
 mod top_n;
+mod verify_candidates;
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -100,14 +102,11 @@ impl SliceReader {
         }
     }
 
-    /// Restricts the reader to the rows that `filter` allows, if there is one. Lookups by sequence number are not
+    /// Restricts the reader to the rows that `filter` allows, if there is one. Lookups by sequence number may not be
     /// checked, so callers must only pass sequence numbers that this reader returned.
     #[must_use]
     pub fn with_policy_filter(mut self, filter: Option<Arc<PolicyFilter>>) -> Self {
-        self.policy_check = filter.map(|filter| PolicyCheck {
-            filter,
-            layouts: Arc::clone(&self.layouts),
-        });
+        self.policy_check = filter.map(|filter| PolicyCheck::new(filter, &self.layouts));
         self
     }
 
@@ -118,10 +117,17 @@ impl SliceReader {
             .map(|policy_check| &*policy_check.filter)
     }
 
+    /// Returns whether the policy filter reads columns outside the primary key. Keys and index entries then do not show
+    /// whether their rows are hidden.
+    #[must_use]
+    pub const fn checks_whole_rows(&self) -> bool {
+        matches!(&self.policy_check, Some(check) if !check.is_key_only)
+    }
+
     /// Returns the largest number of candidate rows for which listing them is cheaper than a scan.
     #[must_use]
     pub const fn listed_rows_max(&self) -> usize {
-        if self.policy_check.is_some() {
+        if self.key_check().is_some() {
             POLICY_LISTED_ROWS_MAX
         } else {
             LISTED_ROWS_MAX
@@ -143,6 +149,8 @@ impl SliceReader {
     }
 
     /// Returns the sequence number of the live row with this key. Keys are always in RocksDB, so no segment is read.
+    ///
+    /// If the reader [checks whole rows](Self::checks_whole_rows), the row may be hidden. Only fetching it shows that.
     pub fn seq_of(&self, key: &RowKey) -> Result<Option<SeqId>, Error> {
         match crate::hot_tier::live_seq(&self.snapshot, &self.slice, key)? {
             Some(_) if !self.allows_key(key)? => Ok(None),
@@ -196,9 +204,13 @@ impl SliceReader {
         )
     }
 
-    /// Returns the first `limit` tombstones after a sequence number.
+    /// Returns the first `limit` tombstones after a sequence number. A reader that
+    /// [checks whole rows](Self::checks_whole_rows) returns none, because a tombstone has only the key of its row.
     pub fn tombstones(&self, mut after: SeqId, limit: usize) -> Result<Vec<Tombstone>, Error> {
         let mut found = Vec::new();
+        if self.checks_whole_rows() {
+            return Ok(found);
+        }
         loop {
             let seqs = (Bound::Excluded(after), Bound::Unbounded);
             let page = crate::hot_tier::tombstones(&self.snapshot, &self.slice, seqs, limit)?;
@@ -232,6 +244,10 @@ impl SliceReader {
                 seqs,
             )?) {
                 match &stored {
+                    Some(stored) if self.hides_fetched(stored)? => {
+                        rows.push(None);
+                        continue;
+                    }
                     Some(stored) => bytes += stored.len(),
                     None => others.push(*seq),
                 }
@@ -328,9 +344,23 @@ impl SliceReader {
         log.filter(|log| log.tracks_everything() && self.stream_floor.is_none())
     }
 
+    /// Returns the policy check if it can be applied to keys and index entries.
+    const fn key_check(&self) -> Option<&PolicyCheck> {
+        match &self.policy_check {
+            Some(check) if check.is_key_only => Some(check),
+            _ => None,
+        }
+    }
+
+    /// Returns false if the key alone shows that its row is hidden.
     fn allows_key(&self, key: &RowKey) -> Result<bool, Error> {
-        let policy_check = self.policy_check.as_ref();
-        policy_check.map_or(Ok(true), |policy_check| policy_check.allows_key(key))
+        self.key_check()
+            .map_or(Ok(true), |check| check.allows_key(key))
+    }
+
+    /// Returns whether a row that was fetched by sequence number is hidden, although its key did not show that.
+    fn hides_fetched(&self, bytes: &[u8]) -> Result<bool, Error> {
+        Ok(self.checks_whole_rows() && !self.allows_stored(bytes)?)
     }
 
     fn allows_stored(&self, bytes: &[u8]) -> Result<bool, Error> {
@@ -357,14 +387,18 @@ impl SliceReader {
     }
 
     fn hot_row(&self, seq: SeqId) -> Result<Option<Row>, Error> {
-        let decode = |bytes: &[u8]| self.decode(bytes);
-        match self.stream_floor {
-            None => crate::hot_tier::read(&self.snapshot, &self.slice, seq, decode),
-            Some(floor) if seq < floor => Ok(None),
+        let decode = |bytes: &[u8]| -> Result<Option<Row>, Error> {
+            let is_visible = !self.hides_fetched(bytes)?;
+            is_visible.then(|| self.decode(bytes)).transpose()
+        };
+        let row = match self.stream_floor {
+            None => crate::hot_tier::read(&self.snapshot, &self.slice, seq, decode)?,
+            Some(floor) if seq < floor => None,
             Some(_) => stream_table::get(&self.snapshot, &self.slice, self.layouts.ttls(), seq)?
                 .as_deref()
                 .map(decode)
-                .transpose(),
-        }
+                .transpose()?,
+        };
+        Ok(row.flatten())
     }
 }

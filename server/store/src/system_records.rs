@@ -97,6 +97,9 @@ pub const QUERIES: Space<(UserId, QueryList, String), SavedQuery> = Space::new(2
 /// The sequence number of the last change to a user's memberships, by membership table and user. The empty name stands
 /// for all users.
 pub const MEMBER_CHANGES: Space<(TableNumber, String), SeqId> = Space::new(29, "membership change");
+/// The sequence number of the last change to the rows that a nested subquery may look up, by membership table and the
+/// hash of a `LookupKey`.
+pub const LOOKUP_CHANGES: Space<(TableNumber, u64), SeqId> = Space::new(118, "lookup change");
 /// The last sequence number at the time of each account's latest role change.
 pub const ROLE_CHANGES: Space<UserId, SeqId> = Space::new(41, "role change");
 /// The counters of serial columns, by table and column id.
@@ -415,6 +418,7 @@ impl MetaKey for TableNumber {
 }
 
 impl PrefixOf<(TableNumber, u32)> for TableNumber {}
+impl PrefixOf<(TableNumber, u64)> for TableNumber {}
 impl PrefixOf<(TableNumber, String)> for TableNumber {}
 impl PrefixOf<(TableNumber, Slice)> for TableNumber {}
 

@@ -258,6 +258,9 @@ pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), App
     {
         batch.use_format_8()?;
     }
+    if table.needs_format_9() {
+        batch.use_format_9()?;
+    }
     system_records::TABLES.put(batch, &table.id, table);
     system_records::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);
     Ok(())

@@ -2,14 +2,19 @@
 //!
 //! A membership is a row that a policy's subquery reads, such as a user's row in a table of chat room members. Cached
 //! policy filters and resumed subscriptions are validated against these records, and current subscribers are notified.
+//!
+//! The rows of a nested subquery, such as the members of a user's organisations, name no single user whom they affect.
+//! Changes to them are recorded by the value that the subquery looks up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_model::{
-    Change, ChangeKind, MemberQuery, Policy, Row, SeqId, TableNumber, UserId, Value,
+    Change, ChangeKind, ColumnId, LookupKey, MemberLookup, MemberQuery, Policy, Row, SeqId,
+    TableNumber, UserId, Value,
 };
-use kalam_store::system_records::MEMBER_CHANGES;
+use kalam_store::key_encoding::encode_key;
+use kalam_store::system_records::{LOOKUP_CHANGES, MEMBER_CHANGES};
 use kalam_store::{Batch, Layouts, Reader};
 
 use super::Applier;
@@ -25,8 +30,10 @@ const ALL_USERS: &str = "";
 pub(crate) struct MembershipChange {
     pub(crate) table: TableNumber,
     pub(crate) seq: SeqId,
-    /// The affected membership, or `None` if any user may be affected.
+    /// The affected membership, or `None` if the change names no user.
     pub(crate) member: Option<AffectedMembership>,
+    /// The affected rows of a nested subquery. If this is `None` too, any user may be affected.
+    pub(crate) nested: Option<NestedChange>,
 }
 
 /// A value that was possibly added to or removed from a subquery's result for one user.
@@ -34,7 +41,15 @@ pub(crate) struct MembershipChange {
 pub(crate) struct AffectedMembership {
     pub(crate) user: UserId,
     pub(crate) query: Arc<MemberQuery>,
+    /// The first selected value, or NULL if the subquery selects none.
     pub(crate) value: Value,
+}
+
+/// A change to the result of a nested subquery, for the users whose policy filters have looked up `key`.
+#[derive(Clone, Debug)]
+pub(crate) struct NestedChange {
+    pub(crate) query: Arc<MemberQuery>,
+    pub(crate) key: LookupKey,
 }
 
 /// Returns the seq of the last change to `user`'s memberships in `table`.
@@ -47,12 +62,31 @@ pub(crate) fn changed_at(
     Ok(of(ALL_USERS)?.max(of(user.as_str())?).unwrap_or_default())
 }
 
+/// Returns the seq of the last change to the rows of `table` whose lookup keys have these hashes.
+pub(crate) fn lookups_changed_at(
+    reader: &impl Reader,
+    table: TableNumber,
+    hashes: impl IntoIterator<Item = u64>,
+) -> Result<SeqId, kalam_store::Error> {
+    let mut newest = MEMBER_CHANGES.get(reader, &(table, ALL_USERS.to_owned()))?;
+    for hash in hashes {
+        newest = newest.max(LOOKUP_CHANGES.get(reader, &(table, hash))?);
+    }
+    Ok(newest.unwrap_or_default())
+}
+
+/// Returns the key of the rows that have `value` in `column`, or `None` for NULL, which no subquery looks up.
+pub(crate) fn lookup_key(table: TableNumber, column: ColumnId, value: &Value) -> Option<LookupKey> {
+    Some(LookupKey::new(table, column, &encode_key(&[value])?))
+}
+
 impl MembershipChange {
     pub(crate) const fn for_all_users(table: TableNumber, seq: SeqId) -> Self {
         Self {
             table,
             seq,
             member: None,
+            nested: None,
         }
     }
 
@@ -78,24 +112,36 @@ impl MembershipChange {
             }
         };
         let of_row = |row: &Row| {
-            let Value::Text(name) = value_in(row, query.user_column)? else {
-                return None;
-            };
-            let member = AffectedMembership {
-                user: UserId::new(name)?,
-                query: Arc::clone(query),
-                value: value_in(row, query.selected)?,
-            };
-            Some(Self {
-                table: table.number,
-                seq: change.seq,
-                member: Some(member),
-            })
+            let mut found = Self::for_all_users(table.number, change.seq);
+            match (query.lookup, value_in(row, query.lookup_column)?) {
+                (MemberLookup::CurrentUser, Value::Text(name)) => {
+                    let selected = query.selected.first();
+                    found.member = Some(AffectedMembership {
+                        user: UserId::new(name)?,
+                        query: Arc::clone(query),
+                        value: selected.map_or(Some(Value::Null), |id| value_in(row, *id))?,
+                    });
+                }
+                (MemberLookup::CurrentUser, _) => return None,
+                (MemberLookup::Nested, value) => {
+                    found.nested = Some(NestedChange {
+                        query: Arc::clone(query),
+                        key: lookup_key(table.number, query.lookup_column, &value)?,
+                    });
+                }
+            }
+            Some(found)
         };
         rows.into_iter().filter_map(of_row).collect()
     }
 
     pub(super) fn store(&self, batch: &mut Batch) {
+        if let Some(nested) = &self.nested {
+            for key in [nested.key, LookupKey::any(self.table)] {
+                LOOKUP_CHANGES.put(batch, &(key.table, key.hash), &self.seq);
+            }
+            return;
+        }
         let member = self.member.as_ref();
         let name = member.map_or(ALL_USERS, |member| member.user.as_str());
         MEMBER_CHANGES.put(batch, &(self.table, name.to_owned()), &self.seq);

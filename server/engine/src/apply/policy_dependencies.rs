@@ -55,14 +55,14 @@ pub(super) fn check_drop_index(
     let mut without = table.clone();
     without.indexes.retain(|other| other.number != index);
     reject_if(catalog, |_, query| {
-        let column = query.user_column;
-        query.reads(&table.def) && table.is_indexed_by(column) && !without.is_indexed_by(column)
+        let loses_index = |column| table.is_indexed_by(column) && !without.is_indexed_by(column);
+        query.reads(&table.def) && query.user_column().is_some_and(loses_index)
     })
 }
 
 fn can_run(catalog: &Catalog, query: &MemberQuery) -> bool {
     catalog.table_by_number(query.table).is_some_and(|table| {
-        table.is_indexed_by(query.user_column)
+        query.user_column().is_none_or(|id| table.is_indexed_by(id))
             && query
                 .columns()
                 .all(|id| table.def.position_of(id).is_some())

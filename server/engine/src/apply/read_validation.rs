@@ -7,7 +7,7 @@ use kalam_model::{Read, SeqId};
 use kalam_store::read_log::validation;
 use kalam_store::{Error, Reader};
 
-use super::membership_changes::changed_at;
+use super::membership_changes::{changed_at, lookups_changed_at};
 
 /// Returns the first read whose data has changed since `as_of`. A command with such a read is rejected as stale.
 pub fn first_stale_read<'a>(
@@ -19,6 +19,9 @@ pub fn first_stale_read<'a>(
         let is_current = match read {
             Read::Rows(rows) => validation::is_current(reader, rows, as_of)?,
             Read::Members { table, user } => changed_at(reader, *table, user)? <= as_of,
+            Read::MemberValues { table, hashes } => {
+                lookups_changed_at(reader, *table, hashes.iter().copied())? <= as_of
+            }
         };
         if !is_current {
             return Ok(Some(read));

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kalam_model::{
-    AllowedValues, Membership, PolicyFilter, PolicyPurpose, Restriction, SeqId, TableDef, UserId,
-    Value,
+    AllowedValues, MemberOperator, MemberQuery, Membership, PolicyFilter, PolicyPurpose,
+    Restriction, SeqId, TableDef, UserId, Value,
 };
 use kalam_sql::Predicate;
 
@@ -76,7 +76,7 @@ impl FeedPolicy {
         table: &TableDef,
     ) -> Result<bool, Error> {
         if permissions.caller.is_subject_to_policies(table)
-            && permissions.changed_at(table, PolicyPurpose::Read)? == self.as_of
+            && permissions.is_current(table, &self.filter, self.as_of)?
         {
             return Ok(true);
         }
@@ -91,19 +91,35 @@ impl FeedPolicy {
 
     /// Returns whether a change to this user's memberships, or to those of all users, may change the feed's rows.
     pub(crate) fn is_affected_by(&self, table: &TableDef, change: &MembershipChange) -> bool {
-        let concerns = |membership: &Membership| {
-            let Some(member) = &change.member else {
-                return membership.query.table == change.table;
-            };
-            let is_other_value = self.pinned.as_ref().is_some_and(|(column, value)| {
-                let column = &table.columns[*column];
-                column.id == membership.column
-                    && as_type(member.value.clone(), column.data_type) != *value
-            });
-            *member.query == membership.query && !is_other_value
+        let concerns = |check: &Membership| {
+            let queries = check.query.with_nested();
+            let reads = |query: &MemberQuery| queries.iter().any(|read| **read == *query);
+            match (&change.member, &change.nested) {
+                (Some(member), _) if *member.query == check.query => {
+                    !self.is_pinned_to_other_value(table, check, &member.value)
+                }
+                (Some(member), _) => reads(&member.query),
+                (None, Some(nested)) => self.filter.depends_on(nested.key) && reads(&nested.query),
+                (None, None) => queries.iter().any(|query| query.table == change.table),
+            }
         };
         let conditions = table.conditions(PolicyPurpose::Read);
-        change.seq > self.as_of && conditions.flat_map(|one| &one.memberships).any(concerns)
+        change.seq > self.as_of && conditions.flat_map(|one| one.root.checks()).any(concerns)
+    }
+
+    /// Returns whether the check compares the pinned column alone, and `value` is not the pinned value.
+    fn is_pinned_to_other_value(
+        &self,
+        table: &TableDef,
+        check: &Membership,
+        value: &Value,
+    ) -> bool {
+        self.pinned.as_ref().is_some_and(|(column, pinned)| {
+            let column = &table.columns[*column];
+            check.operator == MemberOperator::Exists
+                && check.columns == [column.id]
+                && as_type(value.clone(), column.data_type) != *pinned
+        })
     }
 
     /// Marks the feed as outdated. Returns true on the first call.

@@ -24,10 +24,14 @@ pub(super) struct MembershipKeys {
 }
 
 impl MembershipKeys {
-    /// Returns `None` if the primary key begins with other columns.
+    /// Returns `None` if the primary key begins with other columns, or if a key does not show whether the subquery
+    /// returns a value.
     pub(super) fn new(table: &TableDef, query: &MemberQuery, user: &Value) -> Option<Self> {
-        let user_column = table.position_of(query.user_column)?;
-        let selected = table.position_of(query.selected)?;
+        let ([selected], true) = (&query.selected[..], query.filter.is_empty()) else {
+            return None;
+        };
+        let user_column = table.position_of(query.user_column()?)?;
+        let selected = table.position_of(*selected)?;
         let key = Vec::from_iter(table.key_indexes());
         let is_user_first = key.starts_with(&[user_column, selected]);
         (is_user_first || key.starts_with(&[selected, user_column])).then(|| Self {
@@ -84,29 +88,25 @@ impl LargeSet for StoredSet {
     }
 }
 
-/// A set that keeps 16 bytes per value, however long the values are. The 128-bit hashes have a random key, so a
-/// collision can be neither expected nor constructed.
+/// A set that keeps 16 bytes per value or tuple, however long the values are. The 128-bit hashes have a random key, so
+/// a collision can be neither expected nor constructed.
+#[derive(Default)]
 pub(super) struct HashedSet {
     hasher: RandomState,
-    data_type: DataType,
     /// Sorted by [`finish`](Self::finish).
     hashes: Vec<[u64; 2]>,
 }
 
 impl HashedSet {
-    pub(super) fn new(data_type: DataType) -> Self {
-        Self {
-            hasher: RandomState::new(),
-            data_type,
-            hashes: Vec::new(),
-        }
+    /// Adds a tuple, unless it contains NULL.
+    pub(super) fn insert(&mut self, values: &[&Value]) {
+        let hash = self.hash(values);
+        self.hashes.extend(hash);
     }
 
-    pub(super) fn add(&mut self, values: Vec<Value>) {
-        for value in values {
-            let hash = self.hash(&as_type(value, self.data_type));
-            self.hashes.extend(hash);
-        }
+    pub(super) fn contains_tuple(&self, values: &[&Value]) -> bool {
+        let hash = self.hash(values);
+        hash.is_some_and(|hash| self.hashes.binary_search(&hash).is_ok())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -125,16 +125,15 @@ impl HashedSet {
         size_of_val(self.hashes.as_slice())
     }
 
-    /// Hashes a value. Returns `None` for NULL.
-    fn hash(&self, value: &Value) -> Option<[u64; 2]> {
-        let key = encode_key(&[value])?;
+    /// Hashes a tuple. Returns `None` if it contains NULL.
+    fn hash(&self, values: &[&Value]) -> Option<[u64; 2]> {
+        let key = encode_key(values)?;
         Some([0_u8, 1].map(|half| self.hasher.hash_one((half, &key))))
     }
 }
 
 impl LargeSet for HashedSet {
     fn contains(&self, value: &Value) -> Result<bool, LookupError> {
-        let hash = self.hash(value);
-        Ok(hash.is_some_and(|hash| self.hashes.binary_search(&hash).is_ok()))
+        Ok(self.contains_tuple(&[value]))
     }
 }

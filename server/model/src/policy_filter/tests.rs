@@ -1,4 +1,9 @@
+use std::sync::Arc;
+
+use kalam_link_core::ErrorCode;
+
 use super::*;
+use crate::column_restriction::AllowedValues;
 
 const ROOM: usize = 0;
 const AUTHOR: usize = 1;
@@ -119,4 +124,26 @@ fn i16_rules_are_compared_by_policy_even_if_a_set_was_large() {
     let before = of_room(vec![even_rooms(), stranger()]);
     assert!(before.has_same_lists(&of_room(vec![member(), stranger()])));
     assert!(!before.has_same_lists(&of_room(vec![stranger(), member()])));
+}
+
+#[test]
+fn an_and_over_ors_is_multiplied_out_while_it_is_small() {
+    let either = |room: i64| vec![rule(&[(ROOM, &[room, 100])]), rule(&[(AUTHOR, &[7])])];
+    for (operands, rules) in [(2, 4), (6, 64), (7, 1), (70, 1)] {
+        let filter = policy_filter(PolicyRule::all((0..operands).map(either).collect()));
+        assert_eq!(filter.rules().count(), rules);
+        assert!(filter.allows(&numbers(&[100, 0])).unwrap());
+        assert!(filter.allows(&numbers(&[0, 7])).unwrap());
+        assert!(!filter.allows(&numbers(&[0, 0])).unwrap());
+    }
+}
+
+#[test]
+fn rules_list_the_values_of_a_column_only_if_each_rule_does() {
+    let many = PolicyRule::any((0..70).map(|room| vec![rule(&[(ROOM, &[room])])]).collect());
+    assert_eq!(many.len(), 1);
+    let listed = PolicyRule::listed_values(&many, ROOM).unwrap();
+    assert_eq!(listed.values(), numbers(&Vec::from_iter(0..70)));
+    let mixed = [rule(&[(ROOM, &[1])]), rule(&[(AUTHOR, &[7])])];
+    assert_eq!(PolicyRule::listed_values(&mixed, ROOM), None);
 }

@@ -113,7 +113,8 @@ impl TableProvider for TableSource {
             Some(projection) => projection.clone(),
             None => (0..self.schema.fields().len()).collect(),
         };
-        let scan = Scan::new(self, self.reader(state).await?, state, projection, filters)?;
+        let reader = self.reader(state).await?;
+        let scan = Scan::new(self, reader, state, projection, filters).await?;
         Ok(Arc::new(TableScan::new(scan, limit)?))
     }
 }

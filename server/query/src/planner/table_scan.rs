@@ -57,7 +57,7 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    pub fn new(
+    pub async fn new(
         source: &TableSource,
         reader: SliceReader,
         state: &dyn Session,
@@ -77,10 +77,11 @@ impl Scan {
             indexes: &table.indexes,
             restrictions: &restrictions,
         };
+        let candidates = selector.list_visible(reader.listed_rows_max()).await;
         Ok(Self {
             schema: Arc::new(whole.project(&projection)?),
             range: Restriction::seqs(&restrictions, &table.def),
-            candidates: selector.list(reader.listed_rows_max()).map_err(external)?,
+            candidates: candidates.map_err(external)?,
             restrictions,
             join_lookup: None,
             request: Arc::new(ScanRequest {

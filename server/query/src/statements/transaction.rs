@@ -311,9 +311,13 @@ fn writes_memberships(catalog: &Catalog, writes: &[TableWrite]) -> bool {
                 && (table.indexes.iter().any(|index| index.is_unique)
                     || table.def.foreign_keys().next().is_some())
         });
+        let is_referenced = !catalog.foreign_keys().referencing(write.table).is_empty();
         let policies = catalog.tables().flat_map(|table| table.def.each_policy());
         let mut queries = policies.flat_map(Policy::member_queries);
-        is_constrained && queries.any(|query| query.table == write.table)
+        // Below a NOT, deleting a row grants access, and a foreign key of another table may forbid that.
+        (is_constrained || is_referenced)
+            && queries
+                .any(|query| query.table == write.table && (is_constrained || query.is_negated))
     })
 }
 

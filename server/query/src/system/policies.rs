@@ -2,7 +2,7 @@
 
 use kalam_engine::Catalog;
 use kalam_link_core::{DataType, Value};
-use kalam_model::{Condition, Policy, TableDef};
+use kalam_model::{Condition, Policy, PolicyPurpose, TableDef};
 
 use super::{Rows, SYSTEM, SystemTable, optional_text, text, time};
 
@@ -14,6 +14,8 @@ pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("using_condition", DataType::Text),
     ("check_condition", DataType::Text),
     ("created_at", DataType::DateTime),
+    ("kind", DataType::Text),
+    ("is_key_only", DataType::Boolean),
 ];
 
 pub(super) const TABLE: SystemTable = SystemTable {
@@ -34,6 +36,12 @@ pub(crate) fn rows_of(table: &TableDef) -> Vec<Vec<Value>> {
     let shown =
         |condition: &Option<Condition>| optional_text(condition.as_ref().map(|one| &one.sql));
     let row = |policy: &Policy| {
+        let kind = if policy.is_restrictive {
+            "RESTRICTIVE"
+        } else {
+            "PERMISSIVE"
+        };
+        let read = policy.condition(PolicyPurpose::Read);
         vec![
             text(table.id.namespace.as_str()),
             text(&*table.id.name),
@@ -42,6 +50,10 @@ pub(crate) fn rows_of(table: &TableDef) -> Vec<Vec<Value>> {
             shown(&policy.using),
             shown(&policy.check),
             time(policy.created_at),
+            text(kind),
+            read.map_or(Value::Null, |read| {
+                Value::Boolean(read.root.is_key_only(table))
+            }),
         ]
     };
     table.each_policy().map(row).collect()

@@ -1,12 +1,15 @@
-//! Parses CREATE POLICY, DROP POLICY and SHOW POLICIES.
+//! Parses the statements that manage policies, and GRANT and REVOKE for the UPDATE privilege.
 
 mod condition;
+mod row_filter;
+mod subquery;
+mod terms;
 
-use kalam_model::PolicyCommand;
+use kalam_model::{PolicyCommand, PrivilegeChange};
 use sqlparser::ast;
 use sqlparser::tokenizer::{Span, Token};
 
-pub use condition::{ConditionContext, compile_condition};
+pub use condition::{ConditionContext, ConditionUse, compile_condition};
 
 use crate::error::Error;
 use crate::query_allowlist::check_expr;
@@ -16,7 +19,7 @@ use crate::token_reader::{TokenReader, fold};
 /// The maximum length of a policy name. A quoted name may be a whole sentence.
 const NAME_BYTES_MAX: usize = 128;
 
-/// A statement that manages row-level security policies.
+/// A statement that manages row-level security policies or column privileges.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PolicyStatement {
     Create(Box<CreatePolicy>),
@@ -28,6 +31,8 @@ pub enum PolicyStatement {
     Show {
         table: Option<TableRef>,
     },
+    Alter(Box<AlterPolicy>),
+    UpdatePrivilege(UpdatePrivilege),
 }
 
 /// A parsed CREATE POLICY statement.
@@ -36,15 +41,65 @@ pub struct CreatePolicy {
     pub name: String,
     pub if_exists: IfExists,
     pub table: TableRef,
+    pub is_restrictive: bool,
     pub command: PolicyCommand,
     pub using: Option<ast::Expr>,
     pub check: Option<ast::Expr>,
+}
+
+/// A parsed ALTER POLICY statement. The parts of the policy that it omits stay unchanged.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AlterPolicy {
+    pub name: String,
+    pub table: TableRef,
+    pub new_name: Option<String>,
+    pub using: Option<ast::Expr>,
+    pub check: Option<ast::Expr>,
+}
+
+/// A parsed GRANT UPDATE or REVOKE UPDATE statement for the role `user`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UpdatePrivilege {
+    pub change: PrivilegeChange,
+    pub table: TableRef,
+    /// Empty if the statement applies to the whole table.
+    pub columns: Vec<String>,
+}
+
+/// Checks that a policy has the clauses that its command needs. The arguments `using` and `check` are its clauses.
+pub fn check_clauses<T>(
+    command: PolicyCommand,
+    is_restrictive: bool,
+    using: Option<&T>,
+    check: Option<&T>,
+) -> Result<(), Error> {
+    let problem = match (command, using, check) {
+        (PolicyCommand::Insert, Some(_), _) | (PolicyCommand::Insert, _, None) => {
+            "a policy FOR INSERT needs WITH CHECK (…) and cannot have USING"
+        }
+        (PolicyCommand::Insert, ..) => return Ok(()),
+        (PolicyCommand::All | PolicyCommand::Update, None, Some(_)) if is_restrictive => {
+            return Ok(());
+        }
+        (_, None, _) => "the policy needs USING (…), which selects the rows that it applies to",
+        (PolicyCommand::Select | PolicyCommand::Delete, _, Some(_)) => {
+            "a policy FOR SELECT or DELETE cannot have WITH CHECK, because no row is written"
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::invalid(problem))
 }
 
 /// Parses a policy statement. Returns `None` for any other statement, without consuming a token.
 pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<PolicyStatement>, Error> {
     Ok(Some(if input.eat("CREATE POLICY") {
         PolicyStatement::Create(Box::new(create(input)?))
+    } else if input.eat("ALTER POLICY") {
+        PolicyStatement::Alter(Box::new(alter(input)?))
+    } else if input.eat("GRANT UPDATE") {
+        PolicyStatement::UpdatePrivilege(update_privilege(input, PrivilegeChange::Grant)?)
+    } else if input.eat("REVOKE UPDATE") {
+        PolicyStatement::UpdatePrivilege(update_privilege(input, PrivilegeChange::Revoke)?)
     } else if input.eat("DROP POLICY") {
         let (if_exists, name) = (input.if_exists(), name(input)?);
         PolicyStatement::Drop {
@@ -63,45 +118,87 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<PolicyStat
 
 fn create(input: &mut TokenReader<'_>) -> Result<CreatePolicy, Error> {
     let (if_exists, name, table) = (input.if_not_exists(), name(input)?, table(input)?);
-    input.eat("AS PERMISSIVE");
-    if input.is("AS RESTRICTIVE") {
-        return Err(Error::UnsupportedClause {
-            clause: "AS RESTRICTIVE".to_owned(),
-            hint: Some("add its condition to each policy with AND"),
-        });
-    }
+    let is_restrictive = !input.eat("AS PERMISSIVE") && input.eat("AS RESTRICTIVE");
     let command = command(input)?;
-    if input.is("TO") {
-        return Err(Error::UnsupportedClause {
-            clause: "TO in CREATE POLICY".to_owned(),
-            hint: Some(
-                "remove it: policies apply to the role `user`, and all other roles bypass them",
-            ),
-        });
-    }
+    reject_roles(input, "CREATE")?;
     let (using, check) = (clause(input, "USING")?, clause(input, "WITH CHECK")?);
     input.expect_end()?;
-    let problem = match (command, &using, &check) {
-        (PolicyCommand::Insert, Some(_), _) | (PolicyCommand::Insert, _, None) => {
-            Some("a policy FOR INSERT needs WITH CHECK (…) and cannot have USING")
-        }
-        (PolicyCommand::Insert, ..) => None,
-        (_, None, _) => {
-            Some("the policy needs USING (…), which selects the rows that it applies to")
-        }
-        (PolicyCommand::Select | PolicyCommand::Delete, _, Some(_)) => {
-            Some("a policy FOR SELECT or DELETE cannot have WITH CHECK, because no row is written")
-        }
-        _ => None,
-    };
-    problem.map_or(Ok(()), |problem| Err(Error::invalid(problem)))?;
+    check_clauses(command, is_restrictive, using.as_ref(), check.as_ref())?;
     Ok(CreatePolicy {
         name,
         if_exists,
         table,
+        is_restrictive,
         command,
         using,
         check,
+    })
+}
+
+fn alter(input: &mut TokenReader<'_>) -> Result<AlterPolicy, Error> {
+    let mut statement = AlterPolicy {
+        name: name(input)?,
+        table: table(input)?,
+        new_name: None,
+        using: None,
+        check: None,
+    };
+    if input.eat("RENAME TO") {
+        statement.new_name = Some(name(input)?);
+        return Ok(statement);
+    }
+    reject_roles(input, "ALTER")?;
+    statement.using = clause(input, "USING")?;
+    statement.check = clause(input, "WITH CHECK")?;
+    if statement.using.is_none() && statement.check.is_none() {
+        return Err(input.expected("USING, WITH CHECK or RENAME TO"));
+    }
+    Ok(statement)
+}
+
+fn reject_roles(input: &TokenReader<'_>, verb: &str) -> Result<(), Error> {
+    if !input.is("TO") {
+        return Ok(());
+    }
+    Err(Error::UnsupportedClause {
+        clause: format!("TO in {verb} POLICY"),
+        hint: Some("remove it: policies apply to the role `user`, and all other roles bypass them"),
+    })
+}
+
+/// Parses the rest of `GRANT UPDATE` or `REVOKE UPDATE`.
+fn update_privilege(
+    input: &mut TokenReader<'_>,
+    change: PrivilegeChange,
+) -> Result<UpdatePrivilege, Error> {
+    let mut columns = Vec::new();
+    if input.eat_token(&Token::LParen) {
+        columns = input.comma_separated(|input| input.name("the name of a column"))?;
+        input.expect_token(&Token::RParen)?;
+    }
+    if *input.token() == Token::Comma {
+        return Err(Error::UnsupportedClause {
+            clause: "a privilege other than UPDATE".to_owned(),
+            hint: Some("control the other commands with CREATE POLICY"),
+        });
+    }
+    input.expect("ON")?;
+    input.eat("TABLE");
+    let table = input.table("the name of a table")?;
+    input.expect(match change {
+        PrivilegeChange::Grant => "TO",
+        PrivilegeChange::Revoke => "FROM",
+    })?;
+    if input.name("the role `user`")? != "user" {
+        return Err(Error::UnsupportedClause {
+            clause: "a privilege for a role other than `user`".to_owned(),
+            hint: Some("name the role `user`: all other roles may update every column"),
+        });
+    }
+    Ok(UpdatePrivilege {
+        change,
+        table,
+        columns,
     })
 }
 

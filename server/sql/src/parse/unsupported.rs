@@ -38,7 +38,7 @@ pub(crate) fn unsupported_statement(keyword: &str) -> Error {
             Some("send the statements themselves, between BEGIN and COMMIT if they must be atomic")
         }
         "GRANT" | "REVOKE" => Some(
-            "control access with a user's role, a table's ACCESS_LEVEL and WRITE_LEVEL, or CREATE POLICY",
+            "control access with a user's role, a table's ACCESS_LEVEL and WRITE_LEVEL, or CREATE POLICY; GRANT UPDATE and REVOKE UPDATE protect columns",
         ),
         "MERGE" => Some("use INSERT … ON CONFLICT, UPDATE … FROM or DELETE … USING"),
         "PREPARE" | "DEALLOCATE" => {

@@ -291,6 +291,9 @@ impl Recovery<'_> {
             if def.policies.is_some() {
                 batch.use_format_4()?;
             }
+            if def.needs_format_9() {
+                batch.use_format_9()?;
+            }
             system_records::NAMESPACES.put(&mut batch, &namespace.name, &namespace);
             system_records::TABLE_HISTORY.put(&mut batch, &(def.number, def.schema_version), def);
         }

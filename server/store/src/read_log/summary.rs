@@ -52,7 +52,14 @@ impl ReadLog {
         }
         let memberships = logged.memberships.iter().cloned();
         let memberships = memberships.map(|(table, user)| Read::Members { table, user });
+        let lookups = Vec::from_iter(logged.lookups.iter().copied());
+        let lookups = lookups.chunk_by(|a, b| a.table == b.table);
+        let lookups = lookups.map(|keys| Read::MemberValues {
+            table: keys[0].table,
+            hashes: keys.iter().map(|key| key.hash).collect(),
+        });
         Ok(memberships
+            .chain(lookups)
             .chain(slices.into_iter().map(Read::Rows))
             .collect())
     }

@@ -104,9 +104,13 @@ impl<'a> AccessPath<'a> {
     }
 
     pub fn is_narrowed_by(&self, column: usize) -> bool {
-        self.parts[..self.narrowing]
-            .iter()
-            .any(|part| part.column == column)
+        self.narrowing_columns()
+            .any(|narrowing| narrowing == column)
+    }
+
+    /// Returns the columns whose restrictions the path uses.
+    pub fn narrowing_columns(&self) -> impl Iterator<Item = usize> {
+        self.parts[..self.narrowing].iter().map(|part| part.column)
     }
 
     /// Returns whether each of the path's [`prefixes`](Self::prefixes) is a complete primary key.

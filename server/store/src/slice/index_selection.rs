@@ -5,7 +5,10 @@
 //! lockstep, and the first to finish has the fewest rows. This reads only keys, never rows or segments.
 //!
 //! A policy filter narrows a path as a query's filter does. For example, a user's chat rooms become key ranges. Entries
-//! of hidden rows are ignored, so the choice of path reveals nothing about them (I16).
+//! of hidden rows are ignored, so the choice of path reveals nothing about them (I16). If an entry does not show whether
+//! its row is hidden, [`visible_rows`] takes over.
+
+mod visible_rows;
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use std::sync::Arc;
 use kalam_model::{GroupId, IndexDef, OrderColumn, Restriction, RuleRestrictions, SeqId};
 
 use super::SliceReader;
-use super::access_path::AccessPath;
+use super::access_path::{AccessPath, PathOrder};
 use super::top_n::{LoggedScan, TopNScan};
 use crate::error::Error;
 use crate::hot_tier::{Direction, KeyRange, KeyScan};
@@ -45,6 +48,8 @@ pub enum AccessMethod {
     Keys(usize),
     KeyRange,
     Index(Arc<IndexDef>),
+    /// Any of these methods. Naming the ones that were used would reveal something about hidden rows.
+    AnyOf(Vec<AccessMethod>),
 }
 
 /// The sequence numbers of all rows that may match a filter. Some may no longer be live.
@@ -66,8 +71,11 @@ type SeqIter<'a> = Box<dyn Iterator<Item = Result<SeqId, Error>> + 'a>;
 
 impl<'a> IndexSelector<'a> {
     /// Lists the candidate rows. Returns `None` if no access path narrows them to at most `rows_max`.
+    ///
+    /// A reader that checks whole rows has no such path here, and needs [`list_visible`](Self::list_visible).
     pub fn list(self, rows_max: usize) -> Result<Option<CandidateRows>, Error> {
         match self.reader.policy_filter() {
+            Some(_) if self.reader.checks_whole_rows() => Ok(None),
             Some(filter) => self.list_parts(&filter.narrow(self.restrictions), rows_max),
             None => self.race(&self.paths(AccessPath::narrows)?, rows_max),
         }
@@ -75,6 +83,8 @@ impl<'a> IndexSelector<'a> {
 
     /// Chooses how to read the first `rows` rows in `order`, for a caller that is willing to sort at most `rows_max`
     /// rows.
+    ///
+    /// A reader that checks whole rows always scans here, and needs [`first_visible`](Self::first_visible).
     pub fn first(
         self,
         order: &[OrderColumn],
@@ -84,6 +94,9 @@ impl<'a> IndexSelector<'a> {
         let Some(filter) = self.reader.policy_filter() else {
             return self.first_along(|_| true, order, rows, rows_max);
         };
+        if self.reader.checks_whole_rows() {
+            return Ok(TopNStrategy::Scan);
+        }
         match &filter.narrow(self.restrictions)[..] {
             [part] => {
                 let may_follow = |path: &AccessPath<'_>| is_confined(path, part);
@@ -96,8 +109,12 @@ impl<'a> IndexSelector<'a> {
     }
 
     /// Returns whether every key or index that a search may use is confined to the rows that policies allow, so that
-    /// hidden rows elsewhere cannot slow it down. Always true without a policy filter.
+    /// hidden rows elsewhere cannot block the thread. Always true without a policy filter, and for a reader that checks
+    /// whole rows, whose searches yield to other tasks.
     pub fn is_confined_by_policies(self) -> Result<bool, Error> {
+        if self.reader.checks_whole_rows() {
+            return Ok(true);
+        }
         let parts = self
             .reader
             .policy_filter()
@@ -159,22 +176,7 @@ impl<'a> IndexSelector<'a> {
     ) -> Result<TopNStrategy, Error> {
         let mut paths = self.paths(|path| path.narrows() || path.sorted(order).is_some())?;
         paths.retain(|path| path.narrows() || may_follow(path));
-        let sorted = paths
-            .iter()
-            .enumerate()
-            .filter(|(_, path)| may_follow(path))
-            .filter_map(|(at, path)| Some((at, path.sorted(order)?)));
-        let best = sorted.rev().max_by_key(|(at, sorted)| {
-            (
-                paths
-                    .iter()
-                    .filter(|other| paths[*at].is_as_narrow_as(other))
-                    .count(),
-                sorted.is_complete,
-                sorted.columns.len(),
-            )
-        });
-        let Some((at, sorted)) = best else {
+        let Some((at, sorted)) = best_sorted(&paths, may_follow, order) else {
             return Ok(self
                 .race(&paths, rows_max)?
                 .map_or(TopNStrategy::Scan, TopNStrategy::Listed));
@@ -184,22 +186,27 @@ impl<'a> IndexSelector<'a> {
         if let Some(listed) = self.race(&paths, rows.max(SORTED_ROWS_MAX).min(rows_max))? {
             return Ok(TopNStrategy::Listed(listed));
         }
+        Ok(self.follow(&path, sorted, rows))
+    }
+
+    /// Returns the strategy that reads the first `rows` rows in the order of a path.
+    fn follow(self, path: &AccessPath<'_>, sorted: PathOrder, rows: usize) -> TopNStrategy {
         let Some(prefix) = path.prefixes().pop() else {
-            return Ok(TopNStrategy::Listed(CandidateRows {
+            return TopNStrategy::Listed(CandidateRows {
                 via: AccessMethod::Keys(0),
                 seqs: Arc::default(),
-            }));
+            });
         };
         let range = path.range(&prefix);
-        let scan = self.scan(&path, &range, sorted.direction);
+        let scan = self.scan(path, &range, sorted.direction);
         let logged = self.reader.read_log().map(|log| LoggedScan {
             log: log.clone(),
             slice: self.reader.slice.clone(),
             index: path.index_number(),
             range,
         });
-        let scan = TopNScan::new(via(&path), scan, logged, sorted, rows);
-        Ok(TopNStrategy::Sorted(Box::new(scan)))
+        let scan = TopNScan::new(via(path), scan, logged, sorted, rows);
+        TopNStrategy::Sorted(Box::new(scan))
     }
 
     /// Returns an access method that a restriction on this column narrows, if there is one.
@@ -239,17 +246,7 @@ impl<'a> IndexSelector<'a> {
         paths: &[AccessPath<'_>],
         rows_max: usize,
     ) -> Result<Option<CandidateRows>, Error> {
-        let mut candidates: Vec<&AccessPath<'_>> = Vec::new();
-        for path in paths {
-            if !candidates
-                .iter()
-                .any(|candidate| candidate.is_as_narrow_as(path))
-            {
-                candidates.retain(|candidate| !path.is_as_narrow_as(candidate));
-                candidates.push(path);
-            }
-        }
-        let mut runs: Vec<_> = candidates
+        let mut runs: Vec<_> = narrowest(paths)
             .into_iter()
             .map(|path| (path, self.seqs(path), Vec::new()))
             .collect();
@@ -313,8 +310,46 @@ impl<'a> IndexSelector<'a> {
             ),
             None => KeyScan::new(snapshot, slice.prefix(), range, direction),
         };
-        scan.with_policy_check(self.reader.policy_check.clone())
+        scan.with_policy_check(self.reader.key_check().cloned())
     }
+}
+
+/// Returns the position of the narrowest path that provides some of `order`, and how much it provides.
+fn best_sorted(
+    paths: &[AccessPath<'_>],
+    may_follow: impl Fn(&AccessPath<'_>) -> bool,
+    order: &[OrderColumn],
+) -> Option<(usize, PathOrder)> {
+    let sorted = paths
+        .iter()
+        .enumerate()
+        .filter(|(_, path)| may_follow(path))
+        .filter_map(|(at, path)| Some((at, path.sorted(order)?)));
+    sorted.rev().max_by_key(|(at, sorted)| {
+        (
+            paths
+                .iter()
+                .filter(|other| paths[*at].is_as_narrow_as(other))
+                .count(),
+            sorted.is_complete,
+            sorted.columns.len(),
+        )
+    })
+}
+
+/// Returns the paths for which no other path is known to yield fewer rows.
+fn narrowest<'p, 'a>(paths: &'p [AccessPath<'a>]) -> Vec<&'p AccessPath<'a>> {
+    let mut candidates: Vec<&AccessPath<'_>> = Vec::new();
+    for path in paths {
+        if !candidates
+            .iter()
+            .any(|candidate| candidate.is_as_narrow_as(path))
+        {
+            candidates.retain(|candidate| !path.is_as_narrow_as(candidate));
+            candidates.push(path);
+        }
+    }
+    candidates
 }
 
 /// Returns whether the path looks up complete keys or is narrowed by a policy rule.
@@ -340,6 +375,9 @@ impl fmt::Display for AccessMethod {
             Self::Keys(count) => write!(f, "keys={count}"),
             Self::KeyRange => f.write_str("keys=range"),
             Self::Index(index) => write!(f, "index={}", index.name),
+            Self::AnyOf(methods) => {
+                f.write_str(&Vec::from_iter(methods.iter().map(Self::to_string)).join(" or "))
+            }
         }
     }
 }

@@ -49,15 +49,19 @@ impl Lookup {
             return Ok(None);
         };
         let mut row = self.prefetched_or_hot(seq)?;
-        if row.is_none() {
+        let may_be_hidden = self.reader.checks_whole_rows();
+        if row.is_none() && !(may_be_hidden && self.fetched.contains_key(&seq)) {
             let mut seqs = Vec::new();
             for key in upcoming.iter().take(self.ahead_rows) {
                 seqs.extend(self.reader.seq_of(key)?);
             }
             row = Box::pin(self.fetch(seq, &seqs)).await?;
         }
-        let row = row.ok_or(Error::corrupt("key entry", "refers to a missing row"))?;
-        Ok(Some((seq, row)))
+        match row {
+            Some(row) => Ok(Some((seq, row))),
+            None if may_be_hidden => Ok(None),
+            None => Err(Error::corrupt("key entry", "refers to a missing row")),
+        }
     }
 
     /// Returns the row with this sequence number if it is live. `upcoming` lists the sequence numbers that will be

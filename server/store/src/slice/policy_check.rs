@@ -1,5 +1,5 @@
 //! Checks rows against a [`PolicyFilter`] in each form that a reader encounters: as a key, as stored bytes and as Arrow
-//! arrays (I16). Read policies refer only to primary key columns, so a key is enough.
+//! arrays (I16). A key is enough only if the filter reads no other column.
 
 use std::sync::Arc;
 
@@ -15,10 +15,22 @@ use crate::{key_encoding, row_codec};
 #[derive(Clone)]
 pub(crate) struct PolicyCheck {
     pub filter: Arc<PolicyFilter>,
-    pub layouts: Arc<Layouts>,
+    layouts: Arc<Layouts>,
+    /// Whether the filter reads only primary key columns.
+    pub is_key_only: bool,
 }
 
 impl PolicyCheck {
+    pub fn new(filter: Arc<PolicyFilter>, layouts: &Arc<Layouts>) -> Self {
+        let is_key = |column: &usize| layouts.key_indexes().contains(column);
+        Self {
+            is_key_only: filter.columns().iter().all(is_key),
+            filter,
+            layouts: Arc::clone(layouts),
+        }
+    }
+
+    /// Checks a key. The filter must be key-only.
     pub fn allows_key(&self, key: &RowKey) -> Result<bool, Error> {
         let values = key_encoding::decode_key(key, &self.layouts.key_types())?;
         let mut row = self.empty_row();

@@ -70,8 +70,9 @@ impl BatchScan {
         if let Some([first, ..]) = seqs.listed_in(hot) {
             hot.first = *first;
         }
+        // A range scan also returns unlisted rows, and whether it is chosen depends on hidden rows (I16).
         let mut parts = vec![Part::Hot(match seqs.listed_in(hot) {
-            Some(named) if !are_dense(reader, named)? => {
+            Some(named) if reader.checks_whole_rows() || !are_dense(reader, named)? => {
                 HotRows::of_seqs(reader, named.to_vec(), direction)
             }
             _ => HotRows::of_range(reader, hot, direction)?,

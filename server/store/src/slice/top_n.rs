@@ -9,6 +9,7 @@ use kalam_model::{IndexNumber, Row, SeqId, Value};
 
 use super::access_path::PathOrder;
 use super::index_selection::AccessMethod;
+use super::verify_candidates::VisibleEntries;
 use crate::error::Error;
 use crate::hot_tier::{KeyRange, KeyScan};
 use crate::key_encoding::Slice;
@@ -27,6 +28,8 @@ pub struct TopNScan {
     state: State,
     /// The number of fetched rows that did not count towards the limit. The next fetch expects as many again.
     skipped: usize,
+    /// The entries that are known to be visible, if the reader checks whole rows.
+    visible: Option<Box<VisibleEntries>>,
 }
 
 /// The range of a scan in a transaction. Only the part that was scanned counts as read.
@@ -65,29 +68,34 @@ impl TopNScan {
             sorted,
             state,
             skipped: 0,
+            visible: None,
         }
+    }
+
+    /// Makes [`next_visible_seqs`](Self::next_visible_seqs) fetch each entry's row to see whether it is hidden.
+    pub(super) fn verified_by(mut self, visible: VisibleEntries) -> Self {
+        self.visible = Some(Box::new(visible));
+        self
     }
 
     /// Returns the next sequence numbers to fetch, or none at the end. Some may no longer be live.
     pub fn next_seqs(&mut self) -> Result<Vec<SeqId>, Error> {
-        let missing = match self.state {
-            State::Missing(rows) => rows,
-            State::Ties(_) => 0,
-            State::Done => return Ok(Vec::new()),
-        };
-        let count = missing
-            .saturating_add(self.skipped + usize::from(!self.sorted.is_complete))
-            .min(FETCH_ROWS_MAX);
-        self.skipped += count;
+        let count = self.next_count();
         let seqs = (&mut self.scan).take(count).collect::<Result<_, _>>()?;
-        if let Some(logged) = &self.logged {
-            let keys = self.scan.scanned_part(logged.range.clone())?;
-            logged.log.add_range(&logged.slice, || LoggedRange {
-                index: logged.index,
-                keys,
-                is_unique: false,
-            });
-        }
+        self.record_read()?;
+        Ok(seqs)
+    }
+
+    /// Like [`next_seqs`](Self::next_seqs), for a scan that [`first_visible`](super::IndexSelector::first_visible)
+    /// returned. Neither the sequence numbers nor their count depends on hidden rows (I16).
+    pub async fn next_visible_seqs(&mut self) -> Result<Vec<SeqId>, Error> {
+        let Some(mut visible) = self.visible.take() else {
+            return self.next_seqs();
+        };
+        let count = self.next_count();
+        let seqs = Box::pin(visible.take(&mut self.scan, count)).await?;
+        self.visible = Some(visible);
+        self.record_read()?;
         Ok(seqs)
     }
 
@@ -122,5 +130,33 @@ impl TopNScan {
             ),
             _ => State::Missing(missing - 1),
         };
+    }
+
+    /// Returns the number of rows to fetch next, and counts them as skipped until they match.
+    fn next_count(&mut self) -> usize {
+        let missing = match self.state {
+            State::Missing(rows) => rows,
+            State::Ties(_) => 0,
+            State::Done => return 0,
+        };
+        let count = missing
+            .saturating_add(self.skipped + usize::from(!self.sorted.is_complete))
+            .min(FETCH_ROWS_MAX);
+        self.skipped += count;
+        count
+    }
+
+    fn record_read(&self) -> Result<(), Error> {
+        if let Some(logged) = &self.logged
+            && !matches!(self.state, State::Done)
+        {
+            let keys = self.scan.scanned_part(logged.range.clone())?;
+            logged.log.add_range(&logged.slice, || LoggedRange {
+                index: logged.index,
+                keys,
+                is_unique: false,
+            });
+        }
+        Ok(())
     }
 }

@@ -1,9 +1,9 @@
 //! Generates the commands for tables, policies and indexes.
 
 use kalam_model::{
-    ColumnId, Command, Condition, DataType, IndexColumn, IndexDef, IndexEntry, IndexNumber,
-    IndexOrigin, IndexState, MemberQuery, Membership, MetaCommand, Policy, PolicyCommand, TableDef,
-    TableKind,
+    ColumnId, Command, Condition, Conjunction, DataType, IndexColumn, IndexDef, IndexEntry,
+    IndexNumber, IndexOrigin, IndexState, MemberLookup, MemberOperator, MemberQuery, Membership,
+    MetaCommand, Policy, PolicyCommand, TableDef, TableKind,
 };
 use kalam_store::index::values_of;
 use kalam_store::system_records::INDEXES;
@@ -96,20 +96,26 @@ fn policy(members: TableDef) -> Policy {
     let query = MemberQuery {
         table: members.number,
         table_id: members.id,
-        selected: ColumnId(1),
-        user_column: BODY,
-        filter: None,
+        selected: vec![ColumnId(1)],
+        lookup_column: BODY,
+        lookup: MemberLookup::CurrentUser,
+        filter: Conjunction::default(),
+        is_negated: false,
     };
     let condition = Condition {
         sql: format!(
             "id IN (SELECT id FROM {} WHERE body = CURRENT_USER)",
             query.table_id
         ),
-        filter: None,
-        memberships: vec![Membership {
-            column: ColumnId(1),
-            query,
-        }],
+        root: Conjunction {
+            memberships: vec![Membership {
+                columns: vec![ColumnId(1)],
+                operator: MemberOperator::Exists,
+                query,
+            }],
+            ..Conjunction::default()
+        },
+        needs_format_9: false,
     };
     Policy {
         name: "members".to_owned(),
@@ -117,5 +123,6 @@ fn policy(members: TableDef) -> Policy {
         using: Some(condition),
         check: None,
         created_at: at(0),
+        is_restrictive: false,
     }
 }

@@ -119,8 +119,11 @@ impl JoinKeyLookup {
             let Some(values) = self.values(scan).await? else {
                 return Ok(None);
             };
-            scan.index_selector(&scan.restricted(self.column, values))
-                .list(LISTED_ROWS_MAX)
+            let restrictions = scan.restricted(self.column, values);
+            let selector = scan.index_selector(&restrictions);
+            selector
+                .list_visible(LISTED_ROWS_MAX)
+                .await
                 .map_err(external)
         };
         Box::pin(async move { Ok(self.candidates.get_or_try_init(list).await?.as_ref()) })
@@ -159,7 +162,7 @@ impl JoinKeyLookup {
 impl fmt::Display for JoinKeyLookup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.via {
-            AccessMethod::Index(_) => write!(f, "{}", self.via)?,
+            AccessMethod::Index(_) | AccessMethod::AnyOf(_) => write!(f, "{}", self.via)?,
             AccessMethod::Keys(_) | AccessMethod::KeyRange => f.write_str("keys")?,
         }
         write!(

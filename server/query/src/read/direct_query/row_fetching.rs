@@ -109,10 +109,11 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
         let seqs = Restriction::seqs(&restrictions, &table.def);
         let route = match &order {
             RowOrder::Columns(order) if rows <= self.rows_max => {
-                selector.first(order, rows, self.rows_max)?
+                selector.first_visible(order, rows, self.rows_max).await?
             }
             _ => selector
-                .list(self.rows_max)?
+                .list_visible(self.rows_max)
+                .await?
                 .map_or(TopNStrategy::Scan, TopNStrategy::Listed),
         };
         let (direction, rows_needed) = match order {
@@ -152,7 +153,7 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
 
     async fn walk(&mut self, mut first: TopNScan) -> Result<(), FetchError> {
         loop {
-            let seqs = first.next_seqs()?;
+            let seqs = first.next_visible_seqs().await?;
             if seqs.is_empty() {
                 (self.trace.via, self.trace.is_sorted) = (Some(first.via), true);
                 return Ok(());
@@ -319,13 +320,20 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
     }
 
     async fn read(&mut self, table: usize, seqs: &[SeqId]) -> Result<Vec<Option<Row>>, FetchError> {
-        self.spend(seqs.len(), 0)?;
+        // The keys of a joined table may belong to hidden rows, which must not count (I16).
+        let may_be_hidden = self.readers[table].checks_whole_rows();
+        self.spend(if may_be_hidden { 0 } else { seqs.len() }, 0)?;
         let rows = self.readers[table]
             .rows_at(seqs, self.bytes_left)
             .await
             .map_err(unreadable)?
             .ok_or(FetchError::NeedsPlanner)?;
-        self.spend(0, rows.iter().flatten().map(Row::memory_bytes).sum())?;
+        let visible = if may_be_hidden {
+            rows.iter().flatten().count()
+        } else {
+            0
+        };
+        self.spend(visible, rows.iter().flatten().map(Row::memory_bytes).sum())?;
         Ok(rows)
     }
 

@@ -1,31 +1,34 @@
-//! CREATE POLICY, DROP POLICY and SHOW POLICIES, which manage row-level security. Each change creates a new schema
-//! version of the table.
+//! The statements that manage row-level security policies and column privileges. Each change creates a new schema
+//! version of the table, so it is atomic.
+
+mod definition;
+
+use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
-use kalam_model::{Action, Condition, MemberQuery, Policy, PolicyPurpose, TableDef};
-use kalam_sql::ast;
-use kalam_sql::parse::policy::{
-    ConditionContext, CreatePolicy, PolicyStatement, compile_condition,
-};
+use kalam_model::{Action, MemberQuery, Policy, PrivilegeChange, TableDef, TableKind};
+use kalam_sql::parse::policy::{AlterPolicy, CreatePolicy, PolicyStatement, UpdatePrivilege};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
 use super::tables;
 use crate::error::Error;
 use crate::output::result::{self, StatementResult};
+use crate::prepared::dml_plan;
 use crate::request::statement_env::StatementEnv;
 use crate::system::policies;
-
-/// The maximum number of policies per table. A row may have to be checked against each of them.
-const POLICIES_MAX: usize = 64;
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
     statement: &PolicyStatement,
 ) -> Result<StatementResult, Error> {
     if !env.caller.may(Action::ChangeTable) {
+        let action = match statement {
+            PolicyStatement::UpdatePrivilege(_) => "change privileges",
+            _ => "manage policies",
+        };
         return Err(Error::PermissionDenied {
-            action: "manage policies".to_owned(),
+            action: action.to_owned(),
         });
     }
     match statement {
@@ -36,6 +39,8 @@ pub(crate) async fn run(
             if_exists,
         } => remove(env, name, table, *if_exists).await,
         PolicyStatement::Show { table } => show(env, table.as_ref()),
+        PolicyStatement::Alter(statement) => alter(env, statement).await,
+        PolicyStatement::UpdatePrivilege(statement) => change_privilege(env, statement).await,
     }
 }
 
@@ -48,7 +53,7 @@ async fn create(
         if def.each_policy().any(|policy| policy.name == *name) {
             return Ok(false);
         }
-        let policy = definition(env, def, statement)?;
+        let policy = definition::created(env, def, statement)?;
         def.policies.get_or_insert_default().push(policy);
         Ok(true)
     });
@@ -60,6 +65,32 @@ async fn create(
             name: name.clone(),
         }),
     }
+}
+
+async fn alter(env: &StatementEnv<'_>, statement: &AlterPolicy) -> Result<StatementResult, Error> {
+    let name = statement.new_name.as_ref().unwrap_or(&statement.name);
+    let changed = change(env, &statement.table, |def| {
+        let Some(old) = def
+            .each_policy()
+            .find(|policy| policy.name == statement.name)
+        else {
+            return Ok(false);
+        };
+        if statement.new_name.is_some() && def.each_policy().any(|policy| policy.name == *name) {
+            return Err(Error::AlreadyExists {
+                kind: "policy",
+                name: name.clone(),
+            });
+        }
+        let new = definition::altered(env, def, old, statement)?;
+        let mut policies = def.policies.iter_mut().flatten();
+        if let Some(policy) = policies.find(|policy| policy.name == statement.name) {
+            *policy = new;
+        }
+        Ok(true)
+    });
+    let table = changed.await?.ok_or_else(|| not_found(&statement.name))?;
+    audit_and_report(env, "ALTER_POLICY", "altered", name, &table).await
 }
 
 async fn remove(
@@ -78,12 +109,60 @@ async fn remove(
         (Ok(None) | Err(Error::TableNotFound { .. }), IfExists::Ignore) => {
             Ok(env.message(format!("Policy '{name}' not found")))
         }
-        (Ok(None), IfExists::Fail) => Err(Error::Engine(kalam_engine::Error::NotFound {
-            kind: "policy",
-            name: name.to_owned(),
-        })),
+        (Ok(None), IfExists::Fail) => Err(not_found(name)),
         (Err(error), _) => Err(error),
     }
+}
+
+fn not_found(name: &str) -> Error {
+    Error::Engine(kalam_engine::Error::NotFound {
+        kind: "policy",
+        name: name.to_owned(),
+    })
+}
+
+/// Runs GRANT UPDATE or REVOKE UPDATE.
+async fn change_privilege(
+    env: &StatementEnv<'_>,
+    statement: &UpdatePrivilege,
+) -> Result<StatementResult, Error> {
+    let table = tables::target_table(env, &statement.table)?;
+    if table.def.kind == TableKind::Stream {
+        let reason = "the rows of a STREAM table cannot be updated, so it has no UPDATE privilege";
+        return Err(Error::definition(&table.def.id, reason));
+    }
+    let mut columns = Vec::with_capacity(statement.columns.len());
+    for name in &statement.columns {
+        columns.push(table.def.columns[dml_plan::column(name, &table)?].id);
+    }
+    let changed = change(env, &statement.table, |def| {
+        if def.number != table.def.number {
+            return Err(Error::Conflict);
+        }
+        let privileges = &mut def.options.updatable_columns;
+        let before = privileges.clone();
+        if columns.is_empty() {
+            privileges.change_all(statement.change);
+        }
+        for column in &columns {
+            privileges.change(statement.change, *column);
+        }
+        if !privileges.is_unrestricted() {
+            env.state.engine.require_level(4, "a column privilege")?;
+        }
+        Ok(*privileges != before)
+    });
+    changed.await?;
+    let (action, verb) = match statement.change {
+        PrivilegeChange::Grant => ("GRANT_UPDATE", "granted"),
+        PrivilegeChange::Revoke => ("REVOKE_UPDATE", "revoked"),
+    };
+    let target = match statement.columns.join(", ") {
+        names if names.is_empty() => table.def.id.to_string(),
+        names => format!("{} ({names})", table.def.id),
+    };
+    env.audit(action, &target, "success").await?;
+    Ok(env.message(format!("UPDATE on '{target}' {verb} successfully")))
 }
 
 /// Removes all policies from tables that are about to be dropped together, because those policies may read each other's
@@ -119,13 +198,13 @@ pub(crate) async fn remove_all(
     Ok(())
 }
 
-/// Applies `edit` to the table's definition and commits it. Returns the table's name, or `None` if `edit` reports no
+/// Applies `edit` to the table's definition and commits it. Returns the new version, or `None` if `edit` reports no
 /// change.
 async fn change(
     env: &StatementEnv<'_>,
     reference: &TableRef,
     edit: impl Fn(&mut TableDef) -> Result<bool, Error>,
-) -> Result<Option<String>, Error> {
+) -> Result<Option<Arc<TableDef>>, Error> {
     for _ in 0..ATTEMPTS_MAX {
         let mut def = next_version(env, &*tables::target_table(env, reference)?);
         if !edit(&mut def)? {
@@ -133,7 +212,7 @@ async fn change(
         }
         match env.state.engine.alter_table(def).await {
             Err(kalam_engine::Error::Conflict) => {}
-            altered => return Ok(Some(altered?.def.id.to_string())),
+            altered => return Ok(Some(Arc::clone(&altered?.def))),
         }
     }
     Err(Error::Conflict)
@@ -144,83 +223,18 @@ async fn audit_and_report(
     action: &str,
     verb: &str,
     name: &str,
-    table: &str,
-) -> Result<StatementResult, Error> {
-    env.audit(action, &format!("{name} ON {table}"), "success")
-        .await?;
-    Ok(env.message(format!("Policy '{name}' on '{table}' {verb} successfully")))
-}
-
-fn definition(
-    env: &StatementEnv<'_>,
     table: &TableDef,
-    statement: &CreatePolicy,
-) -> Result<Policy, Error> {
-    let invalid = |reason: String| Error::definition(&statement.name, reason);
-    if !table.has_one_scope() {
-        return Err(invalid(format!(
-            "`{}` already stores separate rows for each user: policies only apply to SHARED and PUBLIC STREAM tables",
-            table.id
-        )));
+) -> Result<StatementResult, Error> {
+    let id = &table.id;
+    env.audit(action, &format!("{name} ON {id}"), "success")
+        .await?;
+    let mut message = format!("Policy '{name}' on '{id}' {verb} successfully");
+    let policy = table.each_policy().find(|policy| policy.name == name);
+    if let Some(notice) = policy.and_then(|policy| definition::scan_notice(&env.catalog(), policy))
+    {
+        message = format!("{message}. Notice: {notice}");
     }
-    if table.each_policy().count() >= POLICIES_MAX {
-        return Err(invalid(format!(
-            "a table has at most {POLICIES_MAX} policies"
-        )));
-    }
-    let conditions = ConditionContext {
-        table,
-        user: &env.caller.user,
-        find_table: &|reference| Ok(TableDef::clone(&tables::target_table(env, reference)?.def)),
-    };
-    let stored = |written: &Option<ast::Expr>| -> Result<Option<Condition>, Error> {
-        let stored = written
-            .as_ref()
-            .map(|expr| compile_condition(expr, &conditions));
-        stored.transpose()
-    };
-    let policy = Policy {
-        name: statement.name.clone(),
-        command: statement.command,
-        using: stored(&statement.using)?,
-        check: stored(&statement.check)?,
-        created_at: env.now,
-    };
-    if kalam_sql::policy_is_extended(&policy, table) {
-        env.state
-            .engine
-            .require_level(3, "this function in a policy")?;
-    }
-    let catalog = env.catalog();
-    let problem = non_key_column_error(table, &policy).or_else(|| {
-        policy
-            .member_queries()
-            .find_map(|query| missing_index_error(&catalog, query))
-    });
-    problem.map_or(Ok(policy), |problem| Err(invalid(problem)))
-}
-
-/// Returns an error message if a read policy uses a column outside the primary key. The key alone must determine
-/// whether a row is visible, even after the row is deleted.
-fn non_key_column_error(table: &TableDef, policy: &Policy) -> Option<String> {
-    let mut columns = policy.condition(PolicyPurpose::Read)?.columns();
-    let position = table.position_of(columns.find(|id| !table.is_key(*id))?)?;
-    Some(format!(
-        "USING in a policy FOR SELECT or ALL may only use columns of the primary key, and '{}' is not one of them",
-        table.columns[position].name
-    ))
-}
-
-/// Returns an error message unless a key or index can find a user's memberships without reading those of other users.
-fn missing_index_error(catalog: &Catalog, query: &MemberQuery) -> Option<String> {
-    let table = catalog.table_by_number(query.table)?;
-    let column = &table.def.columns[table.def.position_of(query.user_column)?].name;
-    (!table.is_indexed_by(query.user_column)).then(|| {
-        format!(
-            "neither the primary key of `{0}` nor an index begins with '{column}': CREATE INDEX ON {0} ({column}) first",
-            table.def.id
-        )
-    })
+    Ok(env.message(message))
 }
 
 fn show(env: &StatementEnv<'_>, reference: Option<&TableRef>) -> Result<StatementResult, Error> {

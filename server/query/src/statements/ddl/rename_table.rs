@@ -6,6 +6,8 @@ use std::ops::ControlFlow;
 use kalam_engine::Table;
 use kalam_model::{IndexState, TableDef, TableId};
 use kalam_sql::ast::{Expr, Ident, Query, VisitMut, VisitorMut};
+use kalam_sql::fold;
+use kalam_sql::plain_query::QueryShape;
 use kalam_sql::statement::TableRef;
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
@@ -52,48 +54,70 @@ fn renamed(env: &StatementEnv<'_>, table: &Table, to: &TableId) -> Result<TableD
     def.id = to.clone();
     for policy in def.policies.iter_mut().flatten() {
         for condition in policy.using.iter_mut().chain(&mut policy.check) {
-            condition.sql = requalified(&condition.sql, &to.name)?;
+            condition.sql = requalified(&condition.sql, &table.def.id, to)?;
         }
     }
     Ok(def)
 }
 
-/// Returns the text of a policy's condition with `table` as the qualifier of the table's own columns.
-fn requalified(condition: &str, table: &str) -> Result<String, Error> {
+/// Returns the text of a policy's condition with the new name as the qualifier of the table's own columns.
+fn requalified(condition: &str, from: &TableId, to: &TableId) -> Result<String, Error> {
     let mut expr = kalam_sql::parse_expr(condition)?;
     let mut qualifiers = OwnQualifiers {
-        table,
-        subquery_depth: 0,
+        from,
+        to,
+        subqueries: Vec::new(),
     };
     let _ = VisitMut::visit(&mut expr, &mut qualifiers);
     Ok(kalam_sql::canonical(&expr))
 }
 
-/// A visitor that replaces the table name in the qualified columns outside of subqueries.
+/// A visitor that replaces the table name in the qualified columns of the renamed table.
 struct OwnQualifiers<'a> {
-    table: &'a str,
-    subquery_depth: usize,
+    from: &'a TableId,
+    to: &'a TableId,
+    /// For each enclosing subquery, the alias or the name of its table.
+    subqueries: Vec<Option<String>>,
+}
+
+impl OwnQualifiers<'_> {
+    fn is_in_subquery_of(&self, name: &str) -> bool {
+        self.subqueries.iter().flatten().any(|own| own == name)
+    }
 }
 
 impl VisitorMut for OwnQualifiers<'_> {
     type Break = Infallible;
 
-    fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<Infallible> {
-        self.subquery_depth += 1;
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Infallible> {
+        let table = QueryShape::of(query).and_then(|mut shape| shape.tables.pop());
+        self.subqueries
+            .push(table.map(|(table, alias)| alias.unwrap_or(table.name)));
         ControlFlow::Continue(())
     }
 
     fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<Infallible> {
-        self.subquery_depth -= 1;
+        self.subqueries.pop();
         ControlFlow::Continue(())
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
-        if self.subquery_depth == 0
-            && let Expr::CompoundIdentifier(parts) = expr
-            && let [.., table, _column] = parts.as_mut_slice()
-        {
-            *table = Ident::with_quote('"', self.table);
+        let Expr::CompoundIdentifier(parts) = expr else {
+            return ControlFlow::Continue(());
+        };
+        let (from, namespace) = (&*self.from.name, self.from.namespace.as_str());
+        let is_own = match parts.as_slice() {
+            [table, _] => fold(table) == from && !self.is_in_subquery_of(from),
+            [qualifier, table, _] => fold(qualifier) == namespace && fold(table) == from,
+            _ => false,
+        };
+        if is_own {
+            let table = parts.len() - 2;
+            parts[table] = Ident::with_quote('"', &*self.to.name);
+            // A subquery's own table would otherwise capture the reference.
+            if table == 0 && self.is_in_subquery_of(&self.to.name) {
+                parts.insert(0, Ident::with_quote('"', namespace));
+            }
         }
         ControlFlow::Continue(())
     }

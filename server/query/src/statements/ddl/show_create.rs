@@ -2,7 +2,7 @@
 //!
 //! The text depends only on the current definitions, and not on their history, so equal schemas produce equal text.
 
-mod sql_text;
+pub(super) mod sql_text;
 mod table;
 mod view;
 

@@ -19,7 +19,7 @@ use crate::prepared::on_conflict::ConflictDetector;
 use crate::read::source_rows::{PlannedRows, single_row};
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::constraint_checks::check_row;
-use crate::write_set::policy_checks::{RequiredPolicies, UpdatePolicies};
+use crate::write_set::policy_checks::{NewRow, RequiredPolicies, UpdatePolicies, check_updatable};
 use crate::write_set::{FoundRow, SliceId, WriteBudget, WriteSet, key_of};
 
 /// The maximum number of VALUES expressions that one planner query evaluates.
@@ -42,6 +42,9 @@ pub(crate) async fn evaluate(
             ),
             hint: Some("send it over the WebSocket: `client.presence` in kalam-link".to_owned()),
         });
+    }
+    if let Some(Conflict::Update { assignments, .. }) = &plan.conflict {
+        check_updatable(env, &table.def, assignments)?;
     }
     let mut rows = match &statement.source {
         InsertSource::Values(cells) => {
@@ -70,7 +73,8 @@ pub(crate) async fn evaluate(
         _ => &[PolicyPurpose::Insert, PolicyPurpose::Read],
     };
     let required = RequiredPolicies::of(env, &table.def, purposes).await?;
-    rows.iter().try_for_each(|row| required.check(table, row))?;
+    rows.iter()
+        .try_for_each(|row| required.check_new(table, row, NewRow::Inserted))?;
     (rows.iter().zip(1..)).try_for_each(|(row, number)| check_row(table, row, Some(number)))?;
     let mut pending = PendingResult::new("Inserted", &plan.returning);
     match &plan.conflict {
@@ -138,10 +142,11 @@ async fn upsert(
     rows: Vec<Row>,
     pending: &mut PendingResult,
 ) -> Result<(), Error> {
-    let policies = match conflict {
+    let mut policies = match conflict {
         Conflict::Nothing => UpdatePolicies::default(),
         Conflict::Update { .. } => UpdatePolicies::of(env, &table.def).await?,
     };
+    policies.keep_rows_visible(&table.def, || true);
     let mut touched = BTreeSet::new();
     let keys = rows
         .iter()
@@ -174,11 +179,11 @@ async fn upsert(
                 return Err(Error::ConflictTwice { row: index + 1 });
             }
             Some(found) => {
-                policies.before.check(table, &found.row)?;
+                policies.before.check_conflicting(table, &found.row)?;
                 let base = found.seq;
                 let new = merged(env, table, plan, conflict, found, &row, write_set.budget())?;
                 new.iter()
-                    .try_for_each(|new| policies.after.check(table, new))?;
+                    .try_for_each(|new| policies.after.check_new(table, new, NewRow::Updated))?;
                 (base, new)
             }
         };

@@ -8,6 +8,7 @@ use kalam_model::{Mutation, PolicyPurpose, Row, RowKey, TableKind, is_provisiona
 use kalam_sql::statement::{self, Cell};
 use kalam_sql::{RowValues, ScanBudget};
 
+use super::column_reads::reads_columns;
 use super::joined_returning::JoinedReturning;
 use super::target_query::{NeededColumns, RowLimit, TargetQuery};
 use super::{ComputedValues, PendingResult, apply_assignments};
@@ -16,7 +17,7 @@ use crate::prepared::dml_plan::{Delete, Update, ValueSource};
 use crate::prepared::primary_key_filter::KeyFilter;
 use crate::prepared::row_projection::RowProjection;
 use crate::request::statement_env::StatementEnv;
-use crate::write_set::policy_checks::{RequiredPolicies, UpdatePolicies};
+use crate::write_set::policy_checks::{NewRow, RequiredPolicies, UpdatePolicies, check_updatable};
 use crate::write_set::{FoundRow, SliceId, WriteSet, key_of};
 
 #[inline]
@@ -28,7 +29,10 @@ pub(crate) async fn update(
     write_set: &mut WriteSet,
     id: SliceId,
 ) -> Result<PendingResult, Error> {
-    let UpdatePolicies { before, after } = UpdatePolicies::of(env, &table.def).await?;
+    check_updatable(env, &table.def, &plan.assignments)?;
+    let mut policies = UpdatePolicies::of(env, &table.def).await?;
+    policies.keep_rows_visible(&table.def, || reads_columns(statement, &table.def));
+    let UpdatePolicies { before, after } = policies;
     let limit = RowLimit::bind(env, statement.limit.as_ref())?;
     let found = changes_by_key(env, table, plan, limit, &before, write_set, id).await;
     let (changes, joined_returning) = match found {
@@ -59,7 +63,7 @@ pub(crate) async fn update(
         mut joined,
     } in changes
     {
-        after.check(table, &new)?;
+        after.check_new(table, &new, NewRow::Updated)?;
         new.0.append(&mut joined);
         let count = pending.append(returning, env, &new, None)?;
         new.0.truncate(table.def.columns.len());

@@ -147,7 +147,7 @@ impl<'a> Transaction<'a> {
     fn range_counts(&self) -> Vec<usize> {
         let count = |read: Read| match read {
             Read::Rows(rows) => rows.ranges.len(),
-            Read::Members { .. } => panic!("the table has no policy"),
+            Read::Members { .. } | Read::MemberValues { .. } => panic!("the table has no policy"),
         };
         self.overlay
             .reads(&self.db.engine)

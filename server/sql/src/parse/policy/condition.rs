@@ -1,290 +1,200 @@
-//! Splits a policy's condition into a row filter and membership subqueries, and rejects any other form.
+//! Compiles a policy's condition to row filters and membership checks that are combined with AND and OR, and rejects any
+//! other form.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use kalam_link_core::{DataType, UserId};
+use kalam_link_core::UserId;
 use kalam_model::{
-    ColumnDef, ColumnId, Condition, MemberQuery, Membership, RowFilter, TableDef, TableKind,
+    ColumnId, Condition, Conjunction, MemberOperator, RowFilter, TableDef, Timestamp,
 };
-use sqlparser::ast::{self, BinaryOperator, Expr, SelectItem, SetExpr};
+use sqlparser::ast::{self, Expr, Ident};
 
+use super::row_filter::AliasedTable;
+use super::terms::Term;
 use crate::error::Error;
-use crate::expr::columns::SEQ;
-use crate::expr::{ColumnScope, Node, compile};
-use crate::extended_functions::condition_is_extended;
-use crate::parse::{canonical, parse_expr};
-use crate::parser_dialect::balanced;
-use crate::plain_query::QueryShape;
-use crate::predicate::Predicate;
-use crate::scalar_functions::Function;
+use crate::parse::{canonical, check_round_trip};
 use crate::statement::TableRef;
-use crate::token_reader::fold;
-
-/// The maximum number of subqueries in one condition. Each costs a lookup when the user's permissions are not cached.
-const MEMBERSHIPS_MAX: usize = 16;
 
 /// The maximum size of a condition, which is stored with every version of its table.
 const CONDITION_BYTES_MAX: usize = 8 << 10;
 
-const FORM: &str = "use AND to combine a filter on the row's columns, constants and CURRENT_USER() with any number of \
-    column IN (SELECT column FROM table WHERE user_column = CURRENT_USER() [AND filter])";
-
 /// The context for compiling the conditions of a table's policies. `E` is the error type of `find_table`.
 pub struct ConditionContext<'a, E> {
     pub table: &'a TableDef,
-    /// A stand-in for CURRENT_USER() during type checking.
+    /// Stand-ins for CURRENT_USER() and NOW() during type checking.
     pub user: &'a UserId,
+    pub now: Timestamp,
     pub find_table: &'a dyn Fn(&TableRef) -> Result<TableDef, E>,
+    /// Returns whether the primary key or an index of a table begins with a column.
+    pub is_indexed: &'a dyn Fn(&TableDef, ColumnId) -> bool,
+}
+
+/// The operations that a condition applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConditionUse {
+    /// The USING clause of a policy FOR SELECT or ALL.
+    Reads,
+    WritesOnly,
 }
 
 /// Converts the expression after USING or WITH CHECK to its stored form.
 pub fn compile_condition<E: From<Error>>(
     written: &Expr,
+    usage: ConditionUse,
     context: &ConditionContext<'_, E>,
 ) -> Result<Condition, E> {
-    let sql = canonical(written);
-    if sql.len() > CONDITION_BYTES_MAX {
-        return Err(too_many("bytes in a condition", CONDITION_BYTES_MAX).into());
+    if canonical(written).len() > CONDITION_BYTES_MAX {
+        let (what, max) = ("bytes in a condition", CONDITION_BYTES_MAX);
+        return Err(Error::TooMany { what, max }.into());
     }
-    let own = AliasedTable {
-        table: context.table,
-        alias: None,
-    };
-    let (mut memberships, mut rest) = (Vec::new(), Vec::new());
-    for part in conjuncts(written) {
-        match part {
-            Expr::InSubquery {
-                expr,
-                subquery,
-                negated: false,
-            } => memberships.push(membership(own.column(expr)?, subquery, context)?),
-            other => rest.push(other),
+    let (mut expr, is_read) = (written.clone(), usage == ConditionUse::Reads);
+    let mut compiler = Compiler::new(context);
+    let mut root = compiler.root(&expr, Ors::InFilters)?;
+    let needs_format_9 = !root.has_basic_form()
+        || compiler.has_extended_subquery
+        || (is_read && !root.is_key_only(context.table));
+    if needs_format_9 && is_read {
+        root = Compiler::new(context).root(&expr, Ors::AsAlternatives)?;
+    }
+    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |part| {
+        if let Some(qualified) = compiler
+            .outer_columns
+            .remove(&std::ptr::from_mut(part).addr())
+        {
+            *part = Expr::CompoundIdentifier(qualified);
         }
-        if memberships.len() > MEMBERSHIPS_MAX {
-            return Err(too_many("subqueries in a condition", MEMBERSHIPS_MAX).into());
-        }
+        ControlFlow::Continue(())
+    });
+    if needs_format_9 {
+        check_round_trip(&expr)?;
     }
-    Ok(Condition {
-        sql,
-        filter: own.filter(&rest, context.user)?,
-        memberships,
-    })
-}
-
-fn membership<E: From<Error>>(
-    column: &ColumnDef,
-    query: &ast::Query,
-    context: &ConditionContext<'_, E>,
-) -> Result<Membership, E> {
-    let parts =
-        Subquery::of(query).ok_or_else(|| not_allowed(format!("the subquery ({query})")))?;
-    let table = (context.find_table)(&parts.table)?;
-    if table.kind != TableKind::Shared {
-        let (id, kind) = (&table.id, table.kind);
-        let message = format!("a policy can read only SHARED tables, but `{id}` is a {kind} table");
-        return Err(Error::invalid(message).into());
-    }
-    let members = AliasedTable {
-        table: &table,
-        alias: parts.alias.as_deref(),
+    let condition = Condition {
+        sql: canonical(&expr),
+        root,
+        needs_format_9,
     };
-    let selected = members.column(parts.selected)?;
-    check_comparable(column, selected)?;
-    let mut rest = conjuncts(parts.filter);
-    let found = rest.iter().enumerate();
-    let (at, user_column) = found
-        .filter_map(|(at, part)| Some((at, members.user_column(part)?)))
-        .min_by_key(|(_, id)| table.primary_key.first() != Some(id))
-        .ok_or_else(|| not_allowed("a subquery without `text column = CURRENT_USER()`"))?;
-    rest.remove(at);
-    let filter = members.filter(&rest, context.user)?;
-    // The storage format is chosen from a table's own definition, which does not give the types of this filter.
-    if filter
-        .as_ref()
-        .is_some_and(|filter| condition_is_extended(&filter.sql, &table))
-    {
+    if is_read && condition.uses_time() {
         return Err(Error::Invalid {
-            message: "the filter of a membership check cannot use this function or operator"
-                .to_owned(),
-            hint: Some(
-                "store the result in a column of the membership table, and compare that column",
-            ),
+            message: "the time cannot be part of USING in a policy FOR SELECT or ALL, because live queries would not notice when rows expire".to_owned(),
+            hint: Some("use the time in policies for INSERT, UPDATE and DELETE, and have a service update or delete expired rows"),
         }
         .into());
     }
-    Ok(Membership {
-        column: column.id,
-        query: MemberQuery {
-            table: table.number,
-            table_id: table.id.clone(),
-            selected: selected.id,
-            user_column,
-            filter,
-        },
-    })
+    Ok(condition)
 }
 
-/// The parts of a membership subquery: `SELECT selected FROM table alias WHERE filter`.
-struct Subquery<'a> {
-    selected: &'a Expr,
-    table: TableRef,
-    alias: Option<String>,
-    filter: &'a Expr,
+/// The state of compiling one condition.
+pub(super) struct Compiler<'a, E> {
+    pub context: &'a ConditionContext<'a, E>,
+    /// The number of membership checks so far.
+    pub checks: usize,
+    /// Whether the filter of a subquery uses a function that servers without storage format 8 lack. Those servers
+    /// choose the format from a table's own definition, which does not give the types of such a filter.
+    pub has_extended_subquery: bool,
+    /// The qualified form of each unqualified reference to an outer column, by the address of its expression. A column
+    /// that is later added to the subquery's table would otherwise change the meaning of the text.
+    pub outer_columns: BTreeMap<usize, Vec<Ident>>,
 }
 
-impl<'a> Subquery<'a> {
-    /// Returns `None` if the query has any other clause.
-    fn of(query: &'a ast::Query) -> Option<Self> {
-        let [(table, alias)] = QueryShape::of(query)?.tables.try_into().ok()?;
-        let (SetExpr::Select(select), None, None) =
-            (&*query.body, &query.order_by, &query.limit_clause)
-        else {
-            return None;
-        };
-        let [SelectItem::UnnamedExpr(selected) | SelectItem::ExprWithAlias { expr: selected, .. }] =
-            &select.projection[..]
-        else {
-            return None;
-        };
-        Some(Self {
-            selected,
-            table,
-            alias,
-            filter: select.selection.as_ref()?,
-        })
-    }
-}
-
-/// A table and the alias by which expressions refer to it.
+/// The place of a conjunction within the condition.
 #[derive(Clone, Copy)]
-struct AliasedTable<'a> {
-    table: &'a TableDef,
-    alias: Option<&'a str>,
+pub(super) struct Scope<'a> {
+    pub own: AliasedTable<'a>,
+    /// The table of the enclosing query, if the conjunction is part of a subquery.
+    pub outer: Option<AliasedTable<'a>>,
+    /// Whether the conjunction is within an odd number of negated checks.
+    pub is_negated: bool,
+    pub ors: Ors,
 }
 
-impl<'a> AliasedTable<'a> {
-    fn node(self, expr: &Expr) -> Result<Node, Error> {
-        let Self { table, alias } = self;
-        let compiled = compile(expr, &ColumnScope::Table { table, alias });
-        Ok(compiled.map_err(in_policy)?.root.node)
-    }
+/// The treatment of an OR that has no subquery.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ors {
+    InFilters,
+    /// Each operand can then use its own index.
+    AsAlternatives,
+}
 
-    fn column(self, expr: &Expr) -> Result<&'a ColumnDef, Error> {
-        match self.node(expr)? {
-            Node::Column(position) => Ok(&self.table.columns[position]),
-            _ => Err(not_allowed(format!("`{expr}` in place of a column"))),
+impl<'a, E: From<Error>> Compiler<'a, E> {
+    const fn new(context: &'a ConditionContext<'a, E>) -> Self {
+        Self {
+            context,
+            checks: 0,
+            has_extended_subquery: false,
+            outer_columns: BTreeMap::new(),
         }
     }
 
-    /// Returns the column, if `part` is `column = CURRENT_USER()` or the reverse.
-    fn user_column(self, part: &Expr) -> Option<ColumnId> {
-        let Expr::BinaryOp {
-            left,
-            op: BinaryOperator::Eq,
-            right,
-        } = part
-        else {
-            return None;
+    fn root(&mut self, condition: &Expr, ors: Ors) -> Result<Conjunction, E> {
+        let scope = Scope {
+            own: AliasedTable {
+                table: self.context.table,
+                alias: None,
+            },
+            outer: None,
+            is_negated: false,
+            ors,
         };
-        let ((Node::Column(position), Node::Call { function, .. })
-        | (Node::Call { function, .. }, Node::Column(position))) =
-            (self.node(left).ok()?, self.node(right).ok()?)
-        else {
-            return None;
-        };
-        let column = &self.table.columns[position];
-        (function == Function::CurrentUser && column.data_type == DataType::Text)
-            .then_some(column.id)
+        self.conjunction(&Term::of(condition).conjuncts(), scope)
     }
 
-    /// Combines `parts` into a stored row filter. Returns `None` if they match every row.
-    fn filter(self, parts: &[&Expr], user: &UserId) -> Result<Option<RowFilter>, Error> {
-        let is_true = |part: &Expr| matches!(part, Expr::Value(value) if value.value == ast::Value::Boolean(true));
-        let parts = parts.iter().filter(|part| !is_true(part));
-        let parts = Vec::from_iter(parts.map(|part| Expr::Nested(Box::new((*part).clone()))));
-        if parts.is_empty() {
-            return Ok(None);
-        }
-        let mut filter = balanced(parts, &BinaryOperator::And);
-        Predicate::bind(&filter, self.table, self.alias, &[], user).map_err(in_policy)?;
-        let mut columns = Vec::new();
-        let named = ast::visit_expressions_mut(&mut filter, |expr| {
-            let name = match expr {
-                Expr::Identifier(name) => Some(name.clone()),
-                Expr::CompoundIdentifier(parts) => parts.last().cloned(),
-                _ => None,
-            };
-            if let Some(name) = name {
-                if fold(&name) == SEQ {
-                    return ControlFlow::Break(());
+    /// Compiles terms that must all be true.
+    pub fn conjunction(&mut self, terms: &[Term<'_>], scope: Scope<'_>) -> Result<Conjunction, E> {
+        let (mut compiled, mut plain) = (Conjunction::default(), Vec::new());
+        for &term in terms {
+            let (operands, has_subquery) = (term.disjuncts(), term.has_subquery());
+            if operands.len() > 1 && (has_subquery || scope.ors == Ors::AsAlternatives) {
+                let mut either = Vec::with_capacity(operands.len());
+                for operand in operands {
+                    either.push(self.conjunction(&operand.conjuncts(), scope)?);
                 }
-                let position = self.table.column_index(&fold(&name));
-                columns.extend(position.map(|position| self.table.columns[position].id));
-                *expr = Expr::Identifier(name);
+                compiled.alternatives.push(either);
+            } else if has_subquery {
+                let checks = self.memberships(term, scope)?;
+                // The subquery is the union of these checks' subqueries: a row must be in one of them, or in none.
+                if checks.len() > 1 && checks[0].operator == MemberOperator::Exists {
+                    let either = checks.into_iter().map(|check| Conjunction {
+                        memberships: vec![check],
+                        ..Conjunction::default()
+                    });
+                    compiled.alternatives.push(either.collect());
+                } else {
+                    compiled.memberships.extend(checks);
+                }
+            } else {
+                plain.push(term);
             }
-            ControlFlow::Continue(())
-        });
-        if named.is_break() {
-            return Err(not_allowed("`_seq`"));
         }
-        columns.sort_unstable();
-        columns.dedup();
-        let sql = canonical(&filter);
-        Predicate::bind(&parse_expr(&sql)?, self.table, None, &[], user)?;
-        Ok(Some(RowFilter { sql, columns }))
+        compiled.filter = self.filter(&plain, scope)?;
+        Ok(compiled)
     }
-}
 
-/// Returns the operands of an AND chain in source order.
-fn conjuncts(condition: &Expr) -> Vec<&Expr> {
-    let (mut parts, mut pending) = (Vec::new(), vec![condition]);
-    while let Some(expr) = pending.pop() {
-        match expr {
-            Expr::Nested(inner) => pending.push(inner),
-            Expr::BinaryOp {
-                left,
-                op: BinaryOperator::And,
-                right,
-            } => pending.extend([&**right, &**left]),
-            part => parts.push(part),
+    fn filter(&mut self, terms: &[Term<'_>], scope: Scope<'_>) -> Result<Option<RowFilter>, Error> {
+        let filter = scope.own.filter(terms, self.context.user, self.context.now);
+        let filter = filter.map_err(|error| self.explained(error, scope))?;
+        if let (Some(filter), Some(_)) = (&filter, scope.outer) {
+            self.has_extended_subquery |=
+                crate::condition_is_extended(&filter.sql, scope.own.table);
+        }
+        Ok(filter)
+    }
+
+    /// Replaces "column not found" if a subquery uses an outer column in an unsupported way.
+    pub fn explained(&self, error: Error, scope: Scope<'_>) -> Error {
+        let (Error::UnknownColumn { column }, Some(outer)) = (&error, scope.outer) else {
+            return error;
+        };
+        let name = column.rsplit('.').next().unwrap_or_default();
+        let has_column = |table: &TableDef| table.column_index(name).is_some();
+        if !has_column(outer.table) && !has_column(self.context.table) {
+            return error;
+        }
+        Error::Invalid {
+            message: format!("this use of `{column}` in a subquery cannot be part of a policy"),
+            hint: Some(
+                "a subquery can compare a column of the directly enclosing table with one of its own columns, using = and AND",
+            ),
         }
     }
-    parts
-}
-
-fn check_comparable(column: &ColumnDef, selected: &ColumnDef) -> Result<(), Error> {
-    let is_integer = |column: &ColumnDef| {
-        matches!(
-            column.data_type,
-            DataType::SmallInt | DataType::Int | DataType::BigInt
-        )
-    };
-    if column.data_type == selected.data_type || (is_integer(column) && is_integer(selected)) {
-        return Ok(());
-    }
-    Err(Error::Type {
-        message: format!(
-            "column '{}' is {}, but the subquery selects '{}', which is {}",
-            column.name, column.data_type, selected.name, selected.data_type
-        ),
-    })
-}
-
-fn in_policy(error: Error) -> Error {
-    match error {
-        Error::NeedsPlanner(what) => not_allowed(what),
-        Error::MissingParameter { .. } => not_allowed("a parameter"),
-        other => other,
-    }
-}
-
-fn not_allowed(what: impl std::fmt::Display) -> Error {
-    Error::Invalid {
-        message: format!("{what} cannot be part of a policy"),
-        hint: Some(FORM),
-    }
-}
-
-const fn too_many(what: &'static str, max: usize) -> Error {
-    Error::TooMany { what, max }
 }

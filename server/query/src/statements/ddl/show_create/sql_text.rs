@@ -12,7 +12,7 @@ const RESERVED: &str = "all analyse analyze and any array as asc asymmetric both
     union unique user using variadic when where window with";
 
 /// Returns a name, in quotes if it needs them.
-pub(super) fn identifier(name: &str) -> String {
+pub(crate) fn identifier(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     if name.chars().all(is_plain)
         && !name.starts_with(|c: char| c.is_ascii_digit())

@@ -1,11 +1,11 @@
-//! The statements that recreate one table, with its comments, indexes, constraints and policies.
+//! The statements that recreate one table, with its comments, indexes, constraints, privileges and policies.
 
 use std::ops::ControlFlow;
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::{
     AccessLevel, Caller, ColumnDef, Condition, ConstraintKind, IndexColumn, IndexDef, IndexOrigin,
-    TableDef, TableKind, TableOptions, WriteLevel,
+    TableDef, TableKind, TableOptions, UpdatableColumns, WriteLevel,
 };
 use kalam_sql::ast::{self, Ident, ObjectName};
 
@@ -48,6 +48,7 @@ pub(super) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> T
         with_clause(def)
     )];
     definition.extend(comments(def));
+    definition.extend(privileges(def));
     let mut indexes = Vec::from_iter(&table.indexes);
     indexes.retain(|index| index.origin == IndexOrigin::Statement);
     indexes.sort_by(|a, b| a.name.cmp(&b.name));
@@ -75,7 +76,12 @@ pub(super) fn policies(def: &TableDef) -> Result<Vec<String>, Error> {
     let mut statements = Vec::new();
     for policy in policies {
         let (name, command) = (identifier(&policy.name), policy.command);
-        let mut sql = format!("CREATE POLICY {name} ON {table} FOR {command}");
+        let kind = if policy.is_restrictive {
+            " AS RESTRICTIVE"
+        } else {
+            ""
+        };
+        let mut sql = format!("CREATE POLICY {name} ON {table}{kind} FOR {command}");
         for (clause, condition) in [("USING", &policy.using), ("WITH CHECK", &policy.check)] {
             if let Some(condition) = condition {
                 sql += &format!("\n  {clause} ({})", with_qualified_tables(condition)?);
@@ -148,6 +154,27 @@ fn comments(def: &TableDef) -> Vec<String> {
     statements
 }
 
+fn privileges(def: &TableDef) -> Vec<String> {
+    let (table, privileges) = (qualified(&def.id), &def.options.updatable_columns);
+    let (UpdatableColumns::AllExcept(ids) | UpdatableColumns::Only(ids)) = privileges;
+    let columns = def.columns.iter().filter(|column| ids.contains(&column.id));
+    let columns = Vec::from_iter(columns.map(|column| identifier(&column.name))).join(", ");
+    let revoke_all = format!("REVOKE UPDATE ON {table} FROM user");
+    match (privileges, columns.is_empty()) {
+        (UpdatableColumns::AllExcept(_), true) => Vec::new(),
+        (UpdatableColumns::AllExcept(_), false) => {
+            vec![format!("REVOKE UPDATE ({columns}) ON {table} FROM user")]
+        }
+        (UpdatableColumns::Only(_), true) => vec![revoke_all],
+        (UpdatableColumns::Only(_), false) => {
+            vec![
+                revoke_all,
+                format!("GRANT UPDATE ({columns}) ON {table} TO user"),
+            ]
+        }
+    }
+}
+
 fn create_index(def: &TableDef, index: &IndexDef) -> String {
     let element = |(column, indexed): (&ColumnDef, &IndexColumn)| {
         identifier(&column.name) + if indexed.is_descending { " DESC" } else { "" }
@@ -162,8 +189,12 @@ fn create_index(def: &TableDef, index: &IndexDef) -> String {
     )
 }
 
-/// Returns the text of a condition. Its tables are stored as written, relative to the namespace of the creating request.
+/// Returns the text of a condition. The tables of a basic condition are stored as written, relative to the namespace of
+/// the creating request.
 fn with_qualified_tables(condition: &Condition) -> Result<String, Error> {
+    if condition.needs_format_9 {
+        return Ok(condition.sql.clone());
+    }
     let mut expr = kalam_sql::parse_expr(&condition.sql)?;
     let mut queries = condition.member_queries();
     let _: ControlFlow<()> = ast::visit_relations_mut(&mut expr, |relation| {

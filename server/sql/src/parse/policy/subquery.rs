@@ -1,0 +1,336 @@
+//! Compiles IN and EXISTS in a policy's condition to membership checks.
+//!
+//! The equalities that correlate a subquery with the outer row become pairs of compared columns. The rest of the
+//! subquery then depends only on the user, so it runs once and not for every row.
+
+use kalam_link_core::DataType;
+use kalam_model::{
+    ColumnDef, ColumnId, Conjunction, MemberLookup, MemberOperator, MemberQuery, Membership,
+    TableKind,
+};
+use sqlparser::ast::{self, Expr, Ident, SelectItem, SetExpr};
+
+use super::condition::{Compiler, Ors, Scope};
+use super::row_filter::{AliasedTable, not_allowed};
+use super::terms::Term;
+use crate::error::Error;
+use crate::plain_query::QueryShape;
+use crate::statement::TableRef;
+
+/// The maximum number of subqueries in one condition. Each costs a lookup when the user's permissions are not cached.
+const MEMBERSHIPS_MAX: usize = 16;
+
+/// The parts of `[probe] [NOT] IN | EXISTS (SELECT projection FROM table alias WHERE filter)`.
+struct Subquery<'a> {
+    /// The expression before IN, or `None` for EXISTS.
+    probe: Option<&'a Expr>,
+    is_negated: bool,
+    projection: &'a [SelectItem],
+    table: TableRef,
+    alias: Option<String>,
+    filter: Option<&'a Expr>,
+}
+
+/// The comparison between a subquery and the outer row.
+struct Comparison {
+    operator: MemberOperator,
+    /// Pairs of an outer column and a column of the subquery.
+    pairs: Vec<(ColumnId, ColumnId)>,
+    /// The selected column of `CURRENT_USER() IN (…)`.
+    user_column: Option<ColumnId>,
+}
+
+impl<E: From<Error>> Compiler<'_, E> {
+    /// Compiles a term that is IN or EXISTS. A subquery that finds its rows through an OR yields one check per operand.
+    pub(super) fn memberships(
+        &mut self,
+        term: Term<'_>,
+        scope: Scope<'_>,
+    ) -> Result<Vec<Membership>, E> {
+        self.count_checks(1)?;
+        let parts = Subquery::of(term)?;
+        let table = (self.context.find_table)(&parts.table)?;
+        if table.kind != TableKind::Shared {
+            let (id, kind) = (&table.id, table.kind);
+            let message =
+                format!("a policy can read only SHARED tables, but `{id}` is a {kind} table");
+            return Err(Error::invalid(message).into());
+        }
+        let (outer, own) = (
+            scope.own,
+            AliasedTable {
+                table: &table,
+                alias: parts.alias.as_deref(),
+            },
+        );
+        let comparison = parts.comparison(outer, own);
+        let mut comparison = comparison.map_err(|error| self.explained(error, scope))?;
+        let mut rest = Vec::new();
+        for term in parts
+            .filter
+            .map(|filter| Term::of(filter).conjuncts())
+            .unwrap_or_default()
+        {
+            match self.correlation(term, outer, own)? {
+                None => rest.push(term),
+                Some(_) if comparison.operator == MemberOperator::NotIn => {
+                    return Err(needs_not_exists("NOT IN with a correlated subquery").into());
+                }
+                Some(pair) => comparison.pairs.push(pair),
+            }
+        }
+        let inner = Scope {
+            own,
+            outer: Some(outer),
+            is_negated: scope.is_negated != parts.is_negated,
+            ors: Ors::InFilters,
+        };
+        self.checks_for(&comparison, rest, inner)
+    }
+
+    fn count_checks(&mut self, more: usize) -> Result<(), Error> {
+        self.checks += more;
+        if self.checks > MEMBERSHIPS_MAX {
+            let (what, max) = ("subqueries in a condition", MEMBERSHIPS_MAX);
+            return Err(Error::TooMany { what, max });
+        }
+        Ok(())
+    }
+
+    /// Returns the outer and the inner column, if `term` is an equality between such columns.
+    fn correlation(
+        &mut self,
+        term: Term<'_>,
+        outer: AliasedTable<'_>,
+        own: AliasedTable<'_>,
+    ) -> Result<Option<(ColumnId, ColumnId)>, Error> {
+        let is_outer = |expr: &Expr| matches!(own.node(expr), Err(Error::UnknownColumn { .. }));
+        let (reference, inner) = match term.equality() {
+            Some([reference, inner] | [inner, reference]) if is_outer(reference) => {
+                (reference, inner)
+            }
+            _ => return Ok(None),
+        };
+        let (Ok(column), Ok(selected)) = (outer.column(reference), own.column(inner)) else {
+            return Ok(None);
+        };
+        if let Expr::Identifier(name) = reference {
+            let qualifier = Ident::with_quote('"', outer.alias.unwrap_or(&outer.table.id.name));
+            let address = std::ptr::from_ref(reference).addr();
+            self.outer_columns
+                .insert(address, vec![qualifier, name.clone()]);
+        }
+        pair(column, selected).map(Some)
+    }
+
+    /// Returns the checks for a subquery whose WHERE clause has `terms` besides its correlation.
+    fn checks_for(
+        &mut self,
+        comparison: &Comparison,
+        mut terms: Vec<Term<'_>>,
+        scope: Scope<'_>,
+    ) -> Result<Vec<Membership>, E> {
+        let (table, is_indexed) = (scope.own.table, self.context.is_indexed);
+        let rank = |id: ColumnId| {
+            (
+                table.primary_key.first() != Some(&id),
+                !is_indexed(table, id),
+            )
+        };
+        let user_column = comparison.user_column.or_else(|| {
+            let found = terms.iter().enumerate();
+            let (at, column) = found
+                .filter_map(|(at, term)| Some((at, scope.own.user_column(*term)?.id)))
+                .min_by_key(|(_, id)| rank(*id))?;
+            terms.remove(at);
+            Some(column)
+        });
+        let counted = self.checks;
+        let filter = self.conjunction(&terms, scope)?;
+        let nested_column = listed_columns(&filter)
+            .into_iter()
+            .min_by_key(|id| rank(*id));
+        let (lookup_column, lookup) = match (user_column, nested_column) {
+            (Some(column), _) => (column, MemberLookup::CurrentUser),
+            (None, Some(column)) => (column, MemberLookup::Nested),
+            (None, None) => {
+                self.checks = counted;
+                return self.checks_for_operands(comparison, terms, scope);
+            }
+        };
+        let (columns, selected) = comparison.pairs.iter().copied().unzip();
+        Ok(vec![Membership {
+            columns,
+            operator: comparison.operator,
+            query: MemberQuery {
+                table: table.number,
+                table_id: table.id.clone(),
+                selected,
+                lookup_column,
+                lookup,
+                filter,
+                is_negated: scope.is_negated,
+            },
+        }])
+    }
+
+    /// Splits a subquery at an OR, whose operands may each have a way to find the user's rows.
+    fn checks_for_operands(
+        &mut self,
+        comparison: &Comparison,
+        mut terms: Vec<Term<'_>>,
+        scope: Scope<'_>,
+    ) -> Result<Vec<Membership>, E> {
+        let names_user = |operand: Term<'_>| {
+            let mut parts = operand.conjuncts().into_iter();
+            parts.any(|part| part.has_subquery() || scope.own.user_column(part).is_some())
+        };
+        let is_split = |term: &Term<'_>| {
+            let operands = term.disjuncts();
+            operands.len() > 1 && operands.into_iter().any(names_user)
+        };
+        let Some(at) = terms.iter().position(is_split) else {
+            return Err(not_allowed(
+                "a subquery without `text column = CURRENT_USER()` or a nested check",
+            )
+            .into());
+        };
+        let operands = terms.remove(at).disjuncts();
+        self.count_checks(operands.len() - 1)?;
+        let mut checks = Vec::new();
+        for operand in operands {
+            let terms = [operand.conjuncts(), terms.clone()].concat();
+            checks.extend(self.checks_for(comparison, terms, scope)?);
+        }
+        Ok(checks)
+    }
+}
+
+impl<'a> Subquery<'a> {
+    fn of(term: Term<'a>) -> Result<Self, Error> {
+        let (probe, query, negated): (_, &ast::Query, _) = match term.expr {
+            Expr::InSubquery {
+                expr,
+                subquery,
+                negated,
+            } => (Some(&**expr), &**subquery, *negated),
+            Expr::Exists { subquery, negated } => (None, &**subquery, *negated),
+            other => return Err(not_allowed(format!("`{other}`"))),
+        };
+        let mut tables = QueryShape::of(query).map_or_else(Vec::new, |shape| shape.tables);
+        match (
+            tables.pop(),
+            &*query.body,
+            &query.order_by,
+            &query.limit_clause,
+        ) {
+            (Some((table, alias)), SetExpr::Select(select), None, None) if tables.is_empty() => {
+                Ok(Self {
+                    probe,
+                    is_negated: negated != term.is_negated,
+                    projection: &select.projection,
+                    table,
+                    alias,
+                    filter: select.selection.as_ref(),
+                })
+            }
+            _ => Err(not_allowed(format!("the subquery ({query})"))),
+        }
+    }
+
+    /// Returns the comparison without the equalities of the WHERE clause. `own` is the subquery's table.
+    fn comparison(
+        &self,
+        outer: AliasedTable<'_>,
+        own: AliasedTable<'_>,
+    ) -> Result<Comparison, Error> {
+        let mut comparison = Comparison {
+            operator: if self.is_negated {
+                MemberOperator::NotExists
+            } else {
+                MemberOperator::Exists
+            },
+            pairs: Vec::new(),
+            user_column: None,
+        };
+        let Some(probe) = self.probe else {
+            // An aggregate would return a row even if the subquery finds none.
+            for expr in self.projection.iter().filter_map(expression) {
+                own.node(expr)?;
+            }
+            return Ok(comparison);
+        };
+        let selected = self.projection.first().and_then(expression);
+        let selected = selected.filter(|_| self.projection.len() == 1);
+        let selected = selected
+            .ok_or_else(|| not_allowed("IN with a subquery that does not select one column"))?;
+        let selected = own.column(selected)?;
+        if outer.is_current_user(probe) && selected.data_type == DataType::Text {
+            // NOT IN equals NOT EXISTS only for a column that can never be NULL.
+            if self.is_negated && !own.table.is_key(selected.id) {
+                return Err(needs_not_exists(
+                    "CURRENT_USER() NOT IN with a column outside the primary key",
+                ));
+            }
+            comparison.user_column = Some(selected.id);
+            return Ok(comparison);
+        }
+        if self.is_negated {
+            comparison.operator = MemberOperator::NotIn;
+        }
+        comparison.pairs.push(pair(outer.column(probe)?, selected)?);
+        Ok(comparison)
+    }
+}
+
+/// Returns the expression of a select item, or `None` for a wildcard.
+fn expression(item: &SelectItem) -> Option<&Expr> {
+    match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+        _ => None,
+    }
+}
+
+/// Returns the columns whose values membership checks list for every row that satisfies the conjunction.
+fn listed_columns(parts: &Conjunction) -> Vec<ColumnId> {
+    let checks = parts.memberships.iter();
+    let checks = checks.filter(|check| check.operator == MemberOperator::Exists);
+    let mut columns = Vec::from_iter(checks.flat_map(|check| &check.columns).copied());
+    for either in &parts.alternatives {
+        let common = either
+            .iter()
+            .map(listed_columns)
+            .reduce(|mut common, listed| {
+                common.retain(|column| listed.contains(column));
+                common
+            });
+        columns.extend(common.unwrap_or_default());
+    }
+    columns
+}
+
+/// Checks that an outer column can be compared with a column of a subquery, and returns their ids.
+fn pair(column: &ColumnDef, selected: &ColumnDef) -> Result<(ColumnId, ColumnId), Error> {
+    let is_integer = |column: &ColumnDef| {
+        matches!(
+            column.data_type,
+            DataType::SmallInt | DataType::Int | DataType::BigInt
+        )
+    };
+    if column.data_type == selected.data_type || (is_integer(column) && is_integer(selected)) {
+        return Ok((column.id, selected.id));
+    }
+    Err(Error::Type {
+        message: format!(
+            "column '{}' is {}, but the subquery compares it with '{}', which is {}",
+            column.name, column.data_type, selected.name, selected.data_type
+        ),
+    })
+}
+
+fn needs_not_exists(what: &str) -> Error {
+    Error::Invalid {
+        message: format!("{what} cannot be part of a policy"),
+        hint: Some("use NOT EXISTS"),
+    }
+}

@@ -1,0 +1,210 @@
+//! Uses keys and indexes under a policy filter that reads columns outside the primary key.
+//!
+//! An entry then does not show whether its row is hidden, so the rows of the entries are fetched and checked. The path
+//! with the fewest entries is read, which depends on hidden rows. The result does not (I16):
+//!
+//! - The rows are also checked against the restrictions that the other paths use, so every path yields the same rows.
+//! - Limits count only the rows that pass these checks.
+//! - The reported access method names all paths that were considered.
+
+use std::collections::BTreeSet;
+
+use kalam_model::{IndexNumber, OrderColumn, PolicyFilter, Restriction, RuleRestrictions, SeqId};
+
+use super::{
+    AccessMethod, CandidateRows, IndexSelector, LISTED_ROWS_MAX, SORTED_ROWS_MAX, TopNStrategy,
+    best_sorted, narrowest, via,
+};
+use crate::error::Error;
+use crate::hot_tier::{Direction, KeyRange, KeyScan};
+use crate::read_log::LoggedRange;
+use crate::slice::SliceReader;
+use crate::slice::access_path::AccessPath;
+use crate::slice::verify_candidates::{RowCheck, VisibleEntries};
+
+/// The entries among which all visible rows of a query are found.
+#[derive(Default)]
+struct Entries {
+    listed: BTreeSet<SeqId>,
+    /// The ranges of the primary key or an index that have too many entries to list.
+    ranges: BTreeSet<(Option<IndexNumber>, KeyRange)>,
+    /// The paths that were considered, and the columns that narrow them.
+    methods: Vec<AccessMethod>,
+    columns: BTreeSet<usize>,
+}
+
+/// A scan in the order of a query.
+struct OrderedPath {
+    strategy: TopNStrategy,
+    /// Whether other paths use further restrictions, and may therefore lead to only a few rows.
+    has_narrower_paths: bool,
+}
+
+impl IndexSelector<'_> {
+    /// Like [`list`](Self::list), for any reader. All listed rows are visible.
+    pub async fn list_visible(self, rows_max: usize) -> Result<Option<CandidateRows>, Error> {
+        let Some(filter) = self.whole_row_filter() else {
+            return self.list(rows_max);
+        };
+        let Some(entries) = self.entries(&filter.narrow(self.restrictions))? else {
+            return Ok(None);
+        };
+        Box::pin(entries.visible_rows(self.reader, self.restrictions, rows_max)).await
+    }
+
+    /// Like [`first`](Self::first), for any reader. All listed rows are visible.
+    pub async fn first_visible(
+        self,
+        order: &[OrderColumn],
+        rows: usize,
+        rows_max: usize,
+    ) -> Result<TopNStrategy, Error> {
+        let Some(filter) = self.whole_row_filter() else {
+            return self.first(order, rows, rows_max);
+        };
+        let ordered = self.ordered_path(&filter.narrow(self.restrictions), order, rows)?;
+        let (fallback, listed_max) = match ordered {
+            None => (TopNStrategy::Scan, rows_max),
+            Some(path) if !path.has_narrower_paths => return Ok(path.strategy),
+            Some(path) => (path.strategy, rows.max(SORTED_ROWS_MAX).min(rows_max)),
+        };
+        let listed = Box::pin(self.list_visible(listed_max)).await?;
+        Ok(listed.map_or(fallback, TopNStrategy::Listed))
+    }
+
+    fn whole_row_filter(&self) -> Option<&PolicyFilter> {
+        let filter = self.reader.policy_filter();
+        filter.filter(|_| self.reader.checks_whole_rows())
+    }
+
+    /// Chooses a path for each rule. Returns `None` if a rule has no path.
+    fn entries(self, parts: &[RuleRestrictions]) -> Result<Option<Entries>, Error> {
+        let mut paths_by_part = Vec::with_capacity(parts.len());
+        for part in parts {
+            let selector = self.of(part);
+            match selector.paths(AccessPath::narrows)? {
+                paths if paths.is_empty() => return Ok(None),
+                paths => paths_by_part.push((selector, paths)),
+            }
+        }
+        let mut entries = Entries::default();
+        for (selector, paths) in &paths_by_part {
+            let considered = narrowest(paths);
+            considered.iter().for_each(|path| entries.consider(path));
+            if let Some(listed) = selector.race(paths, LISTED_ROWS_MAX / parts.len())? {
+                entries.listed.extend(listed.seqs.iter().copied());
+                continue;
+            }
+            let considered = considered.into_iter().rev();
+            let path = considered.max_by_key(|path| path.narrowing_columns().count());
+            let path = path.expect("each rule has a path");
+            let (index, prefixes) = (path.index_number(), path.prefixes());
+            let ranges = prefixes.iter().map(|prefix| (index, path.range(prefix)));
+            entries.ranges.extend(ranges);
+        }
+        Ok(Some(entries))
+    }
+
+    /// Returns a scan over the rows of all rules, if a key or an index provides some of `order`.
+    fn ordered_path(
+        self,
+        parts: &[RuleRestrictions],
+        order: &[OrderColumn],
+        rows: usize,
+    ) -> Result<Option<OrderedPath>, Error> {
+        let Some((first, others)) = parts.split_first() else {
+            return Ok(None);
+        };
+        let is_common =
+            |one: &&Restriction| others.iter().all(|part| part.restrictions.contains(*one));
+        let common = first.restrictions.iter().filter(is_common);
+        let restrictions = Vec::from_iter(common.chain(self.restrictions).cloned());
+        let selector = IndexSelector {
+            reader: self.reader,
+            indexes: self.indexes,
+            restrictions: &restrictions,
+        };
+        let paths = selector.paths(|path| path.sorted(order).is_some())?;
+        let Some((at, sorted)) = best_sorted(&paths, |_| true, order) else {
+            return Ok(None);
+        };
+        let path = &paths[at];
+        let mut has_narrower_paths = true;
+        for part in parts {
+            let paths = self.of(part).paths(AccessPath::narrows)?;
+            let mut columns = paths.iter().flat_map(AccessPath::narrowing_columns);
+            has_narrower_paths &= columns.any(|column| !path.is_narrowed_by(column));
+        }
+        let strategy = match selector.follow(path, sorted, rows) {
+            TopNStrategy::Sorted(scan) => {
+                let visible = VisibleEntries::new(self.reader);
+                TopNStrategy::Sorted(Box::new(scan.verified_by(visible)))
+            }
+            empty => empty,
+        };
+        Ok(Some(OrderedPath {
+            strategy,
+            has_narrower_paths,
+        }))
+    }
+}
+
+impl Entries {
+    fn consider(&mut self, path: &AccessPath<'_>) {
+        self.columns.extend(path.narrowing_columns());
+        let method = via(path);
+        let name = method.to_string();
+        if self.methods.iter().all(|known| known.to_string() != name) {
+            self.methods.push(method);
+        }
+    }
+
+    /// Lists the visible rows that satisfy the restrictions on the narrowing columns. Returns `None` if there are more
+    /// than `rows_max`.
+    async fn visible_rows(
+        self,
+        reader: &SliceReader,
+        restrictions: &[Restriction],
+        rows_max: usize,
+    ) -> Result<Option<CandidateRows>, Error> {
+        let mut check = RowCheck::new(reader, restrictions, &self.columns);
+        let (mut unchecked, mut visible) = (self.seqs(reader), BTreeSet::new());
+        while let Some(seqs) = check.next_passing(&mut unchecked, rows_max).await? {
+            visible.extend(seqs);
+            if visible.len() > rows_max {
+                return Ok(None);
+            }
+        }
+        if let Some(log) = reader.read_log() {
+            for (index, keys) in self.ranges {
+                log.add_range(&reader.slice, || LoggedRange {
+                    index,
+                    keys,
+                    is_unique: false,
+                });
+            }
+        }
+        let via = if self.methods.is_empty() {
+            AccessMethod::Keys(0)
+        } else {
+            AccessMethod::AnyOf(self.methods)
+        };
+        let seqs = visible.into_iter().collect();
+        Ok(Some(CandidateRows { via, seqs }))
+    }
+
+    /// Returns the sequence numbers of all entries. They may repeat.
+    fn seqs(&self, reader: &SliceReader) -> Box<dyn Iterator<Item = Result<SeqId, Error>> + Send> {
+        let (snapshot, slice) = (reader.snapshot.clone(), reader.slice.clone());
+        let scan = move |(index, keys): (Option<IndexNumber>, KeyRange)| {
+            KeyScan::new(
+                &snapshot,
+                &slice.keys_prefix(index),
+                &keys,
+                Direction::Forward,
+            )
+        };
+        let listed = self.listed.clone().into_iter().map(Ok);
+        Box::new(listed.chain(self.ranges.clone().into_iter().flat_map(scan)))
+    }
+}
