@@ -1,3 +1,4 @@
+import { Auth, createClient } from "kalam-link";
 import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";
 import { Fixture, PASSWORD } from "./support/fixture";
@@ -181,4 +182,119 @@ test("a regular user sees only their own rows and no admin screens, including on
   expect(await alice.page.locator("main").textContent()).not.toMatch(
     /invoices|View as user/,
   );
+});
+
+test("manages indexes, topics and API keys", async () => {
+  await fixture.root.query(
+    `CREATE USER 'worker' WITH INTERNAL ROLE service;
+    CREATE SHARED TABLE chat."Orders" (id INT PRIMARY KEY, "user" TEXT, total INT, code TEXT UNIQUE)`,
+  );
+  const root = await fixture.visit("/indexes");
+  // A query on the dropped topic can still be in flight.
+  root.expectedFailures = /status of 404/;
+  const indexes = () =>
+    fixture.cells(
+      "SELECT column_names, is_unique FROM system.indexes WHERE index_name = 'By_user'",
+    );
+  await root.press("New index");
+  await root.sees("CREATE INDEX ON");
+  await root.fill({ Table: 'chat."Orders"', "Column 1": "user" });
+  await root.press("Add column");
+  await root.fill({ "Column 2": "total", Name: "By_user" });
+  await root.press("Descending", "checkbox");
+  await root.press("Unique", "checkbox");
+  await root.inspect("new-index");
+  await root.confirm(
+    "Create index",
+    'CREATE UNIQUE INDEX "By_user" ON chat."Orders" ("user", total DESC)',
+  );
+  expect(await indexes()).toEqual([["user, total DESC", true]]);
+  await root.sees("user, total DESC");
+  // The index of the UNIQUE constraint has no button.
+  expect(await root.page.getByRole("button", { name: /^Drop / }).count()).toBe(
+    1,
+  );
+  await root.inspect("indexes");
+  await root.press('Drop chat."By_user"');
+  await root.confirm("Drop", "DROP INDEX");
+  expect(await indexes()).toEqual([]);
+
+  await root.press("Topics", "link");
+  await root.press("New topic");
+  await root.fill({ Name: "Sales", Partitions: "2" });
+  await root.fill({ Namespace: "chat" });
+  await root.confirm("Create topic", 'CREATE TOPIC chat."Sales" PARTITIONS 2');
+  await root.sees("168 hours");
+  await root.inspect("topics");
+  await root.press("chat.Sales", "link");
+  await root.press("Add source");
+  await root.fill({ Table: 'chat."Orders"', Filter: "total > 0" });
+  await root.confirm("Add source", "ON INSERT WHERE (total > 0)");
+  const consumed = await fixture.root.query(
+    `INSERT INTO chat."Orders" (id, total) VALUES (1, 5), (2, 0), (3, 7), (4, 9);
+    CONSUME FROM chat."Sales" GROUP 'o''neil' FROM EARLIEST LIMIT 1`,
+  );
+  await fixture.root.query(
+    `ACK chat."Sales" GROUP 'o''neil' PARTITION ${consumed.rows()[0]?.partition_id} OFFSETS (0)`,
+  );
+  const offsets = () =>
+    expect.poll(async () => (await root.rows()).map((cells) => cells[1]));
+  await root.press("Peek");
+  await offsets().toEqual(["0", "1", "2"]);
+  await root.page.getByRole("row", { name: /^o'neil 2 / }).waitFor();
+  await root.press("Peek at the backlog of o'neil");
+  await offsets().toEqual(["1", "2"]);
+  await root.inspect("topic");
+  await root.fill({ "From offset": "2" });
+  await root.keys("Enter");
+  await offsets().toEqual(["2"]);
+  expect(
+    await fixture.cells("SELECT lag, in_flight FROM system.topics"),
+  ).toEqual([["2", "0"]]);
+  await root.press("Drop group o'neil");
+  await root.confirm("Drop", "DROP GROUP 'o''neil'");
+  await root.press("Drop source chat.Orders on insert");
+  await root.confirm("Drop", 'DROP SOURCE chat."Orders" ON INSERT');
+  await root.press("Retention");
+  await root.fill({ "Retention (hours)": "24" });
+  await root.confirm("Alter topic", "SET RETENTION_HOURS 24");
+  const remove = async (verb: string) => {
+    await root.press(`${verb} topic`);
+    await root.fill({ "Name to confirm": "chat.Sales" });
+    await root.confirm(verb, `${verb.toUpperCase()} TOPIC chat."Sales"`);
+  };
+  await remove("Clear");
+  expect(
+    await fixture.cells(
+      "SELECT messages, retention_hours, sources, group_id FROM system.topics",
+    ),
+  ).toEqual([["0", "24", "[]", null]]);
+  await remove("Drop");
+  await root.sees("There are no topics.");
+
+  await root.press("API keys", "link");
+  await root.press("New API key");
+  await root.fill({
+    Name: "it's mine",
+    Account: "worker",
+    Expires: "2999-01-31 12:00:00",
+  });
+  await root.confirm("Create key", "CREATE API KEY 'it''s mine' FOR 'worker'");
+  const key = String(await root.field("Secret of it's mine").textContent());
+  const whoAmI = () =>
+    createClient({ url: fixture.server.url, auth: Auth.jwt(key) }).queryOne(
+      "SELECT CURRENT_USER() AS me",
+    );
+  expect(await whoAmI()).toEqual({ me: "worker" });
+  await root.sees("2999-01-31 12:00 UTC");
+  await root.inspect("api-keys");
+  await root.press("Hide it's mine");
+  expect(
+    await root.page.evaluate(() =>
+      JSON.stringify([localStorage, sessionStorage, document.body.textContent]),
+    ),
+  ).not.toContain(key);
+  await root.press("Drop it's mine");
+  await root.confirm("Drop", "DROP API KEY");
+  await expect(whoAmI()).rejects.toMatchObject({ code: "INVALID_CREDENTIALS" });
 });

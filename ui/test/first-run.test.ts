@@ -36,7 +36,7 @@ test("guides a new user from sign-in to a first table, within the bundle size bu
   await root.signIn("root", fixture.server.password);
   await root.sees("Your database is ready");
   await root.inspect("first-run");
-  await root.press("Open an example");
+  await root.press(/^Private notes/);
   await root.press("Format");
   await root.sees(/^SELECT$/);
   await root.command("Run");
@@ -48,4 +48,21 @@ test("guides a new user from sign-in to a first table, within the bundle size bu
   console.log(`gzip: shell ${shell} bytes, SQL Studio ${studio} more`);
   expect(shell).toBeLessThanOrEqual(180_000);
   expect(studio).toBeLessThanOrEqual(400_000);
+
+  for (const [example, rows] of [
+    [/^Team documents/, [["demo_ada", "Handbook"]]],
+    [
+      /^Live totals/,
+      [
+        ["Dark mode", "2"],
+        ["Offline drafts", "1"],
+      ],
+    ],
+    [/^Rows per user/, [["root", "2"]]],
+  ] as const) {
+    await root.press("New tab");
+    await root.press(example);
+    await root.press("Run");
+    await root.seesRows(rows.map((cells) => [...cells]));
+  }
 });

@@ -38,15 +38,26 @@ test("highlights and logs changes, and buffers them while paused", async () => {
     .toEqual([]);
 });
 
-test("polls an aggregate query and never runs a write", async () => {
+test("subscribes to an aggregate, polls a query that cannot be live, and never runs a write", async () => {
   const root = await fixture.visit("/live");
   await root.run("SELECT 1; DELETE FROM chat.rooms WHERE true");
   await root.sees("Live accepts a single SELECT");
   await root.run("SELECT count(*) FROM chat.rooms");
-  await root.sees("Polling every second");
   await root.seesRows([["3"]]);
+  await root.page
+    .getByRole("status")
+    .getByText("Live", { exact: true })
+    .waitFor();
   await fixture.root.query("INSERT INTO chat.rooms VALUES (4, 'random')");
   await root.seesRows([["4"]]);
+  await root.run(
+    "SELECT count(*) FROM chat.rooms WHERE id < date_part('year', NOW())",
+  );
+  await root.sees("Polling every second");
+  await fixture.root.query("INSERT INTO chat.rooms VALUES (5, 'support')");
+  await root.seesRows([["5"]]);
+  await root.run("SELECT count(*) FROM all_users('chat.messages')");
+  await root.sees(/^Failed$/);
   await root.run("WITH a AS (SELECT 1) DELETE FROM chat.rooms");
   await root.sees("Live accepts a single SELECT");
 });

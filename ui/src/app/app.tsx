@@ -10,6 +10,7 @@ import {
 import { Router } from "wouter";
 import { SignInAgain, SignInPage } from "~/features/sign-in/sign-in";
 import {
+  CLIENT_OPTIONS,
   type Connection,
   ConnectionContext,
   ROLES,
@@ -32,13 +33,7 @@ export function App(): ReactNode {
 /** Provides a separate client and query cache for each signed-in user. */
 function Connected({ user, role }: { user: string; role: string }): ReactNode {
   const [client] = useState(() =>
-    createClient({
-      url: location.origin,
-      auth: session.authOf(user),
-      bigint: "string",
-      timestamps: "string",
-      reconnect: { delayMaxMs: 3_000 },
-    }),
+    createClient({ ...CLIENT_OPTIONS, auth: session.authOf(user) }),
   );
   // Sends requests even when the browser reports being offline, because a server on localhost is still reachable.
   const [cache] = useState(

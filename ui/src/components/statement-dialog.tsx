@@ -1,3 +1,4 @@
+import type { QueryAnswer } from "kalam-link";
 import type { ReactNode, SubmitEvent } from "react";
 import { type Statement, useSqlMutation } from "~/lib/query-hooks";
 import { attempt } from "~/lib/result-or-error";
@@ -20,7 +21,7 @@ interface Props extends Closable {
   verify?: Statement["verify"];
   isDangerous?: boolean;
   look?: "wide";
-  onDone?: () => void;
+  onDone?: (response: QueryAnswer) => void;
   children?: ReactNode;
 }
 
@@ -43,9 +44,9 @@ export function StatementDialog({
     change.mutate(
       { sql: statement, params, verify },
       {
-        onSuccess() {
+        onSuccess(response) {
           dialog.onClose();
-          onDone?.();
+          onDone?.(response);
         },
       },
     );

@@ -2,7 +2,7 @@
 import { type UseQueryResult, useQuery } from "@tanstack/react-query";
 import type { KalamClient } from "kalam-link";
 import { useConnection } from "./session-context";
-import { identifier, tableName } from "./sql-text";
+import { identifier, quoted, tableName } from "./sql-text";
 
 export interface Table {
   namespace: string;
@@ -65,6 +65,18 @@ export function useCatalog(): UseQueryResult<Namespace[]> {
     queryFn: () => readCatalog(client),
     refetchInterval: REFRESH_MS,
   });
+}
+
+/** Returns the tables and views that users have created. */
+export function applicationTables(namespaces: Namespace[] = []): Table[] {
+  return namespaces.flatMap(({ isBuiltIn, tables }) =>
+    isBuiltIn ? [] : tables,
+  );
+}
+
+/** Returns the FROM item that reads every user's rows of a USER table. */
+export function allUsers({ id }: Table): string {
+  return `all_users(${quoted(id)})`;
 }
 
 export function tablePath({

@@ -34,7 +34,10 @@ export function useQueryTabs(): QueryTabs {
       let number = tabs.length + 1;
       while (tabs.some(({ name }) => name === `Query ${number}`)) number += 1;
       const known = tabs.find(
-        ({ name, sql }) => name === query.name && sql === query.sql,
+        ({ name, sql, asUser }) =>
+          name === query.name &&
+          sql === query.sql &&
+          (asUser ?? "") === (query.asUser ?? ""),
       );
       const tab = known ?? {
         ...EMPTY,
@@ -58,10 +61,10 @@ export function useQueryTabs(): QueryTabs {
 
 /** Returns the Live screen's draft: the editor's contents and the query that is being watched. */
 export function useLiveForm(): Form<QueryText & { watched: QueryText | null }> {
-  return useForm("live", {
+  return useForm<QueryText & { watched: QueryText | null }>("live", {
     sql: "",
-    params: [] as string[],
-    watched: null as QueryText | null,
+    params: [],
+    watched: null,
   });
 }
 
@@ -69,7 +72,7 @@ export function useWatchLive(): (query: QueryText) => void {
   const { set } = useLiveForm();
   const [, navigate] = useLocation();
   return (query) => {
-    set({ ...query, watched: query });
+    set({ ...query, asUser: query.asUser ?? "", watched: query });
     navigate("/live");
   };
 }

@@ -4,6 +4,8 @@
 export interface QueryText {
   sql: string;
   params: string[];
+  /** The user to run the query as, as typed. If it is missing or blank, the query runs as the signed-in user. */
+  asUser?: string;
 }
 
 /** More fields would not fit on the screen. Beyond this limit, the server reports the missing parameter. */
@@ -52,6 +54,11 @@ export function parameterText(value: unknown): string {
   return typeof value === "string" && parameterValue(value) === value
     ? value
     : JSON.stringify(value);
+}
+
+/** Returns the user that a query impersonates, or an empty string. */
+export function impersonatedUser({ asUser }: QueryText): string {
+  return asUser?.trim() ?? "";
 }
 
 export function parameterValues({ sql, params }: QueryText): unknown[] {

@@ -23,11 +23,13 @@ interface ReadOptions {
   params?: unknown[];
   /** The interval at which to refetch while the page is visible. */
   everyMs?: number;
+  /** Whether the query is too costly to repeat each time the window regains the focus. */
+  isCostly?: boolean;
 }
 
 function useSqlQuery<T>(
   sql: string,
-  { params, everyMs }: ReadOptions,
+  { params, everyMs, isCostly }: ReadOptions,
   select: (response: QueryAnswer) => T,
 ): UseQueryResult<T> {
   const { client } = useConnection();
@@ -36,6 +38,7 @@ function useSqlQuery<T>(
     queryFn: ({ signal }) => client.query(sql, params, { signal }),
     select,
     refetchInterval: everyMs,
+    refetchOnWindowFocus: !isCostly,
     placeholderData: keepPreviousData,
   });
 }

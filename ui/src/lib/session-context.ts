@@ -1,8 +1,28 @@
 // The browser session, and the React context that provides the signed-in user and their client.
-import { BrowserSession, type KalamClient } from "kalam-link";
+import {
+  BrowserSession,
+  type ClientOptions,
+  type KalamClient,
+} from "kalam-link";
 import { createContext, useContext } from "react";
 
 export const session = new BrowserSession();
+
+/** Returns the headers that authenticate a `fetch` as the signed-in user. */
+export async function authHeaders(
+  user: string,
+): Promise<Record<string, string>> {
+  const auth = await session.authOf(user)();
+  return auth.kind === "jwt" ? { authorization: `Bearer ${auth.token}` } : {};
+}
+
+/** The client options that every screen relies on. */
+export const CLIENT_OPTIONS: ClientOptions = {
+  url: location.origin,
+  bigint: "string",
+  timestamps: "string",
+  reconnect: { delayMaxMs: 3_000 },
+};
 
 /** The roles, from least to most privileged. */
 export const ROLES = ["user", "service", "dba", "system"] as const;

@@ -3,7 +3,7 @@
 
 /** Reserved words, which must be quoted when used as identifiers. */
 const RESERVED = new Set(
-  `all and any array as asc between both by case cast check column constraint create cross current_catalog current_date
+  `all and any array as asc between both by case cast check column concurrently constraint create cross current_catalog current_date
   current_schema current_time current_timestamp current_user default desc distinct else end except exists false fetch for foreign from full group having
   if in index inner intersect interval into is join key lateral left like limit localtime localtimestamp natural not null offset on only or order outer
   primary references returning right select session_user set some struct table then to top trim true union unique user using values when where window with`.split(
@@ -64,6 +64,11 @@ export function literal(text: string | null, type: string): string {
     throw invalid("hexadecimal like \\x00ff");
   }
   return quoted(bare);
+}
+
+/** Wraps one statement so that it runs on behalf of `user`. An empty name means the signed-in user. */
+export function executeAs(user: string, sql: string): string {
+  return user ? `EXECUTE AS USER ${quoted(user)} (${sql})` : sql;
 }
 
 export function tableName(namespace: string, name: string): string {

@@ -6,7 +6,13 @@ import {
   type RowSet,
   typeName,
 } from "~/lib/format-cells";
-import { identifier, isTextType, literal, quoted } from "~/lib/sql-text";
+import {
+  executeAs,
+  identifier,
+  isTextType,
+  literal,
+  quoted,
+} from "~/lib/sql-text";
 
 /** A column definition, as returned by DESCRIBE. */
 export interface Column {
@@ -49,7 +55,7 @@ export interface Order {
 }
 
 export function withImpersonation({ asUser }: Target, sql: string): string {
-  return asUser ? `EXECUTE AS USER ${quoted(asUser)} (${sql})` : sql;
+  return executeAs(asUser, sql);
 }
 
 /** Returns a SQL literal like {@link literal}, but adds the column name to any error. */

@@ -42,7 +42,14 @@ function nextOrder(order: Order | null, column: string): Order | null {
     : null;
 }
 
-export function Rows({ target }: { target: Target }): ReactNode {
+export function Rows({
+  target,
+  onListUsers,
+}: {
+  target: Target;
+  /** Opens the list of the table's users, if the signed-in user may see it. */
+  onListUsers?: () => void;
+}): ReactNode {
   const { table, columns, asUser } = target;
   const { values, set: change } = useForm(rowsDraft(table.id, asUser), {
     conditions: [] as string[],
@@ -78,13 +85,13 @@ export function Rows({ target }: { target: Target }): ReactNode {
     {
       name: "Open in SQL Studio",
       icon: SquareTerminal,
-      run: () =>
-        open({ name: table.name, sql: withImpersonation(target, sql) }),
+      run: () => open({ name: table.name, sql, asUser }),
     },
-    !asUser && {
+    {
       name: "Watch live",
       icon: Radio,
-      run: () => watchLive({ sql: `${sql} LIMIT ${PAGE_ROWS}`, params: [] }),
+      run: () =>
+        watchLive({ sql: `${sql} LIMIT ${PAGE_ROWS}`, params: [], asUser }),
     },
   ];
   useCommands([
@@ -105,18 +112,15 @@ export function Rows({ target }: { target: Target }): ReactNode {
               Delete {plural(selected, "row")}
             </Button>
           )}
-          {tools.map(
-            (tool) =>
-              tool && (
-                <Button
-                  key={tool.name}
-                  look="quiet"
-                  icon={tool.icon}
-                  label={tool.name}
-                  onClick={tool.run}
-                />
-              ),
-          )}
+          {tools.map(({ name, icon, run }) => (
+            <Button
+              key={name}
+              look="quiet"
+              icon={icon}
+              label={name}
+              onClick={run}
+            />
+          ))}
           {isWritable && (
             <Button look="primary" icon={Plus} onClick={insertRow}>
               Insert row
@@ -150,7 +154,17 @@ export function Rows({ target }: { target: Target }): ReactNode {
               }}
             />
           ) : (
-            <Empty icon={Inbox} title="No rows">
+            <Empty
+              icon={Inbox}
+              title="No rows"
+              action={
+                onListUsers && (
+                  <Button onClick={onListUsers}>
+                    List the users of this table
+                  </Button>
+                )
+              }
+            >
               {conditions.length > 0 || skipped > 0
                 ? "Remove a filter or go back a page."
                 : isWritable &&

@@ -13,6 +13,7 @@ import type { ParsedFile } from "./import/read-file";
 import type { Column } from "./row-statements";
 import { Rows } from "./table-rows";
 import { Structure } from "./table-structure";
+import { TableUsers } from "./table-users";
 
 export function TableView({
   table,
@@ -25,8 +26,9 @@ export function TableView({
   onImport: () => void;
   onImported: () => void;
 }): ReactNode {
-  const mayImpersonate =
-    useConnection().isAtLeast("service") && table.kind !== "SYSTEM VIEW";
+  const { user, isAtLeast } = useConnection();
+  const mayImpersonate = isAtLeast("service") && table.kind !== "SYSTEM VIEW";
+  const hasUsers = isAtLeast("dba") && table.kind === "USER";
   const [view, setView] = useState("Rows");
   const [chosen, choose] = useDraft("view-as", "");
   const asUser = mayImpersonate ? chosen : "";
@@ -49,7 +51,7 @@ export function TableView({
         )}
         <Switcher
           label="View"
-          options={["Rows", "Structure"]}
+          options={["Rows", "Structure", ...(hasUsers ? ["Users"] : [])]}
           value={view}
           onChange={setView}
         />
@@ -66,10 +68,24 @@ export function TableView({
       <QueryContent query={columns}>
         {(columns) => (
           <>
-            {view === "Rows" ? (
-              <Rows key={asUser} target={{ table, columns, asUser }} />
-            ) : (
+            {view === "Rows" && (
+              <Rows
+                key={asUser}
+                target={{ table, columns, asUser }}
+                onListUsers={hasUsers ? () => setView("Users") : undefined}
+              />
+            )}
+            {view === "Structure" && (
               <Structure table={table} columns={columns} />
+            )}
+            {view === "Users" && (
+              <TableUsers
+                table={table}
+                onViewRows={(owner) => {
+                  choose(owner === user ? "" : owner);
+                  setView("Rows");
+                }}
+              />
             )}
             {file && (
               <ImportDialog

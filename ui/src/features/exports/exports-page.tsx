@@ -11,7 +11,7 @@ import { bytes, formatDateTime } from "~/lib/format";
 import { useDraft } from "~/lib/input-drafts";
 import { useRows } from "~/lib/query-hooks";
 import { saveFile } from "~/lib/save-file";
-import { session, useConnection } from "~/lib/session-context";
+import { authHeaders, useConnection } from "~/lib/session-context";
 import { quoted } from "~/lib/sql-text";
 import { notify } from "~/lib/toasts";
 
@@ -26,13 +26,9 @@ async function download(
   { user_id, job_id }: Export,
   caller: string,
 ): Promise<void> {
-  const auth = await session.authOf(caller)();
   const response = await fetch(
     `/v1/exports/${encodeURIComponent(user_id)}/${job_id}`,
-    {
-      headers:
-        auth.kind === "jwt" ? { authorization: `Bearer ${auth.token}` } : {},
-    },
+    { headers: await authHeaders(caller) },
   );
   if (!response.ok) {
     const body = await response.json().catch(() => undefined);

@@ -5,11 +5,16 @@ import { SqlEditor } from "~/components/editor/sql-editor";
 import { Grid } from "~/components/grid/grid";
 import { Badge, PageHeader, type Tone } from "~/components/page-elements";
 import { Empty, ErrorBox } from "~/components/placeholders";
+import { RunAsBanner, RunAsField } from "~/components/run-as";
 import { shortcutText, useCommands } from "~/lib/commands";
 import { duration, plural } from "~/lib/format";
 import { useStore } from "~/lib/observable-store";
 import { useLiveForm } from "~/lib/open-queries";
-import { parameterValues, type QueryText } from "~/lib/parameters";
+import {
+  impersonatedUser,
+  parameterValues,
+  type QueryText,
+} from "~/lib/parameters";
 import { useConnection } from "~/lib/session-context";
 import { ChangeLog } from "./change-log";
 import { QueryWatcher, type WatchState } from "./query-watcher";
@@ -43,6 +48,7 @@ export function Page(): ReactNode {
   return (
     <div className="pane live">
       <PageHeader title="Live" about="Watch query results change in real time">
+        <RunAsField query={query} onChange={set} />
         {watched && (
           <Button icon={Square} onClick={stop}>
             Stop
@@ -71,13 +77,14 @@ export function Page(): ReactNode {
 }
 
 function View({ query }: { query: QueryText }): ReactNode {
-  const { client } = useConnection();
+  const connection = useConnection();
   const [{ watch, first }] = useState(() => ({
-    watch: new QueryWatcher(client),
+    watch: new QueryWatcher(connection),
     first: query,
   }));
   useEffect(
-    () => watch.start(first.sql, parameterValues(first)),
+    () =>
+      watch.start(first.sql, parameterValues(first), impersonatedUser(first)),
     [watch, first],
   );
   const state = useStore(watch.shown);
@@ -92,6 +99,7 @@ function View({ query }: { query: QueryText }): ReactNode {
   useCommands([pause]);
   return (
     <>
+      <RunAsBanner user={impersonatedUser(first)} />
       <div className="bar figures">
         <output>
           <Badge tone={paused ? "warning" : tone}>

@@ -9,7 +9,9 @@ import type {
 } from "kalam-link";
 import { type Cells, type RowSet, rowSetOf } from "~/lib/format-cells";
 import { Store } from "~/lib/observable-store";
-import { writesAfterWith } from "~/lib/sql-tokens";
+import type { Connection } from "~/lib/session-context";
+import { tokensOf, writesAfterWith } from "~/lib/sql-tokens";
+import { connectAs } from "./connect-as";
 
 /** An entry in the change log. */
 export interface Change {
@@ -42,6 +44,14 @@ const LOG_MAX = 100;
 const SEQ = { epochMs: Date.UTC(2025, 0), perMs: 4096 };
 /** Matches read-only statements, which are the only ones that are safe to poll. */
 const READS = /^[\s(]*(select|with|values|show)\b/i;
+/** The errors with which the server rejects a subscription that may still work as a plain query. */
+const NOT_LIVE = [
+  "INVALID_SQL",
+  "UNSUPPORTED",
+  "NOT_FOUND",
+  "UNAUTHORIZED",
+  "SUBSCRIPTION_FAILED",
+];
 
 /** Keeps a query's result up to date, through a subscription or by polling. */
 export class QueryWatcher {
@@ -51,10 +61,11 @@ export class QueryWatcher {
     log: [],
     changes: 0,
   });
-  readonly #client: KalamClient;
+  readonly #caller: string;
   readonly #abort = new AbortController();
   readonly #lastChanges = new WeakMap<Cells, Change>();
   readonly #state = { ...this.shown.get() };
+  #client: KalamClient;
   #fields: readonly Field[] = [];
   #rows: Cells[] = [];
   #log: Change[] = [];
@@ -63,15 +74,14 @@ export class QueryWatcher {
   #newestSeq = 0;
   #timer: number | undefined;
 
-  constructor(client: KalamClient) {
+  constructor({ client, user }: Connection) {
+    this.#caller = user;
     this.#client = client;
   }
 
-  /** Starts watching the query. Returns a function that stops watching. */
-  start(text: string, params: unknown[]): () => void {
-    this.#subscribe(text, params).catch((error: Error) =>
-      this.#updateState({ status: "failed", error }),
-    );
+  /** Starts watching the query, as `asUser` unless that name is empty. Returns a function that stops watching. */
+  start(text: string, params: unknown[], asUser: string): () => void {
+    this.#subscribe(text, params, asUser).catch(this.#fail);
     return () => this.#abort.abort();
   }
 
@@ -80,7 +90,16 @@ export class QueryWatcher {
     return change && Date.now() - change.at < FLASH_MS ? change : undefined;
   };
 
-  async #subscribe(text: string, params: unknown[]): Promise<void> {
+  readonly #fail = (error: Error): void => {
+    this.#abort.abort(error);
+    this.#updateState({ status: "failed", error });
+  };
+
+  async #subscribe(
+    text: string,
+    params: unknown[],
+    asUser: string,
+  ): Promise<void> {
     const [sql = "", ...more] = (await this.#client.splitStatements(text)).map(
       ({ from, to }) => text.slice(from, to),
     );
@@ -89,6 +108,8 @@ export class QueryWatcher {
         "Live accepts a single SELECT. Run other statements in SQL Studio.",
       );
     const { signal } = this.#abort;
+    if (asUser && asUser !== this.#caller)
+      this.#client = await connectAs(asUser, this.#caller, signal, this.#fail);
     const requestedAt = Date.now();
     const { now = "" } =
       (await this.#client.queryOne<{ now: string }>("SELECT NOW() AS now", [], {
@@ -105,9 +126,9 @@ export class QueryWatcher {
       if (
         error &&
         this.#fields.length === 0 &&
-        ["INVALID_SQL", "UNSUPPORTED", "NOT_FOUND", "UNAUTHORIZED"].includes(
-          error.code,
-        )
+        NOT_LIVE.includes(error.code) &&
+        // Each poll would read the rows of all users, and write an audit record.
+        !tokensOf(sql).includes("ALL_USERS")
       ) {
         query.close();
         this.#poll(sql, params, error.message);
@@ -154,7 +175,7 @@ export class QueryWatcher {
     }
   }
 
-  /** Polls a query that cannot be subscribed to, such as a join, an aggregate or a view. */
+  /** Polls a query that cannot be subscribed to, such as one that calls NOW(). */
   async #poll(
     sql: string,
     params: unknown[],

@@ -5,10 +5,17 @@ export interface Range {
   to: number;
 }
 
-/** The SQL that was sent to the server, and its offset in the editor. */
+/** The SQL to run, and its offset in the editor. */
 export interface Excerpt {
   sql: string;
   from: number;
+}
+
+/** The SQL that is sent to the server for an excerpt. */
+export interface Script {
+  sql: string;
+  /** The excerpt's statements within `sql`. `shift` is the length of the text that was inserted before each. */
+  statements: (Range & { shift: number })[];
 }
 
 /** The text range of an error, and the line and column where it starts. */
@@ -56,16 +63,21 @@ function rangeIn(
 export function locateError(
   document: string,
   sent: Excerpt,
-  statements: Range[],
+  { sql, statements }: Script,
   message: string,
 ): ErrorLocation | undefined {
-  const range = rangeIn(sent.sql, statements, message);
+  const range = rangeIn(sql, statements, message);
   if (!range) return undefined;
-  const from = Math.max(0, sent.from + range.from);
+  const statement = statements.findLast(({ from }) => from <= range.from);
+  // An error in the inserted text, such as an invalid user name, has no place in the editor.
+  if (!statement && sql !== sent.sql) return undefined;
+  const offset = sent.from - (statement?.shift ?? 0);
+  const last = sent.from + sent.sql.trimEnd().length - 1;
+  const from = Math.max(0, Math.min(offset + range.from, last));
   const lines = document.slice(0, from).split("\n");
   return {
     from,
-    to: Math.max(from + 1, sent.from + range.to),
+    to: Math.max(from + 1, Math.min(offset + range.to, last + 1)),
     line: lines.length,
     column: [...(lines.at(-1) ?? "")].length + 1,
   };

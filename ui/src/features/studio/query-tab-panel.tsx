@@ -10,9 +10,11 @@ import {
 import { type ReactNode, useEffect, useRef } from "react";
 import { Button } from "~/components/button";
 import { SqlEditor } from "~/components/editor/sql-editor";
+import { RunAsBanner, RunAsField } from "~/components/run-as";
 import { useDialog } from "~/components/use-dialog";
 import { shortcutText, useCommands } from "~/lib/commands";
 import { type QueryTab, useWatchLive } from "~/lib/open-queries";
+import { impersonatedUser } from "~/lib/parameters";
 import { useConnection } from "~/lib/session-context";
 import { notify } from "~/lib/toasts";
 import { ConfirmDialog } from "./confirm-destructive-dialog";
@@ -88,7 +90,11 @@ export function QueryTabPanel({
       name: "Watch live",
       icon: Radio,
       run: async () =>
-        watchLive({ sql: (await statement()).sql, params: tab.params }),
+        watchLive({
+          sql: (await statement()).sql,
+          params: tab.params,
+          asUser: tab.asUser,
+        }),
     },
     {
       name: "Format",
@@ -143,7 +149,9 @@ export function QueryTabPanel({
             {name}
           </Button>
         ))}
+        <RunAsField query={tab} onChange={onChange} />
       </div>
+      <RunAsBanner user={impersonatedUser(tab)} />
       <Results
         run={run}
         name={tab.name}

@@ -1,16 +1,11 @@
-import { Check, Play, Sparkles, Square } from "lucide-react";
+import { Check, Square } from "lucide-react";
 import { type ReactNode, useState } from "react";
-import { Button } from "~/components/button";
 import { ExportButtons } from "~/components/export-buttons";
 import { Switcher } from "~/components/fields";
 import { Grid } from "~/components/grid/grid";
 import { Empty, ErrorBox, Loading } from "~/components/placeholders";
-import { useCatalog } from "~/lib/catalog";
-import { shortcutText } from "~/lib/commands";
 import { duration, plural } from "~/lib/format";
-import { useQueryTabs } from "~/lib/open-queries";
-import { useConnection } from "~/lib/session-context";
-import example from "./example.sql?raw";
+import { Overview } from "./overview";
 import { isPlan, PlanTree } from "./plan-tree";
 import type { FinishedRun, Run } from "./run-sql";
 
@@ -23,7 +18,7 @@ export function Results({
   name: string;
   errorAction: ReactNode;
 }): ReactNode {
-  if (!run) return <Welcome />;
+  if (!run) return <Overview />;
   if (run.kind === "running") return <Loading>Running…</Loading>;
   if (run.kind === "cancelled")
     return (
@@ -36,35 +31,6 @@ export function Results({
       <ErrorBox error={run.error}>{errorAction}</ErrorBox>
       <ResultPanel run={run} name={name} />
     </>
-  );
-}
-
-function Welcome(): ReactNode {
-  const { open } = useQueryTabs();
-  const { isAtLeast } = useConnection();
-  const isEmpty = useCatalog().data?.every(
-    ({ isBuiltIn, tables }) => isBuiltIn || tables.length === 0,
-  );
-  const how = `${shortcutText("Enter")} runs the selection, or the whole script.`;
-  if (!isEmpty || !isAtLeast("dba"))
-    return (
-      <Empty icon={Play} title="Run a query">
-        {how} {shortcutText("Shift+Enter")} runs the statement at the cursor.
-      </Empty>
-    );
-  return (
-    <Empty
-      icon={Sparkles}
-      title="Your database is ready"
-      action={
-        <Button onClick={() => open({ name: "First table", sql: example })}>
-          Open an example
-        </Button>
-      }
-    >
-      It has no tables yet. The example creates a table and inserts some rows.{" "}
-      {how}
-    </Empty>
   );
 }
 
@@ -97,6 +63,9 @@ function ResultPanel({
         <Empty icon={Check} title="Done">
           {result.message}
         </Empty>
+      )}
+      {hasRows && result.message && (
+        <p className="bar muted">{result.message}</p>
       )}
       {hasRows &&
         (isPlan(result) ? (

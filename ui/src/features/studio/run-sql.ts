@@ -8,14 +8,16 @@ import {
 import { type KalamClient, KalamError } from "kalam-link";
 import { type RowSet, rowSetOf } from "~/lib/format-cells";
 import type { QueryTab } from "~/lib/open-queries";
-import { parameterValues } from "~/lib/parameters";
+import { impersonatedUser, parameterValues } from "~/lib/parameters";
 import { useConnection } from "~/lib/session-context";
 import { notify } from "~/lib/toasts";
+import { buildScript } from "./build-script";
 import {
   type ErrorLocation,
   type Excerpt,
   locateError,
   POSITION,
+  type Script,
 } from "./error-location";
 
 export interface Result extends RowSet {
@@ -46,11 +48,12 @@ async function execute(
   client: KalamClient,
   document: string,
   sent: Excerpt,
+  script: Script,
   params: unknown[],
   signal: AbortSignal,
 ): Promise<Run> {
   try {
-    const response = await client.query(sent.sql, params, { signal });
+    const response = await client.query(script.sql, params, { signal });
     return {
       kind: "ended",
       document,
@@ -64,12 +67,7 @@ async function execute(
     if (signal.aborted) return { kind: "cancelled" };
     if (!(error instanceof KalamError && error.status))
       return { kind: "ended", document, results: [], error: error as Error };
-    const errorLocation = locateError(
-      document,
-      sent,
-      await client.splitStatements(sent.sql),
-      error.message,
-    );
+    const errorLocation = locateError(document, sent, script, error.message);
     error.message = error.message.replace(POSITION, "");
     return {
       kind: "ended",
@@ -118,14 +116,15 @@ export function useRun(tab: QueryTab): {
     const abort = new AbortController();
     const params = parameterValues({ sql: sent.sql, params: tab.params });
     cache.setQueryData<Run>(queryKey, { kind: "running", abort });
+    const script = await buildScript(client, sent.sql, impersonatedUser(tab));
     cache.setQueryData<Run>(
       queryKey,
-      await execute(client, tab.sql, sent, params, abort.signal),
+      await execute(client, tab.sql, sent, script, params, abort.signal),
     );
-    if (!SECRET.test(sent.sql) && sent.sql.length <= HISTORY_CHARS_MAX)
+    if (!SECRET.test(sent.sql) && script.sql.length <= HISTORY_CHARS_MAX)
       await client
         .query("SAVE QUERY TO HISTORY AS $1 PARAMETERS $2", [
-          sent.sql,
+          script.sql,
           JSON.stringify(params),
         ])
         .catch(({ message }: Error) =>

@@ -38,7 +38,7 @@ export function Page(): ReactNode {
   ]);
   return (
     <div className="split">
-      <div className="pane">
+      <div className="pane" data-blank={active.sql === ""}>
         <h1 className="unseen">SQL Studio</h1>
         <nav className="tabs" aria-label="Query tabs">
           {tabs.map((tab) => (

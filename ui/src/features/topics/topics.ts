@@ -1,0 +1,69 @@
+// Loads the topics, with their sources and consumer groups.
+import type { UseQueryResult } from "@tanstack/react-query";
+import { useRows } from "~/lib/query-hooks";
+import { tableName } from "~/lib/sql-text";
+
+/** A row of `system.topics`: one consumer group of a topic. A topic without groups has one row, with no `group_id`. */
+export type TopicRow = Record<
+  "topic_id" | "partitions" | "retention_hours" | "sources" | "messages",
+  string
+> &
+  Record<
+    | "group_id"
+    | "lag"
+    | "oldest_at"
+    | "in_flight"
+    | "missed"
+    | "skipped"
+    | "positions",
+    string | null
+  >;
+
+export type Group = TopicRow & { group_id: string };
+
+export interface Source {
+  table: string;
+  op: "insert" | "update" | "delete";
+  where: string | null;
+  payload: string;
+}
+
+export interface Topic {
+  name: string;
+  /** The qualified name, quoted for use in SQL. */
+  id: string;
+  partitions: number;
+  retentionHours: string;
+  messages: string;
+  sources: Source[];
+  groups: Group[];
+}
+
+export function useTopicRows(): UseQueryResult<TopicRow[]> {
+  return useRows<TopicRow>(
+    "SELECT * FROM system.topics ORDER BY topic_id, group_id",
+    { everyMs: 2_000 },
+  );
+}
+
+export function topicsOf(rows: TopicRow[]): Topic[] {
+  return [...Map.groupBy(rows, (row) => row.topic_id)].map(([name, rows]) => {
+    const { partitions, retention_hours, messages, sources } =
+      rows[0] as TopicRow;
+    return {
+      name,
+      id: quotedName(name),
+      partitions: Number(partitions),
+      retentionHours: retention_hours,
+      messages,
+      sources: JSON.parse(sources),
+      groups: rows.filter((row): row is Group => row.group_id !== null),
+    };
+  });
+}
+
+/** Quotes the parts of `namespace.name`, neither of which can contain a dot. */
+export function quotedName(qualified: string): string {
+  const [namespace = "", name = ""] = qualified.split(".");
+  return tableName(namespace, name);
+}
