@@ -12,11 +12,11 @@ export NEXTEST_TEST_THREADS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 CARGO_TEST := $(shell PATH="$(PATH)" sh -c 'command -v cargo-nextest' >/dev/null 2>&1 && echo 'nextest run' || echo test)
 WASM := wasm32-unknown-unknown
 
-.PHONY: setup setup-rust setup-js setup-ui ui run cluster shell chat test test-rust test-wasm test-js check check-rust lint-rust check-js release dist
+.PHONY: setup setup-rust setup-postgres setup-js setup-ui ui run cluster shell chat test test-rust test-wasm test-js check check-rust lint-rust check-js release dist
 
-setup: setup-rust setup-js
+setup: setup-rust setup-postgres setup-js
 
-setup-rust setup-js setup-ui: setup-%:
+setup-rust setup-postgres setup-js setup-ui: setup-%:
 	@scripts/setup.sh $*
 
 # A failed build must not leave a target that looks up to date.
@@ -63,7 +63,7 @@ chat: setup-rust setup-js $(LINK)
 
 test: test-rust test-wasm test-js
 
-test-rust: setup-rust ui
+test-rust: setup-rust setup-postgres ui
 	cargo $(CARGO_TEST) --workspace --locked --no-fail-fast
 
 # The client core must compile to WebAssembly without depending on a runtime, and must pass its tests there.

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Installs the missing build dependencies of KalamDB. Changes nothing if they are all installed.
 # Supports Debian and Ubuntu. On other systems, it prints what to install.
-#   scripts/setup.sh        everything
-#   scripts/setup.sh rust   the dependencies of the server and its tests
-#   scripts/setup.sh js     the dependencies of the npm packages and their tests
-#   scripts/setup.sh ui     the same without a browser, which is enough to build the Admin UI
-#   scripts/setup.sh wasm   only the tools that compile kalam-link's WebAssembly; installs no system packages
+#   scripts/setup.sh            everything
+#   scripts/setup.sh rust       the dependencies of the server and its tests, except PostgreSQL
+#   scripts/setup.sh postgres   the PostgreSQL binaries, with which a test compares row-level security
+#   scripts/setup.sh js         the dependencies of the npm packages and their tests
+#   scripts/setup.sh ui         the same without a browser, which is enough to build the Admin UI
+#   scripts/setup.sh wasm       only the tools that compile kalam-link's WebAssembly; installs no system packages
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -78,6 +79,20 @@ install_packages() {
     as_root apt-get update -qq
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >&2
 }
+
+# Debian and Ubuntu keep the server's binaries outside the PATH.
+has_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || has initdb; }
+
+# By default, the package creates a database cluster and runs it as a service. The tests start their own server, so
+# that default is turned off during the installation.
+install_postgres() (
+    has apt-get || fail "please install PostgreSQL and add its initdb and postgres to the PATH, then try again"
+    settings=/etc/postgresql-common/createcluster.d/kalamdb.conf
+    trap 'as_root rm -f "$settings"' EXIT
+    as_root mkdir -p "$(dirname "$settings")"
+    echo 'create_main_cluster = false' | as_root tee "$settings" >/dev/null
+    install_packages postgresql
+)
 
 # The tests connect to chromedriver through `localhost`, which containers and minimal systems may not resolve.
 has_localhost() { getent hosts localhost >/dev/null; }
@@ -217,6 +232,10 @@ mapfile -t packages < <(missing_packages)
 if wants rust; then
     need_toolchain
     choose_rocksdb
+fi
+
+if wants postgres; then
+    has_postgres || install_postgres
 fi
 
 if wants js; then
