@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
 const INSERTED_ROW_HINT: &str =
-    "RETURNING and ON CONFLICT read the row, so the user must be allowed to see it";
+    "RETURNING and a conflict target read the row, so the user must be allowed to see it";
 const UPDATED_ROW_HINT: &str = "an updated row must stay visible to the user: for a soft delete, let the SELECT \
     policy show users their own deleted rows, and exclude those rows in queries";
 
@@ -75,12 +75,20 @@ impl RequiredPolicies {
         Err(Error::PolicyViolation { reason, hint })
     }
 
-    /// Fails if the policies reject the existing row of ON CONFLICT DO UPDATE. The error names no policy, because that
-    /// would reveal something about a hidden row.
-    pub fn check_conflicting(&self, table: &Table, row: &Row) -> Result<(), Error> {
-        let Some((purpose, _)) = self.first_rejecting(row)? else {
+    /// Fails if the policies for `purpose` reject the existing row of ON CONFLICT DO UPDATE. The error names no policy,
+    /// because that would reveal something about a hidden row.
+    pub fn check_conflicting(
+        &self,
+        table: &Table,
+        row: &Row,
+        purpose: PolicyPurpose,
+    ) -> Result<(), Error> {
+        let Some((_, filter)) = self.0.iter().find(|(known, _)| *known == purpose) else {
             return Ok(());
         };
+        if filter.allows(&row.0).map_err(kalam_store::Error::from)? {
+            return Ok(());
+        }
         let (command, table) = (purpose.command(), &table.def.id);
         Err(Error::PolicyViolation {
             reason: format!("the {command} policies of `{table}` do not allow the conflicting row"),

@@ -68,9 +68,10 @@ pub(crate) async fn evaluate(
     check_nulls(table, &rows)?;
     // Check policies before any key lookup, so that a constraint error cannot reveal a row that the caller may not
     // write (I16).
-    let purposes: &[_] = match plan.conflict {
-        None if plan.returning.is_empty() => &[PolicyPurpose::Insert],
-        _ => &[PolicyPurpose::Insert, PolicyPurpose::Read],
+    let purposes: &[_] = if plan.returning.is_empty() && !has_conflict_target(statement) {
+        &[PolicyPurpose::Insert]
+    } else {
+        &[PolicyPurpose::Insert, PolicyPurpose::Read]
     };
     let required = RequiredPolicies::of(env, &table.def, purposes).await?;
     rows.iter()
@@ -99,6 +100,12 @@ pub(crate) async fn evaluate(
         }
     }
     Ok(pending)
+}
+
+/// Returns whether ON CONFLICT names columns or a constraint. As in PostgreSQL, that counts as reading the new row.
+fn has_conflict_target(statement: &statement::Insert) -> bool {
+    let conflict = statement.conflict.as_ref();
+    conflict.is_some_and(|conflict| !conflict.target.is_empty() || conflict.constraint.is_some())
 }
 
 fn with_row_number(mut error: Error, index: usize) -> Error {
@@ -179,9 +186,19 @@ async fn upsert(
                 return Err(Error::ConflictTwice { row: index + 1 });
             }
             Some(found) => {
-                policies.before.check_conflicting(table, &found.row)?;
-                let base = found.seq;
-                let new = merged(env, table, plan, conflict, found, &row, write_set.budget())?;
+                // WHERE must not see a hidden row (I16). The UPDATE policies apply only if WHERE does not skip the row.
+                let check = |purpose| {
+                    policies
+                        .before
+                        .check_conflicting(table, &found.row, purpose)
+                };
+                check(PolicyPurpose::Read)?;
+                let (base, may_update) = (found.seq, check(PolicyPurpose::Update));
+                let new = merged(env, table, plan, conflict, found, &row, write_set.budget());
+                if !matches!(new, Ok(None)) {
+                    may_update?;
+                }
+                let new = new?;
                 new.iter()
                     .try_for_each(|new| policies.after.check_new(table, new, NewRow::Updated))?;
                 (base, new)
