@@ -11,6 +11,7 @@ pub mod live_queries;
 mod pagination;
 mod pending_not_null;
 mod permissions;
+mod policies;
 mod read_validation;
 mod saved_queries;
 mod stream_tables;

@@ -75,6 +75,33 @@ async fn i16_new_policies_and_lost_memberships_reach_open_transactions() {
 }
 
 #[tokio::test]
+async fn i16_a_write_that_needed_a_lost_colleague_does_not_commit() {
+    let node = start(
+        "CREATE SHARED TABLE members (user_id TEXT, org INT, PRIMARY KEY (user_id, org));
+        CREATE INDEX ON members (org);
+        INSERT INTO members VALUES ('alice', 1), ('bob', 1), ('carol', 2);
+        CREATE SHARED TABLE tasks (id INT PRIMARY KEY, assignee TEXT);
+        CREATE POLICY colleagues ON tasks USING (assignee IN
+          (SELECT user_id FROM members WHERE org IN (SELECT org FROM members WHERE user_id = CURRENT_USER())))",
+    )
+    .await;
+    node.create_user("alice", "user").await;
+    let mut a = begin(&node, "alice").await;
+    a.ok("INSERT INTO tasks VALUES (1, 'bob')").await;
+    node.sql_ok("root", "DELETE FROM members WHERE user_id = 'carol'")
+        .await;
+    a.ok("COMMIT").await;
+
+    a.ok("BEGIN ISOLATION LEVEL READ COMMITTED").await;
+    a.ok("INSERT INTO tasks VALUES (2, 'bob')").await;
+    node.sql_ok("root", "DELETE FROM members WHERE user_id = 'bob'")
+        .await;
+    assert_eq!(a.code("COMMIT").await, "PERMISSION_DENIED");
+    assert_eq!(committed(&node, "SELECT id FROM tasks").await, json!([[1]]));
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_write_on_behalf_of_a_dropped_user_does_not_commit() {
     let node = start("CREATE USER TABLE notes (id INT PRIMARY KEY)").await;
     node.create_user("alice", "user").await;

@@ -1,0 +1,198 @@
+//! Tests policies beyond the results in `tests/sql/policies`: their formats, messages, dumps and use of indexes.
+
+use kalam_link_core::ErrorCode;
+use kalam_model::{ClusterDef, ClusterId, versioned_msgpack};
+use kalam_store::cluster_records::CLUSTER;
+use kalam_store::system_records::EmptyKey;
+use kalam_store::{Family, Reader as _, Sync};
+
+use crate::support::database::Db;
+use crate::support::requests::{alice, outcome_of, root};
+
+const TABLES: &str =
+    "CREATE SHARED TABLE members (user_id TEXT, org INT, note TEXT, PRIMARY KEY (user_id, org));
+    CREATE SHARED TABLE docs (id INT PRIMARY KEY, org INT, author TEXT, n INT, due TIMESTAMP)";
+
+/// Statements whose records storage format 4 can hold.
+const BASIC: &str = "CREATE POLICY a ON docs USING (id < 5 OR id > 7) WITH CHECK (author = CURRENT_USER());
+    CREATE POLICY b ON docs FOR SELECT USING (id IN (SELECT org FROM members WHERE user_id = CURRENT_USER() AND note <> ''));
+    ALTER POLICY a ON docs USING (id < 4); ALTER POLICY b ON docs RENAME TO c; GRANT UPDATE ON docs TO user";
+
+const NEW: [&str; 8] = [
+    "CREATE POLICY p0 ON docs FOR SELECT USING (author = CURRENT_USER())",
+    "CREATE POLICY p1 ON docs AS RESTRICTIVE USING (id > 0)",
+    "CREATE POLICY p2 ON docs FOR DELETE USING (due < NOW())",
+    "CREATE POLICY p3 ON docs USING (NOT EXISTS (SELECT 1 FROM members m WHERE m.user_id = CURRENT_USER() AND m.org = id))",
+    "CREATE POLICY p4 ON docs USING (author IN (SELECT user_id FROM members WHERE org IN (SELECT org FROM members WHERE user_id = CURRENT_USER())))",
+    "CREATE POLICY p5 ON docs USING (id IN (SELECT org FROM members WHERE user_id = CURRENT_USER() AND note ~ 'a'))",
+    "REVOKE UPDATE (author) ON docs FROM user",
+    "REVOKE UPDATE ON members FROM user; GRANT UPDATE (note) ON members TO user",
+];
+
+async fn with_tables(setup: &str) -> Db {
+    let db = Db::open();
+    db.run(&root(), &format!("{TABLES}; {setup}")).await;
+    db
+}
+
+fn format_version(db: &Db) -> u32 {
+    let record = db.engine.snapshot().get(Family::Meta, &[1]).unwrap();
+    versioned_msgpack::decode(&record.unwrap()).unwrap()
+}
+
+#[tokio::test]
+async fn i11_only_a_new_form_raises_the_format() {
+    for sql in NEW {
+        let db = with_tables(BASIC).await;
+        assert_eq!(format_version(&db), 4);
+        db.run(&root(), sql).await;
+        assert_eq!(format_version(&db), 9, "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn i2_a_new_form_waits_for_the_cluster_level() {
+    let db = Db::open();
+    db.run(&root(), TABLES).await;
+    let mut batch = db.engine.store().batch();
+    let cluster = ClusterDef {
+        id: ClusterId(1),
+        level: 3,
+        awaited_voters: None,
+    };
+    CLUSTER.put(&mut batch, &EmptyKey, &cluster);
+    batch.commit(Sync::Yes).unwrap();
+    db.run(&root(), BASIC).await;
+    for sql in NEW {
+        let outcome = outcome_of(&db, &root(), sql).await;
+        assert_eq!(outcome, Err(ErrorCode::Unsupported), "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn show_create_recreates_policies_and_privileges() {
+    let show = "SHOW CREATE TABLE docs";
+    let original = with_tables(&format!("{BASIC}; {}", NEW.join("; "))).await;
+    let copy = Db::open();
+    for table in ["members", "docs"] {
+        let rows = original
+            .rows(&root(), &format!("SHOW CREATE TABLE {table}"))
+            .await;
+        for [statement] in serde_json::from_str::<Vec<[String; 1]>>(&rows).unwrap() {
+            copy.run(&root(), &statement).await;
+        }
+    }
+    let shown = copy.rows(&root(), show).await;
+    assert_eq!(shown, original.rows(&root(), show).await);
+    assert!(shown.contains("AS RESTRICTIVE FOR ALL"), "{shown}");
+    assert!(shown.contains("REVOKE UPDATE (author)"), "{shown}");
+    let members = copy.rows(&root(), "SHOW CREATE TABLE members").await;
+    assert!(members.contains("GRANT UPDATE (note)"), "{members}");
+}
+
+#[tokio::test]
+async fn a_denied_write_names_the_table_and_the_command() {
+    let db = with_tables(
+        "INSERT INTO docs (id, author) VALUES (1, 'alice'), (2, 'bob');
+        CREATE POLICY see ON docs FOR SELECT USING (author = CURRENT_USER());
+        CREATE POLICY write ON docs FOR INSERT WITH CHECK (id < 10);
+        CREATE POLICY edit ON docs FOR UPDATE USING (true);
+        CREATE POLICY small ON docs AS RESTRICTIVE FOR UPDATE WITH CHECK (coalesce(n, 0) < 10);
+        REVOKE UPDATE (org) ON docs FROM user",
+    )
+    .await;
+    for (sql, reason) in [
+        (
+            "INSERT INTO docs (id) VALUES (10)",
+            "no INSERT policy of `default.docs` allows the new row",
+        ),
+        (
+            "INSERT INTO docs (id) VALUES (3) RETURNING id",
+            "no SELECT policy of `default.docs` allows the new row of this INSERT",
+        ),
+        (
+            "UPDATE docs SET author = 'bob' WHERE id = 1",
+            "no SELECT policy of `default.docs` allows the new row of this UPDATE",
+        ),
+        (
+            "UPDATE docs SET n = 10",
+            "the restrictive UPDATE policy 'small' of `default.docs` rejects the new row",
+        ),
+        (
+            "INSERT INTO docs (id, author) VALUES (2, 'alice') ON CONFLICT (id) DO UPDATE SET n = 1",
+            "the SELECT policies of `default.docs` do not allow the conflicting row",
+        ),
+        (
+            "UPDATE docs SET org = 1",
+            "users may not update column 'org' of `default.docs`",
+        ),
+    ] {
+        let error = db.error(&alice(), sql).await;
+        assert_eq!(error.code, ErrorCode::PermissionDenied, "{sql}");
+        assert!(error.message.ends_with(reason), "{sql}: {}", error.message);
+    }
+}
+
+/// Returns a database in which alice sees the rows 1 to 6. The other rows have the given `org` and `n`.
+async fn with_hidden_rows(count: usize, org: u32, n: u32) -> Db {
+    with_tables(&format!(
+        "CREATE INDEX by_org ON docs (org); CREATE INDEX by_author ON docs (author); CREATE INDEX by_n ON docs (n);
+        INSERT INTO members VALUES ('alice', 1, '');
+        INSERT INTO docs (id, org, author, n) VALUES
+          (1, 1, 'bob', 1), (2, 1, 'bob', 2), (3, 1, 'bob', 2), (4, 1, 'bob', 3), (5, 2, 'alice', 2), (6, 1, 'bob', 4);
+        INSERT INTO docs (id, org, author, n, due) SELECT -value, {org}, 'bob', {n}, NOW() FROM generate_series(1, {count});
+        CREATE POLICY see ON docs FOR SELECT USING (due IS NULL
+          AND (author = CURRENT_USER() OR org IN (SELECT org FROM members WHERE user_id = CURRENT_USER())))"
+    ))
+    .await
+}
+
+#[tokio::test]
+async fn each_operand_of_an_or_uses_its_index() {
+    let db = with_hidden_rows(5_000, 2, 2).await;
+    let direct = db.rows(&alice(), "EXPLAIN SELECT id FROM docs").await;
+    assert!(
+        direct.contains("index=by_author or index=by_org, rows_read=6"),
+        "{direct}"
+    );
+    let planned = db
+        .rows(
+            &alice(),
+            "EXPLAIN SELECT org, count(*) FROM docs GROUP BY org",
+        )
+        .await;
+    assert!(
+        planned.contains("index=by_author or index=by_org"),
+        "{planned}"
+    );
+}
+
+/// The index with the fewest entries differs between the databases. The last one has too many entries to list.
+#[tokio::test]
+async fn i16_the_choice_of_an_index_does_not_reveal_hidden_rows() {
+    let mut outcomes = Vec::new();
+    for (count, org, n) in [(1, 9, 9), (100, 1, 9), (100, 9, 2), (17_000, 1, 2)] {
+        let (db, mut outcome) = (with_hidden_rows(count, org, n).await, Vec::new());
+        let planning = db.with_direct_rows(0);
+        for query in [
+            "SELECT id FROM docs WHERE n = 2",
+            "SELECT id FROM docs WHERE 1 / (id - 1) >= 0 AND n = 2",
+            "SELECT id FROM docs ORDER BY id LIMIT 2",
+            "SELECT id FROM docs WHERE org = 1 ORDER BY id LIMIT 2",
+            "SELECT id FROM docs WHERE n >= 2 ORDER BY n LIMIT 4",
+            "SELECT a.id, b.id AS other FROM docs a LEFT JOIN docs b ON b.id = -a.id WHERE a.n = 2",
+        ] {
+            for sql in [query.to_owned(), format!("EXPLAIN {query}")] {
+                for executor in [&db, &planning] {
+                    let reply = executor.try_run(&alice(), &sql, &[]).await;
+                    outcome.push(reply.map(|reply| reply.rows).map_err(|error| error.code));
+                }
+            }
+        }
+        assert_eq!(outcome[0], Ok("[[2],[3],[5]]".to_owned()));
+        outcomes.push(outcome);
+    }
+    for outcome in &outcomes {
+        assert_eq!(*outcome, outcomes[0]);
+    }
+}
