@@ -25,6 +25,7 @@ mod read_snapshot_or_changes;
 mod resume;
 mod routing;
 mod row_security;
+mod sent_rows;
 mod system_table_rows;
 mod system_table_subscriptions;
 

@@ -117,8 +117,8 @@ impl PolicyFilter {
         })
     }
 
-    /// Specializes the filter for a reader whose rows all have `value` in `column`. The large sets of that column
-    /// become lists.
+    /// Restricts the filter to the rows that have `value`, which must not be NULL, in `column`. The memberships for
+    /// other values then no longer matter. The large sets of that column become lists.
     pub fn restricted_to(&self, column: usize, value: &Value) -> Result<Self, LookupError> {
         let mut filter = self.clone();
         // Their large sets would keep a snapshot open.
@@ -135,6 +135,9 @@ impl PolicyFilter {
             {
                 let values = Vec::from_iter(set.contains(value)?.then(|| value.clone()));
                 rule.lists.push((column, ValueSet::new(values)));
+            }
+            if rule.lists.iter().all(|(listed, _)| *listed != column) {
+                rule.lists.push((column, ValueSet::new(vec![value.clone()])));
             }
         }
         Ok(filter)

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use super::outbound_queue::{ConnQueue, Slot};
 use super::row_security::FeedPolicy;
+use super::sent_rows::SentRows;
 use super::system_table_subscriptions::is_system_table;
 use crate::catalog::{Catalog, Table};
 
@@ -235,6 +236,7 @@ pub(crate) struct Subscriber {
     pub(crate) id: SubscriptionId,
     pub(crate) created_at: Timestamp,
     pub(crate) options: SubscribeOptions,
+    pub(crate) sent_rows: SentRows,
     /// The position in the feed's `Subscribers`, which maintains it.
     position: AtomicUsize,
     status: AtomicU8,
@@ -258,6 +260,7 @@ impl Subscriber {
             id,
             created_at,
             options,
+            sent_rows: SentRows::default(),
             position: AtomicUsize::new(0),
             status: AtomicU8::new(Status::Loading as u8),
             last_seq: AtomicU64::new(0),
@@ -328,15 +331,16 @@ impl Feed {
             ChangeKind::Delete { old, old_seq } => self
                 .matches(old, *old_seq)?
                 .then_some(ResultChange::Delete { reason: None }),
-            // Both versions are checked, because an update can move a row into or out of the filter (I6).
+            // Both versions are checked, because an update can move a row into or out of the filter (I6). A reason
+            // would reveal that the other version exists, so there is none if that version is hidden (I16).
             ChangeKind::Update { old, new, old_seq } => {
                 match (self.matches(old, *old_seq)?, self.matches(new, change.seq)?) {
                     (true, true) => Some(ResultChange::Update),
                     (true, false) => Some(ResultChange::Delete {
-                        reason: Some(ChangeReason::LeftFilter),
+                        reason: self.is_visible(new).then_some(ChangeReason::LeftFilter),
                     }),
                     (false, true) => Some(ResultChange::Insert {
-                        reason: Some(ChangeReason::EnteredFilter),
+                        reason: self.is_visible(old).then_some(ChangeReason::EnteredFilter),
                     }),
                     (false, false) => None,
                 }
@@ -346,16 +350,27 @@ impl Feed {
 
     /// Returns whether a row is in the result. The query's filter never sees a row that the policies hide (I16).
     pub(crate) fn matches(&self, row: &Row, seq: SeqId) -> Result<bool, kalam_sql::Error> {
-        // A feed's policy filter is in memory, so it cannot fail.
-        if self
-            .policy_filter()
-            .is_some_and(|policy_filter| !matches!(policy_filter.allows(&row.0), Ok(true)))
-        {
+        if !self.is_visible(row) {
             return Ok(false);
         }
         self.predicate
             .as_ref()
             .map_or(Ok(true), |predicate| predicate.matches(&row.0, seq))
+    }
+
+    /// Returns whether the policies allow a row.
+    pub(crate) fn is_visible(&self, row: &Row) -> bool {
+        // A feed's policy filter is in memory, so it cannot fail.
+        self.policy_filter()
+            .is_none_or(|policy_filter| matches!(policy_filter.allows(&row.0), Ok(true)))
+    }
+
+    /// Returns whether the policies read columns outside the primary key. An update can then hide a row, and a
+    /// tombstone does not show whether its row was visible.
+    pub(crate) fn can_hide_rows(&self) -> bool {
+        self.policy
+            .as_ref()
+            .is_some_and(|policy| !policy.is_key_only)
     }
 
     pub(crate) fn policy_filter(&self) -> Option<&Arc<PolicyFilter>> {

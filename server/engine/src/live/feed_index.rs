@@ -4,6 +4,7 @@
 //! `conversation_id = k` with different `k` therefore cost a change as much as one. A feed without such a filter is
 //! indexed by the values that its policy filter allows, such as the user's chat rooms.
 
+mod by_lookup;
 mod by_membership;
 
 use std::borrow::Borrow;
@@ -13,13 +14,15 @@ use std::hash::{BuildHasher as _, Hash, Hasher};
 use std::sync::{Arc, Weak};
 
 use kalam_link_core::Value;
-use kalam_model::{Change, ChangeKind, PolicyFilter, Row, TableNumber, UserId};
+use kalam_model::{Change, ChangeKind, Row, TableNumber, UserId};
 use kalam_sql::LiveQuery;
 use kalam_store::{Slice, key_encoding};
 
 use super::feed::{Feed, FeedKey, QueryShape};
+use super::row_security::FeedPolicy;
 use crate::apply::membership_changes::MembershipChange;
 use crate::catalog::Table;
+use by_lookup::LookupIndex;
 use by_membership::{ColumnValue, MembershipIndex, remove_from_list};
 
 /// The index of all feeds of a node.
@@ -32,6 +35,7 @@ pub(crate) struct FeedIndex {
     shapes_max: usize,
     /// The feeds that policies restrict, by user.
     by_user: HashMap<UserId, Vec<Arc<Feed>>>,
+    by_lookup: LookupIndex,
     hasher: ValueHasher,
 }
 
@@ -39,7 +43,7 @@ pub(crate) struct FeedIndex {
 enum IndexedBy<'a> {
     Equal(EqualColumn, ValueHash),
     /// By the values that each rule of its policy filter allows.
-    Memberships(&'a Arc<PolicyFilter>),
+    Memberships(&'a FeedPolicy),
     Unindexed,
 }
 
@@ -98,15 +102,11 @@ impl ValueHasher {
     }
 
     /// Returns the column values that the policy filter lists. Every row that it allows has one of them.
-    fn allowed_values(
-        &self,
-        schema_version: u32,
-        policy_filter: &PolicyFilter,
-    ) -> Vec<ColumnValue> {
+    fn allowed_values(&self, feed: &Feed, policy: &FeedPolicy) -> Vec<ColumnValue> {
         let mut allowed = Vec::new();
-        for (index, set) in policy_filter.rules().filter_map(|rule| rule.lists.first()) {
+        for (index, set) in policy.routing_lists(&feed.table().def).unwrap_or_default() {
             let column = EqualColumn {
-                schema_version,
+                schema_version: feed.key.schema_version,
                 index: *index,
             };
             let values = set.values().iter().filter_map(|value| self.hash(value));
@@ -174,16 +174,14 @@ impl FeedIndex {
         if let Some(policy) = &feed.policy {
             let feeds = self.by_user.entry(policy.user.clone()).or_default();
             feeds.push(Arc::clone(feed));
+            self.by_lookup.insert(feed);
         }
         let (column, value) = match indexed_by {
             IndexedBy::Equal(column, value) => (column, value),
-            IndexedBy::Memberships(policy_filter) => {
-                let allowed = || {
-                    self.hasher
-                        .allowed_values(feed.key.schema_version, policy_filter)
-                };
+            IndexedBy::Memberships(policy) => {
+                let allowed = || self.hasher.allowed_values(feed, policy);
                 let by_membership = slice_feeds.by_membership.get_or_insert_default();
-                return by_membership.insert(feed, policy_filter, allowed);
+                return by_membership.insert(feed, &policy.filter, allowed);
             }
             IndexedBy::Unindexed => return slice_feeds.unindexed.push(Arc::clone(feed)),
         };
@@ -207,18 +205,16 @@ impl FeedIndex {
         if let Some(policy) = &feed.policy {
             let user = policy.user.clone();
             remove_from_list(&mut self.by_user, user, |other| Arc::ptr_eq(other, feed));
+            self.by_lookup.remove(feed);
         }
         match indexed_by {
             IndexedBy::Unindexed => slice_feeds
                 .unindexed
                 .retain(|other| !Arc::ptr_eq(other, feed)),
-            IndexedBy::Memberships(policy_filter) => {
-                let allowed = || {
-                    self.hasher
-                        .allowed_values(feed.key.schema_version, policy_filter)
-                };
+            IndexedBy::Memberships(policy) => {
+                let allowed = || self.hasher.allowed_values(feed, policy);
                 if let Some(by_membership) = &mut slice_feeds.by_membership {
-                    by_membership.remove(feed, policy_filter, allowed);
+                    by_membership.remove(feed, &policy.filter, allowed);
                 }
             }
             IndexedBy::Equal(column, value) => {
@@ -241,12 +237,17 @@ impl FeedIndex {
     pub(crate) fn take_outdated(&mut self, changes: &[MembershipChange]) -> Vec<Arc<Feed>> {
         let mut outdated = Vec::new();
         for change in changes {
-            let feeds: Vec<_> = match &change.member {
-                Some(member) => self.by_user.get(&member.user).into_iter().collect(),
-                None => self.by_user.values().collect(),
+            let feeds: Vec<&Arc<Feed>> = match (&change.member, &change.nested) {
+                (Some(member), _) => {
+                    let of_user = self.by_user.get(&member.user);
+                    of_user.into_iter().flatten().collect()
+                }
+                (None, Some(nested)) => self.by_lookup.get(nested.key).collect(),
+                (None, None) => self.by_user.values().flatten().collect(),
             };
-            for feed in feeds.into_iter().flatten() {
+            for feed in feeds {
                 if let Some(policy) = &feed.policy
+                    && !policy.is_outdated()
                     && policy.is_affected_by(&feed.table().def, change)
                     && policy.mark_outdated()
                 {
@@ -259,17 +260,14 @@ impl FeedIndex {
     }
 
     fn indexed_by<'a>(&self, feed: &'a Feed) -> IndexedBy<'a> {
-        let pinned = feed
-            .policy
-            .as_ref()
-            .and_then(|policy| policy.pinned.clone());
-        if let Some(policy_filter) = feed.policy_filter()
-            && (pinned.is_none() || policy_filter.rules().next().is_none())
-            && policy_filter.rules().all(|rule| !rule.lists.is_empty())
+        let (table, policy) = (&feed.table().def, feed.policy.as_deref());
+        let pinned = policy.and_then(|policy| policy.pinned.clone());
+        let equality = pinned.or_else(|| feed.predicate.as_ref()?.equality(table));
+        if let Some(policy) = policy
+            && policy.routes_by_lists(table, equality.as_ref().map(|(_, value)| value))
         {
-            return IndexedBy::Memberships(policy_filter);
+            return IndexedBy::Memberships(policy);
         }
-        let equality = pinned.or_else(|| feed.predicate.as_ref()?.equality(&feed.table().def));
         let indexed_by = equality.and_then(|(index, value)| {
             let column = EqualColumn {
                 schema_version: feed.key.schema_version,
@@ -345,12 +343,7 @@ impl FeedIndex {
             }
         }
         if let Some(by_membership) = &slice_feeds.by_membership {
-            // The indexed columns belong to the primary key, which an update never changes.
-            let value_in = |column: EqualColumn| {
-                let is_current = column.schema_version == version;
-                is_current.then(|| self.values_of(change, column.index).next())?
-            };
-            by_membership.candidates(value_in, visit);
+            by_membership.candidates(version, |column| self.values_of(change, column), visit);
         }
     }
 

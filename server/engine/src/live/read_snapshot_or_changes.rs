@@ -4,6 +4,8 @@
 //! A load can continue after its database snapshot was released. In seq order, the remaining rows are those after the
 //! last seq that was sent. In any other order, the load keeps the seqs of the remaining rows.
 
+mod batch_builder;
+
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeSet, VecDeque, btree_map};
 use std::iter::Rev;
@@ -13,21 +15,19 @@ use std::sync::Weak;
 use std::task::{Context, Poll, Waker};
 
 use kalam_link_core::{ServerError, Value};
-use kalam_model::{GroupId, Row, RowKey, SeqId, SeqRange, Timestamp};
+use kalam_model::{GroupId, Row, SeqId, SeqRange, Timestamp};
 use kalam_sql::SelectedColumn;
 use kalam_store::{
-    CandidateRows, Direction, IndexSelector, Lookup, Slice, SliceReader, Snapshot, Tombstone,
-    TopNStrategy, key_encoding, system_records,
+    CandidateRows, Direction, IndexSelector, Lookup, Slice, SliceReader, Snapshot, TopNStrategy,
+    system_records,
 };
 
+use self::batch_builder::BatchBuilder;
 use super::feed::Feed;
 use super::limit_window::Window;
+use super::sent_rows::SentRows;
 use super::system_table_subscriptions::PolledRows;
 use crate::error::Error;
-
-/// The maximum number of rows that one batch scans, whether or not they match. It bounds how long other jobs wait for a
-/// thread.
-const SCAN_ROWS_MAX: usize = 100_000;
 
 /// The number of rows after which a scan yields to other jobs. Reading that many takes a few milliseconds.
 const ROWS_PER_YIELD: usize = 4_096;
@@ -35,9 +35,6 @@ const ROWS_PER_YIELD: usize = 4_096;
 /// The number of non-matching rows that a window skips along a key or index before it falls back to another access
 /// path.
 const SKIPPED_ROWS_MAX: usize = 8_192;
-
-/// The maximum number of deletes in one batch.
-const DELETES_MAX: usize = 1_000;
 
 /// The size at which a batch takes no further row.
 pub(crate) const BATCH_BYTES: usize = 512 << 10;
@@ -139,26 +136,6 @@ impl TableSnapshot {
             Self::System(reading) => Ok(reading.seq),
         }
     }
-
-    /// Returns the first tombstones after a seq. A system table has none.
-    fn tombstones(
-        &self,
-        feed: &Feed,
-        after: SeqId,
-        now: Timestamp,
-    ) -> Result<Vec<Tombstone>, LoadError> {
-        let Self::Stored(snapshot) = self else {
-            return Ok(Vec::new());
-        };
-        Ok(reader(snapshot, feed, now).tombstones(after, DELETES_MAX)?)
-    }
-
-    fn has_key(&self, feed: &Feed, key: &RowKey, now: Timestamp) -> Result<bool, LoadError> {
-        let Self::Stored(snapshot) = self else {
-            return Ok(false);
-        };
-        Ok(reader(snapshot, feed, now).seq_of(key)?.is_some())
-    }
 }
 
 fn reader(snapshot: &Snapshot, feed: &Feed, now: Timestamp) -> SliceReader {
@@ -171,23 +148,37 @@ fn reader(snapshot: &Snapshot, feed: &Feed, now: Timestamp) -> SliceReader {
     .with_policy_filter(feed.policy_filter().cloned())
 }
 
+/// Returns a reader for the changes that a client has missed. If an update can hide a row, the reader returns hidden
+/// rows and all tombstones, because the client may have an earlier version. [`SentRows`] must then filter them (I16).
+fn change_reader(snapshot: &Snapshot, feed: &Feed, now: Timestamp) -> SliceReader {
+    let reader = reader(snapshot, feed, now);
+    if feed.can_hide_rows() {
+        reader.with_policy_filter(None)
+    } else {
+        reader
+    }
+}
+
 /// Runs an index search. It uses the snapshot's indexes instead of the feed's, because a feed can be older than an
 /// index.
 fn find<T>(
     reader: &SliceReader,
     feed: &Feed,
-    search: impl FnOnce(IndexSelector<'_>) -> Result<T, kalam_store::Error>,
+    scan_control: &ScanControl<'_>,
+    search: impl AsyncFnOnce(IndexSelector<'_>) -> Result<T, kalam_store::Error>,
 ) -> Result<T, LoadError> {
     let restrictions = feed
         .predicate
         .as_ref()
         .map(|predicate| predicate.restrictions(&feed.table().def))
         .unwrap_or_default();
-    Ok(search(IndexSelector {
+    let indexes = reader.indexes()?;
+    let selector = IndexSelector {
         reader,
-        indexes: &reader.indexes()?,
+        indexes: &indexes,
         restrictions: &restrictions,
-    })?)
+    };
+    Ok(scan_control.wait(search(selector))?)
 }
 
 /// A load in progress, with the snapshot that it reads.
@@ -210,6 +201,13 @@ pub(crate) struct LoadProgress {
     pub(crate) ordered: Option<VecDeque<SeqId>>,
     /// The window whose visible rows are being sent. The subscription maintains it afterwards.
     pub(crate) window: Option<Window>,
+}
+
+impl LoadProgress {
+    /// Returns whether the client has rows from an older snapshot, which the load may have to remove.
+    fn follows_older_rows(&self) -> bool {
+        self.deletes_after < self.snapshot_seq
+    }
 }
 
 /// A row that the client must remove.
@@ -273,9 +271,13 @@ impl<'a> Rows<'a> {
                 }
             }
             TableSnapshot::Stored(snapshot) => {
-                let reader = reader(snapshot, feed, scan_control.now);
+                let reader = if load.progress.follows_older_rows() {
+                    change_reader(snapshot, feed, scan_control.now)
+                } else {
+                    reader(snapshot, feed, scan_control.now)
+                };
                 Source::Stored(reader.rows_among(
-                    load.listed(&reader, feed)?,
+                    load.listed(&reader, feed, scan_control)?,
                     SeqRange::ALL.after(after),
                     direction,
                 )?)
@@ -446,8 +448,9 @@ impl RowLoader {
             reader(snapshot, feed, scan_control.now),
             feed.shape.query.order(&feed.table().def),
         );
-        let mut first = match find(&reader, feed, |selector| {
-            selector.first(&order, count, reader.listed_rows_max())
+        let rows_max = reader.listed_rows_max();
+        let mut first = match find(&reader, feed, scan_control, async |selector| {
+            selector.first_visible(&order, count, rows_max).await
         })? {
             TopNStrategy::Sorted(first) => first,
             strategy => {
@@ -463,7 +466,7 @@ impl RowLoader {
         };
         let (mut lookup, mut read) = (Lookup::new(reader), 0);
         while read < count + SKIPPED_ROWS_MAX {
-            let seqs = first.next_seqs()?;
+            let seqs = scan_control.wait(first.next_visible_seqs())?;
             if seqs.is_empty() {
                 return Ok(true);
             }
@@ -491,62 +494,56 @@ impl RowLoader {
         &self,
         reader: &SliceReader,
         feed: &Feed,
+        scan_control: &ScanControl<'_>,
     ) -> Result<Option<&CandidateRows>, LoadError> {
-        let LoadProgress {
-            snapshot_seq,
-            rows_after,
-            deletes_after,
-            ..
-        } = self.progress;
+        let progress = &self.progress;
         let is_narrowed = feed.predicate.is_some() || feed.policy.is_some();
-        if !is_narrowed || deletes_after < snapshot_seq || rows_after >= snapshot_seq {
+        if !is_narrowed
+            || progress.follows_older_rows()
+            || progress.rows_after >= progress.snapshot_seq
+        {
             return Ok(None);
         }
         if let Some(listed) = self.listed.get() {
             return Ok(listed.as_ref());
         }
-        let listed = find(reader, feed, |selector| {
-            selector.list(reader.listed_rows_max())
+        let listed = find(reader, feed, scan_control, async |selector| {
+            selector.list_visible(reader.listed_rows_max()).await
         })?;
         Ok(self.listed.get_or_init(|| listed).as_ref())
     }
 
-    /// Reads the next batch of about `rows_max` rows.
+    /// Returns whether [`next_batch`](Self::next_batch) can find all rows that the client must remove (I6).
+    pub(crate) fn can_find_removed_rows(&self, feed: &Feed, sent_rows: &SentRows) -> bool {
+        !feed.can_hide_rows() || !self.progress.follows_older_rows() || sent_rows.is_recording()
+    }
+
+    /// Reads the next batch of about `rows_max` rows, and records it in `sent_rows`.
     pub(crate) fn next_batch(
         &mut self,
         feed: &Feed,
+        sent_rows: &SentRows,
         rows_max: usize,
         interleaving: Interleaving,
         scan_control: &ScanControl<'_>,
     ) -> Result<LoadBatch, LoadError> {
         if let Some(ordered) = self.progress.ordered.take() {
-            return self.next_ordered_batch(ordered, feed, rows_max, scan_control);
+            let batch = self.next_ordered_batch(ordered, feed, rows_max, scan_control)?;
+            sent_rows.record_batch(feed, &batch, scan_control.now);
+            return Ok(batch);
         }
-        let mut batch = BatchBuilder {
-            feed,
-            now: scan_control.now,
-            interleaving,
-            rows_max,
-            bytes: 0,
-            batch: LoadBatch {
-                removed: Vec::new(),
-                rows: Vec::new(),
-                last: None,
-                more: false,
-            },
-        };
-        let is_last = batch.fill(self, scan_control)?;
-        let mut batch = batch.batch;
+        let builder = BatchBuilder::new(feed, sent_rows, rows_max, interleaving, scan_control.now);
+        let mut batch = builder.build(self, scan_control)?;
         let progress = &mut self.progress;
-        batch.more = !is_last;
-        let last = if is_last {
-            progress.snapshot_seq.max(progress.rows_after)
-        } else {
+        let last = if batch.more {
             batch.last.unwrap_or(progress.rows_after)
+        } else {
+            progress.snapshot_seq.max(progress.rows_after)
         };
         batch.last = Some(last);
         progress.rows_after = last;
         progress.deletes_after = progress.deletes_after.max(last);
+        sent_rows.record_batch(feed, &batch, scan_control.now);
         Ok(batch)
     }
 
@@ -600,120 +597,4 @@ fn ordering_columns(feed: &Feed) -> BTreeSet<usize> {
         SelectedColumn::Seq => None,
     });
     named.chain(feed.table().def.key_indexes()).collect()
-}
-
-/// A builder that merges the rows and tombstones of one batch by seq.
-struct BatchBuilder<'a> {
-    feed: &'a Feed,
-    now: Timestamp,
-    interleaving: Interleaving,
-    rows_max: usize,
-    bytes: usize,
-    batch: LoadBatch,
-}
-
-impl BatchBuilder<'_> {
-    /// Fills the batch. Returns true if it is the last one.
-    fn fill(
-        &mut self,
-        load: &RowLoader,
-        scan_control: &ScanControl<'_>,
-    ) -> Result<bool, LoadError> {
-        let after = load.progress.deletes_after.max(load.progress.rows_after);
-        let tombstones = load.view.tombstones(self.feed, after, self.now)?;
-        // Tombstones that did not fit belong to the next batch, and so do the rows after them.
-        let horizon = if tombstones.len() == DELETES_MAX {
-            tombstones.last().map(|tombstone| tombstone.seq)
-        } else {
-            None
-        };
-        let mut tombstones = self.last_of_each_key(tombstones).into_iter().peekable();
-        let mut rows = Rows::open(self.feed, load, Direction::Forward, scan_control)?;
-        let mut scanned = 0;
-        while let Some((seq, row)) = rows.next()? {
-            while let Some(tombstone) = tombstones.next_if(|tombstone| tombstone.seq < seq) {
-                if !self.add_tombstone(load, tombstone)? {
-                    return Ok(false);
-                }
-            }
-            if horizon.is_some_and(|horizon| seq > horizon) || scanned == SCAN_ROWS_MAX {
-                return Ok(false);
-            }
-            scanned += 1;
-            if !self.add_row(load, seq, row)? {
-                return Ok(false);
-            }
-        }
-        for tombstone in tombstones {
-            if !self.add_tombstone(load, tombstone)? {
-                return Ok(false);
-            }
-        }
-        Ok(horizon.is_none())
-    }
-
-    /// Keeps only the last tombstone of each key. Rows of a STREAM table are identified by seq, so all of their
-    /// tombstones are kept.
-    fn last_of_each_key(&self, mut tombstones: Vec<Tombstone>) -> Vec<Tombstone> {
-        if self.feed.ttl_seconds().is_none() {
-            let mut seen = BTreeSet::new();
-            tombstones.reverse();
-            tombstones.retain(|tombstone| seen.insert(tombstone.key.clone()));
-            tombstones.reverse();
-        }
-        tombstones
-    }
-
-    /// Adds a row. Returns false if it belongs to the next batch.
-    fn add_row(&mut self, load: &RowLoader, seq: SeqId, mut row: Row) -> Result<bool, LoadError> {
-        if !self.feed.matches(&row, seq)? {
-            // An older version of the row may have matched. Rows of a STREAM table have no older versions.
-            if seq > load.progress.deletes_after && self.feed.ttl_seconds().is_none() {
-                let key = key_of(self.feed, &row);
-                return Ok(self.add_removed(seq, None, key));
-            }
-            self.batch.last = Some(seq);
-            return Ok(true);
-        }
-        if self.batch.rows.len() >= self.rows_max || self.bytes >= BATCH_BYTES {
-            return Ok(false);
-        }
-        self.feed.shape.add_computed(&mut row, seq)?;
-        self.bytes += row.memory_bytes();
-        self.batch.rows.push((seq, row));
-        self.batch.last = Some(seq);
-        Ok(true)
-    }
-
-    /// Adds a tombstone. It is skipped if its key was inserted again, because that row is sent with its own seq.
-    fn add_tombstone(&mut self, load: &RowLoader, tombstone: Tombstone) -> Result<bool, LoadError> {
-        let types = self.feed.table().layouts.key_types();
-        let is_stream = self.feed.ttl_seconds().is_some();
-        if !is_stream && load.view.has_key(self.feed, &tombstone.key, self.now)? {
-            self.batch.last = Some(tombstone.seq);
-            return Ok(true);
-        }
-        let key = key_encoding::decode_key(&tombstone.key, &types)?;
-        Ok(self.add_removed(tombstone.seq, Some(tombstone.old_seq), key))
-    }
-
-    /// Adds a removed row. Returns false if it belongs to the next batch.
-    fn add_removed(&mut self, seq: SeqId, old_seq: Option<SeqId>, key: Vec<Value>) -> bool {
-        let strict = self.interleaving == Interleaving::Strict;
-        if self.batch.removed.len() >= DELETES_MAX || (strict && !self.batch.rows.is_empty()) {
-            return false;
-        }
-        self.batch.removed.push(RemovedRow { seq, old_seq, key });
-        self.batch.last = Some(seq);
-        true
-    }
-}
-
-/// Returns the values of a row's primary key.
-fn key_of(feed: &Feed, row: &Row) -> Vec<Value> {
-    feed.table()
-        .def
-        .key_indexes()
-        .map(|index| row.0[index].clone())
-        .collect()
 }

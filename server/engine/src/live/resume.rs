@@ -1,7 +1,7 @@
 //! Decides whether a subscription can resume from a sequence number or needs a resync (I6).
 
 use kalam_link_core::message::ResyncReason;
-use kalam_model::{GroupId, PolicyPurpose, SeqId, TableDef};
+use kalam_model::{GroupId, PolicyPurpose, SeqId};
 use kalam_store::{Slice, system_records};
 
 use super::feed::Feed;
@@ -46,12 +46,13 @@ pub(crate) fn cannot_resume(
 }
 
 /// Returns whether a resuming client may have had different permissions at `from`, because its memberships or its role
-/// changed (I16).
+/// changed (I16). The feed's policy filter must be valid in the snapshot of `permissions`.
 pub(crate) fn permissions_changed_since(
     permissions: Permissions<'_>,
-    table: &TableDef,
+    feed: &Feed,
     from: SeqId,
 ) -> Result<bool, Error> {
+    let table = &feed.table().def;
     if table.policies.is_none() {
         return Ok(false);
     }
@@ -65,9 +66,13 @@ pub(crate) fn permissions_changed_since(
                 account.version > 1 && account.updated_at.unix_ms() >= from.unix_ms()
             }),
     };
+    let Some(filter) = feed.policy_filter() else {
+        return Ok(has_changed);
+    };
+    // If none of the rows that the current filter looked up has changed, the filter at `from` looked up the same rows.
     Ok(has_changed
-        || (permissions.caller.is_subject_to_policies(table)
-            && permissions.changed_at(table, PolicyPurpose::Read)? > from))
+        || (permissions.changed_at(table, PolicyPurpose::Read)? > from
+            && !permissions.is_current(table, filter, from)?))
 }
 
 /// Returns the error message for a client without the `resync` feature.

@@ -20,6 +20,7 @@ use super::derived::{Commit, DerivedFeeds};
 use super::feed::{Feed, FeedKey, RoutedChange, Subscriber};
 use super::feed_index::FeedIndex;
 use super::outbound_queue::{ConnQueue, ConnectionEntry, Event, Peer, Slot};
+use super::row_security::without_hidden_version;
 use crate::apply::Effects;
 use crate::apply::membership_changes::MembershipChange;
 use crate::error::Error;
@@ -521,8 +522,9 @@ fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, encodings: &mut Vec<A
             let at = match known {
                 Some(at) => at,
                 None => {
+                    let change = without_hidden_version(change, effect);
                     // Reading from storage fails the subscription if the client needs this version of the row.
-                    let Ok(change) = shape.with_computed(change, effect) else {
+                    let Ok(change) = shape.with_computed(&change, effect) else {
                         return feed.overflow();
                     };
                     encodings.truncate(SHARED_ENCODINGS_MAX - 1);

@@ -2,19 +2,26 @@
 //!
 //! A feed keeps the policy filter that it was created with. When the user's memberships change, the feed is closed and
 //! its subscriptions resync.
+//!
+//! If the policies read columns outside the primary key, an update can hide or reveal a row. Subscribers then receive a
+//! plain delete or insert, and [`sent_rows`](super::sent_rows) lets them catch up from storage.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kalam_model::{
-    AllowedValues, MemberOperator, MemberQuery, Membership, PolicyFilter, PolicyPurpose,
-    Restriction, SeqId, TableDef, UserId, Value,
+    AllowedValues, Change, ChangeKind, MemberOperator, MemberQuery, Membership, PolicyFilter,
+    PolicyPurpose, Restriction, SeqId, TableDef, UserId, Value, ValueSet,
 };
 use kalam_sql::Predicate;
 
+use super::feed::ResultChange;
 use crate::apply::membership_changes::MembershipChange;
 use crate::error::Error;
 use crate::policies::{Permissions, as_type};
+
+/// A column and the values that a rule of a policy filter allows in it.
+type ValueList = (usize, ValueSet);
 
 /// The user and policy filter of a feed on a table with policies.
 pub(crate) struct FeedPolicy {
@@ -27,6 +34,8 @@ pub(crate) struct FeedPolicy {
     pub(crate) pinned: Option<(usize, Value)>,
     /// The seq of the last membership change that the policy filter reflects.
     pub(crate) as_of: SeqId,
+    /// Whether the policies read only primary key columns, which an update never changes.
+    pub(crate) is_key_only: bool,
     is_outdated: AtomicBool,
 }
 
@@ -44,9 +53,14 @@ impl FeedPolicy {
             return Ok(None);
         };
         let restrictions = predicate.map(|predicate| predicate.restrictions(table));
+        let is_key_only = table.has_key_only_policies();
+        // A pinned feed is indexed by its value. A value such as `status = 'open'` would not tell feeds apart.
+        let can_pin = |column: usize| {
+            filter.has_list_for(column) && (is_key_only || has_membership_check(table, column))
+        };
         let single = |restriction: Restriction| match restriction.allowed {
             AllowedValues::OneOf(mut values)
-                if values.len() == 1 && filter.has_list_for(restriction.column) =>
+                if values.len() == 1 && !values[0].is_null() && can_pin(restriction.column) =>
             {
                 Some((restriction.column, values.pop()?))
             }
@@ -65,6 +79,7 @@ impl FeedPolicy {
             filter,
             pinned,
             as_of: permissions.changed_at(table, PolicyPurpose::Read)?,
+            is_key_only,
             is_outdated: AtomicBool::new(false),
         }))
     }
@@ -122,6 +137,40 @@ impl FeedPolicy {
         })
     }
 
+    /// Returns whether the router should find the feed by its [`routing_lists`](Self::routing_lists). The alternative
+    /// is `equality`, the constant in an equality filter of the query.
+    pub(crate) fn routes_by_lists(&self, table: &TableDef, equality: Option<&Value>) -> bool {
+        if self.pinned.is_some() {
+            // A feed that can see no row is then never a candidate.
+            return self.filter.rules().next().is_none();
+        }
+        let Some(lists) = self.routing_lists(table) else {
+            return false;
+        };
+        // With a list that all users have, such as `is_public`, each public row would be tested against every feed.
+        self.is_key_only
+            || matches!(equality, None | Some(Value::Boolean(_)))
+            || lists.iter().all(|list| self.is_personal(table, list))
+    }
+
+    /// Returns one list of each rule, so that every visible row has one of their values. Returns `None` if a rule has
+    /// no list.
+    pub(crate) fn routing_lists(&self, table: &TableDef) -> Option<Vec<&ValueList>> {
+        let mut chosen = Vec::new();
+        for rule in self.filter.rules() {
+            let personal = rule.lists.iter().find(|list| self.is_personal(table, list));
+            chosen.push(personal.or(rule.lists.first())?);
+        }
+        Some(chosen)
+    }
+
+    /// Returns whether a list differs between users, because it holds memberships or the user's name.
+    fn is_personal(&self, table: &TableDef, (column, set): &ValueList) -> bool {
+        let is_user =
+            |value: &Value| matches!(value, Value::Text(name) if name == self.user.as_str());
+        has_membership_check(table, *column) || set.values().iter().any(is_user)
+    }
+
     /// Marks the feed as outdated. Returns true on the first call.
     pub(crate) fn mark_outdated(&self) -> bool {
         !self.is_outdated.swap(true, Ordering::AcqRel)
@@ -130,6 +179,38 @@ impl FeedPolicy {
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_outdated.load(Ordering::Acquire)
     }
+}
+
+/// Turns an update that hides or reveals a row into a delete or an insert. The hidden version then reaches no
+/// connection, where even its size could make a queue overflow (I16).
+pub(crate) fn without_hidden_version(change: &Arc<Change>, effect: ResultChange) -> Arc<Change> {
+    let kind = match (&change.kind, effect) {
+        (ChangeKind::Update { new, .. }, ResultChange::Insert { reason: None }) => {
+            ChangeKind::Insert { new: new.clone() }
+        }
+        (ChangeKind::Update { old, old_seq, .. }, ResultChange::Delete { reason: None }) => {
+            ChangeKind::Delete {
+                old: old.clone(),
+                old_seq: *old_seq,
+            }
+        }
+        _ => return Arc::clone(change),
+    };
+    Arc::new(Change {
+        table: Arc::clone(&change.table),
+        scope: change.scope.clone(),
+        seq: change.seq,
+        kind,
+    })
+}
+
+/// Returns whether a policy for reading requires the column to have a value that a subquery returns.
+fn has_membership_check(table: &TableDef, column: usize) -> bool {
+    let id = table.columns[column].id;
+    let conditions = table.conditions(PolicyPurpose::Read);
+    conditions
+        .flat_map(|condition| condition.root.checks())
+        .any(|check| check.operator == MemberOperator::Exists && check.columns.contains(&id))
 }
 
 fn narrowed(

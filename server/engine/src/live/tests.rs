@@ -1,5 +1,7 @@
 //! Tests of races between a connection, its load jobs and the writer. Each test controls the order of events.
 
+mod policies;
+
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -153,13 +155,17 @@ impl Fixture {
 
     fn insert_rows(&mut self, rows: impl IntoIterator<Item = Row>) {
         let mutations = rows.into_iter().map(|row| Mutation::Insert { row });
+        self.write(mutations.collect());
+    }
+
+    fn write(&mut self, mutations: Vec<Mutation>) {
         let write = TableWrite {
             table: self.table.number,
             schema_version: self.table.schema_version,
             scope: Scope::Shared,
             omits_old_rows: false,
             authors: Vec::new(),
-            mutations: mutations.collect(),
+            mutations,
         };
         self.commit(vec![Command::Write(WriteCommand {
             time: START,
@@ -173,6 +179,10 @@ impl Fixture {
     }
 
     fn client_with(&self, options: ConnOptions) -> Client {
+        self.client_as(identity(), options)
+    }
+
+    fn client_as(&self, identity: Identity, options: ConnOptions) -> Client {
         let peer = Peer {
             client_addr: None,
             transport: "websocket",
@@ -180,9 +190,10 @@ impl Fixture {
         let mut conn = self.live.connect(peer, &Arc::new(options), START);
         let protocol: Protocol =
             serde_json::from_value(json!({"features": ["resync", "seq"]})).unwrap();
-        conn.upgraded(identity(), Some(protocol));
+        conn.upgraded(identity.clone(), Some(protocol));
         let mut client = Client {
             conn,
+            identity,
             jobs: Vec::new(),
             sent: Vec::new(),
         };
@@ -204,6 +215,7 @@ fn identity() -> Identity {
 /// The server side of a connection, and the messages that it has sent.
 pub(super) struct Client {
     pub(super) conn: Conn,
+    identity: Identity,
     pub(super) jobs: Vec<LoadJob>,
     sent: Vec<ServerMessage>,
 }
@@ -234,7 +246,7 @@ impl Client {
                     self.sent.push(message);
                 }
                 Output::Load(job) => self.jobs.push(job),
-                Output::Recheck(_) => self.conn.rechecked(Some(identity())),
+                Output::Recheck(_) => self.conn.rechecked(Some(self.identity.clone())),
                 _ => {}
             }
         }

@@ -73,6 +73,14 @@ fn the_filter_for_one_room_is_independent_of_other_rooms() {
     assert!(!of_room(&[1, 2]).has_same_lists(&of_room(&[1, 3])));
 }
 
+#[test]
+fn i16_the_filter_for_one_room_allows_no_other_room() {
+    let filter = policy_filter(vec![rule(&[(ROOM, &[1])]), rule(&[(AUTHOR, &[7])])]);
+    let filter = filter.restricted_to(ROOM, &Value::BigInt(2)).unwrap();
+    assert!(filter.allows(&numbers(&[2, 7])).unwrap());
+    assert!(!filter.allows(&numbers(&[3, 7])).unwrap());
+}
+
 /// The even numbers. The lookup of zero fails.
 struct Even;
 

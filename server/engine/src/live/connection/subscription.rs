@@ -501,8 +501,10 @@ impl Conn {
                     change.more,
                 );
                 if let Some(registration) = &sub.registration {
-                    registration.subscriber.sent(change.seq());
-                    registration.subscriber.changed(now);
+                    let (feed, subscriber) = (&registration.feed, &registration.subscriber);
+                    subscriber.sent(change.seq());
+                    subscriber.changed(now);
+                    subscriber.sent_rows.record_change(feed, &change, now);
                 }
                 self.output.push_back(Output::Send(frame));
             }

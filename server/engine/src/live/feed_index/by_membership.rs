@@ -68,21 +68,30 @@ impl MembershipIndex {
         self.columns.retain(|_, allowed| *allowed > 0);
     }
 
-    /// Calls `visit` once for each feed whose policy filter lists one of a row's values. `value_in` returns the row's
-    /// value in a column.
-    pub(super) fn candidates(
+    /// Calls `visit` once for each feed whose policy filter lists one of a row's values. `values_in` returns the row's
+    /// values in a column, before and after its change.
+    pub(super) fn candidates<V: Iterator<Item = ValueHash>>(
         &self,
-        value_in: impl Fn(EqualColumn) -> Option<ValueHash>,
+        schema_version: u32,
+        values_in: impl Fn(usize) -> V,
         visit: impl FnMut(&Arc<Feed>),
     ) {
-        let members_by = |column: &EqualColumn| self.members.get(&(*column, value_in(*column)?));
-        let mut found = Vec::from_iter(self.columns.keys().filter_map(members_by).flatten());
-        if self.columns.len() > 1 {
+        let (mut found, mut lists) = (Vec::<FilterId>::new(), 0);
+        let columns = self.columns.keys();
+        for column in columns.filter(|column| column.schema_version == schema_version) {
+            for value in values_in(column.index) {
+                if let Some(members) = self.members.get(&(*column, value)) {
+                    found.extend(members);
+                    lists += 1;
+                }
+            }
+        }
+        if lists > 1 {
             found.sort_unstable();
             found.dedup();
         }
         found
-            .into_iter()
+            .iter()
             .flat_map(|id| &self.feeds[id])
             .for_each(visit);
     }

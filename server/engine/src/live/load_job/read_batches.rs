@@ -16,6 +16,11 @@ pub(crate) const BATCH_ROWS_MAX: u32 = 10_000;
 
 const PERMISSIONS_CHANGED: Progress = (Vec::new(), NextAction::Resync(ResyncReason::RightsChanged));
 
+const DELETES_UNKNOWN: Progress = (
+    Vec::new(),
+    NextAction::Resync(ResyncReason::BelowResumeFloor),
+);
+
 impl JobContext<'_> {
     /// Reads the next batch, unless the user's permissions have changed since the load started.
     pub(super) fn next_batch(
@@ -38,6 +43,9 @@ impl JobContext<'_> {
         mut load: Box<RowLoader>,
         batch_num: u32,
     ) -> Result<Progress, SubscriptionFailure> {
+        if !load.can_find_removed_rows(feed, &subscriber.sent_rows) {
+            return Ok(DELETES_UNKNOWN);
+        }
         let rows_max = subscriber
             .options
             .batch_size
@@ -45,6 +53,7 @@ impl JobContext<'_> {
             .clamp(1, BATCH_ROWS_MAX);
         let step = load.next_batch(
             feed,
+            &subscriber.sent_rows,
             rows_max as usize,
             self.interleaving(),
             &self.scan_control,
@@ -61,6 +70,10 @@ impl JobContext<'_> {
                 batch_num: batch_num + 1,
             }
         } else {
+            // The subscriber is also owed the deletes of the rows that `last_rows` has left out.
+            if subscriber.options.last_rows.is_some() {
+                subscriber.sent_rows.stop();
+            }
             live_after(*load)
         };
         Ok((frames, next))
@@ -104,8 +117,16 @@ impl JobContext<'_> {
             return Ok(PERMISSIONS_CHANGED);
         }
         let mut load = RowLoader::since(view, after)?;
-        let rows_max = self.client.batch_rows as usize;
-        let step = load.next_batch(feed, rows_max, Interleaving::Strict, &self.scan_control)?;
+        if !load.can_find_removed_rows(feed, &subscriber.sent_rows) {
+            return Ok(DELETES_UNKNOWN);
+        }
+        let step = load.next_batch(
+            feed,
+            &subscriber.sent_rows,
+            self.client.batch_rows as usize,
+            Interleaving::Strict,
+            &self.scan_control,
+        )?;
         let mut frames = Vec::with_capacity(step.removed.len() + step.rows.len());
         for removed in &step.removed {
             frames.push(self.delete_frame(feed, subscriber, removed));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kalam_link_core::message::{
     BatchControl, Feature, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions,
 };
-use kalam_model::{Namespace, TableId};
+use kalam_model::{Namespace, SeqId, TableId};
 use kalam_sql::Subscription;
 use kalam_store::Slice;
 
@@ -191,14 +191,7 @@ impl JobContext<'_> {
         if let Some(seq) = from
             && reason.is_none()
         {
-            reason = cannot_resume(feed, &view, seq)?;
-            if let (None, TableSnapshot::Stored(snapshot)) = (reason, &view)
-                && self.with_permissions(snapshot, |permissions| {
-                    permissions_changed_since(permissions, &feed.table().def, seq)
-                })?
-            {
-                reason = Some(ResyncReason::RightsChanged);
-            }
+            reason = self.resume_obstacle(feed, &view, seq)?;
         }
         if let Some(reason) = reason {
             from = None;
@@ -243,12 +236,40 @@ impl JobContext<'_> {
             } else if !feed.shape.query.order_by.is_empty() {
                 load.order(feed, &self.scan_control)?;
             }
+            // A window is read again as a whole instead of catching up.
+            if feed.can_hide_rows() && !feed.is_window() {
+                subscriber.sent_rows.start();
+            }
         }
         // The acknowledgement carries the server time, so it is built after the rows are read.
         let (batch, next) = self.batch(subscriber, feed, Box::new(load), 0)?;
         frames.push(self.ack(feed, subscriber, BatchControl::new(0, true, None)));
         frames.extend(batch);
         Ok((frames, next))
+    }
+
+    /// Returns the reason why a client that has reconnected cannot resume from a seq, if there is one.
+    fn resume_obstacle(
+        &self,
+        feed: &Feed,
+        view: &TableSnapshot,
+        from: SeqId,
+    ) -> Result<Option<ResyncReason>, SubscriptionFailure> {
+        if let Some(reason) = cannot_resume(feed, view, from)? {
+            return Ok(Some(reason));
+        }
+        if let TableSnapshot::Stored(snapshot) = view
+            && self.with_permissions(snapshot, |permissions| {
+                permissions_changed_since(permissions, feed, from)
+            })?
+        {
+            return Ok(Some(ResyncReason::RightsChanged));
+        }
+        // The server no longer knows which rows the client has. Resuming only if no row is hidden or deleted since
+        // `from` would reveal the writes to hidden rows (I16).
+        Ok(feed
+            .can_hide_rows()
+            .then_some(ResyncReason::BelowResumeFloor))
     }
 }
 
