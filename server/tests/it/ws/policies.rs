@@ -1,9 +1,16 @@
 //! Live queries with row-level security (I16). Users join and leave rooms, and never receive rows of other rooms.
 
+mod any_column;
 mod hidden_row_leaks;
+mod hidden_versions;
 mod many_memberships;
+mod random_policies;
 mod random_workloads;
 mod reference_model;
+mod twin;
+mod watcher;
+
+use std::cell::Cell;
 
 use serde_json::{Value, json};
 
@@ -31,6 +38,31 @@ async fn chat() -> TestNode {
 fn cases(default: u64) -> u64 {
     let configured = std::env::var("KALAM_PROPERTY_CASES").ok();
     configured.and_then(|n| n.parse().ok()).unwrap_or(default)
+}
+
+async fn start_cluster() -> [TestNode; 3] {
+    // An election would fail a STORAGE statement.
+    TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")]).await
+}
+
+/// The nodes of one database, which take turns in serving requests.
+struct RoundRobin<'a> {
+    nodes: &'a [TestNode],
+    turn: Cell<usize>,
+}
+
+impl<'a> RoundRobin<'a> {
+    const fn new(nodes: &'a [TestNode]) -> Self {
+        Self {
+            nodes,
+            turn: Cell::new(0),
+        }
+    }
+
+    fn pick(&self) -> &'a TestNode {
+        let turn = self.turn.replace(self.turn.get() + 1);
+        &self.nodes[turn % self.nodes.len()]
+    }
 }
 
 async fn post(node: &TestNode, room: u32, id: u32) {

@@ -3,15 +3,17 @@
 //! Every write must have the outcome that the model predicts. At each quiescent point, every user's live rows must
 //! equal both a SELECT and the model.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use futures::future::join_all;
+use serde_json::Value;
 
-use super::cases;
-use super::reference_model::{Command, IDS, Key, Message, Model, Policy, ROOMS, USERS};
+use super::random_policies::{Command, Inputs, Policy};
+use super::reference_model::{Assignment, Message, Model, ROOMS, USERS, create_tables, pick};
+use super::watcher::{Query, Watcher, comparable};
+use super::{RoundRobin, cases, start_cluster};
 use crate::harness::TestNode;
 use crate::text_generator::SeededRng;
-use crate::ws::test_client::Client;
 
 const STEPS: usize = 80;
 
@@ -26,14 +28,38 @@ const COMMANDS: [Command; 5] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i16_live_rows_and_queries_match_a_naive_model() {
     let node = TestNode::start().await;
+    check(std::slice::from_ref(&node), &[Inputs::Key], cases(40)).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i16_policies_on_any_column_match_a_naive_model() {
+    let node = TestNode::start().await;
+    check(std::slice::from_ref(&node), &[Inputs::AnyColumn], cases(30)).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i16_policies_on_three_nodes_match_a_naive_model() {
+    let nodes = start_cluster().await;
+    let inputs = [Inputs::AnyColumn, Inputs::AnyColumn, Inputs::Key];
+    check(&nodes, &inputs, cases(4)).await;
+    join_all(nodes.map(TestNode::stop)).await;
+}
+
+/// Runs `count` cases, which take turns in using `read_inputs` for their conditions for reading.
+#[expect(clippy::print_stdout, reason = "a failing test prints its seed")]
+async fn check(nodes: &[TestNode], read_inputs: &[Inputs], count: u64) {
     for user in USERS {
-        node.create_user(user, "user").await;
+        nodes[0].create_user(user, "user").await;
     }
     let mut seen = BTreeMap::new();
-    for seed in 0..cases(40) {
-        let mut case = Case::begin(&node, seed).await;
+    for (seed, inputs) in (0..count).zip(read_inputs.iter().cycle()) {
+        println!("seed {seed}");
+        let mut case = Case::begin(nodes, seed, *inputs).await;
         for _ in 0..STEPS {
             *seen.entry(case.step().await).or_insert(0) += 1;
+            case.record_visible_rows();
         }
         case.settle().await;
         case.as_root(&format!("DROP NAMESPACE {} CASCADE", case.namespace))
@@ -46,143 +72,17 @@ async fn i16_live_rows_and_queries_match_a_naive_model() {
         "passed over",
         "quiet with rows",
         "back",
+        "altered",
+        "flushed",
     ] {
         assert!(seen.contains_key(event), "{seen:?}");
-    }
-    node.stop().await;
-}
-
-/// The clauses that follow the table name in a query.
-#[derive(Clone, Copy, Debug)]
-enum Query {
-    All,
-    Room(u64),
-    SmallN,
-    FirstThree,
-}
-
-impl Query {
-    fn sql(self, namespace: &str) -> String {
-        let rest = match self {
-            Self::All => String::new(),
-            Self::Room(room) => format!("WHERE room_id = {room}"),
-            Self::SmallN => "WHERE n < 5".to_owned(),
-            Self::FirstThree => "ORDER BY n LIMIT 3".to_owned(),
-        };
-        format!("SELECT room_id, id, author, n FROM {namespace}.messages {rest}")
-    }
-
-    fn rows(self, model: &Model, user: &'static str) -> BTreeMap<Key, Value> {
-        let mut rows = Vec::from_iter(
-            model
-                .messages
-                .values()
-                .filter(|row| model.may_see(user, row.key)),
-        );
-        match self {
-            Self::All => {}
-            Self::Room(room) => rows.retain(|row| row.key.0 == room),
-            Self::SmallN => rows.retain(|row| row.n < 5),
-            Self::FirstThree => {
-                rows.sort_by_key(|row| row.n);
-                rows.truncate(3);
-            }
-        }
-        let cells = |row: &Message| (row.key, json!([row.key.0, row.key.1, row.author, row.n]));
-        rows.into_iter().map(cells).collect()
-    }
-}
-
-/// The client-side state of one subscription.
-struct SubscriptionState {
-    query: Query,
-    rows: BTreeMap<Key, Value>,
-    last_seq: Option<u64>,
-    is_loading: bool,
-}
-
-/// One user's client and subscriptions.
-struct Watcher {
-    user: &'static str,
-    socket: Option<Client>,
-    watched: Vec<SubscriptionState>,
-    /// The keys that the user was allowed to see at any time since the second-to-last quiescent point, and since the
-    /// last one.
-    allowed: [BTreeSet<Key>; 2],
-}
-
-impl Watcher {
-    async fn connect(&mut self, node: &TestNode, namespace: &str) {
-        let mut socket = Client::open(node, self.user).await;
-        socket
-            .subscribe_with(
-                "beat",
-                &format!("SELECT * FROM {namespace}.beats"),
-                json!({"last_rows": 0}),
-            )
-            .await;
-        for (id, watched) in self.watched.iter_mut().enumerate() {
-            if watched.last_seq.is_none() {
-                watched.rows.clear();
-            }
-            watched.is_loading = true;
-            let options = json!({"batch_size": 3, "from": watched.last_seq});
-            socket
-                .request(&id.to_string(), &watched.query.sql(namespace), options)
-                .await;
-        }
-        self.socket = Some(socket);
-    }
-
-    /// Handles the next message. If it is a beat (a marker write), returns its number.
-    async fn receive(&mut self) -> Option<u64> {
-        let socket = self.socket.as_mut().unwrap();
-        let message = socket.next().await;
-        let id = message["subscription_id"].as_str().unwrap();
-        let Ok(number) = id.parse::<usize>() else {
-            return message["rows"][0]["n"].as_u64();
-        };
-        let watched = &mut self.watched[number];
-        let is_delete = message["change_type"] == "delete";
-        let rows = message[if is_delete { "old_values" } else { "rows" }].as_array();
-        for row in rows.into_iter().flatten() {
-            let key = (
-                row["room_id"].as_u64().unwrap(),
-                row["id"].as_u64().unwrap(),
-            );
-            let is_allowed = self.allowed.iter().any(|keys| keys.contains(&key));
-            assert!(is_allowed, "{} was sent {message}", self.user);
-            watched.rows.remove(&key);
-            if !is_delete {
-                watched
-                    .rows
-                    .insert(key, json!([key.0, key.1, row["author"], row["n"]]));
-            }
-        }
-        match message["type"].as_str().unwrap() {
-            "resync" => {
-                watched.rows.clear();
-                (watched.last_seq, watched.is_loading) = (None, true);
-            }
-            "initial_data_batch" => {
-                let control = &message["batch_control"];
-                watched.last_seq = control["last_seq_id"].as_u64();
-                watched.is_loading = control["has_more"] == true;
-                if watched.is_loading {
-                    socket.next_batch(id).await;
-                }
-            }
-            "change" if !watched.is_loading => watched.last_seq = message["seq"].as_u64(),
-            "change" | "subscription_ack" => {}
-            _ => panic!("{message}"),
-        }
-        None
     }
 }
 
 struct Case<'a> {
-    node: &'a TestNode,
+    nodes: RoundRobin<'a>,
     namespace: String,
+    read_inputs: Inputs,
     rng: SeededRng,
     model: Model,
     watchers: Vec<Watcher>,
@@ -191,53 +91,38 @@ struct Case<'a> {
 }
 
 impl<'a> Case<'a> {
-    #[expect(clippy::print_stdout, reason = "a failing test prints its seed")]
-    async fn begin(node: &'a TestNode, seed: u64) -> Self {
-        println!("seed {seed}");
+    async fn begin(nodes: &'a [TestNode], seed: u64, read_inputs: Inputs) -> Self {
         let mut case = Self {
-            node,
+            nodes: RoundRobin::new(nodes),
             namespace: format!("case{seed}"),
+            read_inputs,
             rng: SeededRng::seeded(seed),
             model: Model::default(),
             watchers: Vec::new(),
             counter: 0,
         };
-        node.sql_ok("root", &format!("CREATE NAMESPACE {}", case.namespace))
-            .await;
-        let key = case.pick(&["user_id, room_id", "room_id, user_id"]);
-        let index = case.pick(&["n", "id", "room_id, n DESC", "author"]);
-        case.as_root(&format!(
-            "CREATE SHARED TABLE members (user_id TEXT, room_id BIGINT, is_admin BOOLEAN, PRIMARY KEY ({key}));
-             CREATE INDEX ON members (user_id);
-             CREATE SHARED TABLE messages (room_id INT, id INT, author TEXT, n INT, PRIMARY KEY (room_id, id));
-             CREATE INDEX ON messages ({index});
-             CREATE SHARED TABLE beats (n INT PRIMARY KEY) WITH (ACCESS_LEVEL='PUBLIC')"
-        ))
-        .await;
+        let create = format!("CREATE NAMESPACE {}", case.namespace);
+        nodes[0].sql_ok("root", &create).await;
+        let tables = create_tables(&mut case.rng);
+        let beats = "CREATE SHARED TABLE beats (n INT PRIMARY KEY) WITH (ACCESS_LEVEL='PUBLIC')";
+        case.as_root(&format!("{tables}; {beats}")).await;
         for command in COMMANDS {
-            case.add_policy(command).await;
+            case.add_policy(command, false).await;
             case.change_membership().await;
             case.write_as_root().await;
+        }
+        if seed % 3 == 1 {
+            case.add_policy(Command::All, true).await;
         }
         for user in USERS {
             let queries = [
                 Query::All,
                 Query::Room(case.rng.below(ROOMS)),
+                Query::SharedWith(case.rng.below(ROOMS)),
                 Query::SmallN,
                 Query::FirstThree,
             ];
-            let watched = queries.map(|query| SubscriptionState {
-                query,
-                rows: BTreeMap::new(),
-                last_seq: None,
-                is_loading: true,
-            });
-            case.watchers.push(Watcher {
-                user,
-                socket: None,
-                watched: watched.into(),
-                allowed: Default::default(),
-            });
+            case.watchers.push(Watcher::new(user, &queries));
         }
         case.settle().await;
         case
@@ -246,61 +131,60 @@ impl<'a> Case<'a> {
     /// Performs one random step and returns its description.
     async fn step(&mut self) -> &'static str {
         let who = self.rng.below(USERS.len() as u64) as usize;
-        match self.rng.below(40) {
+        match self.rng.below(45) {
             0..=15 => return self.write_as(USERS[who]).await,
-            16..=21 => self.write_as_root().await,
-            22..=27 => self.change_membership().await,
-            28 => {
-                let command = self.pick(&COMMANDS);
-                self.add_policy(command).await;
+            16..=24 => self.write_as_root().await,
+            25..=30 => self.change_membership().await,
+            31 => {
+                let command = pick(&mut self.rng, &COMMANDS);
+                let is_restrictive = self.rng.below(2) == 0;
+                self.add_policy(command, is_restrictive).await;
             }
-            29 => self.drop_policy().await,
-            30 => {
+            32 => self.drop_policy().await,
+            33 => return self.alter_policy().await,
+            34 | 35 => {
                 self.as_root(&format!("STORAGE FLUSH ALL IN {}", self.namespace))
-                    .await
+                    .await;
+                return "flushed";
             }
-            31..=35 if self.watchers[who].socket.take().is_none() => {
-                self.watchers[who].connect(self.node, &self.namespace).await;
+            36..=40 if self.watchers[who].socket.take().is_none() => {
+                let node = self.nodes.pick();
+                self.watchers[who].connect(node, &self.namespace).await;
                 return "back";
             }
-            31..=35 => {}
+            36..=40 => {}
             _ if self.settle().await > 0 => return "quiet with rows",
             _ => {}
         }
         "other"
     }
 
-    fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[self.rng.below(from.len() as u64) as usize]
-    }
-
-    fn message(&mut self) -> Message {
-        Message {
-            key: (self.rng.below(ROOMS), self.rng.below(IDS)),
-            author: self.pick(&USERS),
-            n: self.rng.below(10),
-        }
-    }
-
     async fn as_root(&self, sql: &str) {
-        let response = self.node.sql_in("root", &self.namespace, sql).await;
+        let response = self.nodes.pick().sql_in("root", &self.namespace, sql).await;
         assert_eq!(response["status"], "success", "{sql}: {response}");
     }
 
-    fn record_visible_keys(&mut self) {
+    fn record_visible_rows(&mut self) {
         for watcher in &mut self.watchers {
-            let keys = (0..ROOMS).flat_map(|room| (0..IDS).map(move |id| (room, id)));
-            let user = watcher.user;
-            watcher.allowed[1].extend(keys.filter(|key| self.model.may_see(user, *key)));
+            watcher.allow(&self.model);
         }
     }
 
-    async fn add_policy(&mut self, command: Command) {
-        let policy = Policy::random(&mut self.rng, command);
+    async fn add_policy(&mut self, command: Command, is_restrictive: bool) {
+        let policy = Policy::random(&mut self.rng, command, is_restrictive, self.read_inputs);
         self.counter += 1;
         self.as_root(&policy.sql(self.counter)).await;
         self.model.policies.insert(self.counter, policy);
-        self.record_visible_keys();
+    }
+
+    async fn alter_policy(&mut self) -> &'static str {
+        let at = self.rng.below(self.model.policies.len().max(1) as u64) as usize;
+        let Some((number, policy)) = self.model.policies.iter_mut().nth(at) else {
+            return "other";
+        };
+        let sql = policy.alter(&mut self.rng, *number, self.read_inputs);
+        self.as_root(&sql).await;
+        "altered"
     }
 
     async fn drop_policy(&mut self) {
@@ -311,32 +195,25 @@ impl<'a> Case<'a> {
     }
 
     async fn change_membership(&mut self) {
-        let (user, room) = (self.pick(&USERS), self.rng.below(ROOMS));
-        let sql = if let Some(is_admin) = self.pick(&[None, Some(false), Some(true)]) {
-            self.model.members.insert((user, room), is_admin);
-            format!(
-                "INSERT INTO members VALUES ('{user}', {room}, {is_admin}) ON CONFLICT (user_id, room_id) DO UPDATE SET is_admin = {is_admin}"
-            )
-        } else {
-            self.model.members.remove(&(user, room));
-            format!("DELETE FROM members WHERE user_id = '{user}' AND room_id = {room}")
-        };
+        let sql = self.model.change_membership(&mut self.rng);
         self.as_root(&sql).await;
-        self.record_visible_keys();
     }
 
+    /// Inserts or replaces a row. A user's own updates cannot hide a row from that user, but these can.
     async fn write_as_root(&mut self) {
-        let message = self.message();
+        let mut message = Message::random(&mut self.rng);
+        let keys = Vec::from_iter(self.model.messages.keys().copied());
+        if !keys.is_empty() && self.rng.below(3) == 0 {
+            message.key = pick(&mut self.rng, &keys);
+        }
         self.model.messages.insert(message.key, message);
-        let update =
-            "ON CONFLICT (room_id, id) DO UPDATE SET author = excluded.author, n = excluded.n";
-        self.as_root(&format!("{} {update}", insert(&message)))
-            .await;
+        self.as_root(&message.upsert_sql()).await;
     }
 
     async fn write_as(&mut self, user: &'static str) -> &'static str {
-        let mut message = self.message();
-        message.author = self.pick(&[user, user, message.author]);
+        let mut message = Message::random(&mut self.rng);
+        message.author = pick(&mut self.rng, &[user, user, message.author]);
+        let (insert, set) = (message.insert_sql(), Assignment::random(&mut self.rng));
         let ((room, id), n) = (message.key, message.n);
         let (filter, is_meant): (_, &dyn Fn(&Message) -> bool) = match self.rng.below(2) {
             0 => (format!("room_id = {room} AND id = {id}"), &|row| {
@@ -345,25 +222,22 @@ impl<'a> Case<'a> {
             _ => (format!("n % 4 = {}", n % 4), &|row| row.n % 4 == n % 4),
         };
         let mut after = self.model.clone();
-        let (sql, expected) = match self.rng.below(5) {
-            0 | 1 => (insert(&message), inserted(&mut after, user, message, None)),
+        let (sql, expected) = match self.rng.below(6) {
+            0 | 1 => (insert, after.insert(user, message, None)),
             2 => (
-                format!(
-                    "{} ON CONFLICT (room_id, id) DO UPDATE SET n = {n}",
-                    insert(&message)
-                ),
-                inserted(&mut after, user, message, Some(n)),
+                format!("{insert} ON CONFLICT (room_id, id) DO UPDATE SET {}", set.sql()),
+                after.insert(user, message, Some(set)),
             ),
-            3 => (
-                format!("UPDATE messages SET n = {n} WHERE {filter}"),
-                changed(&mut after, user, is_meant, Some(n)),
+            3 | 4 => (
+                format!("UPDATE messages SET {} WHERE {filter}", set.sql()),
+                after.change(user, is_meant, Some(set)),
             ),
             _ => (
                 format!("DELETE FROM messages WHERE {filter}"),
-                changed(&mut after, user, is_meant, None),
+                after.change(user, is_meant, None),
             ),
         };
-        let response = self.node.sql_in(user, &self.namespace, &sql).await;
+        let response = self.nodes.pick().sql_in(user, &self.namespace, &sql).await;
         let code = response["error"]["code"].as_str();
         let found = code.map_or_else(
             || Ok(response["results"][0]["row_count"].as_u64().unwrap()),
@@ -381,13 +255,11 @@ impl<'a> Case<'a> {
 
     /// Reaches a quiescent point and checks all rows. Returns the number of rows that the users have.
     async fn settle(&mut self) -> usize {
-        self.record_visible_keys();
-        for watcher in self
-            .watchers
-            .iter_mut()
-            .filter(|watcher| watcher.socket.is_none())
-        {
-            watcher.connect(self.node, &self.namespace).await;
+        self.record_visible_rows();
+        for watcher in &mut self.watchers {
+            if watcher.socket.is_none() {
+                watcher.connect(self.nodes.pick(), &self.namespace).await;
+            }
         }
         self.counter += 1;
         self.as_root(&format!("INSERT INTO beats VALUES ({})", self.counter))
@@ -398,19 +270,17 @@ impl<'a> Case<'a> {
             for at in 0..watcher.watched.len() {
                 let query = watcher.watched[at].query;
                 let expected = query.rows(&self.model, watcher.user);
-                let response = self
-                    .node
-                    .sql_ok(watcher.user, &query.sql(&self.namespace))
-                    .await;
-                let mut selected = response["results"][0]["rows"]
-                    .as_array()
-                    .cloned()
-                    .unwrap_or_default();
+                let sql = query.sql(&self.namespace);
+                let response = self.nodes.pick().sql_ok(watcher.user, &sql).await;
+                let selected = response["results"][0]["rows"].as_array().into_iter();
+                let mut selected = Vec::from_iter(selected.flatten().cloned().map(comparable));
                 selected.sort_by_key(Value::to_string);
                 assert_eq!(
                     selected,
                     Vec::from_iter(expected.values().cloned()),
-                    "{query:?}"
+                    "{}: {sql}\n{:?}",
+                    watcher.user,
+                    self.model.policies
                 );
                 // If the rows never converge, waiting for the next message times out.
                 while watcher.watched[at].is_loading || watcher.watched[at].rows != expected {
@@ -418,62 +288,9 @@ impl<'a> Case<'a> {
                 }
                 rows += expected.len();
             }
-            watcher.allowed = [std::mem::take(&mut watcher.allowed[1]), BTreeSet::new()];
+            watcher.start_period();
         }
-        self.record_visible_keys();
+        self.record_visible_rows();
         rows
     }
-}
-
-const DENIED: Result<u64, &str> = Err("PERMISSION_DENIED");
-
-fn insert(message: &Message) -> String {
-    let Message { key, author, n } = message;
-    format!(
-        "INSERT INTO messages VALUES ({}, {}, '{author}', {n})",
-        key.0, key.1
-    )
-}
-
-/// Applies an INSERT to the model. `on_conflict` is the `n` that DO UPDATE sets.
-fn inserted(
-    model: &mut Model,
-    user: &'static str,
-    message: Message,
-    on_conflict: Option<u64>,
-) -> Result<u64, &'static str> {
-    let may_read = on_conflict.is_none() || model.may_see(user, message.key);
-    if !may_read || !model.may_write(user, Command::Insert, &message) {
-        return DENIED;
-    }
-    match (model.messages.get(&message.key), on_conflict) {
-        (None, _) => {
-            model.messages.insert(message.key, message);
-            Ok(1)
-        }
-        (Some(_), None) => Err("CONSTRAINT_VIOLATION"),
-        (Some(old), Some(_)) if !model.may_touch(user, Command::Update, old) => DENIED,
-        (Some(_), n) => changed(model, user, &|row| row.key == message.key, n),
-    }
-}
-
-/// Applies an UPDATE of `n` to the model, or a DELETE if `n` is `None`.
-fn changed(
-    model: &mut Model,
-    user: &'static str,
-    is_meant: &dyn Fn(&Message) -> bool,
-    n: Option<u64>,
-) -> Result<u64, &'static str> {
-    let command = n.map_or(Command::Delete, |_| Command::Update);
-    let rows = model.messages.values().copied();
-    let rows =
-        Vec::from_iter(rows.filter(|row| is_meant(row) && model.may_touch(user, command, row)));
-    for row in &rows {
-        match n.map(|n| Message { n, ..*row }) {
-            Some(new) if !model.may_write(user, command, &new) => return DENIED,
-            Some(new) => model.messages.insert(row.key, new),
-            None => model.messages.remove(&row.key),
-        };
-    }
-    Ok(rows.len() as u64)
 }
