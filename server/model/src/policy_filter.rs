@@ -137,7 +137,8 @@ impl PolicyFilter {
                 rule.lists.push((column, ValueSet::new(values)));
             }
             if rule.lists.iter().all(|(listed, _)| *listed != column) {
-                rule.lists.push((column, ValueSet::new(vec![value.clone()])));
+                rule.lists
+                    .push((column, ValueSet::new(vec![value.clone()])));
             }
         }
         Ok(filter)

@@ -90,10 +90,7 @@ impl MembershipIndex {
             found.sort_unstable();
             found.dedup();
         }
-        found
-            .iter()
-            .flat_map(|id| &self.feeds[id])
-            .for_each(visit);
+        found.iter().flat_map(|id| &self.feeds[id]).for_each(visit);
     }
 }
 

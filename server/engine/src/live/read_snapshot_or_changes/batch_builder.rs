@@ -72,7 +72,9 @@ impl<'a> BatchBuilder<'a> {
         scan_control: &ScanControl<'_>,
     ) -> Result<bool, LoadError> {
         let after = load.progress.deletes_after.max(load.progress.rows_after);
-        let tombstones = load.view.tombstones(self.feed, self.sent_rows, after, scan_control)?;
+        let tombstones = load
+            .view
+            .tombstones(self.feed, self.sent_rows, after, scan_control)?;
         // Tombstones that did not fit belong to the next batch, and so do the rows after them.
         let horizon = if tombstones.len() == DELETES_MAX {
             tombstones.last().map(|tombstone| tombstone.seq)
@@ -85,7 +87,8 @@ impl<'a> BatchBuilder<'a> {
         let mut scanned = 0;
         while let Some((seq, row)) = rows.next()? {
             // A hidden row that the client never had must not even affect where the batch ends (I16).
-            if reads_hidden_rows && !self.feed.is_visible(&row) && !self.client_may_have(seq, &row) {
+            if reads_hidden_rows && !self.feed.is_visible(&row) && !self.client_may_have(seq, &row)
+            {
                 continue;
             }
             while let Some(tombstone) = tombstones.next_if(|tombstone| tombstone.seq < seq) {

@@ -75,9 +75,8 @@ impl Client {
     /// Applies the messages sent since the last call to `rows`, which maps `id` to `n`. Fails on a resync, on a row with
     /// a negative `n`, and on the removal of a row that the client does not have.
     fn apply_sent(&mut self, rows: &mut BTreeMap<i64, i64>) {
-        let number = |row: &SentRow, name: &str| -> Option<i64> {
-            row.get(name)?.as_str()?.parse().ok()
-        };
+        let number =
+            |row: &SentRow, name: &str| -> Option<i64> { row.get(name)?.as_str()?.parse().ok() };
         for message in self.sent.drain(..) {
             let (old, new) = match message {
                 ServerMessage::SubscriptionAck(_) => continue,

@@ -65,7 +65,10 @@ async fn i16_a_hidden_version_is_never_sent_or_implied() {
             (4, "published = true, title = 'd'"),
             (1, "deleted_at = NOW(), title = 'secret'"),
             (2, "title = 'z'"),
-            (1, "deleted_at = NULL, published = false, author = 'alice', title = 'a'"),
+            (
+                1,
+                "deleted_at = NULL, published = false, author = 'alice', title = 'a'",
+            ),
         ] {
             if is_cold {
                 node.sql_ok("root", "STORAGE FLUSH TABLE app.docs").await;
@@ -74,7 +77,12 @@ async fn i16_a_hidden_version_is_never_sent_or_implied() {
         }
         let all = ["insert 4 d", "delete 1 a", "update 2 b 2 z", "insert 1 a"];
         assert_changes(&mut alice, "all", &all).await;
-        let early = ["insert 4 d", "delete 1 a", "delete 2 b left_filter", "insert 1 a"];
+        let early = [
+            "insert 4 d",
+            "delete 1 a",
+            "delete 2 b left_filter",
+            "insert 1 a",
+        ];
         assert_changes(&mut alice, "early", &early).await;
         let first = [
             "delete 1 a",
@@ -103,7 +111,12 @@ async fn i6_rows_that_are_hidden_or_revealed_during_the_initial_snapshot_follow_
     let last = alice.next_typed("all", "initial_data_batch").await;
     assert_eq!(last["rows"][0]["title"], "c");
     assert_eq!(last["batch_control"]["has_more"], false);
-    assert_changes(&mut alice, "all", &["delete 1 a", "delete 3 c", "insert 4 d"]).await;
+    assert_changes(
+        &mut alice,
+        "all",
+        &["delete 1 a", "delete 3 c", "insert 4 d"],
+    )
+    .await;
     alice.assert_quiet().await;
     node.stop().await;
 }
@@ -177,7 +190,10 @@ async fn i16_a_stream_sends_only_the_rows_and_deletes_that_its_policy_allows() {
     alice
         .request("back", all, json!({"from": load.last_seq()}))
         .await;
-    assert_eq!(reloaded(&mut alice, "back", "below_resume_floor").await, [1]);
+    assert_eq!(
+        reloaded(&mut alice, "back", "below_resume_floor").await,
+        [1]
+    );
     alice.assert_quiet().await;
     node.stop().await;
 }

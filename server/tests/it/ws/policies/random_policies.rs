@@ -249,7 +249,9 @@ impl Test {
     fn sql(self) -> String {
         let colleagues = format!("SELECT user_id FROM members WHERE room_id IN ({MY_ROOMS})");
         let exists = |column: &str, rest: &str| {
-            format!("EXISTS (SELECT 1 FROM members m WHERE m.room_id = messages.{column} AND {rest})")
+            format!(
+                "EXISTS (SELECT 1 FROM members m WHERE m.room_id = messages.{column} AND {rest})"
+            )
         };
         match self {
             Self::RoomBelow(room) => format!("room_id < {room}"),

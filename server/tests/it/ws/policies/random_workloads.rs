@@ -225,7 +225,10 @@ impl<'a> Case<'a> {
         let (sql, expected) = match self.rng.below(6) {
             0 | 1 => (insert, after.insert(user, message, None)),
             2 => (
-                format!("{insert} ON CONFLICT (room_id, id) DO UPDATE SET {}", set.sql()),
+                format!(
+                    "{insert} ON CONFLICT (room_id, id) DO UPDATE SET {}",
+                    set.sql()
+                ),
                 after.insert(user, message, Some(set)),
             ),
             3 | 4 => (

@@ -73,7 +73,10 @@ pub fn pick<T: Copy>(rng: &mut SeededRng, from: &[T]) -> T {
 pub fn create_tables(rng: &mut SeededRng) -> String {
     let key = pick(rng, &["user_id, room_id", "room_id, user_id"]);
     let first = pick(rng, &["n", "id", "room_id, n DESC", "author"]);
-    let second = pick(rng, &["shared_with", "is_public, n", "author, n", "deleted_at"]);
+    let second = pick(
+        rng,
+        &["shared_with", "is_public, n", "author, n", "deleted_at"],
+    );
     format!(
         "CREATE SHARED TABLE members (
            user_id TEXT, room_id BIGINT, is_admin BOOLEAN, expires_at TIMESTAMP, PRIMARY KEY ({key}));
