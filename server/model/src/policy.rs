@@ -118,13 +118,6 @@ impl TableDef {
             .all(|condition| condition.root.is_key_only(self))
     }
 
-    /// Returns whether a policy for reading looks up rows by the result of another subquery.
-    #[must_use]
-    pub fn has_nested_policies(&self) -> bool {
-        self.member_queries(PolicyPurpose::Read)
-            .any(|query| query.lookup == MemberLookup::Nested)
-    }
-
     /// Returns whether a server without storage format 9 would misread the table's policies or column privileges.
     #[must_use]
     pub fn needs_format_9(&self) -> bool {
