@@ -283,6 +283,14 @@ pub const ALL: &[Entry] = &[
     ),
     with_goals(
         entry(
+            "S9",
+            "a message in a room with 1,000 live unread counters",
+            "p50 ≤ 5 × a plain fan-out",
+        ),
+        &[Goal::at_most("p50 ratio", 5.0)],
+    ),
+    with_goals(
+        entry(
             "M1",
             "memory of an idle socket with one subscription, 18,000 sockets",
             "≤ 4 KB",

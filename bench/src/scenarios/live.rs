@@ -7,6 +7,7 @@ mod memory;
 mod pipelined_inserts;
 mod routing;
 mod row_level_security;
+mod unread_counters;
 mod writers;
 
 use std::sync::Arc;
@@ -38,7 +39,7 @@ const COLUMNS: &str = "id BIGINT, conversation_id BIGINT, author TEXT, body TEXT
 
 type Scenario = fn(&RunPlan) -> LocalBoxFuture<'_, Result<(), Failure>>;
 
-const SCENARIOS: [(&str, Scenario); 13] = [
+const SCENARIOS: [(&str, Scenario); 14] = [
     ("S1", |plan| Box::pin(fan_out::one_subscriber(plan))),
     ("S2", |plan| {
         Box::pin(fan_out::hundreds_of_subscribers(plan))
@@ -51,6 +52,7 @@ const SCENARIOS: [(&str, Scenario); 13] = [
     ("S6", |plan| Box::pin(connection_setup::connect(plan))),
     ("S7", |plan| Box::pin(connection_setup::reconnect(plan))),
     ("S8", |plan| Box::pin(row_level_security::run(plan))),
+    ("S9", |plan| Box::pin(unread_counters::run(plan))),
     ("M1", |plan| Box::pin(memory::sockets(plan))),
     ("M2", |plan| Box::pin(memory::subscriptions(plan))),
     ("M3", |plan| Box::pin(memory::plateau(plan))),
