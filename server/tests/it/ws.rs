@@ -2,6 +2,7 @@
 
 mod chaos;
 mod client_rows;
+mod derived;
 mod fault_proxy;
 mod idle_memory;
 mod misbehaving_clients;

@@ -146,6 +146,8 @@ async fn every_table_type_can_be_subscribed_to() {
     let db = chat().await;
     for (caller, sql) in [
         (alice(), "SUBSCRIBE TO chat.notes"),
+        (alice(), "SUBSCRIBE TO chat.bodies"),
+        (alice(), "SUBSCRIBE TO SELECT count(*) FROM chat.notes"),
         (alice(), "SUBSCRIBE TO chat.typing WHERE who <> 'me'"),
         (
             alice(),
@@ -167,7 +169,6 @@ async fn subscribe_rejects_unsupported_live_queries() {
         ("SUBSCRIBE TO chat.hidden", E::TableNotFound),
         ("SUBSCRIBE TO system.users", E::TableNotFound),
         ("SUBSCRIBE TO system.live", E::Unsupported),
-        ("SUBSCRIBE TO chat.bodies", E::InvalidSql),
         ("SUBSCRIBE TO chat.notes WHERE nothing = 1", E::InvalidSql),
         ("SUBSCRIBE TO SELECT nothing FROM chat.notes", E::InvalidSql),
         (
@@ -183,7 +184,7 @@ async fn subscribe_rejects_unsupported_live_queries() {
             E::InvalidSql,
         ),
         (
-            "SUBSCRIBE TO SELECT count(*) FROM chat.notes",
+            "SUBSCRIBE TO SELECT count(*) FROM chat.typing",
             E::InvalidSql,
         ),
         ("SUBSCRIBE TO chat.notes WHERE id = $1", E::InvalidParameter),

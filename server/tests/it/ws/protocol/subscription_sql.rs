@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use super::{BOARD, NOTES, TYPING, board, ids, keys, post, prepared, root};
 use crate::ws::test_client::Client;
 
-/// Statements that a subscription cannot maintain exactly.
-const NOT_LIVE: &[&str] = &[
-    "SELECT * FROM app.board b JOIN app.notes n ON b.id = n.id",
-    "SELECT * FROM app.board, app.notes",
+/// Queries that the server re-executes.
+const RE_EXECUTED: &[&str] = &[
+    "SELECT b.id, n.body FROM app.board b JOIN app.notes n ON b.id = n.id",
+    "SELECT b.* FROM app.board b, app.notes",
     "SELECT count(*) FROM app.board",
     "SELECT n, count(*) FROM app.board GROUP BY n",
     "SELECT n FROM app.board GROUP BY n HAVING count(*) > 1",
@@ -21,11 +21,18 @@ const NOT_LIVE: &[&str] = &[
     "SELECT * FROM app.board UNION ALL SELECT * FROM app.board",
     "SELECT *, row_number() OVER (ORDER BY id) FROM app.board",
     "SELECT * FROM app.board ORDER BY n LIMIT 3 OFFSET 2",
+    "SELECT 1",
+    "SELECT * FROM generate_series(1, 3)",
+];
+
+/// Statements that a subscription cannot maintain exactly.
+const NOT_LIVE: &[&str] = &[
+    "SELECT * FROM app.board b JOIN app.notes n ON b.id = n.id",
+    "SELECT count(*) FROM app.board WHERE random() < 0.5",
+    "SELECT count(*) FROM system.users",
     "SELECT * FROM app.board FETCH FIRST 3 ROWS WITH TIES",
     "SELECT * FROM app.board FOR UPDATE",
     "SELECT * FROM app.board TABLESAMPLE BERNOULLI (10)",
-    "SELECT 1",
-    "SELECT * FROM generate_series(1, 3)",
     "VALUES (1)",
     "INSERT INTO app.board (id) VALUES (1)",
     "UPDATE app.board SET n = 1",
@@ -88,6 +95,20 @@ async fn unsupported_sql_is_rejected_and_the_socket_stays_open() {
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_deterministic_select_can_be_subscribed_to() {
+    let node = prepared(&[BOARD, NOTES]).await;
+    post(&node, 1..=4).await;
+    root(&node, "INSERT INTO app.notes (id) VALUES (1), (2)").await;
+    let mut client = Client::open(&node, "root").await;
+    for sql in RE_EXECUTED {
+        let rows = client.subscribe("s", sql).await.rows;
+        let response = node.sql_ok("root", sql).await;
+        assert_eq!(response["results"][0]["row_count"], rows.len(), "{sql}");
+    }
+    node.stop().await;
+}
+
 /// An unsupported clause is named in the error, and is never ignored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_error_names_the_unsupported_clause() {
@@ -95,12 +116,12 @@ async fn the_error_names_the_unsupported_clause() {
     let mut client = Client::open(&node, "root").await;
     for (sql, word) in [
         ("SELECT * FROM app.board GROUP BY n", "group by"),
-        ("SELECT DISTINCT n FROM app.board", "distinct"),
-        ("SELECT * FROM app.board LIMIT 3 OFFSET 2", "offset"),
+        ("SELECT DISTINCT n, NOW() FROM app.board", "now()"),
+        ("SELECT * FROM app.board FOR UPDATE", "for update"),
         ("SELECT no_such_column FROM app.board", "no_such_column"),
         (
             "SELECT * FROM app.board b JOIN app.notes n ON b.id = n.id",
-            "join",
+            "more than one column named `id`",
         ),
     ] {
         client.request("s", sql, json!({})).await;
