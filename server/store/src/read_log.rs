@@ -106,6 +106,12 @@ impl ReadLog {
             .collect()
     }
 
+    /// Returns the keys that the nested subqueries of policies looked up.
+    #[must_use]
+    pub fn lookups(&self) -> Vec<LookupKey> {
+        self.lock().lookups.iter().copied().collect()
+    }
+
     /// Records that a policy looked up the user's rows in a membership table.
     pub fn add_memberships(&self, table: TableNumber, user: &UserId) {
         let mut reads = self.lock();

@@ -7,7 +7,7 @@ use kalam_model::{Change, IndexDef};
 use kalam_store::read_log::ReadRanges;
 use kalam_store::{KeyRange, ReadLog, Slice};
 
-use super::triggers::{PREFIX_BYTES_MAX, TriggerSet, entry_keys};
+use super::triggers::{PREFIX_BYTES_MAX, Trigger, TriggerSet, entry_keys};
 use crate::catalog::Catalog;
 
 /// The maximum number of ranges in one slice. With more, the result depends on the whole slice.
@@ -32,7 +32,8 @@ struct IndexRanges {
 }
 
 impl Dependencies {
-    /// Converts the log of an execution. Also returns triggers that cover the dependencies.
+    /// Converts the log of an execution. Also returns triggers that cover the dependencies, and the lookups of
+    /// policies.
     pub(super) fn of(log: &ReadLog, catalog: &Catalog) -> (Self, TriggerSet) {
         let (mut dependencies, mut triggers) = (Self::default(), TriggerSet::default());
         for (slice, ranges) in log.slices() {
@@ -43,6 +44,9 @@ impl Dependencies {
                 triggers.add_keys(&slice, None, &[]);
             }
             dependencies.slices.insert(slice, ranges);
+        }
+        for key in log.lookups() {
+            triggers.add(&Trigger::Lookup(key));
         }
         (dependencies, triggers)
     }

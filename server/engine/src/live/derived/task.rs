@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use kalam_link_core::message::LiveErrorCode;
-use kalam_model::{Caller, Change, GroupId, PolicyPurpose, SeqId};
+use kalam_model::{Caller, Change, GroupId, LookupKey, PolicyPurpose, SeqId};
 use kalam_store::{ReadLog, ReadTracking, Slice, Store, system_records};
 
 use super::WatchedTables;
@@ -39,6 +39,8 @@ pub(super) struct FeedTask {
     store: Store,
     /// The slices that the query may read.
     slices: Vec<Slice>,
+    /// The triggers of everything that an execution may read.
+    any_read: TriggerSet,
     dependencies: Dependencies,
     /// The listener for `dependencies`.
     listener: Option<Listener>,
@@ -63,6 +65,7 @@ impl FeedTask {
         watched: WatchedTables,
     ) -> Self {
         let (mut slices, mut triggers) = (Vec::new(), TriggerSet::default());
+        let mut any_read = TriggerSet::default();
         for table in &feed.sources.tables {
             let Ok(scope) = caller.may_read(table) else {
                 continue;
@@ -70,11 +73,13 @@ impl FeedTask {
             let slice = Slice::new(table.number, &scope);
             triggers.add(&Trigger::Table(table.number));
             triggers.add(&Trigger::Slice(&slice));
+            any_read.add_keys(&slice, None, &[]);
             slices.push(slice);
             if caller.is_subject_to_policies(table) {
                 for lookup in table.member_queries(PolicyPurpose::Read) {
                     triggers.add(&Trigger::AnyMemberships(lookup.table));
                     triggers.add(&Trigger::Memberships(lookup.table, &caller.user));
+                    any_read.add(&Trigger::Lookup(LookupKey::any(lookup.table)));
                 }
             }
         }
@@ -85,6 +90,7 @@ impl FeedTask {
             state: Arc::clone(&live.state),
             store: live.store.clone(),
             slices,
+            any_read,
             dependencies: Dependencies::default(),
             listener: None,
             result: None,
@@ -163,11 +169,8 @@ impl FeedTask {
 
     /// Executes the query as one of the subscribers, and publishes the result.
     async fn execute(&mut self, member: &DerivedSubscriber) -> Result<(), Delivery> {
-        let (started, mut all_rows) = (Instant::now(), TriggerSet::default());
-        for slice in &self.slices {
-            all_rows.add_keys(slice, None, &[]);
-        }
-        let _all_rows = self.registry.derived.triggers.listen(&self.feed, all_rows);
+        let (started, any_read) = (Instant::now(), self.any_read.clone());
+        let _any_read = self.registry.derived.triggers.listen(&self.feed, any_read);
         self.feed.begin_run();
         self.registry.derived.runs.fetch_add(1, Ordering::Relaxed);
         let (snapshot, log) = (

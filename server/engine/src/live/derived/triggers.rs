@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-use kalam_model::{Change, ChangeKind, IndexDef, IndexNumber, Row, TableNumber, UserId};
+use kalam_model::{Change, ChangeKind, IndexDef, IndexNumber, LookupKey, Row, TableNumber, UserId};
 use kalam_store::{Slice, index, key_encoding};
 use parking_lot::Mutex;
 
@@ -43,6 +43,8 @@ pub(super) enum Trigger<'a> {
     Memberships(TableNumber, &'a UserId),
     /// The memberships of unknown users in the table have changed.
     AnyMemberships(TableNumber),
+    /// The rows that a nested subquery of a policy finds by this key have changed.
+    Lookup(LookupKey),
     /// A row has changed whose index entry or primary key starts with these bytes.
     Keys(&'a Slice, Option<IndexNumber>, &'a [u8]),
 }
@@ -60,7 +62,7 @@ impl Trigger<'_> {
 }
 
 /// The triggers of one listener.
-#[derive(Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct TriggerSet {
     hashes: BTreeSet<TriggerHash>,
     /// The prefix lengths that must be looked up.
@@ -216,10 +218,14 @@ fn unknown_changes(commit: &Commit<'_>) -> BTreeSet<TriggerHash> {
         triggers.add(&Trigger::Slice(slice));
     }
     for change in commit.membership_changes {
-        triggers.add(&match &change.member {
-            Some(member) => Trigger::Memberships(change.table, &member.user),
-            None => Trigger::AnyMemberships(change.table),
-        });
+        match (&change.member, &change.nested) {
+            (Some(member), _) => triggers.add(&Trigger::Memberships(change.table, &member.user)),
+            (None, Some(nested)) => {
+                triggers.add(&Trigger::Lookup(nested.key));
+                triggers.add(&Trigger::Lookup(LookupKey::any(change.table)));
+            }
+            (None, None) => triggers.add(&Trigger::AnyMemberships(change.table)),
+        }
     }
     if commit.changes.len() > COMMIT_CHANGES_MAX {
         let by_slice = (commit.changes)
