@@ -65,14 +65,14 @@ fn prepare(
     let catalog = state.engine.catalog();
     let sources = sources::resolve(&catalog, caller, &namespace, &select.query)?;
     select.check_parameter_count(params.len())?;
-    let query = ReExecutedQuery {
+    let query: Box<dyn DerivedQuery> = Box::new(ReExecutedQuery {
         state,
         namespace,
         sql,
         params: params.to_vec(),
         progress: Progress::Parsed(select.query),
-    };
-    Ok((sources, Box::new(query)))
+    });
+    Ok((sources, query))
 }
 
 /// The query of one derived feed.

@@ -21,7 +21,8 @@ const TABLES: &str = "USE app;
     INSERT INTO profiles VALUES ('alice', 'Alice'), ('bob', 'Bob');
     INSERT INTO messages VALUES (1, 1, 'alice', 1), (1, 2, 'bob', 2), (2, 1, 'bob', 3)";
 
-const WITH_NAMES: &str = "SELECT m.id, p.name FROM app.messages m JOIN app.profiles p ON p.id = m.author
+const WITH_NAMES: &str =
+    "SELECT m.id, p.name FROM app.messages m JOIN app.profiles p ON p.id = m.author
     WHERE m.room = 1 ORDER BY m.id DESC LIMIT 2";
 
 const UNREAD: &str = "SELECT count(*) AS unread FROM app.messages WHERE room = 1 AND id > 1";
@@ -130,7 +131,10 @@ async fn each_form_of_query_has_a_unique_key() {
         assert_eq!(key_of(&load), key, "{sql}");
     }
     let lists = "SELECT array_agg(id ORDER BY id) AS ids FROM app.messages WHERE room = 1";
-    assert_eq!(root.subscribe("s", lists).await.rows[0]["ids"], json!([1, 2]));
+    assert_eq!(
+        root.subscribe("s", lists).await.rows[0]["ids"],
+        json!([1, 2])
+    );
     node.stop().await;
 }
 
@@ -181,7 +185,9 @@ async fn i19_a_subscriber_of_a_shared_feed_sees_all_earlier_writes() {
 async fn changes_wait_for_the_last_batch_and_a_resume_is_a_resync() {
     let node = chat().await;
     let mut alice = Client::open(&node, "alice").await;
-    alice.request("s", WITH_NAMES, json!({"batch_size": 1})).await;
+    alice
+        .request("s", WITH_NAMES, json!({"batch_size": 1}))
+        .await;
     alice.next_typed("s", "subscription_ack").await;
     let first = alice.next_typed("s", "initial_data_batch").await;
     assert_eq!(first["rows"][0]["id"], 2);
@@ -202,7 +208,13 @@ async fn changes_wait_for_the_last_batch_and_a_resume_is_a_resync() {
     assert_eq!(resync["reason"], "window_reloaded");
     assert_eq!(alice.load("resumed").await.column("unread"), ["2"]);
     let options = json!({"last_rows": 0});
-    assert!(alice.subscribe_with("s", UNREAD, options).await.rows.is_empty());
+    assert!(
+        alice
+            .subscribe_with("s", UNREAD, options)
+            .await
+            .rows
+            .is_empty()
+    );
     node.stop().await;
 }
 
@@ -211,7 +223,8 @@ async fn a_changed_definition_resyncs_and_a_drop_or_a_kill_terminates() {
     let node = chat().await;
     let mut alice = Client::open(&node, "alice").await;
     alice.subscribe("view", "SELECT * FROM app.signed").await;
-    let replace = "CREATE OR REPLACE VIEW app.signed AS SELECT room, id, n, author AS name FROM app.messages";
+    let replace =
+        "CREATE OR REPLACE VIEW app.signed AS SELECT room, id, n, author AS name FROM app.messages";
     node.sql_ok("root", replace).await;
     let resync = alice.next_typed("view", "resync").await;
     assert_eq!(resync["reason"], "schema_changed");
@@ -242,7 +255,10 @@ async fn i13_a_result_that_outgrows_the_limit_or_fails_terminates_its_subscripti
     for (id, cause) in [("large", "10000 rows"), ("failing", "zero")] {
         let error = root.error_of(id).await;
         assert_eq!(error["code"], "SUBSCRIPTION_FAILED", "{error}");
-        assert!(error["message"].as_str().unwrap().contains(cause), "{error}");
+        assert!(
+            error["message"].as_str().unwrap().contains(cause),
+            "{error}"
+        );
     }
     node.stop().await;
 }
@@ -269,7 +285,8 @@ async fn i8_a_hidden_view_fails_like_a_missing_table() {
 #[tokio::test]
 async fn subscribe_to_returns_a_message_that_keeps_its_namespace() {
     let node = chat().await;
-    let sql = "SUBSCRIBE TO SELECT count(*) AS n FROM messages m JOIN profiles p ON p.id = m.author";
+    let sql =
+        "SUBSCRIBE TO SELECT count(*) AS n FROM messages m JOIN profiles p ON p.id = m.author";
     let response = node.sql_in("alice", "app", sql).await;
     let text = response["results"][0]["rows"][0][2].as_str().unwrap();
     let subscription: Value = serde_json::from_str(text).unwrap();

@@ -79,7 +79,9 @@ async fn check(nodes: &[TestNode], seed: u64, rounds: usize) {
             let node = &nodes[rng.below(nodes.len() as u64) as usize];
             node.sql_ok(user, &format!("USE app; {sql}")).await;
         }
-        let settled = watchers.iter_mut().map(|watcher| watcher.settle(&statements));
+        let settled = watchers
+            .iter_mut()
+            .map(|watcher| watcher.settle(&statements));
         join_all(settled).await;
     }
 }
@@ -164,9 +166,12 @@ impl<'a> Watcher<'a> {
                 }
                 let Ok(next) = tokio::time::timeout(HANG_TIMEOUT, live.next()).await else {
                     let user = self.user;
-                    panic!("{sql}\n{user} has {rows:?}\nbut selects {expected:?}\nafter {statements:#?}");
+                    panic!(
+                        "{sql}\n{user} has {rows:?}\nbut selects {expected:?}\nafter {statements:#?}"
+                    );
                 };
-                next.unwrap().unwrap_or_else(|error| panic!("{sql}: {error}"));
+                next.unwrap()
+                    .unwrap_or_else(|error| panic!("{sql}: {error}"));
             }
         }
     }
@@ -185,7 +190,9 @@ fn selected_values(live: &Live) -> Vec<Value> {
 /// Returns the rows as text, sorted unless the query defines their order.
 fn comparable(sql: &str, rows: Vec<Value>) -> Vec<String> {
     let mut rows = Vec::from_iter(rows.iter().map(Value::to_string));
-    let is_ordered = sql.rsplit_once("ORDER BY").is_some_and(|(_, rest)| !rest.contains("FROM"));
+    let is_ordered = sql
+        .rsplit_once("ORDER BY")
+        .is_some_and(|(_, rest)| !rest.contains("FROM"));
     if !is_ordered {
         rows.sort_unstable();
     }

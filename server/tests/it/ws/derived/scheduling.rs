@@ -65,7 +65,8 @@ async fn unread_counters_are_updated_without_an_execution() {
     // The first message of a room makes the join read the room's marker.
     check("INSERT INTO app.messages VALUES (1, 3, 'bob', 0)", 2).await;
     let before = executions(&node).await;
-    let two = "INSERT INTO app.messages VALUES (1, 4, 'bob', 0), (2, 4, 'bob', 0), (1, 5, 'bob', 0)";
+    let two =
+        "INSERT INTO app.messages VALUES (1, 4, 'bob', 0), (2, 4, 'bob', 0), (1, 5, 'bob', 0)";
     check(two, 4).await;
     let edit_and_delete = "UPDATE app.messages SET n = 1 WHERE room = 1;
         DELETE FROM app.messages WHERE room = 1 AND id = 4";
@@ -105,11 +106,16 @@ async fn users_with_the_same_result_share_one_execution() {
 
 /// Waits until exactly these users have a query in flight that does not finish.
 async fn wait_for_endless_queries(node: &TestNode, users: Value) {
-    let listed = "SELECT user_id FROM system.queries WHERE query LIKE 'SELECT max(value%' ORDER BY 1";
+    let listed =
+        "SELECT user_id FROM system.queries WHERE query LIKE 'SELECT max(value%' ORDER BY 1";
     eventually("the endless queries", async || {
         let response = node.sql_ok("root", listed).await;
         let rows = response["results"][0]["rows"].as_array();
-        let found: Value = rows.into_iter().flatten().map(|row| row[0].clone()).collect();
+        let found: Value = rows
+            .into_iter()
+            .flatten()
+            .map(|row| row[0].clone())
+            .collect();
         (found == users).then_some(())
     })
     .await;
