@@ -1,5 +1,5 @@
 //! Derived feeds: live queries that cannot be evaluated one row at a time, such as joins and aggregates. The query is
-//! re-executed when something that it has read changes, and subscribers receive the difference (decision 14).
+//! re-executed when something that it has read changes, and subscribers receive the difference (decision 16).
 //!
 //! ```text
 //! router ─ commit ─> TriggerIndex ─> DerivedFeed ─ wakes ─> FeedTask ─ turn ─> DerivedQuery
