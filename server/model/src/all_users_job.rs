@@ -32,6 +32,15 @@ pub struct AllUsersJob {
 impl AllUsersJob {
     /// The start of every job id.
     pub const ID_PREFIX: &str = "AU-";
+
+    /// The `job_type` in `system.jobs`, and the label `type` in metrics.
+    pub const TYPE: &str = "all_users";
+
+    /// The maximum number of unfinished jobs.
+    pub const UNFINISHED_MAX: usize = 100;
+
+    /// The maximum number of stored jobs. A new job replaces the oldest finished one.
+    pub const COUNT_MAX: usize = 1_000;
 }
 
 /// The part of an [`AllUsersJob`] that changes.
@@ -89,7 +98,7 @@ pub enum AllUsersCommand {
         at: Timestamp,
         error: Option<JobError>,
     },
-    /// Moves the position past a page of `accounts` accounts. Stale unless the position is `after`.
+    /// Moves the position past a page of `accounts` accounts. Stale unless the position is `after`, and `until` is greater.
     Advance {
         after: Option<UserId>,
         until: UserId,

@@ -119,7 +119,7 @@ fn count_steps(
     let mut users = Vec::with_capacity(steps.len());
     for step in steps {
         job.progress.changed_users += 1;
-        job.progress.rows += step.rows;
+        job.progress.rows = job.progress.rows.saturating_add(step.rows);
         STEPS.delete(batch, &(step.job, step.user.clone()));
         users.push(step.user);
     }

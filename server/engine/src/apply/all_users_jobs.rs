@@ -1,17 +1,11 @@
 //! Applies the commands of EXECUTE FOR ALL USERS, and decides whether a write of such a job is still wanted.
 
-use kalam_model::{AllUsersCommand, AllUsersJob, ApplyResult, JobStep, Rejection, Timestamp};
+use kalam_model::{AllUsersCommand, AllUsersJob, ApplyResult, JobProgress, JobStep, Rejection, Timestamp};
 use kalam_store::Batch;
 use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS};
 use kalam_store::system_records::USERS;
 
 use super::{Applier, ApplyError};
-
-/// The maximum number of unfinished jobs.
-const UNFINISHED_MAX: usize = 100;
-
-/// The maximum number of stored jobs. A new job replaces the oldest finished one.
-const JOBS_MAX: usize = 1_000;
 
 /// How much longer than a request id a finished job is kept, so that an administrator can still read its failures.
 const KEPT_LONGER_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
@@ -38,10 +32,11 @@ impl Applier {
                 failures,
             } => {
                 let mut job = unfinished(batch, id)?;
-                if job.progress.last_user != after {
+                // A position that moved back would let the job change users again.
+                if job.progress.last_user != after || after.as_ref() >= Some(&until) {
                     return Err(Rejection::Stale.into());
                 }
-                job.progress.accounts_done += accounts;
+                job.progress.accounts_done = job.progress.accounts_done.saturating_add(accounts);
                 all_users_jobs::advance(batch, job, until, failures)?;
             }
             AllUsersCommand::Finish { at, error } => {
@@ -91,13 +86,14 @@ fn start(batch: &mut Batch, mut job: AllUsersJob, statement: Vec<u8>) -> Result<
         return Ok(());
     }
     let finished = Vec::from_iter(jobs.iter().filter(|job| job.progress.finished_at.is_some()));
-    if jobs.len() - finished.len() >= UNFINISHED_MAX {
+    if jobs.len() - finished.len() >= AllUsersJob::UNFINISHED_MAX {
         return Err(Rejection::ListFull.into());
     }
-    if let Some(oldest) = finished.first().filter(|_| jobs.len() >= JOBS_MAX) {
+    if let Some(oldest) = finished.first().filter(|_| jobs.len() >= AllUsersJob::COUNT_MAX) {
         all_users_jobs::delete(batch, &oldest.id)?;
     }
     job.number = jobs.last().map_or(0, |newest| newest.number + 1);
+    job.progress = JobProgress::default();
     batch.use_format_9()?;
     JOBS.put(batch, &job.id, &job);
     STATEMENTS.put(batch, &job.id, &statement);

@@ -111,6 +111,13 @@ fn a_user_is_changed_once_and_counted_once() {
     assert_eq!(running.change(advance.clone()), ApplyResult::Done);
     let stale = ApplyResult::Rejected(Rejection::Stale);
     assert_eq!(running.change(advance), stale);
+    let backwards = AllUsersCommand::Advance {
+        after: Some(user("b")),
+        until: user("a"),
+        accounts: 0,
+        failures: Vec::new(),
+    };
+    assert_eq!(running.change(backwards), stale);
     for name in ["a", "b", "c"] {
         assert!(!running.step(name, &[3]), "{name}");
     }

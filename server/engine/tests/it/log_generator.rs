@@ -1,14 +1,15 @@
 //! Generates random logs with commands of all types. Most commands fit the state that the earlier ones have produced.
 
+mod all_users_jobs;
 mod definitions;
 mod records;
 mod rows;
 mod storages;
 mod topics;
 
-use kalam_model::{ApplyResult, Command, MetaCommand, Namespace, SeqId, TableDef, Timestamp};
+use kalam_model::{ApplyResult, Command, MetaCommand, Namespace, SeqId, TableDef, Timestamp, UserId};
 
-use crate::support::{Fixture, Random, at};
+use crate::support::{Fixture, Random, at, user};
 
 /// A generator of commands, and the database that tells it which tables, rows and topics exist.
 pub struct LogGenerator {
@@ -52,7 +53,7 @@ impl LogGenerator {
     }
 
     pub fn next_command(&mut self) -> Command {
-        let command = match self.random.below(42) {
+        let command = match self.random.below(44) {
             0 => None,
             1 | 2 => self.alter_table(),
             3 if self.one_in(6) => self.drop_table(),
@@ -69,6 +70,7 @@ impl LogGenerator {
             22 => Some(self.end_presence()),
             23 => Some(self.storage()),
             24 => self.file_records(),
+            25 | 26 => self.all_users_job(),
             _ => self.write(),
         };
         command.unwrap_or_else(|| self.create_table())
@@ -85,6 +87,11 @@ impl LogGenerator {
     fn try_pick<T: Clone>(&mut self, items: &[T]) -> Option<T> {
         let index = self.random.below(items.len().max(1) as u64);
         items.get(index as usize).cloned()
+    }
+
+    /// Returns the name of an account, which may not exist.
+    fn account(&mut self) -> UserId {
+        user(&format!("u{}", self.random.below(4)))
     }
 
     fn time(&mut self) -> Timestamp {

@@ -3,7 +3,7 @@
 use kalam_model::{
     ColumnId, Command, Condition, Conjunction, DataType, IndexColumn, IndexDef, IndexEntry,
     IndexNumber, IndexOrigin, IndexState, MemberLookup, MemberOperator, MemberQuery, Membership,
-    MetaCommand, Policy, PolicyCommand, TableDef, TableKind,
+    MetaCommand, Policy, PolicyCommand, PrivilegeChange, TableDef, TableKind,
 };
 use kalam_store::index::values_of;
 use kalam_store::system_records::INDEXES;
@@ -22,7 +22,7 @@ impl LogGenerator {
         Command::Meta(MetaCommand::CreateTable { table })
     }
 
-    /// Adds a column, and sometimes also widens or drops a column or changes the policies.
+    /// Adds a column, and sometimes also widens or drops a column or changes the policies or column privileges.
     pub(super) fn alter_table(&mut self) -> Option<Command> {
         let old = self.table(|table| table.schema_version.max(table.next_column.0) < u32::MAX)?;
         let mut table = altered(&old, &format!("c{}", old.next_column.0));
@@ -34,7 +34,13 @@ impl LogGenerator {
         }
         if table.kind == TableKind::Shared && self.one_in(2) {
             let members = self.table(|table| table.kind == TableKind::Shared)?;
-            table.policies = Some(Vec::from_iter((!self.one_in(4)).then(|| policy(members))));
+            let lookup = self.pick(&[MemberLookup::CurrentUser, MemberLookup::Nested]);
+            let policy = (!self.one_in(4)).then(|| policy(members, lookup));
+            table.policies = Some(Vec::from_iter(policy));
+        }
+        if self.one_in(6) {
+            let privileges = &mut table.options.updatable_columns;
+            privileges.change(PrivilegeChange::Revoke, BODY);
         }
         Some(Command::Meta(MetaCommand::AlterTable { table }))
     }
@@ -92,13 +98,16 @@ impl LogGenerator {
     }
 }
 
-fn policy(members: TableDef) -> Policy {
+/// Returns a policy with one subquery. `apply` records the changes to a nested subquery by its lookup column alone, so
+/// the inner subquery is left out.
+fn policy(members: TableDef, lookup: MemberLookup) -> Policy {
+    let is_nested = lookup == MemberLookup::Nested;
     let query = MemberQuery {
         table: members.number,
         table_id: members.id,
         selected: vec![ColumnId(1)],
-        lookup_column: BODY,
-        lookup: MemberLookup::CurrentUser,
+        lookup_column: if is_nested { ColumnId(1) } else { BODY },
+        lookup,
         filter: Conjunction::default(),
         is_negated: false,
     };
@@ -115,7 +124,7 @@ fn policy(members: TableDef) -> Policy {
             }],
             ..Conjunction::default()
         },
-        needs_format_9: false,
+        needs_format_9: is_nested,
     };
     Policy {
         name: "members".to_owned(),
@@ -123,6 +132,6 @@ fn policy(members: TableDef) -> Policy {
         using: Some(condition),
         check: None,
         created_at: at(0),
-        is_restrictive: false,
+        is_restrictive: is_nested,
     }
 }

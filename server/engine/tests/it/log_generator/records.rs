@@ -12,7 +12,7 @@ use crate::support::{at, table_def, user};
 impl LogGenerator {
     pub(super) fn user(&mut self) -> Command {
         let user = UserRecord {
-            id: user(&format!("u{}", self.random.below(4))),
+            id: self.account(),
             role: self.pick(&[Role::User, Role::Service]),
             email: None,
             authentication: Authentication::Internal,

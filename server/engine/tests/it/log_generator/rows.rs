@@ -2,7 +2,7 @@
 
 use kalam_model::topic::Author;
 use kalam_model::{
-    Command, DataType, MemberId, Mutation, PresenceCommand, RangeRead, Read, RequestRecord, Row,
+    ColumnId, Command, DataType, LookupKey, MemberId, Mutation, PresenceCommand, RangeRead, Read, RequestRecord, Row,
     RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory, SliceRead, Slot, SocketId,
     StorageLocation, TableDef, TableKind, Value, WriteCommand,
 };
@@ -40,7 +40,8 @@ impl LogGenerator {
             ..write(self.time(), vec![part])
         };
         if !table.options.deletes_on_disconnect {
-            return Some(Command::Write(write));
+            let job_step = self.one_in(5).then(|| self.job_step()).flatten();
+            return Some(Command::Write(WriteCommand { job_step, ..write }));
         }
         let socket = SocketId {
             member: MemberId(1),
@@ -73,6 +74,12 @@ impl LogGenerator {
             Read::Members {
                 table: table.number,
                 user: user(self.pick(&USERS)),
+            }
+        } else if self.one_in(4) {
+            let key = LookupKey::new(table.number, ColumnId(1), &row_key(id));
+            Read::MemberValues {
+                table: table.number,
+                hashes: vec![self.pick(&[key, LookupKey::any(table.number)]).hash],
             }
         } else {
             Read::Rows(SliceRead {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::topic::TopicDef;
-use kalam_model::{ApiKey, Command, QueryList};
+use kalam_model::{AllUsersJob, ApiKey, Command, QueryList};
 use kalam_store::{hot_tier, index, key_encoding};
 use sha2::{Digest as _, Sha256};
 
@@ -88,6 +88,8 @@ fn i11_the_limits_of_apply_are_unchanged() {
         (ApiKey::COUNT_MAX, 1_000),
         (QueryList::ENTRIES_MAX, 200),
         (QueryList::BYTES_MAX, 1 << 20),
+        (AllUsersJob::UNFINISHED_MAX, 100),
+        (AllUsersJob::COUNT_MAX, 1_000),
     ];
     assert_eq!(
         limits.map(|(limit, _)| limit),
