@@ -85,7 +85,7 @@ groups:
           summary: "{{ $labels.instance }} cannot write to the storage {{ $labels.storage }}."
           runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/hot-and-cold.md#one-writer
       - alert: KalamDBJobFailed
-        expr: increase(kalamdb_jobs_finished_total{status="failed", type=~"flush|compact|check|restore"}[1h]) > 0
+        expr: increase(kalamdb_jobs_finished_total{status="failed", type=~"flush|compact|check|restore|all_users"}[1h]) > 0
         labels:
           severity: warning
         annotations:
@@ -97,7 +97,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A {{ $labels.type }} job on {{ $labels.instance }} is waiting for an unavailable storage."
+          summary: "A {{ $labels.type }} job on {{ $labels.instance }} is waiting for an unavailable storage or for disk space."
           runbook_url: https://github.com/kalamdb/kalamdb/blob/main/docs/hot-and-cold.md#storage-failures
 
   - name: kalamdb-backups

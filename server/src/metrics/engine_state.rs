@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use kalam_engine::topics::GroupStatus;
 use kalam_engine::{Engine, Error, JobKind, JobStatus};
-use kalam_model::{TableOptions, Timestamp};
-use kalam_store::cold_tier;
+use kalam_model::{AllUsersJob, TableOptions, Timestamp};
+use kalam_store::{all_users_jobs, cold_tier};
 use parking_lot::Mutex;
 
 use super::text_format::{Series, labels, write_series, write_value};
@@ -73,32 +73,54 @@ impl ReusedText {
 }
 
 fn write_jobs(engine: &Engine, text: &mut String) {
-    let counts = |statuses: [JobStatus; 3]| {
+    let jobs = engine.cold().jobs();
+    let counts = |statuses: [JobStatus; 3], all_users: &dyn Fn(JobStatus) -> u64| {
         let mut series: Vec<Series> = Vec::new();
-        for kind in JobKind::ALL {
-            for status in statuses {
-                let labels = labels(&[("type", kind.as_str()), ("status", status.as_str())]);
-                series.push((labels, engine.cold().jobs().count(kind, status)));
+        for status in statuses {
+            let of_type = |name: &str| labels(&[("type", name), ("status", status.as_str())]);
+            for kind in JobKind::ALL {
+                series.push((of_type(kind.as_str()), jobs.count(kind, status)));
             }
+            series.push((of_type(AllUsersJob::TYPE), all_users(status)));
         }
         series
     };
+    let stored = stored_job_statuses(engine);
     write_series(
         text,
         "kalamdb_jobs",
         "Unfinished jobs by type and status",
-        counts([JobStatus::Queued, JobStatus::Running, JobStatus::Retrying]),
+        counts(
+            [JobStatus::Queued, JobStatus::Running, JobStatus::Retrying],
+            &|status| stored.iter().filter(|other| **other == status).count() as u64,
+        ),
     );
     write_series(
         text,
         "kalamdb_jobs_finished_total",
         "Finished jobs by type and status",
-        counts([
-            JobStatus::Completed,
-            JobStatus::Failed,
-            JobStatus::Cancelled,
-        ]),
+        counts(
+            [
+                JobStatus::Completed,
+                JobStatus::Failed,
+                JobStatus::Cancelled,
+            ],
+            &|status| jobs.all_users_outcomes(status),
+        ),
     );
+}
+
+/// Returns the status of each EXECUTE FOR ALL USERS. Every node stores these jobs, so only the node that runs them
+/// reports them.
+fn stored_job_statuses(engine: &Engine) -> Vec<JobStatus> {
+    if !engine.runs_jobs() {
+        return Vec::new();
+    }
+    let jobs = all_users_jobs::all(&engine.snapshot()).unwrap_or_else(|error| {
+        tracing::warn!(%error, "could not read metrics from the database");
+        Vec::new()
+    });
+    Vec::from_iter(jobs.iter().map(|job| JobStatus::of_progress(&job.progress)))
 }
 
 fn write_storage_leases(engine: &Engine, text: &mut String) {

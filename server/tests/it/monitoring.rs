@@ -54,7 +54,11 @@ async fn metrics_follow_jobs_segments_leases_and_consumers() {
     let (node, disk) = (TestNode::start().await, tempfile::tempdir().unwrap());
     work(&node).await;
     use_storage(&node, disk.path()).await;
+    let job = "EXECUTE FOR ALL USERS (DELETE FROM notes WHERE id = 3)";
+    node.sql_ok("root", job).await;
     let lines = [
+        r#"kalamdb_jobs{type="all_users",status="running"} 0"#,
+        r#"kalamdb_jobs_finished_total{type="all_users",status="completed"} 1"#,
         r#"kalamdb_jobs{type="flush",status="running"} 0"#,
         r#"kalamdb_jobs_finished_total{type="flush",status="completed"} 2"#,
         r#"kalamdb_segments{storage="local"} 1"#,

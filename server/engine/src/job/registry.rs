@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use kalam_model::{ErrorCode, MemberId, SeqId, TableId, Timestamp};
+use kalam_model::{AllUsersJob, ErrorCode, JobProgress, MemberId, SeqId, TableId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -80,6 +80,19 @@ pub enum JobStatus {
 }
 
 impl JobStatus {
+    /// Returns the status of an EXECUTE FOR ALL USERS, which is stored in the database instead of this list.
+    #[must_use]
+    pub fn of_progress(progress: &JobProgress) -> Self {
+        match (progress.finished_at, &progress.error) {
+            (None, _) if progress.started_at.is_none() => Self::Queued,
+            (None, None) => Self::Running,
+            (None, Some(_)) => Self::Retrying,
+            (Some(_), _) if progress.is_cancelled => Self::Cancelled,
+            (Some(_), None) if progress.failed_users == 0 => Self::Completed,
+            (Some(_), _) => Self::Failed,
+        }
+    }
+
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -247,6 +260,19 @@ impl Jobs {
         let matches = |info: &JobInfo| info.kind == kind && info.status == status;
         let jobs = self.list.lock();
         jobs.iter().filter(|job| job.read(matches)).count() as u64
+    }
+
+    /// Counts an EXECUTE FOR ALL USERS that this node has finished or cancelled.
+    pub fn record_all_users_outcome(&self, status: JobStatus) {
+        let key = (AllUsersJob::TYPE, status.as_str());
+        *self.finished.lock().entry(key).or_default() += 1;
+    }
+
+    /// Returns the number of outcomes with this status that were recorded since startup.
+    #[must_use]
+    pub fn all_users_outcomes(&self, status: JobStatus) -> u64 {
+        let key = (AllUsersJob::TYPE, status.as_str());
+        self.finished.lock().get(&key).copied().unwrap_or(0)
     }
 
     /// Returns the node that a job id from a cluster names.

@@ -8,6 +8,7 @@ mod stored_statement;
 
 use std::ops::ControlFlow;
 
+use kalam_engine::{Engine, JobStatus};
 use kalam_model::{
     AllUsersCommand, AllUsersJob, ApplyResult, Command, ErrorCode, GroupId, JobProgress, Rejection,
     Role, Timestamp, UserId,
@@ -244,12 +245,25 @@ fn outcome(
     Err(Error::Job { id, code, state })
 }
 
+/// Proposes a change to a job. Only one command can finish a job, so only one node counts the outcome in its metrics.
 async fn propose(
-    engine: &kalam_engine::Engine,
-    job: &str,
+    engine: &Engine,
+    id: &str,
     command: AllUsersCommand,
 ) -> Result<ApplyResult, Error> {
-    let job = job.to_owned();
+    let is_last = matches!(
+        command,
+        AllUsersCommand::Finish { .. } | AllUsersCommand::Cancel { .. }
+    );
+    let job = id.to_owned();
     let command = Command::AllUsers { job, command };
-    Ok(engine.propose(GroupId::LOCAL, command).await?)
+    let applied = engine.propose(GroupId::LOCAL, command).await?;
+    if is_last
+        && applied == ApplyResult::Done
+        && let Some(job) = JOBS.get(&engine.snapshot(), id)?
+    {
+        let status = JobStatus::of_progress(&job.progress);
+        engine.cold().jobs().record_all_users_outcome(status);
+    }
+    Ok(applied)
 }

@@ -46,14 +46,7 @@ fn rows(context: &NodeContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
 /// Returns the row for an EXECUTE FOR ALL USERS. Only administrators see its statement and the names of users.
 fn all_users_row(job: &AllUsersJob, context: &NodeContext<'_>) -> Vec<Value> {
     let (progress, is_admin) = (&job.progress, context.caller.role.is_admin());
-    let status = match (progress.finished_at, &progress.error) {
-        (None, _) if progress.started_at.is_none() => JobStatus::Queued,
-        (None, None) => JobStatus::Running,
-        (None, Some(_)) => JobStatus::Retrying,
-        (Some(_), _) if progress.is_cancelled => JobStatus::Cancelled,
-        (Some(_), None) if progress.failed_users == 0 => JobStatus::Completed,
-        (Some(_), _) => JobStatus::Failed,
-    };
+    let status = JobStatus::of_progress(progress);
     let (rows, changed, failed) = (progress.rows, progress.changed_users, progress.failed_users);
     let mut parameters = json!({});
     let mut result = json!({"rows": rows, "changed_users": changed, "failed_users": failed});
@@ -77,7 +70,7 @@ fn all_users_row(job: &AllUsersJob, context: &NodeContext<'_>) -> Vec<Value> {
     let node = leader.map_or_else(|| own_id(context.engine), |leader| leader.member);
     vec![
         text(job.id.as_str()),
-        text("all_users"),
+        text(AllUsersJob::TYPE),
         text(status.as_str()),
         Value::Json(table_job_parameters(&job.table, parameters).to_string()),
         Value::Json(result.to_string()),
