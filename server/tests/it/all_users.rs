@@ -65,6 +65,7 @@ async fn an_administrator_who_finds_nothing_gets_a_notice() {
         ("INSERT INTO own SELECT id FROM t", read),
         ("UPDATE t SET n = 1", Some("Updated 0 row(s). Notice: ")),
         ("BEGIN; DELETE FROM t; COMMIT", Some("ALL USERS (DELETE")),
+        ("TRUNCATE t", Some("truncated. Notice: ")),
         ("SELECT * FROM own WHERE id = 2", None),
         ("SELECT * FROM all_users('t') WHERE id = 2", None),
         ("EXECUTE AS USER 'carol' (SELECT * FROM t)", None),
@@ -75,6 +76,10 @@ async fn an_administrator_who_finds_nothing_gets_a_notice() {
         check("root", sql, advice).await;
     }
     check("carol", "SELECT * FROM t", None).await;
+    // Only root has rows in `own`, and a dba cannot reach them.
+    node.create_user("dora", "dba").await;
+    check("dora", "SELECT * FROM own", None).await;
+    check("dora", "SELECT * FROM t", read).await;
     node.sql_ok("root", "STORAGE FLUSH TABLE t").await;
     check("root", "SELECT * FROM t WHERE id = 1", read).await;
     node.stop().await;
@@ -165,6 +170,9 @@ async fn stored_failures_quote_no_values_and_services_see_no_names() {
     let failures = root_rows(&node, "SELECT * FROM system.job_failures").await;
     assert_eq!(failures.as_array().unwrap().len(), 2, "{failures}");
     assert!(!failures.to_string().contains("private"), "{failures}");
+    let audited = "SELECT details FROM system.audit_log WHERE action = 'EXECUTE_FOR_ALL_USERS'";
+    let audited = root_rows(&node, audited).await.to_string();
+    assert!(audited.contains("UPDATE t SET"), "{audited}");
     node.create_user("worker", "service").await;
     let jobs = node.sql_ok("worker", "SELECT * FROM system.jobs").await;
     let jobs = jobs["results"][0]["rows"].to_string();

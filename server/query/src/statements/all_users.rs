@@ -98,7 +98,8 @@ async fn start(
         progress: JobProgress::default(),
     };
     let mut record = env.audit_record("EXECUTE_FOR_ALL_USERS", &job.table.to_string(), "allowed");
-    record.details = Some(id.to_owned());
+    // The audit record outlasts the job, which would otherwise be the only record of the statement.
+    record.details = Some(format!("{id}: {}", job.summary));
     env.state.engine.audit(record).await?;
     let job = Box::new(job);
     let command = AllUsersCommand::Start { job, statement };

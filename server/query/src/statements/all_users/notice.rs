@@ -5,10 +5,11 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use kalam_model::{TableId, TableKind};
+use kalam_model::{Scope, TableId, TableKind};
 use kalam_sql::ast;
 use kalam_sql::statement::{InsertSource, Statement};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
+use kalam_store::system_records::USERS;
 use kalam_store::{Slice, SliceReader};
 
 use crate::context::read_view::ReadView;
@@ -61,7 +62,7 @@ fn notice(
             InsertSource::Values(_) => return Ok(None),
         },
         Statement::Update(_) => (None, Some("UPDATE")),
-        Statement::Delete(_) => (None, Some("DELETE")),
+        Statement::Delete(_) | Statement::Truncate { .. } => (None, Some("DELETE")),
         _ => return Ok(None),
     };
     let catalog = env.state.engine.catalog();
@@ -101,8 +102,8 @@ fn calls_function(query: &ast::Query) -> bool {
     found.is_break()
 }
 
-/// Returns whether the statement has found nothing in a USER table in which other users have rows. A statement that has
-/// returned a row has found nothing only if the caller has no rows.
+/// Returns whether the statement has found nothing in a USER table that has rows of other users whom the caller
+/// can reach. A statement that has returned a row has found nothing only if the caller has no rows.
 fn has_missed_rows(env: &StatementEnv<'_>, id: &TableId, row_count: u64) -> Result<bool, Error> {
     let ReadView { snapshot, catalog } = ReadView::now(&env.state.engine);
     let Some((table, own)) = table_lookup::readable(&catalog, env.caller, id) else {
@@ -116,9 +117,15 @@ fn has_missed_rows(env: &StatementEnv<'_>, id: &TableId, row_count: u64) -> Resu
         }
     }
     let mut slices = SliceLister::new(number, SlicesWith::Keys);
-    let first = slices.next_scope(&snapshot)?;
-    match first {
-        Some(first) if first == own => Ok(slices.next_scope(&snapshot)?.is_some()),
-        first => Ok(first.is_some()),
+    while let Some(scope) = slices.next_scope(&snapshot)? {
+        if let Scope::User(owner) = &scope
+            && scope != own
+            && let Some(account) = USERS.get(&snapshot, owner)?
+            && account.purged_at.is_none()
+            && env.caller.may_impersonate(&account)
+        {
+            return Ok(true);
+        }
     }
+    Ok(false)
 }

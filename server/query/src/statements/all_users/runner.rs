@@ -255,6 +255,7 @@ impl<'a> Page<'a> {
         let unit = CommitUnit::ForAllUsers {
             step: &step,
             job: self.job,
+            table: &self.table.def,
         };
         Box::pin(commit::run(&step.env, unit, None, None)).await?;
         Ok(())

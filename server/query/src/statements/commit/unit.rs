@@ -1,7 +1,7 @@
 //! The kinds of work that commit as one command, and how each kind is evaluated for an attempt.
 
 use kalam_link_core::SeqId;
-use kalam_model::{JobStep, Read};
+use kalam_model::{JobStep, Read, TableDef};
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::Statement;
 
@@ -20,8 +20,12 @@ use crate::write_set::{SealedWrites, WriteBudget, WriteSet};
 pub(crate) enum CommitUnit<'a> {
     /// One autocommit statement.
     Statement(&'a Step<'a>),
-    /// The statement of EXECUTE FOR ALL USERS for one user, which `job` applies at most once.
-    ForAllUsers { step: &'a Step<'a>, job: &'a str },
+    /// The statement of EXECUTE FOR ALL USERS for one user, which `job` applies at most once to `table`.
+    ForAllUsers {
+        step: &'a Step<'a>,
+        job: &'a str,
+        table: &'a TableDef,
+    },
     /// BEGIN … COMMIT within one request. The client has seen no result, so a retry may change the results.
     Request {
         steps: &'a [Step<'a>],
@@ -107,7 +111,7 @@ impl<'a> CommitUnit<'a> {
 
     /// Returns the record that a job of EXECUTE FOR ALL USERS stores with the unit's rows.
     pub(super) fn job_step(self, results: &[WriteResult]) -> Option<Box<JobStep>> {
-        let Self::ForAllUsers { step, job } = self else {
+        let Self::ForAllUsers { step, job, .. } = self else {
             return None;
         };
         Some(Box::new(JobStep {
@@ -122,6 +126,16 @@ impl<'a> CommitUnit<'a> {
         results: Vec<PendingResult>,
         sealed: &SealedWrites,
     ) -> Result<Vec<WriteResult>, Error> {
+        // Each attempt resolves the table's name, which another table may have taken since the job started.
+        if let Self::ForAllUsers { table, .. } = self
+            && !sealed.writes.is_empty()
+            && sealed.writes.iter().all(|write| write.table != table.number)
+        {
+            return Err(Error::TableNotFound {
+                name: table.id.to_string(),
+                suggestion: None,
+            });
+        }
         results
             .into_iter()
             .zip(self.steps())
