@@ -165,7 +165,8 @@ function ConditionFields({
   onChange: (changes: Partial<Policy>) => void;
 }): ReactNode {
   const hints = {
-    using: "The SQL condition that existing rows must satisfy.",
+    using:
+      "The SQL condition that existing rows must satisfy. Name the table of a subquery with its namespace.",
     check: `The SQL condition that new rows must satisfy.${policy.command === "INSERT" ? "" : " Without it, USING applies."}`,
   };
   return clausesOf(policy.command).map((clause) => (
