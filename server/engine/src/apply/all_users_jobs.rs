@@ -1,6 +1,8 @@
 //! Applies the commands of EXECUTE FOR ALL USERS, and decides whether a write of such a job is still wanted.
 
-use kalam_model::{AllUsersCommand, AllUsersJob, ApplyResult, JobProgress, JobStep, Rejection, Timestamp};
+use kalam_model::{
+    AllUsersCommand, AllUsersJob, ApplyResult, JobProgress, JobStep, Rejection, Timestamp,
+};
 use kalam_store::Batch;
 use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS};
 use kalam_store::system_records::USERS;
@@ -89,7 +91,10 @@ fn start(batch: &mut Batch, mut job: AllUsersJob, statement: Vec<u8>) -> Result<
     if jobs.len() - finished.len() >= AllUsersJob::UNFINISHED_MAX {
         return Err(Rejection::ListFull.into());
     }
-    if let Some(oldest) = finished.first().filter(|_| jobs.len() >= AllUsersJob::COUNT_MAX) {
+    if let Some(oldest) = finished
+        .first()
+        .filter(|_| jobs.len() >= AllUsersJob::COUNT_MAX)
+    {
         all_users_jobs::delete(batch, &oldest.id)?;
     }
     job.number = jobs.last().map_or(0, |newest| newest.number + 1);

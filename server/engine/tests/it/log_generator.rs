@@ -7,7 +7,9 @@ mod rows;
 mod storages;
 mod topics;
 
-use kalam_model::{ApplyResult, Command, MetaCommand, Namespace, SeqId, TableDef, Timestamp, UserId};
+use kalam_model::{
+    ApplyResult, Command, MetaCommand, Namespace, SeqId, TableDef, Timestamp, UserId,
+};
 
 use crate::support::{Fixture, Random, at, user};
 

@@ -2,9 +2,9 @@
 
 use kalam_model::topic::Author;
 use kalam_model::{
-    ColumnId, Command, DataType, LookupKey, MemberId, Mutation, PresenceCommand, RangeRead, Read, RequestRecord, Row,
-    RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory, SliceRead, Slot, SocketId,
-    StorageLocation, TableDef, TableKind, Value, WriteCommand,
+    ColumnId, Command, DataType, LookupKey, MemberId, Mutation, PresenceCommand, RangeRead, Read,
+    RequestRecord, Row, RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory, SliceRead, Slot,
+    SocketId, StorageLocation, TableDef, TableKind, Value, WriteCommand,
 };
 use kalam_store::system_records::{INDEXES, PENDING_SEGMENTS};
 use kalam_store::{Slice, hot_tier};

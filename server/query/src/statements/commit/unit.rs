@@ -129,7 +129,10 @@ impl<'a> CommitUnit<'a> {
         // Each attempt resolves the table's name, which another table may have taken since the job started.
         if let Self::ForAllUsers { table, .. } = self
             && !sealed.writes.is_empty()
-            && sealed.writes.iter().all(|write| write.table != table.number)
+            && sealed
+                .writes
+                .iter()
+                .all(|write| write.table != table.number)
         {
             return Err(Error::TableNotFound {
                 name: table.id.to_string(),
