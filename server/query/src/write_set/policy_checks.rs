@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
 
 const INSERTED_ROW_HINT: &str =
-    "RETURNING and a conflict target read the row, so the user must be allowed to see it";
+    "RETURNING and ON CONFLICT read the row, so the user must be allowed to see it";
 const UPDATED_ROW_HINT: &str = "an updated row must stay visible to the user: for a soft delete, let the SELECT \
     policy show users their own deleted rows, and exclude those rows in queries";
 

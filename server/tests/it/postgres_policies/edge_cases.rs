@@ -57,10 +57,6 @@ fn same_outcomes() -> Vec<(String, Count)> {
         (format!("{hide} WHERE id = 1"), DENIED),
         (format!("{INSERT} (1, 4, false) RETURNING id"), DENIED),
         (
-            format!("{INSERT} (1, 4, false) ON CONFLICT DO NOTHING"),
-            Ok(1),
-        ),
-        (
             format!("{INSERT} (1, 4, false) ON CONFLICT (org_id, id) DO NOTHING"),
             DENIED,
         ),
@@ -101,6 +97,11 @@ fn different_outcomes() -> Vec<(String, Count, Count)> {
             format!("{INSERT} (1, 2, true) {UPSERT} WHERE docs.published"),
             DENIED,
             Ok(0),
+        ),
+        (
+            format!("{INSERT} (1, 4, false) ON CONFLICT DO NOTHING"),
+            DENIED,
+            Ok(1),
         ),
         (format!("{INSERT} (1, 4, false) RETURNING 1"), DENIED, Ok(1)),
     ]

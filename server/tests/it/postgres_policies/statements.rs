@@ -1,7 +1,8 @@
 //! Generates queries and writes.
 //!
-//! Every UPDATE, DELETE and RETURNING clause reads a column. Only then does PostgreSQL apply the SELECT policies, which
-//! KalamDB always applies. `edge_cases` covers the other statements.
+//! Every UPDATE, DELETE and RETURNING clause reads a column, and a user's ON CONFLICT has a target or RETURNING. Only
+//! then does PostgreSQL apply the SELECT policies, which KalamDB always applies. `edge_cases` covers the other
+//! statements.
 
 use super::conditions::row_filter;
 use super::databases::Statement;
@@ -82,12 +83,12 @@ fn insert(rng: &mut SeededRng, table: &Table, clauses: &str, postgres_clauses: &
 }
 
 fn insert_or_skip(rng: &mut SeededRng, table: &Table, returning: &str) -> Statement {
-    let target = if rng.one_in(2) {
-        String::new()
+    let clauses = if rng.one_in(2) {
+        format!(" ON CONFLICT DO NOTHING RETURNING {}.*", table.name)
     } else {
-        conflict_target(rng, table)
+        let target = conflict_target(rng, table);
+        format!(" ON CONFLICT {target} DO NOTHING{returning}")
     };
-    let clauses = format!(" ON CONFLICT {target} DO NOTHING{returning}");
     insert(rng, table, &clauses, &clauses)
 }
 

@@ -68,10 +68,9 @@ pub(crate) async fn evaluate(
     check_nulls(table, &rows)?;
     // Check policies before any key lookup, so that a constraint error cannot reveal a row that the caller may not
     // write (I16).
-    let purposes: &[_] = if plan.returning.is_empty() && !has_conflict_target(statement) {
-        &[PolicyPurpose::Insert]
-    } else {
-        &[PolicyPurpose::Insert, PolicyPurpose::Read]
+    let purposes: &[_] = match plan.conflict {
+        None if plan.returning.is_empty() => &[PolicyPurpose::Insert],
+        _ => &[PolicyPurpose::Insert, PolicyPurpose::Read],
     };
     let required = RequiredPolicies::of(env, &table.def, purposes).await?;
     rows.iter()
@@ -100,12 +99,6 @@ pub(crate) async fn evaluate(
         }
     }
     Ok(pending)
-}
-
-/// Returns whether ON CONFLICT names columns or a constraint. As in PostgreSQL, that counts as reading the new row.
-fn has_conflict_target(statement: &statement::Insert) -> bool {
-    let conflict = statement.conflict.as_ref();
-    conflict.is_some_and(|conflict| !conflict.target.is_empty() || conflict.constraint.is_some())
 }
 
 fn with_row_number(mut error: Error, index: usize) -> Error {
