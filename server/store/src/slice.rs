@@ -273,7 +273,7 @@ impl SliceReader {
         self.rows_among(None, seqs, direction)
     }
 
-    /// Scans a range row by row. Rows that are not in `listed` may be skipped.
+    /// Scans a range row by row. Rows that are not in `listed` may be skipped. This reader must have listed them.
     pub fn rows_among(
         &self,
         listed: Option<&CandidateRows>,

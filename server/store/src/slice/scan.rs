@@ -42,6 +42,8 @@ pub struct BatchScan {
     request: Arc<ScanRequest>,
     /// The remaining parts. The last one is being read.
     parts: Vec<Part>,
+    /// The listed hot rows in ascending order, if a range scan reads them under a policy filter.
+    dense_rows: Option<Vec<SeqId>>,
     /// The buffer for rebatching, used only with a policy filter.
     rebatcher: Rebatcher,
 }
@@ -70,13 +72,19 @@ impl BatchScan {
         if let Some([first, ..]) = seqs.listed_in(hot) {
             hot.first = *first;
         }
-        // A range scan also returns unlisted rows, and whether it is chosen depends on hidden rows (I16).
-        let mut parts = vec![Part::Hot(match seqs.listed_in(hot) {
-            Some(named) if reader.checks_whole_rows() || !are_dense(reader, named)? => {
-                HotRows::of_seqs(reader, named.to_vec(), direction)
+        let (hot_rows, dense_rows) = match seqs.listed_in(hot) {
+            Some(named) if !are_dense(reader, named)? => {
+                (HotRows::of_seqs(reader, named.to_vec(), direction), None)
             }
-            _ => HotRows::of_range(reader, hot, direction)?,
-        })];
+            // Hidden rows decide whether the listed rows are dense. A query's filter must therefore not see the other
+            // rows of the range, on which it could fail (I16).
+            named => {
+                let named = named.filter(|_| reader.policy_check.is_some());
+                let rows = HotRows::of_range(reader, hot, direction)?;
+                (rows, named.map(<[SeqId]>::to_vec))
+            }
+        };
+        let mut parts = vec![Part::Hot(hot_rows)];
         if !segments.is_empty() {
             parts.push(Part::Cold(Box::new(ColdRows::new(
                 reader,
@@ -93,6 +101,7 @@ impl BatchScan {
             reader: reader.clone(),
             request,
             parts,
+            dense_rows,
             rebatcher: Rebatcher::default(),
         })
     }
@@ -130,7 +139,10 @@ impl BatchScan {
         while let Some(part) = self.parts.last_mut() {
             let columns = match part {
                 Part::Cold(rows) => Box::pin(rows.next(batch_rows, limit)).await?,
-                Part::Hot(rows) => hot_batch(rows, &self.reader, &self.request, batch_rows, limit)?,
+                Part::Hot(rows) => {
+                    let (reader, dense_rows) = (&self.reader, self.dense_rows.as_deref());
+                    hot_batch(rows, reader, dense_rows, &self.request, batch_rows, limit)?
+                }
             };
             if columns.is_some() {
                 return Ok(columns);
@@ -156,9 +168,23 @@ fn are_dense(reader: &SliceReader, seqs: &[SeqId]) -> Result<bool, Error> {
     Ok(between.is_none_or(|hot| hot.rows <= rows_max))
 }
 
+/// Returns whether a scan skips a hot row. A listed row needs no policy check, because the reader lists no hidden row.
+fn is_skipped(
+    reader: &SliceReader,
+    dense_rows: Option<&[SeqId]>,
+    seq: SeqId,
+    bytes: &[u8],
+) -> Result<bool, Error> {
+    match dense_rows {
+        Some(listed) => Ok(listed.binary_search(&seq).is_err()),
+        None => Ok(!reader.allows_stored(bytes)?),
+    }
+}
+
 fn hot_batch(
     rows: &mut HotRows,
     reader: &SliceReader,
+    dense_rows: Option<&[SeqId]>,
     request: &ScanRequest,
     batch_rows: usize,
     limit: usize,
@@ -172,7 +198,7 @@ fn hot_batch(
     while hidden < HIDDEN_ROWS_PER_YIELD
         && let Some((seq, row)) = rows.next()?
     {
-        if !reader.allows_stored(row)? {
+        if is_skipped(reader, dense_rows, seq, row)? {
             hidden += 1;
             continue;
         }
@@ -209,9 +235,10 @@ impl RowScan {
             reader,
             request,
             parts,
+            dense_rows,
             ..
         } = &mut self.batches;
-        let mut hidden = 0;
+        let (dense_rows, mut hidden) = (dense_rows.as_deref(), 0);
         while self.decoded.len() == 0
             && let Some(part) = parts.last_mut()
         {
@@ -221,7 +248,7 @@ impl RowScan {
             }
             match part {
                 Part::Hot(rows) => match rows.next()? {
-                    Some((_, bytes)) if !reader.allows_stored(bytes)? => hidden += 1,
+                    Some((seq, bytes)) if is_skipped(reader, dense_rows, seq, bytes)? => hidden += 1,
                     Some((seq, bytes)) => {
                         return Ok(Some((seq, reader.decode(bytes)?)));
                     }

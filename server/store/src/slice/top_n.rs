@@ -88,6 +88,7 @@ impl TopNScan {
 
     /// Like [`next_seqs`](Self::next_seqs), for a scan that [`first_visible`](super::IndexSelector::first_visible)
     /// returned. Neither the sequence numbers nor their count depends on hidden rows (I16).
+    #[inline]
     pub async fn next_visible_seqs(&mut self) -> Result<Vec<SeqId>, Error> {
         let Some(mut visible) = self.visible.take() else {
             return self.next_seqs();

@@ -196,3 +196,43 @@ async fn i16_the_choice_of_an_index_does_not_reveal_hidden_rows() {
         assert_eq!(*outcome, outcomes[0]);
     }
 }
+
+/// The filter fails on the row 1000, which is visible but not a candidate. Without hidden rows, the candidates around it
+/// are dense enough for a range scan.
+#[tokio::test]
+async fn i16_the_density_of_candidates_does_not_reveal_hidden_rows() {
+    for condition in ["room = 1", "room = 1 AND n >= 0"] {
+        for hidden in [1, 1_000] {
+            let db = with_tables(&format!(
+                "CREATE SHARED TABLE messages (room INT, id INT, n INT, PRIMARY KEY (room, id));
+                CREATE POLICY see ON messages USING ({condition});
+                INSERT INTO messages SELECT 1, value, 1 FROM generate_series(1, 150);
+                INSERT INTO messages VALUES (1, 1000, 0);
+                INSERT INTO messages SELECT 2, value, 1 FROM generate_series(1, {hidden});
+                INSERT INTO messages SELECT 1, value, 1 FROM generate_series(151, 300)"
+            ))
+            .await;
+            let sql = "SELECT count(DISTINCT id) = 300 FROM messages WHERE 1 / n = 1 AND id < 500";
+            let rows = db.rows(&alice(), sql).await;
+            assert_eq!(rows, "[[true]]", "{condition}, {hidden}");
+        }
+    }
+}
+
+/// The filter fails on the row 1, which only the second operand allows. The query's `org` contradicts that operand. The
+/// hidden rows decide which index finds the rows of the first operand, and only `by_author` leads to the row 1.
+#[tokio::test]
+async fn i16_the_rows_of_an_excluded_rule_do_not_reveal_the_chosen_index() {
+    for (author, n) in [("alice", 9), ("bob", 5)] {
+        let db = with_tables(&format!(
+            "CREATE INDEX by_author ON docs (author); CREATE INDEX by_n ON docs (n);
+            INSERT INTO docs (id, org, author, n) VALUES (1, 1, 'alice', 0), (2, 2, 'alice', 5);
+            INSERT INTO docs (id, org, author, n) SELECT -value, 3, '{author}', {n} FROM generate_series(1, 10);
+            CREATE POLICY see ON docs FOR SELECT USING ((author = CURRENT_USER() AND n = 5) OR org = 1)"
+        ))
+        .await;
+        let sql = "SELECT id FROM docs WHERE 5 / n = 1 AND org = 2";
+        let rows = db.with_direct_rows(0).rows(&alice(), sql).await;
+        assert_eq!(rows, "[[2]]", "{author}");
+    }
+}

@@ -28,8 +28,9 @@ struct Entries {
     listed: BTreeSet<SeqId>,
     /// The ranges of the primary key or an index that have too many entries to list.
     ranges: BTreeSet<(Option<IndexNumber>, KeyRange)>,
-    /// The paths that were considered, and the columns that narrow them.
+    /// The paths that were considered.
     methods: Vec<AccessMethod>,
+    /// The columns on which rows must satisfy the query's restrictions, such as those that narrow the paths.
     columns: BTreeSet<usize>,
 }
 
@@ -42,17 +43,23 @@ struct OrderedPath {
 
 impl IndexSelector<'_> {
     /// Like [`list`](Self::list), for any reader. All listed rows are visible.
+    #[inline]
     pub async fn list_visible(self, rows_max: usize) -> Result<Option<CandidateRows>, Error> {
         let Some(filter) = self.whole_row_filter() else {
             return self.list(rows_max);
         };
-        let Some(entries) = self.entries(&filter.narrow(self.restrictions))? else {
+        let Some(mut entries) = self.entries(&filter.narrow(self.restrictions))? else {
             return Ok(None);
         };
+        // A rule whose list contradicts the query has no path, but some paths of other rules may lead to its rows.
+        let restricted = self.restrictions.iter().map(|one| one.column);
+        let listed = restricted.filter(|column| filter.has_list_for(*column));
+        entries.columns.extend(listed);
         Box::pin(entries.visible_rows(self.reader, self.restrictions, rows_max)).await
     }
 
     /// Like [`first`](Self::first), for any reader. All listed rows are visible.
+    #[inline]
     pub async fn first_visible(
         self,
         order: &[OrderColumn],
@@ -159,8 +166,8 @@ impl Entries {
         }
     }
 
-    /// Lists the visible rows that satisfy the restrictions on the narrowing columns. Returns `None` if there are more
-    /// than `rows_max`.
+    /// Lists the visible rows that satisfy the restrictions on `columns`. Returns `None` if there are more than
+    /// `rows_max`.
     async fn visible_rows(
         self,
         reader: &SliceReader,
