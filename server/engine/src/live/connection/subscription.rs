@@ -393,6 +393,10 @@ impl Conn {
             sub.state = state;
             return;
         };
+        // An initial snapshot ends with its last batch. A `commit` without changes would reveal writes to hidden rows
+        // (I16).
+        let is_loaded = |joined: &FeedRegistration| joined.subscriber.status() != Status::Loading;
+        sub.owes_commit |= !frames.is_empty() && sub.registration.as_ref().is_some_and(is_loaded);
         self.output.extend(frames.into_iter().map(Output::Send));
         match next {
             NextAction::Wait { load, batch_num } => self.wait(slot, load, batch_num, buffered, now),
@@ -494,6 +498,7 @@ impl Conn {
                     return;
                 }
                 *after = change.seq();
+                sub.owes_commit = change.more;
                 let frame = change_frame(
                     &self.protocol,
                     &sub.id,
@@ -586,7 +591,6 @@ impl Conn {
             feed: Arc::clone(&registration.feed),
             shown: window.visible().to_vec(),
         };
-        sub.owes_commit = true;
         sub.state = State::Reading(ChangeBuffer::default());
         self.load(slot, work, now);
     }
@@ -622,7 +626,6 @@ impl Conn {
         let Some(registration) = &sub.registration else {
             return;
         };
-        sub.owes_commit = true;
         let work = LoadTask::CatchUp {
             subscriber: Arc::clone(&registration.subscriber),
             feed: Arc::clone(&registration.feed),

@@ -145,6 +145,34 @@ async fn i6_a_bulk_write_to_cold_rows_removes_only_the_rows_that_the_client_has(
     node.stop().await;
 }
 
+/// Both subscriptions read the changes from storage after each bulk write.
+#[tokio::test]
+async fn i16_a_bulk_write_to_hidden_cold_rows_sends_no_commit() {
+    let node = documents().await;
+    let many = "INSERT INTO app.docs (id, title, published, body)
+          SELECT 100 + value, 'secret', false, repeat('x', 1000) FROM generate_series(1, 3000);
+        STORAGE FLUSH TABLE app.docs";
+    node.sql_ok("root", many).await;
+    let features = ["resync", "pong", "seq", "commits"];
+    let protocol = json!({"serialization": "json", "compression": "none", "features": features});
+    let mut alice = Client::open_with(&node, "alice", protocol).await;
+    alice.subscribe("all", ALL).await;
+    let first = format!("{ALL} ORDER BY id LIMIT 5");
+    alice.subscribe("first", &first).await;
+    node.sql_ok("root", "DELETE FROM app.docs WHERE id > 1600")
+        .await;
+    node.sql_ok("root", "DELETE FROM app.docs WHERE id > 2")
+        .await;
+    for id in ["all", "first"] {
+        let change = alice.next_typed(id, "change").await;
+        assert_eq!(change["old_values"][0]["id"], 3);
+        assert_eq!(change["more"], true);
+        alice.next_typed(id, "commit").await;
+    }
+    alice.assert_quiet().await;
+    node.stop().await;
+}
+
 #[tokio::test]
 async fn i16_a_resume_is_a_resync_whether_or_not_rows_have_changed() {
     let node = documents().await;
