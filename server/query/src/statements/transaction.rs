@@ -10,7 +10,7 @@ pub(crate) mod schema_changes;
 
 use kalam_engine::{Catalog, ConstraintChecks, Overlay};
 use kalam_link_core::{Role, SeqId};
-use kalam_model::{Policy, TableWrite};
+use kalam_model::{OnDelete, Policy, TableWrite};
 use kalam_sql::parse::transaction::{
     AccessMode, IsolationLevel, TransactionControl, TransactionModes,
 };
@@ -217,7 +217,8 @@ impl Transaction {
         let checks = match self.checks {
             ConstraintChecks::Deferred
                 if env.caller.role == Role::User
-                    && writes_memberships(&view.catalog, &sealed.writes) =>
+                    && (writes_memberships(&view.catalog, &sealed.writes)
+                        || may_reveal_by_cascade(&view.catalog, &sealed.writes)) =>
             {
                 ConstraintChecks::Immediate
             }
@@ -318,6 +319,19 @@ fn writes_memberships(catalog: &Catalog, writes: &[TableWrite]) -> bool {
         (is_constrained || is_referenced)
             && queries
                 .any(|query| query.table == write.table && (is_constrained || query.is_negated))
+    })
+}
+
+/// Returns whether ON DELETE SET NULL may have changed a column that a policy for reading checks. Another foreign key
+/// may forbid the delete, and the next statement must then not read the rows that the cascade has revealed (I16).
+fn may_reveal_by_cascade(catalog: &Catalog, writes: &[TableWrite]) -> bool {
+    let mut tables = writes
+        .iter()
+        .filter_map(|write| catalog.table_by_number(write.table));
+    tables.any(|table| {
+        let mut keys = table.def.foreign_keys();
+        keys.any(|(_, key)| matches!(key.on_delete, OnDelete::SetNull(_)))
+            && !table.def.has_key_only_policies()
     })
 }
 
