@@ -100,7 +100,8 @@ impl Permissions<'_> {
             return Ok(None);
         }
         let queries = Vec::from_iter(table.member_queries(purpose));
-        let uses_time = purpose != PolicyPurpose::Read && table.conditions(purpose).any(Condition::uses_time);
+        let uses_time =
+            purpose != PolicyPurpose::Read && table.conditions(purpose).any(Condition::uses_time);
         let key = (
             self.caller.user.clone(),
             table.number,

@@ -248,7 +248,9 @@ impl RowScan {
             }
             match part {
                 Part::Hot(rows) => match rows.next()? {
-                    Some((seq, bytes)) if is_skipped(reader, dense_rows, seq, bytes)? => hidden += 1,
+                    Some((seq, bytes)) if is_skipped(reader, dense_rows, seq, bytes)? => {
+                        hidden += 1
+                    }
                     Some((seq, bytes)) => {
                         return Ok(Some((seq, reader.decode(bytes)?)));
                     }
