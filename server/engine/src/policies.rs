@@ -312,7 +312,7 @@ impl Permissions<'_> {
     }
 
     /// Returns whether the caller's own rows, or those with the keys in `lookups`, have changed after `since`.
-    fn has_changed(
+    pub(crate) fn has_changed(
         self,
         queries: &[&MemberQuery],
         lookups: &[LookupKey],

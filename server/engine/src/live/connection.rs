@@ -351,7 +351,7 @@ impl Conn {
                 Event::Overflow { slot } => self.overflowed(slot, now),
                 Event::TableChanged { slot } => self.table_changed(slot, now),
                 Event::PermissionsChanged { slot } => self.permissions_changed(slot, now),
-                Event::Derived { slot } => self.derived_delivered(slot, now),
+                Event::Derived { slot } => self.derived_notified(slot, now),
                 Event::Killed { slot } => self.fail_subscription(
                     slot,
                     LiveErrorCode::SubscriptionKilled,

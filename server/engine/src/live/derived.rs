@@ -12,6 +12,7 @@
 mod dependencies;
 mod encode;
 mod feed;
+mod memberships;
 mod query;
 mod result;
 mod task;
@@ -28,6 +29,7 @@ use parking_lot::Mutex;
 
 pub(crate) use encode::ResultEncoder;
 pub(crate) use feed::{Delivery, DerivedFeed};
+pub(crate) use memberships::MembershipReads;
 pub use query::{
     DerivedFailure, DerivedQuery, PrepareDerived, QueryRows, QuerySources, RESULT_BYTES_MAX,
     RESULT_ROWS_MAX, ResultLayout,

@@ -19,6 +19,7 @@ pub(crate) use read_batches::BATCH_ROWS_MAX;
 pub(crate) use subscribe_derived::DerivedStart;
 
 use super::Live;
+use super::derived::MembershipReads;
 use super::feed::{Feed, Subscriber};
 use super::limit_window::{SeqRow, Window};
 use super::outbound_queue::{ConnQueue, Slot};
@@ -91,6 +92,8 @@ pub(crate) enum LoadTask {
         feed: Arc<Feed>,
         shown: Vec<SeqRow>,
     },
+    /// Checks whether the next batch of a derived feed's result may be sent.
+    CheckMemberships(Arc<MembershipReads>),
 }
 
 /// A read from storage for one subscription. Call [`run`](Self::run) on a thread that may block, and pass the result to
@@ -124,6 +127,9 @@ pub(crate) enum LoadOutcome {
     },
     /// The subscription has joined a derived feed, which delivers its rows.
     Derived(Box<DerivedStart>),
+    MembershipsChecked {
+        have_changed: bool,
+    },
     Continued {
         frames: Vec<Frame>,
         next: NextAction,
@@ -292,6 +298,13 @@ impl LoadJob {
                 feed,
                 shown,
             } => context.refresh(&subscriber, &feed, &shown)?,
+            LoadTask::CheckMemberships(memberships) => {
+                let snapshot = live.store.snapshot();
+                let have_changed = context.with_permissions(&snapshot, |permissions| {
+                    memberships.have_changed(permissions)
+                })?;
+                return Ok(LoadOutcome::MembershipsChecked { have_changed });
+            }
         };
         Ok(LoadOutcome::Continued { frames, next })
     }

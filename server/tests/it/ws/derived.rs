@@ -1,5 +1,6 @@
 //! Live joins and aggregates, which the server re-executes: their messages, permissions and limits.
 
+mod initial_snapshot;
 mod random_workloads;
 mod scheduling;
 
@@ -215,6 +216,26 @@ async fn changes_wait_for_the_last_batch_and_a_resume_is_a_resync() {
             .rows
             .is_empty()
     );
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn i7_large_differences_of_one_commit_all_arrive() {
+    let node = chat().await;
+    let mut alice = Client::open(&node, "alice").await;
+    let sql = "SELECT max(repeat(name, 100000)) AS large FROM app.profiles WHERE id = 'bob'";
+    let ids = ["a", "b", "c", "d"];
+    for id in ids {
+        alice.subscribe(id, sql).await;
+    }
+    let rename = "UPDATE app.profiles SET name = 'Bert' WHERE id = 'bob'";
+    node.sql_ok("root", rename).await;
+    let expected = json!(["update", ["Bert".repeat(100_000)]]);
+    for id in ids {
+        let is_expected = next_change(&mut alice, id, &["large"]).await == expected;
+        assert!(is_expected, "{id}");
+    }
+    alice.assert_quiet().await;
     node.stop().await;
 }
 

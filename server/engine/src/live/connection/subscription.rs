@@ -377,6 +377,12 @@ impl Conn {
                 (frames, next)
             }
             LoadOutcome::Derived(start) => return self.start_derived(slot, *start, now),
+            LoadOutcome::MembershipsChecked { have_changed: true } => {
+                return self.restart_derived(slot, ResyncReason::RightsChanged, now);
+            }
+            LoadOutcome::MembershipsChecked {
+                have_changed: false,
+            } => return self.send_derived_batch(slot, now),
             LoadOutcome::Continued { frames, next } => (frames, next),
         };
         // Nothing has been sent yet, and a feed with an outdated schema or policy filter receives no further changes.

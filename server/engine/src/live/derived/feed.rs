@@ -11,6 +11,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::task::AbortHandle;
 
 use super::DerivedKey;
+use super::memberships::MembershipReads;
 use super::query::{DerivedFailure, QuerySources};
 use super::result::DerivedResult;
 use super::turns::UserShare;
@@ -71,7 +72,11 @@ pub(super) enum Work {
 /// A message from a feed to a subscriber.
 #[derive(Clone)]
 pub(crate) enum Delivery {
-    Result(Arc<DerivedResult>),
+    Result {
+        result: Arc<DerivedResult>,
+        /// The memberships of the last execution, which can be newer than an unchanged result.
+        memberships: Option<Arc<MembershipReads>>,
+    },
     /// A table or view of the query has changed, so the subscription must restart.
     Outdated,
     Failed(DerivedFailure),
@@ -98,11 +103,11 @@ impl DerivedSubscriber {
 
     pub(super) fn take(&self, defers_result: bool) -> Option<Delivery> {
         let mut mailbox = self.mailbox.lock();
-        mailbox.take_if(|delivery| !(defers_result && matches!(delivery, Delivery::Result(_))))
+        mailbox.take_if(|delivery| !(defers_result && matches!(delivery, Delivery::Result { .. })))
     }
 
     fn deliver(&self, delivery: Delivery) {
-        let is_result = matches!(delivery, Delivery::Result(_));
+        let is_result = matches!(delivery, Delivery::Result { .. });
         let was_empty = self.mailbox.lock().replace(delivery).is_none();
         if was_empty || !is_result {
             let slot = self.subscriber.slot;
@@ -295,11 +300,11 @@ impl DerivedFeed {
 
     /// Delivers a result to the subscribers that wait for their first one. The others receive it only if it is new, so
     /// that a change to a hidden row sends nothing (I16).
-    pub(super) fn publish(&self, result: &Arc<DerivedResult>, is_new: bool) {
+    pub(super) fn publish(&self, result: &Delivery, is_new: bool) {
         for (member, phase) in self.state.lock().members.values_mut() {
             if *phase == Phase::AwaitingResult || (*phase == Phase::Live && is_new) {
                 *phase = Phase::Live;
-                member.deliver(Delivery::Result(Arc::clone(result)));
+                member.deliver(result.clone());
             }
         }
     }

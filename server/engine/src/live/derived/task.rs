@@ -16,6 +16,7 @@ use kalam_store::{ReadLog, ReadTracking, Slice, Store, system_records};
 use super::WatchedTables;
 use super::dependencies::Dependencies;
 use super::feed::{Delivery, DerivedFeed, DerivedSubscriber, Work};
+use super::memberships::MembershipReads;
 use super::query::{DerivedFailure, DerivedQuery, QueryRows};
 use super::result::DerivedResult;
 use super::triggers::{Listener, Trigger, TriggerSet};
@@ -44,6 +45,7 @@ pub(super) struct FeedTask {
     dependencies: Dependencies,
     /// The listener for `dependencies`.
     listener: Option<Listener>,
+    memberships: Option<Arc<MembershipReads>>,
     result: Option<Arc<DerivedResult>>,
     /// The seq up to which `result` reflects all changes.
     seq: SeqId,
@@ -93,6 +95,7 @@ impl FeedTask {
             any_read,
             dependencies: Dependencies::default(),
             listener: None,
+            memberships: None,
             result: None,
             seq: SeqId::ZERO,
             last_run: (Instant::now(), Duration::ZERO),
@@ -209,6 +212,7 @@ impl FeedTask {
         self.memory = None;
         self.memory = Some(member.share.charge(bytes).ok_or_else(out_of_memory)?);
         self.dependencies = dependencies;
+        self.memberships = MembershipReads::of(&self.feed.sources, &member.caller, log, self.seq);
         if self.listener.as_ref().map(Listener::triggers) != Some(&triggers) {
             self.listener = Some(self.registry.derived.triggers.listen(&self.feed, triggers));
         }
@@ -228,7 +232,11 @@ impl FeedTask {
             self.result = next;
         }
         if let Some(result) = &self.result {
-            self.feed.publish(result, is_new);
+            let delivery = Delivery::Result {
+                result: Arc::clone(result),
+                memberships: self.memberships.clone(),
+            };
+            self.feed.publish(&delivery, is_new);
         }
     }
 }

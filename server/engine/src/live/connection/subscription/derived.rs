@@ -9,10 +9,10 @@ use kalam_model::{SeqId, Timestamp};
 
 use super::State;
 use crate::live::connection::{Conn, Output};
-use crate::live::derived::{Delivery, DerivedResult, ResultEncoder, ResultRow};
+use crate::live::derived::{Delivery, DerivedResult, MembershipReads, ResultEncoder, ResultRow};
 use crate::live::feed::Status;
-use crate::live::load_job::{BATCH_ROWS_MAX, DerivedStart, Resync};
-use crate::live::outbound_queue::Slot;
+use crate::live::load_job::{BATCH_ROWS_MAX, DerivedStart, LoadTask, Resync};
+use crate::live::outbound_queue::{Event, Slot};
 use crate::live::read_snapshot_or_changes::BATCH_BYTES;
 use crate::live::resume::resync_message;
 
@@ -21,6 +21,8 @@ pub(super) struct DerivedSubscription {
     start: DerivedStart,
     /// The result that the client has, or is loading.
     sent: Option<Arc<DerivedResult>>,
+    /// The memberships that must be unchanged for `unsent` to be sent.
+    memberships: Option<Arc<MembershipReads>>,
     /// The rows of the first result that the client has not requested yet.
     unsent: std::vec::IntoIter<Arc<ResultRow>>,
     batch_num: u32,
@@ -34,6 +36,7 @@ impl Conn {
         sub.state = State::Derived(Box::new(DerivedSubscription {
             start,
             sent: None,
+            memberships: None,
             unsent: Vec::new().into_iter(),
             batch_num: 0,
         }));
@@ -41,30 +44,61 @@ impl Conn {
         self.derived_delivered(slot, now);
     }
 
+    /// Handles a notification from the subscription's feed. If much output is waiting, the delivery stays in the
+    /// mailbox until the next round of events. One commit could otherwise encode the whole result of every subscription
+    /// (I7).
+    pub(in crate::live::connection) fn derived_notified(&mut self, slot: Slot, now: Timestamp) {
+        let mut bytes = 0;
+        for output in &self.output {
+            if let Output::Send(frame) = output {
+                bytes += frame.as_bytes().len();
+            }
+            if bytes >= BATCH_BYTES {
+                return self.queue.push(Event::Derived { slot });
+            }
+        }
+        self.derived_delivered(slot, now);
+    }
+
     /// Handles what the subscription's feed has delivered. A result waits until the first one has been loaded.
-    pub(in crate::live::connection) fn derived_delivered(&mut self, slot: Slot, now: Timestamp) {
+    fn derived_delivered(&mut self, slot: Slot, now: Timestamp) {
         let Some(derived) = self.derived(slot) else {
             return;
         };
         let is_loading = !derived.unsent.as_slice().is_empty();
         match derived.start.registration.take_delivery(is_loading) {
             None => {}
-            Some(Delivery::Result(result)) => match derived.sent.replace(Arc::clone(&result)) {
-                Some(earlier) => self.send_difference(slot, &earlier, &result, now),
-                None => self.send_first_result(slot, &result, now),
-            },
-            Some(Delivery::Outdated) => self.restart_derived(slot, now),
+            Some(Delivery::Result {
+                result,
+                memberships,
+            }) => {
+                derived.memberships = memberships;
+                match derived.sent.replace(Arc::clone(&result)) {
+                    Some(earlier) => self.send_difference(slot, &earlier, &result, now),
+                    None => self.send_first_result(slot, &result, now),
+                }
+            }
+            Some(Delivery::Outdated) => {
+                self.restart_derived(slot, ResyncReason::SchemaChanged, now);
+            }
             Some(Delivery::Failed(failure)) => {
                 self.fail_subscription(slot, failure.code, &failure.message);
             }
         }
     }
 
-    /// Sends the next batch of the first result, if one remains.
+    /// Handles a request for the next batch of the first result. A job checks the user's memberships in storage first,
+    /// because the router may not have processed their last change yet.
     pub(super) fn next_derived_batch(&mut self, slot: Slot, now: Timestamp) {
-        let has_rows = |derived: &mut DerivedSubscription| !derived.unsent.as_slice().is_empty();
-        if self.derived(slot).is_some_and(has_rows) {
-            self.send_derived_batch(slot, now);
+        // A job is already running if the subscription has a cancellation token.
+        let sub = (self.subscriptions.get(slot)).filter(|sub| sub.cancellation.is_none());
+        let derived = sub.and_then(|sub| sub.state.derived());
+        let Some(derived) = derived.filter(|derived| !derived.unsent.as_slice().is_empty()) else {
+            return;
+        };
+        match derived.memberships.clone() {
+            Some(memberships) => self.load(slot, LoadTask::CheckMemberships(memberships), now),
+            None => self.send_derived_batch(slot, now),
         }
     }
 
@@ -107,7 +141,7 @@ impl Conn {
         }
     }
 
-    fn send_derived_batch(&mut self, slot: Slot, now: Timestamp) {
+    pub(super) fn send_derived_batch(&mut self, slot: Slot, now: Timestamp) {
         let sub = self.subscriptions.get(slot);
         let Some(derived) = sub.and_then(|sub| sub.state.derived()) else {
             return;
@@ -173,9 +207,9 @@ impl Conn {
         subscriber.sent(result.seq);
     }
 
-    /// Restarts a subscription after a table or view of its query has changed. The new subscription fails if the query
-    /// is no longer valid.
-    fn restart_derived(&mut self, slot: Slot, now: Timestamp) {
+    /// Restarts a subscription, with a resync if anything was sent. The new subscription fails if the query is no longer
+    /// valid.
+    pub(super) fn restart_derived(&mut self, slot: Slot, reason: ResyncReason, now: Timestamp) {
         let sub = self.subscriptions.remove(slot);
         let Some(State::Derived(derived)) = sub.map(|sub| sub.state) else {
             return;
@@ -184,7 +218,6 @@ impl Conn {
         if sent.is_none() {
             return self.begin(start.request, start.resync, now);
         }
-        let reason = ResyncReason::SchemaChanged;
         if self.protocol.has(Feature::Resync) {
             // The resume point only matters if the query has become one that is evaluated row by row.
             let sent = SeqId::ZERO;
