@@ -4,6 +4,7 @@ import { createHash, X509Certificate } from "node:crypto";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import axe from "axe-core";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { Auth, createClient } from "../../dist/node.js";
@@ -38,6 +39,21 @@ async function screenshot(page: Page, name: string): Promise<void> {
   const directory = process.env.KALAM_SCREENSHOTS;
   if (directory)
     await page.screenshot({ path: join(directory, `${name}.png`) });
+}
+
+/** Checks the page for serious accessibility violations in both themes. */
+async function checkAccessibility(page: Page): Promise<void> {
+  await page.evaluate(`window.axe ? 0 : (() => { ${axe.source} })()`);
+  for (const colorScheme of ["dark", "light"] as const) {
+    await page.emulateMedia({ colorScheme });
+    const violations = await page.evaluate<axe.Result[]>(
+      "axe.run({ resultTypes: ['violations'], preload: false }).then(({ violations }) => violations)",
+    );
+    const serious = violations
+      .filter(({ impact }) => impact === "serious" || impact === "critical")
+      .map(({ id, nodes }) => `${id}: ${nodes[0]?.html}`);
+    expect.soft(serious, colorScheme).toEqual([]);
+  }
 }
 
 function setUp(target: TestServer, ...options: string[]): void {
@@ -202,7 +218,7 @@ const PRIVATE = [
   "online",
   "typing",
   "profiles",
-  "history",
+  "(SELECT m.body, p.display_name FROM messages m LEFT JOIN profiles p ON p.name = m.author) AS named",
 ];
 
 /** Makes the page request more than the app does: it follows every table in full, and `readAll` queries them. */
@@ -404,9 +420,10 @@ test("two users share a private room, and an outsider's browser receives none of
   await shows(ben, 3);
   const reply = "First said by anna: “The cake hides in the boathouse”";
   expect((await lines(ben)).at(-1)).toBe(reply);
-  // The reply was streamed in chunks. A live join may skip some of them.
-  const isPartial = (frame: string) => /"body":"First[^"”]*"/.test(frame);
-  expect(toBen.frames.some(isPartial)).toBe(true);
+  // The reply was streamed in chunks.
+  expect(toBen.frames.some((frame) => frame.includes('"body":"First"'))).toBe(
+    true,
+  );
 
   await anna.click(".edit");
   await anna
@@ -478,6 +495,7 @@ test("two users share a private room, and an outsider's browser receives none of
   await ben.click("nav button:has-text('general')");
   await ben.waitForSelector(".messages[aria-busy=false]");
   await screenshot(ben, "chat-phone");
+  await checkAccessibility(ben);
 });
 
 /** Signs in Anna and Ben, who share a new room and both have it open. */
@@ -505,6 +523,7 @@ test("unread counts and author names follow messages, read markers and profiles"
   for (const body of ["Tulips", "Roses", "Weeds"]) await say(anna, body);
   await hasUnread(ben, "garden", 3);
   await screenshot(ben, "chat-unread");
+  await checkAccessibility(ben);
   await anna.click(".message:has-text('Weeds') .delete");
   await hasUnread(ben, "garden", 2);
 
@@ -513,6 +532,7 @@ test("unread counts and author names follow messages, read markers and profiles"
   await fill(anna, "Display name", "Anna the gardener");
   await ben.waitForSelector(".bubble strong:text-is('Anna the gardener')");
   expect(await lines(ben)).toEqual(["Tulips", "Roses"]);
+  await checkAccessibility(ben);
 
   await ben.click("nav button:has-text('general')");
   await ben.waitForSelector('h2:text-is("# general")');
@@ -537,6 +557,7 @@ test("only the author receives a draft or a deleted message", async () => {
   await anna.waitForSelector(".deleted");
   await shows(ben, 0);
   await screenshot(anna, "chat-drafts");
+  await checkAccessibility(anna);
   // The assistant bypasses the policies, but neither answers nor quotes what they hide.
   for (const [index, word] of ["sonnet", "ode"].entries()) {
     await say(ben, `@assistant ${word}`);
@@ -661,6 +682,7 @@ test("a wrong password shows an error", async () => {
   await page.fill("input[name=password]", "wrong");
   await page.click("button[type=submit]");
   await page.waitForSelector("[role=alert]");
+  await checkAccessibility(page);
   await page.close();
 });
 

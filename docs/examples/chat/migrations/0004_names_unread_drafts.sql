@@ -24,13 +24,6 @@ CREATE POLICY roommates_read ON chat_app.profiles FOR SELECT
   USING (name IN (SELECT name FROM chat_app.members
     WHERE room IN (SELECT room FROM chat_app.members WHERE name = CURRENT_USER())));
 
--- A room's history. The view runs with its reader's permissions, so the policies of both tables apply.
-CREATE VIEW chat_app.history AS
-  SELECT m.room, m.id, m.author, COALESCE(p.display_name, m.author) AS author_name,
-    m.body, m.sent_at, m.is_writing, m.deleted_at
-  FROM chat_app.messages m LEFT JOIN chat_app.profiles p ON p.name = m.author
-  WHERE NOT m.is_draft;
-
 -- The newest message that the user has seen in each room. A USER table is private, so it needs no policies.
 CREATE TABLE chat_app.read_markers (
   room TEXT PRIMARY KEY,

@@ -12,7 +12,7 @@ export function Avatar({ name }: { name: string }) {
   return (
     <span
       className="avatar"
-      style={{ background: `hsl(${hueOf(name)} 55% 45%)` }}
+      style={{ background: `hsl(${hueOf(name)} 55% 30%)` }}
       aria-hidden
     >
       {name.slice(0, 1).toUpperCase()}

@@ -1,23 +1,19 @@
 import { useKalam } from "kalam-link/react";
 import { type FormEvent, memo, useState } from "react";
 import { Avatar } from "./avatar";
-import type { Messages } from "./schema";
+import type { Messages as Message } from "./schema";
 import { useAction } from "./use-action";
-
-/** A row of the view `history`. The generated type is less precise, because a view declares no column as NOT NULL. */
-export interface Message extends Omit<Messages, "answers" | "is_draft"> {
-  author_name: string;
-}
 
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
 
 /** Renders a message. `isFirst` marks the first of several consecutive messages by the same author. */
 export const Line = memo(function Line(props: {
   message: Message;
+  authorName: string;
   isOwn: boolean;
   isFirst: boolean;
 }) {
-  const { author, author_name, body, sent_at, is_writing } = props.message;
+  const { author, body, sent_at, is_writing } = props.message;
   const [isEditing, setIsEditing] = useState(false);
   if (isEditing)
     return <Editor message={props.message} onEnd={() => setIsEditing(false)} />;
@@ -49,7 +45,7 @@ export const Line = memo(function Line(props: {
       )}
       <div className="bubble" aria-busy={is_writing}>
         {props.isFirst && !props.isOwn && (
-          <strong title={author}>{author_name}</strong>
+          <strong title={author}>{props.authorName}</strong>
         )}
         {body}
         {!is_writing && <small>{TIME.format(sent_at)}</small>}

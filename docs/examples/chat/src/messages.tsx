@@ -1,7 +1,9 @@
 import { useLiveList } from "kalam-link/react";
 import { type UIEvent, useLayoutEffect, useRef } from "react";
-import { Line, type Message } from "./message-line";
+import { useDisplayNames } from "./display-names";
+import { Line } from "./message-line";
 import type { Outbox } from "./outbox";
+import type { Messages as Message } from "./schema";
 import { useMarkRead } from "./unread";
 
 export function Messages(props: {
@@ -11,17 +13,18 @@ export function Messages(props: {
 }) {
   const { rows, status, error, hasMore, isLoadingMore, loadMore } =
     useLiveList<Message>({
-      table: "chat_app.history",
-      where: "room = $1",
+      table: "chat_app.messages",
+      where: "room = $1 AND NOT is_draft",
       params: [props.room],
       by: "id",
       descending: true,
       pageSize: 200,
     });
+  const names = useDisplayNames(props.room);
   useMarkRead(props.room, status === "live" ? rows[0]?.id : undefined);
   const unsent = props.outbox.unsent.filter(({ room }) => room === props.room);
   // The list is anchored at the bottom, so loading older rows does not shift it, and it stays on the latest message.
-  const history = useRef<HTMLDivElement>(null);
+  const history = useRef<HTMLElement>(null);
   useLayoutEffect(() => {
     if (unsent.length > 0) history.current?.scrollTo({ top: 0 });
   }, [unsent.length]);
@@ -32,7 +35,14 @@ export function Messages(props: {
   if (error) return <p role="alert">{error.message}</p>;
   const isEmpty = status === "live" && rows.length + unsent.length === 0;
   return (
-    <div className="history" ref={history} onScroll={scrolled}>
+    <section
+      className="history"
+      aria-label="History"
+      // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard can scroll only an element that takes the focus.
+      tabIndex={0}
+      ref={history}
+      onScroll={scrolled}
+    >
       <ol
         className="messages"
         aria-busy={status === "loading" || isLoadingMore}
@@ -43,6 +53,7 @@ export function Messages(props: {
           <Line
             key={String(message.id)}
             message={message}
+            authorName={names.get(message.author) ?? message.author}
             isOwn={message.author === props.user}
             isFirst={all[index - 1]?.author !== message.author}
           />
@@ -56,6 +67,6 @@ export function Messages(props: {
           </li>
         ))}
       </ol>
-    </div>
+    </section>
   );
 }

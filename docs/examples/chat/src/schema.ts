@@ -5,18 +5,6 @@ export interface Agents {
   name: string;
 }
 
-/** A row of `chat_app.history`. */
-export interface History {
-  room: string | null;
-  id: bigint | null;
-  author: string | null;
-  author_name: string | null;
-  body: string | null;
-  sent_at: Date | null;
-  is_writing: boolean | null;
-  deleted_at: Date | null;
-}
-
 /** A row of `chat_app.invitations`. */
 export interface Invitations {
   room: string;
@@ -78,7 +66,6 @@ export interface Typing {
 /** The tables of `chat_app` by name. */
 export interface Tables {
   "chat_app.agents": Agents;
-  "chat_app.history": History;
   "chat_app.invitations": Invitations;
   "chat_app.members": Members;
   "chat_app.messages": Messages;
