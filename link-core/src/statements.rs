@@ -98,13 +98,13 @@ pub fn renumbered(text: &str, before: usize, count: usize) -> Option<String> {
 /// message has no field for it.
 ///
 /// A query on one table gets the namespace before the table's name, which every server accepts. Any other query gets a
-/// USE statement before it.
+/// USE statement before it. A text that already starts with USE is unchanged.
 #[must_use]
 pub fn in_namespace(text: &str, namespace: &str) -> String {
-    let (at, before, after) = match (has_one_plain_table(text), bare_table(text)) {
-        (false, _) => (0, "USE ", "; "),
-        (true, Some(at)) => (at, "", "."),
-        (true, None) => return text.to_owned(),
+    let (at, before, after) = match (live_form(text), bare_table(text)) {
+        (LiveForm::Other, _) => (0, "USE ", "; "),
+        (LiveForm::OneTable, Some(at)) => (at, "", "."),
+        (LiveForm::OneTable, None) | (LiveForm::StartsWithUse, _) => return text.to_owned(),
     };
     let mut written = String::new();
     for part in [&text[..at], before, namespace, after, &text[at..]] {
@@ -113,13 +113,23 @@ pub fn in_namespace(text: &str, namespace: &str) -> String {
     written
 }
 
-/// Returns whether a live query certainly reads one table, and its first FROM introduces that table.
-fn has_one_plain_table(text: &str) -> bool {
+/// The forms of a live query that take their namespace in different ways.
+enum LiveForm {
+    StartsWithUse,
+    /// The query certainly reads one table, and its first FROM introduces that table.
+    OneTable,
+    Other,
+}
+
+fn live_form(text: &str) -> LiveForm {
     let is = |piece: &str, word| piece.eq_ignore_ascii_case(word);
     let (mut before, mut is_after_from, mut is_after_table) = ("", false, false);
     for (kind, piece) in pieces(text) {
         if matches!(kind, Piece::Space | Piece::Comment) {
             continue;
+        }
+        if before.is_empty() && is(piece, "USE") {
+            return LiveForm::StartsWithUse;
         }
         // After a dot or AS, a keyword is a name.
         if before != "." && !is(before, "AS") {
@@ -130,12 +140,12 @@ fn has_one_plain_table(text: &str) -> bool {
             let may_add_from = piece == "(" || is(piece, "DISTINCT");
             let adds_table = is(piece, "JOIN") || (is_after_from && piece == ",");
             if is_subquery || (!is_after_table && (may_add_from || adds_table)) {
-                return false;
+                return LiveForm::Other;
             }
         }
         before = piece;
     }
-    true
+    LiveForm::OneTable
 }
 
 /// Returns the byte offset of a live query's table name, if that name has no namespace. The query must read one table.

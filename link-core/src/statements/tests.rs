@@ -216,3 +216,13 @@ fn any_other_query_gets_a_use_statement() {
         assert_eq!(in_namespace(text, "chat"), format!("USE chat; {text}"));
     }
 }
+
+#[test]
+fn a_query_that_starts_with_use_keeps_its_own_namespace() {
+    for text in [
+        "USE \"other\"; SELECT count(*) FROM t",
+        "/* live */ use other; SUBSCRIBE TO t",
+    ] {
+        assert_eq!(in_namespace(text, "chat"), text);
+    }
+}
