@@ -39,7 +39,7 @@ use kalam_store::Store;
 
 pub use connection::{Conn, ConnOptions, Identity, Output};
 pub use derived::{
-    DerivedFailure, DerivedQuery, PrepareDerived, QueryRows, QuerySources, RESULT_BYTES_MAX,
+    DerivedFailure, DerivedQuery, FailureCause, PrepareDerived, QueryRows, QuerySources, RESULT_BYTES_MAX,
     RESULT_ROWS_MAX, ResultLayout,
 };
 pub use limit_window::check_limit;

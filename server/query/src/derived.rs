@@ -10,7 +10,7 @@ mod sources;
 use std::sync::Arc;
 
 use kalam_engine::cluster::BoxFuture;
-use kalam_engine::live::{DerivedFailure, DerivedQuery, QueryRows, QuerySources};
+use kalam_engine::live::{DerivedFailure, DerivedQuery, FailureCause, QueryRows, QuerySources};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::message::LiveErrorCode;
 use kalam_model::{Caller, Change, Namespace, Timestamp};
@@ -158,10 +158,13 @@ impl DerivedQuery for ReExecutedQuery {
 
 /// Converts an error for the WebSocket, whose errors have no separate hint.
 fn failure(error: &Error, stage: Stage) -> DerivedFailure {
-    let is_personal = matches!(
-        error,
-        Error::Killed | Error::Evicted | Error::QueryMemory { .. } | Error::SpillSpace { .. }
-    );
+    let cause = match error {
+        Error::Killed | Error::Evicted | Error::QueryMemory { .. } | Error::SpillSpace { .. } => {
+            FailureCause::User
+        }
+        _ if error.code() == ErrorCode::StatementTimeout => FailureCause::Timeout,
+        _ => FailureCause::Query,
+    };
     let error = error.to_server_error();
     let code = match error.code {
         ErrorCode::TableNotFound => LiveErrorCode::NotFound,
@@ -170,7 +173,7 @@ fn failure(error: &Error, stage: Stage) -> DerivedFailure {
         ErrorCode::InvalidSql | ErrorCode::InvalidInput | ErrorCode::InvalidParameter => {
             LiveErrorCode::InvalidSql
         }
-        ErrorCode::SqlExecutionError if stage == Stage::Planning && !is_personal => {
+        ErrorCode::SqlExecutionError if stage == Stage::Planning && cause == FailureCause::Query => {
             LiveErrorCode::InvalidSql
         }
         _ => LiveErrorCode::SubscriptionFailed,
@@ -183,6 +186,6 @@ fn failure(error: &Error, stage: Stage) -> DerivedFailure {
     DerivedFailure {
         code,
         message,
-        is_personal,
+        cause,
     }
 }

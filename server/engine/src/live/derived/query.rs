@@ -70,8 +70,18 @@ pub struct ResultLayout {
 pub struct DerivedFailure {
     pub code: LiveErrorCode,
     pub message: String,
-    /// Whether the cause is a limit or an action of the user who ran the query. The other subscribers then continue.
-    pub is_personal: bool,
+    pub cause: FailureCause,
+}
+
+/// The cause of a failure, which decides whether the other users of a shared feed continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureCause {
+    /// The query would fail for any user.
+    Query,
+    /// A limit or an action of the user who ran the query.
+    User,
+    /// Either of them, because the query shares its threads with that user's other statements.
+    Timeout,
 }
 
 impl DerivedFailure {
@@ -80,7 +90,7 @@ impl DerivedFailure {
         Self {
             code: LiveErrorCode::SubscriptionFailed,
             message: "internal error".to_owned(),
-            is_personal: false,
+            cause: FailureCause::Query,
         }
     }
 }

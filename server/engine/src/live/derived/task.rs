@@ -17,7 +17,7 @@ use super::WatchedTables;
 use super::dependencies::Dependencies;
 use super::feed::{Delivery, DerivedFeed, DerivedSubscriber, Work};
 use super::memberships::MembershipReads;
-use super::query::{DerivedFailure, DerivedQuery, QueryRows};
+use super::query::{DerivedFailure, DerivedQuery, FailureCause, QueryRows};
 use super::result::DerivedResult;
 use super::triggers::{Listener, Trigger, TriggerSet};
 use super::turns::{MemoryCharge, USER_BYTES_MAX};
@@ -51,6 +51,8 @@ pub(super) struct FeedTask {
     seq: SeqId,
     /// The end and the duration of the last execution.
     last_run: (Instant, Duration),
+    /// Whether an execution has timed out since the last one that succeeded.
+    has_timed_out: bool,
     memory: Option<MemoryCharge>,
     /// The listener for memberships, and for changes whose rows are unknown.
     _permanent: Listener,
@@ -99,6 +101,7 @@ impl FeedTask {
             result: None,
             seq: SeqId::ZERO,
             last_run: (Instant::now(), Duration::ZERO),
+            has_timed_out: false,
             memory: None,
             _permanent: live.registry.derived.triggers.listen(feed, triggers),
             _watched: watched,
@@ -161,12 +164,26 @@ impl FeedTask {
         }
         let (member, _turn) = feed.next_turn().await;
         match registry.derived.turns.in_slot(self.execute(&member)).await {
-            Err(Delivery::Failed(failure)) if failure.is_personal => {
+            Ok(()) => self.has_timed_out = false,
+            Err(Delivery::Failed(failure)) if self.is_caused_by_user(&failure) => {
+                self.has_timed_out |= failure.cause == FailureCause::Timeout;
                 feed.fail_user(&member.caller.user, &failure);
+                // The other users do not pause for an execution that returned nothing.
+                self.last_run.1 = Duration::ZERO;
                 feed.request_run();
-                Ok(())
             }
-            outcome => outcome,
+            Err(last) => return Err(last),
+        }
+        Ok(())
+    }
+
+    /// Returns whether the query may succeed for another user. A timeout is retried once, so that one busy user cannot
+    /// terminate the subscriptions of all others.
+    const fn is_caused_by_user(&self, failure: &DerivedFailure) -> bool {
+        match failure.cause {
+            FailureCause::Query => false,
+            FailureCause::User => true,
+            FailureCause::Timeout => !self.has_timed_out,
         }
     }
 
@@ -248,6 +265,6 @@ fn out_of_memory() -> DerivedFailure {
             "the user's live joins and aggregates need more than {USER_BYTES_MAX} bytes of memory: \
              close some of them, or select fewer rows"
         ),
-        is_personal: true,
+        cause: FailureCause::User,
     }
 }

@@ -122,6 +122,41 @@ async fn wait_for_endless_queries(node: &TestNode, users: Value) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_who_kills_a_shared_execution_terminates_only_their_own_subscription() {
+    let settings = [("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "600000")];
+    let node = with_users(prepared_with(&settings, &[TABLES]).await).await;
+    let endless = "SELECT max(value % 2) FROM generate_series(1, 1000000000000)";
+    let mut bob = Client::open(&node, "bob").await;
+    bob.request("s", endless, json!({})).await;
+    wait_for_endless_queries(&node, json!(["bob"])).await;
+    let mut alice = Client::open(&node, "alice").await;
+    alice.request("s", endless, json!({})).await;
+    eventually("both subscriptions", async || {
+        let listed = node.sql_ok("root", "SELECT live_id FROM system.live").await;
+        (listed["results"][0]["row_count"] == 2).then_some(())
+    })
+    .await;
+
+    // The query is listed under one id while it is planned, and under another while it runs.
+    let listed = "SELECT query_id FROM system.queries WHERE query LIKE 'SELECT max(value%'";
+    eventually("the end of bob's subscription", async || {
+        let response = node.sql_ok("bob", listed).await;
+        if let Some(id) = response["results"][0]["rows"][0][0].as_str() {
+            node.sql_in("bob", "app", &format!("KILL QUERY '{id}'"))
+                .await;
+        }
+        let own = node.sql_ok("bob", "SELECT live_id FROM system.live").await;
+        (own["results"][0]["row_count"] == 0).then_some(())
+    })
+    .await;
+    assert_eq!(bob.code_of("s").await, "SUBSCRIPTION_FAILED");
+    wait_for_endless_queries(&node, json!(["alice"])).await;
+    alice.assert_quiet().await;
+    drop(alice);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expensive_queries_of_other_users_do_not_hold_up_a_live_query() {
     let settings = [("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "600000")];
     let node = with_users(prepared_with(&settings, &[TABLES]).await).await;
