@@ -59,6 +59,8 @@ fn forms(other: &str, seq: u64) -> Vec<Value> {
         sql("SELECT * FROM app.typing WHERE what LIKE 'CANARY%'"),
         with("SELECT * FROM app.typing", json!({"from": seq})),
         with("SELECT * FROM app.typing", json!({"last_rows": 5})),
+        sql("SELECT DISTINCT _seq AS version, body FROM app.notes"),
+        sql("SELECT owner, max(body) AS body, max(_seq) AS version FROM app.notes GROUP BY owner"),
         // These are either rejected or return none of the other user's rows.
         sql(&format!("SELECT * FROM {other}.notes")),
         sql(&format!(
@@ -221,13 +223,24 @@ impl Listener {
         let canary = format!("CANARY-{other}");
         let bytes: Vec<String> = canary.bytes().map(|byte| byte.to_string()).collect();
         let mut own = 0;
+        let mut re_executed = BTreeSet::new();
         for message in &self.received {
             let text = message.to_string();
             assert!(!text.contains(&canary), "{} hears {text}", self.me);
             assert!(!text.contains(&bytes.join(",")), "{} hears {text}", self.me);
             own += usize::from(text.contains(&format!("CANARY-{}", self.me)));
+            // A re-executed query sends the seqs of its snapshots, and has those of rows only if it selects them.
+            let id = message["subscription_id"].as_str();
+            if message["limit"] == 10_000 {
+                re_executed.insert(id);
+            }
+            let names: &[&str] = if re_executed.contains(&id) {
+                &["version"]
+            } else {
+                &["_seq", "seq", "old_seq"]
+            };
             let mut found = BTreeSet::new();
-            row_seqs(message, &mut found);
+            row_seqs(message, names, &mut found);
             let leaked: Vec<&u64> = found.intersection(others).collect();
             assert!(
                 leaked.is_empty(),
@@ -242,25 +255,25 @@ impl Listener {
     }
 }
 
-/// Collects the seqs in rows and changes. A snapshot's seq is excluded, because it belongs to the whole group and does
+/// Collects the seqs in the named fields. A snapshot's seq is excluded, because it belongs to the whole group and does
 /// not reveal who wrote.
-fn row_seqs(value: &Value, found: &mut BTreeSet<u64>) {
+fn row_seqs(value: &Value, names: &[&str], found: &mut BTreeSet<u64>) {
     match value {
         Value::Object(fields) => {
             for (name, value) in fields {
-                if ["_seq", "seq", "old_seq"].contains(&name.as_str()) {
+                if names.contains(&name.as_str()) {
                     let number = value
                         .as_u64()
                         .or_else(|| value.as_str().and_then(|text| text.parse().ok()));
                     found.extend(number);
                 } else {
-                    row_seqs(value, found);
+                    row_seqs(value, names, found);
                 }
             }
         }
         Value::Array(items) => {
             for item in items {
-                row_seqs(item, found);
+                row_seqs(item, names, found);
             }
         }
         _ => {}
