@@ -39,8 +39,8 @@ use kalam_store::Store;
 
 pub use connection::{Conn, ConnOptions, Identity, Output};
 pub use derived::{
-    DerivedFailure, DerivedQuery, FailureCause, PrepareDerived, QueryRows, QuerySources, RESULT_BYTES_MAX,
-    RESULT_ROWS_MAX, ResultLayout,
+    DerivedFailure, DerivedQuery, FailureCause, PrepareDerived, QueryRows, QuerySources,
+    RESULT_BYTES_MAX, RESULT_ROWS_MAX, ResultLayout,
 };
 pub use limit_window::check_limit;
 pub use load_job::{LoadJob, LoadResult};

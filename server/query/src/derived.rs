@@ -173,7 +173,9 @@ fn failure(error: &Error, stage: Stage) -> DerivedFailure {
         ErrorCode::InvalidSql | ErrorCode::InvalidInput | ErrorCode::InvalidParameter => {
             LiveErrorCode::InvalidSql
         }
-        ErrorCode::SqlExecutionError if stage == Stage::Planning && cause == FailureCause::Query => {
+        ErrorCode::SqlExecutionError
+            if stage == Stage::Planning && cause == FailureCause::Query =>
+        {
             LiveErrorCode::InvalidSql
         }
         _ => LiveErrorCode::SubscriptionFailed,

@@ -31,8 +31,8 @@ pub(crate) use encode::ResultEncoder;
 pub(crate) use feed::{Delivery, DerivedFeed};
 pub(crate) use memberships::MembershipReads;
 pub use query::{
-    DerivedFailure, DerivedQuery, FailureCause, PrepareDerived, QueryRows, QuerySources, RESULT_BYTES_MAX,
-    RESULT_ROWS_MAX, ResultLayout,
+    DerivedFailure, DerivedQuery, FailureCause, PrepareDerived, QueryRows, QuerySources,
+    RESULT_BYTES_MAX, RESULT_ROWS_MAX, ResultLayout,
 };
 pub(crate) use result::{DerivedResult, ResultRow};
 pub(crate) use triggers::Commit;
