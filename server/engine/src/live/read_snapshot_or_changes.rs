@@ -248,7 +248,7 @@ struct Rows<'a> {
 
 /// The scan behind [`Rows`]: stored rows, or the polled rows of a system table.
 enum Source<'a> {
-    Stored(kalam_store::RowScan),
+    Stored(Box<kalam_store::RowScan>),
     System(btree_map::Range<'a, SeqId, Row>),
     SystemReverse(Rev<btree_map::Range<'a, SeqId, Row>>),
 }
@@ -276,11 +276,9 @@ impl<'a> Rows<'a> {
                 } else {
                     reader(snapshot, feed, scan_control.now)
                 };
-                Source::Stored(reader.rows_among(
-                    load.listed(&reader, feed, scan_control)?,
-                    SeqRange::ALL.after(after),
-                    direction,
-                )?)
+                let listed = load.listed(&reader, feed, scan_control)?;
+                let rows = reader.rows_among(listed, SeqRange::ALL.after(after), direction)?;
+                Source::Stored(Box::new(rows))
             }
         };
         Ok(Self {

@@ -538,7 +538,7 @@ fn parameters_are_counted() {
 #[track_caller]
 fn subscription(text: &str) -> Subscription {
     match parsed(text) {
-        Statement::Subscribe(select) => select.row_by_row().unwrap(),
+        Statement::Subscribe(select) => select.row_by_row().expect("a row-by-row query"),
         other => panic!("{text}\nwas parsed as {other:?}"),
     }
 }
