@@ -32,9 +32,7 @@ use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::sqlparser::ast;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use kalam_dialect::{
-    ResultConsumer, cancellation, memory, parameter_count, reduced_batch_rows, spilling,
-};
+use kalam_dialect::{ResultConsumer, cancellation, memory, parameter_count, reduced_batch_rows};
 use kalam_engine::Engine;
 use kalam_link_core::Field;
 use kalam_model::{Caller, Namespace, Row, TableId, Timestamp};
@@ -54,7 +52,7 @@ use crate::output::json_encoding;
 use crate::resources::thread_shares::UserThreads;
 use crate::resources::{QueryResources, ResourceUsage, SharedResources, Spilling};
 use crate::system;
-use datafusion_session::{QueryEngine, query_runtime};
+use datafusion_session::{QueryEngine, needs_less_memory_when_spilling, query_runtime};
 use execution::{AbortOnDrop, BatchStream, Executable};
 use name_scope::NameScope;
 use plan_cache::PlanCache;
@@ -254,7 +252,7 @@ impl Planner {
             ))
             .await?;
         }
-        let stream = if planned.can_spill && self.shared.resources.has_spill_directory() {
+        let stream = if planned.can_restart && self.shared.resources.has_spill_directory() {
             planned.executable.resources.memory.allow_restart();
             let in_memory = task.start(planned.executable);
             task.restart_if_out_of_memory(in_memory)
@@ -357,8 +355,8 @@ struct PlannedQuery {
     fields: Vec<Field>,
     logical: DFSchemaRef,
     schema: SchemaRef,
-    /// Whether the plan has an operator that could spill.
-    can_spill: bool,
+    /// Whether a second run with spilling would need less memory.
+    can_restart: bool,
     /// The tables that the query reads through `all_users`.
     all_users_tables: BTreeSet<TableId>,
     executable: Executable,
@@ -470,12 +468,12 @@ impl PlanningTask {
         let all_users_tables = names.all_users_tables.take();
         drop(names);
         let schema = result_schema(&plan, &physical);
-        let can_spill = spilling::can_spill(&physical).map_err(Error::library)?;
+        let can_restart = needs_less_memory_when_spilling(&physical)?;
         Ok(PlannedQuery {
             fields: json_encoding::fields_of(&schema),
             logical: Arc::clone(plan.schema()),
             schema,
-            can_spill,
+            can_restart,
             all_users_tables,
             executable: Executable {
                 plan: physical,

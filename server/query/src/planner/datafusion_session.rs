@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use datafusion::common::tree_node::TreeNode as _;
 use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::SessionStateDefaults;
 use datafusion::execution::context::SessionState;
@@ -13,8 +14,10 @@ use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::{MemoryPool, MemoryReservation};
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::logical_expr::execution_props::ExecutionProps;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::prelude::SessionConfig;
-use kalam_dialect::spilling::SpillRuntimes;
+use kalam_dialect::spilling::{SpillRuntimes, can_spill};
 use kalam_dialect::{
     BATCH_ROWS, CastTypePlanner, CheckedArithmetic, LimitBatchBytes, NullAwareSubqueries,
     YieldAfterBatch, aggregate_functions, expr_planners, memory, optimizer_rules,
@@ -164,6 +167,20 @@ pub(super) fn query_runtime(
         without_disk: Arc::clone(&without_disk),
     }));
     Ok(without_disk)
+}
+
+/// Returns whether a query needs less memory in the session that [`query_runtime`] configures for spilling.
+///
+/// That session has one partition, which also helps an aggregate that cannot spill. With several partitions, the state
+/// of each is counted twice while it is merged, so whether the query fits would depend on the timing of its threads.
+pub(super) fn needs_less_memory_when_spilling(
+    plan: &Arc<dyn ExecutionPlan>,
+) -> Result<bool, Error> {
+    let merges_partitions = plan.exists(|operator| {
+        let aggregate = operator.downcast_ref::<AggregateExec>();
+        Ok(aggregate.is_some_and(|aggregate| *aggregate.mode() == AggregateMode::Partial))
+    });
+    Ok(merges_partitions.map_err(Error::library)? || can_spill(plan).map_err(Error::library)?)
 }
 
 fn session(pool: Arc<dyn MemoryPool>) -> Result<SessionState, Error> {
