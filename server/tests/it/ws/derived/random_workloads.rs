@@ -56,7 +56,8 @@ async fn i16_live_joins_and_aggregates_equal_their_selects_on_one_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn live_joins_and_aggregates_equal_their_selects_on_three_nodes() {
-    let nodes = TestNode::start_cluster(&[]).await;
+    // An election would fail a STORAGE statement.
+    let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")]).await;
     check(&nodes, 2, 3).await;
     join_all(nodes.map(TestNode::stop)).await;
 }
