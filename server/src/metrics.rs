@@ -343,19 +343,19 @@ impl RunningSql {
 impl Drop for RunningSql {
     fn drop(&mut self) {
         let counters = &self.metrics.counters;
+        if self.is_timed {
+            let took = self.took();
+            counters.sql_seconds.record(took);
+            self.metrics
+                .latencies_us
+                .lock()
+                .saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+            if !self.is_finished {
+                counters.statements_cancelled.increment(1);
+            }
+        }
+        // This comes last, so that a request counts as running until its outcome has been counted.
         counters.requests_running.decrement(1.0);
-        if !self.is_timed {
-            return;
-        }
-        let took = self.took();
-        counters.sql_seconds.record(took);
-        self.metrics
-            .latencies_us
-            .lock()
-            .saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
-        if !self.is_finished {
-            counters.statements_cancelled.increment(1);
-        }
     }
 }
 
