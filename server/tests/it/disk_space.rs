@@ -110,6 +110,12 @@ async fn a_user_cannot_fill_the_disk_and_deletes_free_it_again() {
     let rows = fill_to_reserve(&node, "t").await;
     assert!(rows > 30, "only {rows} rows fit");
     assert!(metric(&node, "kalamdb_disk_free_bytes").await > RESERVE_BYTES / 2);
+    // A running compaction holds both its input and its output. When it ends, it can free more than the third of the
+    // reserve that the next step takes, and the node would leave its reserve again.
+    eventually("the compactions to finish", async || {
+        (metric(&node, "kalamdb_store_pending_compaction_bytes").await == 0).then_some(())
+    })
+    .await;
     stay_at_reserve(&node.url(), &disk).await;
 
     let health = get(&node.url(), "/health").await;
