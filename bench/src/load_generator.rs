@@ -251,7 +251,8 @@ struct ClientLoop {
 impl ClientLoop {
     async fn run<O: LoadClient>(self, mut operator: O) -> Result<Histogram<u64>, Failure> {
         let mut histogram = Histogram::<u64>::new(3)?;
-        while self.started.elapsed() < self.duration {
+        // An open loop also runs the operations that are overdue at the end, because they have the highest latencies.
+        while matches!(self.pace, Pace::Open(_)) || self.started.elapsed() < self.duration {
             let number = self.counter.fetch_add(1, Ordering::Relaxed);
             let due = match self.pace {
                 Pace::Closed => Instant::now(),
