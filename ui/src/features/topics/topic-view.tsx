@@ -1,7 +1,6 @@
 // Shows one topic: its consumer groups, its messages and its sources.
 import { Plus } from "lucide-react";
 import { type ReactNode, useState } from "react";
-import { useLocation } from "wouter";
 import { Button } from "~/components/button";
 import { List } from "~/components/list";
 import { Badge, PageHeader, Section } from "~/components/page-elements";
@@ -14,9 +13,14 @@ import { Peek, peekAtBacklog, peekFrom } from "./peek";
 import { RemoveDialog, RetentionDialog, SourceDialog } from "./topic-dialogs";
 import { type Group, quotedName, type Source, type Topic } from "./topics";
 
-export function TopicView({ topic }: { topic: Topic }): ReactNode {
+export function TopicView({
+  topic,
+  onDrop,
+}: {
+  topic: Topic;
+  onDrop: () => void;
+}): ReactNode {
   const mayManage = useConnection().isAtLeast("dba");
-  const [, navigate] = useLocation();
   const [peek, setPeek] = useState(() => peekFrom(topic));
   const { dialog, show, close } = useDialog();
   const props = { topic, onClose: close };
@@ -38,19 +42,7 @@ export function TopicView({ topic }: { topic: Topic }): ReactNode {
             >
               Clear topic
             </Button>
-            <Button
-              onClick={() =>
-                show(
-                  <RemoveDialog
-                    {...props}
-                    verb="Drop"
-                    onDone={() => navigate("/topics")}
-                  />,
-                )
-              }
-            >
-              Drop topic
-            </Button>
+            <Button onClick={onDrop}>Drop topic</Button>
           </>
         )}
       </PageHeader>

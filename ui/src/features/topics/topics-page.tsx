@@ -11,32 +11,47 @@ import { useCommands } from "~/lib/commands";
 import { count, matches, plural } from "~/lib/format";
 import { useDraft } from "~/lib/input-drafts";
 import { useConnection } from "~/lib/session-context";
-import { CreateTopicDialog } from "./topic-dialogs";
+import { CreateTopicDialog, RemoveDialog } from "./topic-dialogs";
 import { TopicView } from "./topic-view";
 import { type Topic, topicsOf, useTopicRows } from "./topics";
 
 export function Page(): ReactNode {
-  const [path] = useLocation();
+  const [path, navigate] = useLocation();
   const name = path.split("/")[2];
+  const query = useTopicRows();
+  // The dialog must outlive the topic's view, which a poll can remove before the response to DROP TOPIC arrives.
+  const { dialog, show, close } = useDialog();
+  const drop = (topic: Topic) =>
+    show(
+      <RemoveDialog
+        topic={topic}
+        verb="Drop"
+        onDone={() => navigate("/topics")}
+        onClose={close}
+      />,
+    );
   return (
-    <QueryContent query={useTopicRows()}>
-      {(rows) => {
-        const topics = topicsOf(rows);
-        if (!name) return <TopicList topics={topics} />;
-        const topic = topics.find((topic) => topic.name === name);
-        return topic ? (
-          <TopicView key={name} topic={topic} />
-        ) : (
-          <Empty
-            icon={Rss}
-            title="Topic not found"
-            action={<Link href="/topics">List the topics</Link>}
-          >
-            There is no topic named {name}.
-          </Empty>
-        );
-      }}
-    </QueryContent>
+    <>
+      <QueryContent query={query}>
+        {(rows) => {
+          const topics = topicsOf(rows);
+          if (!name) return <TopicList topics={topics} />;
+          const topic = topics.find((topic) => topic.name === name);
+          return topic ? (
+            <TopicView key={name} topic={topic} onDrop={() => drop(topic)} />
+          ) : (
+            <Empty
+              icon={Rss}
+              title="Topic not found"
+              action={<Link href="/topics">List the topics</Link>}
+            >
+              There is no topic named {name}.
+            </Empty>
+          );
+        }}
+      </QueryContent>
+      {dialog}
+    </>
   );
 }
 
