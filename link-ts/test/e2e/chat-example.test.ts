@@ -498,7 +498,11 @@ test("two users share a private room, and an outsider's browser receives none of
   await checkAccessibility(ben);
 });
 
-/** Signs in Anna and Ben, who share a new room and both have it open. */
+/**
+ * Signs in Anna and Ben, who share a new room and both have it open.
+ * The name must sort after "general". The app shows the first room by default, so an earlier name can appear before
+ * the response to "Accept", which would then undo the test's next choice of a room.
+ */
 async function sharedRoom(name: string) {
   const toBen = new Received();
   const anna = await signIn("anna");
@@ -518,16 +522,16 @@ async function hasUnread(page: Page, room: string, count: number) {
 }
 
 test("unread counts and author names follow messages, read markers and profiles", async () => {
-  const { anna, ben } = await sharedRoom("garden");
+  const { anna, ben } = await sharedRoom("orchard");
   await ben.click("nav button:has-text('general')");
   for (const body of ["Tulips", "Roses", "Weeds"]) await say(anna, body);
-  await hasUnread(ben, "garden", 3);
+  await hasUnread(ben, "orchard", 3);
   await screenshot(ben, "chat-unread");
   await checkAccessibility(ben);
   await anna.click(".message:has-text('Weeds') .delete");
-  await hasUnread(ben, "garden", 2);
+  await hasUnread(ben, "orchard", 2);
 
-  await ben.click("nav button:has-text('garden')");
+  await ben.click("nav button:has-text('orchard')");
   await ben.waitForSelector(".bubble strong:text-is('Anna Lindgren')");
   await fill(anna, "Display name", "Anna the gardener");
   await ben.waitForSelector(".bubble strong:text-is('Anna the gardener')");
@@ -536,9 +540,9 @@ test("unread counts and author names follow messages, read markers and profiles"
 
   await ben.click("nav button:has-text('general')");
   await ben.waitForSelector('h2:text-is("# general")');
-  await hasUnread(ben, "garden", 0);
+  await hasUnread(ben, "orchard", 0);
   await say(anna, "Lilies");
-  await hasUnread(ben, "garden", 1);
+  await hasUnread(ben, "orchard", 1);
 });
 
 test("only the author receives a draft or a deleted message", async () => {
@@ -687,7 +691,8 @@ test("a wrong password shows an error", async () => {
 });
 
 test("two users keep chatting while the cluster's leader is killed", async () => {
-  const cluster = new TestCluster();
+  // An election would fail the migrations. With this heartbeat, a leader must stall for three seconds to cause one.
+  const cluster = new TestCluster({ KALAMDB_CLUSTER_HEARTBEAT_MS: "500" });
   onTestFinished(() => cluster.dispose());
   await cluster.start();
   setUp(cluster.nodes[0]);
