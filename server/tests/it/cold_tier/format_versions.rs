@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use kalam_model::{Namespace, TableId, Timestamp, UserId, ViewDef, versioned_msgpack};
-use kalam_store::{Family, Reader as _, Store, StoreOptions, Sync, system_records};
+use kalam_store::{Family, Reader as _, Store, StoreOptions, Sync, all_users_jobs, system_records};
 use serde_json::json;
 
 use super::{FLUSH, error_message, run};
@@ -387,6 +387,56 @@ async fn i11_constraints_serial_columns_and_renames_of_format_8_are_readable() {
     );
     let hash = "INSERT INTO teams (id) VALUES (4) RETURNING hash = md5('a')";
     assert_eq!(run(&node, &[hash]).await, json!([[true]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_the_first_policy_on_any_column_privilege_or_job_upgrades_to_format_9() {
+    for (sql, version) in [
+        ("CREATE POLICY p ON teams USING (id > 0)", 8),
+        ("CREATE POLICY p ON teams USING (name = CURRENT_USER())", 9),
+        ("CREATE POLICY p ON teams AS RESTRICTIVE USING (id > 0)", 9),
+        ("REVOKE UPDATE (name) ON teams FROM user", 9),
+        ("EXECUTE FOR ALL USERS (DELETE FROM diary)", 9),
+    ] {
+        let node = TestNode::start()
+            .await
+            .restart_after(|data| unpack(8, data))
+            .await;
+        run(&node, &[sql]).await;
+        let check = |data: &Path| assert_eq!(format_of(data).0, version, "{sql}");
+        node.restart_after(check).await.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_policies_privileges_and_jobs_of_format_9_are_readable() {
+    let unpack_and_check = |data: &Path| {
+        unpack(9, data);
+        assert_eq!(format_of(data).0, 9);
+        // A running server deletes old jobs, so they are read before it starts.
+        let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
+        let jobs = all_users_jobs::all(&store.snapshot()).unwrap();
+        let changed_rows = Vec::from_iter(jobs.iter().map(|job| job.progress.rows));
+        assert_eq!(changed_rows, [1, 0]);
+        let failure = all_users_jobs::first_failure(&store.snapshot(), &jobs[1]).unwrap();
+        assert_eq!(failure.unwrap().user.as_str(), "root");
+    };
+    let node = TestNode::start()
+        .await
+        .restart_after(unpack_and_check)
+        .await;
+    let as_ann = |sql: &str| format!("EXECUTE AS USER 'ann' ({sql})");
+    let visible = as_ann("SELECT id FROM reports ORDER BY id");
+    assert_eq!(run(&node, &[&visible]).await, json!([[1], [2]]));
+    let overdue = as_ann("DELETE FROM reports RETURNING id");
+    assert_eq!(run(&node, &[&overdue]).await, json!([[1]]));
+    let protected = as_ann("UPDATE reports SET author = 'ann'");
+    let denied = node.sql("root", &protected).await;
+    assert_eq!(denied["error"]["code"], "PERMISSION_DENIED", "{denied}");
+    let joins = "INSERT INTO staff VALUES ('eve', 1)";
+    assert_eq!(run(&node, &[joins, &visible]).await, json!([[2], [3]]));
+    assert_eq!(run(&node, &["SELECT n FROM counters"]).await, json!([[1]]));
     node.stop().await;
 }
 
