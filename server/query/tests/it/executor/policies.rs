@@ -180,7 +180,7 @@ async fn i16_the_choice_of_an_index_does_not_reveal_hidden_rows() {
             "SELECT id FROM docs ORDER BY id LIMIT 2",
             "SELECT id FROM docs WHERE org = 1 ORDER BY id LIMIT 2",
             "SELECT id FROM docs WHERE n >= 2 ORDER BY n LIMIT 4",
-            "SELECT a.id, b.id AS other FROM docs a LEFT JOIN docs b ON b.id = -a.id WHERE a.n = 2",
+            "SELECT a.id, b.id AS other FROM docs a LEFT JOIN docs b ON b.id = -a.id WHERE a.n = 2 ORDER BY a.id",
         ] {
             for sql in [query.to_owned(), format!("EXPLAIN {query}")] {
                 for executor in [&db, &planning] {
