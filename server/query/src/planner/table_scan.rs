@@ -6,6 +6,7 @@
 mod account_pages;
 mod all_users_scan;
 pub(crate) mod all_users_source;
+mod clear_null_slots;
 mod distribute_ranges;
 pub(crate) mod index_join_rule;
 mod join_key_lookup;
@@ -37,6 +38,7 @@ use kalam_store::{BatchScan, CandidateRows, Direction, IndexSelector, ScanReques
 
 use super::filter_pushdown::{self, SEQ_COLUMN};
 use super::table_provider::TableSource;
+use clear_null_slots::clear_null_slots;
 use distribute_ranges::RangeQueue;
 use join_key_lookup::JoinKeyLookup;
 
@@ -400,8 +402,13 @@ impl PartitionScan {
                 None => self.batches = None,
                 // Yield while the filter matches nothing, so that other tasks can run and a cancelled query can stop.
                 Some(columns) if columns.rows == 0 => kalam_segment::yield_now().await,
-                Some(columns) => {
+                Some(mut columns) => {
                     self.rows_left -= columns.rows;
+                    if self.scan.reader.policy_filter().is_some() {
+                        for array in &mut columns.arrays {
+                            *array = clear_null_slots(array)?;
+                        }
+                    }
                     return Ok(Some((row_filter::batch(&self.scan.schema, columns)?, self)));
                 }
             }
