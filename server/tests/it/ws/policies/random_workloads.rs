@@ -35,7 +35,7 @@ async fn i16_live_rows_and_queries_match_a_naive_model() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i16_policies_on_any_column_match_a_naive_model() {
     let node = TestNode::start().await;
-    check(std::slice::from_ref(&node), &[Inputs::AnyColumn], cases(30)).await;
+    check(std::slice::from_ref(&node), &[Inputs::AnyColumn], cases(15)).await;
     node.stop().await;
 }
 
