@@ -5,8 +5,8 @@
 //! [`SQLOptions`].
 //!
 //! A query first runs in memory. If memory runs out before the first batch, and the plan has a sort or an aggregate,
-//! the query restarts on the same snapshot with spilling turned on. Spilling needs a slower plan, so only the queries
-//! that need it pay for it.
+//! the query restarts on the same snapshot in a slower [`RunMode`] that needs less memory. Only the queries that need
+//! that mode pay for it.
 
 mod datafusion_session;
 mod execution;
@@ -50,9 +50,9 @@ use crate::error::from_datafusion::optimizer_error;
 use crate::limits::Limits;
 use crate::output::json_encoding;
 use crate::resources::thread_shares::UserThreads;
-use crate::resources::{QueryResources, ResourceUsage, SharedResources, Spilling};
+use crate::resources::{QueryResources, ResourceUsage, RunMode, SharedResources};
 use crate::system;
-use datafusion_session::{QueryEngine, needs_less_memory_when_spilling, query_runtime};
+use datafusion_session::{QueryEngine, query_runtime, restart_mode};
 use execution::{AbortOnDrop, BatchStream, Executable};
 use name_scope::NameScope;
 use plan_cache::PlanCache;
@@ -177,7 +177,7 @@ impl Planner {
     pub fn reservation(&self, caller: &Caller) -> MemoryReservation {
         let memory = &self.shared.resources.memory;
         memory
-            .for_query(&caller.user, CancellationToken::new(), Spilling::Off)
+            .for_query(&caller.user, CancellationToken::new(), RunMode::Parallel)
             .reservation()
     }
 
@@ -206,7 +206,7 @@ impl Planner {
     ) -> Result<Vec<Field>, Error> {
         let target = PlanTarget::Rows(ResultConsumer::Client);
         let task = self.task(caller, query, context, target)?;
-        Ok(task.plan(Spilling::Off).await?.fields)
+        Ok(task.plan(RunMode::Parallel).await?.fields)
     }
 
     /// Plans a query without running it, and returns the Arrow schema of its result.
@@ -218,7 +218,7 @@ impl Planner {
     ) -> Result<SchemaRef, Error> {
         let target = PlanTarget::Rows(ResultConsumer::Client);
         let task = self.task(caller, query, context, target)?;
-        Ok(task.plan(Spilling::Off).await?.schema)
+        Ok(task.plan(RunMode::Parallel).await?.schema)
     }
 
     /// Plans a query without running it, and returns its result columns qualified by their source tables.
@@ -230,7 +230,7 @@ impl Planner {
     ) -> Result<Vec<Column>, Error> {
         let target = PlanTarget::Rows(ResultConsumer::Client);
         let task = self.task(caller, query, context, target)?;
-        Ok(task.plan(Spilling::Off).await?.logical.columns())
+        Ok(task.plan(RunMode::Parallel).await?.logical.columns())
     }
 
     async fn run(
@@ -244,7 +244,7 @@ impl Planner {
         // Each run cancels only its own token. After a timeout or a disconnect, this guard makes `system.queries` show
         // the query as `cancelling`.
         let cancel = task.registration.token.clone().drop_guard();
-        let planned = task.plan(Spilling::Off).await?;
+        let planned = task.plan(RunMode::Parallel).await?;
         if !planned.all_users_tables.is_empty() {
             let (engine, tables) = (&self.shared.engine, &planned.all_users_tables);
             Box::pin(name_scope::all_users_calls::audit(
@@ -252,10 +252,10 @@ impl Planner {
             ))
             .await?;
         }
-        let stream = if planned.can_restart && self.shared.resources.has_spill_directory() {
+        let stream = if let Some(mode) = planned.restart_mode {
             planned.executable.resources.memory.allow_restart();
             let in_memory = task.start(planned.executable);
-            task.restart_if_out_of_memory(in_memory)
+            task.restart_if_out_of_memory(in_memory, mode)
         } else {
             task.start(planned.executable)
         };
@@ -355,8 +355,8 @@ struct PlannedQuery {
     fields: Vec<Field>,
     logical: DFSchemaRef,
     schema: SchemaRef,
-    /// Whether a second run with spilling would need less memory.
-    can_restart: bool,
+    /// The mode in which a second run would need less memory.
+    restart_mode: Option<RunMode>,
     /// The tables that the query reads through `all_users`.
     all_users_tables: BTreeSet<TableId>,
     executable: Executable,
@@ -377,9 +377,9 @@ struct PlanningTask {
 
 impl PlanningTask {
     /// Plans the query on one of the user's planning threads.
-    async fn plan(self: &Arc<Self>, spilling: Spilling) -> Result<PlannedQuery, Error> {
+    async fn plan(self: &Arc<Self>, mode: RunMode) -> Result<PlannedQuery, Error> {
         let (user, killed) = (&self.caller.user, &self.registration.token);
-        let resources = self.shared.resources.for_query(user, killed, spilling);
+        let resources = self.shared.resources.for_query(user, killed, mode);
         let (task, own_resources) = (Arc::clone(self), resources.clone());
         let planning = async move {
             let permit = Arc::clone(&task.threads.planning).acquire_owned().await;
@@ -409,15 +409,19 @@ impl PlanningTask {
     }
 
     /// Returns the batches of `in_memory`. If it runs out of memory before its first batch, returns those of a second
-    /// run that spills.
-    fn restart_if_out_of_memory(self: Arc<Self>, mut in_memory: BatchStream) -> BatchStream {
+    /// run in `mode`.
+    fn restart_if_out_of_memory(
+        self: Arc<Self>,
+        mut in_memory: BatchStream,
+        mode: RunMode,
+    ) -> BatchStream {
         let started = async move {
             let first = in_memory.next().await;
             if !matches!(first, Some(Err(Error::QueryMemory { .. } | Error::Evicted))) {
                 return Ok::<BatchStream, Error>(Box::pin(stream::iter(first).chain(in_memory)));
             }
             drop(in_memory);
-            let planned = self.plan(Spilling::On).await?;
+            let planned = self.plan(mode).await?;
             Ok(self.start(planned.executable))
         };
         Box::pin(stream::once(started).try_flatten())
@@ -468,12 +472,13 @@ impl PlanningTask {
         let all_users_tables = names.all_users_tables.take();
         drop(names);
         let schema = result_schema(&plan, &physical);
-        let can_restart = needs_less_memory_when_spilling(&physical)?;
+        let restart_mode = restart_mode(&physical, shared.resources.has_spill_directory())
+            .map_err(Error::library)?;
         Ok(PlannedQuery {
             fields: json_encoding::fields_of(&schema),
             logical: Arc::clone(plan.schema()),
             schema,
-            can_restart,
+            restart_mode,
             all_users_tables,
             executable: Executable {
                 plan: physical,

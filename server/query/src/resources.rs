@@ -21,11 +21,15 @@ use memory_shares::{QueryMemory, SharedMemory};
 use spill_directory::{QuerySpill, SpillDirectory};
 use thread_shares::ThreadShares;
 
-/// Whether the sorts and aggregates of a query may write to the spill directory.
+/// How one run of a query trades speed for memory. A query that runs out of memory restarts in a slower mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Spilling {
-    Off,
-    On,
+pub(crate) enum RunMode {
+    Parallel,
+    /// One partition. With several, the state of an aggregate exists twice while the partitions are merged.
+    Serial,
+    /// One partition, whose sorts and aggregates may write to the spill directory. A merge takes all the memory that it
+    /// can get, so a second partition would starve.
+    Spilling,
 }
 
 /// The resource usage of a server's queries, for its metrics.
@@ -70,14 +74,15 @@ impl SharedResources {
         &self,
         user: &UserId,
         killed: &CancellationToken,
-        spilling: Spilling,
+        mode: RunMode,
     ) -> QueryResources {
         let token = killed.child_token();
-        let directory = self.spill.as_ref().filter(|_| spilling == Spilling::On);
+        let directory = self.spill.as_ref().filter(|_| mode == RunMode::Spilling);
         QueryResources {
-            memory: self.memory.for_query(user, token.clone(), spilling),
+            memory: self.memory.for_query(user, token.clone(), mode),
             spill: directory.map(|directory| directory.for_query(user, token.clone())),
             token,
+            mode,
         }
     }
 
@@ -99,6 +104,7 @@ impl SharedResources {
 pub(crate) struct QueryResources {
     /// The token that stops this run.
     pub token: CancellationToken,
+    pub mode: RunMode,
     pub memory: Arc<QueryMemory>,
     /// `None` if this run does not spill.
     pub spill: Option<QuerySpill>,

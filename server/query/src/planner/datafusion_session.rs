@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use datafusion::common::Result as PlanResult;
 use datafusion::common::tree_node::TreeNode as _;
 use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::SessionStateDefaults;
@@ -33,8 +34,8 @@ use super::table_scan::index_join_rule::IndexJoins;
 use crate::context::running_queries::RunningQueries;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
-use crate::resources::QueryResources;
 use crate::resources::thread_shares::{PLANNING_THREADS_MAX, QUERY_THREADS};
+use crate::resources::{QueryResources, RunMode};
 
 /// The stack size of each thread. It is large because plans are traversed recursively. Only the used part of a stack
 /// takes memory.
@@ -133,8 +134,8 @@ impl Drop for QueryEngine {
     }
 }
 
-/// Returns the runtime in which a query's operators use its own memory account. If the query may spill, this also
-/// configures its session for that.
+/// Returns the runtime in which a query's operators use its own memory account. This also configures the session for
+/// the mode of the run.
 pub(super) fn query_runtime(
     state: &mut SessionState,
     resources: &QueryResources,
@@ -143,6 +144,9 @@ pub(super) fn query_runtime(
         memory_pool: resources.memory.pool(),
         ..RuntimeEnv::clone(state.runtime_env())
     });
+    if resources.mode != RunMode::Parallel {
+        state.config_mut().options_mut().execution.target_partitions = 1;
+    }
     let Some(spill) = &resources.spill else {
         return Ok(without_disk);
     };
@@ -153,12 +157,11 @@ pub(super) fn query_runtime(
         disk_manager: Arc::new(disk.build().map_err(Error::library)?),
         ..RuntimeEnv::clone(&without_disk)
     });
-    // A merge takes all the memory that it can get, so a second partition would starve. The memory pool leaves room
-    // for merging, so sorts need no reservation for it. Concatenating batches could need memory that a sort is denied.
+    // The memory pool leaves room for merging, so sorts need no reservation for it. Concatenating batches could need
+    // memory that a sort is denied.
     *state.config_mut() = state
         .config()
         .clone()
-        .with_target_partitions(1)
         .with_batch_size(SPILLING_BATCH_ROWS)
         .with_sort_spill_reservation_bytes(0)
         .with_sort_in_place_threshold_bytes(0);
@@ -169,18 +172,19 @@ pub(super) fn query_runtime(
     Ok(without_disk)
 }
 
-/// Returns whether a query needs less memory in the session that [`query_runtime`] configures for spilling.
-///
-/// That session has one partition, which also helps an aggregate that cannot spill. With several partitions, the state
-/// of each is counted twice while it is merged, so whether the query fits would depend on the timing of its threads.
-pub(super) fn needs_less_memory_when_spilling(
+/// Returns the mode in which a second run of `plan` would need less memory.
+pub(super) fn restart_mode(
     plan: &Arc<dyn ExecutionPlan>,
-) -> Result<bool, Error> {
+    has_spill_directory: bool,
+) -> PlanResult<Option<RunMode>> {
+    if has_spill_directory && can_spill(plan)? {
+        return Ok(Some(RunMode::Spilling));
+    }
     let merges_partitions = plan.exists(|operator| {
         let aggregate = operator.downcast_ref::<AggregateExec>();
         Ok(aggregate.is_some_and(|aggregate| *aggregate.mode() == AggregateMode::Partial))
-    });
-    Ok(merges_partitions.map_err(Error::library)? || can_spill(plan).map_err(Error::library)?)
+    })?;
+    Ok(merges_partitions.then_some(RunMode::Serial))
 }
 
 fn session(pool: Arc<dyn MemoryPool>) -> Result<SessionState, Error> {

@@ -5,8 +5,8 @@
 //!
 //! - for another user, if its user holds more than a share, and more than the other user would;
 //! - for another user, if its client has stopped reading, unless its user holds very little or the other query can
-//!   restart with spilling;
-//! - for its own user, only if it can restart with spilling and the other query cannot.
+//!   restart in a mode that needs less memory;
+//! - for its own user, only if it can restart and the other query cannot.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ pub(super) struct Account {
     /// `None` for the memory that cannot be attributed to a query. That account is never evicted.
     pub user: Option<UserId>,
     pub bytes: usize,
-    /// Whether the query would restart with spilling instead of failing.
+    /// Whether the query would restart instead of failing.
     pub can_restart: bool,
     /// The time since which the query has waited for its client to read.
     pub waiting_since: Option<Instant>,

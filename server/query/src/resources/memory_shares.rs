@@ -16,7 +16,7 @@ use kalam_model::UserId;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::Spilling;
+use super::RunMode;
 use super::eviction::{Account, choose_victims};
 use crate::error::Error;
 
@@ -61,14 +61,14 @@ impl SharedMemory {
         self: &Arc<Self>,
         user: &UserId,
         token: CancellationToken,
-        spilling: Spilling,
+        mode: RunMode,
     ) -> Arc<QueryMemory> {
-        self.open(Some(user.clone()), token, spilling)
+        self.open(Some(user.clone()), token, mode)
     }
 
     /// Opens the account for memory that cannot be attributed to a query.
     pub fn unattributed(self: &Arc<Self>) -> Arc<QueryMemory> {
-        self.open(None, CancellationToken::new(), Spilling::Off)
+        self.open(None, CancellationToken::new(), RunMode::Parallel)
     }
 
     /// Returns the reserved bytes and the number of evictions.
@@ -81,7 +81,7 @@ impl SharedMemory {
         self: &Arc<Self>,
         user: Option<UserId>,
         token: CancellationToken,
-        spilling: Spilling,
+        mode: RunMode,
     ) -> Arc<QueryMemory> {
         let account = Account {
             user,
@@ -98,7 +98,7 @@ impl SharedMemory {
         Arc::new(QueryMemory {
             shared: Arc::clone(self),
             id,
-            spilling,
+            mode,
         })
     }
 }
@@ -144,7 +144,7 @@ impl Ledger {
 pub(crate) struct QueryMemory {
     shared: Arc<SharedMemory>,
     id: u64,
-    spilling: Spilling,
+    mode: RunMode,
 }
 
 impl QueryMemory {
@@ -161,7 +161,7 @@ impl QueryMemory {
         self.shared.ledger.lock().account(self.id).is_evicted
     }
 
-    /// Records that the query restarts with spilling if it is evicted before it has output.
+    /// Records that the query restarts if it is evicted before it has output.
     pub fn allow_restart(&self) {
         self.shared.ledger.lock().account(self.id).can_restart = true;
     }
@@ -189,7 +189,7 @@ impl QueryMemory {
     /// operator that holds nothing would fail instead of spilling.
     fn must_spill(&self, reservation: &MemoryReservation, bytes: usize, reserved: usize) -> bool {
         let held = reservation.size();
-        if self.spilling == Spilling::Off || !reservation.consumer().can_spill() || held == 0 {
+        if self.mode != RunMode::Spilling || !reservation.consumer().can_spill() || held == 0 {
             return false;
         }
         let bytes_max = self.shared.bytes_max;
