@@ -14,6 +14,7 @@ const ROW_BYTES: usize = 10_000;
 const GROWTH_KIB_MAX: u64 = 250_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[expect(clippy::print_stdout, reason = "the long form reports its figures")]
 async fn all_users_needs_bounded_memory_and_linear_time() {
     let is_long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
     let users = if is_long { 100_000 } else { 600 };
@@ -35,6 +36,9 @@ async fn all_users_needs_bounded_memory_and_linear_time() {
     let (one_time, _) = scan(&server, "_user = 'u000001'", 1).await;
     assert!(growth_kib < GROWTH_KIB_MAX, "{growth_kib} KiB");
     if is_long {
+        println!(
+            "one user: {one_time:?}, a quarter: {quarter_time:?}, all: {time:?}, {growth_kib} KiB"
+        );
         // Quadratic time would give a factor of 16.
         assert!(time < quarter_time * 8, "{time:?}, {quarter_time:?}");
         assert!(one_time * 8 < time, "{one_time:?}, {time:?}");
