@@ -163,7 +163,7 @@ function isMember({ table, sharedTables, choose }: Context): string {
     (name) => name !== "id" && theirs.includes(name),
   );
   const selected = choose(
-    "Group column of the membership",
+    "Member's group",
     theirs,
     (name) => name === group,
   );
