@@ -14,7 +14,6 @@ const ROW_BYTES: usize = 10_000;
 const GROWTH_KIB_MAX: u64 = 250_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[expect(clippy::print_stdout, reason = "the long form reports its figures")]
 async fn all_users_needs_bounded_memory_and_linear_time() {
     let is_long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
     let users = if is_long { 100_000 } else { 600 };
