@@ -162,11 +162,7 @@ function isMember({ table, sharedTables, choose }: Context): string {
     columnsOf(table),
     (name) => name !== "id" && theirs.includes(name),
   );
-  const selected = choose(
-    "Member's group",
-    theirs,
-    (name) => name === group,
-  );
+  const selected = choose("Member's group", theirs, (name) => name === group);
   return `${identifier(group)} IN (SELECT ${identifier(selected)} FROM ${id} WHERE ${identifier(user)} = CURRENT_USER())`;
 }
 
