@@ -35,7 +35,7 @@ const TYPICAL: [(&str, &str); 5] = [
     ),
 ];
 
-/// What a condition may depend on.
+/// The inputs that a condition may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Inputs {
     /// The server has a separate read path for policies that name only key columns.

@@ -16,7 +16,7 @@ struct Policy {
 /// The policies that a table has.
 pub struct Policies {
     pub table: &'static Table,
-    /// What the conditions for reading may depend on.
+    /// The inputs that the conditions for reading may use.
     read_inputs: Inputs,
     existing: Vec<Policy>,
     created: u32,

@@ -254,7 +254,7 @@ impl DerivedFeed {
         (!changes.is_empty()).then_some(Work::Changes(changes))
     }
 
-    /// Waits until one of the subscribers' users has their turn. Whoever comes first runs a shared query for all, so
+    /// Waits for the turn of any subscribed user. The first user to get a turn runs a shared query for all, so
     /// one user's other queries do not delay it.
     pub(super) async fn next_turn(&self) -> (Arc<DerivedSubscriber>, OwnedSemaphorePermit) {
         loop {

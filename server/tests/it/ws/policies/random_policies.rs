@@ -15,7 +15,7 @@ pub enum Command {
     Delete,
 }
 
-/// What a condition may depend on. Each variant includes the ones before it.
+/// The inputs that a condition may use. Each variant includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Inputs {
     Key,

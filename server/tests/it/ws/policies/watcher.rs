@@ -42,7 +42,7 @@ pub struct Watcher {
     pub user: &'static str,
     pub socket: Option<Client>,
     pub watched: Vec<SubscriptionState>,
-    /// What the user was allowed to see at any time between the last two quiescent points, and since the last one.
+    /// The data visible to the user at any time between the last two quiescent points, and since the last one.
     allowed: [Allowed; 2],
 }
 
