@@ -14,6 +14,7 @@ use crate::expr::{ColumnScope, Node, compile};
 use crate::parse::{canonical, parse_expr};
 use crate::predicate::Predicate;
 use crate::token_reader::fold;
+use crate::walk;
 
 /// The condition of a CHECK constraint, compiled for one version of its table.
 #[derive(Clone, Debug)]
@@ -77,7 +78,7 @@ fn explain(error: Error) -> Error {
 
 /// Returns the text of a condition whose columns are unqualified, and replaced where `replace` returns a new name.
 fn rewrite_columns(mut condition: ast::Expr, replace: impl Fn(&str) -> Option<Ident>) -> String {
-    let _ = ast::visit_expressions_mut(&mut condition, |expr| {
+    let _ = walk::expressions_mut(&mut condition, |expr| {
         let column = match &*expr {
             ast::Expr::Identifier(column) => Some(column.clone()),
             // A keyword can follow a qualifier without quotes, but may need them on its own.

@@ -34,6 +34,7 @@ mod token_reader;
 mod tokenize;
 mod type_names;
 mod vector_distance;
+pub mod walk;
 
 pub use array_params::{ExpandedSql, expand_array_params};
 pub use check_constraint::CheckCondition;

@@ -14,6 +14,7 @@ use crate::eval::cast::invalid;
 use crate::expr::EvalContext;
 use crate::expr::literal::{DecimalRecovery, recover_decimal};
 use crate::expr::result_types::{is_integer, is_numeric};
+use crate::walk;
 
 mod time_units;
 
@@ -51,7 +52,7 @@ pub fn untyped_param(json: &Json) -> Result<Value, Error> {
 /// Returns the highest `$n` in a statement or expression, or 0 if there is none.
 pub fn highest_parameter(tree: &impl Visit) -> usize {
     let mut highest = 0;
-    let _ = ast::visit_expressions(tree, |expr| {
+    let _ = walk::expressions(tree, |expr| {
         if let ast::Expr::Value(ast::ValueWithSpan {
             value: ast::Value::Placeholder(text),
             ..

@@ -26,7 +26,7 @@ use std::ops::{ControlFlow, Range};
 use kalam_link_core::statements::{line_and_column, split};
 use kalam_model::TableKind;
 use serde_json::Value as Json;
-use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitMut, VisitorMut};
+use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitorMut};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
@@ -38,6 +38,7 @@ use crate::statement::{ImpersonatedUser, Statement};
 use crate::subscribe;
 use crate::token_reader::TokenReader;
 use crate::tokenize::Tokens;
+use crate::walk;
 
 /// The maximum number of statements in one request.
 pub const STATEMENTS_MAX: usize = 1_000;
@@ -197,7 +198,7 @@ pub fn parse_query(text: &str) -> Result<Box<Query>, Error> {
 #[must_use]
 pub fn canonical(expr: &Expr) -> String {
     let mut expr = expr.clone();
-    let _ = VisitMut::visit(&mut expr, &mut RoundTripFixer);
+    let _ = walk::visit_mut(&mut expr, &mut RoundTripFixer);
     expr.to_string()
 }
 
@@ -205,7 +206,7 @@ pub fn canonical(expr: &Expr) -> String {
 #[must_use]
 pub fn canonical_query(query: &Query) -> String {
     let mut query = query.clone();
-    let _ = VisitMut::visit(&mut query, &mut RoundTripFixer);
+    let _ = walk::visit_mut(&mut query, &mut RoundTripFixer);
     query.to_string()
 }
 

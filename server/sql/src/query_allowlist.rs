@@ -21,6 +21,7 @@ use sqlparser::ast::{
 use crate::error::Error;
 use crate::parse::all_users;
 use crate::token_reader::fold;
+use crate::walk;
 pub(crate) use expr::check_column;
 use rewrite::rewrite;
 
@@ -36,13 +37,13 @@ const TABLE_FUNCTIONS: [&str; 3] = ["generate_series", "range", "unnest"];
 /// Checks a whole query.
 pub(crate) fn check_query(query: &mut Query) -> Result<(), Error> {
     rewrite(query)?;
-    finish(Visit::visit(query, &mut AllowlistCheck::default()))
+    finish(walk::visit(query, &mut AllowlistCheck::default()))
 }
 
 /// Checks an expression outside of a query.
 pub(crate) fn check_expr(expr: &mut Expr) -> Result<(), Error> {
     rewrite(expr)?;
-    finish(Visit::visit(expr, &mut AllowlistCheck::default()))
+    finish(walk::visit(expr, &mut AllowlistCheck::default()))
 }
 
 /// Checks a write and the WITH clause before it as one query, so that the limit on relations applies to both together.
@@ -60,8 +61,8 @@ pub(crate) fn check_write(
             ..Frame::default()
         }],
     };
-    finish(Visit::visit(&*with, &mut check))?;
-    finish(Visit::visit(&*write, &mut check))
+    finish(walk::visit(&*with, &mut check))?;
+    finish(walk::visit(&*write, &mut check))
 }
 
 /// Checks the list after RETURNING.
@@ -69,13 +70,13 @@ pub(crate) fn check_returning(items: &[SelectItem]) -> Result<(), Error> {
     items.iter().try_for_each(check_select_item)?;
     items
         .iter()
-        .try_for_each(|item| finish(item.visit(&mut AllowlistCheck::default())))
+        .try_for_each(|item| finish(walk::visit(item, &mut AllowlistCheck::default())))
 }
 
 /// Checks that an expression has no columns, parameters or subqueries, so that it can be a column default.
 pub(crate) fn check_constant(expr: &mut Expr) -> Result<(), Error> {
     check_expr(expr)?;
-    finish(Visit::visit(expr, &mut ConstantCheck))
+    finish(walk::visit(expr, &mut ConstantCheck))
 }
 
 /// Checks that a query can be stored as a view: it has no parameters, and does not call `all_users`.
@@ -99,7 +100,7 @@ pub(crate) fn check_stored(query: &Query) -> Result<(), Error> {
             }
         }
     }
-    finish(query.visit(&mut Stored))
+    finish(walk::visit(query, &mut Stored))
 }
 
 fn finish(flow: ControlFlow<Error>) -> Result<(), Error> {

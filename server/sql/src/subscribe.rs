@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use kalam_link_core::message::SubscribeOptions;
 use sqlparser::ast::{
     self, Distinct, Expr, GroupByExpr, LimitClause, OrderByKind, SelectItem,
-    SelectItemQualifiedWildcardKind, SetExpr, TableFactor, Visit, Visitor,
+    SelectItemQualifiedWildcardKind, SetExpr, TableFactor, Visitor,
 };
 use sqlparser::keywords::ALL_KEYWORDS;
 
@@ -19,6 +19,7 @@ use crate::query_allowlist;
 use crate::query_allowlist::check_column;
 use crate::statement::TableRef;
 use crate::token_reader::{TokenReader, fold};
+use crate::walk;
 use live_select::LiveSelect;
 
 pub(crate) mod compile;
@@ -124,7 +125,10 @@ fn checked_filter(filter: Option<Expr>) -> Result<Option<Expr>, Error> {
         }
     }
     if let Some(filter) = &filter {
-        reject_if(filter.visit(&mut Subqueries).is_break(), "a subquery")?;
+        reject_if(
+            walk::visit(filter, &mut Subqueries).is_break(),
+            "a subquery",
+        )?;
     }
     Ok(filter)
 }

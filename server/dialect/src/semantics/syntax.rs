@@ -31,9 +31,9 @@ mod wildcard_expansion;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    self, Expr, Ident, ObjectName, OrderBy, Query, Select, SetExpr, Visit as _, VisitMut, Visitor,
-    VisitorMut,
+    self, Expr, Ident, ObjectName, OrderBy, Query, Select, SetExpr, Visitor, VisitorMut,
 };
+use kalam_sql::walk;
 use kalam_store::arrow_types::SEQ_COLUMN;
 
 use crate::common::identifiers::folded_name;
@@ -86,7 +86,7 @@ pub fn rewrite_names<R: RelationLookup>(
         scopes: CteScopes::default(),
         exposes_seq: seq == SeqColumn::Exposed,
     };
-    match VisitMut::visit(&mut query, &mut selects) {
+    match walk::visit_mut(&mut query, &mut selects) {
         ControlFlow::Continue(()) => Ok((query, seq)),
         ControlFlow::Break(error) => Err(error),
     }
@@ -181,7 +181,7 @@ fn mentions_seq(query: &Query) -> bool {
             }
         }
     }
-    query.visit(&mut Mentions).is_break()
+    walk::visit(query, &mut Mentions).is_break()
 }
 
 fn is_seq(ident: &Ident) -> bool {
@@ -214,6 +214,6 @@ pub fn parameter_count(query: &Query) -> Result<usize, Error> {
         }
     }
     let mut parameters = Parameters(Ok(0));
-    let _ = query.visit(&mut parameters);
+    let _ = walk::visit(query, &mut parameters);
     parameters.0
 }

@@ -8,6 +8,7 @@ use kalam_sql::ast::{
     SelectItemQualifiedWildcardKind,
 };
 use kalam_sql::plain_query::is_plain_wildcard;
+use kalam_sql::walk;
 use kalam_store::arrow_types::SEQ_COLUMN;
 
 /// The result columns of a query.
@@ -170,7 +171,7 @@ fn mentions_alias(expr: &Expr, items: &[SelectItem]) -> bool {
             matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded_name(alias) == folded_name(name))
         })
     };
-    let found = ast::visit_expressions(expr, |part| match part {
+    let found = walk::expressions(expr, |part| match part {
         Expr::Identifier(name) if is_alias(name) => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     });

@@ -17,9 +17,10 @@ use kalam_link_core::Field;
 use kalam_model::{Namespace, OrderColumn};
 use kalam_sql::ast::{
     self, Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, OrderByOptions, Select,
-    SetExpr, TableFactor, Visit as _, Visitor,
+    SetExpr, TableFactor, Visitor,
 };
 use kalam_sql::plain_query::QueryShape;
+use kalam_sql::walk;
 
 use super::result_columns::ResultColumns;
 use crate::names::visibility;
@@ -253,6 +254,6 @@ fn own_calls(select: &Select) -> Vec<String> {
         }
     }
     let mut calls = Calls::default();
-    let _ = select.projection.visit(&mut calls);
+    let _ = walk::visit(&select.projection, &mut calls);
     calls.names
 }

@@ -7,6 +7,7 @@ use datafusion::sql::sqlparser::ast::{self, Visitor};
 use kalam_dialect::folded_name;
 use kalam_engine::Catalog;
 use kalam_model::{Caller, Namespace, TableId, ViewDef};
+use kalam_sql::walk;
 
 use crate::error::Error;
 use crate::error::name_suggestions::nearest;
@@ -113,7 +114,7 @@ pub(crate) fn relations(query: &impl ast::Visit) -> Vec<ast::ObjectName> {
         }
     }
     let mut relations = Relations(Vec::new());
-    let _ = query.visit(&mut relations);
+    let _ = walk::visit(query, &mut relations);
     relations.0
 }
 

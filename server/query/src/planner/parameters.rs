@@ -11,10 +11,10 @@ use arrow::datatypes::Field as ArrowField;
 use datafusion::common::metadata::ScalarAndMetadata;
 use datafusion::common::{ParamValues, ScalarValue};
 use datafusion::logical_expr::LogicalPlan;
-use datafusion::sql::sqlparser::ast::{self, Expr, VisitMut as _, Visitor, VisitorMut};
+use datafusion::sql::sqlparser::ast::{self, Expr, Visitor, VisitorMut};
 use kalam_dialect::{decimal_scalar, memory, normalize_literals, scalar_of, unnamed_column};
 use kalam_link_core::{DataType, Value};
-use kalam_sql::{Limit, VectorMetric};
+use kalam_sql::{Limit, VectorMetric, walk};
 use serde_json::Value as Json;
 
 use super::name_scope::NameScope;
@@ -128,7 +128,7 @@ fn literal_bytes(query: &ast::Query, params: &[Json]) -> usize {
         sizes: params.iter().enumerate().map(size).collect(),
         bytes: 0,
     };
-    let _ = ast::Visit::visit(query, &mut uses);
+    let _ = walk::visit(query, &mut uses);
     uses.bytes
 }
 
@@ -151,7 +151,7 @@ fn split_parameter_uses(query: &ast::Query) -> (ast::Query, Vec<usize>) {
     }
     let mut query = query.clone();
     let mut uses = ParameterUses(Vec::new());
-    let _ = query.visit(&mut uses);
+    let _ = walk::visit_mut(&mut query, &mut uses);
     (query, uses.0)
 }
 
@@ -181,7 +181,7 @@ fn row_counts(query: &ast::Query) -> HashSet<String> {
         }
     }
     let mut names = RowCounts(HashSet::new());
-    let _ = ast::Visit::visit(query, &mut names);
+    let _ = walk::visit(query, &mut names);
     names.0
 }
 
@@ -237,7 +237,7 @@ fn compared(query: &ast::Query) -> HashSet<String> {
 /// Returns the names of the parameters that `operands` selects from any expression in the query.
 fn parameters_among(query: &ast::Query, operands: fn(&Expr) -> Vec<&Expr>) -> HashSet<String> {
     let mut names = HashSet::new();
-    let _ = ast::visit_expressions(query, |expr| {
+    let _ = walk::expressions(query, |expr| {
         for operand in operands(expr) {
             if let Expr::Value(value) = operand
                 && let ast::Value::Placeholder(name) = &value.value
@@ -352,7 +352,7 @@ fn with_literals(
         .enumerate()
         .map(|(index, json)| (format!("${}", index + 1), (json, written(index))))
         .filter(|(name, _)| !kept.contains(name));
-    let _ = query.visit(&mut Literals(named.collect()));
+    let _ = walk::visit_mut(&mut query, &mut Literals(named.collect()));
     query
 }
 

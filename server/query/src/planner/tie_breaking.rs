@@ -11,6 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_dialect::{FunctionKind, folded_name};
 use kalam_sql::plain_query::QueryShape;
+use kalam_sql::walk;
 
 use super::filter_pushdown::SEQ_COLUMN;
 
@@ -75,7 +76,7 @@ fn source(select: &Select) -> Option<(&ObjectName, Vec<Ident>)> {
 
 /// Returns whether the expressions contain an aggregate function.
 fn has_aggregate(expressions: &impl ast::Visit, kind_of: &impl Fn(&str) -> FunctionKind) -> bool {
-    let found = ast::visit_expressions(expressions, |expr| {
+    let found = walk::expressions(expressions, |expr| {
         let Expr::Function(function) = expr else {
             return ControlFlow::Continue(());
         };

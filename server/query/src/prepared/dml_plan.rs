@@ -10,7 +10,7 @@ use kalam_sql::ast::{self, SelectItem};
 use kalam_sql::statement::{
     self, Assignment, Cell, ConflictAction, InsertSource, OnConflict, WriteSources,
 };
-use kalam_sql::{ColumnScope, Expr, Limit};
+use kalam_sql::{ColumnScope, Expr, Limit, walk};
 
 use super::on_conflict::Arbiters;
 use super::primary_key_filter::KeyFilter;
@@ -208,7 +208,7 @@ fn joined_source(cell: &Cell) -> Result<ValueSource, Error> {
         _ => ControlFlow::Continue(()),
     };
     match cell {
-        Cell::Expr(expr) if ast::visit_expressions(expr, is_column).is_break() => {
+        Cell::Expr(expr) if walk::expressions(expr, is_column).is_break() => {
             Ok(ValueSource::Planned)
         }
         _ => source(cell, &ColumnScope::None),

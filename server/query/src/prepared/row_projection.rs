@@ -8,7 +8,7 @@ use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, Field, SeqId, Value, append_cell};
 use kalam_model::{ColumnDef, Row, TableDef};
 use kalam_sql::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
-use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues};
+use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues, walk};
 
 use crate::error::Error;
 use crate::output::result::EncodedColumns;
@@ -277,7 +277,7 @@ pub(crate) fn seq_value(seq: SeqId) -> Value {
 /// Returns whether `_seq` occurs anywhere in `tree`.
 pub(crate) fn mentions_seq(tree: &impl ast::Visit) -> bool {
     use std::ops::ControlFlow;
-    let found = ast::visit_expressions(tree, |inner| {
+    let found = walk::expressions(tree, |inner| {
         let named = match inner {
             ast::Expr::Identifier(ident) => folded_name(ident) == SEQ,
             ast::Expr::CompoundIdentifier(parts) => {

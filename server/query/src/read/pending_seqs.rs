@@ -8,7 +8,8 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::tokenizer::Span;
 use kalam_dialect::{folded_name, has_join};
 use kalam_model::TableId;
-use kalam_sql::ast::{self, Visit as _, Visitor};
+use kalam_sql::ast::{self, Visitor};
+use kalam_sql::walk;
 use kalam_store::Slice;
 
 use crate::error::Error;
@@ -47,7 +48,7 @@ pub(crate) fn check(env: &StatementEnv<'_>, query: &ast::Query) -> Result<(), Er
 
 /// Returns whether the SQL text of the query names `_seq`, in an expression or in the USING list of a join.
 fn names_seq(query: &ast::Query) -> bool {
-    query.visit(&mut SeqSearch).is_break()
+    walk::visit(query, &mut SeqSearch).is_break()
 }
 
 /// A visitor that stops at the first `_seq`.

@@ -3,14 +3,13 @@
 use std::ops::ControlFlow;
 
 use serde::{Deserialize, Serialize};
-use sqlparser::ast::{
-    LockClause, ObjectName, Query, TableFactor, Visit, VisitMut, Visitor, VisitorMut,
-};
+use sqlparser::ast::{LockClause, ObjectName, Query, TableFactor, Visitor, VisitorMut};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::statement::Statement;
 use crate::token_reader::{TokenReader, fold};
+use crate::walk;
 
 /// The isolation level of a transaction. READ UNCOMMITTED is the same as READ COMMITTED, as in PostgreSQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -105,7 +104,7 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<Statement>
 /// clauses affect the transaction, not the rows of the query.
 pub(crate) fn take_locking_clauses(query: &mut Query) -> Result<bool, Error> {
     let mut remover = LockingClauseRemover { has_found: false };
-    match VisitMut::visit(query, &mut remover) {
+    match walk::visit_mut(query, &mut remover) {
         ControlFlow::Continue(()) => Ok(remover.has_found),
         ControlFlow::Break(error) => Err(error),
     }
@@ -203,7 +202,7 @@ fn check_locking_clause(clause: &LockClause, query: &Query) -> Result<(), Error>
         return Err(unsupported(clause, hint));
     }
     match &clause.of {
-        Some(name) if Visit::visit(query, &mut RelationSearch(name)).is_continue() => Err(
+        Some(name) if walk::visit(query, &mut RelationSearch(name)).is_continue() => Err(
             Error::invalid(format!("`{name}` in {clause} is not in the FROM clause")),
         ),
         _ => Ok(()),

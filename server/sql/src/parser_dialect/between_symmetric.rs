@@ -2,12 +2,13 @@
 
 use std::ops::ControlFlow;
 
-use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, visit_expressions};
+use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
 use super::is_keyword;
+use crate::walk;
 
 /// Parses the rest of the comparison, if `[NOT] BETWEEN SYMMETRIC` follows `operand`.
 pub(super) fn parse(parser: &mut Parser<'_>, operand: &Expr) -> Option<Result<Expr, ParserError>> {
@@ -38,7 +39,7 @@ pub(super) fn parse(parser: &mut Parser<'_>, operand: &Expr) -> Option<Result<Ex
 fn in_either_order(between: Expr) -> Result<Expr, ParserError> {
     // The operands are repeated, so nested comparisons would grow exponentially.
     let mut comparisons = 0;
-    let _ = visit_expressions(&between, |expr| {
+    let _ = walk::expressions(&between, |expr| {
         comparisons += usize::from(matches!(expr, Expr::Between { .. }));
         ControlFlow::<()>::Continue(())
     });

@@ -20,6 +20,7 @@ use crate::expr::{ColumnScope, Node, Ty, TypedNode, compile};
 use crate::limit_clause::Limit;
 use crate::parse::ddl::COLUMNS_MAX;
 use crate::token_reader::fold;
+use crate::walk;
 
 /// The maximum number of ORDER BY terms. Each may copy an expression and is evaluated in every comparison.
 const ORDER_TERMS_MAX: usize = 16;
@@ -286,7 +287,7 @@ impl<'a> Compiler<'a> {
                     _ => true,
                 })
         };
-        ast::visit_expressions(expr, |inner| {
+        walk::expressions(expr, |inner| {
             if column_name(inner).is_some_and(is_renamed) {
                 ControlFlow::Break(())
             } else {

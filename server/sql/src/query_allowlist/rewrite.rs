@@ -13,12 +13,16 @@ use crate::error::Error;
 use crate::parser_dialect::call;
 use crate::token_reader::fold;
 use crate::tokenize::PARAMETERS_MAX;
+use crate::walk;
 
 /// Applies the rewrites. Applying them again changes nothing.
 pub(super) fn rewrite(tree: &mut impl VisitMut) -> Result<(), Error> {
-    finish(tree.visit(&mut Rewriter {
-        elements_left: PARAMETERS_MAX,
-    }))
+    finish(walk::visit_mut(
+        tree,
+        &mut Rewriter {
+            elements_left: PARAMETERS_MAX,
+        },
+    ))
 }
 
 /// The visitor that performs the rewrites.
@@ -161,7 +165,7 @@ fn number_elements(factor: &mut TableFactor) -> Result<(), Error> {
 }
 
 fn reads_tables(expr: &Expr) -> bool {
-    let found = ast::visit_expressions(expr, |inner| match inner {
+    let found = walk::expressions(expr, |inner| match inner {
         Expr::Identifier(_)
         | Expr::CompoundIdentifier(_)
         | Expr::Subquery(_)

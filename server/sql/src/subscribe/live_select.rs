@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::message::SubscribeOptions;
 use kalam_link_core::statements::{line_and_column, split};
-use sqlparser::ast::{self, Expr, SetExpr, TableFactor, Visit as _, Visitor};
+use sqlparser::ast::{self, Expr, SetExpr, TableFactor, Visitor};
 use sqlparser::tokenizer::Token;
 
 use super::{Subscription, in_subscription, quoted, row_by_row};
@@ -21,6 +21,7 @@ use crate::statement::Statement;
 use crate::token_reader::{TokenReader, fold};
 use crate::tokenize::Tokens;
 use crate::tokenize::standard_syntax::volatile_function;
+use crate::walk;
 
 /// The functions that read the clock. So does `age` with one argument.
 const CLOCK_FUNCTIONS: [&str; 5] = [
@@ -91,7 +92,7 @@ impl LiveSelect {
 
 /// Rejects a query whose result can change without a write to the tables that it names.
 pub fn check_deterministic(query: &ast::Query) -> Result<(), Error> {
-    match query.visit(&mut DeterminismCheck) {
+    match walk::visit(query, &mut DeterminismCheck) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(error),
     }

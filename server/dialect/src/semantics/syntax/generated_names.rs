@@ -5,10 +5,10 @@ use std::fmt::{self, Write};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, Ident, Query, Select, SelectItem, SetExpr, TableAlias, TableFactor, Visit as _, VisitMut,
-    Visitor, VisitorMut,
+    Expr, Ident, Query, Select, SelectItem, SetExpr, TableAlias, TableFactor, Visitor, VisitorMut,
 };
 use kalam_sql::plain_query::NAME_CHARS_MAX;
+use kalam_sql::walk;
 
 use crate::common::identifiers::folded_name;
 
@@ -39,7 +39,7 @@ pub fn name_subqueries(query: &mut Query) {
             ControlFlow::Continue(())
         }
     }
-    let _ = VisitMut::visit(query, &mut Names(0));
+    let _ = walk::visit_mut(query, &mut Names(0));
 }
 
 /// Names the result columns that would otherwise get duplicate names, which DataFusion rejects. It also does so in
@@ -69,7 +69,7 @@ pub(super) fn disambiguate_columns(query: &mut Query) {
             ControlFlow::Continue(())
         }
     }
-    let _ = VisitMut::visit(query, &mut Numbers);
+    let _ = walk::visit_mut(query, &mut Numbers);
 }
 
 /// Names each unnamed result column after its SQL text.
@@ -138,7 +138,7 @@ fn contains_subquery(expr: &Expr) -> bool {
             ControlFlow::Break(())
         }
     }
-    expr.visit(&mut Queries).is_break()
+    walk::visit(expr, &mut Queries).is_break()
 }
 
 /// Returns whether `expr` calls `unnest`. Unnesting a struct produces several columns, which cannot share one name.
@@ -157,5 +157,5 @@ fn mentions_unnest(expr: &Expr) -> bool {
             }
         }
     }
-    expr.visit(&mut Unnest).is_break()
+    walk::visit(expr, &mut Unnest).is_break()
 }

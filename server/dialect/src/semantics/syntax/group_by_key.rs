@@ -6,8 +6,9 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Expr, GroupByExpr, Ident, ObjectName, OrderBy, Query, Select, SelectItem,
-    SelectItemQualifiedWildcardKind, TableFactor, Value, Visit as _, Visitor,
+    SelectItemQualifiedWildcardKind, TableFactor, Value, Visitor,
 };
+use kalam_sql::walk;
 
 use super::RelationLookup;
 use super::cte_scopes::CteScopes;
@@ -165,12 +166,12 @@ impl<'a, R: RelationLookup> UsedColumns<'a, R> {
             aliases: BTreeSet::new(),
             depth: 0,
         };
-        let _ = select.projection.visit(&mut used);
-        let _ = select.named_window.visit(&mut used);
+        let _ = walk::visit(&select.projection, &mut used);
+        let _ = walk::visit(&select.named_window, &mut used);
         used.aliases = aliases(select);
-        let _ = select.having.visit(&mut used);
+        let _ = walk::visit(&select.having, &mut used);
         if let Some(order_by) = order_by {
-            let _ = order_by.visit(&mut used);
+            let _ = walk::visit(order_by, &mut used);
         }
         used
     }

@@ -7,8 +7,9 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     DuplicateTreatment, Expr, Function, FunctionArgumentClause, FunctionArguments, Query, Value,
-    ValueWithSpan, VisitMut as _, VisitorMut,
+    ValueWithSpan, VisitorMut,
 };
+use kalam_sql::walk;
 
 use crate::common::identifiers::folded_name;
 use crate::error::Error;
@@ -32,7 +33,7 @@ pub fn check_clauses(
     query: &mut Query,
     kind_of: impl Fn(&str) -> FunctionKind,
 ) -> Result<(), Error> {
-    match query.visit(&mut ClauseChecker(kind_of)) {
+    match walk::visit_mut(query, &mut ClauseChecker(kind_of)) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(error),
     }

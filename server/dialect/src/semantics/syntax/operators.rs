@@ -8,9 +8,10 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CastKind, DataType, Expr, Query, Select, UnaryOperator, Value, ValueWithSpan,
-    VisitMut as _, VisitorMut,
+    VisitorMut,
 };
 use kalam_sql::VectorMetric;
+use kalam_sql::walk;
 
 use super::expression_builders::{binary, call, call_parts, take};
 use super::row_comparisons::RowComparisons;
@@ -20,8 +21,7 @@ use crate::error::Error;
 /// Rewrites the operators of `query`. It must run after the result columns were named, so that their names show the
 /// original SQL.
 pub fn rewrite_operators(query: &mut Query) -> Result<(), Error> {
-    query
-        .visit(&mut OperatorRewriter::default())
+    walk::visit_mut(query, &mut OperatorRewriter::default())
         .break_value()
         .map_or(Ok(()), Err)
 }

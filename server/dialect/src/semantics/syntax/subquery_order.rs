@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments, OrderByExpr,
-    OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor, Value, VisitMut as _, VisitorMut,
-    visit_expressions,
+    OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor, Value, VisitorMut,
 };
+use kalam_sql::walk;
 
 use super::from_sources::{columns_of, name_of, quoted};
 use super::json_aggregates::JSON_AGGREGATES;
@@ -88,7 +88,7 @@ fn sort_columns(query: &mut Query) -> Option<Vec<OrderByExpr>> {
 }
 
 fn has_subquery(expr: &Expr) -> bool {
-    let found = visit_expressions(expr, |part| match part {
+    let found = walk::expressions(expr, |part| match part {
         Expr::Subquery(_) | Expr::InSubquery { .. } | Expr::Exists { .. } => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     });
@@ -99,7 +99,7 @@ fn has_subquery(expr: &Expr) -> bool {
 fn visit_unordered(items: &mut [SelectItem], visit: impl FnMut(&mut FunctionArgumentList)) {
     let mut visitor = UnorderedAggregates { visit, depth: 0 };
     for item in items {
-        let _ = item.visit(&mut visitor);
+        let _ = walk::visit_mut(item, &mut visitor);
     }
 }
 

@@ -3,9 +3,8 @@
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{
-    ObjectName, Query, TableAlias, TableFactor, VisitMut, VisitorMut,
-};
+use datafusion::sql::sqlparser::ast::{ObjectName, Query, TableAlias, TableFactor, VisitorMut};
+use kalam_sql::walk;
 
 use super::cte_scopes::CteScopes;
 
@@ -15,7 +14,7 @@ pub fn visit_table_references(
     visit: impl FnMut(&mut ObjectName, &mut Option<TableAlias>),
 ) {
     let scopes = CteScopes::default();
-    let _ = VisitMut::visit(query, &mut TableReferences { scopes, visit });
+    let _ = walk::visit_mut(query, &mut TableReferences { scopes, visit });
 }
 
 struct TableReferences<F> {

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     Expr, OrderBy, Query, Select, SelectItem, VisitMut, VisitorMut,
 };
+use kalam_sql::walk;
 
 use super::from_sources::{FromPart, UsingResolution, name_of, quoted, resolve_name};
 use crate::common::identifiers::folded_name;
@@ -68,7 +69,7 @@ fn visit(node: &mut impl VisitMut, parts: &[FromPart], kept: Vec<String>) -> Res
         kept,
         depth: 0,
     };
-    match node.visit(&mut names) {
+    match walk::visit_mut(node, &mut names) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(error),
     }

@@ -6,9 +6,10 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Select,
-    TableFactor, Value, visit_expressions_mut,
+    TableFactor, Value,
 };
 use kalam_sql::functions;
+use kalam_sql::walk;
 
 use super::expression_builders::binary;
 use super::json_aggregates::JSON_AGGREGATES;
@@ -21,7 +22,7 @@ pub(super) fn mark_whole_rows(select: &mut Select) {
         std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
     });
     let tables: HashSet<String> = factors.filter_map(qualifier).map(folded_name).collect();
-    let _ = visit_expressions_mut(&mut select.projection, |expr| {
+    let _ = walk::expressions_mut(&mut select.projection, |expr| {
         if let Expr::Function(Function {
             name,
             args: FunctionArguments::List(list),

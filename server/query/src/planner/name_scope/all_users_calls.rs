@@ -8,12 +8,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{
-    Ident, ObjectName, Query, TableAlias, TableFactor, VisitMut, VisitorMut,
+    Ident, ObjectName, Query, TableAlias, TableFactor, VisitorMut,
 };
 use kalam_engine::{Catalog, Engine, Table};
 use kalam_model::{AuditRecord, Caller, Namespace, TableId};
 use kalam_sql::parse::all_users::{ALL_USERS, called_table};
 use kalam_sql::statement::TableRef;
+use kalam_sql::walk;
 use kalam_store::Reader as _;
 
 use super::NameScope;
@@ -30,7 +31,7 @@ pub(super) fn replace(
     namespace: &Namespace,
     query: &mut Query,
 ) -> Result<(), Error> {
-    let flow = VisitMut::visit(query, &mut CallReplacer { scope, namespace });
+    let flow = walk::visit_mut(query, &mut CallReplacer { scope, namespace });
     flow.break_value().map_or(Ok(()), Err)
 }
 

@@ -10,10 +10,11 @@ use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
 use datafusion::common::{Result, TableReference};
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, ident};
-use datafusion::sql::sqlparser::ast::{self, Visit as _, Visitor};
+use datafusion::sql::sqlparser::ast::{self, Visitor};
 use kalam_dialect::{SeqColumn, folded_name, has_join};
 use kalam_engine::{Catalog, Table};
 use kalam_model::{ColumnDef, TableBinding, TableId, ViewDef};
+use kalam_sql::walk;
 
 use crate::error::Error;
 use crate::planner::filter_pushdown::SEQ_COLUMN;
@@ -130,7 +131,7 @@ fn dropped_columns<'a>(
 }
 
 fn is_unqualified(query: &ast::Query, column: &str) -> bool {
-    let found = ast::visit_expressions(query, |expr| match expr {
+    let found = walk::expressions(query, |expr| match expr {
         ast::Expr::Identifier(name) if folded_name(name) == column => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     });
@@ -169,5 +170,5 @@ fn has_natural_join(query: &ast::Query) -> bool {
             ControlFlow::Continue(())
         }
     }
-    query.visit(&mut NaturalJoins).is_break()
+    walk::visit(query, &mut NaturalJoins).is_break()
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use kalam_model::{Scope, TableId, TableKind};
-use kalam_sql::ast;
 use kalam_sql::statement::{InsertSource, Statement};
+use kalam_sql::{ast, walk};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::system_records::USERS;
 use kalam_store::{Slice, SliceReader};
@@ -95,7 +95,7 @@ fn calls_function(query: &ast::Query) -> bool {
     let ast::SetExpr::Select(select) = query.body.as_ref() else {
         return false;
     };
-    let found = ast::visit_expressions(&select.projection, |expr| match expr {
+    let found = walk::expressions(&select.projection, |expr| match expr {
         ast::Expr::Function(_) => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     });

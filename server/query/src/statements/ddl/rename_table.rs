@@ -5,10 +5,11 @@ use std::ops::ControlFlow;
 
 use kalam_engine::Table;
 use kalam_model::{IndexState, TableDef, TableId};
-use kalam_sql::ast::{Expr, Ident, Query, VisitMut, VisitorMut};
+use kalam_sql::ast::{Expr, Ident, Query, VisitorMut};
 use kalam_sql::fold;
 use kalam_sql::plain_query::QueryShape;
 use kalam_sql::statement::TableRef;
+use kalam_sql::walk;
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
 use super::tables;
@@ -68,7 +69,7 @@ fn requalified(condition: &str, from: &TableId, to: &TableId) -> Result<String, 
         to,
         subqueries: Vec::new(),
     };
-    let _ = VisitMut::visit(&mut expr, &mut qualifiers);
+    let _ = walk::visit_mut(&mut expr, &mut qualifiers);
     Ok(kalam_sql::canonical(&expr))
 }
 

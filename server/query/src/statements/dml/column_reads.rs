@@ -4,9 +4,10 @@
 use std::ops::ControlFlow;
 
 use kalam_model::TableDef;
-use kalam_sql::ast::{self, Expr, SelectItem, Visit};
+use kalam_sql::ast::{Expr, SelectItem, Visit};
 use kalam_sql::fold;
 use kalam_sql::statement::{Cell, Update};
+use kalam_sql::walk;
 
 use crate::prepared::row_projection::SEQ;
 
@@ -42,7 +43,7 @@ struct OwnNames<'a> {
 
 impl OwnNames<'_> {
     fn occur_in(&self, clause: &impl Visit) -> bool {
-        let found = ast::visit_expressions(clause, |expr| {
+        let found = walk::expressions(clause, |expr| {
             if self.matches(expr) {
                 ControlFlow::Break(())
             } else {

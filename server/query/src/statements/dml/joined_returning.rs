@@ -10,11 +10,10 @@ use datafusion::common::Column;
 use kalam_dialect::{folded_name, unnamed_column};
 use kalam_link_core::Field;
 use kalam_model::{ColumnDef, ColumnId, TableDef};
-use kalam_sql::ast::{
-    self, Expr, SelectItem, SelectItemQualifiedWildcardKind, VisitMut as _, VisitorMut,
-};
+use kalam_sql::ast::{self, Expr, SelectItem, SelectItemQualifiedWildcardKind, VisitorMut};
 use kalam_sql::plain_query::is_plain_wildcard;
 use kalam_sql::statement::WriteSources;
+use kalam_sql::walk;
 
 use super::generated_query::{column, quoted, select_from};
 use crate::error::Error;
@@ -89,7 +88,7 @@ impl<'a> JoinedReturning<'a> {
     }
 
     fn push(&mut self, mut expr: Expr, name: String) {
-        let _ = expr.visit(self);
+        let _ = walk::visit_mut(&mut expr, self);
         self.items.push(SelectItem::ExprWithAlias {
             expr,
             alias: quoted(&name),

@@ -13,6 +13,7 @@ use crate::query_allowlist::check_cte;
 use crate::statement::{CteWrites, Statement};
 use crate::token_reader::fold;
 use crate::tokenize::standard_syntax::volatile_function;
+use crate::walk;
 
 /// The maximum number of writes in one WITH clause. Each write gets a copy of the CTEs before it.
 const WRITES_MAX: usize = 8;
@@ -90,7 +91,7 @@ fn has_returning(write: &Statement) -> bool {
 
 /// Fails if `tree` refers to the CTE `name`, which is a write without RETURNING.
 fn check_unread(name: &str, tree: &impl ast::Visit) -> Result<(), Error> {
-    let found = ast::visit_relations(tree, |relation| match relation.0.as_slice() {
+    let found = walk::relations(tree, |relation| match relation.0.as_slice() {
         [only] if only.as_ident().is_some_and(|ident| fold(ident) == name) => {
             ControlFlow::Break(())
         }
@@ -106,7 +107,7 @@ fn check_unread(name: &str, tree: &impl ast::Visit) -> Result<(), Error> {
 
 /// Rejects a query that would return other values to each write that reads it.
 fn check_not_volatile(cte: &Cte) -> Result<(), Error> {
-    let found = ast::visit_expressions(cte, |expr| {
+    let found = walk::expressions(cte, |expr| {
         let Expr::Function(function) = expr else {
             return ControlFlow::Continue(());
         };

@@ -8,13 +8,14 @@ use kalam_link_core::UserId;
 use kalam_model::{
     ColumnId, Condition, Conjunction, MemberOperator, RowFilter, TableDef, Timestamp,
 };
-use sqlparser::ast::{self, Expr, Ident};
+use sqlparser::ast::{Expr, Ident};
 
 use super::row_filter::AliasedTable;
 use super::terms::Term;
 use crate::error::Error;
 use crate::parse::{canonical, check_round_trip};
 use crate::statement::TableRef;
+use crate::walk;
 
 /// The maximum size of a condition, which is stored with every version of its table.
 const CONDITION_BYTES_MAX: usize = 8 << 10;
@@ -57,7 +58,7 @@ pub fn compile_condition<E: From<Error>>(
     if needs_format_9 && is_read {
         root = Compiler::new(context).root(&expr, Ors::AsAlternatives)?;
     }
-    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |part| {
+    let _: ControlFlow<()> = walk::expressions_mut(&mut expr, |part| {
         if let Some(qualified) = compiler
             .outer_columns
             .remove(&std::ptr::from_mut(part).addr())

@@ -15,6 +15,7 @@ use crate::parser_dialect::balanced;
 use crate::predicate::Predicate;
 use crate::scalar_functions::Function;
 use crate::token_reader::fold;
+use crate::walk;
 
 const FORM: &str = "use AND, OR and NOT to combine filters on the row's columns with checks such as \
     column IN (SELECT column FROM table WHERE user_column = CURRENT_USER()) and \
@@ -83,7 +84,7 @@ impl<'a> AliasedTable<'a> {
         Predicate::bind_at(&filter, self.table, self.alias, &[], user, Some(now))
             .map_err(in_policy)?;
         let mut columns = Vec::new();
-        let named = ast::visit_expressions_mut(&mut filter, |expr| {
+        let named = walk::expressions_mut(&mut filter, |expr| {
             let name = match expr {
                 Expr::Identifier(name) => Some(name.clone()),
                 Expr::CompoundIdentifier(parts) => parts.last().cloned(),

@@ -2,7 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use sqlparser::ast::{self, BinaryOperator, Expr, UnaryOperator};
+use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
+
+use crate::walk;
 
 /// An expression or its negation.
 #[derive(Clone, Copy)]
@@ -30,7 +32,7 @@ impl<'a> Term<'a> {
     }
 
     pub fn has_subquery(self) -> bool {
-        let found = ast::visit_expressions(self.expr, |expr| match expr {
+        let found = walk::expressions(self.expr, |expr| match expr {
             Expr::InSubquery { .. } | Expr::Exists { .. } | Expr::Subquery(_) => {
                 ControlFlow::Break(())
             }

@@ -8,6 +8,7 @@ use kalam_sql::ast::{self, Ident, ObjectNamePart};
 use kalam_sql::parse::policy::{
     AlterPolicy, ConditionContext, ConditionUse, CreatePolicy, check_clauses, compile_condition,
 };
+use kalam_sql::walk;
 
 use crate::error::Error;
 use crate::request::statement_env::StatementEnv;
@@ -136,7 +137,7 @@ fn condition(
 /// Returns the text of a condition with `namespace` before each unqualified table name.
 fn with_namespace(condition: &str, namespace: &str) -> Result<String, Error> {
     let mut expr = kalam_sql::parse_expr(condition)?;
-    let _: ControlFlow<()> = ast::visit_relations_mut(&mut expr, |relation| {
+    let _: ControlFlow<()> = walk::relations_mut(&mut expr, |relation| {
         if relation.0.len() == 1 {
             // An unquoted `Ident` is printed as it is, so it can hold a name that is already quoted.
             let namespace = Ident::new(identifier(namespace));

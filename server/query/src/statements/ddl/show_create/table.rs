@@ -7,7 +7,8 @@ use kalam_model::{
     AccessLevel, Caller, ColumnDef, Condition, ConstraintKind, IndexColumn, IndexDef, IndexOrigin,
     TableDef, TableKind, TableOptions, UpdatableColumns, WriteLevel,
 };
-use kalam_sql::ast::{self, Ident, ObjectName};
+use kalam_sql::ast::{Ident, ObjectName};
+use kalam_sql::walk;
 
 use super::sql_text::{identifier, qualified, string};
 use crate::error::Error;
@@ -197,7 +198,7 @@ fn with_qualified_tables(condition: &Condition) -> Result<String, Error> {
     }
     let mut expr = kalam_sql::parse_expr(&condition.sql)?;
     let mut queries = condition.member_queries();
-    let _: ControlFlow<()> = ast::visit_relations_mut(&mut expr, |relation| {
+    let _: ControlFlow<()> = walk::relations_mut(&mut expr, |relation| {
         if let Some(query) = queries.next() {
             // An unquoted `Ident` is printed as it is, so it can hold a name that is already quoted.
             *relation = ObjectName::from(vec![Ident::new(qualified(&query.table_id))]);

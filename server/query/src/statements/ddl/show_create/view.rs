@@ -11,9 +11,10 @@ use kalam_link_core::statements::{Piece, pieces};
 use kalam_model::{Namespace, TableBinding, TableId, ViewDef};
 use kalam_sql::ast::{
     ExcludeSelectItem, Expr, Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem,
-    SelectItemQualifiedWildcardKind, TableAlias, TableFactor, VisitMut, VisitorMut,
+    SelectItemQualifiedWildcardKind, TableAlias, TableFactor, VisitorMut,
 };
 use kalam_sql::fold;
+use kalam_sql::walk;
 
 use super::sql_text::{identifier, qualified};
 use crate::error::Error;
@@ -58,7 +59,7 @@ fn current_query(catalog: &Catalog, view: &ViewDef) -> Result<String, Error> {
         selects_seq: usage.names.contains(SEQ),
         scopes: Vec::new(),
     };
-    let _ = VisitMut::visit(query.as_mut(), &mut replacer);
+    let _ = walk::visit_mut(query.as_mut(), &mut replacer);
     Ok(kalam_sql::canonical_query(&query))
 }
 

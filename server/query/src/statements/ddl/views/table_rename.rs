@@ -10,8 +10,9 @@ use kalam_engine::{Catalog, Table};
 use kalam_model::{TableId, ViewDef};
 use kalam_sql::ast::{
     Expr, Ident, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind, TableAlias,
-    VisitMut, VisitorMut,
+    VisitorMut,
 };
+use kalam_sql::walk;
 
 use crate::error::Error;
 use crate::names::visibility::relation_id;
@@ -79,7 +80,7 @@ fn renamed_query(view: &ViewDef, from: &TableId, to: &TableId) -> Result<Option<
         });
     }
     if adds_alias {
-        let _ = VisitMut::visit(&mut *query, &mut NamespaceRemover(from));
+        let _ = walk::visit_mut(&mut *query, &mut NamespaceRemover(from));
     }
     let text = kalam_sql::canonical_query(&query);
     kalam_sql::parse_query(&text)?;
