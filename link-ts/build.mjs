@@ -29,54 +29,50 @@ const FEATURES = [
 ];
 const WASM_FILE = join(wasm, `${CRATE}_bg.wasm`);
 
-const run = (command, args) =>
-  execFileSync(command, args, { cwd: join(here, ".."), stdio: "inherit" });
+/**
+ * Recompiles the standard library for size, and makes a panic trap immediately. A panic traps in any case, and its message
+ * is never shown. These options are unstable, so check them when rust-toolchain.toml changes.
+ */
+const SMALL_STD = {
+  RUSTC_BOOTSTRAP: "1",
+  CARGO_UNSTABLE_BUILD_STD: "std,panic_abort",
+  CARGO_UNSTABLE_BUILD_STD_FEATURES: "optimize_for_size",
+  CARGO_UNSTABLE_PANIC_IMMEDIATE_ABORT: "true",
+  CARGO_PROFILE_WASM_PANIC: "immediate-abort",
+};
 
-async function compile() {
+const run = (command, args, env = {}) =>
+  execFileSync(command, args, {
+    cwd: join(here, ".."),
+    stdio: "inherit",
+    env: { ...process.env, ...env },
+  });
+
+function compile() {
   rmSync(wasm, { recursive: true, force: true });
-  run("wasm-pack", [
-    ...["build", "--target", "web", "--profile", "wasm", "--out-dir", wasm],
-    // Stop wasm-pack from downloading wasm-bindgen and wasm-opt.
-    ...["--mode", "no-install", "--no-opt", "--no-pack"],
-    ...["link-wasm", "--locked", "--target-dir", target],
-  ]);
-  await trapOnPanic();
+  run(
+    "wasm-pack",
+    [
+      ...["build", "--target", "web", "--profile", "wasm", "--out-dir", wasm],
+      // Stop wasm-pack from downloading wasm-bindgen and wasm-opt.
+      ...["--mode", "no-install", "--no-opt", "--no-pack"],
+      ...["link-wasm", "--locked", "--target-dir", target],
+      ...["--features", "small-allocator"],
+    ],
+    SMALL_STD,
+  );
   const optimizer = fileURLToPath(import.meta.resolve("binaryen/bin/wasm-opt"));
   run(process.execPath, [
     optimizer,
     ...["-Oz", "--strip-debug", "--strip-producers", ...FEATURES],
     // Rebuilding the control flow makes the compressed module almost 1% smaller.
-    ...["--flatten", "--rereloop", "-Oz", "-Oz"],
+    ...["--flatten", "--rereloop", "-Oz", "--gufa", "-Oz"],
     // Similar functions compress better than one merged function with extra parameters.
     "--skip-pass=merge-similar-functions",
     // Limit inlining. Browsers compile a function on its first call, so one huge function delays the first row.
     ...["--one-caller-inline-max-function-size", "100"],
     ...[WASM_FILE, "-o", WASM_FILE],
   ]);
-}
-
-/** The functions in which Rust starts to build a panic message. */
-const PANIC_FUNCTIONS = ["::panicking::panic_fmt", "::str::slice_error_fail"];
-
-/**
- * Makes a panic trap immediately. It traps in any case, and its message is never shown, so this only lets the optimizer
- * remove the formatting code. Stable Rust has no option for this.
- */
-async function trapOnPanic() {
-  const { default: binaryen } = await import("binaryen");
-  const module = binaryen.readBinary(readFileSync(WASM_FILE));
-  const functions = Array.from({ length: module.getNumFunctions() }, (_, at) =>
-    module.getFunctionByIndex(at),
-  );
-  for (const name of PANIC_FUNCTIONS) {
-    const found = functions.find((one) =>
-      binaryen.Function.getName(one).endsWith(name),
-    );
-    if (!found) throw new Error(`the wasm has no function ${name}`);
-    binaryen.Function.setBody(found, module.unreachable());
-  }
-  writeFileSync(WASM_FILE, module.emitBinary());
-  module.dispose();
 }
 
 /** Returns the wasm, deflated and in base64. */
@@ -188,7 +184,7 @@ async function bundle() {
   copyFileSync(WASM_FILE, join(dist, "wasm", `${CRATE}_bg.wasm`));
 }
 
-if (!process.argv.includes("--js-only")) await compile();
+if (!process.argv.includes("--js-only")) compile();
 await bundle();
 // The license must be distributed with the package.
 copyFileSync(join(here, "../LICENSE"), join(here, "LICENSE"));

@@ -17,3 +17,7 @@ mod token_expiry_and_urls;
 pub use driver::{Host, Link};
 pub use statements::{enclosable, renumbered, with_namespace};
 pub use token_expiry_and_urls::{refresh_at_ms, websocket_url};
+
+#[cfg(all(feature = "small-allocator", target_arch = "wasm32"))]
+#[global_allocator]
+static ALLOCATOR: rlsf::GlobalTlsf = rlsf::GlobalTlsf::new();
