@@ -27,7 +27,7 @@ const GROUP_BYTES_MAX: usize = 8 << 20;
 
 /// Pages are small, because reading one row decodes a page and the dictionary of each column.
 const PAGE_ROWS_MAX: usize = 1_024;
-const PAGE_BYTES_MAX: usize = 64 << 10;
+const PAGE_BYTES_MAX: usize = 16 << 10;
 const DICTIONARY_BYTES_MAX: usize = 16 << 10;
 
 /// The page limits are checked after this many values.
