@@ -14,6 +14,7 @@ mod metrics;
 pub(crate) mod middleware;
 pub(crate) mod openapi;
 mod read_body;
+mod repoll;
 pub(crate) mod serve;
 mod sql;
 mod sql_fast_path;

@@ -26,6 +26,7 @@ use tokio_util::task::TaskTracker;
 use crate::config::ServerConfig;
 use crate::http::Dispatcher;
 use crate::http::client_stream::{AllowedRoutes, ClientStream, Listener};
+use crate::http::repoll::repoll;
 use crate::metrics::Metrics;
 use crate::open_file_limit::connections_max;
 use crate::shutdown::{Lifecycle, Signal};
@@ -272,7 +273,7 @@ impl Connection {
         let result = loop {
             tokio::select! {
                 biased;
-                result = connection.as_mut() => break result,
+                result = repoll(connection.as_mut()) => break result,
                 Some(signal) = signals.next() => match signal {
                     // A late connection closes after its first response, which has `Connection: close`.
                     Signal::Stop if late => {}
