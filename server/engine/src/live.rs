@@ -50,7 +50,9 @@ pub use system_table_rows::{LiveInfo, SessionInfo};
 pub use system_table_subscriptions::{LiveSystemTable, ReadRows};
 
 use feed::{Feed, Subscriber};
-use routing::{CommitChanges, Router, SubscriptionRegistry};
+use routing::router::Router;
+pub(crate) use routing::router::Routing;
+use routing::{CommitChanges, SubscriptionRegistry};
 use system_table_subscriptions::SystemTablePoller;
 
 use crate::apply::{Applier, Effects};
@@ -146,14 +148,19 @@ impl Live {
     }
 
     /// Publishes a commit. Call it only after the commit has succeeded. It never blocks (I7).
-    pub fn committed(&self, mut effects: Effects) {
+    pub fn committed(&self, effects: Effects) {
+        self.publish(effects, Routing::Queued);
+    }
+
+    /// Like [`committed`](Self::committed), with a choice of the thread that routes the changes.
+    pub(crate) fn publish(&self, mut effects: Effects, routing: Routing) {
         let committed = CommitChanges::take(&mut effects);
         let users = effects.users.clone();
         self.state.publish(effects);
         self.registry.notify_users(&users);
         let Some(committed) = committed else { return };
         match &self.router {
-            Some(router) => router.send(committed),
+            Some(router) => router.send(committed, routing),
             None => self.registry.route(committed),
         }
     }

@@ -113,6 +113,12 @@ impl Predicate {
         Ok(self.truth(row, seq)? == Some(true))
     }
 
+    /// Returns whether the whole filter is `column = constant`.
+    #[must_use]
+    pub const fn is_equality(&self) -> bool {
+        matches!(self.0, Filter::Equal { .. })
+    }
+
     /// Evaluates the filter for a row. `None` stands for NULL.
     pub(crate) fn truth(&self, row: &[Value], seq: SeqId) -> Result<Option<bool>, Error> {
         match &self.0 {

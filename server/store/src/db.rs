@@ -529,6 +529,17 @@ impl Store {
         self.inner.database.latest_sequence_number()
     }
 
+    /// Returns whether a commit would wait for RocksDB's flushes or compactions.
+    #[must_use]
+    pub fn is_stalling_writes(&self) -> bool {
+        [
+            properties::IS_WRITE_STOPPED,
+            properties::ACTUAL_DELAYED_WRITE_RATE,
+        ]
+        .into_iter()
+        .any(|name| self.inner.database.property_int_value(name) != Ok(Some(0)))
+    }
+
     /// Returns whether a snapshot older than this RocksDB sequence number is still open.
     pub fn has_snapshot_before(&self, sequence: u64) -> Result<bool, Error> {
         let oldest = self

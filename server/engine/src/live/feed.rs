@@ -201,6 +201,10 @@ impl Subscribers {
         self.0.is_empty()
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -356,6 +360,13 @@ impl Feed {
         self.predicate
             .as_ref()
             .map_or(Ok(true), |predicate| predicate.matches(&row.0, seq))
+    }
+
+    /// Returns whether routing a change to the feed can cost more than one comparison.
+    pub(crate) fn evaluates_expressions(&self) -> bool {
+        self.policy.is_some()
+            || self.shape.query.projection.has_computed()
+            || !self.predicate.as_ref().is_none_or(Predicate::is_equality)
     }
 
     /// Returns whether the policies allow a row.

@@ -347,6 +347,28 @@ impl FeedIndex {
         }
     }
 
+    /// Returns whether a change has at most `subscribers_max` candidate subscribers, none of which evaluates more than an
+    /// equality. The check itself stops at that limit.
+    pub(crate) fn is_cheap(&self, change: &Change, subscribers_max: usize) -> bool {
+        let Some(slice_feeds) = self
+            .slices
+            .get(&Slice::new(change.table.number, &change.scope))
+        else {
+            return true;
+        };
+        let mut subscribers = 0;
+        let mut is_cheap = |feed: &Arc<Feed>| {
+            subscribers += feed.subscribers.lock().len();
+            subscribers <= subscribers_max && !feed.evaluates_expressions()
+        };
+        slice_feeds.by_membership.is_none()
+            && slice_feeds.unindexed.iter().all(&mut is_cheap)
+            && slice_feeds.equal.iter().all(|(column, feeds)| {
+                let values = self.values_of(change, column.index);
+                values.flat_map(|value| feeds.get(value)).all(&mut is_cheap)
+            })
+    }
+
     /// Returns the column's distinct values before and after the change. NULL is omitted, because it equals nothing.
     fn values_of(&self, change: &Change, column: usize) -> impl Iterator<Item = ValueHash> {
         let value_in = |row: &Row| row.0.get(column).and_then(|value| self.hasher.hash(value));

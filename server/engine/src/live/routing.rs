@@ -3,13 +3,13 @@
 //! Publishing never waits for a subscriber (I7). The writer thread hands each commit to the router thread. If the
 //! router's queue is full, the affected subscriptions catch up from storage.
 
+pub(super) mod router;
+
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::thread::JoinHandle;
 use std::vec::Drain;
 
 use kalam_model::{Change, SeqId, TableNumber, Timestamp, UserId};
@@ -23,14 +23,7 @@ use super::outbound_queue::{ConnQueue, ConnectionEntry, Event, Peer, Slot};
 use super::row_security::without_hidden_version;
 use crate::apply::Effects;
 use crate::apply::membership_changes::MembershipChange;
-use crate::error::Error;
 use crate::node_state::NodeState;
-
-/// The maximum number of commits in the router's queue.
-const COMMITS_MAX: usize = 4_096;
-
-/// The maximum size of the rows in the router's queue.
-const WAITING_BYTES_MAX: usize = 32 << 20;
 
 /// The number of encodings of one change that are kept for reuse by other feeds. Each is compared with every feed that
 /// receives the change.
@@ -126,6 +119,8 @@ pub(crate) struct SubscriptionRegistry {
     next_connection: AtomicU64,
     /// The size of the rows in the router's queue.
     waiting_bytes: AtomicUsize,
+    /// The number of commits that are in the router's queue or being routed by its thread.
+    unrouted_commits: AtomicUsize,
     /// The commits that did not fit into the router's queue.
     dropped: Mutex<DroppedCommits>,
     state: Arc<NodeState>,
@@ -153,6 +148,7 @@ impl SubscriptionRegistry {
             connections: Mutex::default(),
             next_connection: AtomicU64::new(1),
             waiting_bytes: AtomicUsize::new(0),
+            unrouted_commits: AtomicUsize::new(0),
             dropped: Mutex::default(),
         }
     }
@@ -541,75 +537,6 @@ fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, encodings: &mut Vec<A
         }
         // The query's filter failed on this row. Reading from storage reproduces the error and fails the subscription.
         Err(_) => feed.overflow(),
-    }
-}
-
-/// The handle of the thread that routes commits.
-pub(crate) struct Router {
-    registry: Arc<SubscriptionRegistry>,
-    sender: Mutex<Option<SyncSender<CommitChanges>>>,
-    thread: Mutex<Option<JoinHandle<()>>>,
-}
-
-impl Router {
-    pub(crate) fn start(registry: &Arc<SubscriptionRegistry>) -> Result<Self, Error> {
-        let (sender, receiver) = sync_channel(COMMITS_MAX);
-        let thread_registry = Arc::clone(registry);
-        let thread = std::thread::Builder::new()
-            .name("kalam-router".to_owned())
-            .spawn(move || run(&thread_registry, &receiver))
-            .map_err(Error::Thread)?;
-        Ok(Self {
-            registry: Arc::clone(registry),
-            sender: Mutex::new(Some(sender)),
-            thread: Mutex::new(Some(thread)),
-        })
-    }
-
-    /// Queues a commit without blocking (I7). If it does not fit, the router learns only which tables it changed.
-    pub(crate) fn send(&self, committed: CommitChanges) {
-        let sender = self.sender.lock();
-        let Some(sender) = &*sender else { return };
-        let bytes = committed.bytes;
-        let waiting = self
-            .registry
-            .waiting_bytes
-            .fetch_add(bytes, Ordering::Relaxed);
-        let overflow = if waiting + bytes > WAITING_BYTES_MAX && bytes > 0 {
-            Some(committed)
-        } else {
-            match sender.try_send(committed) {
-                Ok(()) | Err(TrySendError::Disconnected(_)) => None,
-                Err(TrySendError::Full(committed)) => Some(committed),
-            }
-        };
-        if let Some(committed) = overflow {
-            self.registry
-                .waiting_bytes
-                .fetch_sub(bytes, Ordering::Relaxed);
-            self.registry.record_dropped(committed);
-            // Wakes the router in case its queue is empty.
-            let _ = sender.try_send(CommitChanges::default());
-        }
-    }
-
-    /// Routes the queued commits and stops the thread.
-    pub(crate) fn close(&self) {
-        self.sender.lock().take();
-        if let Some(thread) = self.thread.lock().take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the router thread panicked");
-        }
-    }
-}
-
-fn run(registry: &SubscriptionRegistry, receiver: &Receiver<CommitChanges>) {
-    while let Ok(committed) = receiver.recv() {
-        registry
-            .waiting_bytes
-            .fetch_sub(committed.bytes, Ordering::Relaxed);
-        registry.route(committed);
     }
 }
 

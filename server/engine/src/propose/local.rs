@@ -1,5 +1,7 @@
-//! The single-node proposer: a queue and the writer thread, which applies commands with group commit.
+//! The single-node proposer: a queue and the writer thread, which applies commands with group commit. A lone
+//! client skips the queue: see [`inline_commit`].
 
+mod inline_commit;
 mod large_writes;
 
 use std::iter::Peekable;
@@ -18,9 +20,10 @@ use super::{Health, JobResult, PinSnapshots, Proposer, Proposing};
 use crate::apply::{Applier, Effects};
 use crate::cluster::{BoxFuture, Cluster, Term};
 use crate::error::Error;
-use crate::live::Live;
+use crate::live::{Live, Routing};
 use crate::options::Durability;
 use crate::resume_safety::unclean_shutdown;
+use inline_commit::{Concurrency, QueueTicket};
 use large_writes::LargeWrites;
 
 /// The capacity of the command queue. When it is full, callers wait.
@@ -57,9 +60,11 @@ struct Proposal {
     pin: Option<oneshot::Sender<Snapshot>>,
     /// The command's share of the budget for large commands, released when it is applied.
     budget: Option<OwnedSemaphorePermit>,
+    /// Keeps later commands from overtaking this one with an inline commit.
+    _ticket: Option<QueueTicket>,
 }
 
-/// A proposer that orders the commands of all groups of this node on one thread.
+/// A proposer that orders the commands of all groups of this node.
 pub struct LocalProposer {
     store: Store,
     /// The command queue. `None` wakes the writer thread so that it sees `closing` or a finished draft.
@@ -67,6 +72,9 @@ pub struct LocalProposer {
     closing: Arc<AtomicBool>,
     large: Arc<Semaphore>,
     health: Health,
+    /// The writer, or `None` once its thread has stopped.
+    writer: Arc<Mutex<Option<Writer>>>,
+    concurrency: Concurrency,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -93,13 +101,14 @@ impl LocalProposer {
             closing: Arc::clone(&closing),
             timer,
             streams_at_risk: false,
-            proposals,
             large_writes: LargeWrites::new(&queue),
         };
+        let writer = Arc::new(Mutex::new(Some(writer)));
+        let (shared, panic_guard) = (Arc::clone(&writer), PanicGuard(health.clone()));
         let thread = std::thread::Builder::new()
             .name("kalam-writer".to_owned())
             .stack_size(STACK_BYTES)
-            .spawn(move || writer.run())
+            .spawn(move || run_writer(&shared, proposals, panic_guard))
             .map_err(Error::Thread)?;
         Ok(Self {
             store,
@@ -107,6 +116,8 @@ impl LocalProposer {
             closing,
             large: Arc::new(Semaphore::new(LARGE_WAITING_BYTES_MAX)),
             health,
+            writer,
+            concurrency: Concurrency::default(),
             thread: Mutex::new(Some(thread)),
         })
     }
@@ -127,6 +138,7 @@ impl LocalProposer {
                 reply,
                 pin,
                 budget: None,
+                _ticket: Some(self.concurrency.ticket()),
             })
             .await?;
             waiting.push((result, snapshot));
@@ -192,8 +204,11 @@ impl LocalProposer {
             reply,
             pin: None,
             budget,
+            _ticket: Some(self.concurrency.ticket()),
         };
-        self.enqueue(proposal).await?;
+        if let Some(proposal) = self.try_commit_inline(proposal) {
+            self.enqueue(proposal).await?;
+        }
         reply_receiver
             .await
             .map_err(|_| self.writer_stopped_error())?
@@ -259,7 +274,7 @@ fn bytes_of(command: &Command) -> usize {
     }
 }
 
-/// A guard that marks the proposer as failed if the writer thread panics.
+/// A guard that marks the proposer as failed if a thread panics while it writes.
 struct PanicGuard(Health);
 
 impl Drop for PanicGuard {
@@ -270,7 +285,7 @@ impl Drop for PanicGuard {
     }
 }
 
-/// The state of the writer thread.
+/// The state for applying and committing commands. The writer thread locks it for each batch.
 struct Writer {
     store: Store,
     applier: Applier,
@@ -281,32 +296,42 @@ struct Writer {
     timer: Option<SyncTimer>,
     /// Whether the marker for unsynced STREAM rows has been written since startup.
     streams_at_risk: bool,
-    proposals: mpsc::Receiver<Option<Proposal>>,
     large_writes: LargeWrites,
 }
 
-impl Writer {
-    fn run(mut self) {
-        let _panic_guard = PanicGuard(self.health.clone());
-        let mut waiting = Vec::with_capacity(COMMIT_COMMANDS_MAX);
-        let mut replies = Vec::with_capacity(COMMIT_COMMANDS_MAX);
-        while self
-            .proposals
-            .blocking_recv_many(&mut waiting, COMMIT_COMMANDS_MAX)
-            > 0
-        {
-            self.queue_large_writes(&mut waiting);
-            let mut waiting = waiting.drain(..).flatten().peekable();
-            while waiting.peek().is_some() {
-                self.commit_some(&mut waiting, &mut replies);
-            }
-            self.advance_large_writes();
-            if self.closing.load(Ordering::Acquire) {
-                // Callers that wait for space in the queue are rejected. Commands that are already queued are still
-                // applied.
-                self.proposals.close();
-            }
+/// Runs the writer thread until the queue is closed and empty.
+fn run_writer(
+    shared: &Mutex<Option<Writer>>,
+    mut proposals: mpsc::Receiver<Option<Proposal>>,
+    _panic_guard: PanicGuard,
+) {
+    let mut waiting = Vec::with_capacity(COMMIT_COMMANDS_MAX);
+    let mut replies = Vec::with_capacity(COMMIT_COMMANDS_MAX);
+    while proposals.blocking_recv_many(&mut waiting, COMMIT_COMMANDS_MAX) > 0 {
+        let mut slot = shared.lock();
+        // The writer is taken out, so that a panic drops it and nothing builds on its state.
+        let Some(mut writer) = slot.take() else {
+            return;
+        };
+        writer.queue_large_writes(&mut waiting);
+        let mut waiting = waiting.drain(..).flatten().peekable();
+        while waiting.peek().is_some() {
+            writer.commit_some(&mut waiting, &mut replies, Routing::Queued);
         }
+        writer.advance_large_writes();
+        if writer.closing.load(Ordering::Acquire) {
+            // Callers that wait for space in the queue are rejected. Commands that are already queued are still applied.
+            proposals.close();
+        }
+        *slot = Some(writer);
+    }
+    if let Some(writer) = shared.lock().take() {
+        writer.close();
+    }
+}
+
+impl Writer {
+    fn close(mut self) {
         self.complete_large_writes();
         let is_at_risk = self.streams_at_risk || self.timer.is_some();
         if let Some(mut timer) = self.timer.take() {
@@ -351,6 +376,7 @@ impl Writer {
         &mut self,
         waiting: &mut Peekable<impl Iterator<Item = Proposal>>,
         replies: &mut Vec<(ReplySender, Result<ApplyResult, Error>)>,
+        routing: Routing,
     ) {
         self.resume_if_possible();
         let live = Arc::clone(&self.live);
@@ -369,7 +395,7 @@ impl Writer {
                 .and_then(|()| self.apply(&mut batch, *proposal.command));
             replies.push((proposal.reply, applied));
         }
-        if let Err(error) = self.commit(batch) {
+        if let Err(error) = self.commit(batch, routing) {
             self.health.fail(&error);
         }
         for pin in pins {
@@ -401,7 +427,7 @@ impl Writer {
             })
     }
 
-    fn commit(&mut self, mut batch: Batch) -> Result<(), kalam_store::Error> {
+    fn commit(&mut self, mut batch: Batch, routing: Routing) -> Result<(), kalam_store::Error> {
         if self.health.check_failure().is_err() {
             return Ok(());
         }
@@ -416,7 +442,7 @@ impl Writer {
                 timer.mark_dirty();
             }
         }
-        self.live.committed(effects);
+        self.live.publish(effects, routing);
         Ok(())
     }
 

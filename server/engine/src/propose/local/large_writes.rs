@@ -11,6 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::{Proposal, ReplySender, Writer};
 use crate::apply::Draft;
+use crate::live::Routing;
 use crate::propose::drafter::{DraftTimes, Drafter};
 
 /// The large writes that the writer thread has received and not yet committed.
@@ -60,6 +61,10 @@ impl LargeWrites {
             drafter: Drafter::default(),
             queue: queue.downgrade(),
         }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.drafting.is_none()
     }
 }
 
@@ -159,8 +164,13 @@ impl Writer {
             reply: write.reply,
             pin: None,
             budget: write.budget,
+            _ticket: None,
         };
-        self.commit_some(&mut std::iter::once(proposal).peekable(), &mut Vec::new());
+        self.commit_some(
+            &mut std::iter::once(proposal).peekable(),
+            &mut Vec::new(),
+            Routing::Queued,
+        );
     }
 
     fn commit_draft(&mut self, draft: Draft, reply: ReplySender) {
@@ -168,7 +178,7 @@ impl Writer {
         let _collecting = live.begin_commit(&mut self.applier);
         let applied = self.health.check_failure().and_then(|()| {
             let (result, batch) = self.applier.adopt(draft)?;
-            if let Err(error) = self.commit(batch) {
+            if let Err(error) = self.commit(batch, Routing::Queued) {
                 self.health.fail(&error);
             }
             self.health.check_failure().map(|()| result)
