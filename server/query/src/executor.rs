@@ -38,6 +38,7 @@ use crate::planner::{Planner, QueryStream};
 use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
 use crate::read;
 use crate::request::idempotency::RequestKey;
+use crate::request::impersonation_audit::RecentImpersonations;
 use crate::request::long_polls;
 use crate::request::statement_env::{ExecutorState, Freshness, RequestMeta, StatementEnv};
 use crate::resources::ResourceUsage;
@@ -98,6 +99,7 @@ impl Executor {
                 job_tasks: TaskTracker::new(),
                 unsent,
                 transactions: TransactionCounters::default(),
+                impersonations: RecentImpersonations::new(),
             }),
             cache: Arc::new(cache),
         };
@@ -380,7 +382,7 @@ impl StatementEnv<'_> {
         statement: &Statement,
         key: Option<&RequestKey>,
     ) -> Result<StatementResult, Error> {
-        let (impersonated, pending_audit) = users::impersonate(self, user).await?;
+        let (impersonated, pending_audit) = users::impersonate(self, user, statement).await?;
         let is_write = matches!(
             statement,
             Statement::Insert(_)
@@ -390,7 +392,7 @@ impl StatementEnv<'_> {
                 | Statement::Truncate { .. }
         );
         if !is_write {
-            pending_audit.write(&self.state.engine).await?;
+            pending_audit.write(self.state).await?;
         }
         let env = StatementEnv {
             caller: &impersonated,
@@ -398,7 +400,7 @@ impl StatementEnv<'_> {
             ..self.clone()
         };
         let result = env.run_plain(prepared, statement, key).await;
-        pending_audit.write(&self.state.engine).await?;
+        pending_audit.write(self.state).await?;
         result
     }
 

@@ -20,7 +20,7 @@ use serde_json::Value as Json;
 use tokio_util::task::TaskTracker;
 
 use super::idempotency::RequestKey;
-use super::impersonation_audit::PendingAudit;
+use super::impersonation_audit::{PendingAudit, RecentImpersonations};
 use crate::context::id_generator::IdGenerator;
 use crate::context::read_view::ReadView;
 use crate::context::running_queries::SQL_CHARS_MAX;
@@ -105,6 +105,7 @@ pub(crate) struct ExecutorState {
     pub job_tasks: TaskTracker,
     pub unsent: UnsentResponses,
     pub transactions: TransactionCounters,
+    pub impersonations: RecentImpersonations,
 }
 
 /// The environment of one statement: its caller, namespace, parameters, time, deadline and result budget.

@@ -325,7 +325,7 @@ async fn propose(
         })
     };
     match env.pending_audit {
-        Some(pending_audit) => Box::pin(pending_audit.before(engine, write)).await,
+        Some(pending_audit) => Box::pin(pending_audit.before(env.state, write)).await,
         None => write.await,
     }
 }

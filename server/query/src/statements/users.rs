@@ -12,7 +12,9 @@ use kalam_sql::statement::{
 };
 
 use super::ddl::storages;
+use super::dml;
 use crate::error::Error;
+use crate::names::{table_lookup, visibility};
 use crate::output::result::StatementResult;
 use crate::request::impersonation_audit::PendingAudit;
 use crate::request::statement_env::StatementEnv;
@@ -119,8 +121,8 @@ pub(crate) async fn unwrap_execute_as<'s>(
     let Statement::ExecuteAs { user, statement } = statement else {
         return Ok((None, statement));
     };
-    let (impersonated, pending_audit) = impersonate(env, user).await?;
-    pending_audit.write(&env.state.engine).await?;
+    let (impersonated, pending_audit) = impersonate(env, user, statement).await?;
+    pending_audit.write(env.state).await?;
     Ok((Some(impersonated), statement))
 }
 
@@ -144,6 +146,7 @@ fn user_param<'a>(env: &StatementEnv<'a>, index: usize) -> Result<&'a str, kalam
 pub(crate) async fn impersonate(
     env: &StatementEnv<'_>,
     user: &ImpersonatedUser,
+    statement: &Statement,
 ) -> Result<(Caller, PendingAudit), Error> {
     let user = match user {
         ImpersonatedUser::Name(name) => name.as_str(),
@@ -172,8 +175,33 @@ pub(crate) async fn impersonate(
         caller: &impersonated,
         ..env.clone()
     };
-    let record = inside.audit_record("EXECUTE_AS", user, "allowed");
-    Ok((impersonated, PendingAudit::new(record)))
+    let mut record = inside.audit_record("EXECUTE_AS", user, "allowed");
+    let tables = audited_tables(env, statement);
+    record.details = (!tables.is_empty()).then(|| tables.join(", "));
+    Ok((impersonated, PendingAudit::new(env.state, record)))
+}
+
+/// Returns the existing tables and views that a query names, or the tables that a write changes.
+fn audited_tables(env: &StatementEnv<'_>, statement: &Statement) -> Vec<String> {
+    let ids = match statement {
+        Statement::CteWrites(writes) => {
+            return writes
+                .parts
+                .iter()
+                .flat_map(|part| audited_tables(env, part))
+                .collect();
+        }
+        Statement::Select(query) => visibility::named_relations(query, &env.namespace),
+        other => dml::table_of(other)
+            .and_then(|table| table_lookup::table_id(&env.namespace, table))
+            .into_iter()
+            .collect(),
+    };
+    let catalog = env.catalog();
+    let existing = ids
+        .iter()
+        .filter(|id| catalog.table(id).is_some() || catalog.view(id).is_some());
+    existing.map(ToString::to_string).collect()
 }
 
 pub(crate) fn require_admin(env: &StatementEnv<'_>, action: &str) -> Result<(), Error> {

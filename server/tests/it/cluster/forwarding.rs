@@ -75,10 +75,10 @@ async fn i10_a_counter_that_all_nodes_update_loses_no_write_and_never_conflicts(
     assert_eq!(counters, json!([[4 * WRITES], [0]]));
     let logged = rows(&nodes[2], "ann", "SELECT count(*)::INT FROM app.log").await;
     assert_eq!(logged, json!([[WRITES]]));
-    let audited = "SELECT count(*)::INT FROM system.audit_log WHERE action = 'EXECUTE_AS'";
+    let audited = "SELECT DISTINCT actor_user_id, as_user, details FROM system.audit_log WHERE action = 'EXECUTE_AS' ORDER BY 3";
     assert_eq!(
         rows(&nodes[2], "root", audited).await,
-        json!([[3 * WRITES]])
+        json!([["root", "ann", "app.counters"], ["root", "ann", "app.log"]])
     );
     join_all(nodes.map(TestNode::stop)).await;
 }

@@ -471,17 +471,20 @@ async fn execute_as_is_audited_with_both_names() {
 }
 
 #[tokio::test]
-async fn each_impersonated_write_is_audited_once_even_if_it_fails() {
+async fn the_first_impersonated_write_to_a_table_is_audited_once_even_if_it_fails() {
     let db = setup().await;
-    db.run(&root(), "CREATE TABLE drafts (id INT PRIMARY KEY)")
-        .await;
     let writes = [
-        ("INSERT INTO drafts VALUES (1)", true),
-        ("INSERT INTO drafts VALUES (1)", false),
-        ("INSERT INTO drafts VALUES ('no number')", false),
-        ("DELETE FROM drafts WHERE id = 2", true),
+        ("INSERT INTO t0 VALUES (1)", true),
+        ("INSERT INTO t1 VALUES (1), (1)", false),
+        ("INSERT INTO t2 VALUES ('no number')", false),
+        ("DELETE FROM t3 WHERE id = 2", true),
     ];
     for (before, (write, succeeds)) in writes.into_iter().enumerate() {
+        db.run(
+            &root(),
+            &format!("CREATE TABLE t{before} (id INT PRIMARY KEY)"),
+        )
+        .await;
         let sql = format!("EXECUTE AS USER 'alice' ({write})");
         assert_eq!(
             outcome_of(&db, &root(), &sql).await.is_ok(),
@@ -491,6 +494,36 @@ async fn each_impersonated_write_is_audited_once_even_if_it_fails() {
         let count = "SELECT count(*)::INT FROM system.audit_log WHERE as_user = 'alice'";
         assert_eq!(db.rows(&root(), count).await, format!("[[{}]]", before + 1));
     }
+}
+
+#[tokio::test]
+async fn repeated_impersonation_is_audited_once_per_actor_user_table_and_minute() {
+    let db = setup().await;
+    db.run(&root(), "CREATE TABLE drafts (id INT PRIMARY KEY)")
+        .await;
+    for id in 0..20 {
+        for (actor, user) in [
+            (root(), "alice"),
+            (root(), "dora"),
+            (caller("svc", Role::Service), "alice"),
+        ] {
+            for sql in [
+                format!("DELETE FROM drafts WHERE id = {id}"),
+                "SELECT * FROM drafts".to_owned(),
+            ] {
+                db.run(&actor, &format!("EXECUTE AS USER '{user}' ({sql})"))
+                    .await;
+            }
+        }
+    }
+    let most_per_minute = "SELECT actor_user_id, as_user, max(n)::INT FROM (
+            SELECT actor_user_id, as_user, count(*) AS n FROM system.audit_log WHERE details = 'default.drafts'
+            GROUP BY actor_user_id, as_user, date_trunc('minute', timestamp)
+        ) GROUP BY 1, 2 ORDER BY 1, 2";
+    assert_eq!(
+        db.rows(&root(), most_per_minute).await,
+        r#"[["root","alice",1],["root","dora",1],["svc","alice",1]]"#
+    );
 }
 
 #[tokio::test]
