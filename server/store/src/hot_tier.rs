@@ -427,6 +427,7 @@ impl RangeScan {
         }
     }
 
+    #[inline]
     fn next(&mut self) -> Result<Option<Item<'_>>, Error> {
         match (&self.position, self.direction) {
             (ScanState::Start(key), Direction::Forward) => self.cursor.seek(key),
@@ -462,6 +463,7 @@ impl Scan {
 
     /// Returns the next row's sequence number and bytes.
     #[allow(clippy::should_implement_trait)] // the result borrows from the scan
+    #[inline]
     pub fn next(&mut self) -> Result<Option<(SeqId, &[u8])>, Error> {
         match self.0.next()? {
             Some((key, row)) => Ok(Some((key_encoding::seq_of(key)?, row))),

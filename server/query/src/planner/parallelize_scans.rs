@@ -3,7 +3,8 @@
 //! DataFusion treats a scan as a single source and distributes its batches round-robin. Only the operators above the
 //! scan would then run in parallel, although reading the rows is most of the work.
 //!
-//! A query that only filters and projects one scan stays single-threaded, so that it returns rows in `_seq` order.
+//! A query that only filters and projects one scan is not repartitioned, so that it returns rows in `_seq` order. A
+//! scan that keeps a single partition reads ahead instead.
 
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ impl PhysicalOptimizerRule for ParallelScans {
     fn optimize(
         &self,
         plan: Arc<dyn ExecutionPlan>,
-        _: &ConfigOptions,
+        config: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let keeps_order = preserves_scan_order(&plan);
         let changed = plan.transform_up(|node| {
@@ -49,8 +50,23 @@ impl PhysicalOptimizerRule for ParallelScans {
                 None => Transformed::no(node),
             })
         })?;
-        Ok(changed.data)
+        match config.execution.target_partitions {
+            1 => Ok(changed.data),
+            threads => add_read_ahead(changed.data, threads),
+        }
     }
+}
+
+fn add_read_ahead(plan: Arc<dyn ExecutionPlan>, threads: usize) -> Result<Arc<dyn ExecutionPlan>> {
+    let changed = plan.transform_up(|node| {
+        let Some(scan) = node.downcast_ref::<TableScan>() else {
+            return Ok(Transformed::no(node));
+        };
+        Ok(scan
+            .with_read_ahead(threads)?
+            .map_or(Transformed::no(node), Transformed::yes))
+    })?;
+    Ok(changed.data)
 }
 
 /// Returns whether the plan preserves the row order of a single scan, apart from any repartitioning.

@@ -10,6 +10,7 @@ mod clear_null_slots;
 mod distribute_ranges;
 pub(crate) mod index_join_rule;
 mod join_key_lookup;
+mod read_ahead;
 mod row_filter;
 
 use std::sync::Arc;
@@ -41,6 +42,10 @@ use super::table_provider::TableSource;
 use clear_null_slots::clear_null_slots;
 use distribute_ranges::RangeQueue;
 use join_key_lookup::JoinKeyLookup;
+use read_ahead::ReadAhead;
+
+/// The number of hot rows from which reading ahead saves more time than its tasks cost.
+const READ_AHEAD_ROWS_MIN: usize = 2_048;
 
 /// The description of a scan: its table, columns, filter and access path.
 #[derive(Clone)]
@@ -139,19 +144,55 @@ impl TableScan {
     /// has too few rows.
     pub fn in_partitions(&self, count: usize) -> Result<Option<Self>> {
         let scan = &self.scan;
-        // Range boundaries depend on all rows, including those that policies hide, so a scan under policies is not
-        // split (I16).
-        let is_whole_range = scan.candidates.is_none()
-            && scan.reader.policy_filter().is_none()
-            && scan.join_lookup.is_none()
-            && scan.table.def.kind != TableKind::Stream;
-        if !is_whole_range || self.partitions > 1 || self.limit.is_some() {
+        if !self.can_split() {
             return Ok(None);
         }
         RangeQueue::split(&scan.reader, &scan.request, scan.range, count)
             .map_err(external)?
             .map(|ranges| Self::planned(Arc::clone(scan), ranges, count, None, self.direction))
             .transpose()
+    }
+
+    /// Returns a plan that yields the same rows in the same order, and filters them in parallel. Returns `None` if
+    /// the scan has no filter, cannot be split or has too few hot rows.
+    pub fn with_read_ahead(&self, threads: usize) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        let Scan {
+            reader,
+            request,
+            range,
+            ..
+        } = &*self.scan;
+        if request.filter.is_none()
+            || !self.can_split()
+            || !reader
+                .has_more_hot_rows(*range, READ_AHEAD_ROWS_MIN)
+                .map_err(external)?
+        {
+            return Ok(None);
+        }
+        let Some(ranges) = RangeQueue::split(reader, request, *range, threads).map_err(external)?
+        else {
+            return Ok(None);
+        };
+        let count = ranges.len();
+        let input = Self::planned(Arc::clone(&self.scan), ranges, count, None, self.direction)?;
+        Ok(Some(Arc::new(ReadAhead {
+            input: Arc::new(input),
+            // Bulk writes leave some ranges empty, and those must not keep a thread idle.
+            tasks: 2 * threads,
+            properties: Arc::clone(&self.properties),
+        })))
+    }
+
+    fn can_split(&self) -> bool {
+        let scan = &self.scan;
+        // Range boundaries depend on all rows, including those that policies hide, so a scan under policies is not
+        // split (I16).
+        let is_whole_range = scan.candidates.is_none()
+            && scan.reader.policy_filter().is_none()
+            && scan.join_lookup.is_none()
+            && scan.table.def.kind != TableKind::Stream;
+        is_whole_range && self.partitions == 1 && self.limit.is_none()
     }
 
     fn planned(
@@ -330,10 +371,11 @@ impl ExecutionPlan for TableScan {
         partition: usize,
         task: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
-        let ranges = if self.partitions > 1 {
-            self.ranges.clone()
+        // `ReadAhead` relies on this: with one partition per range, the partitions are in scan order.
+        let ranges = if self.partitions == self.ranges.len() {
+            self.ranges.only(partition, self.direction)
         } else {
-            self.ranges.restarted()
+            self.ranges.clone()
         };
         let reading = PartitionScan {
             scan: Arc::clone(&self.scan),

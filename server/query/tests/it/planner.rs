@@ -6,6 +6,7 @@ mod joins;
 mod limits;
 mod plan_cache;
 mod random_expressions;
+mod read_ahead;
 mod select;
 mod subqueries;
 mod system_tables;

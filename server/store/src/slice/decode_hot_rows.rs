@@ -1,5 +1,6 @@
 //! Decodes hot rows into a batch. The filter's columns are decoded first, and the other columns only for matching rows.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use kalam_model::SeqId;
@@ -97,22 +98,36 @@ fn decoded(mut columns: ColumnBuilders) -> Result<ColumnBatch, Error> {
     Ok(ColumnBatch { arrays, rows })
 }
 
+/// The size of the chunks in which rows are buffered. One growing buffer would copy the rows again with each reallocation.
+const CHUNK_BYTES: usize = 32 << 10;
+
 /// Copies of stored rows, kept so that the matching ones can be decoded after filtering.
 #[derive(Default)]
 struct BufferedRows {
-    bytes: Vec<u8>,
-    rows: Vec<(SeqId, usize)>,
+    chunks: Vec<Vec<u8>>,
+    /// The sequence number of each row, its chunk and its position there.
+    rows: Vec<(SeqId, usize, Range<usize>)>,
 }
 
 impl BufferedRows {
     fn push(&mut self, seq: SeqId, row: &[u8]) {
-        self.bytes.extend_from_slice(row);
-        self.rows.push((seq, self.bytes.len()));
+        if self
+            .chunks
+            .last()
+            .is_none_or(|chunk| chunk.len() + row.len() > chunk.capacity())
+        {
+            self.chunks
+                .push(Vec::with_capacity(CHUNK_BYTES.max(row.len())));
+        }
+        let index = self.chunks.len() - 1;
+        let chunk = &mut self.chunks[index];
+        self.rows
+            .push((seq, index, chunk.len()..chunk.len() + row.len()));
+        chunk.extend_from_slice(row);
     }
 
     fn row(&self, index: usize) -> (SeqId, &[u8]) {
-        let start = index.checked_sub(1).map_or(0, |before| self.rows[before].1);
-        let (seq, end) = self.rows[index];
-        (seq, &self.bytes[start..end])
+        let (seq, chunk, bytes) = &self.rows[index];
+        (*seq, &self.chunks[*chunk][bytes.clone()])
     }
 }

@@ -64,6 +64,7 @@ impl Cursor {
     }
 
     /// Returns the current key and value, or `None` if the cursor is outside the range.
+    #[inline]
     pub(crate) fn item(&self) -> Result<Option<Item<'_>>, Error> {
         let iterator = &self.stored.iterator;
         if let Some(merge) = &self.merge

@@ -48,10 +48,22 @@ impl RangeQueue {
         Self::new(Arc::clone(&self.all))
     }
 
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Returns a new queue with only the range at this position of the scan order.
+    pub fn only(&self, index: usize, direction: Direction) -> Self {
+        Self::new(self.get(index, direction).into_iter().collect())
+    }
+
     /// Takes the next range that no partition has taken yet.
     pub fn take(&self, direction: Direction) -> Option<SeqRange> {
         // The counter runs past the end, once for each partition.
-        let index = self.taken.fetch_add(1, Ordering::Relaxed);
+        self.get(self.taken.fetch_add(1, Ordering::Relaxed), direction)
+    }
+
+    fn get(&self, index: usize, direction: Direction) -> Option<SeqRange> {
         let index = match direction {
             Direction::Forward => index,
             Direction::Reverse => self.all.len().checked_sub(index + 1)?,
