@@ -4,6 +4,7 @@
 //! size limits, because it can reject a frame before buffering it.
 
 mod client;
+mod delta;
 mod msgpack;
 #[cfg(feature = "msgpack")]
 mod rows;
@@ -14,8 +15,9 @@ mod transaction;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-pub(crate) use client::{authenticate_text, query_text};
+pub(crate) use client::{authenticate_object, query_text};
 pub use client::{encode_client, text_of};
+pub use delta::{DELTA_SLOTS, DeltaDecoder, RowDelta};
 #[cfg(feature = "msgpack")]
 pub use rows::{Cell, ChangeBody, ChangeParts, RowEncoder, batch_frame};
 pub use schema::append_schema;

@@ -93,6 +93,7 @@ pub enum LinkState {
 pub struct Session {
     options: SessionOptions,
     bytes: BytesEncoding,
+    requests_deltas: bool,
     link: Link,
     reconnect: ReconnectState,
     subscriptions: SortedMap<SubscriptionId, Subscription>,
@@ -113,6 +114,7 @@ impl Session {
             reconnect: ReconnectState::new(Backoff::new(options.backoff, seed)),
             options,
             bytes: BytesEncoding::Array,
+            requests_deltas: false,
             link: Link::Offline,
             subscriptions: SortedMap::default(),
             wire_ids: WireIds::default(),
@@ -183,6 +185,12 @@ impl Session {
     /// Requests this encoding of BYTES values, starting with the next connection. Older servers always send arrays.
     pub fn set_bytes_encoding(&mut self, bytes: BytesEncoding) {
         self.bytes = bytes;
+    }
+
+    /// Requests updates as deltas, starting with the next connection. Events still have whole rows. The request has no
+    /// effect with MessagePack or on older servers.
+    pub fn request_deltas(&mut self) {
+        self.requests_deltas = true;
     }
 
     /// Returns the driver's next action, or [`Output::Wait`] if there is none.

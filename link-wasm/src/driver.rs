@@ -80,6 +80,7 @@ impl Link {
         options.backoff = backoff(delay_first_ms, delay_max_ms, attempts_max);
         let mut session = Session::new(options, seed.to_bits());
         session.set_bytes_encoding(BytesEncoding::Base64);
+        session.request_deltas();
         Self {
             session,
             host,

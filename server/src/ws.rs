@@ -13,6 +13,7 @@ mod background_tasks;
 mod frames;
 mod gzip;
 mod query_result;
+mod row_encoding;
 mod send_queue;
 mod socket;
 mod transactions;

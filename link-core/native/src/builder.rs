@@ -169,8 +169,10 @@ impl ClientBuilder {
         let tokens = Tokens::new(self.auth.clone(), Arc::clone(&http));
         let seed = getrandom::u64().map_err(Error::Random)?;
         let options = self.session_options(&addresses);
+        let mut session = Session::new(options, seed);
+        session.request_deltas();
         let parts = Parts {
-            session: Session::new(options, seed),
+            session,
             tokens: Arc::clone(&tokens),
             tls: Arc::new(tls),
             addresses: addresses.len(),

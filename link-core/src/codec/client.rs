@@ -1,7 +1,6 @@
 //! Encodes client messages.
 
 use super::{Frame, msgpack};
-use crate::BytesEncoding;
 use crate::json::{Object, append_string};
 use crate::message::{
     Authenticate, ClientMessage, Credentials, Params, Protocol, Query, Serialization,
@@ -23,7 +22,7 @@ pub fn text_of(message: &ClientMessage<Params>) -> String {
     let mut object = Object::new();
     match message {
         ClientMessage::Authenticate(authenticate) => {
-            return authenticate_text(authenticate, BytesEncoding::Array);
+            return authenticate_object(authenticate).end();
         }
         ClientMessage::Subscribe { subscription } => {
             object.text("type", "subscribe");
@@ -47,8 +46,8 @@ pub fn text_of(message: &ClientMessage<Params>) -> String {
     object.end()
 }
 
-/// Encodes an `authenticate` message that also requests an encoding for BYTES values.
-pub(crate) fn authenticate_text(authenticate: &Authenticate, bytes: BytesEncoding) -> String {
+/// Starts an `authenticate` message, to which the caller can add the options that [`Authenticate`] has no field for.
+pub(crate) fn authenticate_object(authenticate: &Authenticate) -> Object {
     let mut object = Object::new();
     object.text("type", "authenticate");
     match &authenticate.credentials {
@@ -65,10 +64,7 @@ pub(crate) fn authenticate_text(authenticate: &Authenticate, bytes: BytesEncodin
     if let Some(protocol) = &authenticate.protocol {
         object.raw("protocol", &protocol_object(protocol));
     }
-    if bytes == BytesEncoding::Base64 {
-        object.text("bytes", "base64");
-    }
-    object.end()
+    object
 }
 
 fn protocol_object(protocol: &Protocol) -> String {

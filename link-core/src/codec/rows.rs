@@ -2,6 +2,8 @@
 //!
 //! A change is encoded once for all of its subscribers. Their messages differ only in the subscription id at the start.
 
+use std::ops::Range;
+
 use serde::Serialize;
 
 use crate::cell::{append_cell, append_text};
@@ -171,6 +173,9 @@ pub struct ChangeBody {
     /// The number of fields in each group.
     base_fields: usize,
     seq_fields: usize,
+    /// The positions of the old and the new row in `fields`, if the change is an update in JSON.
+    update: Option<(Range<usize>, Range<usize>)>,
+    seq: SeqId,
 }
 
 impl ChangeBody {
@@ -184,11 +189,8 @@ impl ChangeBody {
             count: 0,
         };
         writer.field("change_type", &parts.change_type);
-        for (name, row) in [("rows", parts.new), ("old_values", parts.old)] {
-            if let Some(row) = row {
-                writer.row(name, row);
-            }
-        }
+        let new = parts.new.map(|row| writer.row("rows", row));
+        let old = parts.old.map(|row| writer.row("old_values", row));
         let (base_bytes, base_fields) = (writer.out.len(), writer.count);
         writer.field("seq", &parts.seq);
         if let Some(old_seq) = &parts.old_seq {
@@ -201,9 +203,21 @@ impl ChangeBody {
             serialization,
             base_bytes,
             base_fields,
+            update: old
+                .zip(new)
+                .filter(|_| serialization == Serialization::Json),
+            seq: parts.seq,
             seq_fields: writer.count - base_fields,
             fields: writer.out.into_boxed_slice(),
         }
+    }
+
+    /// Returns the old row, the new row and the sequence number, if the change is an update in JSON.
+    #[must_use]
+    pub fn json_update(&self) -> Option<(&str, &str, SeqId)> {
+        let (old, new) = self.update.clone()?;
+        let text = |range: Range<usize>| str::from_utf8(&self.fields[range]).ok();
+        Some((text(old)?, text(new)?, self.seq))
     }
 
     /// Returns the size of the body's heap allocation.
@@ -286,20 +300,19 @@ impl Fields {
         }
     }
 
-    /// Writes a field whose value is an array of one row.
-    fn row(&mut self, name: &str, row: &[u8]) {
+    /// Writes a field whose value is an array of one row, and returns the position of the row.
+    fn row(&mut self, name: &str, row: &[u8]) -> Range<usize> {
         self.name(name);
         match self.serialization {
-            Serialization::Json => {
-                self.out.push(b'[');
-                self.out.extend_from_slice(row);
-                self.out.push(b']');
-            }
-            Serialization::Msgpack => {
-                append_array_header(1, &mut self.out);
-                self.out.extend_from_slice(row);
-            }
+            Serialization::Json => self.out.push(b'['),
+            Serialization::Msgpack => append_array_header(1, &mut self.out),
         }
+        let start = self.out.len();
+        self.out.extend_from_slice(row);
+        if self.serialization == Serialization::Json {
+            self.out.push(b']');
+        }
+        start..start + row.len()
     }
 }
 

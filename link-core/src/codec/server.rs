@@ -134,7 +134,7 @@ fn read(text: &str) -> Result<ServerMessage, DecodeError> {
     })
 }
 
-fn missing(expected: &'static str) -> JsonError {
+pub(super) fn missing(expected: &'static str) -> JsonError {
     JsonError {
         expected,
         at: 0,

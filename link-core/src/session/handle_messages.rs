@@ -25,7 +25,15 @@ impl Session {
             }
             _ => return,
         };
-        match decode_server(frame, serialization) {
+        let decoded = match (decode_server(frame, serialization), &mut self.link) {
+            // `ServerMessage` is a released type, so it cannot gain a variant for deltas.
+            (Err(DecodeError::UnknownKind(kind)), Link::Ready(ready)) if kind == "delta" => {
+                let text = str::from_utf8(frame.as_bytes()).map_err(|_| DecodeError::NotText);
+                text.and_then(|text| Ok(ready.deltas.decode(text)?))
+            }
+            (decoded, _) => decoded,
+        };
+        match decoded {
             Ok(message) => self.message(message, now),
             // A message type from a newer server is safe to ignore.
             Err(DecodeError::UnknownKind(_)) => {}

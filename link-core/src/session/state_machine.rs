@@ -8,7 +8,7 @@ use super::{
 };
 use crate::BytesEncoding;
 use crate::auth::Token;
-use crate::codec::{Frame, authenticate_text};
+use crate::codec::{DeltaDecoder, Frame, authenticate_object};
 use crate::ids::{Role, UserId};
 use crate::json::comma_separated;
 use crate::message::{Authenticate, ClientMessage, Credentials, Feature, Protocol, Serialization};
@@ -62,6 +62,7 @@ pub(super) struct Ready {
     pub(super) serialization: Serialization,
     pub(super) seq: SeqSupport,
     pub(super) heartbeat: Heartbeat,
+    pub(super) deltas: DeltaDecoder,
     renewal: Renewal,
 }
 
@@ -289,6 +290,9 @@ impl Session {
             if self.bytes == BytesEncoding::Base64 {
                 dial.url.push_str("&bytes=base64");
             }
+            if self.requests_deltas {
+                dial.url.push_str("&deltas=true");
+            }
             dial.bearer = Some(token.clone());
         }
         self.reconnect.connection = dial.connection;
@@ -318,14 +322,20 @@ impl Session {
     }
 
     fn authenticate(&mut self, credentials: Credentials) {
-        let message = Authenticate {
+        let mut message = authenticate_object(&Authenticate {
             credentials,
             protocol: Some(self.options.protocol()),
-        };
+        });
+        if self.bytes == BytesEncoding::Base64 {
+            message.text("bytes", "base64");
+        }
+        if self.requests_deltas {
+            message.raw("deltas", "true");
+        }
         // Always send JSON, which every server accepts regardless of the negotiated serialization.
         self.outputs.push_back(Output::Send {
             connection: self.reconnect.connection,
-            frame: Frame::Text(authenticate_text(&message, self.bytes)),
+            frame: Frame::Text(message.end()),
         });
     }
 
@@ -354,6 +364,7 @@ impl Session {
             } else {
                 Heartbeat::off(self.options.heartbeat)
             },
+            deltas: DeltaDecoder::default(),
             renewal: Renewal::NotDue,
         });
         let last = self.reconnect.user.replace(user.clone());

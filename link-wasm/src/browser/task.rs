@@ -63,8 +63,10 @@ impl Task {
             urls,
             ..SessionOptions::new("")
         };
+        let mut session = Session::new(options, js_sys::Math::random().to_bits());
+        session.request_deltas();
         Self {
-            session: Session::new(options, js_sys::Math::random().to_bits()),
+            session,
             http,
             sender,
             listeners: BTreeMap::new(),

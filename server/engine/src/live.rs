@@ -24,6 +24,7 @@ mod outbound_queue;
 mod read_snapshot_or_changes;
 mod resume;
 mod routing;
+mod row_deltas;
 mod row_security;
 mod sent_rows;
 mod system_table_rows;

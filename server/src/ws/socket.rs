@@ -155,7 +155,7 @@ impl PendingSocket {
         };
         let live = self.sockets.engine.live();
         let mut conn = live.connect(peer, &self.sockets.options, now);
-        conn.set_bytes_encoding(self.bytes);
+        self.encoding.apply(&mut conn);
         let mut socket = Socket {
             stream,
             reader: Reader::default(),

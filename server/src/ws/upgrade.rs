@@ -17,6 +17,7 @@ use serde::de::value::Error as ValueError;
 use tungstenite::handshake::server::create_response_with_body;
 
 use super::SocketContext;
+use super::row_encoding::RowEncoding;
 use crate::auth::ConnectionAuth;
 use crate::auth::credentials::{Authorization, authorization};
 use crate::config::Scheme;
@@ -33,7 +34,7 @@ pub(crate) struct PendingSocket {
     pub(super) auth: Option<ConnectionAuth>,
     /// The protocol that the query string requests.
     pub(super) protocol: Option<Protocol>,
-    pub(super) bytes: BytesEncoding,
+    pub(super) encoding: RowEncoding,
 }
 
 /// Opens a WebSocket.
@@ -45,6 +46,7 @@ pub(crate) struct PendingSocket {
         ("serialization" = Option<String>, Query, description = "`json` or `msgpack`"),
         ("compression" = Option<String>, Query, description = "`none` or `gzip`"),
         ("bytes" = Option<String>, Query, description = "BYTES values as `array` or `base64`"),
+        ("deltas" = Option<bool>, Query, description = "whether updates may arrive as `delta` messages"),
         ("features" = Option<String>, Query, description = "a comma-separated list of `resync`, `auth_expiring`, `pong`, `seq`, `commits`"),
     ),
     responses(
@@ -69,13 +71,13 @@ pub(crate) async fn open(
     let on_upgrade = hyper::upgrade::on(&mut request);
     let (parts, _) = request.into_parts();
     match admit(&sockets, &parts.headers, &parts.uri).await {
-        Ok((auth, protocol, bytes)) => {
+        Ok((auth, protocol, encoding)) => {
             let pending = PendingSocket {
                 sockets,
                 peer: canonical(peer),
                 auth,
                 protocol,
-                bytes,
+                encoding,
             };
             upgrade_slot.put(on_upgrade, pending);
             response
@@ -105,10 +107,10 @@ async fn admit(
     sockets: &SocketContext,
     headers: &HeaderMap,
     uri: &Uri,
-) -> Result<(Option<ConnectionAuth>, Option<Protocol>, BytesEncoding), RequestError> {
+) -> Result<(Option<ConnectionAuth>, Option<Protocol>, RowEncoding), RequestError> {
     check_origin(sockets, headers)?;
     let protocol = protocol(uri)?;
-    let bytes = query_string(uri)?.bytes.unwrap_or_default();
+    let UpgradeParams { bytes, deltas, .. } = query_string(uri)?;
     let connection_auth = match authorization(headers) {
         Some(Authorization::Bearer(token)) => Some(sockets.auth.connect_with_bearer(token).await?),
         Some(Authorization::Malformed) => {
@@ -120,7 +122,7 @@ async fn admit(
         // Basic credentials are ignored, because a browser adds them automatically for an authenticating proxy.
         Some(Authorization::Basic { .. }) | None => None,
     };
-    Ok((connection_auth, protocol, bytes))
+    Ok((connection_auth, protocol, RowEncoding { bytes, deltas }))
 }
 
 /// Checks the `Origin` header, if there is one. Non-browser clients do not send it.
@@ -163,6 +165,7 @@ struct UpgradeParams {
     compress: Option<String>,
     features: Option<String>,
     bytes: Option<BytesEncoding>,
+    deltas: Option<bool>,
 }
 
 fn query_string(uri: &Uri) -> Result<UpgradeParams, RequestError> {

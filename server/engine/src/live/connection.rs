@@ -21,6 +21,7 @@ use kalam_model::{Caller, Timestamp};
 use super::Live;
 use super::load_job::{ClientInfo, LoadJob, LoadResult};
 use super::outbound_queue::{ConnQueue, Event, Peer, QueueLimits, Slot};
+use super::row_deltas::DeltaSlots;
 use auth::AuthState;
 pub use auth::Identity;
 use subscription::Subscriptions;
@@ -110,6 +111,7 @@ pub struct Conn {
     close_at: Option<Timestamp>,
     protocol: Protocol,
     bytes: BytesEncoding,
+    deltas: DeltaSlots,
     /// Whether the client requested a protocol explicitly.
     negotiated: bool,
     subscriptions: Subscriptions,
@@ -147,6 +149,7 @@ impl Conn {
             options,
             protocol: Protocol::default(),
             bytes: BytesEncoding::default(),
+            deltas: DeltaSlots::default(),
             negotiated: false,
             subscriptions: Subscriptions::default(),
             output: VecDeque::new(),
@@ -191,6 +194,11 @@ impl Conn {
         if !self.is_authenticated() {
             self.bytes = bytes;
         }
+    }
+
+    /// Sends further updates as deltas, unless the connection uses MessagePack.
+    pub fn enable_deltas(&mut self) {
+        self.deltas.is_requested = true;
     }
 
     #[must_use]

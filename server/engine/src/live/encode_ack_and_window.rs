@@ -3,7 +3,7 @@
 
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame};
 use kalam_link_core::message::{
-    BatchControl, ChangeType, Feature, KeyField, OrderBy, Protocol, SubscriptionAck,
+    BatchControl, ChangeType, Feature, KeyField, OrderBy, Protocol, Serialization, SubscriptionAck,
 };
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{BytesEncoding, DataType, Field, SubscriptionId};
@@ -106,16 +106,15 @@ fn schema(query: &LiveQuery, def: &kalam_model::TableDef) -> Vec<Field> {
 /// An encoder for the changes to a LIMIT window.
 pub(crate) struct WindowChangeEncoder<'a> {
     pub(crate) feed: &'a Feed,
-    pub(crate) id: &'a SubscriptionId,
-    pub(crate) protocol: &'a Protocol,
+    pub(crate) serialization: Serialization,
     pub(crate) bytes: BytesEncoding,
 }
 
 impl WindowChangeEncoder<'_> {
     /// Encodes one window change. `seq` belongs to the row change that caused it, or to the snapshot in which it was
     /// found.
-    pub(crate) fn frame(&self, change: &WindowChange, seq: SeqId, more: bool) -> Frame {
-        let serialization = self.protocol.serialization;
+    pub(crate) fn body(&self, change: &WindowChange, seq: SeqId) -> ChangeBody {
+        let serialization = self.serialization;
         let shape: &QueryShape = &self.feed.shape;
         let row = |(seq, row): &SeqRow| {
             let mut out = Vec::new();
@@ -147,8 +146,7 @@ impl WindowChangeEncoder<'_> {
             old_seq,
             reason,
         };
-        let body = ChangeBody::new(serialization, &parts);
-        change_frame(self.protocol, self.id, &body, more)
+        ChangeBody::new(serialization, &parts)
     }
 }
 

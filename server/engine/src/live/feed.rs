@@ -14,6 +14,7 @@ use kalam_store::Slice;
 use parking_lot::Mutex;
 
 use super::outbound_queue::{ConnQueue, Slot};
+use super::row_deltas::HashedDelta;
 use super::row_security::FeedPolicy;
 use super::sent_rows::SentRows;
 use super::system_table_subscriptions::is_system_table;
@@ -456,6 +457,7 @@ pub(crate) struct RoutedChange {
 struct Bodies {
     json: OnceLock<ChangeBody>,
     msgpack: OnceLock<ChangeBody>,
+    delta: OnceLock<Option<Arc<HashedDelta>>>,
 }
 
 impl RoutedChange {
@@ -498,16 +500,26 @@ impl RoutedChange {
     }
 
     pub(crate) fn body(&self, serialization: Serialization, bytes: BytesEncoding) -> &ChangeBody {
-        let bodies: &Bodies = if self.shape.converts(bytes) {
-            self.base64_bodies.get_or_init(Box::default)
-        } else {
-            &self.bodies
-        };
+        let bodies = self.bodies(bytes);
         let cell = match serialization {
             Serialization::Json => &bodies.json,
             Serialization::Msgpack => &bodies.msgpack,
         };
         cell.get_or_init(|| self.encode(serialization, bytes))
+    }
+
+    /// Returns the change as a delta, if it is an update that is worth one.
+    pub(crate) fn delta(&self, bytes: BytesEncoding) -> Option<Arc<HashedDelta>> {
+        let encode = || HashedDelta::of(self.body(Serialization::Json, bytes));
+        self.bodies(bytes).delta.get_or_init(encode).clone()
+    }
+
+    fn bodies(&self, bytes: BytesEncoding) -> &Bodies {
+        if self.shape.converts(bytes) {
+            self.base64_bodies.get_or_init(Box::default)
+        } else {
+            &self.bodies
+        }
     }
 
     fn encode(&self, serialization: Serialization, bytes: BytesEncoding) -> ChangeBody {

@@ -4,16 +4,15 @@ use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
 
-use kalam_link_core::BytesEncoding;
 use kalam_link_core::codec::{Frame, decode_client_with_transaction};
 use kalam_link_core::message::ClientMessage;
 use kalam_model::Timestamp;
 use kalam_query::{RoundedParams, rounded_params, write_out_rounded};
-use serde::Deserialize;
 use tokio::io::AsyncReadExt as _;
 
 use super::{CONGESTED_BYTES, Socket, SocketEnd};
 use crate::ws::frames::{FrameKind, Incoming, Violation, close_payload};
+use crate::ws::row_encoding::RowEncoding;
 
 impl Socket {
     /// Reads once and handles the buffered messages. Returns false if there was nothing to read.
@@ -83,9 +82,8 @@ impl Socket {
                 if let ClientMessage::Authenticate(authenticate) = &mut message {
                     let requested = self.requested_protocol.take().map(|requested| *requested);
                     authenticate.protocol = authenticate.protocol.take().or(requested);
-                    match requested_bytes(frame) {
-                        Ok(Some(bytes)) => self.conn.set_bytes_encoding(bytes),
-                        Ok(None) => {}
+                    match RowEncoding::of_message(frame) {
+                        Ok(encoding) => encoding.apply(&mut self.conn),
                         Err(message) => return self.conn.auth_failed(message),
                     }
                 }
@@ -104,21 +102,6 @@ impl Socket {
             self.close(violation.close_code(), violation.reason());
         }
     }
-}
-
-/// Reads the `bytes` field of an `authenticate` message. It is read separately because the message's type is a released
-/// API that cannot gain fields. The first `authenticate` is always JSON text.
-fn requested_bytes(frame: &Frame) -> Result<Option<BytesEncoding>, &'static str> {
-    #[derive(Deserialize)]
-    struct Fields {
-        bytes: Option<BytesEncoding>,
-    }
-    let Frame::Text(text) = frame else {
-        return Ok(None);
-    };
-    serde_json::from_str::<Fields>(text)
-        .map(|fields| fields.bytes)
-        .map_err(|_| "`bytes` must be `array` or `base64`")
 }
 
 /// Finds the parameters that JSON parsing rounded. For a query, returns them. For a subscription, restores their exact

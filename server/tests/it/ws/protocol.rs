@@ -3,6 +3,7 @@
 mod bytes_as_base64;
 mod changes;
 mod cold_tier;
+mod deltas;
 mod encoding;
 mod filters;
 mod initial_snapshot;

@@ -52,6 +52,9 @@ async fn the_rows_of_every_kind_of_live_query_equal_its_select() {
         "INSERT INTO app.posts VALUES (3, 2, 'c')",
         "UPDATE app.people SET name = 'Bert' WHERE id = 2",
         "UPDATE app.posts SET author = 1, body = 'z' WHERE id = 2",
+        // Rows of this size arrive as deltas.
+        "UPDATE app.posts SET body = repeat(body, 200)",
+        "UPDATE app.posts SET body = body || '!'",
         "DELETE FROM app.posts WHERE id = 1",
     ] {
         node.sql_ok("root", write).await;

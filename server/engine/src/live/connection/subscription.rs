@@ -20,7 +20,7 @@ use kalam_link_core::message::{
 use kalam_model::{SeqId, Timestamp};
 
 use super::{ABOUT_SUBSCRIBE, Conn, Output};
-use crate::live::encode_ack_and_window::{WindowChangeEncoder, change_frame};
+use crate::live::encode_ack_and_window::WindowChangeEncoder;
 use crate::live::feed::{Feed, RoutedChange, Status};
 use crate::live::limit_window::{Window, WindowChange};
 use crate::live::load_job::{
@@ -30,6 +30,7 @@ use crate::live::outbound_queue::{QueueLimits, Slot};
 use crate::live::read_snapshot_or_changes::{LoadProgress, RowLoader};
 use crate::live::resume::resync_message;
 use crate::live::routing::FeedRegistration;
+use crate::live::row_deltas::HashedDelta;
 use derived::DerivedSubscription;
 
 /// One subscription of a connection.
@@ -505,11 +506,12 @@ impl Conn {
                 }
                 *after = change.seq();
                 sub.owes_commit = change.more;
-                let frame = change_frame(
+                let frame = self.deltas.frame(
                     &self.protocol,
                     &sub.id,
                     change.body(self.protocol.serialization, self.bytes),
                     change.more,
+                    |_| change.delta(self.bytes),
                 );
                 if let Some(registration) = &sub.registration {
                     let (feed, subscriber) = (&registration.feed, &registration.subscriber);
@@ -565,14 +567,20 @@ impl Conn {
         let feed = &registration.feed;
         let encoder = WindowChangeEncoder {
             feed,
-            id: &sub.id,
-            protocol: &self.protocol,
+            serialization: self.protocol.serialization,
             bytes: self.bytes,
         };
         let mut changes = changes(window, feed).into_iter().peekable();
         while let Some(change) = changes.next() {
             sub.owes_commit = more || changes.peek().is_some() || window.needs_refill();
-            let frame = encoder.frame(&change, *after, sub.owes_commit);
+            let body = encoder.body(&change, *after);
+            let frame = self.deltas.frame(
+                &self.protocol,
+                &sub.id,
+                &body,
+                sub.owes_commit,
+                HashedDelta::of,
+            );
             self.output.push_back(Output::Send(frame));
         }
         *until = window.expires_ms(feed).map(Timestamp::from_unix_ms);

@@ -15,7 +15,7 @@ use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
 use super::query::{RESULT_ROWS_MAX, ResultLayout};
 use super::result::{DerivedResult, ResultRow, RowChange};
-use crate::live::encode_ack_and_window::change_frame;
+use crate::live::row_deltas::{DeltaSlots, HashedDelta};
 
 /// An encoder for the messages about one result to one subscriber.
 pub(crate) struct ResultEncoder<'a> {
@@ -74,7 +74,7 @@ impl ResultEncoder<'_> {
     }
 
     /// Encodes a change. `more` is true unless it is the last change to the result.
-    pub(crate) fn change(&self, change: &RowChange, more: bool) -> Frame {
+    pub(crate) fn change(&self, change: &RowChange, more: bool, deltas: &mut DeltaSlots) -> Frame {
         let seq = self.result.seq;
         let new = change.new.as_ref().map(|new| self.row(new, new.seq));
         // The old values of a delete carry the seq of the delete.
@@ -95,7 +95,7 @@ impl ResultEncoder<'_> {
             reason: None,
         };
         let body = ChangeBody::new(self.protocol.serialization, &parts);
-        change_frame(self.protocol, self.id, &body, more)
+        deltas.frame(self.protocol, self.id, &body, more, HashedDelta::of)
     }
 
     fn row(&self, row: &ResultRow, seq: SeqId) -> Frame {

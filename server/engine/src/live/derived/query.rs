@@ -113,7 +113,8 @@ impl QuerySources {
     }
 
     /// Returns whether all definitions are unchanged. Indexes do not count, because they change no result (I15).
-    pub(super) fn are_current(&self, catalog: &Catalog) -> bool {
+    #[must_use]
+    pub fn are_current(&self, catalog: &Catalog) -> bool {
         let has_table = |table: &Arc<TableDef>| {
             catalog.table(&table.id).is_some_and(|known| {
                 known.def.number == table.number && known.def.schema_version == table.schema_version

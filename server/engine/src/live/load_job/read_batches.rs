@@ -5,7 +5,7 @@ use kalam_link_core::message::{BatchControl, ChangeType, Feature, ResyncReason};
 use kalam_model::SeqId;
 
 use super::{JobContext, NextAction, Progress, SubscriptionFailure};
-use crate::live::encode_ack_and_window::WindowChangeEncoder;
+use crate::live::encode_ack_and_window::{WindowChangeEncoder, change_frame};
 use crate::live::feed::{Feed, Subscriber};
 use crate::live::limit_window::{SeqRow, Window};
 use crate::live::read_snapshot_or_changes::{Interleaving, LoadProgress, RowLoader};
@@ -176,15 +176,15 @@ impl JobContext<'_> {
         let seq = load.progress.snapshot_seq;
         let window = Window::load(&load, feed, &self.scan_control)?;
         let changes = Window::difference(feed, shown, window.visible());
+        let protocol = &self.client.protocol;
         let encoder = WindowChangeEncoder {
             feed,
-            id: &subscriber.id,
-            protocol: &self.client.protocol,
+            serialization: protocol.serialization,
             bytes: self.client.bytes,
         };
         let frames = changes
             .iter()
-            .map(|change| encoder.frame(change, seq, true))
+            .map(|change| change_frame(protocol, &subscriber.id, &encoder.body(change, seq), true))
             .collect();
         Ok((frames, NextAction::Window(Box::new(window), seq)))
     }

@@ -1,0 +1,235 @@
+//! `delta` messages, which replace the `change` message of an update. A delta has only the changed columns, and only the
+//! appended part of a string that has grown.
+//!
+//! The client keeps the new row of each delta in a numbered *slot* of its connection. If the server knows that a slot
+//! holds the old row, it omits that row. Both sides work on the rows' JSON text, so the client rebuilds exactly the rows
+//! that a `change` message would have had.
+
+use crate::ids::{SeqId, SubscriptionId};
+use crate::json::{JsonError, Object, Reader};
+use crate::message::{Change, ChangeType, Row, SEQ, ServerMessage};
+
+use super::server::missing;
+
+/// The number of rows that a client keeps for each connection.
+pub const DELTA_SLOTS: usize = 64;
+
+/// The difference between two versions of a row.
+#[derive(Clone, Debug)]
+pub struct RowDelta {
+    /// A JSON object with the new values of the replaced columns.
+    set: String,
+    /// A JSON object with the suffixes of the strings that have grown.
+    append: String,
+    seq: SeqId,
+}
+
+impl RowDelta {
+    /// Compares two JSON rows. Returns `None` unless they have the same distinct columns in the same order.
+    #[must_use]
+    pub fn between(old: &str, new: &str, seq: SeqId) -> Option<Self> {
+        let (old, new) = (columns_of(old).ok()?, columns_of(new).ok()?);
+        let names = std::collections::BTreeSet::from_iter(new.iter().map(|(name, _)| name));
+        if old.len() != new.len() || names.len() != new.len() {
+            return None;
+        }
+        let (mut set, mut append) = (Object::new(), Object::new());
+        for ((old_name, old), (name, new)) in old.iter().zip(&new) {
+            if old_name != name {
+                return None;
+            }
+            if name == SEQ {
+                if *new != seq_value(seq) {
+                    set.raw(name, new);
+                }
+            } else if old != new {
+                match old
+                    .strip_suffix('"')
+                    .and_then(|start| new.strip_prefix(start))
+                {
+                    Some(suffix) => append.raw(name, &["\"", suffix].concat()),
+                    None => set.raw(name, new),
+                }
+            }
+        }
+        Some(Self {
+            set: set.end(),
+            append: append.end(),
+            seq,
+        })
+    }
+
+    /// Builds the message for one subscription. `old` is the old row, unless the slot holds it.
+    #[must_use]
+    pub fn message(
+        &self,
+        subscription: &SubscriptionId,
+        slot: usize,
+        old: Option<&str>,
+        more: bool,
+    ) -> String {
+        let mut message = Object::new();
+        message.text("type", "delta");
+        message.text("subscription_id", subscription.as_str());
+        message.number("slot", Some(slot as u64));
+        message.number("seq", Some(self.seq.0));
+        for (name, object) in [
+            ("old", old.unwrap_or(EMPTY)),
+            ("set", &self.set),
+            ("append", &self.append),
+        ] {
+            if object != EMPTY {
+                message.raw(name, object);
+            }
+        }
+        if more {
+            message.raw("more", "true");
+        }
+        message.end()
+    }
+}
+
+/// The slots of one connection on the client's side.
+#[derive(Debug, Default)]
+pub struct DeltaDecoder {
+    slots: Vec<Option<Row>>,
+}
+
+impl DeltaDecoder {
+    /// Converts a `delta` message to the `change` that it replaces. Pass in every delta of the connection in order,
+    /// including those of subscriptions that the client has closed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the message is malformed, or does not fit the row in its slot.
+    pub fn decode(&mut self, text: &str) -> Result<ServerMessage, JsonError> {
+        let fields = columns_of(text)?;
+        let field = |name: &str| {
+            fields
+                .iter()
+                .find(|field| field.0 == name)
+                .map(|field| field.1)
+        };
+        let required = |name| field(name).map(Reader::new).ok_or_else(|| missing(name));
+        self.slots.resize(DELTA_SLOTS, None);
+        let slot = usize::try_from(required("slot")?.unsigned()?).ok();
+        let slot = slot
+            .and_then(|slot| self.slots.get_mut(slot))
+            .ok_or_else(|| missing("slot"))?;
+        let old = match field("old") {
+            Some(old) => Row::from_json(old)?,
+            None => slot.take().ok_or_else(|| missing("old"))?,
+        };
+        let seq = SeqId(required("seq")?.unsigned()?);
+        let new = apply(
+            &old,
+            field("set").unwrap_or(EMPTY),
+            field("append").unwrap_or(EMPTY),
+            seq,
+        )?;
+        *slot = Some(new.clone());
+        let change = Change {
+            subscription_id: SubscriptionId::new(required("subscription_id")?.text()?),
+            change_type: ChangeType::Update,
+            rows: Some(vec![new]),
+            old_values: Some(vec![old]),
+            seq: Some(seq),
+            old_seq: None,
+            reason: None,
+        };
+        Ok(match field("more") {
+            Some("true") => ServerMessage::PartialChange(change),
+            _ => ServerMessage::Change(change),
+        })
+    }
+}
+
+const EMPTY: &str = "{}";
+
+/// Builds the new row. `set` and `append` list their columns in the order of the row.
+fn apply(old: &Row, set: &str, append: &str, seq: SeqId) -> Result<Row, JsonError> {
+    let (set, append) = (columns_of(set)?, columns_of(append)?);
+    let (mut set, mut append) = (set.iter().peekable(), append.iter().peekable());
+    let mut new = Object::new();
+    for (name, old) in &columns_of(old.as_json())? {
+        if let Some((_, value)) = set.next_if(|column| column.0 == *name) {
+            new.raw(name, value);
+        } else if let Some((_, suffix)) = append.next_if(|column| column.0 == *name) {
+            let parts = old.strip_suffix('"').zip(suffix.strip_prefix('"'));
+            let (start, end) = parts.ok_or_else(|| missing("a string"))?;
+            new.raw(name, &(start.to_owned() + end));
+        } else if name == SEQ {
+            new.raw(name, &seq_value(seq));
+        } else {
+            new.raw(name, old);
+        }
+    }
+    match set.next().or(append.next()) {
+        None => Row::from_json(&new.end()),
+        Some(_) => Err(missing("a known column")),
+    }
+}
+
+/// Returns the names of an object's fields, each with the JSON text of its value.
+fn columns_of(object: &str) -> Result<Vec<(String, &str)>, JsonError> {
+    let mut columns = Vec::new();
+    Reader::new(object).object(&mut |name, value| {
+        columns.push((name.to_owned(), value.raw()?));
+        Ok(())
+    })?;
+    Ok(columns)
+}
+
+/// Returns the JSON text of a row's `_seq`.
+fn seq_value(seq: SeqId) -> String {
+    format!("\"{}\"", seq.0)
+}
+
+#[cfg(test)]
+#[cfg(not(target_arch = "wasm32"))]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_client_rebuilds_the_exact_rows(steps in prop::collection::vec(("[a\"\\\\\n\u{1}é🙂]{0,4}", 0..5_u64), 1..12)) {
+            let (mut decoder, mut body) = (DeltaDecoder::default(), String::new());
+            let mut old = json!({"_seq": "0", "body": null, "list": [], "n\"": 1}).to_string();
+            for (seq, (text, kind)) in (1_u64..).zip(steps) {
+                body = if kind == 0 { text } else { body + &text };
+                let row_seq = if kind == 1 { seq - 1 } else { seq };
+                let value = (kind != 2).then_some(&body);
+                let new = json!({"_seq": row_seq.to_string(), "body": value, "list": [body], "n\"": 10_u64.pow(kind as u32)}).to_string();
+                let delta = RowDelta::between(&old, &new, SeqId(seq)).unwrap();
+                let message = delta.message(&SubscriptionId::new("a"), 3, (seq == 1).then_some(&old), true);
+                let ServerMessage::PartialChange(change) = decoder.decode(&message).unwrap() else { panic!("{message}") };
+                prop_assert_eq!(change.rows, Some(vec![Row::from_json(&new).unwrap()]));
+                prop_assert_eq!(change.old_values, Some(vec![Row::from_json(&old).unwrap()]));
+                old = new;
+            }
+        }
+    }
+
+    #[test]
+    fn a_delta_that_does_not_fit_is_an_error() {
+        let decode = |fields| {
+            DeltaDecoder::default()
+                .decode(&format!(r#"{{"subscription_id":"a","seq":1,{fields}}}"#))
+        };
+        assert!(decode(r#""slot":63,"old":{"a":1},"set":{"a":2}"#).is_ok());
+        for fields in [
+            r#""slot":0"#,
+            r#""slot":64,"old":{"a":1}"#,
+            r#""slot":0,"old":{"a":1},"set":{"b":2}"#,
+            r#""slot":0,"old":{"a":1},"append":{"a":"x"}"#,
+            r#""slot":0,"old":{"a":"x"},"append":{"a":1}"#,
+        ] {
+            assert!(decode(fields).is_err(), "{fields}");
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! The options with which a client chooses the encoding of its rows, in the query string or in `authenticate`. They are
+//! read separately because the type of that message is a released API that cannot gain fields.
+
+use kalam_engine::live::Conn;
+use kalam_link_core::BytesEncoding;
+use kalam_link_core::codec::Frame;
+use serde::Deserialize;
+
+/// The requested options. An absent option leaves the connection as it is.
+#[derive(Clone, Copy, Default, Deserialize)]
+pub(super) struct RowEncoding {
+    pub bytes: Option<BytesEncoding>,
+    pub deltas: Option<bool>,
+}
+
+impl RowEncoding {
+    /// Reads the options of an `authenticate` message. The first such message is always JSON text.
+    pub fn of_message(frame: &Frame) -> Result<Self, &'static str> {
+        let Frame::Text(text) = frame else {
+            return Ok(Self::default());
+        };
+        serde_json::from_str(text)
+            .map_err(|_| "`bytes` must be `array` or `base64`, and `deltas` must be a boolean")
+    }
+
+    pub fn apply(self, conn: &mut Conn) {
+        if let Some(bytes) = self.bytes {
+            conn.set_bytes_encoding(bytes);
+        }
+        if self.deltas == Some(true) {
+            conn.enable_deltas();
+        }
+    }
+}
