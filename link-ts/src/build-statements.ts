@@ -47,6 +47,22 @@ export function updateSet(table: string, where: Row, set: Row): Statement {
   };
 }
 
+/** Builds an UPDATE that appends to a column with `length` code points. Running it twice appends only once. */
+export function appendTo(
+  table: string,
+  where: Row,
+  column: string,
+  suffix: string,
+  length: number,
+): Statement {
+  const params: unknown[] = [suffix, length];
+  const name = quoted(column);
+  return {
+    sql: `UPDATE ${checkTableName(table)} SET ${name} = ${name} || $1 WHERE length(${name}) = $2 AND ${conditions(where, params)}`,
+    params,
+  };
+}
+
 export function deleteFrom(table: string, where: Row): Statement {
   const params: unknown[] = [];
   const filter = conditions(where, params);

@@ -6,11 +6,14 @@ import {
   updateSet,
 } from "./build-statements.js";
 import { enclosable, loadCore } from "./core.js";
-import { KalamError } from "./errors.js";
 import type { Envelope } from "./http.js";
 import type { Platform } from "./platform.js";
 import { newRequestId } from "./request-id.js";
-import { type PiecesOptions, writePieces } from "./stream-into.js";
+import {
+  columnWriter,
+  type PiecesOptions,
+  writePieces,
+} from "./stream-into.js";
 import { parseExactly } from "./timestamps.js";
 import { inTransaction, withoutBegin } from "./transaction.js";
 import type {
@@ -236,8 +239,8 @@ export class Queries {
 
   /**
    * Streams text, such as the tokens of a language model, into a column and returns the complete text. Chunks are
-   * batched, and each write sets the column to all text received so far. Rejects with `NOT_FOUND` if no row matches
-   * `where`.
+   * batched. The first write replaces the value, and later writes append the new text. Rejects with `NOT_FOUND` if no
+   * row matches `where`.
    *
    * @example
    * ```ts
@@ -254,19 +257,14 @@ export class Queries {
     options: PiecesOptions = {},
   ): Promise<string> {
     await loadCore(this.#context.platform.loadModule);
-    const write = async (text: string) => {
-      const { sql, params } = updateSet(table, where as Row, {
-        [column]: text,
-      });
-      // This write is idempotent, so it needs no request id on a single server.
-      if (
-        count(await this.#send(this.#wrapForUser(sql), params, options)) === 0
-      )
-        throw new KalamError({
-          code: "NOT_FOUND",
-          message: `${table} has no such row`,
-        });
-    };
+    // These writes are idempotent, so they need no request id on a single server.
+    const write = columnWriter(
+      table,
+      where as Row,
+      column,
+      async ({ sql, params }) =>
+        count(await this.#send(this.#wrapForUser(sql), params, options)),
+    );
     return writePieces(pieces, write, options);
   }
 

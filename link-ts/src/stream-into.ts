@@ -1,5 +1,7 @@
-// Implements `streamInto`: batches the chunks of a streamed string into few writes.
-import type { QueryOptions } from "./types.js";
+// Implements `streamInto`: batches the chunks of a streamed string into few writes, which send only the new text.
+import { appendTo, type Statement, updateSet } from "./build-statements.js";
+import { KalamError } from "./errors.js";
+import type { QueryOptions, Row } from "./types.js";
 
 /**
  * Options for {@link Queries.streamInto}.
@@ -17,6 +19,40 @@ export interface PiecesOptions extends Omit<QueryOptions, "requestId"> {
 
 /** The default pause. Twenty updates per second look smooth. */
 const PAUSE_MS = 50;
+
+/**
+ * Returns a function that stores ever longer prefixes of a text in a column. `run` returns the number of changed rows.
+ *
+ * The first call sets the column, and later calls append. If an append does not change the same number of rows, because it
+ * was resent or another client has changed the column, the whole text is set again.
+ */
+export function columnWriter(
+  table: string,
+  where: Row,
+  column: string,
+  run: (statement: Statement) => Promise<number>,
+): (text: string) => Promise<void> {
+  let units = 0;
+  let codePoints = 0;
+  let rows = 0;
+  const append = (suffix: string) =>
+    run(appendTo(table, where, column, suffix, codePoints)).catch((error) => {
+      // The server rejects the statement if the column does not have the type TEXT.
+      if (error?.status !== 400) throw error;
+    });
+  return async (text) => {
+    const suffix = text.slice(units);
+    if (units === 0 || (await append(suffix)) !== rows)
+      rows = await run(updateSet(table, where, { [column]: text }));
+    if (rows === 0)
+      throw new KalamError({
+        code: "NOT_FOUND",
+        message: `${table} has no such row`,
+      });
+    units = text.length;
+    codePoints += [...suffix].length;
+  };
+}
 
 /**
  * Calls `write` with the text received so far, one call at a time. No write is in flight when the returned promise

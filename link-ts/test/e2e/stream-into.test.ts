@@ -9,7 +9,7 @@ let server: TestServer;
 let root: KalamClient;
 let service: KalamClient;
 /** The bodies of the service's requests. */
-const sent: { sql?: string; request_id?: string }[] = [];
+const sent: { sql?: string; params?: unknown[]; request_id?: string }[] = [];
 
 const options = () => ({
   url: server.url,
@@ -104,4 +104,52 @@ test("a failed write or an abort closes the iterable, and its own errors are ret
     ada.streamInto("notes", { id: 22n }, "body", failing),
   ).rejects.toThrow("no model");
   expect(closed).toBe(3);
+});
+
+test("only new text is sent, and a live query still has whole rows", async () => {
+  const ada = createClient({
+    url: server.url,
+    auth: Auth.basic("ada", PASSWORD),
+  });
+  await ada.insert("app.notes", { id: 23n });
+  const live = ada.live("SELECT body FROM app.notes WHERE id = 23");
+  const chunks = ["x".repeat(500), '🙂"', "\né", "123"];
+  async function* tokens() {
+    for (const [at, chunk] of chunks.entries()) {
+      yield chunk;
+      await until(
+        () => live.rows[0]?.body === chunks.slice(0, at + 1).join(""),
+        chunk,
+      );
+    }
+  }
+  sent.length = 0;
+  await service.as("ada").streamInto("notes", { id: 23n }, "body", tokens());
+  expect(sent.map(({ params }) => params?.[0])).toEqual(chunks);
+  live.close();
+});
+
+test("a resent append and another client's edit do not corrupt the text", async () => {
+  const resending = createClient({
+    ...options(),
+    fetch: async (url, init) => {
+      if (String(init?.body).includes("twice"))
+        await (await fetch(url, init)).text();
+      return fetch(url, init);
+    },
+  });
+  await service.as("ada").insert("notes", { id: 24n });
+  async function* tokens() {
+    yield "once ";
+    await until(async () => (await bodyOf(24n)) === "once ", "the first chunk");
+    yield "twice";
+    await until(
+      async () => (await bodyOf(24n)) === "once twice",
+      "the second chunk",
+    );
+    await service.as("ada").update("notes", { id: 24n }, { body: null });
+    yield "!";
+  }
+  await resending.as("ada").streamInto("notes", { id: 24n }, "body", tokens());
+  expect(await bodyOf(24n)).toBe("once twice!");
 });
