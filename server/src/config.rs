@@ -207,6 +207,9 @@ settings! {
     storage: StorageConfig {
         /// Size of the RocksDB block cache. It also holds indexes and key filters, which take about 2 bytes per row.
         block_cache_bytes: usize = kalam_store::StoreOptions::default().block_cache_bytes,
+        /// Size of the cache for hot and cold rows that queries have fetched through a key range or an index; 0 turns
+        /// it off.
+        row_cache_bytes: usize = kalam_store::StoreOptions::default().row_cache_bytes,
         /// Size of the buffer that holds rows in memory before RocksDB writes them to a file.
         write_buffer_bytes: usize = kalam_store::StoreOptions::default().write_buffer_bytes,
         /// Size of the cache for segment blocks and footers.
@@ -356,6 +359,8 @@ settings! {
         statement_cache_bytes: u64 = kalam_query::Limits::default().statement_cache_bytes,
         /// Size of the cache of query plans.
         plan_cache_bytes: u64 = kalam_query::Limits::default().plan_cache_bytes,
+        /// Size of the cache of query results; 0 turns it off.
+        result_cache_bytes: u64 = kalam_query::Limits::default().result_cache_bytes,
         /// Maximum number of rows that a simple query reads on the fast path before it falls back to the query planner.
         /// With 0, everything except primary key lookups uses the planner.
         direct_rows_max: usize = kalam_query::Limits::default().direct_rows_max,

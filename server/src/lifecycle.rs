@@ -357,6 +357,7 @@ fn limits(config: &Config) -> Limits {
         sql_bytes_max: config.limits.sql_bytes_max,
         statement_cache_bytes: config.limits.statement_cache_bytes,
         plan_cache_bytes: config.limits.plan_cache_bytes,
+        result_cache_bytes: config.limits.result_cache_bytes,
         direct_rows_max: config.limits.direct_rows_max,
         transaction_timeout_ms: config.limits.transaction_timeout_ms,
         transaction_memory_bytes: config.limits.transaction_memory_bytes,

@@ -5,7 +5,6 @@ mod counters;
 mod plan;
 mod result_columns;
 mod row_identity;
-mod sources;
 
 use std::sync::Arc;
 
@@ -21,6 +20,7 @@ use serde_json::Value as Json;
 use crate::context::read_view::ReadView;
 use crate::error::Error;
 use crate::limits::ResultBudget;
+use crate::names::query_sources;
 use crate::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
 use plan::LivePlan;
 
@@ -44,7 +44,7 @@ pub(crate) async fn checked_sql(
     env: &StatementEnv<'_>,
     query: &ast::Query,
 ) -> Result<String, Error> {
-    sources::resolve(&env.catalog(), env.caller, &env.namespace, query)?;
+    query_sources::resolve(&env.catalog(), env.caller, &env.namespace, query)?;
     LivePlan::new(env, query).await?;
     let namespace = ast::Ident::with_quote('"', env.namespace.as_str());
     let sql = kalam_sql::canonical_query(query);
@@ -63,7 +63,7 @@ fn prepare(
     };
     let sql = kalam_sql::canonical_query(&select.query);
     let catalog = state.engine.catalog();
-    let sources = sources::resolve(&catalog, caller, &namespace, &select.query)?;
+    let sources = query_sources::resolve(&catalog, caller, &namespace, &select.query)?;
     select.check_parameter_count(params.len())?;
     let query: Box<dyn DerivedQuery> = Box::new(ReExecutedQuery {
         state,

@@ -38,6 +38,8 @@ pub struct Limits {
     pub statement_cache_bytes: u64,
     /// The size of the cache of logical plans.
     pub plan_cache_bytes: u64,
+    /// The size of the cache of query results.
+    pub result_cache_bytes: u64,
     /// The number of rows that a direct read may read before it falls back to the planner.
     pub direct_rows_max: usize,
     /// The time from BEGIN after which an interactive transaction is rolled back.
@@ -63,6 +65,7 @@ impl Default for Limits {
             sql_bytes_max: 4 << 20,
             statement_cache_bytes: 8 << 20,
             plan_cache_bytes: 16 << 20,
+            result_cache_bytes: 16 << 20,
             direct_rows_max: 4_096,
             transaction_timeout_ms: 300_000,
             transaction_memory_bytes: 256 << 20,

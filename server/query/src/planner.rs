@@ -42,6 +42,7 @@ use tokio_util::sync::{CancellationToken, PollSemaphore};
 use crate::cluster::node_ids::own_id;
 use crate::context::id_generator::IdGenerator;
 use crate::context::read_view::ReadView;
+use crate::context::result_cache::ResultCache;
 use crate::context::running_queries::{Registration, RunningQueries};
 use crate::context::server_facts::ServerFacts;
 use crate::context::statement_context::StatementContext;
@@ -95,6 +96,7 @@ struct PlannerState {
     limits: Limits,
     facts: ServerFacts,
     plans: PlanCache,
+    results: ResultCache,
     queries: Arc<RunningQueries>,
     resources: SharedResources,
     started: Mutex<Option<Arc<QueryEngine>>>,
@@ -105,6 +107,7 @@ impl Planner {
         Self {
             shared: Arc::new(PlannerState {
                 plans: PlanCache::new(limits.plan_cache_bytes),
+                results: ResultCache::new(limits.result_cache_bytes),
                 queries: Arc::new(RunningQueries::new()),
                 resources: SharedResources::new(&limits, engine.store()),
                 engine,
@@ -113,6 +116,11 @@ impl Planner {
                 started: Mutex::new(None),
             }),
         }
+    }
+
+    /// Returns the result cache. The planner holds it because `system.stats` shows its counters.
+    pub fn results(&self) -> &ResultCache {
+        &self.shared.results
     }
 
     /// Registers the `system.*` tables with the live query engine, so that administrators can subscribe to them,
@@ -328,6 +336,7 @@ impl PlannerState {
                 &self.engine,
                 &self.facts,
                 &self.plans,
+                &self.results,
                 &caller,
                 &context,
                 &state,
@@ -454,6 +463,7 @@ impl PlanningTask {
             &shared.engine,
             &shared.facts,
             &shared.plans,
+            &shared.results,
             &self.caller,
             &self.context,
             &state,

@@ -1,6 +1,8 @@
 //! Executes SELECT and EXPLAIN. A query runs as a primary key lookup or a direct read if possible, and through the
-//! planner otherwise. All attempts use the same snapshot.
+//! planner otherwise. All attempts use the same snapshot. A lookup is cheaper than validating a cached result, so
+//! only the other two use the result cache.
 
+mod cached_result;
 mod direct_query;
 mod pending_seqs;
 mod point_lookup;
@@ -21,6 +23,7 @@ use crate::output::{arrow_conversion, json_encoding};
 use crate::planner::{ExplainMode, QueryStream};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::StatementEnv;
+use cached_result::CacheableQuery;
 
 /// The largest direct result that is streamed. A stream may wait a long time for its reader, so larger results go
 /// through the planner, which accounts for their memory.
@@ -40,25 +43,44 @@ pub(crate) async fn run(
     let read_view = env.read_view();
     match point_lookup::select(env, &read_view, prepared, query).await? {
         Some(result) => result::try_reserve_unsent(result, &env.state.unsent),
-        None => Box::pin(run_direct_or_planned(env, read_view, prepared, query)).await,
+        None => Box::pin(run_cached(env, &read_view, prepared, query)).await,
     }
+}
+
+#[inline]
+async fn run_cached(
+    env: &StatementEnv<'_>,
+    read_view: &ReadView,
+    prepared: &Prepared,
+    query: &ast::Query,
+) -> Result<StatementResult, Error> {
+    let cacheable = CacheableQuery::of(env, read_view, prepared, query);
+    if let Some(cacheable) = &cacheable
+        && let Some(result) = cacheable.get(env, read_view)?
+    {
+        return Ok(result);
+    }
+    let result = run_direct_or_planned(env, read_view, prepared, query).await?;
+    if let Some(cacheable) = cacheable {
+        cacheable.insert(env, read_view, &result)?;
+    }
+    Ok(result)
 }
 
 #[inline]
 async fn run_direct_or_planned(
     env: &StatementEnv<'_>,
-    read_view: ReadView,
+    read_view: &ReadView,
     prepared: &Prepared,
     query: &ast::Query,
 ) -> Result<StatementResult, Error> {
     pending_seqs::check(env, query)?;
     if let Some(plan) = prepared.direct(&read_view.catalog, &env.namespace, query)
-        && let Some(rows) = plan.run(env, &read_view).await?
-        && let Some(result) = rows.into_result(env)?
+        && let Some(result) = plan.result(env, read_view).await?
     {
         return result::try_reserve_unsent(result, &env.state.unsent);
     }
-    Box::pin(async { collect(env, planned(env, read_view, query).await?).await }).await
+    Box::pin(async { collect(env, planned(env, read_view.clone(), query).await?).await }).await
 }
 
 /// Runs a SELECT and returns a stream of batches.

@@ -31,6 +31,7 @@ use crate::error::Error;
 use crate::inspect_wal::{self, LogCorruption};
 use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
+use crate::row_cache::{RowCache, RowCacheStatistics};
 use crate::snapshot::Snapshot;
 use crate::sync_marker::SyncMarker;
 use crate::system_records::{self, AtRisk};
@@ -124,6 +125,8 @@ impl Family {
 pub struct StoreOptions {
     /// The size of the cache for the data, filter and index blocks of SST files.
     pub block_cache_bytes: usize,
+    /// The size of the cache for rows that were fetched through a key or an index.
+    pub row_cache_bytes: usize,
     /// The total size of the memtables of all column families.
     pub write_buffer_bytes: usize,
     /// The maximum size of the write-ahead log, which a restart may have to replay.
@@ -139,6 +142,7 @@ impl Default for StoreOptions {
     fn default() -> Self {
         Self {
             block_cache_bytes: 256 << 20,
+            row_cache_bytes: 256 << 20,
             write_buffer_bytes: 32 << 20,
             wal_bytes_max: 64 << 20,
             open_files_max: 512,
@@ -153,6 +157,7 @@ impl Default for StoreOptions {
 pub struct StoreStatistics {
     pub memtable_bytes: u64,
     pub block_cache_bytes: u64,
+    pub row_cache: RowCacheStatistics,
     pub table_reader_bytes: u64,
     pub file_bytes: u64,
     pub live_file_bytes: u64,
@@ -223,6 +228,7 @@ pub struct Store {
 pub(crate) struct StoreState {
     pub(crate) database: Database,
     cache: Cache,
+    pub(crate) row_cache: RowCache,
     pub(crate) garbage: Garbage,
     /// The `SYNCED` file. `None` if the database is in memory or read-only.
     synced: Option<SyncMarker>,
@@ -344,10 +350,15 @@ impl Store {
             false,
         )
         .map_err(|source| open_error(dir, source))?;
-        Ok(Self::new(database, cache, None))
+        Ok(Self::new(database, cache, None, options))
     }
 
-    fn new(database: Database, cache: Cache, synced: Option<SyncMarker>) -> Self {
+    fn new(
+        database: Database,
+        cache: Cache,
+        synced: Option<SyncMarker>,
+        options: &StoreOptions,
+    ) -> Self {
         Self {
             frozen: database
                 .cf_handle(Family::Raft.name())
@@ -355,6 +366,7 @@ impl Store {
             inner: Arc::new(StoreState {
                 database,
                 cache,
+                row_cache: RowCache::new(options.row_cache_bytes),
                 garbage: Garbage::default(),
                 synced,
                 files: OnceLock::new(),
@@ -404,7 +416,7 @@ impl Store {
         let mut settings = database_options(options);
         settings.set_env(&env);
         let (database, cache) = open_database(dir, options, &settings)?;
-        let store = Self::new(database, cache, None).with_files(FileOptions::default());
+        let store = Self::new(database, cache, None, options).with_files(FileOptions::default());
         store.check_format(dir)?;
         Ok(store)
     }
@@ -414,7 +426,7 @@ impl Store {
         checkpoint::remove_leftover(dir)?;
         let synced = SyncMarker::begin(dir, database.latest_sequence_number())
             .map_err(|source| directory_error(dir, source))?;
-        let store = Self::new(database, cache, Some(synced));
+        let store = Self::new(database, cache, Some(synced), options);
         store.check_format(dir)?;
         Ok(store)
     }
@@ -564,6 +576,7 @@ impl Store {
         StoreStatistics {
             memtable_bytes: sum(properties::CUR_SIZE_ALL_MEM_TABLES),
             block_cache_bytes: self.inner.cache.get_usage() as u64,
+            row_cache: self.inner.row_cache.statistics(),
             table_reader_bytes: sum(properties::ESTIMATE_TABLE_READERS_MEM),
             file_bytes: sum(properties::TOTAL_SST_FILES_SIZE),
             live_file_bytes: sum(properties::LIVE_SST_FILES_SIZE),

@@ -25,6 +25,7 @@ pub mod raft_records;
 pub mod read_log;
 pub mod replicated_keys;
 pub mod restored_database;
+mod row_cache;
 pub mod row_codec;
 mod row_layout;
 mod slice;
@@ -49,6 +50,7 @@ pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};
 pub use key_encoding::Slice;
 pub use read_log::{ReadLog, ReadTracking};
+pub use row_cache::RowCacheStatistics;
 pub use row_codec::ColumnBuilders;
 pub use row_layout::{Layouts, widen, widens};
 pub use slice::{

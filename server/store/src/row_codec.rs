@@ -13,7 +13,7 @@
 
 use std::borrow::Cow;
 
-use kalam_link_core::{DataType, Decimal, Value};
+use kalam_link_core::{BytesEncoding, DataType, Decimal, Value, append_cell, cell};
 use kalam_model::{Row, RowKey};
 
 use crate::error::Error;
@@ -148,6 +148,34 @@ pub fn decode_columns(
         .iter()
         .map(|column| stored.value(layouts, *column))
         .collect()
+}
+
+/// Appends the current columns at the positions in `projection` as a JSON array. Strings are copied straight from the
+/// stored bytes.
+pub fn append_json(
+    layouts: &Layouts,
+    bytes: &[u8],
+    projection: &[usize],
+    encoding: BytesEncoding,
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    let stored = StoredRow::parse(layouts, bytes)?;
+    out.push(b'[');
+    for (index, &column) in projection.iter().enumerate() {
+        if index > 0 {
+            out.push(b',');
+        }
+        if let Some(layout) = &stored.layout.sources[column]
+            && matches!(layout.data_type, DataType::Text | DataType::Json)
+            && let Some(text) = stored.bytes(layout)?
+        {
+            cell::append_text(read_text(text)?, out);
+        } else {
+            append_cell(&encoding.apply(&stored.value(layouts, column)?), out);
+        }
+    }
+    out.push(b']');
+    Ok(())
 }
 
 /// Returns the primary key of a stored row without decoding the other columns. Returns `None` in the same cases as

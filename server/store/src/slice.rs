@@ -13,6 +13,7 @@
 mod access_path;
 mod alter_table_check;
 mod decode_hot_rows;
+mod fetch_rows;
 mod index_selection;
 mod lookup;
 mod policy_check;
@@ -45,7 +46,7 @@ pub use top_n::TopNScan;
 
 use crate::db::Reader as _;
 use crate::error::Error;
-use crate::hot_tier::{Direction, KeyRange, KeyScan, Tombstone};
+use crate::hot_tier::{Direction, KeyRange, KeyScan, Scan as HotScan, Tombstone};
 use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
 use crate::row_layout::Layouts;
@@ -64,10 +65,6 @@ pub struct ColdPart {
 
 /// The approximate number of segment rows in one part of a parallel scan.
 const PART_ROWS: u64 = 65_536;
-
-/// The number of hot rows fetched in one multi-get. Their blocks stay pinned in memory meanwhile, however large they
-/// are.
-const MULTI_GET_ROWS: usize = 64;
 
 /// The maximum number of candidate rows for a reader with a policy filter, which is 8 MB of sequence numbers. Beyond
 /// that, a table scan costs about the same.
@@ -227,45 +224,23 @@ impl SliceReader {
         }
     }
 
-    /// Fetches the live rows with these distinct sequence numbers. Returns `None` if they total more than `bytes_max`
-    /// bytes. Not for STREAM tables.
-    ///
-    /// Pass many sequence numbers in one call, so that each page of a segment is decoded only once.
-    pub async fn rows_at(
-        &self,
-        seqs: &[SeqId],
-        bytes_max: usize,
-    ) -> Result<Option<Vec<Option<Row>>>, Error> {
-        let (mut rows, mut others, mut bytes) = (Vec::with_capacity(seqs.len()), Vec::new(), 0);
-        for seqs in seqs.chunks(MULTI_GET_ROWS) {
-            for (seq, stored) in seqs.iter().zip(crate::hot_tier::get_many(
-                &self.snapshot,
-                &self.slice,
-                seqs,
-            )?) {
-                match &stored {
-                    Some(stored) if self.hides_fetched(stored)? => {
-                        rows.push(None);
-                        continue;
-                    }
-                    Some(stored) => bytes += stored.len(),
-                    None => others.push(*seq),
-                }
-                if bytes > bytes_max {
-                    return Ok(None);
-                }
-                rows.push(stored.map(|stored| self.decode(&stored)).transpose()?);
-            }
+    /// Scans all rows without decoding them, oldest first. Returns `None` if some rows may be cold, hidden or expired.
+    pub fn stored_rows(&self) -> Result<Option<HotScan>, Error> {
+        if self.policy_check.is_some()
+            || self.stream_floor.is_some()
+            || !self.segments(SeqRange::ALL)?.is_empty()
+        {
+            return Ok(None);
         }
-        if !others.is_empty() {
-            let mut found =
-                Box::pin(scan_cold_tier::rows_at(self, others, bytes_max - bytes)).await?;
-            bytes += found.values().map(Row::encoded_bytes).sum::<usize>();
-            for (seq, row) in seqs.iter().zip(&mut rows) {
-                *row = row.take().or_else(|| found.remove(seq));
-            }
+        if let Some(log) = self.read_log() {
+            log.add_slice(&self.slice);
         }
-        Ok((bytes <= bytes_max).then_some(rows))
+        Ok(Some(HotScan::new(
+            &self.snapshot,
+            &self.slice,
+            ..,
+            Direction::Forward,
+        )))
     }
 
     /// Scans a range row by row.

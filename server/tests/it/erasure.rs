@@ -9,7 +9,7 @@ use kalam_segment::FileOptions;
 use kalam_store::{Store, StoreOptions};
 use serde_json::json;
 
-use crate::harness::TestNode;
+use crate::harness::{RESULT_CACHE, TestNode};
 
 /// One canary string for each place where user data is stored. They share no substrings, so compression and key prefix
 /// encoding cannot hide them.
@@ -102,7 +102,7 @@ fn purge(data: &Path, kept: &[&str]) {
 }
 
 async fn start() -> TestNode {
-    let node = TestNode::start().await;
+    let node = TestNode::start_with(&[RESULT_CACHE]).await;
     node.create_user("ann", "user").await;
     node.create_user("bob", "user").await;
     node.create_user("worker", "service").await;

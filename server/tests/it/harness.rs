@@ -204,9 +204,13 @@ impl TestNode {
     }
 }
 
+/// Turns on the result cache. A [`TestNode`] runs without it, so that a test that repeats a query reads the storage again.
+pub const RESULT_CACHE: (&str, &str) = ("KALAMDB_LIMITS_RESULT_CACHE_BYTES", "16777216");
+
 fn config(dir: &TempDir, settings: &BTreeMap<String, String>) -> Config {
     let environment = |name: &str| match name {
         "KALAMDB_ROOT_PASSWORD" => Some(ROOT_PASSWORD.to_owned()),
+        name if name == RESULT_CACHE.0 && !settings.contains_key(name) => Some("0".to_owned()),
         name => settings.get(name).cloned(),
     };
     let overrides = Overrides {

@@ -14,7 +14,7 @@ mod tables;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use crate::harness::TestNode;
+use crate::harness::{RESULT_CACHE, TestNode};
 use crate::text_generator::SeededRng;
 use databases::{Databases, Outcome, Rejection, Statement};
 use policies::Policies;
@@ -25,13 +25,19 @@ const STEPS: usize = 80;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_policies_match_postgres_on_one_node() {
-    check(vec![TestNode::start().await], 0..6, 0..1000).await;
+    check(
+        vec![TestNode::start_with(&[RESULT_CACHE]).await],
+        0..6,
+        0..1000,
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_policies_match_postgres_on_three_nodes() {
     // A long heartbeat keeps a busy machine from causing an election, which would interrupt a write.
-    let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")]).await;
+    let nodes =
+        TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"), RESULT_CACHE]).await;
     check(nodes.into(), 1001..1004, 1000..1200).await;
 }
 

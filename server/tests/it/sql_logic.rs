@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 use sqllogictest::{AsyncDB, Connection, DBOutput, DefaultColumnType, Record, Runner};
 
-use crate::harness::TestNode;
+use crate::harness::{RESULT_CACHE, TestNode};
 use crate::package_dir;
 
 pub(crate) type SqlRecord = Record<DefaultColumnType>;
@@ -61,7 +61,11 @@ enum Mode {
 
 impl Mode {
     fn settings(self) -> Vec<(&'static str, &'static str)> {
-        Vec::from_iter((self == Self::Planned).then_some(("KALAMDB_LIMITS_DIRECT_ROWS_MAX", "0")))
+        match self {
+            Self::Hot | Self::Mixed => vec![RESULT_CACHE],
+            Self::Planned => vec![("KALAMDB_LIMITS_DIRECT_ROWS_MAX", "0")],
+            Self::Flushed | Self::Compacted => Vec::new(),
+        }
     }
 }
 

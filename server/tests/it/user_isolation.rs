@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::TestNode;
+use crate::harness::{RESULT_CACHE, TestNode};
 
 /// The statements under test. Both users run each one, in both orders, so that anything one of them leaves in a cache
 /// is exposed to the other. `{me}` is replaced with the caller's own marker.
@@ -117,7 +117,7 @@ const FORMS: &[&str] = &[
 async fn i8_the_same_sql_returns_only_each_users_own_rows() {
     assert!(FORMS.len() >= 80);
     for order in [["alice", "bob"], ["bob", "alice"]] {
-        let node = TestNode::start().await;
+        let node = TestNode::start_with(&[RESULT_CACHE]).await;
         prepare(&node).await;
         for form in FORMS {
             for me in order {
@@ -243,7 +243,7 @@ const PROBES: &[&str] = &[
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i8_missing_and_forbidden_objects_get_identical_responses() {
-    let node = TestNode::start().await;
+    let node = TestNode::start_with(&[RESULT_CACHE]).await;
     prepare(&node).await;
     for sql in [
         "CREATE NAMESPACE secret",

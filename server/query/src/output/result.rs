@@ -74,6 +74,11 @@ impl EncodedRows {
         self.json.get()
     }
 
+    /// Returns a copy of the JSON.
+    pub(crate) fn to_raw(&self) -> Box<RawValue> {
+        self.json.clone()
+    }
+
     /// Takes the memory reservation of the rows, for a caller that sends them in another format.
     pub fn take_unsent(&mut self) -> Option<ResponseReservation> {
         self.unsent.take()
@@ -137,9 +142,23 @@ pub(crate) fn encoded_rows(
     encoded: Vec<u8>,
     row_count: u64,
 ) -> StatementResult {
-    let schema = columns.into();
+    raw_rows(
+        as_user,
+        columns.into(),
+        json_encoding::raw_rows(encoded),
+        row_count,
+    )
+}
+
+/// Returns a result whose rows are a complete JSON array.
+pub(crate) fn raw_rows(
+    as_user: &UserId,
+    schema: EncodedColumns,
+    rows: Box<RawValue>,
+    row_count: u64,
+) -> StatementResult {
     QueryResult {
-        rows: (!schema.is_empty()).then(|| json_encoding::raw_rows(encoded).into()),
+        rows: (!schema.is_empty()).then(|| rows.into()),
         schema,
         row_count,
         message: None,

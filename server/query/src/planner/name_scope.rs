@@ -41,6 +41,7 @@ use super::statement_functions::StatementFunctions;
 use super::table_scan::all_users_source::{AllUsersSource, USER_COLUMN};
 use super::tie_breaking;
 use crate::context::read_view::ReadView;
+use crate::context::result_cache::ResultCache;
 use crate::context::server_facts::ServerFacts;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
@@ -59,6 +60,7 @@ pub(crate) struct NameScope<'a> {
     pub snapshot: Snapshot,
     pub catalog: Arc<Catalog>,
     pub plans: &'a PlanCache,
+    results: &'a ResultCache,
     /// The tables that the statement reads through `all_users`, which must be audited before it runs.
     pub all_users_tables: RefCell<BTreeSet<TableId>>,
     functions: StatementFunctions,
@@ -80,6 +82,7 @@ impl<'a> NameScope<'a> {
         engine: &'a Arc<Engine>,
         facts: &'a ServerFacts,
         plans: &'a PlanCache,
+        results: &'a ResultCache,
         caller: &'a Caller,
         context: &StatementContext,
         state: &'a SessionState,
@@ -95,6 +98,7 @@ impl<'a> NameScope<'a> {
             snapshot,
             catalog,
             plans,
+            results,
             all_users_tables: RefCell::default(),
             functions,
             cte_results: context.cte_results.clone(),
@@ -246,7 +250,7 @@ impl<'a> NameScope<'a> {
             state: self.state,
             snapshot: self.snapshot.clone(),
             catalog: Arc::clone(&self.catalog),
-            plan_cache_metrics: self.plans.metrics(),
+            cache_metrics: [self.plans.metrics(), self.results.metrics()].concat(),
             is_describing: self.describing.get(),
             silent_nodes: &self.silent_nodes,
             sees_view: &|view| visibility::sees_view(&self.catalog, self.caller, view),

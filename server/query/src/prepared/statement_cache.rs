@@ -5,8 +5,9 @@
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
+use kalam_engine::live::QuerySources;
 use kalam_engine::{Catalog, Table};
 use kalam_model::{Namespace, TableId};
 use kalam_sql::statement::{Statement, TableRef};
@@ -20,7 +21,7 @@ use super::direct_plan::{DirectPlan, tables_of};
 use super::dml_plan::TablePlan;
 use crate::error::Error;
 use crate::limits::CACHED_SQL_BYTES_MAX;
-use crate::names::table_lookup;
+use crate::names::{query_sources, table_lookup};
 
 /// The approximate size of a syntax tree per byte of SQL text.
 const TREE_BYTES_PER_TEXT_BYTE: u64 = 24;
@@ -75,6 +76,8 @@ pub(crate) struct Prepared {
     plain_tables: OnceLock<Vec<TableId>>,
     /// The direct plan for one version of each table in `plain_tables`.
     direct: RwLock<Option<Arc<DirectPlan>>>,
+    /// The sources of a query, and the catalog in which they were resolved.
+    sources: RwLock<(Weak<Catalog>, Option<Arc<QuerySources>>)>,
     /// The parts of a statement with writes inside WITH.
     cte_parts: OnceLock<Vec<Prepared>>,
 }
@@ -87,6 +90,7 @@ impl Prepared {
             plan: RwLock::new(None),
             plain_tables: OnceLock::new(),
             direct: RwLock::new(None),
+            sources: RwLock::default(),
             cte_parts: OnceLock::new(),
         }
     }
@@ -148,6 +152,24 @@ impl Prepared {
         )?);
         *self.direct.write() = Some(Arc::clone(&plan));
         Some(plan)
+    }
+
+    /// Returns the tables and views of a query, or `None` if its result can change without a write to them.
+    pub fn sources(
+        &self,
+        catalog: &Arc<Catalog>,
+        namespace: &Namespace,
+        query: &ast::Query,
+    ) -> Option<Arc<QuerySources>> {
+        if let (resolved_in, sources) = &*self.sources.read()
+            && resolved_in.as_ptr() == Arc::as_ptr(catalog)
+        {
+            return sources.clone();
+        }
+        let sources =
+            query_sources::resolve_for_any_caller(catalog, namespace, query).map(Arc::new);
+        *self.sources.write() = (Arc::downgrade(catalog), sources.clone());
+        sources
     }
 
     /// Fails unless the request supplies exactly the parameters that the statement uses.

@@ -3,14 +3,17 @@
 //! Nothing is sent until the result is complete. A query that reads too much, or whose expressions fail, can therefore
 //! fall back to the planner with the same snapshot and time. The client cannot tell which path produced the result.
 
+mod column_scan;
 mod row_fetching;
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use kalam_link_core::{SeqId, Value, append_cell};
 use kalam_model::Row;
 use kalam_sql::plain_query::{BoundQuery, PlainQuery};
+use kalam_store::SliceReader;
 
 use crate::context::read_view::ReadView;
 use crate::error::Error;
@@ -30,6 +33,16 @@ pub(crate) struct DirectRows<'a> {
     trace: Trace,
 }
 
+/// A direct read that is ready to fetch its rows.
+struct BoundRead<'a> {
+    plan: &'a DirectPlan,
+    plain: &'a PlainQuery,
+    query: BoundQuery<'a>,
+    /// One reader per table.
+    readers: Vec<SliceReader>,
+    rows_max: usize,
+}
+
 impl DirectPlan {
     /// Reads the rows. Returns `None` if the query must fall back to the planner, which includes the case of a hidden
     /// table.
@@ -38,14 +51,27 @@ impl DirectPlan {
         env: &StatementEnv<'_>,
         read_view: &ReadView,
     ) -> Result<Option<DirectRows<'_>>, Error> {
-        env.read_with_deadline(async {
-            match self.fetch(env, read_view).await {
-                Ok(rows) => Ok(Some(rows)),
-                Err(FetchError::NeedsPlanner) => Ok(None),
-                Err(FetchError::Failed(error)) => Err(error),
+        let read = async { self.bind(env, read_view).await?.fetch().await };
+        env.read_with_deadline(read.map(unless_planned)).await
+    }
+
+    /// Like [`run`](Self::run), but returns the encoded result.
+    pub async fn result(
+        &self,
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
+    ) -> Result<Option<StatementResult>, Error> {
+        let read = async {
+            let read = self.bind(env, read_view).await?;
+            if let Some(result) = column_scan::try_encode(&read, env)? {
+                return Ok(result);
             }
-        })
-        .await
+            read.fetch()
+                .await?
+                .into_result(env)?
+                .ok_or(FetchError::NeedsPlanner)
+        };
+        env.read_with_deadline(read.map(unless_planned)).await
     }
 
     /// Like [`run`](Self::run), but returns values. It only handles queries that select table columns, because only the
@@ -68,11 +94,11 @@ impl DirectPlan {
             .and_then(|rows| rows.values()))
     }
 
-    async fn fetch(
+    async fn bind(
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
-    ) -> Result<DirectRows<'_>, FetchError> {
+    ) -> Result<BoundRead<'_>, FetchError> {
         let rows_max = env.state.limits.direct_rows_max;
         let plain = self
             .query
@@ -88,13 +114,36 @@ impl DirectPlan {
             let reader = reader.map_err(|error| FetchError::Failed(error.into()))?;
             readers.push(reader.of_columns(Arc::clone(columns)));
         }
-        let mut query = plain.bind(&env.eval())?;
-        let fetcher = RowFetcher::new(&mut query, &readers, rows_max.min(NODES_MAX / plain.nodes));
-        let (rows, trace) = fetcher.fetch(&self.tables[0], &plain.columns[0]).await?;
-        Ok(DirectRows {
+        let query = plain.bind(&env.eval())?;
+        Ok(BoundRead {
             plan: self,
-            rows: query.finish(rows)?,
+            plain,
             query,
+            readers,
+            rows_max: rows_max.min(NODES_MAX / plain.nodes),
+        })
+    }
+}
+
+/// Converts the fallback to the planner into `None`.
+fn unless_planned<T>(outcome: Result<T, FetchError>) -> Result<Option<T>, Error> {
+    match outcome {
+        Ok(value) => Ok(Some(value)),
+        Err(FetchError::NeedsPlanner) => Ok(None),
+        Err(FetchError::Failed(error)) => Err(error),
+    }
+}
+
+impl<'a> BoundRead<'a> {
+    async fn fetch(mut self) -> Result<DirectRows<'a>, FetchError> {
+        let fetcher = RowFetcher::new(&mut self.query, &self.readers, self.rows_max);
+        let (rows, trace) = fetcher
+            .fetch(&self.plan.tables[0], &self.plain.columns[0])
+            .await?;
+        Ok(DirectRows {
+            plan: self.plan,
+            rows: self.query.finish(rows)?,
+            query: self.query,
             trace,
         })
     }
@@ -102,7 +151,7 @@ impl DirectPlan {
 
 impl DirectRows<'_> {
     /// Encodes the result. Returns `None` if an expression fails, so that the query falls back to the planner.
-    pub fn into_result(self, env: &StatementEnv<'_>) -> Result<Option<StatementResult>, Error> {
+    fn into_result(self, env: &StatementEnv<'_>) -> Result<Option<StatementResult>, Error> {
         const CELL_BYTES: usize = 32;
         let (count, fields) = (self.rows.len() as u64, self.plan.columns.len());
         let mut encoded = Vec::with_capacity(self.rows.len() * fields * CELL_BYTES);

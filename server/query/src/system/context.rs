@@ -23,8 +23,8 @@ pub(crate) struct SystemContext<'a> {
     pub state: &'a SessionState,
     pub snapshot: Snapshot,
     pub catalog: Arc<Catalog>,
-    /// The counters of the plan cache, by metric name.
-    pub plan_cache_metrics: [(&'static str, u64); 4],
+    /// The counters of the plan cache and the result cache, by metric name.
+    pub cache_metrics: Vec<(&'static str, u64)>,
     /// Whether only the columns of the table are needed, and not its rows.
     pub is_describing: bool,
     /// The nodes that have not responded during this statement. It does not wait for them again.

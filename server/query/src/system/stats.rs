@@ -37,6 +37,9 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         ),
         ("memtable_bytes", store.memtable_bytes.to_string()),
         ("block_cache_bytes", store.block_cache_bytes.to_string()),
+        ("row_cache_bytes", store.row_cache.bytes.to_string()),
+        ("row_cache_hits", store.row_cache.hits.to_string()),
+        ("row_cache_misses", store.row_cache.misses.to_string()),
         ("table_reader_bytes", store.table_reader_bytes.to_string()),
         ("file_bytes", store.file_bytes.to_string()),
         ("live_file_bytes", store.live_file_bytes.to_string()),
@@ -63,8 +66,9 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         .into_iter()
         .chain(
             context
-                .plan_cache_metrics
-                .map(|(name, count)| (name, count.to_string())),
+                .cache_metrics
+                .iter()
+                .map(|(name, count)| (*name, count.to_string())),
         )
         .map(|(name, value)| vec![text(name), text(value)])
         .collect())

@@ -13,6 +13,8 @@ mod pending_not_null;
 mod permissions;
 mod policies;
 mod read_validation;
+mod result_cache;
+mod row_cache;
 mod saved_queries;
 mod stream_tables;
 mod transactions;

@@ -194,6 +194,34 @@ impl BoundQuery<'_> {
         self.filter.is_some() || !self.joins.is_empty()
     }
 
+    /// Returns the selected columns and the limit, if the query returns distinct columns of its table's first rows, and
+    /// does nothing else.
+    #[must_use]
+    pub fn as_column_scan(&self) -> Option<(Vec<usize>, usize)> {
+        let PlainQuery {
+            aggregates,
+            order,
+            columns,
+            ..
+        } = self.query;
+        if self.has_conditions()
+            || self.offset > 0
+            || !aggregates.is_empty()
+            || !order.is_empty()
+            || columns[0].len() != self.outputs.len()
+        {
+            return None;
+        }
+        let column = |output: &TypedNode| match output.node {
+            Node::Column(column) => Some(column),
+            _ => None,
+        };
+        Some((
+            self.outputs.iter().map(column).collect::<Option<_>>()?,
+            self.end,
+        ))
+    }
+
     /// Returns the primary key to look up in a joined table, or `None` if no row can match. `row` contains the columns
     /// of the preceding tables.
     pub fn join_key(

@@ -324,3 +324,48 @@ fn no_flipped_bit_produces_a_wrong_row() {
         );
     }
 }
+
+#[test]
+fn i15_a_stale_index_entry_does_not_revive_a_cached_row() {
+    let sample = Sample::numbered(Store::open_in_memory().unwrap(), 2, 0);
+    let segment = sample.flush(1, 2);
+    let live_rows = || {
+        let rows = block_on(
+            sample
+                .reader()
+                .rows_of_entries(&[SeqId(1), SeqId(2)], usize::MAX),
+        );
+        rows.unwrap().unwrap().iter().flatten().count()
+    };
+    assert_eq!([live_rows(), live_rows()], [2, 2]);
+    assert_eq!(sample.store.statistics().row_cache.hits, 2);
+    commit(&sample.store, |batch| {
+        mark_dead(batch, &sample.slice, segment.name, SeqId(1));
+        let sweep = system_records::Sweep {
+            table: sample.slice.table(),
+            scope: user("ann"),
+            until: SeqId(4),
+        };
+        system_records::SWEEPS.put(batch, &sample.slice, &sweep);
+    });
+    assert_eq!(live_rows(), 1);
+}
+
+#[test]
+fn the_row_cache_is_bounded_and_emptied_by_an_erasure() {
+    let (dir, row_cache_bytes) = (TempDir::new().unwrap(), 50_000);
+    let options = StoreOptions {
+        row_cache_bytes,
+        ..StoreOptions::default()
+    };
+    let sample = Sample::numbered(Store::open(dir.path(), &options).unwrap(), 1_000, 100);
+    let seqs = Vec::from_iter((1..=1_000).map(SeqId));
+    block_on(sample.reader().rows_of_entries(&seqs, usize::MAX)).unwrap();
+    let bytes = || sample.store.statistics().row_cache.bytes as usize;
+    assert!((row_cache_bytes / 2..=row_cache_bytes).contains(&bytes()));
+    sample
+        .store
+        .erase_deleted(&BTreeSet::new(), Timestamp(0))
+        .unwrap();
+    assert_eq!(bytes(), 0);
+}

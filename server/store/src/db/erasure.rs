@@ -24,6 +24,7 @@ impl Store {
         slots: &BTreeSet<Slot>,
         purged_until: Timestamp,
     ) -> Result<(), Error> {
+        self.inner.row_cache.clear();
         self.check_backlog()?;
         self.run_compactions(|| self.rewrite_files(slots))?;
 

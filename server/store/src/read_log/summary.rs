@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use kalam_model::{GroupId, IndexNumber, RangeRead, Read, Scope, SliceRead, is_provisional};
+use kalam_model::{IndexNumber, RangeRead, Read, SliceRead, is_provisional};
 
-use super::validation::{has_keys, is_index_ready};
+use super::validation::{is_index_ready, read_of_slice};
 use super::{LoggedRange, ReadLog};
 use crate::db::{Family, Reader as _};
 use crate::error::Error;
 use crate::hot_tier::{Direction, KeyRange, KeyScan};
-use crate::key_encoding::{self, Slice};
+use crate::key_encoding::Slice;
 use crate::snapshot::Snapshot;
-use crate::system_records::{TABLE_FLOORS, TRUNCATIONS};
+use crate::system_records::TRUNCATIONS;
 
 /// The maximum number of ranges and entries in a command. Beyond it, the largest reads cover their whole slices.
 const COST_MAX: usize = 4_096;
@@ -32,14 +32,9 @@ impl ReadLog {
                 },
                 None => Vec::new(),
             };
-            let scope = key_encoding::scope_of(slice.prefix())?;
-            let floors = TABLE_FLOORS.get(&committed, &(GroupId::LOCAL, slice.table()))?;
             slices.push(SliceRead {
-                table: slice.table(),
-                has_rows: scope != Scope::Shared && has_keys(&committed, slice)?,
-                tombstone_floor: floors.unwrap_or_default().tombstones,
-                scope,
                 ranges,
+                ..read_of_slice(&committed, slice)?
             });
         }
         slices.sort_by_cached_key(cost_of_slice);

@@ -6,7 +6,7 @@
 use std::ops::{Bound, ControlFlow};
 
 use kalam_model::{
-    GroupId, IndexNumber, IndexState, RangeRead, SeqId, SeqRange, SliceRead, TableNumber,
+    GroupId, IndexNumber, IndexState, RangeRead, Scope, SeqId, SeqRange, SliceRead, TableNumber,
 };
 
 use crate::cold_tier;
@@ -15,6 +15,19 @@ use crate::error::Error;
 use crate::hot_tier::{self, KeyRange};
 use crate::key_encoding::{self, Slice};
 use crate::system_records::{INDEX_COPIES, SCHEMAS, SWEEPS, TABLE_FLOORS, TRUNCATIONS};
+
+/// Describes a read of a whole slice, for a later call of [`is_current`].
+pub fn read_of_slice(reader: &impl Reader, slice: &Slice) -> Result<SliceRead, Error> {
+    let scope = key_encoding::scope_of(slice.prefix())?;
+    let floors = TABLE_FLOORS.get(reader, &(GroupId::LOCAL, slice.table()))?;
+    Ok(SliceRead {
+        table: slice.table(),
+        has_rows: scope != Scope::Shared && has_keys(reader, slice)?,
+        tombstone_floor: floors.unwrap_or_default().tombstones,
+        scope,
+        ranges: Vec::new(),
+    })
+}
 
 /// Returns whether the rows and the table's definition are the same as at `as_of`. It may return false although they
 /// are, for example after the index that was read has been dropped.
@@ -97,7 +110,7 @@ fn is_range_current(
 }
 
 /// Returns whether the slice has a live row, hot or cold.
-pub(super) fn has_keys(reader: &impl Reader, slice: &Slice) -> Result<bool, Error> {
+fn has_keys(reader: &impl Reader, slice: &Slice) -> Result<bool, Error> {
     let keys = key_encoding::prefix_range(slice.prefix());
     Ok(reader
         .first(Family::Keys, &keys.start..&keys.end)?

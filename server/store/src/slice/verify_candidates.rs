@@ -59,7 +59,7 @@ impl RowCheck {
             yield_now().await;
         }
         self.checked += seqs.len();
-        let rows = self.reader.rows_at(&seqs, usize::MAX).await?;
+        let rows = self.reader.rows_of_entries(&seqs, usize::MAX).await?;
         let mut rows = rows.expect("the size is not limited").into_iter();
         seqs.retain(|_| rows.next().flatten().is_some_and(|row| self.passes(&row)));
         Ok(Some(seqs))

@@ -13,7 +13,11 @@ use serde_json::{Value, json};
 use crate::harness::{ClusterProcess, eventually};
 
 /// Disables the cache, so that every read needs a file.
-const NO_CACHE: (&str, &str) = ("KALAMDB_STORAGE_SEGMENT_CACHE_BYTES", "0");
+const NO_CACHE: &[(&str, &str)] = &[
+    ("KALAMDB_STORAGE_SEGMENT_CACHE_BYTES", "0"),
+    ("KALAMDB_STORAGE_ROW_CACHE_BYTES", "0"),
+    ("KALAMDB_LIMITS_RESULT_CACHE_BYTES", "0"),
+];
 
 const TABLE: &str = "CREATE SHARED TABLE IF NOT EXISTS t (id INT PRIMARY KEY, n INT)";
 const DIRECTORY: &str = "shared/default.t";

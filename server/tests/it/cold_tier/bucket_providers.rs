@@ -8,8 +8,9 @@ use crate::harness::TestNode;
 
 /// Disables the cache, so that every read goes to the bucket. The long timeout keeps a paused bucket paused for the
 /// rest of the test.
-const SETTINGS: [(&str, &str); 2] = [
+const SETTINGS: [(&str, &str); 3] = [
     ("KALAMDB_STORAGE_SEGMENT_CACHE_BYTES", "0"),
+    ("KALAMDB_STORAGE_ROW_CACHE_BYTES", "0"),
     ("KALAMDB_STORAGE_BUCKET_TIMEOUT_MS", "3600000"),
 ];
 

@@ -22,8 +22,9 @@ const ACCOUNT: &str = "kalam";
 const KEY: &str = "a2V5LW9mLXRlc3Rz";
 
 /// Disables the cache, so that every read goes to the bucket.
-const SETTINGS: [(&str, &str); 2] = [
+const SETTINGS: [(&str, &str); 3] = [
     ("KALAMDB_STORAGE_SEGMENT_CACHE_BYTES", "0"),
+    ("KALAMDB_STORAGE_ROW_CACHE_BYTES", "0"),
     ("KALAMDB_STORAGE_BUCKET_TIMEOUT_MS", "5000"),
 ];
 

@@ -8,7 +8,10 @@ use super::mock_bucket::MockBucket;
 use super::{FLUSH, TABLE, error_message, insert, run, until};
 use crate::harness::TestNode;
 
-const SETTINGS: [(&str, &str); 1] = [("KALAMDB_STORAGE_SEGMENT_CACHE_BYTES", "0")];
+const SETTINGS: [(&str, &str); 2] = [
+    ("KALAMDB_STORAGE_SEGMENT_CACHE_BYTES", "0"),
+    ("KALAMDB_STORAGE_ROW_CACHE_BYTES", "0"),
+];
 
 const CREATE: &str = "CREATE INDEX by_n ON t (n)";
 const JOBS: &str =

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::prepared;
 use super::test_client::Client;
-use crate::harness::TestNode;
+use crate::harness::{RESULT_CACHE, TestNode};
 
 const ALL: &str = "SELECT * FROM app.messages";
 
@@ -42,7 +42,7 @@ fn cases(default: u64) -> u64 {
 
 async fn start_cluster() -> [TestNode; 3] {
     // An election would fail a STORAGE statement.
-    TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000")]).await
+    TestNode::start_cluster(&[("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"), RESULT_CACHE]).await
 }
 
 /// The nodes of one database, which take turns in serving requests.

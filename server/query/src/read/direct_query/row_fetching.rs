@@ -17,15 +17,21 @@ use kalam_store::{
 use crate::error::Error;
 
 /// The memory limit for the fetched rows.
-const BYTES_MAX: usize = 16 << 20;
+pub(super) const BYTES_MAX: usize = 16 << 20;
 
 /// The number of scanned rows that are joined and filtered together.
-const SCAN_BATCH_ROWS: usize = 256;
+pub(super) const SCAN_BATCH_ROWS: usize = 256;
 
 /// The reason why a direct read stopped without a result.
 pub(super) enum FetchError {
     NeedsPlanner,
     Failed(Error),
+}
+
+impl From<Error> for FetchError {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
 }
 
 impl From<kalam_sql::Error> for FetchError {
@@ -324,7 +330,7 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
         let may_be_hidden = self.readers[table].checks_whole_rows();
         self.spend(if may_be_hidden { 0 } else { seqs.len() }, 0)?;
         let rows = self.readers[table]
-            .rows_at(seqs, self.bytes_left)
+            .rows_of_entries(seqs, self.bytes_left)
             .await
             .map_err(unreadable)?
             .ok_or(FetchError::NeedsPlanner)?;

@@ -8,15 +8,7 @@ use crate::support::database::Db;
 use crate::support::requests::{alice, code, root};
 
 async fn metric(db: &Db, name: &str) -> u64 {
-    let rows = db
-        .rows(
-            &root(),
-            &format!(
-                "SELECT metric_value FROM system.stats WHERE metric_name = 'plan_cache_{name}'"
-            ),
-        )
-        .await;
-    rows.trim_matches(['[', ']', '"']).parse().unwrap()
+    db.stat(&format!("plan_cache_{name}")).await
 }
 
 #[tokio::test]

@@ -64,7 +64,29 @@ impl Db {
         )
     }
 
+    /// Returns another executor for the same data, with a result cache of this size.
+    pub fn with_result_cache(&self, result_cache_bytes: u64) -> Self {
+        Self::new(
+            Arc::clone(&self.engine),
+            Limits {
+                result_cache_bytes,
+                ..Limits::default()
+            },
+        )
+    }
+
+    /// Creates an executor without a result cache, so that a test that repeats a query runs it again.
     fn on(engine: Arc<Engine>, limits: Limits) -> Self {
+        Self::new(
+            engine,
+            Limits {
+                result_cache_bytes: 0,
+                ..limits
+            },
+        )
+    }
+
+    fn new(engine: Arc<Engine>, limits: Limits) -> Self {
         let facts = ServerFacts {
             version: "1.2.3".to_owned(),
             started_at: Timestamp::now(),
@@ -140,6 +162,13 @@ impl Db {
             Ok(reply) => reply.rows,
             Err(error) => panic!("{sql}: {error:?}"),
         }
+    }
+
+    /// Returns a counter of `system.stats`.
+    pub async fn stat(&self, name: &str) -> u64 {
+        let sql = format!("SELECT metric_value FROM system.stats WHERE metric_name = '{name}'");
+        let rows = self.rows(&caller("root", Role::System), &sql).await;
+        rows.trim_matches(['[', ']', '"']).parse().unwrap()
     }
 
     /// Returns the error of a query that must fail.

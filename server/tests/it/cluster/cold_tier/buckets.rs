@@ -49,7 +49,7 @@ async fn flush(node: &ClusterProcess) {
 async fn i14_a_failover_at_each_step_of_a_flush_leaves_no_missing_or_orphaned_file() {
     let (bucket, mut cluster) = (
         MockBucket::start().await,
-        TestCluster::start(3, &[NO_CACHE]).await,
+        TestCluster::start(3, NO_CACHE).await,
     );
     let create = format!("{TABLE} WITH (STORAGE_ID='far')");
     run(
@@ -140,7 +140,7 @@ async fn i14_a_failover_at_each_step_of_a_flush_leaves_no_missing_or_orphaned_fi
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_lease_and_the_replaced_files_pass_from_a_single_node_to_its_cluster_and_back() {
     let (bucket, address) = (MockBucket::start().await, unused_address());
-    let mut node = ClusterProcess::new(&address, std::slice::from_ref(&address), &[NO_CACHE]);
+    let mut node = ClusterProcess::new(&address, std::slice::from_ref(&address), NO_CACHE);
     let member_settings = std::mem::take(&mut node.settings);
     node.start().await;
     let create = format!("{TABLE} WITH (STORAGE_ID='far')");

@@ -57,7 +57,7 @@ fn unblock_storage(node: &ClusterProcess) {
 
 #[tokio::test]
 async fn i14_a_follower_serves_cold_rows_and_a_wiped_volume_is_refilled() {
-    let mut cluster = TestCluster::start(3, &[NO_CACHE]).await;
+    let mut cluster = TestCluster::start(3, NO_CACHE).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     // The values make the file larger than one read from another node.
     let create = "CREATE SHARED TABLE t (id INT PRIMARY KEY, n INT, noise TEXT)";
@@ -132,7 +132,7 @@ async fn i14_a_follower_serves_cold_rows_and_a_wiped_volume_is_refilled() {
 
 #[tokio::test]
 async fn a_file_is_lost_only_if_every_node_confirms_that_it_has_no_intact_copy() {
-    let mut cluster = TestCluster::start(3, &[NO_CACHE]).await;
+    let mut cluster = TestCluster::start(3, NO_CACHE).await;
     run(&cluster[0], &[TABLE, &insert(1, 10), FLUSH]).await;
     let file = wait_for_copies(&cluster.nodes, local).await;
     let copies = Vec::from_iter(cluster.nodes.iter().map(|node| local(node).join(&file)));
@@ -208,7 +208,7 @@ async fn i12_rows_stay_hot_until_a_majority_has_stored_their_file() {
 
 #[tokio::test]
 async fn each_node_needs_its_own_directory_for_a_filesystem_storage() {
-    let cluster = TestCluster::start(3, &[NO_CACHE]).await;
+    let cluster = TestCluster::start(3, NO_CACHE).await;
     let node = &cluster[cluster.follower().await];
     let create = "CREATE STORAGE IF NOT EXISTS disk TYPE 'filesystem' PATH '/proc/self/cwd/disk'";
     run(
@@ -267,7 +267,7 @@ async fn each_node_needs_its_own_directory_for_a_filesystem_storage() {
 #[tokio::test]
 async fn new_nodes_vote_only_when_they_have_the_files_of_a_former_single_node() {
     let address = unused_address();
-    let mut first = ClusterProcess::new(&address, std::slice::from_ref(&address), &[NO_CACHE]);
+    let mut first = ClusterProcess::new(&address, std::slice::from_ref(&address), NO_CACHE);
     let member_settings = std::mem::take(&mut first.settings);
     first.start().await;
     run(&first, &[TABLE, &insert(1, 10), FLUSH]).await;
@@ -275,13 +275,8 @@ async fn new_nodes_vote_only_when_they_have_the_files_of_a_former_single_node() 
     first.settings = member_settings;
     first.start().await;
 
-    let mut others = [(); 2].map(|()| {
-        ClusterProcess::new(
-            &unused_address(),
-            std::slice::from_ref(&address),
-            &[NO_CACHE],
-        )
-    });
+    let mut others = [(); 2]
+        .map(|()| ClusterProcess::new(&unused_address(), std::slice::from_ref(&address), NO_CACHE));
     others.iter().for_each(block_storage);
     join_all(others.iter_mut().map(ClusterProcess::start)).await;
     eventually("the check of the files", async || {

@@ -3,7 +3,7 @@
 
 use super::cases;
 use super::twin::{LIVE, Responses, Twin, assert_same};
-use crate::harness::TestNode;
+use crate::harness::{RESULT_CACHE, TestNode};
 use crate::text_generator::SeededRng;
 
 /// The number of rooms. Alice is a member of the even-numbered ones.
@@ -25,7 +25,10 @@ const OTHERS: [&str; 11] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i16_hidden_rows_do_not_affect_any_response() {
-    let nodes = [TestNode::start().await, TestNode::start().await];
+    let nodes = [
+        TestNode::start_with(&[RESULT_CACHE]).await,
+        TestNode::start_with(&[RESULT_CACHE]).await,
+    ];
     for seed in 0..cases(3) {
         let (few, many) = tokio::join!(
             collect_responses(&nodes[0], seed, seed % 2),

@@ -12,7 +12,7 @@ use super::random_policies::{Command, Inputs, Policy};
 use super::reference_model::{Assignment, Message, Model, ROOMS, USERS, create_tables, pick};
 use super::watcher::{Query, Watcher, comparable};
 use super::{RoundRobin, cases, start_cluster};
-use crate::harness::TestNode;
+use crate::harness::{RESULT_CACHE, TestNode};
 use crate::text_generator::SeededRng;
 
 const STEPS: usize = 80;
@@ -27,14 +27,14 @@ const COMMANDS: [Command; 5] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i16_live_rows_and_queries_match_a_naive_model() {
-    let node = TestNode::start().await;
+    let node = TestNode::start_with(&[RESULT_CACHE]).await;
     check(std::slice::from_ref(&node), &[Inputs::Key], cases(40)).await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i16_policies_on_any_column_match_a_naive_model() {
-    let node = TestNode::start().await;
+    let node = TestNode::start_with(&[RESULT_CACHE]).await;
     check(std::slice::from_ref(&node), &[Inputs::AnyColumn], cases(15)).await;
     node.stop().await;
 }

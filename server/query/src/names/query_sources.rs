@@ -1,4 +1,5 @@
-//! Finds the tables and views of a live query, and rejects a query whose result can change without a write to them.
+//! Finds the tables and views of a query, and rejects a query whose result can change without a write to them. Such a
+//! query can neither be live nor use the result cache.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,20 +15,35 @@ use crate::names::visibility;
 use crate::system;
 
 /// Returns the sources of a query. Its unqualified names resolve in `namespace`.
-pub(super) fn resolve(
+pub(crate) fn resolve(
     catalog: &Catalog,
     caller: &Caller,
     namespace: &Namespace,
     query: &ast::Query,
 ) -> Result<QuerySources, Error> {
-    let mut pending = VecDeque::from(named(query.clone(), namespace)?);
+    let ids = named(query.clone(), namespace)?;
     // This comes first, so that no other error reveals a hidden table or view (I8).
-    if let Some(id) = pending.iter().find(|id| !is_visible(catalog, caller, id)) {
+    if let Some(id) = ids.iter().find(|id| !is_visible(catalog, caller, id)) {
         let (namespace, name) = (id.namespace.as_str(), &id.name);
         return Err(visibility::table_not_found(
             catalog, caller, namespace, name,
         ));
     }
+    expand(catalog, query, ids)
+}
+
+/// Like [`resolve`], without checking permissions. Returns `None` if the query is rejected.
+pub(crate) fn resolve_for_any_caller(
+    catalog: &Catalog,
+    namespace: &Namespace,
+    query: &ast::Query,
+) -> Option<QuerySources> {
+    expand(catalog, query, named(query.clone(), namespace).ok()?).ok()
+}
+
+/// Looks up the tables and views that `query` names, and those that the views name.
+fn expand(catalog: &Catalog, query: &ast::Query, ids: Vec<TableId>) -> Result<QuerySources, Error> {
+    let mut pending = VecDeque::from(ids);
     let (mut sources, mut seen) = (QuerySources::default(), BTreeSet::new());
     check_functions(query, &mut sources)?;
     while let Some(id) = pending.pop_front() {

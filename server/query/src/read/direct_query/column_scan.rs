@@ -1,0 +1,52 @@
+//! Encodes the result of a query such as `SELECT * FROM todos` straight from the stored rows. Nothing is filtered, sorted
+//! or computed, so no row has to be decoded.
+
+use kalam_model::SeqRange;
+use kalam_store::row_codec;
+
+use super::BoundRead;
+use super::row_fetching::{BYTES_MAX, FetchError, SCAN_BATCH_ROWS};
+use crate::output::result::{self, StatementResult};
+use crate::request::statement_env::StatementEnv;
+
+/// The initial capacity of the result.
+const TYPICAL_BYTES: usize = 8 << 10;
+
+/// Returns `None` if the query or its slice needs the general direct read.
+pub(super) fn try_encode(
+    read: &BoundRead<'_>,
+    env: &StatementEnv<'_>,
+) -> Result<Option<StatementResult>, FetchError> {
+    let (reader, layouts) = (&read.readers[0], &read.plan.tables[0].layouts);
+    let Some((columns, limit)) = read.query.as_column_scan() else {
+        return Ok(None);
+    };
+    let Some(mut scan) = reader.stored_rows()? else {
+        return Ok(None);
+    };
+    let (mut encoded, mut count, mut stored_bytes) = (Vec::with_capacity(TYPICAL_BYTES), 0, 0);
+    while count < limit
+        && let Some((_, row)) = scan.next()?
+    {
+        count += 1;
+        stored_bytes += row.len();
+        // Counting rows is cheaper than encoding them and then falling back. Small tables skip the count.
+        let checks_size = count == SCAN_BATCH_ROWS && limit > read.rows_max;
+        if count > read.rows_max
+            || stored_bytes.max(encoded.len()) > BYTES_MAX
+            || (checks_size && reader.has_more_hot_rows(SeqRange::ALL, read.rows_max)?)
+        {
+            return Err(FetchError::NeedsPlanner);
+        }
+        row_codec::append_json(layouts, row, &columns, env.meta.bytes, &mut encoded)?;
+        env.result_budget.check(count as u64, encoded.len())?;
+        encoded.push(b',');
+    }
+    encoded.pop();
+    Ok(Some(result::encoded_rows(
+        &env.caller.user,
+        read.plan.columns.clone(),
+        encoded,
+        count as u64,
+    )))
+}
