@@ -1,4 +1,4 @@
-//! Typical application queries (R4 to R7). KalamDB and its peers run the same SQL for the tables, indexes, rows and
+//! Typical application queries (R4 to R9). KalamDB and its peers run the same SQL for the tables, indexes, rows and
 //! queries.
 
 use serde::Serialize;
@@ -17,6 +17,9 @@ pub struct AppQuery {
     pub sql: &'static str,
     /// Number of rows in each result.
     pub rows: u64,
+    pub clients: usize,
+    /// Whether the table has only as many rows as the result.
+    is_small: bool,
     /// Comma-separated names of the tables that the query reads.
     pub reads: &'static str,
     /// Statements that drop and recreate the tables.
@@ -46,6 +49,8 @@ pub const ALL: &[AppQuery] = &[
         name: "200 rows",
         sql: "SELECT * FROM posts LIMIT 200",
         rows: 200,
+        clients: 32,
+        is_small: true,
         reads: "posts, authors",
         tables: POSTS,
         fill: FILL_POSTS,
@@ -55,6 +60,8 @@ pub const ALL: &[AppQuery] = &[
         name: "10 open to-dos of a user's 50",
         sql: "SELECT * FROM todos WHERE user_id = $1 AND NOT done ORDER BY id",
         rows: 10,
+        clients: 32,
+        is_small: false,
         reads: "todos",
         tables: &[
             "DROP TABLE IF EXISTS todos",
@@ -69,6 +76,8 @@ pub const ALL: &[AppQuery] = &[
         name: "newest 50 by an index",
         sql: "SELECT * FROM posts WHERE room_id = $1 ORDER BY created_at DESC LIMIT 50",
         rows: PAGE,
+        clients: 32,
+        is_small: false,
         reads: "posts, authors",
         tables: POSTS,
         fill: FILL_POSTS,
@@ -79,6 +88,30 @@ pub const ALL: &[AppQuery] = &[
         sql: "SELECT p.id, p.body, p.created_at, a.name FROM posts p JOIN authors a ON a.id = p.author_id \
             WHERE p.room_id = $1 ORDER BY p.created_at DESC LIMIT 50",
         rows: PAGE,
+        clients: 32,
+        is_small: false,
+        reads: "posts, authors",
+        tables: POSTS,
+        fill: FILL_POSTS,
+    },
+    AppQuery {
+        scenario: "R8",
+        name: "a filter without an index",
+        sql: "SELECT * FROM posts WHERE body LIKE 'Message 777:%'",
+        rows: 1,
+        clients: 1,
+        is_small: false,
+        reads: "posts, authors",
+        tables: POSTS,
+        fill: FILL_POSTS,
+    },
+    AppQuery {
+        scenario: "R9",
+        name: "count(*)",
+        sql: "SELECT count(*) AS id FROM posts",
+        rows: 1,
+        clients: 1,
+        is_small: false,
         reads: "posts, authors",
         tables: POSTS,
         fill: FILL_POSTS,
@@ -88,10 +121,10 @@ pub const ALL: &[AppQuery] = &[
 impl AppQuery {
     /// Returns the number of users or rooms in a table of about `rows` rows. Each has one page of rows.
     pub fn groups(&self, rows: u64) -> u64 {
-        if self.has_parameter() {
-            conversations(rows)
-        } else {
+        if self.is_small {
             self.rows.div_ceil(PAGE)
+        } else {
+            conversations(rows)
         }
     }
 

@@ -48,7 +48,14 @@ impl Comparison<'_> {
         for _ in &peers {
             theirs.push(LoadResult::new()?);
         }
-        for _ in 0..turns {
+        // Reads are compared with warm caches, so each system first gets a run that does not count.
+        let warm_ups = u32::from(peers.iter().any(|(_, workload)| workload.changes() == 0));
+        for turn in 0..warm_ups + turns {
+            if turn == warm_ups {
+                for result in theirs.iter_mut().chain([&mut ours]) {
+                    *result = LoadResult::new()?;
+                }
+            }
             let (make, expected) = (&self.make_body, self.expected);
             let clients =
                 SqlLoadClient::connect(server.port, root, self.clients, make, expected).await?;

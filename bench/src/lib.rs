@@ -45,7 +45,7 @@ use self::report::{MachineLoad, Recorder, Report};
 use self::run_plan::RunPlan;
 use self::scenarios::{
     bulk_writes, cli_startup_and_size, cluster, live, reads, single_inserts, startup,
-    stream_tables, transfers,
+    stream_tables, streamed_answer, transfers,
 };
 
 /// Any error that aborts a measurement. It is only displayed, never matched on.
@@ -225,6 +225,9 @@ async fn scenarios(plan: &RunPlan) -> Result<(), Failure> {
         transfers::run(plan).await?;
     }
     live::run(plan).await?;
+    if plan.includes("S10") {
+        streamed_answer::run(plan).await?;
+    }
     cluster::run(plan).await?;
     cli_startup_and_size::run(plan).await
 }

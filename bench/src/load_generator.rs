@@ -226,8 +226,13 @@ pub async fn generate_load<O: LoadClient>(
         })
         .collect();
     let mut histogram = Histogram::<u64>::new(3)?;
+    // The clients stay connected until the CPU time has been read. PostgreSQL has a process per connection, and the time
+    // of a process that exits during the reading would be missed.
+    let mut connected = Vec::with_capacity(tasks.len());
     for task in tasks {
-        histogram.add(task.await??)?;
+        let (latencies, client) = task.await??;
+        histogram.add(latencies)?;
+        connected.push(client);
     }
     let elapsed = started.elapsed();
     Ok(LoadResult {
@@ -249,7 +254,7 @@ struct ClientLoop {
 }
 
 impl ClientLoop {
-    async fn run<O: LoadClient>(self, mut operator: O) -> Result<Histogram<u64>, Failure> {
+    async fn run<O: LoadClient>(self, mut operator: O) -> Result<(Histogram<u64>, O), Failure> {
         let mut histogram = Histogram::<u64>::new(3)?;
         // An open loop also runs the operations that are overdue at the end, because they have the highest latencies.
         while matches!(self.pace, Pace::Open(_)) || self.started.elapsed() < self.duration {
@@ -276,6 +281,6 @@ impl ClientLoop {
             operator.operate(self.first + number).await?;
             histogram.record(micros(due.elapsed()))?;
         }
-        Ok(histogram)
+        Ok((histogram, operator))
     }
 }

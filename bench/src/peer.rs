@@ -94,7 +94,7 @@ pub enum Peer {
 
 impl Workload {
     /// Returns the number of rows that one operation changes.
-    const fn changes(self) -> u64 {
+    pub const fn changes(self) -> u64 {
         match self {
             Self::UpdateRange => RANGE,
             Self::Insert(_) | Self::Update | Self::InsertAndDelete => 1,
@@ -240,11 +240,25 @@ fn parent_of(pid: u32) -> Result<u32, Failure> {
 const STAT_PARENT: usize = 1;
 const STAT_TICKS_OF_CHILDREN: [usize; 2] = [13, 14];
 
-/// Returns the CPU time of a process and its running and exited children. A child that exits during the reading may be
-/// missed, so a later reading can be slightly smaller.
+/// Returns the CPU time of a process and its running and exited children. The time of a child moves to its parent when the
+/// child is reaped, so a reading during which that happens is repeated.
 fn cpu_with_children(parent: u32) -> Result<Duration, Failure> {
-    let stat = stat_of(parent)?;
-    let mut sum = ticks_of(&stat, &STAT_TICKS)? + ticks_of(&stat, &STAT_TICKS_OF_CHILDREN)?;
+    const ATTEMPTS_MAX: usize = 1_000;
+    for _ in 0..ATTEMPTS_MAX {
+        let exited = ticks_of(&stat_of(parent)?, &STAT_TICKS_OF_CHILDREN)?;
+        let running = ticks_of_running_children(parent)?;
+        let stat = stat_of(parent)?;
+        if ticks_of(&stat, &STAT_TICKS_OF_CHILDREN)? == exited {
+            return Ok(duration_of(
+                ticks_of(&stat, &STAT_TICKS)? + exited + running,
+            ));
+        }
+    }
+    Err("the peer's processes exit too often to read their CPU time".into())
+}
+
+fn ticks_of_running_children(parent: u32) -> Result<u64, Failure> {
+    let mut sum = 0;
     for entry in std::fs::read_dir("/proc")? {
         let name = entry?.file_name();
         let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else {
@@ -256,7 +270,7 @@ fn cpu_with_children(parent: u32) -> Result<Duration, Failure> {
             sum += ticks_of(&stat, &STAT_TICKS)?;
         }
     }
-    Ok(duration_of(sum))
+    Ok(sum)
 }
 
 #[cfg(test)]

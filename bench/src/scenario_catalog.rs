@@ -58,13 +58,19 @@ const fn with_goals(entry: Entry, goals: &'static [Goal]) -> Entry {
 }
 
 const AS_FAST_AS_POSTGRES: Goal = Goal::at_least("rate / postgres", 1.0);
+const FASTER_THAN_POSTGRES: Goal = Goal::at_least("rate / postgres", 1.5);
 const FIVE_TIMES_THE_STACK: Goal = Goal::at_least("rate / stack", 5.0);
 
 const fn app_query(name: &'static str, workload: &'static str) -> Entry {
     with_goals(
-        entry(name, workload, "≥ PostgreSQL, ≥ 5 × stack"),
-        &[AS_FAST_AS_POSTGRES, FIVE_TIMES_THE_STACK],
+        entry(name, workload, "≥ 1.5 × PostgreSQL, ≥ 5 × stack"),
+        &[FASTER_THAN_POSTGRES, FIVE_TIMES_THE_STACK],
     )
+}
+
+const fn scan(name: &'static str, workload: &'static str) -> Entry {
+    const GOALS: &[Goal] = &[Goal::at_most("p50 / postgres", 1.5)];
+    with_goals(entry(name, workload, "p50 ≤ 1.5 × PostgreSQL"), GOALS)
 }
 
 pub const ALL: &[Entry] = &[
@@ -189,10 +195,10 @@ pub const ALL: &[Entry] = &[
         entry(
             "R2",
             "last 50 messages of one of 20,000 conversations, 32 clients",
-            "≥ PostgreSQL, ≥ 6 × stack, ≤ 0.12 × its CPU",
+            "≥ 1.5 × PostgreSQL, ≥ 6 × stack, ≤ 0.12 × its CPU",
         ),
         &[
-            AS_FAST_AS_POSTGRES,
+            FASTER_THAN_POSTGRES,
             Goal::at_least("rate / stack", 6.0),
             Goal::at_most("CPU / stack", 0.12),
         ],
@@ -201,12 +207,12 @@ pub const ALL: &[Entry] = &[
         entry(
             "R4",
             "SELECT of 200 and of 10,000 rows, as JSON and as Arrow",
-            "≥ 1 million rows/s, as Arrow ≥ 1.5 million; ≥ PostgreSQL, ≥ 5 × stack",
+            "≥ 1 million rows/s, as Arrow ≥ 1.5 million; ≥ 1.5 × PostgreSQL, ≥ 5 × stack",
         ),
         &[
             Goal::at_least("rows/s", 1e6),
             Goal::at_least("rows/s as Arrow", 1.5e6),
-            AS_FAST_AS_POSTGRES,
+            FASTER_THAN_POSTGRES,
             FIVE_TIMES_THE_STACK,
         ],
     ),
@@ -219,6 +225,11 @@ pub const ALL: &[Entry] = &[
         "newest 50 messages of one of 20,000 rooms by time through an index, 32 clients",
     ),
     app_query("R7", "the same, joined with their authors"),
+    scan(
+        "R8",
+        "a filter without an index over all hot rows, one client",
+    ),
+    scan("R9", "count(*) over the same rows"),
     entry("G1", "GROUP BY over 10,000 hot rows", "≤ 5 ms"),
     with_goals(
         entry(
@@ -288,6 +299,14 @@ pub const ALL: &[Entry] = &[
             "p50 ≤ 5 × a plain fan-out",
         ),
         &[Goal::at_most("p50 ratio", 5.0)],
+    ),
+    with_goals(
+        entry(
+            "S10",
+            "an answer of 5,000 characters, streamed to a subscriber in 300 appends",
+            "bytes received ≤ 10 × its length",
+        ),
+        &[Goal::at_most("bytes / length", 10.0)],
     ),
     with_goals(
         entry(

@@ -8,4 +8,5 @@ pub mod reads;
 pub mod single_inserts;
 pub mod startup;
 pub mod stream_tables;
+pub mod streamed_answer;
 pub mod transfers;

@@ -16,6 +16,9 @@ pub const PASSWORD: &str = "load-program-password";
 /// The secret with which those servers sign tokens.
 pub const JWT_SECRET: &str = "load-program-secret-of-32-bytes-and-more";
 
+/// The scenarios repeat their queries, so the result cache is off unless the environment has this setting.
+const RESULT_CACHE: &str = "KALAMDB_LIMITS_RESULT_CACHE_BYTES";
+
 /// Resident memory of a process.
 #[derive(Clone, Copy, Debug)]
 pub struct Memory {
@@ -118,6 +121,10 @@ impl ServerProcess {
             .env("KALAMDB_JWT_SECRET", JWT_SECRET)
             .env("KALAMDB_DURABILITY", durability)
             .env("KALAMDB_LOG_LEVEL", "warn")
+            .env(
+                RESULT_CACHE,
+                std::env::var_os(RESULT_CACHE).unwrap_or("0".into()),
+            )
             .envs(settings.iter().copied())
             .stdout(Stdio::null())
             .stderr(Stdio::inherit());

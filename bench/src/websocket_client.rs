@@ -58,7 +58,10 @@ impl Socket {
 
     /// Buffers a statement. `tail` is the part of the message after the id: the SQL and its parameters.
     pub fn enqueue(&mut self, id: usize, tail: &str) {
-        let message = format!("{REQUEST_PREFIX}{id:0ID_DIGITS$}\",{tail}}}");
+        self.enqueue_message(&format!("{REQUEST_PREFIX}{id:0ID_DIGITS$}\",{tail}}}"));
+    }
+
+    pub fn enqueue_message(&mut self, message: &str) {
         websocket_frame::append(
             &mut self.out,
             Side::Client,
@@ -106,6 +109,11 @@ impl Socket {
     pub async fn exchange(&mut self, tail: &str) -> Result<Vec<u8>, Failure> {
         self.enqueue(0, tail);
         self.flush().await?;
+        self.receive().await
+    }
+
+    /// Waits for the next message.
+    pub async fn receive(&mut self) -> Result<Vec<u8>, Failure> {
         loop {
             if let Some(message) = self.next()? {
                 return Ok(message.to_vec());

@@ -1,5 +1,5 @@
-//! Reads over HTTP: by key (R1), a conversation's latest rows (R2), large results (R4), through indexes (R5 to R7) and
-//! GROUP BY (G1).
+//! Reads over HTTP: by key (R1), a conversation's latest rows (R2), large results (R4), through indexes (R5 to R7),
+//! scans (R8, R9) and GROUP BY (G1).
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs the application queries (R4 to R7) and compares them with the peers. Each query gets a fresh server.
+/// Runs the application queries (R4 to R9) and compares them with the peers. Each query gets a fresh server.
 pub async fn run_app_queries(plan: &RunPlan) -> Result<(), Failure> {
     for query in app_queries::ALL
         .iter()
@@ -55,8 +55,12 @@ pub async fn run_app_queries(plan: &RunPlan) -> Result<(), Failure> {
         server.wait_until_idle().await?;
         let comparison = Comparison {
             scenario: query.scenario,
-            name: &format!("{}, 32 clients", query.name),
-            clients: 32,
+            name: &format!(
+                "{}, {}",
+                query.name,
+                pluralize(query.clients as u64, "client")
+            ),
+            clients: query.clients,
             first: 0,
             rows: query.rows,
             workload: Some(Workload::AppQuery(query)),
