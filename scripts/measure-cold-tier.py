@@ -5,15 +5,11 @@
     scripts/measure-cold-tier.py SERVER users    a million users with 20 rows each
 """
 
-import http.client
-import json
-import os
 import random
 import statistics
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -21,60 +17,16 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
+from measured_server import Server
+
 ROWS = 1_000_000
 USERS = 1_000_000
 CONVERSATIONS = 20_000
-PASSWORD = "password-of-measurements"
 COLUMNS = "id BIGINT, conversation_id BIGINT, author TEXT, body TEXT, created_at TIMESTAMP"
 GROUPS = "SELECT author, count(*), avg(length(body)) FROM {} GROUP BY author ORDER BY author"
+# The block cache and the row cache together hold a tenth of a hot table, and the segment cache a tenth of a cold one.
+SMALL_CACHES = {f"KALAMDB_STORAGE_{name}_CACHE_BYTES": str(mib << 20) for name, mib in [("BLOCK", 11), ("ROW", 1), ("SEGMENT", 2)]}
 WORDS = "the a we you can will see meet send check today later again report lunch build plan notes call thanks".split()
-
-
-class Server:
-    def __init__(self, program: str, data: Path) -> None:
-        self.program, self.data, self.log = program, data, data / "log"
-        self.start()
-
-    def start(self, **settings: str) -> None:
-        environment = {"KALAMDB_ROOT_PASSWORD": PASSWORD, "KALAMDB_DURABILITY": "relaxed"} | settings
-        arguments = [self.program, "--port", "0", "--data-dir", str(self.data)]
-        self.began = time.perf_counter()
-        self.process = subprocess.Popen(arguments, env=environment, stdout=subprocess.PIPE, stderr=self.log.open("w"), text=True)
-        assert self.process.stdout
-        self.address = self.process.stdout.readline().split("//")[1].strip()
-        self.start_s = time.perf_counter() - self.began
-        self.threads, self.headers = threading.local(), {"Content-Type": "application/json"}
-        self.headers["Authorization"] = "Bearer " + self.post("auth/login", {"user": "root", "password": PASSWORD})["access_token"]
-
-    def stop(self) -> None:
-        self.process.terminate()
-        self.process.wait()
-
-    def restart(self, **settings: str) -> None:
-        self.stop()
-        self.start(**settings)
-
-    def post(self, route: str, body: dict[str, Any]) -> Any:
-        # The server closes idle connections.
-        if time.monotonic() - getattr(self.threads, "used_at", 0) > 10:
-            self.threads.connection = http.client.HTTPConnection(self.address)
-        self.threads.used_at = time.monotonic()
-        self.threads.connection.request("POST", f"/v1/api/{route}", json.dumps(body).encode(), self.headers)
-        answer = json.load(self.threads.connection.getresponse())
-        assert not answer.get("error"), answer["error"]
-        return answer
-
-    def sql(self, text: str, *params: Any) -> Any:
-        return self.post("sql", {"sql": text, "params": params})["results"][-1].get("rows")
-
-    def took_ms(self, text: str, *params: Any) -> float:
-        """Returns the server-side execution time, which excludes this client's overhead."""
-        return float(self.post("sql", {"sql": text, "params": params})["took"])
-
-    def usage(self) -> str:
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().split()
-        seconds = (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
-        return f"{seconds:.1f} s of CPU, {int(fields[23]) * os.sysconf('SC_PAGE_SIZE') / 1e6:.0f} MB resident"
 
 
 def size(folder: Path, pattern: str) -> int:
@@ -152,8 +104,10 @@ def measure_lookups(server: Server, cache: str) -> None:
         ("50 neighbours", "SELECT * FROM {} WHERE id <= $1 ORDER BY id DESC LIMIT 50", ROWS),
         ("last 50 of a conversation", "SELECT * FROM {}_chat WHERE conversation_id = $1 ORDER BY id DESC LIMIT 50", CONVERSATIONS),
     ]:
-        sides = {table: lambda text=query.format(table), end=end: server.took_ms(text, random.randrange(end)) for table in ["hot", "cold"]}
-        compare(f"{title}, {cache}", 500, **sides)
+        keys = random.sample(range(end), 300)
+        for read in ["first", "second"]:
+            sides = {table: lambda text=query.format(table), keys=iter(keys): server.took_ms(text, next(keys)) for table in ["hot", "cold"]}
+            compare(f"{title}, {cache}, {read} read", len(keys), **sides)
 
 
 def measure_beside_flush(server: Server) -> None:
@@ -183,11 +137,12 @@ def measure_rows(server: Server) -> None:
     load(server, "cold_chat", "conversation_id, id", rows[ROWS * 9 // 10 :])
     for rest in [0, 10]:
         server.sql(f"UPDATE mixed SET author = author WHERE id % 20 = {rest}")
-    server.restart(KALAMDB_STORAGE_SEGMENT_CACHE_BYTES="0")
-    measure_lookups(server, "no cache")
+    server.restart(**SMALL_CACHES)
+    measure_scans(server, rows)
+    measure_lookups(server, "small caches")
     server.restart()
     measure_scans(server, rows)
-    measure_lookups(server, "cached")
+    measure_lookups(server, "default caches")
     measure_beside_flush(server)
 
 

@@ -1,0 +1,65 @@
+"""Starts a KalamDB server for the measurement scripts. Works only on Linux."""
+
+import http.client
+import json
+import os
+import subprocess
+import threading
+import time
+from pathlib import Path
+from typing import Any
+
+PASSWORD = "password-of-measurements"
+# The scripts repeat their queries, so the result cache is off.
+SETTINGS = {"KALAMDB_ROOT_PASSWORD": PASSWORD, "KALAMDB_DURABILITY": "relaxed", "KALAMDB_LIMITS_RESULT_CACHE_BYTES": "0"}
+
+
+class Server:
+    def __init__(self, program: str, data: Path) -> None:
+        self.program, self.data, self.log = program, data, data / "log"
+        self.start()
+
+    def start(self, **settings: str) -> None:
+        environment = SETTINGS | settings
+        arguments = [self.program, "--port", "0", "--data-dir", str(self.data)]
+        self.began = time.perf_counter()
+        self.process = subprocess.Popen(arguments, env=environment, stdout=subprocess.PIPE, stderr=self.log.open("w"), text=True)
+        assert self.process.stdout
+        self.address = self.process.stdout.readline().split("//")[1].strip()
+        self.start_s = time.perf_counter() - self.began
+        self.threads, self.headers = threading.local(), {"Content-Type": "application/json"}
+        self.headers["Authorization"] = "Bearer " + self.post("auth/login", {"user": "root", "password": PASSWORD})["access_token"]
+
+    def stop(self) -> None:
+        self.process.terminate()
+        self.process.wait()
+
+    def restart(self, **settings: str) -> None:
+        self.stop()
+        self.start(**settings)
+
+    def post(self, route: str, body: dict[str, Any]) -> Any:
+        # The server closes idle connections.
+        if time.monotonic() - getattr(self.threads, "used_at", 0) > 10:
+            self.threads.connection = http.client.HTTPConnection(self.address)
+        self.threads.used_at = time.monotonic()
+        self.threads.connection.request("POST", f"/v1/api/{route}", json.dumps(body).encode(), self.headers)
+        answer = json.load(self.threads.connection.getresponse())
+        assert not answer.get("error"), answer["error"]
+        return answer
+
+    def sql(self, text: str, *params: Any) -> Any:
+        return self.post("sql", {"sql": text, "params": params})["results"][-1].get("rows")
+
+    def took_ms(self, text: str, *params: Any) -> float:
+        """Returns the server-side execution time, which excludes this client's overhead."""
+        return float(self.post("sql", {"sql": text, "params": params})["took"])
+
+    def resident_mb(self) -> float:
+        pages = Path(f"/proc/{self.process.pid}/statm").read_text().split()[1]
+        return int(pages) * os.sysconf("SC_PAGE_SIZE") / 1e6
+
+    def usage(self) -> str:
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().split()
+        seconds = (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
+        return f"{seconds:.1f} s of CPU, {self.resident_mb():.0f} MB resident"
