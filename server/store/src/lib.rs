@@ -55,8 +55,8 @@ pub use row_codec::ColumnBuilders;
 pub use row_layout::{Layouts, widen, widens};
 pub use slice::{
     AccessMethod, AllSlicesSearch, BatchScan, CandidateRows, ColdPart, ColumnBatch, FilterError,
-    IndexSelector, LISTED_ROWS_MAX, Lookup, PruningBounds, RowScan, RowSearch, ScanFilter,
-    ScanRequest, SliceReader, TopNScan, TopNStrategy,
+    IndexSelector, JsonScan, LISTED_ROWS_MAX, Lookup, PruningBounds, RowScan, RowSearch,
+    ScanFilter, ScanRequest, SliceReader, TopNScan, TopNStrategy,
 };
 pub use snapshot::Snapshot;
 pub use stream_table::Scan as StreamScan;

@@ -152,7 +152,7 @@ pub fn decode_columns(
 
 /// Appends the current columns at the positions in `projection` as a JSON array. Strings are copied straight from the
 /// stored bytes.
-pub fn append_json(
+pub(crate) fn append_json(
     layouts: &Layouts,
     bytes: &[u8],
     projection: &[usize],

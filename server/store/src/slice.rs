@@ -21,6 +21,7 @@ mod rebatch_to_conceal_hidden_rows;
 mod scan;
 mod scan_cold_tier;
 mod scan_hot_tier;
+mod scan_json;
 mod scan_request;
 mod search_all_slices;
 mod top_n;
@@ -40,13 +41,14 @@ pub use index_selection::{
 pub use lookup::Lookup;
 pub(crate) use policy_check::PolicyCheck;
 pub use scan::{BatchScan, RowScan};
+pub use scan_json::JsonScan;
 pub use scan_request::{ColumnBatch, FilterError, PruningBounds, ScanFilter, ScanRequest};
 pub use search_all_slices::AllSlicesSearch;
 pub use top_n::TopNScan;
 
 use crate::db::Reader as _;
 use crate::error::Error;
-use crate::hot_tier::{Direction, KeyRange, KeyScan, Scan as HotScan, Tombstone};
+use crate::hot_tier::{Direction, KeyRange, KeyScan, Tombstone};
 use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
 use crate::row_layout::Layouts;
@@ -222,25 +224,6 @@ impl SliceReader {
                 return Ok(found);
             }
         }
-    }
-
-    /// Scans all rows without decoding them, oldest first. Returns `None` if some rows may be cold, hidden or expired.
-    pub fn stored_rows(&self) -> Result<Option<HotScan>, Error> {
-        if self.policy_check.is_some()
-            || self.stream_floor.is_some()
-            || !self.segments(SeqRange::ALL)?.is_empty()
-        {
-            return Ok(None);
-        }
-        if let Some(log) = self.read_log() {
-            log.add_slice(&self.slice);
-        }
-        Ok(Some(HotScan::new(
-            &self.snapshot,
-            &self.slice,
-            ..,
-            Direction::Forward,
-        )))
     }
 
     /// Scans a range row by row.

@@ -2,7 +2,6 @@
 //! or computed, so no row has to be decoded.
 
 use kalam_model::SeqRange;
-use kalam_store::row_codec;
 
 use super::BoundRead;
 use super::row_fetching::{BYTES_MAX, FetchError, SCAN_BATCH_ROWS};
@@ -17,19 +16,19 @@ pub(super) fn try_encode(
     read: &BoundRead<'_>,
     env: &StatementEnv<'_>,
 ) -> Result<Option<StatementResult>, FetchError> {
-    let (reader, layouts) = (&read.readers[0], &read.plan.tables[0].layouts);
+    let reader = &read.readers[0];
     let Some((columns, limit)) = read.query.as_column_scan() else {
         return Ok(None);
     };
-    let Some(mut scan) = reader.stored_rows()? else {
+    let Some(mut scan) = reader.json_rows()? else {
         return Ok(None);
     };
     let (mut encoded, mut count, mut stored_bytes) = (Vec::with_capacity(TYPICAL_BYTES), 0, 0);
     while count < limit
-        && let Some((_, row)) = scan.next()?
+        && let Some(row_bytes) = scan.append_next(&columns, env.meta.bytes, &mut encoded)?
     {
         count += 1;
-        stored_bytes += row.len();
+        stored_bytes += row_bytes;
         // Counting rows is cheaper than encoding them and then falling back. Small tables skip the count.
         let checks_size = count == SCAN_BATCH_ROWS && limit > read.rows_max;
         if count > read.rows_max
@@ -38,7 +37,6 @@ pub(super) fn try_encode(
         {
             return Err(FetchError::NeedsPlanner);
         }
-        row_codec::append_json(layouts, row, &columns, env.meta.bytes, &mut encoded)?;
         env.result_budget.check(count as u64, encoded.len())?;
         encoded.push(b',');
     }
