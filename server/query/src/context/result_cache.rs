@@ -145,7 +145,7 @@ impl ResultCache {
 }
 
 impl Entry {
-    /// Returns whether the definitions and the rows are unchanged. A table's definition includes its grants and policies.
+    /// Returns whether the definitions and the rows are unchanged. A definition includes the table's permissions.
     fn is_current(&self, view: &ReadView) -> Result<bool, Error> {
         if !self.sources.are_current(&view.catalog) {
             return Ok(false);

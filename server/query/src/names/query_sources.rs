@@ -38,7 +38,9 @@ pub(crate) fn resolve_for_any_caller(
     namespace: &Namespace,
     query: &ast::Query,
 ) -> Option<QuerySources> {
-    expand(catalog, query, named(query.clone(), namespace).ok()?).ok()
+    // This includes tables with the name of a CTE, which DataFusion reads in the first term of a recursive CTE.
+    let ids = visibility::sources(catalog, query, namespace)?;
+    expand(catalog, query, Vec::from_iter(ids)).ok()
 }
 
 /// Looks up the tables and views that `query` names, and those that the views name.

@@ -62,7 +62,10 @@ async fn i8_a_cached_result_follows_rows_definitions_and_permissions() {
         (root(), "DELETE FROM members WHERE user_id = 'alice'"),
         (root(), "ALTER POLICY p ON posts USING (room = 1)"),
         (root(), "INSERT INTO board VALUES (1)"),
-        (root(), "REVOKE SELECT ON board FROM user"),
+        (
+            root(),
+            "ALTER TABLE board SET TBLPROPERTIES (ACCESS_LEVEL='PRIVATE')",
+        ),
         (
             root(),
             "DROP TABLE board; CREATE SHARED TABLE board (id INT PRIMARY KEY)",
@@ -73,6 +76,7 @@ async fn i8_a_cached_result_follows_rows_definitions_and_permissions() {
             "SELECT * FROM notes ORDER BY id",
             "SELECT * FROM totals ORDER BY n",
             "SELECT * FROM posts ORDER BY id",
+            "WITH RECURSIVE notes AS (SELECT * FROM notes) SELECT count(*) FROM notes, posts",
             "SELECT CURRENT_USER(), (SELECT count(*) FROM board)",
         ] {
             for caller in &callers {
