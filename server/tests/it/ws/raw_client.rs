@@ -376,6 +376,25 @@ fn data(opcode: u8, payload: Vec<u8>) -> Received {
 
 /// Asserts that a message is one that this server version may send, with no extra fields.
 pub fn assert_known(message: &Value) {
+    // Decoding a delta requires the connection's earlier deltas, so `protocol::deltas` checks the values.
+    if message["type"] == "delta" {
+        let known = [
+            "type",
+            "subscription_id",
+            "slot",
+            "seq",
+            "old",
+            "set",
+            "append",
+            "more",
+        ];
+        let mut fields = message.as_object().unwrap().keys();
+        assert!(
+            fields.all(|field| known.contains(&field.as_str())),
+            "{message}"
+        );
+        return;
+    }
     let frame = codec::Frame::Text(message.to_string());
     let typed = decode_server(&frame, Serialization::Json)
         .unwrap_or_else(|error| panic!("{error}: {message}"));
