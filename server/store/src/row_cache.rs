@@ -21,7 +21,7 @@ const ENTRY_BYTES: usize = 88;
 const TYPICAL_ENTRY_BYTES: usize = 512;
 
 /// The table, the reader's schema version and the row version. A cold row is encoded in the reader's schema version,
-/// which older readers cannot decode.
+/// so a query that uses an earlier schema version cannot decode it.
 type Key = (TableNumber, u32, SeqId);
 
 /// A set of column positions. Cold rows are cached with only the columns that were read.
