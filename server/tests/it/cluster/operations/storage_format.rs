@@ -20,7 +20,10 @@ fn unpack(node: &ClusterProcess) {
     assert!(status.unwrap().success());
 }
 
-async fn assert_has_content(node: &ClusterProcess) {
+async fn start_and_check_content(node: &mut ClusterProcess) {
+    // A century. By default, a new leader deletes the fixture's request record, which is more than a day old.
+    set(node, "KALAMDB_RETENTION_REQUEST_HOURS", "876000");
+    node.start().await;
     let notes = node.rows("SELECT body FROM notes ORDER BY id").await;
     assert_eq!(notes, json!([["cold"], ["only in the log"]]));
     assert_eq!(node.rows("SELECT mood FROM moods").await, json!([["calm"]]));
@@ -70,8 +73,7 @@ async fn i11_a_member_of_format_6_starts_and_applies_its_log() {
     batch.commit(Sync::Yes).unwrap();
     drop(store);
 
-    node.start().await;
-    assert_has_content(&node).await;
+    start_and_check_content(&mut node).await;
 }
 
 #[tokio::test]
@@ -79,6 +81,5 @@ async fn i11_a_backup_of_format_6_is_recovered() {
     let mut node = single_node();
     unpack(&node);
     recover_single(&mut node).await;
-    node.start().await;
-    assert_has_content(&node).await;
+    start_and_check_content(&mut node).await;
 }
