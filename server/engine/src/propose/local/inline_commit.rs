@@ -1,6 +1,9 @@
 //! Commits a small write on the caller's thread while no other command is in flight. Waking the writer thread, and being
 //! woken by it, takes longer than such a write.
 //!
+//! Only `relaxed` durability has inline commits. An fsync would stall the other sockets of the worker thread, and handing
+//! them to another thread costs more than the queue.
+//!
 //! An inline commit blocks its task, which hides the task's further writes from group commit. Some writes therefore
 //! still take the queue, and the first overlap between two commands ends the inline commits.
 
@@ -69,22 +72,16 @@ impl LocalProposer {
 
 impl Writer {
     fn can_commit_inline(&self) -> bool {
-        self.health.check().is_ok()
+        self.timer.is_some()
+            && self.health.check().is_ok()
             && self.large_writes.is_empty()
             && !self.store.is_stalling_writes()
     }
 
     fn commit_inline(&mut self, proposal: Proposal) {
         let _panic_guard = PanicGuard(self.health.clone());
-        let may_fsync = self.timer.is_none();
         let mut waiting = std::iter::once(proposal).peekable();
-        let mut commit = || self.commit_some(&mut waiting, &mut Vec::new(), Routing::InlineIfCheap);
-        if may_fsync {
-            // Another thread takes over this worker's sockets meanwhile, so that a slow disk delays no reads.
-            tokio::task::block_in_place(commit);
-        } else {
-            commit();
-        }
+        self.commit_some(&mut waiting, &mut Vec::new(), Routing::InlineIfCheap);
     }
 }
 

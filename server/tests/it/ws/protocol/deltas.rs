@@ -4,7 +4,7 @@ use kalam_link_core::codec::{DELTA_SLOTS, DeltaDecoder};
 use kalam_link_core::message::ServerMessage;
 use serde_json::{Value, json};
 
-use super::{NOTES, prepared, root};
+use super::{NOTES, prepared, prepared_with, root};
 use crate::harness::TestNode;
 use crate::ws::test_client::{Client, Serialization, all_features};
 
@@ -47,7 +47,11 @@ fn insert(table: &str, rows: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i6_every_kind_of_live_query_sends_only_what_has_changed() {
-    let node = prepared(&[NOTES, &insert("app.notes", 1)]).await;
+    let node = prepared_with(
+        &[("KALAMDB_DURABILITY", "relaxed")],
+        &[NOTES, &insert("app.notes", 1)],
+    )
+    .await;
     for sql in [
         "SELECT * FROM app.notes",
         "SELECT * FROM app.notes ORDER BY id DESC LIMIT 5",
