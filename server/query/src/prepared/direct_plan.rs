@@ -17,6 +17,15 @@ pub(crate) struct DirectPlan {
     /// The compiled query, or `None` if it needs the planner.
     pub query: Option<PlainQuery>,
     pub columns: EncodedColumns,
+    pub row_caching: RowCaching,
+}
+
+/// The use of the row cache by a direct read.
+#[derive(Clone, Copy)]
+pub(crate) enum RowCaching {
+    Enabled,
+    /// For the reads of a write, which usually replaces the row versions that it has read.
+    Bypassed,
 }
 
 /// Returns the tables of a query that has the shape of a plain query, or an empty list for any other query.
@@ -51,7 +60,15 @@ impl DirectPlan {
             tables,
             query,
             columns,
+            row_caching: RowCaching::Enabled,
         })
+    }
+
+    pub fn without_row_cache(self) -> Self {
+        Self {
+            row_caching: RowCaching::Bypassed,
+            ..self
+        }
     }
 
     pub fn is_current(&self, catalog: &Catalog) -> bool {

@@ -136,7 +136,12 @@ fn unless_planned<T>(outcome: Result<T, FetchError>) -> Result<Option<T>, Error>
 
 impl<'a> BoundRead<'a> {
     async fn fetch(mut self) -> Result<DirectRows<'a>, FetchError> {
-        let fetcher = RowFetcher::new(&mut self.query, &self.readers, self.rows_max);
+        let fetcher = RowFetcher::new(
+            &mut self.query,
+            &self.readers,
+            self.rows_max,
+            self.plan.row_caching,
+        );
         let (rows, trace) = fetcher
             .fetch(&self.plan.tables[0], &self.plain.columns[0])
             .await?;

@@ -42,7 +42,7 @@ impl SourceRows {
         let read_view = env.read_view();
         if let Some(plan) =
             DirectPlan::compile(&read_view.catalog, &tables_of(&env.namespace, query), query)
-            && let Some(rows) = plan.values(env, &read_view).await?
+            && let Some(rows) = plan.without_row_cache().values(env, &read_view).await?
         {
             return Ok(Self::Direct(Some(rows)));
         }

@@ -15,6 +15,7 @@ use kalam_store::{
 };
 
 use crate::error::Error;
+use crate::prepared::direct_plan::RowCaching;
 
 /// The memory limit for the fetched rows.
 pub(super) const BYTES_MAX: usize = 16 << 20;
@@ -73,17 +74,24 @@ pub(super) struct RowFetcher<'a, 'q> {
     /// One reader per table.
     readers: &'a [SliceReader],
     rows_max: usize,
+    row_caching: RowCaching,
     bytes_left: usize,
     matching: Rows,
     trace: Trace,
 }
 
 impl<'a, 'q> RowFetcher<'a, 'q> {
-    pub fn new(query: &'a mut BoundQuery<'q>, readers: &'a [SliceReader], rows_max: usize) -> Self {
+    pub fn new(
+        query: &'a mut BoundQuery<'q>,
+        readers: &'a [SliceReader],
+        rows_max: usize,
+        row_caching: RowCaching,
+    ) -> Self {
         Self {
             query,
             readers,
             rows_max,
+            row_caching,
             bytes_left: BYTES_MAX,
             matching: Vec::new(),
             trace: Trace::default(),
@@ -329,11 +337,12 @@ impl<'a, 'q> RowFetcher<'a, 'q> {
         // The keys of a joined table may belong to hidden rows, which must not count (I16).
         let may_be_hidden = self.readers[table].checks_whole_rows();
         self.spend(if may_be_hidden { 0 } else { seqs.len() }, 0)?;
-        let rows = self.readers[table]
-            .rows_of_entries(seqs, self.bytes_left)
-            .await
-            .map_err(unreadable)?
-            .ok_or(FetchError::NeedsPlanner)?;
+        let reader = &self.readers[table];
+        let rows = match self.row_caching {
+            RowCaching::Enabled => reader.rows_of_entries(seqs, self.bytes_left).await,
+            RowCaching::Bypassed => reader.rows_at(seqs, self.bytes_left).await,
+        };
+        let rows = rows.map_err(unreadable)?.ok_or(FetchError::NeedsPlanner)?;
         let visible = if may_be_hidden {
             rows.iter().flatten().count()
         } else {

@@ -47,3 +47,9 @@ async fn uncommitted_rows_are_not_cached() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_write_does_not_cache_the_versions_that_it_replaces() {
+    let db = setup("UPDATE t SET body = 'c' WHERE room = 1").await;
+    assert_eq!(db.stat("row_cache_bytes").await, 0);
+}
