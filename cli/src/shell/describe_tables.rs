@@ -196,7 +196,11 @@ fn index_line(row: &[Json]) -> String {
         Some(Json::Bool(true)) => " UNIQUE",
         _ => "",
     };
-    let line = format!("{}{unique} ({})", cell(row, 2), cell(row, 3));
+    let method = match cell(row, 8) {
+        "" | "btree" => String::new(),
+        method => format!(" USING {method}"),
+    };
+    let line = format!("{}{unique}{method} ({})", cell(row, 2), cell(row, 3));
     match cell(row, 5) {
         "ready" => line,
         status => format!("{line}, {status}"),

@@ -78,17 +78,28 @@ impl Table {
         checks.as_deref().map_err(Clone::clone)
     }
 
-    /// Returns whether the column is the first column of the primary key or of a ready index.
+    /// Returns whether the column is the first column of the primary key or of a ready B-tree index.
     #[must_use]
     pub fn is_indexed_by(&self, column: ColumnId) -> bool {
         let serves = |index: &Arc<IndexDef>| {
             index.state == IndexState::Ready
+                && index.method.is_btree()
                 && index
                     .columns
                     .first()
                     .is_some_and(|first| first.id == column)
         };
         self.def.primary_key.first() == Some(&column) || self.indexes.iter().any(serves)
+    }
+
+    /// Returns the oldest ready full-text or vector index on the column at this position.
+    #[must_use]
+    pub fn search_index(&self, column: usize) -> Option<&Arc<IndexDef>> {
+        self.indexes.iter().find(|index| {
+            index.state == IndexState::Ready
+                && !index.method.is_btree()
+                && index.positions(&self.def).eq([column])
+        })
     }
 
     fn with_version(&self, def: TableDef) -> Self {

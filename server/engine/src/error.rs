@@ -106,8 +106,9 @@ pub enum Error {
     #[error("index '{index}' cannot be unique: several rows have the same values")]
     NotUnique { index: String },
     #[error(
-        "a row has more than {} bytes in the columns of index '{index}'",
-        kalam_store::index::VALUES_BYTES_MAX
+        "a row has more than {} bytes in the columns of index '{index}', or more than {} for a full-text index",
+        kalam_store::index::VALUES_BYTES_MAX,
+        kalam_store::index::TEXT_BYTES_MAX
     )]
     ValuesTooLong { index: String },
     #[error(

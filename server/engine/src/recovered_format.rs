@@ -6,10 +6,13 @@ use kalam_store::{Store, Sync, system_records};
 /// Raises the storage format to 8 if a default or a policy of a recovered table uses an extended function.
 pub fn raise_recovered_format(store: &Store) -> Result<(), kalam_store::Error> {
     let versions = system_records::TABLE_HISTORY.all(&store.snapshot())?;
-    if !versions.iter().any(kalam_sql::table_is_extended) {
+    let mut batch = store.batch();
+    if versions.iter().any(kalam_sql::table_calls_text_search) {
+        batch.use_format_10()?;
+    } else if versions.iter().any(kalam_sql::table_is_extended) {
+        batch.use_format_8()?;
+    } else {
         return Ok(());
     }
-    let mut batch = store.batch();
-    batch.use_format_8()?;
     batch.commit(Sync::Yes)
 }

@@ -4,8 +4,10 @@
 //! Columns are identified by their position in the table. The position after the last column stands for `_seq`.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use kalam_link_core::{DataType, SeqId, Value};
+use kalam_search::{Analyzer, TextQuery};
 
 use crate::seq_range::SeqRange;
 use crate::table::TableDef;
@@ -28,6 +30,8 @@ pub enum AllowedValues {
     AtLeast(Value),
     Below(Value),
     AtMost(Value),
+    /// The strings that match a search query.
+    Matches(Arc<TextQuery>),
 }
 
 /// One column of a sort order.
@@ -42,6 +46,19 @@ impl AllowedValues {
     #[must_use]
     pub fn only(value: Value) -> Self {
         Self::OneOf(vec![value])
+    }
+
+    /// Returns the strings that `text_match` accepts, given its arguments after the first. Returns `None` if they are invalid.
+    #[must_use]
+    pub fn text_match(arguments: &[Value]) -> Option<Self> {
+        let (query, analyzer) = match arguments {
+            [Value::Text(query)] => (query, Analyzer::default()),
+            [Value::Text(query), Value::Text(language)] => (query, language.parse().ok()?),
+            _ => return None,
+        };
+        Some(Self::Matches(Arc::new(
+            TextQuery::parse(query, analyzer).ok()?,
+        )))
     }
 
     /// Returns the range of strings that start with the literal prefix of a LIKE pattern.
@@ -122,7 +139,7 @@ impl Restriction {
                     values.iter().filter_map(number).min()?,
                     values.iter().filter_map(number).max()?,
                 ),
-                AllowedValues::NotNull => return None,
+                AllowedValues::NotNull | AllowedValues::Matches(_) => return None,
                 AllowedValues::Above(value) => (number(value)? + 1, u64::MAX.into()),
                 AllowedValues::AtLeast(value) => (number(value)?, u64::MAX.into()),
                 AllowedValues::Below(value) => (0, number(value)? - 1),

@@ -566,6 +566,8 @@ pub enum Rejection {
     },
     /// A constraint on `table` depends on the table, column or index that the command would change.
     NeededByConstraint { constraint: String, table: TableId },
+    /// The write adds too many entries to full-text indexes.
+    TooManyPostings,
 }
 
 #[cfg(test)]

@@ -183,9 +183,10 @@ impl ForeignKey {
     /// Returns whether the index finds the children of a parent once it is built.
     #[must_use]
     pub fn can_use(&self, index: &IndexDef) -> bool {
-        self.is_prefix_of(&Vec::from_iter(
-            index.columns.iter().map(|column| column.id),
-        ))
+        index.method.is_btree()
+            && self.is_prefix_of(&Vec::from_iter(
+                index.columns.iter().map(|column| column.id),
+            ))
     }
 
     /// Returns whether the child's primary key or a ready index finds the children of a parent.

@@ -2,6 +2,7 @@
 //! subscriptions.
 
 use kalam_link_core::SeqId;
+use kalam_search::Analyzer;
 use serde::{Deserialize, Serialize};
 
 use crate::row::RowKey;
@@ -28,6 +29,44 @@ pub struct IndexDef {
     pub created_at: Timestamp,
     #[serde(default, skip_serializing_if = "IndexOrigin::is_statement")]
     pub origin: IndexOrigin,
+    #[serde(default, skip_serializing_if = "IndexMethod::is_btree")]
+    pub method: IndexMethod,
+}
+
+/// The method after USING, which determines the entries of a row. Any method but `BTree` needs cluster level 5.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IndexMethod {
+    /// One entry, ordered by the values of the indexed columns.
+    #[default]
+    BTree,
+    /// One entry, a *posting*, for each term of one TEXT column.
+    FullText(Analyzer),
+    /// One entry with the quantised value of one EMBEDDING column.
+    Vector,
+}
+
+impl IndexMethod {
+    #[must_use]
+    pub const fn is_btree(&self) -> bool {
+        matches!(self, Self::BTree)
+    }
+
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::BTree => "btree",
+            Self::FullText(_) => "fulltext",
+            Self::Vector => "vector",
+        }
+    }
+
+    #[must_use]
+    pub const fn analyzer(self) -> Option<Analyzer> {
+        match self {
+            Self::FullText(analyzer) => Some(analyzer),
+            Self::BTree | Self::Vector => None,
+        }
+    }
 }
 
 /// The reason why an index exists.
@@ -79,6 +118,9 @@ pub struct IndexValues {
     pub bytes: Vec<u8>,
     /// True if no other row may have the same values.
     pub is_exclusive: bool,
+    /// The data of a full-text or vector entry that is not part of its key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub payload: Vec<u8>,
 }
 
 impl IndexDef {
@@ -87,10 +129,11 @@ impl IndexDef {
         self.columns.iter().any(|column| column.id == id)
     }
 
-    /// Returns whether both indexes have the same table, columns, order and uniqueness.
+    /// Returns whether both indexes have the same table, method, columns, order and uniqueness.
     #[must_use]
     pub fn is_equivalent(&self, other: &Self) -> bool {
         self.table == other.table
+            && self.method == other.method
             && self.columns == other.columns
             && self.is_unique == other.is_unique
     }

@@ -50,9 +50,11 @@ pub use constraint::{
     OnDelete,
 };
 pub use index::{
-    IndexColumn, IndexDef, IndexEntry, IndexNumber, IndexOrigin, IndexState, IndexValues,
+    IndexColumn, IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin, IndexState,
+    IndexValues,
 };
 pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError, UserId, Value};
+pub use kalam_search::Analyzer;
 pub use member::{ClusterDef, ClusterId, Member, MemberCommand, MemberId, MemberState};
 pub use object_name::{NameError, Namespace, TableId, check_identifier};
 pub use policy::{

@@ -151,8 +151,9 @@ pub enum Error {
     )]
     Unique { index: String, row: u64 },
     #[error(
-        "the columns of index '{index}' have more than {} bytes (row {row})",
-        kalam_store::index::VALUES_BYTES_MAX
+        "the columns of index '{index}' have more than {} bytes, or more than {} for a full-text index (row {row})",
+        kalam_store::index::VALUES_BYTES_MAX,
+        kalam_store::index::TEXT_BYTES_MAX
     )]
     IndexedTooLong { index: String, row: u64 },
     #[error("Column '{column}' cannot be null")]
@@ -261,6 +262,11 @@ pub enum Error {
     UnsentResponses { bytes_max: u64 },
     #[error("the statement writes more than {bytes_max} bytes")]
     StatementTooLarge { bytes_max: usize },
+    #[error(
+        "the statement adds more than {} entries to full-text indexes",
+        kalam_store::index::COMMAND_POSTINGS_MAX
+    )]
+    TooManyPostings,
     #[error("the client did not read the response for {limit_ms} ms")]
     NotRead { limit_ms: u64 },
     /// A bug in the server. The text is a constant, so that it cannot contain data from a statement.
@@ -417,7 +423,7 @@ impl Error {
             | Self::Evicted
             | Self::SpillSpace { .. }
             | Self::UnsentResponses { .. } => ErrorCode::ResultTooLarge,
-            Self::SqlTooLarge { .. } | Self::StatementTooLarge { .. } => {
+            Self::SqlTooLarge { .. } | Self::TooManyPostings | Self::StatementTooLarge { .. } => {
                 ErrorCode::StatementTooLarge
             }
             Self::SpillFile { source } => match source.kind() {
@@ -506,7 +512,7 @@ impl Error {
             Self::TooManyRows { .. } | Self::ResultTooLarge { .. } => {
                 Some("add a LIMIT or a narrower filter".to_owned())
             }
-            Self::StatementTooLarge { .. }
+            Self::StatementTooLarge { .. } | Self::TooManyPostings
             | Self::Engine(
                 kalam_engine::Error::StatementTooLarge { .. }
                 | kalam_engine::Error::Topic(TopicRejection::MessagesTooLarge),

@@ -36,6 +36,7 @@ use kalam_dialect::{ResultConsumer, cancellation, memory, parameter_count, reduc
 use kalam_engine::Engine;
 use kalam_link_core::Field;
 use kalam_model::{Caller, Namespace, Row, TableId, Timestamp};
+use kalam_sql::text_search_call;
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, PollSemaphore};
 
@@ -530,10 +531,12 @@ impl PlanningTask {
             }
             .into());
         }
+        let query =
+            text_search_call::bind_queries(&self.query, &self.context.eval(&self.caller.user))?;
         let plan = if used == 0 {
-            names.plan(&self.query, &self.context.namespace)?
+            names.plan(&query, &self.context.namespace)?
         } else {
-            parameters::plan(names, &self.query, &self.context)?
+            parameters::plan(names, &query, &self.context)?
         };
         match self.target {
             PlanTarget::Rows(consumer) => names.finish(plan, consumer),

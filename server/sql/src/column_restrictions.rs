@@ -9,6 +9,7 @@ use crate::eval::Context;
 use crate::eval::compare::compare;
 use crate::eval::scan_budget::ScanBudget;
 use crate::expr::{CaseSensitivity, Comparison, Node, RowValues, TypedNode};
+use crate::functions::text_search::TEXT_MATCH;
 use crate::primary_key_filter::{KeyPart, equal_key};
 
 /// Returns the restrictions that `filter` places on the columns of `table`, which must be the leading columns of the
@@ -62,6 +63,15 @@ impl RestrictionExtractor<'_> {
             }
             Node::InList { input, list } => {
                 self.restrict(input, |data_type| self.one_of(list, data_type))
+            }
+            Node::Shared(call) if call.function.name() == TEXT_MATCH => {
+                self.restrict(&call.arguments[0], |data_type| {
+                    let constants: Option<Vec<_>> = call.arguments[1..]
+                        .iter()
+                        .map(|argument| self.constant(argument))
+                        .collect();
+                    AllowedValues::text_match(&constants.filter(|_| data_type == DataType::Text)?)
+                })
             }
             Node::Like {
                 operands,

@@ -1,11 +1,18 @@
 //! Detects stored expressions that use *extended functions*: the functions, operators and casts that row expressions
 //! gained with cluster level 3 and storage format 8. An older server cannot evaluate such an expression.
+//! The text search functions likewise need level 5 and format 10.
 
-use kalam_model::{Policy, TableDef};
+use std::ops::ControlFlow;
+
+use kalam_model::{ConstraintRule, Policy, TableDef};
+use sqlparser::ast;
 
 use crate::column_defaults::compile_default;
 use crate::expr::{ColumnScope, compile};
+use crate::functions::text_search;
 use crate::parse::parse_expr;
+use crate::scalar_functions::simple_call;
+use crate::walk;
 
 /// Returns whether a condition on the rows of `table` uses an extended function.
 #[must_use]
@@ -32,4 +39,42 @@ pub fn table_is_extended(table: &TableDef) -> bool {
         || table
             .each_policy()
             .any(|policy| policy_is_extended(policy, table))
+}
+
+/// Returns whether an expression calls a text search function.
+#[must_use]
+pub fn calls_text_search(sql: &str) -> bool {
+    let find = |expr: &ast::Expr| match expr {
+        ast::Expr::Function(function)
+            if simple_call(function).is_some_and(|(name, _)| text_search::is_function(&name)) =>
+        {
+            ControlFlow::Break(())
+        }
+        _ => ControlFlow::Continue(()),
+    };
+    parse_expr(sql).is_ok_and(|expr| walk::expressions(&expr, find).is_break())
+}
+
+/// Returns whether a default, a CHECK constraint or a policy of the table calls a text search function.
+#[must_use]
+pub fn table_calls_text_search(table: &TableDef) -> bool {
+    let defaults = table
+        .columns
+        .iter()
+        .filter_map(|column| column.default.as_ref());
+    let checks = table
+        .constraints
+        .iter()
+        .filter_map(|constraint| match &constraint.rule {
+            ConstraintRule::Check { sql, .. } => Some(sql),
+            _ => None,
+        });
+    let policies = table
+        .each_policy()
+        .flat_map(Policy::conditions)
+        .map(|condition| &condition.sql);
+    defaults
+        .chain(checks)
+        .chain(policies)
+        .any(|sql| calls_text_search(sql))
 }

@@ -22,6 +22,7 @@ mod rounding;
 mod signature;
 mod strings;
 pub mod syntax;
+pub mod text_search;
 pub mod time_zones;
 pub mod to_char;
 
@@ -29,11 +30,10 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::LazyLock;
 
-pub use call::Resources;
+pub use call::{PatternCache, Resources};
 pub use datum::Datum;
 pub use interval::{Interval, iso_interval};
 pub use json::build::{append_json, append_json_string};
-pub use regexp::RegexCache;
 pub(crate) use signature::Kind;
 pub use signature::{Argument, Type};
 
@@ -64,11 +64,12 @@ pub struct Function {
 
 /// Returns every function that can be called by name.
 pub fn all() -> impl Iterator<Item = &'static Function> {
-    let tables: [&'static [Function]; 12] = [
+    let tables: [&'static [Function]; 13] = [
         strings::FUNCTIONS,
         format::FUNCTIONS,
         encoding::FUNCTIONS,
         regexp::FUNCTIONS,
+        text_search::FUNCTIONS,
         math::FUNCTIONS,
         rounding::FUNCTIONS,
         date_time::FUNCTIONS,

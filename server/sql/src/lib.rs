@@ -30,6 +30,7 @@ pub mod statement;
 mod subscribe;
 #[cfg(test)]
 mod testing;
+pub mod text_search_call;
 mod token_reader;
 mod tokenize;
 mod type_names;
@@ -48,7 +49,10 @@ pub use eval::cast::timestamp_in_text;
 pub use eval::scan_budget::ScanBudget;
 pub use expr::literal::{DecimalRecovery, recover_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
-pub use extended_functions::{condition_is_extended, policy_is_extended, table_is_extended};
+pub use extended_functions::{
+    calls_text_search, condition_is_extended, policy_is_extended, table_calls_text_search,
+    table_is_extended,
+};
 pub use json_operators::{JsonKey, is_json_container, json_concat, json_text, json_value};
 pub use limit_clause::Limit;
 pub use params::{bind_param, decimal_param, highest_parameter, number_param, untyped_param};
@@ -72,4 +76,4 @@ pub use subscribe::{ColumnName, OrderName, SelectedName, Subscription, parse_sub
 pub use token_reader::fold;
 pub use tokenize::{EXPRESSION_DEPTH_MAX, PARAMETERS_MAX, SET_OPERATIONS_MAX};
 pub use type_names::cast_type;
-pub use vector_distance::{VectorMetric, parse_vector};
+pub use vector_distance::{metric_of_function, metric_of_operator, parse_vector};

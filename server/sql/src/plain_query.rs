@@ -25,6 +25,7 @@ pub use query_shape::{JoinKind, QueryShape, is_plain_wildcard};
 
 use crate::expr::{Comparison, Node, TypedNode};
 use crate::limit_clause::Limit;
+use crate::scalar_functions::Function;
 use aggregate::Aggregate;
 
 /// The maximum length of an expression's text that is used as its column name.
@@ -47,6 +48,9 @@ pub struct PlainQuery {
     outputs: Vec<CompiledExpr>,
     /// The aggregate of each field, or empty if the query has no aggregates.
     aggregates: Vec<Aggregate>,
+    /// The searched column and the query, if the first table is a call of `text_search`. `_score` then follows that table's
+    /// columns in the working row.
+    search: Option<(usize, CompiledExpr)>,
     joins: Vec<Join>,
     filter: Option<CompiledExpr>,
     order: Vec<OrderColumn>,
@@ -75,6 +79,34 @@ struct Join {
 }
 
 impl PlainQuery {
+    /// Returns the column of the first table that `text_search` searches.
+    #[must_use]
+    pub fn searched_column(&self) -> Option<usize> {
+        self.search.as_ref().map(|(column, _)| *column)
+    }
+
+    /// Returns the EMBEDDING column if the query returns the first rows by their distance to a vector.
+    #[must_use]
+    pub fn nearest_column(&self) -> Option<usize> {
+        let first = self
+            .limit
+            .and(self.order.first())?
+            .column
+            .checked_sub(self.width)?;
+        let Node::Call {
+            function: Function::Distance(_),
+            arguments,
+        } = &self.order_values[first].root.node
+        else {
+            return None;
+        };
+        // Both arguments are cast to the type of the EMBEDDING.
+        arguments.iter().find_map(|argument| match &argument.node {
+            Node::Cast { input, .. } if let Node::Column(column) = input.node => Some(column),
+            _ => None,
+        })
+    }
+
     /// Returns whether every field is an unmodified table column.
     #[must_use]
     pub fn has_only_columns(&self) -> bool {

@@ -20,6 +20,7 @@ use sqlparser::ast::{
 
 use crate::error::Error;
 use crate::parse::all_users;
+use crate::text_search_call::{self, TextSearchCall};
 use crate::token_reader::fold;
 use crate::walk;
 pub(crate) use expr::check_column;
@@ -79,12 +80,17 @@ pub(crate) fn check_constant(expr: &mut Expr) -> Result<(), Error> {
     finish(walk::visit(expr, &mut ConstantCheck))
 }
 
-/// Checks that a query can be stored as a view: it has no parameters, and does not call `all_users`.
+/// Checks that a query can be stored as a view: it has no parameters, and calls neither `all_users` nor `text_search`.
 pub(crate) fn check_stored(query: &Query) -> Result<(), Error> {
     struct Stored;
     impl Visitor for Stored {
         type Break = Error;
         fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<Error> {
+            flow(reject_with_hint(
+                TextSearchCall::of(factor).is_some(),
+                "`text_search` in a view",
+                "filter with text_match, or call text_search in the query",
+            ))?;
             flow(reject_with_hint(
                 all_users::called_table(factor).is_some(),
                 "`all_users` in a view",
@@ -600,6 +606,7 @@ fn check_named_table(factor: &TableFactor) -> Result<(), Error> {
         reject_if(args.settings.is_some(), "SETTINGS")?;
         match all_users::called_table(factor) {
             Some(table) => table.map(drop)?,
+            None if text_search_call::is_text_search(name) => text_search_call::check(factor)?,
             None => check_table_function(name)?,
         }
     } else {
@@ -634,7 +641,9 @@ fn check_table_function(name: &ObjectName) -> Result<(), Error> {
             Some(name) if name.starts_with("json") || name.ends_with("_to_table") => {
                 "call the function in the select list of a subquery: FROM (SELECT id, jsonb_array_elements(items) AS item FROM t) AS e"
             }
-            _ => "the supported table functions are all_users, generate_series, range and unnest",
+            _ => {
+                "the supported table functions are all_users, generate_series, range, text_search and unnest"
+            }
         }),
     })
 }

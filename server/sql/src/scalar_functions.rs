@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::Timestamp;
+use kalam_search::Metric;
 use sqlparser::ast;
 
 use crate::coerce::time::DAY_MICROS;
@@ -14,7 +15,6 @@ use crate::eval::{Context, arithmetic, compare::compare, join, text_of, wrong_ty
 use crate::expr::result_types::{comparison_type, is_integer, is_numeric, is_text};
 use crate::expr::{RowValues, Ty, TypedNode};
 use crate::json_operators::{JsonKey, json_text, json_value};
-use crate::vector_distance::VectorMetric;
 
 /// A built-in scalar function, or an operator that is evaluated like one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(crate) enum Function {
     /// The `->>` operator.
     JsonGetText,
     /// The distance between two EMBEDDINGs of the same dimension.
-    Distance(VectorMetric),
+    Distance(Metric),
 }
 
 /// Returns the lower-case name and the arguments of a call that has no OVER, FILTER, DISTINCT or named arguments.
@@ -313,7 +313,7 @@ fn json_get(
 }
 
 fn distance(
-    metric: VectorMetric,
+    metric: Metric,
     arguments: &[TypedNode],
     rows: &RowValues<'_>,
     context: Context<'_>,

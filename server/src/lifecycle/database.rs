@@ -106,6 +106,7 @@ fn store_options(config: &Config) -> StoreOptions {
     StoreOptions {
         block_cache_bytes: config.storage.block_cache_bytes,
         row_cache_bytes: config.storage.row_cache_bytes,
+        vector_cache_bytes: config.storage.vector_cache_bytes,
         write_buffer_bytes: config.storage.write_buffer_bytes,
         has_raft_log: config.is_cluster_member(),
         ..StoreOptions::default()

@@ -36,7 +36,8 @@ pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
         ..=1 => batch.use_format_6(),
         2 => batch.use_format_7(),
         3 => batch.use_format_8(),
-        4.. => batch.use_format_9(),
+        4 => batch.use_format_9(),
+        5.. => batch.use_format_10(),
     }
 }
 

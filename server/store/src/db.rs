@@ -32,6 +32,7 @@ use crate::inspect_wal::{self, LogCorruption};
 use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
 use crate::row_cache::{RowCache, RowCacheStatistics};
+use crate::search_cache::SearchCache;
 use crate::snapshot::Snapshot;
 use crate::sync_marker::SyncMarker;
 use crate::system_records::{self, AtRisk};
@@ -41,7 +42,11 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 9;
+pub(crate) const FORMAT_VERSION: u32 = 10;
+
+/// A directory with a policy on any column, a column privilege or a job for all users has this version until it stores a
+/// record of version 10.
+pub(crate) const FORMAT_WITH_PRIVILEGES: u32 = 9;
 
 /// A directory with a constraint or a serial column has this version until it stores a record of version 9.
 pub(crate) const FORMAT_WITH_CONSTRAINTS: u32 = 8;
@@ -127,6 +132,8 @@ pub struct StoreOptions {
     pub block_cache_bytes: usize,
     /// The size of the cache for rows that were fetched through a key or an index.
     pub row_cache_bytes: usize,
+    /// The size of the cache for the entries of vector indexes.
+    pub vector_cache_bytes: usize,
     /// The total size of the memtables of all column families.
     pub write_buffer_bytes: usize,
     /// The maximum size of the write-ahead log, which a restart may have to replay.
@@ -143,6 +150,7 @@ impl Default for StoreOptions {
         Self {
             block_cache_bytes: 256 << 20,
             row_cache_bytes: 256 << 20,
+            vector_cache_bytes: 256 << 20,
             write_buffer_bytes: 32 << 20,
             wal_bytes_max: 64 << 20,
             open_files_max: 512,
@@ -158,6 +166,7 @@ pub struct StoreStatistics {
     pub memtable_bytes: u64,
     pub block_cache_bytes: u64,
     pub row_cache: RowCacheStatistics,
+    pub vector_cache_bytes: u64,
     pub table_reader_bytes: u64,
     pub file_bytes: u64,
     pub live_file_bytes: u64,
@@ -229,6 +238,7 @@ pub(crate) struct StoreState {
     pub(crate) database: Database,
     cache: Cache,
     pub(crate) row_cache: RowCache,
+    pub(crate) search_cache: SearchCache,
     pub(crate) garbage: Garbage,
     /// The `SYNCED` file. `None` if the database is in memory or read-only.
     synced: Option<SyncMarker>,
@@ -367,6 +377,7 @@ impl Store {
                 database,
                 cache,
                 row_cache: RowCache::new(options.row_cache_bytes),
+                search_cache: SearchCache::new(options.vector_cache_bytes),
                 garbage: Garbage::default(),
                 synced,
                 files: OnceLock::new(),
@@ -577,6 +588,7 @@ impl Store {
             memtable_bytes: sum(properties::CUR_SIZE_ALL_MEM_TABLES),
             block_cache_bytes: self.inner.cache.get_usage() as u64,
             row_cache: self.inner.row_cache.statistics(),
+            vector_cache_bytes: self.inner.search_cache.bytes(),
             table_reader_bytes: sum(properties::ESTIMATE_TABLE_READERS_MEM),
             file_bytes: sum(properties::TOTAL_SST_FILES_SIZE),
             live_file_bytes: sum(properties::LIVE_SST_FILES_SIZE),

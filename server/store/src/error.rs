@@ -105,6 +105,12 @@ pub enum Error {
     RowLength { given: usize, expected: usize },
     #[error("row is larger than 4 GB")]
     RowTooLarge,
+    #[error(
+        "the search terms occur more than {max} times: add a rarer word, or filter on the first primary key column"
+    )]
+    SearchTooBroad { max: usize },
+    #[error("index '{index}' is not ready")]
+    IndexNotReady { index: String },
 }
 
 impl Error {
@@ -138,6 +144,8 @@ impl Error {
             Self::NoFiles | Self::Filter(_) | Self::RowMismatch { .. } | Self::RowLength { .. } => {
                 ErrorCode::InternalError
             }
+            Self::SearchTooBroad { .. } => ErrorCode::ResultTooLarge,
+            Self::IndexNotReady { .. } => ErrorCode::NotFound,
             Self::RowTooLarge => ErrorCode::StatementTooLarge,
         }
     }

@@ -187,7 +187,7 @@ impl ChildScan<'_> {
         if self.index.is_none() {
             return Ok(Some((RowKey(rest.to_vec()), seq)));
         }
-        let key = RowKey(index::split_entry(rest, key_bytes)?.1.to_vec());
+        let key = RowKey(index::split_entry(rest, key_bytes)?.key.to_vec());
         let is_live = hot_tier::live_seq(reader, self.slice, &key)? == Some(seq);
         Ok(is_live.then_some((key, seq)))
     }

@@ -391,7 +391,7 @@ impl Slots {
 }
 
 /// A lazy, ordered scan over a key range in one column family.
-struct RangeScan {
+pub(crate) struct RangeScan {
     cursor: Cursor,
     direction: Direction,
     position: ScanState,
@@ -407,7 +407,7 @@ enum ScanState {
 
 impl RangeScan {
     /// Creates a scan from the key `from` up to, but excluding, `to`.
-    fn new(
+    pub fn new(
         snapshot: &Snapshot,
         family: Family,
         (from, to): (Vec<u8>, Vec<u8>),
@@ -428,7 +428,7 @@ impl RangeScan {
     }
 
     #[inline]
-    fn next(&mut self) -> Result<Option<Item<'_>>, Error> {
+    pub fn next(&mut self) -> Result<Option<Item<'_>>, Error> {
         match (&self.position, self.direction) {
             (ScanState::Start(key), Direction::Forward) => self.cursor.seek(key),
             (ScanState::Start(key), Direction::Reverse) => self.cursor.seek_back(key),
@@ -517,10 +517,7 @@ impl KeyScan {
             let Some(policy_check) = &self.policy_check else {
                 return Ok(Some(seq));
             };
-            let key = match &stored[self.prefix_bytes..] {
-                key if key_bytes.is_empty() => key,
-                entry => index::split_entry(entry, key_bytes)?.1,
-            };
+            let key = index::split_entry(&stored[self.prefix_bytes..], key_bytes)?.key;
             if policy_check.allows_key(&RowKey(key.to_vec()))? {
                 return Ok(Some(seq));
             }

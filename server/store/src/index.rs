@@ -5,11 +5,16 @@
 //! primary key is stale and is ignored. Stale entries exist because `apply` cannot read a cold row to find its old
 //! entry.
 
+mod entry_values;
+
 use std::ops::ControlFlow;
 
-use kalam_model::{
-    IndexDef, IndexEntry, IndexNumber, IndexValues, Row, RowKey, TableDef, TableNumber,
+use kalam_model::{IndexEntry, IndexNumber, IndexValues, RowKey, TableNumber};
+
+pub use entry_values::{
+    COMMAND_POSTINGS_MAX, TEXT_BYTES_MAX, VALUES_BYTES_MAX, entries_of, values_of,
 };
+pub(crate) use entry_values::{PostingCounts, term_prefix};
 
 use crate::db::{Family, Reader};
 use crate::error::Error;
@@ -17,23 +22,6 @@ use crate::hot_tier::{self, KeyRange};
 use crate::key_encoding::{self, Slice};
 use crate::read_log::LoggedRange;
 use crate::write_batch::Batch;
-
-/// The maximum encoded size of one row's indexed values.
-pub const VALUES_BYTES_MAX: usize = key_encoding::KEY_BYTES_MAX;
-
-/// Encodes the indexed values of a row of `table`.
-#[must_use]
-pub fn values_of(index: &IndexDef, table: &TableDef, row: &Row) -> IndexValues {
-    let mut values = IndexValues {
-        bytes: Vec::with_capacity(32),
-        is_exclusive: index.is_unique,
-    };
-    for (column, position) in index.columns.iter().zip(index.positions(table)) {
-        key_encoding::push_indexed(&mut values.bytes, &row.0[position], *column);
-        values.is_exclusive &= !row.0[position].is_null();
-    }
-    values
-}
 
 /// Removes an index's entries from all slices.
 pub fn drop_index(batch: &mut Batch, index: IndexNumber) -> Result<(), Error> {
@@ -59,8 +47,12 @@ impl<'a> IndexEntries<'a> {
 
     pub fn put(&self, batch: &mut Batch, entry: &IndexEntry) {
         let key_bytes = u16::try_from(entry.key.0.len()).expect("longer keys are rejected");
-        let value =
-            key_encoding::joined(&hot_tier::encode_seq(entry.seq), &key_bytes.to_be_bytes());
+        let value = [
+            &hot_tier::encode_seq(entry.seq)[..],
+            &key_bytes.to_be_bytes(),
+            &entry.values.payload,
+        ]
+        .concat();
         batch.put(
             Family::Keys,
             self.stored_key(&entry.values, &entry.key),
@@ -153,14 +145,14 @@ impl<'a> IndexEntries<'a> {
         [&self.prefix[..], &values.bytes, &key.0].concat()
     }
 
-    /// Decodes an entry. `is_exclusive` is not stored, so it is always false in the result.
+    /// Decodes an entry without its payload. `is_exclusive` is not stored, so it is always false in the result.
     fn decode(&self, key: &[u8], value: &[u8]) -> Result<IndexEntry, Error> {
-        let (rest, (seq, key_bytes)) = (&key[self.prefix.len()..], hot_tier::split_seq(value)?);
-        let (values, key) = split_entry(rest, key_bytes)?;
+        let (rest, (seq, value)) = (&key[self.prefix.len()..], hot_tier::split_seq(value)?);
+        let EntryParts { values, key, .. } = split_entry(rest, value)?;
         Ok(IndexEntry {
             values: IndexValues {
                 bytes: values.to_vec(),
-                is_exclusive: false,
+                ..IndexValues::default()
             },
             key: RowKey(key.to_vec()),
             seq,
@@ -168,15 +160,31 @@ impl<'a> IndexEntries<'a> {
     }
 }
 
-/// Splits an entry into its indexed values and its primary key. `key_bytes` is the key length that follows the sequence
-/// number in the entry's value.
-pub(crate) fn split_entry<'a>(
-    entry: &'a [u8],
-    key_bytes: &[u8],
-) -> Result<(&'a [u8], &'a [u8]), Error> {
-    let values_bytes = key_bytes
-        .try_into()
-        .ok()
-        .and_then(|bytes| entry.len().checked_sub(u16::from_be_bytes(bytes).into()));
-    Ok(entry.split_at(values_bytes.ok_or(Error::corrupt("index entry", "has no primary key"))?))
+/// The parts of a stored entry. A primary key entry has only the key.
+pub(crate) struct EntryParts<'a> {
+    pub values: &'a [u8],
+    pub key: &'a [u8],
+    pub payload: &'a [u8],
+}
+
+/// Splits an entry. `entry` follows the prefix of the stored key, and `value` follows the sequence number.
+pub(crate) fn split_entry<'a>(entry: &'a [u8], value: &'a [u8]) -> Result<EntryParts<'a>, Error> {
+    let (values_bytes, payload) = match value.split_first_chunk() {
+        Some((key_bytes, payload)) => (
+            entry
+                .len()
+                .checked_sub(u16::from_be_bytes(*key_bytes).into()),
+            payload,
+        ),
+        None => (value.is_empty().then_some(0), value),
+    };
+    let Some(values_bytes) = values_bytes else {
+        return Err(Error::corrupt("index entry", "has no primary key"));
+    };
+    let (values, key) = entry.split_at(values_bytes);
+    Ok(EntryParts {
+        values,
+        key,
+        payload,
+    })
 }

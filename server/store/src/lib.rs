@@ -28,6 +28,7 @@ pub mod restored_database;
 mod row_cache;
 pub mod row_codec;
 mod row_layout;
+mod search_cache;
 mod slice;
 mod snapshot;
 pub mod storage_usage;
@@ -55,8 +56,8 @@ pub use row_codec::ColumnBuilders;
 pub use row_layout::{Layouts, widen, widens};
 pub use slice::{
     AccessMethod, AllSlicesSearch, BatchScan, CandidateRows, ColdPart, ColumnBatch, FilterError,
-    IndexSelector, JsonScan, LISTED_ROWS_MAX, Lookup, PruningBounds, RowScan, RowSearch,
-    ScanFilter, ScanRequest, SliceReader, TopNScan, TopNStrategy,
+    IndexSelector, JsonScan, LISTED_ROWS_MAX, Lookup, NearestSearch, PruningBounds, RankedRows,
+    RowScan, RowSearch, ScanFilter, ScanRequest, SliceReader, TopNScan, TopNStrategy,
 };
 pub use snapshot::Snapshot;
 pub use stream_table::Scan as StreamScan;

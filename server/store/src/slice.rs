@@ -13,10 +13,13 @@
 mod access_path;
 mod alter_table_check;
 mod decode_hot_rows;
+mod entry_scan;
 mod fetch_rows;
 mod index_selection;
 mod lookup;
+mod nearest;
 mod policy_check;
+mod ranked_search;
 mod rebatch_to_conceal_hidden_rows;
 mod scan;
 mod scan_cold_tier;
@@ -39,7 +42,9 @@ pub use index_selection::{
     AccessMethod, CandidateRows, IndexSelector, LISTED_ROWS_MAX, TopNStrategy,
 };
 pub use lookup::Lookup;
+pub use nearest::NearestSearch;
 pub(crate) use policy_check::PolicyCheck;
+pub use ranked_search::RankedRows;
 pub use scan::{BatchScan, RowScan};
 pub use scan_json::JsonScan;
 pub use scan_request::{ColumnBatch, FilterError, PruningBounds, ScanFilter, ScanRequest};
@@ -53,6 +58,7 @@ use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
 use crate::row_layout::Layouts;
 use crate::snapshot::Snapshot;
+use crate::system_records::SWEEPS;
 use crate::{row_codec, stream_table};
 
 /// A summary of the cold rows in a range.
@@ -255,8 +261,8 @@ impl SliceReader {
         direction: Direction,
     ) -> Result<BatchScan, Error> {
         // The search that listed the rows has recorded its ranges.
-        if let (Some(log), None) = (self.read_log(), listed) {
-            log.add_slice(&self.slice);
+        if listed.is_none() {
+            self.record_whole_read();
         }
         BatchScan::new(self, request, listed, seqs, direction)
     }
@@ -270,9 +276,7 @@ impl SliceReader {
         hot_parts: u64,
     ) -> Result<Vec<SeqRange>, Error> {
         // An empty slice has no part whose scan would record it.
-        if let Some(log) = self.read_log() {
-            log.add_slice(&self.slice);
-        }
+        self.record_whole_read();
         let segments = self.segments(seqs)?;
         let mut parts = Vec::new();
         for segment in &segments {
@@ -300,6 +304,22 @@ impl SliceReader {
     fn read_log(&self) -> Option<&ReadLog> {
         let log = self.snapshot.read_log();
         log.filter(|log| log.tracks_everything() && self.stream_floor.is_none())
+    }
+
+    /// Records that the result depends on every row of the slice.
+    fn record_whole_read(&self) {
+        if let Some(log) = self.read_log() {
+            log.add_slice(&self.slice);
+        }
+    }
+
+    /// Returns whether every index entry of the slice refers to a committed, live row (I15).
+    fn has_only_live_entries(&self) -> Result<bool, Error> {
+        let Self {
+            snapshot, slice, ..
+        } = self;
+        let awaits_sweep = snapshot.may_have_segments() && SWEEPS.get(snapshot, slice)?.is_some();
+        Ok(!awaits_sweep && !snapshot.has_pending_writes(slice))
     }
 
     /// Returns the policy check if it can be applied to keys and index entries.

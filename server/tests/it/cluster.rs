@@ -9,6 +9,7 @@ mod reads;
 mod replication;
 mod rust_client;
 mod schema_changes;
+mod search;
 mod sessions;
 mod statements;
 mod system_tables;

@@ -18,6 +18,9 @@ const SUPPORTED: &[&str] = &[
     // Indexes.
     "CREATE INDEX _ ON _ ( _ )",
     "CREATE UNIQUE INDEX IF NOT EXISTS _ ON _ ( _ )",
+    "CREATE INDEX _ ON _ USING FULLTEXT ( _ ) WITH",
+    "CREATE INDEX ON _ USING VECTOR ( _ )",
+    "FROM TEXT_SEARCH (",
     "DROP INDEX IF EXISTS _",
     "SHOW INDEXES FOR TABLE _",
     // Constraints.

@@ -14,11 +14,17 @@ use datafusion::logical_expr::{
 };
 
 use super::checked_arithmetic::{canonical, is_float};
+use super::functions::vector_distance::VectorDistance;
 
 /// Wraps a call or cast that may return `-0` or a non-canonical NaN. Returns any other expression unchanged.
 pub(super) fn canonical_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     let input = match &expr {
-        Expr::ScalarFunction(call) if !call.func.inner().is::<CanonicalFloat>() => None,
+        Expr::ScalarFunction(call)
+            if !call.func.inner().is::<CanonicalFloat>()
+                && !call.func.inner().is::<VectorDistance>() =>
+        {
+            None
+        }
         Expr::Cast(cast) => Some(&cast.expr),
         Expr::TryCast(cast) => Some(&cast.expr),
         _ => return Transformed::no(expr),

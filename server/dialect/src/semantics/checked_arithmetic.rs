@@ -27,6 +27,7 @@ use datafusion::optimizer::AnalyzerRule;
 use super::canonical_floats::canonical_call;
 use super::functions::date_time::WithSeconds;
 use super::functions::scalar_function::Kernel as _;
+use super::functions::vector_distance::VectorDistance;
 use super::interval_comparison::{compare_intervals_by_length, is_interval};
 use super::numeric_casts::cast_as_call;
 use crate::common::preserve_column_names::rewrite_expressions;
@@ -108,6 +109,9 @@ fn rewrite_expr(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             Ok(Transformed::yes(
                 operation.function().call(vec![*left, *right]),
             ))
+        }
+        Expr::Negative(inner) if let Some(negated) = VectorDistance::negated(&inner) => {
+            Ok(Transformed::yes(negated))
         }
         Expr::Negative(inner) => match inner.get_type(schema) {
             Ok(data_type) if data_type.is_signed_integer() || is_float(&data_type) => {

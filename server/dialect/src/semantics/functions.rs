@@ -15,6 +15,7 @@ pub(crate) mod shared;
 pub(crate) mod strings;
 mod time_zones;
 mod to_char;
+pub(crate) mod vector_distance;
 pub(crate) mod vectors;
 
 use std::sync::Arc;

@@ -258,6 +258,9 @@ pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), App
     {
         batch.use_format_8()?;
     }
+    if kalam_sql::table_calls_text_search(table) {
+        batch.use_format_10()?;
+    }
     if table.needs_format_9() {
         batch.use_format_9()?;
     }

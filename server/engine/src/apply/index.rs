@@ -9,7 +9,7 @@ use kalam_model::{
     ApplyResult, GroupId, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Row, RowKey,
     Scope, SeqId, TableDef, TableKind, TableNumber,
 };
-use kalam_store::index::{self, IndexEntries, VALUES_BYTES_MAX};
+use kalam_store::index::{self, COMMAND_POSTINGS_MAX, IndexEntries, VALUES_BYTES_MAX};
 use kalam_store::{Batch, Slice, system_records};
 
 use super::{Applier, ApplyError, constraint_dependencies, policy_dependencies};
@@ -95,6 +95,9 @@ pub(super) fn store_new_index(
     let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
     index.number = IndexNumber(u32::try_from(number).expect("index numbers fit into 32 bits"));
     batch.use_indexes()?;
+    if !index.method.is_btree() {
+        batch.use_format_10()?;
+    }
     if !index.origin.is_statement() {
         batch.use_format_8()?;
     }
@@ -201,6 +204,14 @@ pub(super) struct IndexWriter<'a> {
     exclusive: Vec<(usize, IndexEntry)>,
     /// Whether stale entries of old row versions were left behind.
     pub needs_sweep: bool,
+    pub postings: PostingTotals,
+}
+
+/// The number of postings that a command has added and removed so far.
+#[derive(Clone, Copy, Default)]
+pub(super) struct PostingTotals {
+    added: usize,
+    removed: usize,
 }
 
 impl<'a> IndexWriter<'a> {
@@ -220,6 +231,7 @@ impl<'a> IndexWriter<'a> {
             first,
             exclusive: Vec::new(),
             needs_sweep: false,
+            postings: PostingTotals::default(),
         }
     }
 
@@ -235,27 +247,40 @@ impl<'a> IndexWriter<'a> {
         row: &Row,
     ) -> Result<(), ApplyError> {
         for (position, (index, entries)) in self.indexes.iter().enumerate() {
-            let entry = IndexEntry {
-                values: index::values_of(index, self.table, row),
-                key: key.clone(),
-                seq,
-            };
-            check_length(index, &entry, seq.0 - self.first.0)?;
-            entries.put(batch, &entry);
-            if entry.values.is_exclusive {
-                self.exclusive.push((position, entry));
+            for values in index::entries_of(index, self.table, row) {
+                self.postings.added += usize::from(index.method.analyzer().is_some());
+                if self.postings.added > COMMAND_POSTINGS_MAX {
+                    return Err(Rejection::TooManyPostings.into());
+                }
+                let entry = IndexEntry {
+                    values,
+                    key: key.clone(),
+                    seq,
+                };
+                check_length(index, &entry, seq.0 - self.first.0)?;
+                entries.put(batch, &entry);
+                if entry.values.is_exclusive {
+                    self.exclusive.push((position, entry));
+                }
             }
         }
         Ok(())
     }
 
     /// Removes the entries of a row version. `old` is `None` if the row is in the cold tier and the command did not
-    /// include it, in which case a sweep removes the entries later.
+    /// include it, in which case a sweep removes the entries later. A sweep also removes the postings of a large command.
     pub fn remove(&mut self, batch: &mut Batch, key: &RowKey, old: Option<&Row>) {
         for (index, entries) in &self.indexes {
-            match old {
-                Some(old) => entries.remove(batch, &index::values_of(index, self.table, old), key),
-                None => self.needs_sweep = true,
+            let has_postings = index.method.analyzer().is_some();
+            let Some(old) =
+                old.filter(|_| !has_postings || self.postings.removed < COMMAND_POSTINGS_MAX)
+            else {
+                self.needs_sweep = true;
+                continue;
+            };
+            for values in index::entries_of(index, self.table, old) {
+                self.postings.removed += usize::from(has_postings);
+                entries.remove(batch, &values, key);
             }
         }
     }

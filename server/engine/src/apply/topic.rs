@@ -55,6 +55,14 @@ impl Applier {
         if def.sources.iter().any(|source| self.is_extended(source)) {
             batch.use_format_8()?;
         }
+        if def
+            .sources
+            .iter()
+            .filter_map(|source| source.condition.as_deref())
+            .any(kalam_sql::calls_text_search)
+        {
+            batch.use_format_10()?;
+        }
         self.store_topic(batch, TopicDef::clone(&def));
         Ok(ApplyResult::Topic(def))
     }

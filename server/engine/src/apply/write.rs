@@ -13,6 +13,7 @@ use kalam_store::system_records::{SWEEPS, Sweep};
 use kalam_store::{Batch, Layouts, Slice, idempotent_requests};
 
 use super::foreign_keys::ReferenceChecks;
+use super::index::PostingTotals;
 use super::membership_changes::MembershipChange;
 use super::rows::{SliceWriter, outcome};
 use super::topic_sources::{BoundTopicSource, CapturedChange, MessageWriter};
@@ -26,6 +27,7 @@ struct PendingEffects {
     incomplete_slices: Vec<Slice>,
     members: Vec<MembershipChange>,
     messages: MessageWriter,
+    postings: PostingTotals,
     truncated: Vec<(TableNumber, Scope)>,
     usage: Vec<UsageChange>,
 }
@@ -135,6 +137,7 @@ impl Applier {
         let mut target = SliceWriter::new(layouts, &slice, indexes, first);
         target.pending_segment = self.pending_segments.get(&slice);
         target.omits_old_rows = omits_old_rows;
+        target.indexes.postings = pending.postings;
         for (index, mutation) in mutations.into_iter().enumerate() {
             let author =
                 Author::of(&authors, index).filter(|_| has_topic_source(sources, &mutation));
@@ -221,6 +224,7 @@ impl PendingEffects {
     /// Collects the follow-up work of one slice, whose mutations have seqs below `until`.
     fn collect(&mut self, batch: &mut Batch, target: SliceWriter<'_>, scope: &Scope, until: SeqId) {
         let table = target.number;
+        self.postings = target.indexes.postings;
         if target.indexes.needs_sweep {
             let sweep = Sweep {
                 table,

@@ -81,6 +81,7 @@ impl Engine {
         table: TableDef,
         indexes: Vec<IndexDef>,
     ) -> Result<Arc<Table>, Error> {
+        self.check_level_of(&table)?;
         let id = table.id.clone();
         let command = if indexes.is_empty() {
             MetaCommand::CreateTable { table }
@@ -104,6 +105,7 @@ impl Engine {
     /// Stores a new version of a table. `def.schema_version` must be one above the version that it was derived from.
     /// Fails with `Conflict` if another statement altered the table first.
     pub async fn alter_table(&self, def: TableDef) -> Result<Arc<Table>, Error> {
+        self.check_level_of(&def)?;
         let id = def.id.clone();
         match self.meta(MetaCommand::AlterTable { table: def }).await? {
             ApplyResult::Table(def) => self.current_table(&def),
@@ -112,6 +114,13 @@ impl Engine {
             ApplyResult::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
             other => Err(unexpected(other)),
         }
+    }
+
+    fn check_level_of(&self, table: &TableDef) -> Result<(), Error> {
+        if kalam_sql::table_calls_text_search(table) {
+            self.require_level(5, "text search in a table definition")?;
+        }
+        Ok(())
     }
 
     /// Stores the next version of a table under a new name. `views` has the stored and the new definition of each view

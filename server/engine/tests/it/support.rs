@@ -7,9 +7,10 @@ use std::sync::Arc;
 use kalam_engine::{Applier, Engine, EngineOptions, Table};
 use kalam_model::{
     AccessLevel, ApplyResult, ClusterDef, ClusterId, ColumnDef, ColumnId, Command, DataType,
-    IndexColumn, IndexDef, IndexNumber, IndexOrigin, IndexState, MemberId, MetaCommand, Mutation,
-    Namespace, PendingSegment, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableId, TableKind,
-    TableNumber, TableOptions, TableWrite, Timestamp, UserId, Value, WriteCommand, WriteOutcome,
+    IndexColumn, IndexDef, IndexMethod, IndexNumber, IndexOrigin, IndexState, MemberId,
+    MetaCommand, Mutation, Namespace, PendingSegment, Row, RowKey, Scope, SeqId, SeqRange,
+    TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite, Timestamp, UserId, Value,
+    WriteCommand, WriteOutcome,
 };
 use kalam_segment::block_on;
 use kalam_store::cluster_records::{CLUSTER, Identity};
@@ -107,6 +108,7 @@ pub fn ready_indexes(table: TableNumber, columns: &[&[u32]]) -> Command {
         state: IndexState::Ready,
         created_at: at(0),
         origin: IndexOrigin::Statement,
+        method: IndexMethod::BTree,
     };
     Command::PutIndexes {
         table,

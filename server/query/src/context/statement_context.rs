@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use datafusion::catalog::TableProvider;
-use kalam_model::{Namespace, Timestamp};
+use kalam_model::{Namespace, Timestamp, UserId};
 use kalam_sql::RoundedParams;
+use kalam_sql::{EvalContext, ScanBudget};
 
 use super::id_generator::IdGenerator;
 use super::read_view::ReadView;
@@ -36,4 +37,18 @@ pub(crate) struct StatementContext {
     pub cte_results: Vec<Arc<dyn TableProvider>>,
     /// The time at which the statement fails with `STATEMENT_TIMEOUT`.
     pub deadline: Instant,
+}
+
+impl StatementContext {
+    /// Returns the context for evaluating the statement's constants without DataFusion.
+    pub fn eval<'a>(&'a self, user: &'a UserId) -> EvalContext<'a> {
+        EvalContext {
+            now: self.now,
+            user,
+            params: &self.params,
+            rounded: self.rounded.as_ref(),
+            ids: &self.ids,
+            budget: ScanBudget::new(ScanBudget::TINY),
+        }
+    }
 }

@@ -90,12 +90,13 @@ impl Counters {
         }
         // Any other aggregate fails to compile, because a plain query cannot mix aggregates with other columns.
         let rows = direct_plan(catalog, namespace, &query).filter(|_| is_count.contains(&true))?;
+        let is_search = rows.query.as_ref()?.searched_column().is_some();
         let (first, others) = rows.tables.split_first()?;
         let is_self_join = (others.iter()).any(|table| table.def.number == first.def.number);
         let has_same_types = (rows.fields().iter().zip(fields).zip(&is_count))
             .all(|((own, field), is_count)| *is_count || own.data_type == field.data_type);
         let joined = vec![BTreeMap::new(); others.len()];
-        (has_same_types && !is_self_join).then_some(Self {
+        (has_same_types && !is_self_join && !is_search).then_some(Self {
             rows,
             is_count,
             is_grouped,

@@ -20,6 +20,7 @@ use kalam_sql::ast::{
     SetExpr, TableFactor, Visitor,
 };
 use kalam_sql::plain_query::QueryShape;
+use kalam_sql::text_search_call::TextSearchCall;
 use kalam_sql::walk;
 
 use super::result_columns::ResultColumns;
@@ -174,10 +175,7 @@ fn primary_keys(
     let mut columns = Vec::new();
     for factor in factors.take(tables_max) {
         let TableFactor::Table {
-            name,
-            alias,
-            args: None,
-            ..
+            name, alias, args, ..
         } = factor
         else {
             return None;
@@ -187,7 +185,10 @@ fn primary_keys(
             Some(_) => return None,
             None => (name.0.iter().filter_map(|part| part.as_ident().cloned())).collect(),
         };
-        let id = visibility::relation_id(name, namespace)?;
+        let id = match args {
+            Some(_) => visibility::relation_id(&TextSearchCall::of(factor)?.relation(), namespace)?,
+            None => visibility::relation_id(name, namespace)?,
+        };
         let mut ctes = query.with.iter().flat_map(|with| &with.cte_tables);
         if ctes.any(|cte| folded_name(&cte.alias.name) == *id.name) {
             return None;

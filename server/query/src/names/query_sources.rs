@@ -9,6 +9,7 @@ use kalam_engine::Catalog;
 use kalam_engine::live::QuerySources;
 use kalam_model::{Caller, Namespace, TableId, TableKind};
 use kalam_sql::ast;
+use kalam_sql::text_search_call::searched_tables;
 
 use crate::error::Error;
 use crate::names::visibility;
@@ -38,6 +39,10 @@ pub(crate) fn resolve_for_any_caller(
     namespace: &Namespace,
     query: &ast::Query,
 ) -> Option<QuerySources> {
+    // The result of a search also depends on the language of its index.
+    if !searched_tables(query).is_empty() {
+        return None;
+    }
     // This includes tables with the name of a CTE, which DataFusion reads in the first term of a recursive CTE.
     let ids = visibility::sources(catalog, query, namespace)?;
     expand(catalog, query, Vec::from_iter(ids)).ok()
@@ -71,17 +76,17 @@ fn expand(catalog: &Catalog, query: &ast::Query, ids: Vec<TableId>) -> Result<Qu
     Ok(sources)
 }
 
-/// Returns the tables and views that a query names, in order. CTEs are left out.
+/// Returns the tables and views that a query names or searches. CTEs are left out.
 fn named(mut query: ast::Query, namespace: &Namespace) -> Result<Vec<TableId>, Error> {
-    let mut ids = Vec::new();
-    visit_table_references(&mut query, |name, _| {
-        let id = visibility::relation_id(name, namespace);
-        ids.push(id.ok_or_else(|| Error::TableNotFound {
+    let mut names = searched_tables(&query);
+    visit_table_references(&mut query, |name, _| names.push(name.clone()));
+    let id = |name: &ast::ObjectName| {
+        visibility::relation_id(name, namespace).ok_or_else(|| Error::TableNotFound {
             name: name.to_string(),
             suggestion: None,
-        }));
-    });
-    ids.into_iter().collect()
+        })
+    };
+    names.iter().map(id).collect()
 }
 
 fn is_visible(catalog: &Catalog, caller: &Caller, id: &TableId) -> bool {

@@ -7,6 +7,7 @@ use datafusion::sql::sqlparser::ast::{self, Visitor};
 use kalam_dialect::folded_name;
 use kalam_engine::Catalog;
 use kalam_model::{Caller, Namespace, TableId, ViewDef};
+use kalam_sql::text_search_call::searched_tables;
 use kalam_sql::walk;
 
 use crate::error::Error;
@@ -113,7 +114,7 @@ pub(crate) fn relations(query: &impl ast::Visit) -> Vec<ast::ObjectName> {
             ControlFlow::Continue(())
         }
     }
-    let mut relations = Relations(Vec::new());
+    let mut relations = Relations(searched_tables(query));
     let _ = walk::visit(query, &mut relations);
     relations.0
 }

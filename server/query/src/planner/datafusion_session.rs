@@ -31,6 +31,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use super::parallelize_scans::ParallelScans;
 use super::table_provider::ReadContext;
 use super::table_scan::index_join_rule::IndexJoins;
+use super::table_scan::nearest_neighbors::NearestNeighbors;
 use crate::context::running_queries::RunningQueries;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
@@ -222,7 +223,11 @@ fn session(pool: Arc<dyn MemoryPool>) -> Result<SessionState, Error> {
         .with_analyzer_rule(Arc::new(CheckedArithmetic))
         .with_optimizer_rules(optimizer_rules())
         .with_physical_optimizer_rules(
-            [vec![Arc::new(IndexJoins) as _], physical_optimizer_rules()].concat(),
+            [
+                vec![Arc::new(IndexJoins) as _, Arc::new(NearestNeighbors) as _],
+                physical_optimizer_rules(),
+            ]
+            .concat(),
         )
         .with_physical_optimizer_rule(Arc::new(ParallelScans))
         .with_physical_optimizer_rule(Arc::new(YieldAfterBatch))

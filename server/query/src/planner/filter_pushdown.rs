@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | Any expression of columns, literals and non-volatile functions | Evaluated exactly by the scan | The scan runs DataFusion's own code before it decodes the other columns. The result is the same, so LIMIT can be pushed down too. |
 //! | A comparison of `_seq` with a literal | Also narrows the range that is read | Rows are stored in `_seq` order. |
-//! | A comparison of a column with a literal, IN, IS NULL, or a LIKE prefix | Also becomes a restriction, from which the store chooses a key or an index | Entries are sorted by value. If many rows match, the store scans instead. |
+//! | A comparison of a column with a literal, IN, IS NULL, a LIKE prefix or `text_match` | Also becomes a restriction, from which the store chooses a key or an index | Entries are sorted by value. If many rows match, the store scans instead. |
 //! | Comparisons of columns with literals, IN and IS NULL, combined with AND and OR | Also prunes segments and pages | Their min/max statistics are known. FLOAT and DOUBLE are excluded, because their statistics omit NaN. |
 //! | A volatile function | Stays above the scan | It must be evaluated once for each row that reaches it. |
 //! | A subquery or an outer reference | Stays above the scan | It needs its own plan. |
@@ -17,6 +17,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPu
 use kalam_dialect::scalar_of;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{AllowedValues, Restriction, TableDef};
+use kalam_sql::functions::text_search::TEXT_MATCH;
 
 use crate::output::arrow_conversion;
 
@@ -70,6 +71,14 @@ pub(crate) fn is_prunable(filter: &Expr) -> bool {
     matches!(filter.exists(is_other), Ok(false))
 }
 
+/// Returns the restrictions of all filters of a scan.
+pub(crate) fn all_restrictions(filters: &[Expr], table: &TableDef) -> Vec<Restriction> {
+    filters
+        .iter()
+        .flat_map(|filter| restrictions(filter, table))
+        .collect()
+}
+
 /// Returns the restrictions that a filter implies for individual columns of the table.
 pub(crate) fn restrictions(filter: &Expr, table: &TableDef) -> Vec<Restriction> {
     let is = |input, value| restrict(input, table, |_| Some(AllowedValues::only(value)));
@@ -98,6 +107,15 @@ pub(crate) fn restrictions(filter: &Expr, table: &TableDef) -> Vec<Restriction> 
         Expr::Not(input) | Expr::IsFalse(input) => is(input, Value::Boolean(false)),
         Expr::IsNull(input) => is(input, Value::Null),
         Expr::IsNotNull(input) => restrict(input, table, |_| Some(AllowedValues::NotNull)),
+        Expr::ScalarFunction(call) if call.name() == TEXT_MATCH => {
+            restrict(&call.args[0], table, |data_type| {
+                let literals: Option<Vec<_>> = call.args[1..]
+                    .iter()
+                    .map(|argument| literal(argument, data_type))
+                    .collect();
+                AllowedValues::text_match(&literals?)
+            })
+        }
         Expr::Like(like) if !like.negated && !like.case_insensitive => {
             restrict(&like.expr, table, |data_type| {
                 match literal(&like.pattern, data_type) {

@@ -1,6 +1,7 @@
 //! Resolves the names in a statement for its caller. This is the planner's only source of tables and functions.
 
 pub(super) mod all_users_calls;
+mod text_search_calls;
 mod view_binding;
 
 use std::cell::{Cell, RefCell};
@@ -34,11 +35,13 @@ use kalam_model::{
 };
 use kalam_sql::RELATIONS_MAX;
 use kalam_sql::statement::CteWrites;
+use kalam_sql::text_search_call::SCORE_COLUMN;
 use kalam_store::Snapshot;
 
 use super::plan_cache::{PlanCache, PlanDependencies};
 use super::statement_functions::StatementFunctions;
 use super::table_scan::all_users_source::{AllUsersSource, USER_COLUMN};
+use super::table_scan::text_search_source::{TextSearch, TextSearchSource};
 use super::tie_breaking;
 use crate::context::read_view::ReadView;
 use crate::context::result_cache::ResultCache;
@@ -177,10 +180,12 @@ impl<'a> NameScope<'a> {
             view,
             seq: SeqColumn::Hidden,
             depth,
+            searches: Vec::new(),
         };
         let mut query = query.clone();
         if view.is_none() {
             all_users_calls::replace(self, namespace, &mut query)?;
+            names.searches = text_search_calls::replace(self, namespace, &mut query)?;
         }
         tie_breaking::break_ties(
             &mut query,
@@ -325,6 +330,8 @@ struct NameResolver<'a> {
     seq: SeqColumn,
     /// The number of view levels that may still be nested.
     depth: usize,
+    /// The query's calls of `text_search`.
+    searches: Vec<TextSearch>,
 }
 
 impl NameResolver<'_> {
@@ -345,6 +352,9 @@ impl NameResolver<'_> {
             (None, Some(schema)) => schema,
             (None, None) => self.namespace.as_str(),
         };
+        if let Some(search) = text_search_calls::find(&self.searches, namespace, name.table()) {
+            return Ok(Arc::new(TextSearchSource::new(search.clone(), self.seq)));
+        }
         let scope = self.scope;
         if namespace == CteWrites::NAMESPACE
             && let Some(Ok(part)) = name.table().strip_prefix('_').map(str::parse::<usize>)
@@ -393,6 +403,9 @@ impl NameResolver<'_> {
     /// Returns the stored table that `name` refers to, if the caller may read it. Returns `None` for views and system
     /// tables.
     fn readable_table(&self, name: &ast::ObjectName) -> Option<&Arc<Table>> {
+        if let Some(search) = text_search_calls::named(&self.searches, name) {
+            return Some(&search.table);
+        }
         let id = visibility::relation_id(name, self.namespace)?;
         let table = self.scope.catalog.table(&id)?;
         self.scope.caller.may_read(&table.def).ok().map(|_| table)
@@ -423,8 +436,14 @@ impl RelationLookup for NameResolver<'_> {
     fn columns(&self, name: &ast::ObjectName) -> Result<Option<Vec<String>>, Error> {
         if let Some(table) = self.readable_table(name) {
             let columns = view_binding::columns(table, self.binding(table));
+            let score = text_search_calls::named(&self.searches, name).map(|_| SCORE_COLUMN);
             return Ok(Some(
-                columns.iter().map(|(name, _)| (*name).to_owned()).collect(),
+                columns
+                    .iter()
+                    .map(|(name, _)| *name)
+                    .chain(score)
+                    .map(str::to_owned)
+                    .collect(),
             ));
         }
         if let Some(table) = self.all_users_table(name) {

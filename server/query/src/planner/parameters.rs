@@ -14,7 +14,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{self, Expr, Visitor, VisitorMut};
 use kalam_dialect::{decimal_scalar, memory, normalize_literals, scalar_of, unnamed_column};
 use kalam_link_core::{DataType, Value};
-use kalam_sql::{Limit, VectorMetric, walk};
+use kalam_sql::{Limit, metric_of_function, walk};
 use serde_json::Value as Json;
 
 use super::name_scope::NameScope;
@@ -197,7 +197,7 @@ fn vectors(query: &ast::Query) -> HashSet<String> {
             name,
             args: ast::FunctionArguments::List(list),
             ..
-        }) if VectorMetric::of_function(&name.to_string().to_ascii_lowercase()).is_some() => list
+        }) if metric_of_function(&name.to_string().to_ascii_lowercase()).is_some() => list
             .args
             .iter()
             .filter_map(|argument| match argument {

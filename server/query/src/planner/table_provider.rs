@@ -13,7 +13,7 @@ use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use kalam_dialect::SeqColumn;
 use kalam_engine::{PolicyCache, Table};
-use kalam_model::{Caller, Timestamp};
+use kalam_model::{Caller, TableDef, Timestamp};
 use kalam_store::{SliceReader, arrow_types};
 
 use super::filter_pushdown;
@@ -39,14 +39,14 @@ pub(crate) struct TableSource {
 impl TableSource {
     pub fn new(table: Arc<Table>, seq: SeqColumn) -> Self {
         Self {
-            schema: schema_of(&table, seq),
+            schema: schema_of(&table.def, seq),
             table,
         }
     }
 
     /// Returns a reader for the rows of the session's caller. Access to the table was already checked during name
     /// resolution.
-    async fn reader(&self, state: &dyn Session) -> Result<SliceReader> {
+    pub async fn reader(&self, state: &dyn Session) -> Result<SliceReader> {
         let context = state.config().get_extension::<ReadContext>();
         let context =
             context.ok_or_else(|| internal_datafusion_err!("the session has no read context"))?;
@@ -58,12 +58,12 @@ impl TableSource {
     }
 }
 
-fn schema_of(table: &Table, seq: SeqColumn) -> SchemaRef {
-    let mut fields = Vec::with_capacity(table.def.columns.len() + 1);
-    for column in &table.def.columns {
+pub(super) fn schema_of(table: &TableDef, seq: SeqColumn) -> SchemaRef {
+    let mut fields = Vec::with_capacity(table.columns.len() + 1);
+    for column in &table.columns {
         let field = arrow_types::arrow_field(column);
         let mut metadata = field.metadata().clone();
-        if table.def.is_key(column.id) {
+        if table.is_key(column.id) {
             metadata.insert(PRIMARY_KEY_METADATA.to_owned(), String::new());
         }
         fields.push(field.with_metadata(metadata));

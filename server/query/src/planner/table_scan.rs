@@ -10,8 +10,10 @@ mod clear_null_slots;
 mod distribute_ranges;
 pub(crate) mod index_join_rule;
 mod join_key_lookup;
+pub(crate) mod nearest_neighbors;
 mod read_ahead;
 mod row_filter;
+pub(crate) mod text_search_source;
 
 use std::sync::Arc;
 
@@ -42,6 +44,7 @@ use super::table_provider::TableSource;
 use clear_null_slots::clear_null_slots;
 use distribute_ranges::RangeQueue;
 use join_key_lookup::JoinKeyLookup;
+use nearest_neighbors::Nearest;
 use read_ahead::ReadAhead;
 
 /// The number of hot rows from which reading ahead saves more time than its tasks cost.
@@ -58,6 +61,8 @@ pub(crate) struct Scan {
     candidates: Option<CandidateRows>,
     /// The small side of a join, whose values narrow the rows to read.
     join_lookup: Option<Arc<JoinKeyLookup>>,
+    /// The search through a vector index that narrows the rows to read.
+    nearest: Option<Arc<Nearest>>,
     range: SeqRange,
     schema: SchemaRef,
     condition: Option<Arc<dyn PhysicalExpr>>,
@@ -75,10 +80,7 @@ impl Scan {
         let whole = source.schema();
         let table = Arc::clone(&source.table);
         let (filter, condition) = row_filter::compile(&whole, state, filters)?.unzip();
-        let restrictions: Vec<_> = filters
-            .iter()
-            .flat_map(|filter| filter_pushdown::restrictions(filter, &table.def))
-            .collect();
+        let restrictions = filter_pushdown::all_restrictions(filters, &table.def);
         let selector = IndexSelector {
             reader: &reader,
             indexes: &table.indexes,
@@ -91,6 +93,7 @@ impl Scan {
             candidates: candidates.map_err(external)?,
             restrictions,
             join_lookup: None,
+            nearest: None,
             request: Arc::new(ScanRequest {
                 columns: projection,
 
@@ -107,10 +110,14 @@ impl Scan {
             Some(lookup) => lookup.candidates(self).await?,
             None => None,
         };
+        let nearest = match &self.nearest {
+            Some(nearest) => Box::pin(nearest.candidates(self)).await?,
+            None => None,
+        };
         self.reader
             .batches(
                 Arc::clone(&self.request),
-                joined.or(self.candidates.as_ref()),
+                joined.or(nearest.as_ref()).or(self.candidates.as_ref()),
                 range,
                 direction,
             )
@@ -191,6 +198,7 @@ impl TableScan {
         let is_whole_range = scan.candidates.is_none()
             && scan.reader.policy_filter().is_none()
             && scan.join_lookup.is_none()
+            && scan.nearest.is_none()
             && scan.table.def.kind != TableKind::Stream;
         is_whole_range && self.partitions == 1 && self.limit.is_none()
     }
@@ -276,6 +284,9 @@ impl DisplayAs for TableScan {
             write!(f, ", {}", listed.via)?;
         } else if scan.range != SeqRange::ALL {
             write!(f, ", _seq={}..={}", scan.range.first, scan.range.last)?;
+        }
+        if let Some(nearest) = &scan.nearest {
+            write!(f, ", {nearest}")?;
         }
         if self.direction == Direction::Reverse {
             f.write_str(", reverse")?;

@@ -37,7 +37,9 @@ pub(crate) fn tables_of(namespace: &Namespace, query: &ast::Query) -> Vec<TableI
             .map(|(table, _)| table_lookup::table_id(namespace, table))
             .collect()
     };
-    QueryShape::of(query).and_then(ids).unwrap_or_default()
+    QueryShape::allowing_search(query)
+        .and_then(ids)
+        .unwrap_or_default()
 }
 
 impl DirectPlan {
@@ -49,7 +51,7 @@ impl DirectPlan {
             .map(|id| catalog.table(id).cloned())
             .collect::<Option<_>>()?;
         let query = PlainQuery::compile(
-            &QueryShape::of(query)?,
+            &QueryShape::allowing_search(query)?,
             &Vec::from_iter(tables.iter().map(|table| &*table.def)),
         );
         let columns = query

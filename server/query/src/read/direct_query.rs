@@ -25,6 +25,9 @@ use row_fetching::{FetchError, RowFetcher, Trace};
 /// The maximum number of expression nodes that one query evaluates over all rows, which takes a few milliseconds.
 const NODES_MAX: usize = 500_000;
 
+/// The maximum number of rows whose distances are computed here if the planner could use a vector index instead.
+const NEAREST_ROWS_MAX: usize = 128;
+
 /// The rows of a direct read, before the result columns are computed.
 pub(crate) struct DirectRows<'a> {
     plan: &'a DirectPlan,
@@ -99,12 +102,18 @@ impl DirectPlan {
         env: &StatementEnv<'_>,
         read_view: &ReadView,
     ) -> Result<BoundRead<'_>, FetchError> {
-        let rows_max = env.state.limits.direct_rows_max;
+        let mut rows_max = env.state.limits.direct_rows_max;
         let plain = self
             .query
             .as_ref()
             .filter(|_| rows_max > 0)
             .ok_or(FetchError::NeedsPlanner)?;
+        if plain
+            .nearest_column()
+            .is_some_and(|column| self.tables[0].search_index(column).is_some())
+        {
+            rows_max = rows_max.min(NEAREST_ROWS_MAX);
+        }
         let mut readers = Vec::with_capacity(self.tables.len());
         for (table, columns) in self.tables.iter().zip(&plain.columns) {
             if !env.caller.can_see(&table.def) {
@@ -142,9 +151,11 @@ impl<'a> BoundRead<'a> {
             self.rows_max,
             self.plan.row_caching,
         );
-        let (rows, trace) = fetcher
-            .fetch(&self.plan.tables[0], &self.plain.columns[0])
-            .await?;
+        let table = &self.plan.tables[0];
+        let (rows, trace) = match self.plain.searched_column() {
+            Some(column) => Box::pin(fetcher.fetch_ranked(table, column)).await?,
+            None => fetcher.fetch(table, &self.plain.columns[0]).await?,
+        };
         Ok(DirectRows {
             plan: self.plan,
             rows: self.query.finish(rows)?,

@@ -8,6 +8,7 @@ use kalam_dialect::folded_name;
 use kalam_engine::{Catalog, Table};
 use kalam_model::{RowKey, TableKind};
 use kalam_sql::ast::{self, SetExpr, TableFactor};
+use kalam_sql::plain_query::QueryShape;
 use kalam_sql::{EvalContext, Limit, ScanBudget};
 use kalam_store::Lookup;
 
@@ -155,7 +156,7 @@ fn compile(query: &ast::Query, table: &Arc<Table>) -> TablePlan {
 }
 
 fn point_select(query: &ast::Query, select: &ast::Select, table: &Table) -> Option<PointSelect> {
-    if query.order_by.is_some() {
+    if query.order_by.is_some() || QueryShape::of(query).is_none() {
         return None;
     }
     let limit = match &query.limit_clause {

@@ -162,6 +162,12 @@ async fn try_to_alter(
             {
                 engine.require_level(3, "this function in the condition of a source")?;
             }
+            if condition
+                .as_deref()
+                .is_some_and(kalam_sql::calls_text_search)
+            {
+                engine.require_level(5, "text search in the condition of a source")?;
+            }
             next.sources.push(source);
         }
         AlterTopic::DropSource { table, operation } => {

@@ -15,6 +15,8 @@ pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("status", DataType::Text),
     ("index_id", DataType::BigInt),
     ("created_at", DataType::DateTime),
+    ("method", DataType::Text),
+    ("language", DataType::Text),
 ];
 
 pub(super) const TABLE: SystemTable = SystemTable {
@@ -63,5 +65,10 @@ fn row(table: &Table, index: &IndexDef) -> Vec<Value> {
         }),
         number(index.number.0),
         time(index.created_at),
+        text(index.method.name()),
+        index
+            .method
+            .analyzer()
+            .map_or(Value::Null, |analyzer| text(analyzer.language())),
     ]
 }

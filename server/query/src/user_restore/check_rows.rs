@@ -7,7 +7,7 @@ use std::hash::Hasher as _;
 use kalam_engine::Job;
 use kalam_model::{ConstraintState, SeqRange};
 use kalam_segment::block_on;
-use kalam_store::index::{VALUES_BYTES_MAX, values_of};
+use kalam_store::index::{VALUES_BYTES_MAX, entries_of};
 use kalam_store::{Direction, Snapshot};
 use twox_hash::XxHash64;
 
@@ -38,12 +38,13 @@ pub(super) fn check(pair: &TablePair, current: &Snapshot, job: &Job) -> Result<u
         }
         pair.check_row(&row, is_decided)?;
         for (index, seen) in pair.new_indexes.iter().zip(&mut seen) {
-            let values = values_of(index, &pair.table.def, &row);
-            if values.bytes.len() > VALUES_BYTES_MAX {
-                return Err(pair.values_too_long(&index.name));
-            }
-            if values.is_exclusive && !seen.insert(fingerprint(&values.bytes)) {
-                return Err(pair.duplicate_values(&index.name));
+            for values in entries_of(index, &pair.table.def, &row) {
+                if values.bytes.len() > VALUES_BYTES_MAX {
+                    return Err(pair.values_too_long(&index.name));
+                }
+                if values.is_exclusive && !seen.insert(fingerprint(&values.bytes)) {
+                    return Err(pair.duplicate_values(&index.name));
+                }
             }
         }
         rows += 1;

@@ -170,6 +170,7 @@ impl<'a> DifferenceWriter<'a> {
                 Rejection::Stale | Rejection::DuplicateKey { .. } => Error::Conflict,
                 Rejection::DuplicateValues { index, .. } => pair.duplicate_values(&index),
                 Rejection::ForeignKey { constraint, .. } => pair.broken_reference(&constraint),
+                Rejection::TooManyPostings => Error::TooManyPostings,
                 Rejection::ValuesTooLong { index, .. } => return Err(pair.values_too_long(&index)),
                 Rejection::SchemaChanged { .. } | Rejection::NoSuchTable { .. } => {
                     return Err(pair.table_changed());

@@ -7,4 +7,5 @@ mod executor;
 mod histories;
 mod planner;
 mod random_queries;
+mod search;
 mod support;

@@ -1,4 +1,5 @@
 //! Helpers shared by the integration tests.
 
 pub mod database;
+pub mod random;
 pub mod requests;

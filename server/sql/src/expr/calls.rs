@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::functions::syntax::{is_instant, plain_call, rewritten_call};
 use crate::functions::{self, Kind, named};
 use crate::scalar_functions::{Function, simple_call};
-use crate::vector_distance::VectorMetric;
+use crate::vector_distance::metric_of_function;
 
 impl Compiler<'_> {
     pub(super) fn function(
@@ -25,7 +25,7 @@ impl Compiler<'_> {
         else {
             return self.special_call(ast);
         };
-        if let (Some(metric), &[left, right]) = (VectorMetric::of_function(&name), &arguments[..]) {
+        if let (Some(metric), &[left, right]) = (metric_of_function(&name), &arguments[..]) {
             return self.distance(metric, [left, right], ast);
         }
         let built_in = Function::find(&name);

@@ -14,7 +14,7 @@ use crate::decimal_arithmetic::PrecisionScale;
 use crate::error::Error;
 use crate::functions::{self, Type};
 use crate::scalar_functions::Function;
-use crate::vector_distance::VectorMetric;
+use crate::vector_distance::metric_of_operator;
 
 impl Compiler<'_> {
     pub(super) fn unary(
@@ -68,7 +68,7 @@ impl Compiler<'_> {
         right: &ast::Expr,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
-        if let Some(metric) = VectorMetric::of_operator(op) {
+        if let Some(metric) = metric_of_operator(op) {
             return self.distance(metric, [left, right], ast);
         }
         let arithmetic = match op {

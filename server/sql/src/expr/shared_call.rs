@@ -14,7 +14,9 @@ use super::{Node, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::scan_budget::ScanBudget;
-use crate::functions::{Argument, Datum, Function, Interval, Kind, RegexCache, Resources, Type};
+use crate::functions::{
+    Argument, Datum, Function, Interval, Kind, PatternCache, Resources, Type, text_search,
+};
 
 /// The budget for replacing a call by its result. It is small, because a statement may have thousands of calls.
 const FOLDING_BUDGET: usize = 8 << 10;
@@ -26,7 +28,7 @@ pub(crate) struct SharedCall {
     pub arguments: Vec<TypedNode>,
     result: Type,
     /// Shared by all copies of the call, so that binding parameters does not compile a pattern again.
-    regex: Arc<RegexCache>,
+    patterns: Arc<PatternCache>,
 }
 
 impl TypedNode {
@@ -57,7 +59,7 @@ impl SharedCall {
             function,
             arguments: Vec::new(),
             result: Type::Unknown,
-            regex: Arc::default(),
+            patterns: Arc::default(),
         }
     }
 
@@ -70,6 +72,7 @@ impl SharedCall {
         let result = self.result_type(&arguments);
         self.result = result.ok_or_else(|| needs_planner(ast))?;
         self.arguments = arguments;
+        self.check_search_query()?;
         let ty = match self.result {
             Type::Unknown => Ty::Unknown,
             Type::Interval => Ty::Known(DataType::Bytes),
@@ -80,6 +83,22 @@ impl SharedCall {
             None => Node::Shared(Box::new(self)),
         };
         Ok(TypedNode { node, ty })
+    }
+
+    /// Rejects an invalid constant query or language, so that a live query or a stored condition does not fail on each row.
+    fn check_search_query(&self) -> Result<(), Error> {
+        if text_search::is_function(self.function.name())
+            && let Some(constants) = self.arguments[1..]
+                .iter()
+                .map(TypedNode::constant)
+                .collect::<Option<Vec<_>>>()
+        {
+            let empty = Value::Text(String::new());
+            let values =
+                Vec::from_iter(std::iter::once(&empty).chain(constants).map(Cow::Borrowed));
+            self.apply(&values, &ScanBudget::new(ScanBudget::TINY))?;
+        }
+        Ok(())
     }
 
     fn result_type(&self, arguments: &[TypedNode]) -> Option<Type> {
@@ -152,10 +171,10 @@ impl SharedCall {
             Type::Unknown => self.bound_result_type(&datums)?,
             known => known,
         };
-        let regex = &*self.regex;
+        let patterns = &*self.patterns;
         let datum = self
             .function
-            .evaluate(&datums, result, Resources { budget, regex })?;
+            .evaluate(&datums, result, Resources { budget, patterns })?;
         let value = datum.into_value(result)?;
         budget.charge_for(&value)?;
         Ok(value)

@@ -1,19 +1,19 @@
 //! Compiles vector functions and operators. Those without an EMBEDDING operand are left to the planner.
 
 use kalam_link_core::DataType;
+use kalam_search::Metric;
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, needs_planner};
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::scalar_functions::Function;
-use crate::vector_distance::VectorMetric;
 
 impl Compiler<'_> {
     /// Compiles a distance. One operand must be an EMBEDDING, and a string or parameter is cast to its type.
     pub(super) fn distance(
         &mut self,
-        metric: VectorMetric,
+        metric: Metric,
         [left, right]: [&ast::Expr; 2],
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {

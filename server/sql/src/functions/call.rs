@@ -4,7 +4,9 @@ use std::borrow::Cow;
 
 use kalam_link_core::{DataType, Decimal};
 
-use super::{Datum, Function, Interval, RegexCache, Type};
+use super::regexp::RegexCache;
+use super::text_search::QueryCache;
+use super::{Datum, Function, Interval, Type};
 use crate::coerce::check_json;
 use crate::coerce::time::{DAY_MICROS, parse_date_time};
 use crate::decimal_arithmetic::to_double;
@@ -17,7 +19,14 @@ use crate::eval::scan_budget::ScanBudget;
 #[derive(Clone, Copy, Debug)]
 pub struct Resources<'a> {
     pub budget: &'a ScanBudget,
-    pub regex: &'a RegexCache,
+    pub patterns: &'a PatternCache,
+}
+
+/// The compiled form of a call's regular expression or search query, which is usually the same in every row.
+#[derive(Debug, Default)]
+pub struct PatternCache {
+    pub(super) regex: RegexCache,
+    pub(super) query: QueryCache,
 }
 
 /// The input of a function's body.

@@ -88,9 +88,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The expression that one call compiled last. The pattern is usually the same in every row.
+/// The expression that one call compiled last.
 #[derive(Debug, Default)]
-pub struct RegexCache(Mutex<Option<Compiled>>);
+pub(super) struct RegexCache(Mutex<Option<Compiled>>);
 
 /// A compiled expression.
 #[derive(Debug)]
@@ -105,7 +105,7 @@ struct Compiled {
 /// Returns the call's second argument as an expression, and charges for one search of `text`.
 fn compiled(call: &Call<'_>, flags: &str, text: &str) -> Result<Arc<Regex>, Error> {
     let pattern = call.text(1)?;
-    let cache = call.resources.regex.0.lock();
+    let cache = call.resources.patterns.regex.0.lock();
     let mut cache = cache.unwrap_or_else(PoisonError::into_inner);
     let known = match cache.take() {
         Some(known) if known.pattern == pattern && known.flags == flags => known,

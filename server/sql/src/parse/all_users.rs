@@ -33,12 +33,7 @@ pub fn called_table(factor: &TableFactor) -> Option<Result<TableRef, Error>> {
         return None;
     }
     let table = match args.args.as_slice() {
-        [
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(ValueWithSpan {
-                value: Value::SingleQuotedString(text),
-                ..
-            }))),
-        ] if text.len() <= NAME_BYTES_MAX => table_name(text).ok(),
+        [table] => name_argument(table),
         _ => None,
     };
     Some(table.ok_or_else(|| Error::Invalid {
@@ -46,6 +41,17 @@ pub fn called_table(factor: &TableFactor) -> Option<Result<TableRef, Error>> {
             "`all_users` takes one argument: the name of a table as a string constant".to_owned(),
         hint: Some("write all_users('namespace.table')"),
     }))
+}
+
+/// Parses the argument of a table function that is a name in a string constant.
+pub(crate) fn name_argument(argument: &FunctionArg) -> Option<TableRef> {
+    match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(ValueWithSpan {
+            value: Value::SingleQuotedString(text),
+            ..
+        }))) if text.len() <= NAME_BYTES_MAX => table_name(text).ok(),
+        _ => None,
+    }
 }
 
 pub(crate) fn is_all_users(name: &ObjectName) -> bool {

@@ -1,7 +1,9 @@
-//! Parses CREATE INDEX, DROP INDEX and SHOW INDEXES.
+//! Parses CREATE INDEX, DROP INDEX, SHOW INDEXES, and the forms of ALTER TABLE that manage a vector index.
 
+use kalam_model::{Analyzer, IndexMethod};
 use sqlparser::tokenizer::Token;
 
+use super::option_list;
 use crate::error::Error;
 use crate::statement::{IfExists, TableRef};
 use crate::token_reader::TokenReader;
@@ -13,6 +15,11 @@ pub enum IndexStatement {
     Drop {
         index: TableRef,
         if_exists: IfExists,
+    },
+    /// Drops the vector index on a column.
+    DropVector {
+        table: TableRef,
+        column: String,
     },
     Show {
         table: Option<TableRef>,
@@ -26,6 +33,7 @@ pub struct CreateIndex {
     pub name: Option<String>,
     pub if_exists: IfExists,
     pub is_unique: bool,
+    pub method: IndexMethod,
     pub table: TableRef,
     pub columns: Vec<IndexedName>,
 }
@@ -54,6 +62,8 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<IndexState
             IndexStatement::Show {
                 table: input.shown_table()?,
             }
+        } else if is_alter_table(input) {
+            alter_table(input)?
         } else {
             return Ok(None);
         },
@@ -77,13 +87,13 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreateIndex, Error> {
     }
     input.expect("ON")?;
     let table = input.table("the name of a table")?;
-    input.eat("USING BTREE");
-    if input.is("USING") {
-        return Err(Error::unsupported("an index method other than BTREE"));
-    }
+    let mut method = method(input)?;
     input.expect_token(&Token::LParen)?;
     let columns = input.comma_separated(column)?;
     input.expect_token(&Token::RParen)?;
+    if method.analyzer().is_some() && input.eat("WITH") {
+        method = IndexMethod::FullText(option_list::index_language(input)?);
+    }
     reject_clauses(
         input,
         &[
@@ -98,9 +108,81 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreateIndex, Error> {
         name,
         if_exists,
         is_unique,
+        method,
         table,
         columns,
     })
+}
+
+fn method(input: &mut TokenReader<'_>) -> Result<IndexMethod, Error> {
+    if !input.eat("USING") || input.eat("BTREE") {
+        Ok(IndexMethod::BTree)
+    } else if input.eat("FULLTEXT") {
+        Ok(IndexMethod::FullText(Analyzer::default()))
+    } else if input.eat("VECTOR") {
+        Ok(IndexMethod::Vector)
+    } else {
+        Err(Error::UnsupportedClause {
+            clause: "this index method".to_owned(),
+            hint: Some(
+                "use USING btree, USING fulltext (column) for text search, or USING vector (column) for embeddings",
+            ),
+        })
+    }
+}
+
+/// Returns whether `ALTER TABLE name {CREATE | DROP} [VECTOR] INDEX column` follows.
+fn is_alter_table(input: &TokenReader<'_>) -> bool {
+    if !input.is("ALTER TABLE") {
+        return false;
+    }
+    let action = if input.parser.peek_nth_token_ref(3).token == Token::Period {
+        5
+    } else {
+        3
+    };
+    let words = [0, 1, 2].map(|offset| input.word(action + offset));
+    match words.each_ref().map(Option::as_deref) {
+        [Some("CREATE"), ..] | [Some("DROP"), Some("VECTOR"), Some("INDEX")] => true,
+        // A column can have the name `index`.
+        [_, _, Some("CASCADE" | "RESTRICT")] => false,
+        [Some("DROP"), Some("INDEX"), _] => matches!(
+            input.parser.peek_nth_token_ref(action + 2).token,
+            Token::Word(_)
+        ),
+        _ => false,
+    }
+}
+
+fn alter_table(input: &mut TokenReader<'_>) -> Result<IndexStatement, Error> {
+    input.expect("ALTER TABLE")?;
+    let table = input.table("the name of a table")?;
+    let is_drop = !input.eat("CREATE") && input.eat("DROP");
+    input.eat("VECTOR");
+    input.expect("INDEX")?;
+    let column = input.name("the name of a column")?;
+    if is_drop {
+        return Ok(IndexStatement::DropVector { table, column });
+    }
+    // The index serves all three metrics.
+    if input.eat("USING")
+        && !["COSINE", "L2", "DOT"]
+            .iter()
+            .any(|metric| input.eat(metric))
+    {
+        return Err(input.expected("COSINE, L2 or DOT"));
+    }
+    Ok(IndexStatement::Create(CreateIndex {
+        name: None,
+        if_exists: IfExists::Fail,
+        is_unique: false,
+        method: IndexMethod::Vector,
+        table,
+        columns: vec![IndexedName {
+            name: column,
+            is_descending: false,
+        }],
+    }))
 }
 
 fn column(input: &mut TokenReader<'_>) -> Result<IndexedName, Error> {

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use kalam_link_core::SeqId;
 use kalam_link_core::message::SubscribeOptions;
 use kalam_model::topic::Payload;
-use kalam_model::{AccessLevel, TableKind};
+use kalam_model::{AccessLevel, Analyzer, TableKind};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
@@ -102,6 +102,19 @@ pub(crate) fn source_payload(input: &mut TokenReader<'_>) -> Result<Payload, Err
         "ADD SOURCE",
     )?;
     Ok(payload)
+}
+
+/// Parses the options after WITH in the definition of a full-text index.
+pub(crate) fn index_language(input: &mut TokenReader<'_>) -> Result<Analyzer, Error> {
+    let mut analyzer = Analyzer::default();
+    let set = |name: &str, value: &Value| {
+        if name == "LANGUAGE" {
+            analyzer = value.parsed(name)?;
+        }
+        Ok(name == "LANGUAGE")
+    };
+    parse_options(input, set, "CREATE INDEX")?;
+    Ok(analyzer)
 }
 
 /// Sets an option that can change after creation. Returns false if `name` is not such an option.

@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 
 use kalam_link_core::{DataType, SeqId, Value};
 use kalam_model::{AllowedValues, OrderColumn, Restriction, Row, TableDef};
+use kalam_search::{Analyzer, TextQuery};
 use serde_json::Value as Json;
 
 use super::{Aggregate, CompiledExpr, JoinKind, PlainQuery};
@@ -15,13 +16,16 @@ use crate::eval::Context;
 use crate::eval::scan_budget::ScanBudget;
 use crate::expr::bind_parameters::Binder;
 use crate::expr::{EvalContext, Node, RowValues, TypedNode};
+use crate::functions::text_search::ANALYSIS_COST;
 use crate::limit_clause::Limit;
 use crate::primary_key_filter::{KeyPart, equal_key};
+use crate::text_search_call::query_text;
 
 /// One execution of a [`PlainQuery`].
 pub struct BoundQuery<'a> {
     query: &'a PlainQuery,
     outputs: Vec<TypedNode>,
+    search: Option<TypedNode>,
     joins: Vec<BoundJoin>,
     filter: Option<TypedNode>,
     order_values: Vec<TypedNode>,
@@ -120,6 +124,11 @@ impl PlainQuery {
         Ok(BoundQuery {
             query: self,
             outputs: self.outputs.iter().map(value).collect::<Result<_, _>>()?,
+            search: self
+                .search
+                .as_ref()
+                .map(|(_, query)| bind_expr(query))
+                .transpose()?,
             joins,
             filter: self.filter.as_ref().map(condition).transpose()?,
             order_values: self
@@ -174,6 +183,43 @@ impl BoundQuery<'_> {
         }
     }
 
+    /// Parses the last argument of `text_search`.
+    pub fn search_query(&self, analyzer: Analyzer) -> Result<TextQuery, Error> {
+        let (argument, no_row) = (
+            self.search.as_ref().expect("the query is a search"),
+            Row(Vec::new()),
+        );
+        Ok(TextQuery::parse(
+            query_text(&*self.eval(argument, SeqId::ZERO, &no_row)?)?,
+            analyzer,
+        )?)
+    }
+
+    /// Returns whether a row that the index has found for `query` really matches.
+    pub fn passes_recheck(&self, query: &TextQuery, row: &Row) -> Result<bool, Error> {
+        match self.query.searched_column().map(|column| &row.0[column]) {
+            Some(Value::Text(text)) if query.needs_recheck() => {
+                self.budget.spend(text.len() * ANALYSIS_COST)?;
+                Ok(query.matches(text))
+            }
+            _ => Ok(true),
+        }
+    }
+
+    /// Returns the number of matching rows that are needed, if a search of `table` supplies them by descending score.
+    #[must_use]
+    pub fn ranked_rows_needed(&self, table: &TableDef) -> usize {
+        let ranked = std::iter::once((table.columns.len(), true))
+            .chain(table.key_indexes().map(|column| (column, false)));
+        let is_ranked = self
+            .query
+            .order
+            .iter()
+            .zip(ranked)
+            .all(|(term, ranked)| (term.column, term.is_descending) == ranked);
+        if is_ranked { self.end } else { usize::MAX }
+    }
+
     fn row_order(&self) -> RowOrder {
         let Some(first) = self.query.order.first() else {
             return RowOrder::OldestFirst;
@@ -191,7 +237,7 @@ impl BoundQuery<'_> {
 
     #[must_use]
     pub const fn has_conditions(&self) -> bool {
-        self.filter.is_some() || !self.joins.is_empty()
+        self.filter.is_some() || self.search.is_some() || !self.joins.is_empty()
     }
 
     /// Returns the selected columns and the limit, if the query returns distinct columns of its table's first rows, and

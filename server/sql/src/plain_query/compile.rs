@@ -17,8 +17,10 @@ use crate::expr::columns::{SEQ, qualifies};
 use crate::expr::compile::constant;
 use crate::expr::result_types::is_decimal;
 use crate::expr::{ColumnScope, Node, Ty, TypedNode, compile};
+use crate::functions::text_search::TEXT_HIGHLIGHTS;
 use crate::limit_clause::Limit;
 use crate::parse::ddl::COLUMNS_MAX;
+use crate::text_search_call::with_score_column;
 use crate::token_reader::fold;
 use crate::walk;
 
@@ -38,14 +40,24 @@ impl PlainQuery {
     /// Compiles a query, given the definitions of the tables in `shape`. Returns `None` if the query needs the planner.
     #[must_use]
     pub fn compile(shape: &QueryShape<'_>, tables: &[&TableDef]) -> Option<Self> {
+        let scored = shape.search.as_ref().map(|_| with_score_column(tables[0]));
         let mut compiler = Compiler {
             tables: Vec::new(),
             columns: Vec::new(),
             query: Self::default(),
         };
+        if let Some(call) = &shape.search {
+            compiler.query.search = Some((
+                tables[0].column_index(&call.column)?,
+                compiler.expr(call.query)?,
+            ));
+        }
         for (table_index, (table, (_, alias))) in tables.iter().zip(&shape.tables).enumerate() {
             compiler.table(
-                table,
+                scored
+                    .as_ref()
+                    .filter(|_| table_index == 0)
+                    .unwrap_or(table),
                 alias.as_deref(),
                 table_index.checked_sub(1).map(|join| shape.joins[join]),
             )?;
@@ -69,6 +81,15 @@ impl PlainQuery {
         }
         if let Some(clause) = &shape.query.limit_clause {
             compiler.limit(clause)?;
+        }
+        // Ties are broken by primary key, so that pages are stable and a search has the same order as in the planner.
+        if !compiler.query.order.is_empty()
+            && (shape.query.limit_clause.is_some() || scored.is_some())
+        {
+            compiler
+                .query
+                .order
+                .extend(tables[0].key_indexes().map(OrderColumn::ascending));
         }
         compiler.finish()
     }
@@ -297,7 +318,7 @@ impl<'a> Compiler<'a> {
         .is_break()
     }
 
-    /// Compiles LIMIT and OFFSET. Ties in ORDER BY are broken by primary key, so that pages are stable.
+    /// Compiles LIMIT and OFFSET.
     fn limit(&mut self, clause: &LimitClause) -> Option<()> {
         let LimitClause::LimitOffset {
             limit,
@@ -312,11 +333,6 @@ impl<'a> Compiler<'a> {
         }
         if let Some(offset) = offset {
             self.query.offset = Some(Limit::read(&offset.value).ok()??);
-        }
-        if !self.query.order.is_empty() {
-            self.query
-                .order
-                .extend(self.tables[0].0.key_indexes().map(OrderColumn::ascending));
         }
         (limit_by.is_empty() && self.query.aggregates.is_empty()).then_some(())
     }
@@ -383,6 +399,11 @@ impl<'a> Compiler<'a> {
                 }
             });
         }
+        if let Some(column) = query.searched_column() {
+            read.insert(column);
+            // `_score` is not stored.
+            read.remove(&(tables[0].0.columns.len() - 1));
+        }
         let read: Vec<_> = read
             .into_iter()
             .filter_map(|position| columns.get(position))
@@ -417,6 +438,7 @@ fn has_predictable_flags(value: &CompiledExpr, expr: &ast::Expr) -> bool {
         ast::Expr::UnaryOp { op, .. } => *op == ast::UnaryOperator::Not,
         _ => {
             value.root.is_column()
+                || matches!(&value.root.node, Node::Shared(call) if call.function.name() == TEXT_HIGHLIGHTS)
                 || !matches!(
                     value.root.ty,
                     Ty::Known(DataType::Json | DataType::Uuid | DataType::Embedding(_))

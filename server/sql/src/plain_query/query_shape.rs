@@ -6,6 +6,7 @@ use sqlparser::ast::{
 };
 
 use crate::statement::TableRef;
+use crate::text_search_call::{TEXT_SEARCH, TextSearchCall};
 use crate::token_reader::fold;
 
 /// A query that consists only of tables, a projection, a filter, an order and a limit.
@@ -16,6 +17,8 @@ pub struct QueryShape<'a> {
     pub tables: Vec<(TableRef, Option<String>)>,
     /// The join type and condition of each table after the first.
     pub(super) joins: Vec<(JoinKind, &'a ast::Expr)>,
+    /// The call that searches the first table.
+    pub(super) search: Option<TextSearchCall<'a>>,
 }
 
 /// The type of a join, which determines what happens to a row without a match.
@@ -30,14 +33,22 @@ pub enum JoinKind {
 impl<'a> QueryShape<'a> {
     #[must_use]
     pub fn of(query: &'a ast::Query) -> Option<Self> {
+        Self::allowing_search(query).filter(|shape| shape.search.is_none())
+    }
+
+    /// Like [`of`](Self::of), but the first table may be a call of `text_search`.
+    #[must_use]
+    pub fn allowing_search(query: &'a ast::Query) -> Option<Self> {
         let select = plain_select(query)?;
         let [from] = select.from.as_slice() else {
             return None;
         };
+        let search = TextSearchCall::of(&from.relation);
         let mut shape = Self {
             query,
             select,
-            tables: vec![plain_table(&from.relation)?],
+            tables: vec![plain_table(&from.relation, search.as_ref())?],
+            search,
             joins: Vec::new(),
         };
         for join in &from.joins {
@@ -61,7 +72,7 @@ impl<'a> QueryShape<'a> {
             let JoinConstraint::On(on) = constraint else {
                 return None;
             };
-            shape.tables.push(plain_table(relation)?);
+            shape.tables.push(plain_table(relation, None)?);
             shape.joins.push((kind, on));
         }
         Some(shape)
@@ -137,11 +148,14 @@ fn plain_select(query: &ast::Query) -> Option<&ast::Select> {
     plain.then_some(select)
 }
 
-fn plain_table(relation: &TableFactor) -> Option<(TableRef, Option<String>)> {
+fn plain_table(
+    relation: &TableFactor,
+    search: Option<&TextSearchCall<'_>>,
+) -> Option<(TableRef, Option<String>)> {
     let TableFactor::Table {
         name,
         alias,
-        args: None,
+        args,
         with_hints,
         version: None,
         with_ordinality: false,
@@ -159,6 +173,13 @@ fn plain_table(relation: &TableFactor) -> Option<(TableRef, Option<String>)> {
     if renames || !with_hints.is_empty() || !partitions.is_empty() || !index_hints.is_empty() {
         return None;
     }
+    let alias = alias.as_ref().map(|alias| fold(&alias.name));
+    if args.is_some() {
+        return Some((
+            search?.table.clone(),
+            alias.or_else(|| Some(TEXT_SEARCH.to_owned())),
+        ));
+    }
     let mut parts = name
         .0
         .iter()
@@ -168,7 +189,5 @@ fn plain_table(relation: &TableFactor) -> Option<(TableRef, Option<String>)> {
         name: parts.pop()?,
         namespace: parts.pop(),
     };
-    parts
-        .is_empty()
-        .then(|| (table, alias.as_ref().map(|alias| fold(&alias.name))))
+    parts.is_empty().then_some((table, alias))
 }

@@ -166,14 +166,14 @@ fn numbers(array: &ArrayRef) -> &[i64] {
 fn multiples(min: i64, step: i64, seen: Arc<AtomicUsize>) -> ScanFilter {
     ScanFilter {
         columns: vec![0, 1],
-        passes: Box::new(move |rows: ColumnBatch| {
+        passes: Arc::new(move |rows: ColumnBatch| {
             seen.fetch_add(rows.rows, Ordering::Relaxed);
             Ok(numbers(&rows.arrays[0])
                 .iter()
                 .map(|n| Some(*n >= min && n % step == 0))
                 .collect())
         }),
-        may_pass: Some(Box::new(move |bounds: &PruningBounds| {
+        may_pass: Some(Arc::new(move |bounds: &PruningBounds| {
             Ok(numbers(&bounds.columns[0].as_ref().unwrap().max)
                 .iter()
                 .map(|max| *max >= min)

@@ -25,6 +25,7 @@ impl Store {
         purged_until: Timestamp,
     ) -> Result<(), Error> {
         self.inner.row_cache.clear();
+        self.inner.search_cache.clear();
         self.check_backlog()?;
         self.run_compactions(|| self.rewrite_files(slots))?;
 

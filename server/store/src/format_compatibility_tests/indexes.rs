@@ -2,8 +2,8 @@
 //! directory that the server's tests open.
 
 use kalam_model::{
-    ColumnId, Command, IndexColumn, IndexDef, IndexEntry, IndexNumber, IndexOrigin, IndexState,
-    IndexValues, MetaCommand,
+    ColumnId, Command, IndexColumn, IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin,
+    IndexState, IndexValues, MetaCommand,
 };
 
 use super::*;
@@ -39,6 +39,7 @@ fn i11_commands_and_values_of_indexes_are_readable() {
         state,
         created_at: Timestamp(1),
         origin: IndexOrigin::Statement,
+        method: IndexMethod::BTree,
     };
     check_commands(
         "v3/commands.txt",

@@ -212,7 +212,7 @@ impl Builder {
             Self::Time(builder) => builder.append_value(i64::from_le_bytes(array(bytes)?)),
             Self::Embedding(builder, length) => {
                 let floats = read_floats(bytes, *length)?;
-                floats.for_each(|float| builder.values().append_value(float));
+                builder.values().append_slice(&Vec::from_iter(floats));
                 builder.append(true);
             }
         }

@@ -2,25 +2,33 @@
 //! order they provide.
 //!
 //! Index entries end with the primary key, so its columns count as the trailing columns of every index.
+//! A full-text index has one path for each list of terms that a search query requires.
 
 use std::sync::Arc;
 
 use kalam_model::{
-    AllowedValues, IndexColumn, IndexDef, IndexNumber, OrderColumn, Restriction, RowKey, TableDef,
-    Value,
+    AllowedValues, IndexColumn, IndexDef, IndexMethod, IndexNumber, OrderColumn, Restriction,
+    RowKey, TableDef, Value,
 };
+use kalam_search::Term;
 
 use crate::hot_tier::{Direction, KeyRange};
+use crate::index::term_prefix;
 use crate::key_encoding;
 
 /// Value lists on several columns multiply into key ranges. A column whose list would exceed this many ranges is left
 /// to the filter.
 const RANGES_MAX: usize = 4_096;
 
+/// The maximum number of paths through one full-text index. All of them are scanned in lockstep.
+const TERM_PATHS_MAX: usize = 8;
+
 /// The primary key or an index, narrowed by a query's restrictions.
 pub(super) struct AccessPath<'a> {
     /// The index, or `None` for the primary key.
     pub index: Option<&'a Arc<IndexDef>>,
+    /// For a full-text index, its column and the terms whose postings are read. The terms precede `parts`.
+    terms: Option<(usize, Vec<&'a Term>)>,
     restrictions: &'a [Restriction],
     parts: Vec<PathColumn>,
     /// The possible values of each leading column that is restricted to a list.
@@ -48,17 +56,52 @@ pub(super) struct PathOrder {
 }
 
 impl<'a> AccessPath<'a> {
-    pub fn new(
+    pub fn of_primary_key(table: &TableDef, restrictions: &'a [Restriction]) -> Self {
+        Self::new(table, None, None, restrictions)
+    }
+
+    /// Returns the paths through an index.
+    pub fn of_index(
+        table: &TableDef,
+        index: &'a Arc<IndexDef>,
+        restrictions: &'a [Restriction],
+    ) -> impl Iterator<Item = Self> {
+        let mut searches = Vec::new();
+        for Restriction { column, allowed } in restrictions {
+            if let AllowedValues::Matches(query) = allowed
+                && index.method == IndexMethod::FullText(query.analyzer())
+                && index.positions(table).eq([*column])
+            {
+                searches.extend(
+                    query
+                        .required_terms()
+                        .into_iter()
+                        .map(|terms| Some((*column, terms))),
+                );
+            }
+        }
+        searches.truncate(TERM_PATHS_MAX);
+        let terms = index
+            .method
+            .is_btree()
+            .then_some(None)
+            .into_iter()
+            .chain(searches);
+        terms.map(move |terms| Self::new(table, Some(index), terms, restrictions))
+    }
+
+    fn new(
         table: &TableDef,
         index: Option<&'a Arc<IndexDef>>,
+        terms: Option<(usize, Vec<&'a Term>)>,
         restrictions: &'a [Restriction],
     ) -> Self {
-        let indexed = index.iter().flat_map(|index| {
+        let indexed = index.iter().filter(|_| terms.is_none()).flat_map(|index| {
             index
                 .positions(table)
                 .zip(index.columns.iter().copied().map(Some))
         });
-        let parts: Vec<_> = indexed
+        let mut parts: Vec<_> = indexed
             .chain(table.key_indexes().map(|column| (column, None)))
             .map(|(column, indexed)| PathColumn {
                 column,
@@ -67,6 +110,11 @@ impl<'a> AccessPath<'a> {
             })
             .collect();
         let mut ranges = 1;
+        if let Some((_, terms)) = &terms {
+            ranges = terms.len().max(1);
+            // The postings of a prefix are not ordered by primary key.
+            parts.retain(|_| terms.iter().all(|term| !term.is_prefix));
+        }
         let fixed: Vec<_> = parts
             .iter()
             .map_while(|part| Restriction::values(restrictions, part.column))
@@ -80,6 +128,7 @@ impl<'a> AccessPath<'a> {
             .is_some_and(|part| part.bounds(restrictions).next().is_some());
         Self {
             index,
+            terms,
             restrictions,
             narrowing: fixed.len() + usize::from(has_bounds),
             parts,
@@ -93,14 +142,20 @@ impl<'a> AccessPath<'a> {
     }
 
     pub const fn narrows(&self) -> bool {
-        self.narrowing > 0
+        self.narrowing > 0 || self.terms.is_some()
+    }
+
+    /// Returns the column of a full-text index.
+    pub fn text_column(&self) -> Option<usize> {
+        self.terms.as_ref().map(|(column, _)| *column)
     }
 
     /// Returns whether this path uses every restriction that `other` uses, and so yields no more rows.
     pub fn is_as_narrow_as(&self, other: &Self) -> bool {
-        other.parts[..other.narrowing]
-            .iter()
-            .all(|part| self.is_narrowed_by(part.column))
+        (other.terms.is_none() || (self.terms == other.terms && self.index == other.index))
+            && other.parts[..other.narrowing]
+                .iter()
+                .all(|part| self.is_narrowed_by(part.column))
     }
 
     pub fn is_narrowed_by(&self, column: usize) -> bool {
@@ -108,7 +163,7 @@ impl<'a> AccessPath<'a> {
             .any(|narrowing| narrowing == column)
     }
 
-    /// Returns the columns whose restrictions the path uses.
+    /// Returns the columns whose restrictions the path uses, apart from search queries.
     pub fn narrowing_columns(&self) -> impl Iterator<Item = usize> {
         self.parts[..self.narrowing].iter().map(|part| part.column)
     }
@@ -120,7 +175,10 @@ impl<'a> AccessPath<'a> {
 
     /// Returns the distinct key prefixes, one for each combination of the fixed values.
     pub fn prefixes(&self) -> Vec<RowKey> {
-        let mut all = vec![RowKey::default()];
+        let mut all = match &self.terms {
+            Some((_, terms)) => terms.iter().copied().map(term_prefix).collect(),
+            None => vec![RowKey::default()],
+        };
         for (part, values) in self.parts.iter().zip(&self.fixed) {
             all = all
                 .iter()
@@ -146,7 +204,11 @@ impl<'a> AccessPath<'a> {
 
     /// Returns how much of `order` the path provides, or `None` if it provides nothing.
     pub fn sorted(&self, order: &[OrderColumn]) -> Option<PathOrder> {
-        if self.fixed.iter().any(|values| values.len() != 1) {
+        let mixes_terms =
+            |(_, terms): &(_, Vec<&Term>)| !matches!(terms[..], [term] if !term.is_prefix);
+        if self.terms.as_ref().is_some_and(mixes_terms)
+            || self.fixed.iter().any(|values| values.len() != 1)
+        {
             return None;
         }
         let mut sorted = PathOrder {
@@ -198,7 +260,7 @@ impl PathColumn {
 
     fn bounds(self, restrictions: &[Restriction]) -> impl Iterator<Item = &AllowedValues> {
         Restriction::of_column(restrictions, self.column).filter(move |allowed| match allowed {
-            AllowedValues::OneOf(_) => false,
+            AllowedValues::OneOf(_) | AllowedValues::Matches(_) => false,
             AllowedValues::NotNull => self.is_nullable,
             AllowedValues::Above(value)
             | AllowedValues::AtLeast(value)
@@ -220,7 +282,7 @@ impl PathColumn {
     fn narrow(self, range: &mut KeyRange, prefix: &RowKey, bound: &AllowedValues) {
         type Narrow = fn(&mut KeyRange, &RowKey);
         let (value, ascending, descending): (_, Narrow, Narrow) = match bound {
-            AllowedValues::OneOf(_) => return,
+            AllowedValues::OneOf(_) | AllowedValues::Matches(_) => return,
             AllowedValues::NotNull => (&Value::Null, KeyRange::below, KeyRange::above),
             AllowedValues::Above(value) => (value, KeyRange::above, KeyRange::below),
             AllowedValues::AtLeast(value) => (value, KeyRange::at_least, KeyRange::at_most),

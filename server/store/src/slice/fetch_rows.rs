@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use kalam_model::{Row, SeqId};
 
 use super::{SliceReader, scan_cold_tier};
-use crate::db::Reader as _;
 use crate::error::Error;
 use crate::row_cache::{ColumnSet, SliceCache};
-use crate::system_records::SWEEPS;
 use crate::{hot_tier, row_codec};
 
 /// The number of hot rows fetched in one multi-get. Their blocks stay pinned in memory meanwhile, however large they
@@ -42,17 +40,12 @@ impl SliceReader {
 
     /// Returns the row cache if every entry of the slice refers to a committed, live row.
     fn row_cache(&self) -> Result<Option<SliceCache<'_>>, Error> {
-        let Self {
-            snapshot, slice, ..
-        } = self;
-        // All transactions use the same provisional sequence numbers. Until a sweep, index entries may be stale (I15).
-        if snapshot.has_pending_writes(slice)
-            || (snapshot.may_have_segments() && SWEEPS.get(snapshot, slice)?.is_some())
-        {
+        // All transactions use the same provisional sequence numbers.
+        if !self.has_only_live_entries()? {
             return Ok(None);
         }
-        let cache = &snapshot.store_state().row_cache;
-        Ok(cache.of(slice, self.layouts.current().schema_version))
+        let cache = &self.snapshot.store_state().row_cache;
+        Ok(cache.of(&self.slice, self.layouts.current().schema_version))
     }
 
     /// Returns the columns that the reader decodes or its policies check. `None` means all columns.

@@ -226,14 +226,17 @@ impl<'a> IndexSelector<'a> {
         if self.reader.stream_floor.is_some() {
             return Ok(paths);
         }
-        for index in [None].into_iter().chain(
-            self.indexes
-                .iter()
-                .filter(|index| index.fits(table))
-                .map(Some),
-        ) {
-            let path = AccessPath::new(table, index, self.restrictions);
-            if is_useful(&path) && index.map_or(Ok(true), |index| self.reader.can_read(index))? {
+        let indexes = self.indexes.iter().filter(|index| index.fits(table));
+        let indexed =
+            indexes.flat_map(|index| AccessPath::of_index(table, index, self.restrictions));
+        for path in
+            std::iter::once(AccessPath::of_primary_key(table, self.restrictions)).chain(indexed)
+        {
+            if is_useful(&path)
+                && path
+                    .index
+                    .map_or(Ok(true), |index| self.reader.can_read(index))?
+            {
                 paths.push(path);
             }
         }
@@ -258,6 +261,8 @@ impl<'a> IndexSelector<'a> {
                 let Some(seq) = seqs.next() else {
                     self.record_read(path);
                     found.sort_unstable();
+                    // A row can have several of a path's terms.
+                    found.dedup();
                     return Ok(Some(CandidateRows {
                         via: via(path),
                         seqs: found.as_slice().into(),
@@ -393,7 +398,7 @@ impl SliceReader {
     }
 
     /// Returns whether the index is ready in the snapshot.
-    fn can_read(&self, index: &IndexDef) -> Result<bool, Error> {
+    pub fn can_read(&self, index: &IndexDef) -> Result<bool, Error> {
         is_index_ready(&self.snapshot, index.table, index.number)
     }
 }

@@ -17,7 +17,7 @@ use crate::hot_tier::Direction;
 
 /// Candidate hot rows are fetched one by one, unless there are more than this many and they are dense enough for a
 /// range scan to be faster.
-const SINGLE_READS_MAX: usize = 256;
+pub(super) const SINGLE_READS_MAX: usize = 256;
 const SCANNED_PER_LISTED_MAX: u64 = 3;
 
 /// The maximum stored size of a batch of hot rows, not counting its last row. It keeps batches of large rows small.

@@ -26,14 +26,15 @@ type BatchPredicate = dyn Fn(ColumnBatch) -> Result<BooleanArray, FilterError> +
 type BoundsPredicate = dyn Fn(&PruningBounds) -> Result<Vec<bool>, FilterError> + Send + Sync;
 
 /// A scan's filter, given as two closures because the store cannot evaluate expressions.
+#[derive(Clone)]
 pub struct ScanFilter {
     /// The columns that the closures receive, in this order.
     pub columns: Vec<usize>,
     /// Evaluates the filter. It sees only live rows.
-    pub passes: Box<BatchPredicate>,
+    pub passes: Arc<BatchPredicate>,
     /// Returns false for each set of rows whose statistics rule out a match. `None` if statistics cannot help with this
     /// filter.
-    pub may_pass: Option<Box<BoundsPredicate>>,
+    pub may_pass: Option<Arc<BoundsPredicate>>,
 }
 
 /// Column statistics for several sets of rows, such as segments or pages, available without reading the rows.
@@ -72,7 +73,7 @@ impl ScanRequest {
 
 impl ScanFilter {
     /// Evaluates the filter. A NULL result counts as false.
-    pub(super) fn passing(&self, columns: ColumnBatch) -> Result<BooleanArray, Error> {
+    pub fn passing(&self, columns: ColumnBatch) -> Result<BooleanArray, Error> {
         let passed = (self.passes)(columns).map_err(Error::Filter)?;
         Ok(if passed.null_count() > 0 {
             prep_null_mask_filter(&passed)

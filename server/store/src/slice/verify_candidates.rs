@@ -122,6 +122,10 @@ fn value_test(allowed: &AllowedValues) -> ValueTest {
             Box::new(move |value: &Value| set.contains(value) || (has_null && value.is_null()))
         }
         AllowedValues::NotNull => Box::new(|value: &Value| !value.is_null()),
+        AllowedValues::Matches(query) => {
+            let query = query.clone();
+            Box::new(move |value: &Value| matches!(value, Value::Text(text) if query.matches(text)))
+        }
         AllowedValues::Above(bound) => bounded(bound, Ordering::is_gt),
         AllowedValues::AtLeast(bound) => bounded(bound, Ordering::is_ge),
         AllowedValues::Below(bound) => bounded(bound, Ordering::is_lt),

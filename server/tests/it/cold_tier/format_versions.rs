@@ -457,3 +457,38 @@ async fn i11_truncations_and_quotas_of_format_7_are_readable() {
     assert_eq!(run(&node, &[quota]).await, json!([[5_000_000]]));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_search_indexes_of_format_10_are_readable() {
+    let unpack_and_check = |data: &Path| {
+        unpack(10, data);
+        assert_eq!(format_of(data).0, 10);
+    };
+    let node = TestNode::start()
+        .await
+        .restart_after(unpack_and_check)
+        .await;
+    for (sql, ids) in [
+        (
+            "SELECT id FROM text_search('passages', 'body', 'meets')",
+            json!([[2], [1]]),
+        ),
+        (
+            "SELECT id FROM text_search('passages', 'body', 'meeti* cafe 京')",
+            json!([[1]]),
+        ),
+        (
+            "SELECT id FROM passages ORDER BY e <-> '[4.1, 3, 1]' LIMIT 2",
+            json!([[100], [101]]),
+        ),
+    ] {
+        assert_eq!(run(&node, &[sql]).await, ids, "{sql}");
+    }
+    error_message(
+        &node,
+        "UPDATE passages SET body = 'Spam!'",
+        "CONSTRAINT_VIOLATION",
+    )
+    .await;
+    node.stop().await;
+}

@@ -3,6 +3,7 @@
 mod initial_snapshot;
 mod random_workloads;
 mod scheduling;
+mod search;
 
 use serde_json::{Value, json};
 

@@ -17,7 +17,12 @@ import { tableName } from "~/lib/sql-text";
 import { CreateIndexDialog } from "./create-index";
 
 type Index = Record<
-  "namespace_id" | "table_name" | "index_name" | "column_names" | "status",
+  | "namespace_id"
+  | "table_name"
+  | "index_name"
+  | "column_names"
+  | "method"
+  | "status",
   string
 > & {
   is_unique: boolean;
@@ -47,6 +52,8 @@ export function Page(): ReactNode {
       >
         <p>
           Queries that use the index can become slower.
+          {index.method === "fulltext" &&
+            " text_search fails without an index."}
           {index.is_unique && " Duplicate values are no longer rejected."}
         </p>
       </StatementDialog>,
@@ -86,6 +93,7 @@ export function Page(): ReactNode {
                   ),
                   name: (index) => <strong>{index.index_name}</strong>,
                   columns: (index) => <code>{index.column_names}</code>,
+                  method: (index) => index.method,
                   unique: (index) =>
                     index.is_unique ? <Badge tone="info">unique</Badge> : "–",
                   "needed by": (index) => index.constraints ?? "–",

@@ -20,7 +20,7 @@ use datafusion::logical_expr::{
 };
 use kalam_link_core::DataType;
 use kalam_sql::ScanBudget;
-use kalam_sql::functions::{self, Argument, Datum, Function, RegexCache, Resources, Type};
+use kalam_sql::functions::{self, Argument, Datum, Function, PatternCache, Resources, Type};
 use kalam_store::arrow_types::typed_field;
 
 use super::date_time::INTERVAL;
@@ -180,7 +180,8 @@ impl SharedFunction {
         result: &Field,
     ) -> Result<ResultBuilder> {
         let mut results = ResultBuilder::new(result, rows, self.function.name());
-        let (regex, mut arguments) = (RegexCache::default(), Vec::with_capacity(columns.len()));
+        let (patterns, mut arguments) =
+            (PatternCache::default(), Vec::with_capacity(columns.len()));
         let mut unchecked_bytes = CHECK_BYTES;
         for row in 0..rows {
             if unchecked_bytes >= CHECK_BYTES {
@@ -200,7 +201,7 @@ impl SharedFunction {
             let budget = ScanBudget::new(ScanBudget::LARGE);
             let resources = Resources {
                 budget: &budget,
-                regex: &regex,
+                patterns: &patterns,
             };
             let value = self.function.evaluate(&arguments, results.ty, resources);
             results.append(value.map_err(|error| self.error(error))?)?;

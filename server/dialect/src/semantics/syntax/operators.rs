@@ -10,8 +10,9 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CastKind, DataType, Expr, Query, Select, UnaryOperator, Value, ValueWithSpan,
     VisitorMut,
 };
-use kalam_sql::VectorMetric;
+use kalam_search::Metric;
 use kalam_sql::walk;
+use kalam_sql::{metric_of_function, metric_of_operator};
 
 use super::expression_builders::{binary, call, call_parts, take};
 use super::row_comparisons::RowComparisons;
@@ -72,9 +73,9 @@ fn as_call(expr: &mut Expr) -> Option<Expr> {
             op: BinaryOperator::BitwiseXor,
             right,
         } => call("power", vec![take(left), take(right)]),
-        Expr::BinaryOp { left, op, right } => match VectorMetric::of_operator(op)? {
-            VectorMetric::Euclidean => call("array_distance", vec![take(left), take(right)]),
-            VectorMetric::NegativeInnerProduct => Expr::UnaryOp {
+        Expr::BinaryOp { left, op, right } => match metric_of_operator(op)? {
+            Metric::Euclidean => call("array_distance", vec![take(left), take(right)]),
+            Metric::NegativeInnerProduct => Expr::UnaryOp {
                 op: UnaryOperator::Minus,
                 expr: Box::new(call("inner_product", vec![take(left), take(right)])),
             },
@@ -124,7 +125,7 @@ fn as_call(expr: &mut Expr) -> Option<Expr> {
 /// Wraps the arguments of vector functions, so that they accept strings.
 fn mark_vector_arguments(expr: &mut Expr) {
     if let Some((name, arguments)) = call_parts(expr)
-        && VectorMetric::of_function(&name).is_some()
+        && metric_of_function(&name).is_some()
     {
         for argument in arguments {
             *argument = call("vector_argument", vec![take(argument)]);

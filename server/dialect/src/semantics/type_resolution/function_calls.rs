@@ -25,6 +25,7 @@ use crate::semantics::functions::generate_series::SeriesValues;
 use crate::semantics::functions::round_to_even::RoundToEven;
 use crate::semantics::functions::scalar_function::Kernel;
 use crate::semantics::functions::strings::{TimestampInText, Upper};
+use crate::semantics::functions::vector_distance::VectorDistance;
 use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
 use crate::workarounds::lead_lag_ignore_nulls::over_whole_partitions;
 
@@ -72,9 +73,22 @@ pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<O
         }
         (name, _) => {
             scalar_arguments(name, args)?;
-            None
+            vector_distance(name, args)
         }
     })
+}
+
+/// Returns the call of our own distance function, if one argument is an EMBEDDING. A column becomes the first argument.
+fn vector_distance(name: &str, args: &mut [Operand<'_>]) -> Option<Expr> {
+    let (metric, [a, b]) = (kalam_sql::metric_of_function(name)?, args) else {
+        return None;
+    };
+    let accepts =
+        |a: &Operand<'_>, b: &Operand<'_>| VectorDistance::accepts(a.data_type(), b.data_type());
+    let is_swapped = accepts(b, a) && !(accepts(a, b) && a.expr.any_column_refs());
+    let (rows, query) = if is_swapped { (b, a) } else { (a, b) };
+    accepts(rows, query)
+        .then(|| VectorDistance::call(metric, vec![take(rows.expr), take(query.expr)]))
 }
 
 fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {

@@ -8,7 +8,7 @@ use kalam_model::{
     Timestamp,
 };
 use kalam_segment::{block_on, storage_lease};
-use kalam_store::index::{VALUES_BYTES_MAX, values_of};
+use kalam_store::index::{VALUES_BYTES_MAX, entries_of};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold_tier};
 
@@ -30,7 +30,22 @@ pub(super) struct Build {
     last_read: SeqId,
     /// Entries that were read and are not stored yet.
     pending: Vec<(Scope, Vec<IndexEntry>)>,
-    rows_read: usize,
+    pending_entries: usize,
+    /// The number of rows that `pending` stands for. A row can have no entries.
+    pending_rows: usize,
+}
+
+impl Build {
+    fn add(&mut self, scope: &Scope, mut entry: IndexEntry) {
+        // One byte over the limit is enough for `apply` to reject the entry, if the row is still live by then.
+        entry.values.bytes.truncate(VALUES_BYTES_MAX + 1);
+        entry.values.bytes.shrink_to(VALUES_BYTES_MAX + 1);
+        match self.pending.last_mut() {
+            Some((last, entries)) if last == scope => entries.push(entry),
+            _ => self.pending.push((scope.clone(), vec![entry])),
+        }
+        self.pending_entries += 1;
+    }
 }
 
 impl Worker {
@@ -43,7 +58,8 @@ impl Worker {
             scopes: VecDeque::new(),
             last_read: SeqId::ZERO,
             pending: Vec::new(),
-            rows_read: 0,
+            pending_entries: 0,
+            pending_rows: 0,
         })
     }
 
@@ -147,22 +163,23 @@ impl Worker {
                 .of_columns(Arc::clone(&columns))
                 .rows(SeqRange::ALL.after(build.last_read), Direction::Forward)?;
             while let Some((seq, row)) = block_on(rows.next())? {
-                let mut values = values_of(index, table, &row);
-                // One byte over the limit is enough for `apply` to reject the entry, if the row is still live by then.
-                values.bytes.truncate(VALUES_BYTES_MAX + 1);
-                values.bytes.shrink_to(VALUES_BYTES_MAX + 1);
-                let entry = IndexEntry {
-                    values,
-                    key: layouts.key_of(&row).unwrap_or_default(),
-                    seq,
-                };
-                match build.pending.last_mut() {
-                    Some((last, entries)) if *last == scope => entries.push(entry),
-                    _ => build.pending.push((scope.clone(), vec![entry])),
+                let key = layouts.key_of(&row).unwrap_or_default();
+                for values in entries_of(index, table, &row) {
+                    build.add(
+                        &scope,
+                        IndexEntry {
+                            values,
+                            key: key.clone(),
+                            seq,
+                        },
+                    );
+                    if build.pending_entries >= COMMAND_ENTRIES {
+                        self.store_pending(build, index)?;
+                    }
                 }
                 build.last_read = seq;
-                build.rows_read += 1;
-                if build.rows_read.is_multiple_of(COMMAND_ENTRIES) {
+                build.pending_rows += 1;
+                if build.pending_rows >= COMMAND_ENTRIES {
                     self.store_pending(build, index)?;
                 }
             }
@@ -173,11 +190,17 @@ impl Worker {
     }
 
     fn store_pending(&self, build: &mut Build, index: &IndexDef) -> Result<(), Error> {
+        (build.pending_entries, build.pending_rows) = (0, 0);
         let job = &build.job;
         job.update(|info| (info.status, info.error) = (JobStatus::Running, None));
         let entries = build.pending.iter().flat_map(|(_, entries)| entries);
         let bytes: usize = entries
-            .map(|entry| ENTRY_OVERHEAD_BYTES + entry.values.bytes.len() + entry.key.0.len())
+            .map(|entry| {
+                ENTRY_OVERHEAD_BYTES
+                    + entry.values.bytes.len()
+                    + entry.values.payload.len()
+                    + entry.key.0.len()
+            })
             .sum();
         // At the disk reserve the build fails, which drops the index and frees its entries.
         let admitting = self

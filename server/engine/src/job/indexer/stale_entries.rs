@@ -1,4 +1,4 @@
-//! Sweeps out the stale index entries that large writes to cold rows leave behind. Until then, such entries cost space
+//! Sweeps out the stale index entries that large writes leave behind. Until then, such entries cost space
 //! and time but do not affect results.
 
 use kalam_model::{Command, IndexDef, Scope};

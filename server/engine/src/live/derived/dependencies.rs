@@ -78,7 +78,8 @@ impl Dependencies {
     }
 }
 
-/// Groups and merges the ranges of a slice, and adds their triggers. Returns `None` if an index no longer exists.
+/// Groups and merges the ranges of a slice, and adds their triggers. Returns `None` if an index no longer exists, or
+/// has several entries per row.
 fn by_index(
     slice: &Slice,
     logged: &ReadRanges,
@@ -90,9 +91,9 @@ fn by_index(
         let index = match of_index[0].0 {
             Some(number) => {
                 let known = &catalog.table_by_number(slice.table())?.indexes;
-                Some(Arc::clone(
-                    known.iter().find(|index| index.number == number)?,
-                ))
+                Some(Arc::clone(known.iter().find(|index| {
+                    index.number == number && index.method.is_btree()
+                })?))
             }
             None => None,
         };

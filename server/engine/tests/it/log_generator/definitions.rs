@@ -1,11 +1,12 @@
 //! Generates the commands for tables, policies and indexes.
 
 use kalam_model::{
-    ColumnId, Command, Condition, Conjunction, DataType, IndexColumn, IndexDef, IndexEntry,
-    IndexNumber, IndexOrigin, IndexState, MemberLookup, MemberOperator, MemberQuery, Membership,
-    MetaCommand, Policy, PolicyCommand, PrivilegeChange, TableDef, TableKind,
+    Analyzer, ColumnId, Command, Condition, Conjunction, DataType, IndexColumn, IndexDef,
+    IndexEntry, IndexMethod, IndexNumber, IndexOrigin, IndexState, MemberLookup, MemberOperator,
+    MemberQuery, Membership, MetaCommand, Policy, PolicyCommand, PrivilegeChange, TableDef,
+    TableKind,
 };
-use kalam_store::index::values_of;
+use kalam_store::index::entries_of;
 use kalam_store::system_records::INDEXES;
 
 use super::LogGenerator;
@@ -69,6 +70,7 @@ impl LogGenerator {
                 state: self.pick(&[IndexState::Building, IndexState::Ready]),
                 created_at: at(0),
                 origin: IndexOrigin::Statement,
+                method: self.pick(&[IndexMethod::BTree, IndexMethod::FullText(Analyzer::English)]),
             };
             return Some(Command::Meta(MetaCommand::CreateIndex { index }));
         };
@@ -84,7 +86,7 @@ impl LogGenerator {
             _ => {
                 let (id, seq) = self.row_version(&def, &scope);
                 let entry = IndexEntry {
-                    values: values_of(&existing, &def, &self.row(&def, id)),
+                    values: entries_of(&existing, &def, &self.row(&def, id)).next()?,
                     key: row_key(id),
                     seq: seq.unwrap_or_default(),
                 };

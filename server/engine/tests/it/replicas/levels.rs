@@ -80,6 +80,8 @@ fn i11_the_limits_of_apply_are_unchanged() {
         (hot_tier::PURGE_KEYS_MAX, 10_000),
         (key_encoding::KEY_BYTES_MAX, 4 << 10),
         (index::VALUES_BYTES_MAX, 4 << 10),
+        (index::TEXT_BYTES_MAX, 1 << 20),
+        (index::COMMAND_POSTINGS_MAX, 250_000),
         (TopicDef::SOURCES_MAX, 256),
         (TopicDef::SOURCES_OF_TABLE_MAX, 64),
         (TopicDef::GROUPS_MAX, 256),

@@ -11,7 +11,7 @@ struct AllowedImports {
     heavy: &'static [&'static str],
 }
 
-const TABLE: [AllowedImports; 17] = [
+const TABLE: [AllowedImports; 18] = [
     AllowedImports {
         package: "kalam-link-core",
         workspace: &[],
@@ -33,13 +33,18 @@ const TABLE: [AllowedImports; 17] = [
         heavy: &["wasm-bindgen", "web-sys"],
     },
     AllowedImports {
+        package: "kalam-search",
+        workspace: &[],
+        heavy: &[],
+    },
+    AllowedImports {
         package: "kalam-model",
-        workspace: &["kalam-link-core"],
+        workspace: &["kalam-link-core", "kalam-search"],
         heavy: &[],
     },
     AllowedImports {
         package: "kalam-sql",
-        workspace: &["kalam-link-core", "kalam-model"],
+        workspace: &["kalam-link-core", "kalam-search", "kalam-model"],
         heavy: &["sqlparser"],
     },
     AllowedImports {
@@ -56,8 +61,13 @@ const TABLE: [AllowedImports; 17] = [
     },
     AllowedImports {
         package: "kalam-store",
-        workspace: &["kalam-link-core", "kalam-model", "kalam-segment"],
-        heavy: &["rocksdb", "arrow"],
+        workspace: &[
+            "kalam-link-core",
+            "kalam-search",
+            "kalam-model",
+            "kalam-segment",
+        ],
+        heavy: &["rocksdb", "arrow", "futures"],
     },
     AllowedImports {
         package: "kalam-engine",
@@ -87,13 +97,20 @@ const TABLE: [AllowedImports; 17] = [
     },
     AllowedImports {
         package: "kalam-dialect",
-        workspace: &["kalam-link-core", "kalam-model", "kalam-sql", "kalam-store"],
+        workspace: &[
+            "kalam-link-core",
+            "kalam-search",
+            "kalam-model",
+            "kalam-sql",
+            "kalam-store",
+        ],
         heavy: &["datafusion", "arrow", "futures"],
     },
     AllowedImports {
         package: "kalam-query",
         workspace: &[
             "kalam-link-core",
+            "kalam-search",
             "kalam-model",
             "kalam-sql",
             "kalam-segment",

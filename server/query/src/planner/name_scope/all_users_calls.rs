@@ -122,20 +122,28 @@ impl VisitorMut for CallReplacer<'_> {
             Ok(id) => id,
             Err(error) => return ControlFlow::Break(error),
         };
-        if let TableFactor::Table {
-            name, alias, args, ..
-        } = factor
-        {
-            let parts = [MARKER, id.namespace.as_str(), &*id.name];
-            *name = ObjectName::from(parts.map(|part| Ident::with_quote('"', part)).to_vec());
-            *args = None;
-            alias.get_or_insert_with(|| TableAlias {
-                explicit: true,
-                name: Ident::new(ALL_USERS),
-                columns: Vec::new(),
-                at: None,
-            });
-        }
+        replace_call(
+            factor,
+            &[MARKER, id.namespace.as_str(), &id.name],
+            ALL_USERS,
+        );
         ControlFlow::Continue(())
+    }
+}
+
+/// Turns the call of a table function into a reference to a generated name. Its default alias is the function's name.
+pub(super) fn replace_call(factor: &mut TableFactor, parts: &[&str], function: &str) {
+    if let TableFactor::Table {
+        name, alias, args, ..
+    } = factor
+    {
+        *name = Vec::from_iter(parts.iter().map(|part| Ident::with_quote('"', *part))).into();
+        *args = None;
+        alias.get_or_insert_with(|| TableAlias {
+            explicit: true,
+            name: Ident::new(function),
+            columns: Vec::new(),
+            at: None,
+        });
     }
 }

@@ -21,7 +21,7 @@ use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use kalam_dialect::SeqColumn;
 use kalam_engine::Table;
 use kalam_link_core::DataType;
-use kalam_model::{Restriction, TableDef};
+use kalam_model::TableDef;
 use kalam_store::{ScanRequest, arrow_types};
 
 use super::account_pages::AccountFilter;
@@ -66,7 +66,7 @@ impl AllUsersSource {
         }
         Ok(AccountFilter {
             condition: row_filter::compile(&self.schema, state, filters)?.map(|(filter, _)| filter),
-            restrictions: restrictions(filters, &def),
+            restrictions: filter_pushdown::all_restrictions(filters, &def),
         })
     }
 }
@@ -123,7 +123,7 @@ impl TableProvider for AllUsersSource {
                 columns: columns.collect(),
                 filter: filter.map(|(filter, _)| filter),
             }),
-            restrictions: restrictions(&on_rows, &self.rows.table.def),
+            restrictions: filter_pushdown::all_restrictions(&on_rows, &self.rows.table.def),
             user_position,
             schema: Arc::clone(&schema),
             limit,
@@ -156,9 +156,4 @@ fn selects_accounts(filter: &Expr) -> bool {
         other => filter_pushdown::is_prunable(other),
     };
     compares_with_literals && filter.column_refs().len() == 1
-}
-
-fn restrictions(filters: &[Expr], def: &TableDef) -> Vec<Restriction> {
-    let filters = filters.iter();
-    Vec::from_iter(filters.flat_map(|filter| filter_pushdown::restrictions(filter, def)))
 }

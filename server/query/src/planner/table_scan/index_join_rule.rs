@@ -170,7 +170,8 @@ fn origin_in_join(join: &HashJoinExec, column: usize) -> Option<(usize, Origin<'
     }
 }
 
-fn replaced(plan: &Plan, path: &[usize], scan: Plan) -> Result<Plan> {
+/// Replaces a node of `plan`. `path` has the child index at each level, from that node upwards.
+pub(super) fn replaced(plan: &Plan, path: &[usize], scan: Plan) -> Result<Plan> {
     let Some((&child, rest)) = path.split_last() else {
         return Ok(scan);
     };

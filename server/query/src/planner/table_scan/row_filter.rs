@@ -58,9 +58,9 @@ pub(super) fn compile(
     let shown = Arc::clone(&condition);
     let filter = ScanFilter {
         columns,
-        passes: Box::new(move |columns| Ok(passes(&*condition, &batch(&schema, columns)?)?)),
+        passes: Arc::new(move |columns| Ok(passes(&*condition, &batch(&schema, columns)?)?)),
         may_pass: pruning.map(|pruning| {
-            Box::new(move |bounds: &PruningBounds| Ok(pruning.may_pass(bounds)?)) as _
+            Arc::new(move |bounds: &PruningBounds| Ok(pruning.may_pass(bounds)?)) as _
         }),
     };
     Ok(Some((filter, shown)))

@@ -3,6 +3,8 @@
 //! It runs on a thread that all requests share, so it falls back to the planner when it has read too many rows or
 //! bytes.
 
+mod ranked;
+
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 

@@ -39,6 +39,7 @@ pub(crate) fn check_retryable(
             index,
             row: mutation + 1,
         }),
+        Rejection::TooManyPostings => Err(Error::TooManyPostings),
         Rejection::Topic(rejection) => Err(kalam_engine::Error::from(rejection).into()),
         Rejection::RequestMismatch => Err(key.map_or(Error::Conflict, RequestKey::reused)),
         other => Err(

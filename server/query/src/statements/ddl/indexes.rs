@@ -5,8 +5,8 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, Table};
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use kalam_model::{
-    Action, DataType, IndexColumn, IndexDef, IndexNumber, IndexOrigin, IndexState, TableId,
-    TableKind, Timestamp,
+    Action, ColumnDef, DataType, IndexColumn, IndexDef, IndexMethod, IndexNumber, IndexOrigin,
+    IndexState, TableId, TableKind, Timestamp,
 };
 use kalam_sql::parse::index::{CreateIndex, IndexStatement};
 use kalam_sql::statement::{IfExists, TableRef};
@@ -33,6 +33,7 @@ pub(crate) async fn run(
     match statement {
         IndexStatement::Create(statement) => create(env, statement).await,
         IndexStatement::Drop { index, if_exists } => remove(env, index, *if_exists).await,
+        IndexStatement::DropVector { table, column } => remove_vector(env, table, column).await,
         IndexStatement::Show { table } => show(env, table.as_ref()),
     }
 }
@@ -40,6 +41,9 @@ pub(crate) async fn run(
 /// Creates an index and waits until it is ready, even if another statement started the build.
 async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<StatementResult, Error> {
     require_permission(env, Action::ChangeTable)?;
+    if !statement.method.is_btree() {
+        env.state.engine.require_level(5, "this index method")?;
+    }
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, &statement.table)?;
         let mut index = definition(&table, statement, env.now)?;
@@ -169,17 +173,12 @@ pub(super) fn definition(
         state: IndexState::Building,
         created_at: now,
         origin: IndexOrigin::Statement,
+        method: statement.method,
     };
     for named in &statement.columns {
         let column = &def.columns[dml_plan::column(&named.name, table)?];
-        if matches!(column.data_type, DataType::Json | DataType::Embedding(_)) {
-            return Err(Error::definition(
-                index.name,
-                format!(
-                    "column '{}' of type {} cannot be indexed",
-                    column.name, column.data_type
-                ),
-            ));
+        if let Some(reason) = unindexable(statement, column) {
+            return Err(Error::definition(index.name, reason));
         }
         if index.has_column(column.id) {
             return Err(Error::DuplicateColumn {
@@ -192,6 +191,31 @@ pub(super) fn definition(
         });
     }
     Ok(index)
+}
+
+/// Returns the reason why the statement cannot index this column.
+fn unindexable(statement: &CreateIndex, column: &ColumnDef) -> Option<String> {
+    let is_single =
+        matches!(&statement.columns[..], [only] if !only.is_descending) && !statement.is_unique;
+    let advice = match (statement.method, column.data_type) {
+        (method, _) if !method.is_btree() && !is_single => {
+            return Some(format!(
+                "a {} index has one column, and neither UNIQUE nor DESC",
+                method.name()
+            ));
+        }
+        (IndexMethod::BTree, DataType::Json) => "",
+        (IndexMethod::BTree, DataType::Embedding(_)) => " without USING vector",
+        (IndexMethod::BTree, _)
+        | (IndexMethod::FullText(_), DataType::Text)
+        | (IndexMethod::Vector, DataType::Embedding(_)) => return None,
+        (IndexMethod::FullText(_), _) => ": a fulltext index needs a TEXT column",
+        (IndexMethod::Vector, _) => ": a vector index needs an EMBEDDING column",
+    };
+    Some(format!(
+        "column '{}' of type {} cannot be indexed{advice}",
+        column.name, column.data_type
+    ))
 }
 
 /// Returns the name that PostgreSQL would generate: `messages_room_id_idx`, or `messages_room_id_key` for a unique
@@ -264,6 +288,29 @@ async fn remove(
         IfExists::Ignore => Ok(env.message(format!("Index '{name}' not found"))),
         IfExists::Fail => Err(Error::IndexNotFound { name, suggestion }),
     }
+}
+
+async fn remove_vector(
+    env: &StatementEnv<'_>,
+    table: &TableRef,
+    column: &str,
+) -> Result<StatementResult, Error> {
+    require_permission(env, Action::ChangeTable)?;
+    let table = tables::target_table(env, table)?;
+    let id = table.def.columns[dml_plan::column(column, &table)?].id;
+    let index = table
+        .indexes
+        .iter()
+        .find(|index| index.method == IndexMethod::Vector && index.has_column(id));
+    let index = index.ok_or_else(|| Error::IndexNotFound {
+        name: format!("{} USING vector ({column})", table.def.id),
+        suggestion: None,
+    })?;
+    let reference = TableRef {
+        namespace: Some(table.def.id.namespace.to_string()),
+        name: index.name.clone(),
+    };
+    remove(env, &reference, IfExists::Fail).await
 }
 
 /// Lists the indexes of one table, or of all tables that the caller may see.

@@ -1,4 +1,4 @@
-//! Tests that a stored expression with a function that older servers lack needs cluster level 3 and storage format 8.
+//! Tests that a stored expression with a function that older servers lack needs a higher cluster level and storage format.
 
 use kalam_link_core::ErrorCode;
 use kalam_model::{ClusterDef, ClusterId, versioned_msgpack};
@@ -51,21 +51,47 @@ async fn i11_only_an_extended_function_raises_the_format() {
     }
 }
 
-#[tokio::test]
-async fn i2_an_extended_function_waits_for_the_cluster_level() {
+async fn at_level(level: u32) -> Db {
     let db = Db::open();
     db.run(&root(), SETUP).await;
     let mut batch = db.engine.store().batch();
     let cluster = ClusterDef {
         id: ClusterId(1),
-        level: 2,
+        level,
         awaited_voters: None,
     };
     CLUSTER.put(&mut batch, &EmptyKey, &cluster);
     batch.commit(Sync::Yes).unwrap();
+    db
+}
+
+#[tokio::test]
+async fn i2_an_extended_function_waits_for_the_cluster_level() {
+    let db = at_level(2).await;
     db.run(&root(), &BASIC.join("; ")).await;
     for sql in EXTENDED {
         let outcome = outcome_of(&db, &root(), sql).await;
         assert_eq!(outcome, Err(ErrorCode::Unsupported), "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn i11_stored_uses_of_search_need_level_5_and_format_10() {
+    for sql in [
+        "CREATE INDEX ON t USING fulltext (s)",
+        "ALTER TABLE t ADD COLUMN e EMBEDDING(2); CREATE INDEX ON t USING vector (e)",
+        "CREATE TABLE u (s TEXT PRIMARY KEY CHECK (NOT TEXT_MATCH(s, 'spam')))",
+        "ALTER TABLE t ALTER COLUMN j SET DEFAULT text_highlights('a', 'a')",
+        "CREATE POLICY p ON t USING (id = 1 OR text_match(s, 'public'))",
+        "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE text_match(s, 'urgent')",
+    ] {
+        assert_eq!(
+            outcome_of(&at_level(4).await, &root(), sql).await,
+            Err(ErrorCode::Unsupported),
+            "{sql}"
+        );
+        let db = with_basic_expressions().await;
+        db.run(&root(), sql).await;
+        assert_eq!(format_version(&db), 10, "{sql}");
     }
 }

@@ -9,8 +9,9 @@ use kalam_model::{Command, GroupId, Scope};
 use kalam_query::{Autocommit, IsolationLevel, RequestMeta, Session};
 
 use super::model::{Model, ModelTransaction, Reply};
-use super::statement::{Filter, ROOMS, Random, Shape, Statement, Table, USERS};
+use super::statement::{Filter, ROOMS, Shape, Statement, Table, USERS};
 use crate::support::database::{Db, caller};
+use crate::support::random::Random;
 use crate::support::requests::root;
 
 const CLIENTS: usize = 4;

@@ -1,8 +1,7 @@
 //! Generates the statements of a history and renders them as SQL. Keys and values are few, so that transactions often
 //! touch the same rows.
 
-use proptest::prelude::Rng as _;
-use proptest::test_runner::{RngAlgorithm, TestRng};
+use crate::support::random::Random;
 
 pub const USERS: [&str; 2] = ["alice", "bob"];
 
@@ -11,24 +10,6 @@ pub const ROOMS: i64 = 3;
 
 /// The number of ids in a room, and of the values of `grp` and `code`.
 const VALUES: i64 = 4;
-
-/// A seeded random number generator.
-pub struct Random(TestRng);
-
-impl Random {
-    pub fn new(seed: u64) -> Self {
-        let bytes = seed.to_le_bytes().repeat(4);
-        Self(TestRng::from_seed(RngAlgorithm::ChaCha, &bytes))
-    }
-
-    pub fn below(&mut self, end: i64) -> i64 {
-        i64::from(self.0.next_u32()) % end
-    }
-
-    pub fn pick<T: Copy>(&mut self, among: &[T]) -> T {
-        among[self.below(among.len() as i64) as usize]
-    }
-}
 
 /// One of three tables with the same columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

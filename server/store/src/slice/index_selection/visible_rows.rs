@@ -139,8 +139,7 @@ impl IndexSelector<'_> {
         let mut has_narrower_paths = true;
         for part in parts {
             let paths = self.of(part).paths(AccessPath::narrows)?;
-            let mut columns = paths.iter().flat_map(AccessPath::narrowing_columns);
-            has_narrower_paths &= columns.any(|column| !path.is_narrowed_by(column));
+            has_narrower_paths &= paths.iter().any(|other| !path.is_as_narrow_as(other));
         }
         let strategy = match selector.follow(path, sorted, rows) {
             TopNStrategy::Sorted(scan) => {
@@ -158,7 +157,8 @@ impl IndexSelector<'_> {
 
 impl Entries {
     fn consider(&mut self, path: &AccessPath<'_>) {
-        self.columns.extend(path.narrowing_columns());
+        self.columns
+            .extend(path.narrowing_columns().chain(path.text_column()));
         let method = via(path);
         let name = method.to_string();
         if self.methods.iter().all(|known| known.to_string() != name) {

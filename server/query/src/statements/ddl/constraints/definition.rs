@@ -2,7 +2,8 @@
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::{
-    ColumnId, ConstraintRule, ForeignKey, IndexDef, IndexOrigin, OnDelete, TableDef, TableKind,
+    ColumnId, ConstraintRule, ForeignKey, IndexDef, IndexMethod, IndexOrigin, OnDelete, TableDef,
+    TableKind,
 };
 use kalam_sql::CheckCondition;
 use kalam_sql::parse::constraint::{NewAction, NewForeignKey, NewRule};
@@ -82,6 +83,7 @@ fn index(
         columns: columns.iter().map(ascending).collect(),
         is_unique: origin == IndexOrigin::UniqueConstraint,
         if_exists: IfExists::Fail,
+        method: IndexMethod::BTree,
     };
     Ok(IndexDef {
         origin,

@@ -181,8 +181,18 @@ fn create_index(def: &TableDef, index: &IndexDef) -> String {
         identifier(&column.name) + if indexed.is_descending { " DESC" } else { "" }
     };
     let columns = Vec::from_iter(index.columns_of(def).zip(&index.columns).map(element));
+    let method = if index.method.is_btree() {
+        String::new()
+    } else {
+        format!(" USING {}", index.method.name())
+    };
+    let options = index
+        .method
+        .analyzer()
+        .map(|analyzer| format!(" WITH (LANGUAGE = '{}')", analyzer.language()))
+        .unwrap_or_default();
     format!(
-        "CREATE {}INDEX {} ON {} ({})",
+        "CREATE {}INDEX {} ON {}{method} ({}){options}",
         if index.is_unique { "UNIQUE " } else { "" },
         identifier(&index.name),
         qualified(&def.id),

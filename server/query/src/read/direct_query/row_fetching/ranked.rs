@@ -1,0 +1,58 @@
+//! Fetches the rows of a direct read whose first table is a call of `text_search`.
+
+use std::sync::Arc;
+
+use kalam_engine::Table;
+use kalam_link_core::Value;
+use kalam_store::{AccessMethod, RankedRows};
+
+use super::{FetchError, RowFetcher, Rows, SCAN_BATCH_ROWS, Trace};
+
+/// The maximum number of postings, which take about as much memory as the rows of a direct read.
+const POSTINGS_MAX: usize = 131_072;
+
+impl RowFetcher<'_, '_> {
+    /// Fetches matching rows by descending score, until the result needs no more.
+    pub async fn fetch_ranked(
+        mut self,
+        table: &Table,
+        column: usize,
+    ) -> Result<(Rows, Trace), FetchError> {
+        let index = table.search_index(column).ok_or(FetchError::NeedsPlanner)?;
+        let query = self
+            .query
+            .search_query(index.method.analyzer().ok_or(FetchError::NeedsPlanner)?)?;
+        let restrictions = self.query.required_rows(&table.def).restrictions;
+        let mut ranked =
+            match RankedRows::search(&self.readers[0], index, &query, &restrictions, POSTINGS_MAX)
+                .await
+            {
+                Err(kalam_store::Error::SearchTooBroad { .. }) => {
+                    return Err(FetchError::NeedsPlanner);
+                }
+                ranked => ranked?,
+            };
+        let rows_needed = self.query.ranked_rows_needed(&table.def);
+        while self.matching.len() < rows_needed {
+            let (seqs, scores) = ranked.peek(self.next_count(rows_needed).min(SCAN_BATCH_ROWS));
+            if seqs.is_empty() {
+                break;
+            }
+            ranked.advance(seqs.len());
+            let mut rows = Vec::with_capacity(seqs.len());
+            for ((row, seq), score) in self.read(0, &seqs).await?.into_iter().zip(seqs).zip(scores)
+            {
+                if let Some(mut row) = row
+                    && self.query.passes_recheck(&query, &row)?
+                {
+                    row.0.push(Value::Double(score));
+                    rows.push((seq, row));
+                }
+            }
+            self.keep_matching(rows).await?;
+        }
+        self.trace.via = Some(AccessMethod::Index(Arc::clone(index)));
+        self.trace.is_sorted = rows_needed < usize::MAX;
+        Ok((self.matching, self.trace))
+    }
+}

@@ -1,0 +1,79 @@
+//! The limits of writes to a full-text index.
+
+use kalam_link_core::ErrorCode;
+use kalam_store::system_records::SWEEPS;
+
+use crate::support::database::Db;
+use crate::support::requests::{code, root};
+
+const TABLE: &str = "CREATE TABLE t (id INT PRIMARY KEY, body TEXT)";
+const INDEX: &str = "CREATE INDEX ON t USING fulltext (body)";
+
+#[tokio::test]
+async fn i15_a_large_insert_is_rejected_and_a_large_delete_is_swept() {
+    let db = Db::open();
+    db.run(&root(), &format!("{TABLE}; {INDEX}")).await;
+    let words = String::from_iter((0..1_000).map(|number| format!("w{number} ")));
+    let insert = |ids| format!("INSERT INTO t SELECT value, '{words}' FROM generate_series({ids})");
+    assert_eq!(
+        code(&db, &root(), &insert("1, 251")).await,
+        ErrorCode::StatementTooLarge
+    );
+    db.run(
+        &root(),
+        &format!(
+            "{}; {}; DELETE FROM t WHERE id > 1",
+            insert("1, 250"),
+            insert("251, 270")
+        ),
+    )
+    .await;
+    let mut is_swept = false;
+    while !is_swept {
+        is_swept = SWEEPS.all(&db.engine.snapshot()).unwrap().is_empty();
+        assert_eq!(
+            db.rows(
+                &root(),
+                "SELECT id, round(_score, 2) FROM text_search('t', 'body', 'w999')"
+            )
+            .await,
+            "[[1,0.29]]"
+        );
+        assert_eq!(
+            db.rows(&root(), "SELECT id FROM t WHERE text_match(body, 'w999')")
+                .await,
+            "[[1]]"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_text_of_more_than_a_mebibyte_cannot_be_indexed() {
+    let db = Db::open();
+    db.run(
+        &root(),
+        &format!("{TABLE}; INSERT INTO t VALUES (1, repeat('a ', 524289))"),
+    )
+    .await;
+    assert_eq!(
+        code(&db, &root(), INDEX).await,
+        ErrorCode::ConstraintViolation
+    );
+    db.run(
+        &root(),
+        &format!("UPDATE t SET body = repeat('a ', 524288); {INDEX}"),
+    )
+    .await;
+    assert_eq!(
+        code(&db, &root(), "UPDATE t SET body = body || 'b'").await,
+        ErrorCode::ConstraintViolation
+    );
+    assert_eq!(
+        db.rows(
+            &root(),
+            "SELECT id FROM text_search('t', 'body', '\"a a\"')"
+        )
+        .await,
+        "[[1]]"
+    );
+}

@@ -1,0 +1,180 @@
+//! Random vectors. The seeds are fixed, so the index is expected to find exactly the nearest rows.
+
+use std::ops::Range;
+
+use serde_json::Value as Json;
+
+use super::POLICIES;
+use crate::support::database::Db;
+use crate::support::random::Random;
+use crate::support::requests::{alice, root, send_with_id};
+
+const FILTERS: [&str; 7] = [
+    "true",
+    "room = 1",
+    "room = 2 AND id % 3 = 0",
+    "id % 10 = 1",
+    "id % 700 = 1",
+    "e IS NULL",
+    "id < 0",
+];
+
+fn vector(random: &mut Random) -> Json {
+    let scale = 1 + random.below(3);
+    (0..24)
+        .map(|_| ((random.below(2_000) - 700) * scale) as f64 / 1_024.0)
+        .collect()
+}
+
+fn insert(random: &mut Random, ids: Range<i64>) -> String {
+    let row = |id| {
+        let value = match id % 500 {
+            1 => "NULL".to_owned(),
+            2 => format!("'{:?}'", [0; 24]),
+            _ => format!("'{}'", vector(random)),
+        };
+        format!("({0}, {id}, {0}, {value})", id % 4)
+    };
+    format!(
+        "INSERT INTO @ VALUES {}",
+        Vec::from_iter(ids.map(row)).join(",")
+    )
+}
+
+/// Runs statements on the indexed table `t` and on `plain`, whose names replace `@`.
+async fn on_both(db: &Db, sql: &str) {
+    for table in ["t", "plain"] {
+        db.run(&root(), &sql.replace('@', table)).await;
+    }
+}
+
+async fn setup(random: &mut Random, thousands: i64) -> Db {
+    let db = Db::on_disk();
+    on_both(&db, "CREATE SHARED TABLE @ (room INT, id INT, room_copy INT, e EMBEDDING(24), PRIMARY KEY (room, id))").await;
+    for first in (0..thousands).map(|part| part * 1_000) {
+        on_both(&db, &insert(random, first..first + 1_000)).await;
+        db.run(&root(), "CREATE INDEX IF NOT EXISTS ON t USING vector (e)")
+            .await;
+    }
+    db
+}
+
+async fn compare(db: &Db, caller: &kalam_model::Caller, random: &mut Random, filter: &str) {
+    let (operator, limit) = (
+        random.pick(&["<=>", "<->", "<#>"]),
+        random.pick(&["1", "10", "10 OFFSET 25"]),
+    );
+    let sql = |table| {
+        format!(
+            "SELECT id, e {operator} $1 AS distance FROM {table} WHERE {filter} ORDER BY distance LIMIT {limit}"
+        )
+    };
+    let query = [vector(random)];
+    assert_eq!(
+        db.rows_with(caller, &sql("t"), &query).await,
+        db.rows_with(&root(), &sql("plain"), &query).await,
+        "{}",
+        sql("t")
+    );
+}
+
+#[tokio::test]
+async fn i15_the_index_finds_the_nearest_rows_after_every_kind_of_change() {
+    let mut random = Random::new(1);
+    let db = setup(&mut random, 17).await;
+    let refill = format!("TRUNCATE @; {}", insert(&mut random, 0..1_100));
+    for change in [
+        "SELECT 1",
+        "STORAGE FLUSH TABLE @",
+        &insert(&mut random, 20_000..20_100),
+        "DELETE FROM @ WHERE id % 3 = 1",
+        &refill,
+    ] {
+        on_both(&db, change).await;
+        for filter in FILTERS {
+            compare(&db, &root(), &mut random, filter).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn i16_hidden_rows_neither_shorten_nor_change_the_result() {
+    for policy in POLICIES {
+        let mut random = Random::new(2);
+        let db = setup(&mut random, 5).await;
+        db.run(
+            &root(),
+            &format!("CREATE POLICY p ON t USING ({policy}); DELETE FROM plain WHERE NOT {policy}"),
+        )
+        .await;
+        for step in [
+            "SELECT 1",
+            "STORAGE FLUSH TABLE t",
+            "CREATE INDEX ON t (room_copy)",
+        ] {
+            db.run(&root(), step).await;
+            // The division fails for the hidden room 0.
+            for filter in FILTERS.into_iter().chain(["9 / room > 0"]) {
+                compare(&db, &alice(), &mut random, filter).await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn cached_codes_follow_committed_and_uncommitted_writes() {
+    let mut random = Random::new(3);
+    let (db, query) = (setup(&mut random, 2).await, vector(&mut random));
+    let nearest = format!("SELECT id FROM t ORDER BY e <=> '{query}' LIMIT 1");
+    let before = db.rows(&root(), &nearest).await;
+    assert!(db.stat("vector_cache_bytes").await > 0);
+    let update = format!("UPDATE t SET e = '{query}' WHERE id = 7");
+    let inside = send_with_id(
+        &db,
+        &root(),
+        "1",
+        &format!("BEGIN; {update}; {nearest}; ROLLBACK"),
+    )
+    .await
+    .unwrap();
+    assert!(inside.contains("[[7]]"), "{inside}");
+    for (write, expected) in [
+        ("SELECT 1", &*before),
+        (&update, "[[7]]"),
+        ("DELETE FROM t WHERE id = 7", &before),
+    ] {
+        assert_eq!(
+            db.rows(&root(), &format!("{write}; {nearest}")).await,
+            expected
+        );
+    }
+}
+
+#[tokio::test]
+async fn each_way_to_write_a_distance_reads_few_rows() {
+    let mut random = Random::new(4);
+    let (db, query) = (setup(&mut random, 2).await, vector(&mut random));
+    let subquery = "e <=> (SELECT e FROM plain WHERE room = 0 AND id = 8)";
+    for distance in [
+        "cosine_distance(e, $1)",
+        "cosine_distance($1, e)",
+        "$1 <-> e",
+        "e <#> $1",
+        "e <=> $1::vector(24)",
+        &format!("e <=> {query}"),
+        subquery,
+    ] {
+        let params = Vec::from_iter(distance.contains('$').then(|| query.clone()));
+        let sql = format!(
+            "EXPLAIN ANALYZE SELECT id, 1 - ({distance}) AS similarity FROM t ORDER BY {distance} LIMIT 3"
+        );
+        let plan = db.rows_with(&root(), &sql, &params).await;
+        let (_, rest) = plan
+            .split_once("nearest=3, vector_index=t_e_idx, metrics=[output_rows=")
+            .expect(&plan);
+        assert!(
+            rest.split(',').next().unwrap().parse::<u32>().unwrap() < 200,
+            "{plan}"
+        );
+    }
+}

@@ -1,0 +1,120 @@
+//! Exact distances between vectors.
+//!
+//! Each sum adds its terms in order and in double precision, as DataFusion's functions do. A distance therefore has the same
+//! digits on every execution path. To keep that order, the SIMD lanes hold different rows instead of different dimensions.
+
+use std::array::from_fn;
+
+/// The number of rows whose distances are computed together.
+const LANES: usize = 8;
+
+/// The measure that a vector function or one of pgvector's operators computes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Metric {
+    /// `<=>`
+    Cosine,
+    /// `<->`
+    Euclidean,
+    InnerProduct,
+    /// `<#>`, which is negated so that ascending order puts the best match first.
+    NegativeInnerProduct,
+}
+
+impl Metric {
+    /// Computes the metric for two vectors of the same length. Returns `None` for the cosine distance of a zero vector,
+    /// which has no direction.
+    #[must_use]
+    pub fn between<T: Copy + Into<f64>>(self, row: &[f32], query: &[T]) -> Option<f64> {
+        let query_norm = if self == Self::Cosine {
+            norm(query)
+        } else {
+            0.0
+        };
+        self.of_rows([row], query, query_norm)[0]
+    }
+
+    /// Computes the metric between a non-empty `query` and each of the vectors that are concatenated in `rows`.
+    #[must_use]
+    pub fn to_each(self, rows: &[f32], query: &[f64]) -> Vec<Option<f64>> {
+        let (length, query_norm) = (query.len(), norm(query));
+        let mut distances = Vec::with_capacity(rows.len() / length);
+        for block in rows.chunks(LANES * length) {
+            let count = block.len() / length;
+            let lanes: [_; LANES] = from_fn(|lane| &block[lane.min(count - 1) * length..]);
+            distances.extend_from_slice(&self.of_rows(lanes, query, query_norm)[..count]);
+        }
+        distances
+    }
+
+    fn of_rows<const N: usize, T: Copy + Into<f64>>(
+        self,
+        rows: [&[f32]; N],
+        query: &[T],
+        query_norm: f64,
+    ) -> [Option<f64>; N] {
+        let products = || sums(rows, query, |a, b| [a * b])[0];
+        match self {
+            Self::Cosine => {
+                let [products, squares] = sums(rows, query, |a, b| [a * b, a * a]);
+                from_fn(|lane| {
+                    let norms = squares[lane].sqrt() * query_norm;
+                    (norms != 0.0).then(|| 1.0 - products[lane] / norms)
+                })
+            }
+            Self::Euclidean => {
+                sums(rows, query, |a, b| [(a - b) * (a - b)])[0].map(|sum| Some(sum.sqrt()))
+            }
+            Self::InnerProduct => products().map(Some),
+            Self::NegativeInnerProduct => products().map(|sum| Some(0.0 - sum)),
+        }
+    }
+}
+
+pub(crate) fn norm<T: Copy + Into<f64>>(vector: &[T]) -> f64 {
+    vector
+        .iter()
+        .map(|value| (*value).into())
+        .fold(0.0, |sum, value: f64| sum + value * value)
+        .sqrt()
+}
+
+/// Computes `K` sums for each of `N` rows.
+#[inline(never)]
+fn sums<const N: usize, const K: usize, T: Copy + Into<f64>>(
+    rows: [&[f32]; N],
+    query: &[T],
+    terms: impl Fn(f64, f64) -> [f64; K],
+) -> [[f64; N]; K] {
+    let (rows, mut sums) = (rows.map(|row| &row[..query.len()]), [[0.0; N]; K]);
+    for (dimension, value) in query.iter().enumerate() {
+        for (lane, row) in rows.iter().enumerate() {
+            for (sums, term) in sums
+                .iter_mut()
+                .zip(terms(row[dimension].into(), (*value).into()))
+            {
+                sums[lane] += term;
+            }
+        }
+    }
+    sums
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_distance_has_the_same_digits_in_a_batch() {
+        let rows = Vec::from_iter((0..19 * 7).map(|n| (n / 7 * n) as f32 * 0.37 % 1.3));
+        let query = [0.1, -2.0, 3.3, 1e-9, 7.0, 0.0, 1e5];
+        for metric in [
+            Metric::Cosine,
+            Metric::Euclidean,
+            Metric::InnerProduct,
+            Metric::NegativeInnerProduct,
+        ] {
+            let one_by_one = rows.chunks(7).map(|row| metric.between(row, &query));
+            assert_eq!(metric.to_each(&rows, &query), Vec::from_iter(one_by_one));
+        }
+    }
+}

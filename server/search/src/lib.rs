@@ -1,0 +1,18 @@
+//! The algorithms of full-text and vector search. This crate does no I/O.
+//!
+//! `apply` stores the output of [`Analyzer`] and [`quantization`] in indexes, and evaluates [`TextQuery`] and [`Metric`] in
+//! topic filters. Their results must therefore be the same on every platform and in every release (I2).
+
+mod analyzer;
+mod bm25;
+mod distance;
+mod error;
+pub mod quantization;
+mod text_query;
+mod tokenizer;
+
+pub use analyzer::{AnalyzedText, Analyzer};
+pub use bm25::Bm25;
+pub use distance::Metric;
+pub use error::Error;
+pub use text_query::{Term, TermSet, TextQuery};

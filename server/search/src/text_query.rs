@@ -1,0 +1,166 @@
+//! Search queries, and their evaluation on one text.
+//!
+//! A query consists of *phrases*, and a single word is a phrase of one term. The terms of all phrases are numbered
+//! consecutively, so that the shift-and algorithm finds all phrases in one pass and in constant memory.
+
+mod parse;
+
+use std::cell::LazyCell;
+use std::ops::Range;
+
+use crate::analyzer::{Analyzer, initial};
+use crate::tokenizer::Tokens;
+
+/// A set of a query's terms, with one bit for each position.
+pub type TermSet = u128;
+
+const TERMS_MAX: usize = TermSet::BITS as usize;
+
+/// The positions of a phrase's terms. Never empty.
+type Phrase = Range<usize>;
+
+/// A parsed search query.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TextQuery {
+    analyzer: Analyzer,
+    terms: Vec<Term>,
+    /// A text must contain one phrase of each clause.
+    clauses: Vec<Vec<Phrase>>,
+    excluded: Vec<Phrase>,
+    /// The first term of each phrase.
+    starts: TermSet,
+    /// The terms that need no index lookup, because they are the end of the preceding bigram.
+    implied: TermSet,
+}
+
+/// A stem, or the beginning of a word or stem.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Term {
+    pub text: String,
+    pub is_prefix: bool,
+}
+
+impl TextQuery {
+    #[must_use]
+    pub const fn analyzer(&self) -> Analyzer {
+        self.analyzer
+    }
+
+    /// Returns whether the text matches. A query that requires no word matches nothing.
+    #[must_use]
+    pub fn matches(&self, text: &str) -> bool {
+        let found = self
+            .scan(text)
+            .fold(0, |found, (reached, _)| found | reached);
+        let occurs = |phrase: &Phrase| contains(found, phrase.end - 1);
+        self.satisfies_clauses(occurs) && !self.excluded.iter().any(occurs)
+    }
+
+    /// Returns the disjoint ranges of code points at which the query's words and phrases occur, in ascending order.
+    #[must_use]
+    pub fn highlights(&self, text: &str) -> Vec<Range<usize>> {
+        let (mut ranges, mut recent_starts) = (Vec::<Range<usize>>::new(), [0; TERMS_MAX]);
+        for (token, (reached, span)) in self.scan(text).enumerate() {
+            recent_starts[token % TERMS_MAX] = span.start;
+            let phrases = self.clauses.iter().flatten();
+            let ending = phrases.filter(|phrase| contains(reached, phrase.end - 1));
+            if let Some(length) = ending.map(Phrase::len).max() {
+                let mut start = recent_starts[(token + 1 - length) % TERMS_MAX];
+                while let Some(touching) = ranges.pop_if(|last| last.end >= start) {
+                    start = start.min(touching.start);
+                }
+                ranges.push(start..span.end);
+            }
+        }
+        ranges
+    }
+
+    /// Returns lists of terms such that a matching text has at least one term of each list.
+    #[must_use]
+    pub fn required_terms(&self) -> Vec<Vec<&Term>> {
+        let terms = |phrase| self.indexed(phrase).map(|position| &self.terms[position]);
+        // Long words tend to be rare.
+        let longest = |phrase| terms(phrase).max_by_key(|term| term.text.len());
+        let mut lists = Vec::from_iter(self.clauses.is_empty().then(Vec::new));
+        for clause in &self.clauses {
+            match clause.as_slice() {
+                [phrase] => lists.extend(terms(phrase).map(|term| vec![term])),
+                phrases => lists.push(phrases.iter().filter_map(longest).collect()),
+            }
+        }
+        lists
+    }
+
+    /// Returns the distinct terms that contribute to a score, each with its positions.
+    #[must_use]
+    pub fn scored_terms(&self) -> Vec<(&Term, TermSet)> {
+        let mut scored: Vec<(&Term, TermSet)> = Vec::new();
+        for position in self
+            .clauses
+            .iter()
+            .flatten()
+            .flat_map(|phrase| self.indexed(phrase))
+        {
+            let term = &self.terms[position];
+            match scored.iter_mut().find(|(known, _)| *known == term) {
+                Some((_, positions)) => *positions |= 1 << position,
+                None => scored.push((term, 1 << position)),
+            }
+        }
+        scored
+    }
+
+    /// Returns whether a text that has exactly these of the [scored terms](Self::scored_terms) can match.
+    #[must_use]
+    pub fn may_match(&self, present: TermSet) -> bool {
+        self.satisfies_clauses(|phrase| {
+            self.indexed(phrase)
+                .all(|position| contains(present, position))
+        })
+    }
+
+    /// Returns whether a text that [may match](Self::may_match) must still be checked.
+    #[must_use]
+    pub fn needs_recheck(&self) -> bool {
+        !self.excluded.is_empty() || self.clauses.iter().flatten().any(|phrase| phrase.len() > 1)
+    }
+
+    fn satisfies_clauses(&self, occurs: impl Fn(&Phrase) -> bool) -> bool {
+        !self.clauses.is_empty() && self.clauses.iter().all(|clause| clause.iter().any(&occurs))
+    }
+
+    fn indexed(&self, phrase: &Phrase) -> impl Iterator<Item = usize> {
+        phrase
+            .clone()
+            .filter(|position| !contains(self.implied, *position))
+    }
+
+    /// Returns, for each token, the terms up to which a phrase has matched, and the token's span.
+    fn scan(&self, text: &str) -> impl Iterator<Item = (TermSet, Range<usize>)> {
+        let mut reached = 0;
+        Tokens::new(text).map(move |token| {
+            reached = (reached << 1 | self.starts) & self.terms_matching(&token.text);
+            (reached, token.span)
+        })
+    }
+
+    fn terms_matching(&self, word: &str) -> TermSet {
+        let (stem, mut found) = (LazyCell::new(|| self.analyzer.stem(word)), 0);
+        for (position, Term { text, is_prefix }) in self.terms.iter().enumerate() {
+            if initial(text) == initial(word)
+                && (*stem == *text
+                    || (*is_prefix && (word.starts_with(text) || stem.starts_with(text))))
+            {
+                found |= 1 << position;
+            }
+        }
+        found
+    }
+}
+
+const fn contains(terms: TermSet, position: usize) -> bool {
+    terms >> position & 1 == 1
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,145 @@
+//! Tests of the query syntax, matching and highlights.
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::*;
+
+fn parse(query: &str) -> TextQuery {
+    TextQuery::parse(query, Analyzer::English).unwrap()
+}
+
+fn check(text: &str, matching: &[&str], others: &[&str]) {
+    for query in matching.iter().chain(others) {
+        assert_eq!(
+            parse(query).matches(text),
+            matching.contains(query),
+            "{query} in {text}"
+        );
+    }
+}
+
+#[test]
+fn operators_work_as_in_web_search() {
+    check(
+        "The meetings in New York moved: use --force, or e-mail Ann",
+        &[
+            "york MEETING",
+            "\"new york\"",
+            "“new york",
+            "\"new yo\"*",
+            "meeti*",
+            "paris OR york ann",
+            "york -paris",
+            "york -\"york new\"",
+            "OR york OR",
+            "OR",
+            "york - ann",
+            "--force",
+            "e-mail",
+            "ann,york",
+            "(york) & ann!",
+        ],
+        &[
+            "york paris",
+            "\"york new\"",
+            "meeti",
+            "paris rome OR york",
+            "york -moving",
+            "york -an*",
+            "mail-e",
+            "-paris",
+            "",
+            "\"",
+            "* - \"\"",
+        ],
+    );
+}
+
+#[test]
+fn case_accents_and_compatibility_forms_are_ignored() {
+    check(
+        "Café STRAßE Łódź İstanbul ﬁn ＡＢＣ co\u{ad}op don’t",
+        &[
+            "cafe",
+            "CAFE\u{301}",
+            "strasse",
+            "lodz",
+            "istanbul",
+            "fin",
+            "abc",
+            "coop",
+            "don't",
+        ],
+        &["caf"],
+    );
+    check(
+        "Ёлка мой οδός كَتَبَ हिन्दी ok👍🏽❤\u{fe0f}",
+        &["елка", "МОЙ", "ΟΔΟΣ", "كتب", "हिन्दी", "👍", "❤", "ok"],
+        &["мои", "हिन", "👎"],
+    );
+}
+
+#[test]
+fn scripts_without_spaces_match_any_substring() {
+    check(
+        "明日は東京大学でiPhoneのガイド",
+        &[
+            "東京",
+            "京",
+            "東京大学",
+            "大学でiphone",
+            "ド",
+            "ｶﾞｲﾄﾞ",
+            "大学\u{3000}明日",
+        ],
+        &["京東", "東大", "カイト"],
+    );
+    check(
+        "สวัสดีครับ 서울에서",
+        &[
+            "สวัสดี",
+            "ครับ",
+            "서울",
+            "\u{1109}\u{1165}\u{110b}\u{116e}\u{11af}",
+        ],
+        &["서우"],
+    );
+}
+
+#[test]
+fn highlights_count_code_points_and_are_merged() {
+    let query = parse("\"new york\" york run 東京 -in");
+    assert_eq!(
+        query.highlights("🙂 running in New York, new 東京都"),
+        [2..9, 13..21, 27..29]
+    );
+}
+
+#[test]
+fn the_length_of_a_query_is_limited() {
+    for (unit, max) in [("a ", 32), ("東", 128)] {
+        assert!(parse(&unit.repeat(max)).matches(&unit.repeat(max)));
+        assert!(TextQuery::parse(&unit.repeat(max + 1), Analyzer::Simple).is_err());
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 10_000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn i15_the_indexed_terms_find_every_match(
+        text in "(run|ning|s|東|京|é| | |-|\\PC){0,16}",
+        query in "(run|n|ning|s|東|京|e| | OR |-|\"|\\*|\\PC){0,6}",
+    ) {
+        let (query, stored) = (parse(&query), Analyzer::English.analyze(&text).frequencies);
+        let is_stored = |term: &Term| stored.keys().any(|key| *key == term.text || (term.is_prefix && key.starts_with(&term.text)));
+        let present = query.scored_terms().iter().filter(|(term, _)| is_stored(term)).map(|(_, bits)| bits).sum();
+        if query.matches(&text) {
+            prop_assert!(query.may_match(present) && !query.highlights(&text).is_empty());
+            prop_assert!(query.required_terms().into_iter().all(|terms| terms.into_iter().any(is_stored)));
+        } else {
+            prop_assert!(query.needs_recheck() || !query.may_match(present));
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Computes the entries that a row has in an index, for each index method.
+
+use kalam_model::{IndexDef, IndexMethod, IndexValues, Row, RowKey, TableDef, Value};
+use kalam_search::{Analyzer, Term, quantization};
+
+use crate::error::Error;
+use crate::key_encoding;
+
+/// The maximum length of a string in a full-text index. `apply` analyzes it while other writes wait.
+pub const TEXT_BYTES_MAX: usize = 1 << 20;
+
+/// The maximum number of postings that one command adds. It is also the number that a command removes before it leaves the
+/// rest to a sweep.
+pub const COMMAND_POSTINGS_MAX: usize = 250_000;
+
+/// The byte after a term. No term contains it.
+const TERM_END: u8 = 0;
+
+/// The maximum encoded size of one row's indexed values.
+pub const VALUES_BYTES_MAX: usize = key_encoding::KEY_BYTES_MAX;
+
+/// Encodes the values of a row of `table` in a B-tree index.
+#[must_use]
+pub fn values_of(index: &IndexDef, table: &TableDef, row: &Row) -> IndexValues {
+    let mut values = IndexValues {
+        bytes: Vec::with_capacity(32),
+        is_exclusive: index.is_unique,
+        payload: Vec::new(),
+    };
+    for (column, position) in index.columns.iter().zip(index.positions(table)) {
+        key_encoding::push_indexed(&mut values.bytes, &row.0[position], *column);
+        values.is_exclusive &= !row.0[position].is_null();
+    }
+    values
+}
+
+/// Returns the entries of a row in any index. A row that is too long for the index has an entry whose values exceed
+/// [`VALUES_BYTES_MAX`].
+pub fn entries_of(
+    index: &IndexDef,
+    table: &TableDef,
+    row: &Row,
+) -> impl Iterator<Item = IndexValues> + use<> {
+    let value = index
+        .positions(table)
+        .next()
+        .map(|position| &row.0[position]);
+    let (single, several) = match (index.method, value) {
+        (IndexMethod::BTree, _) => (Some(values_of(index, table, row)), Vec::new()),
+        (IndexMethod::FullText(analyzer), Some(Value::Text(text))) => {
+            (None, postings(analyzer, text))
+        }
+        (IndexMethod::Vector, Some(Value::Embedding(vector))) => (
+            Some(entry(Vec::new(), quantization::encode(vector))),
+            Vec::new(),
+        ),
+        _ => (None, Vec::new()),
+    };
+    single.into_iter().chain(several)
+}
+
+/// Returns the common prefix of the postings that a query's term matches.
+pub(crate) fn term_prefix(term: &Term) -> RowKey {
+    RowKey(
+        term.text
+            .bytes()
+            .chain((!term.is_prefix).then_some(TERM_END))
+            .collect(),
+    )
+}
+
+/// The payload of a posting. Both numbers saturate.
+#[derive(Clone, Copy)]
+pub(crate) struct PostingCounts {
+    /// The number of occurrences of the term.
+    pub frequency: u16,
+    /// The number of tokens in the text.
+    pub length: u16,
+}
+
+impl PostingCounts {
+    pub fn decode(payload: &[u8]) -> Result<Self, Error> {
+        match payload.as_chunks() {
+            ([frequency, length], []) => Ok(Self {
+                frequency: u16::from_be_bytes(*frequency),
+                length: u16::from_be_bytes(*length),
+            }),
+            _ => Err(Error::corrupt(
+                "full-text index entry",
+                "has the wrong length",
+            )),
+        }
+    }
+}
+
+fn postings(analyzer: Analyzer, text: &str) -> Vec<IndexValues> {
+    if text.len() > TEXT_BYTES_MAX {
+        return vec![entry(vec![0; VALUES_BYTES_MAX + 1], Vec::new())];
+    }
+    let analyzed = analyzer.analyze(text);
+    let posting = |(term, frequency): (String, usize)| {
+        let counts =
+            [frequency, analyzed.length].map(|count| u16::try_from(count).unwrap_or(u16::MAX));
+        entry(
+            key_encoding::joined(term.as_bytes(), &[TERM_END]),
+            counts.map(u16::to_be_bytes).concat(),
+        )
+    };
+    analyzed.frequencies.into_iter().map(posting).collect()
+}
+
+const fn entry(bytes: Vec<u8>, payload: Vec<u8>) -> IndexValues {
+    IndexValues {
+        bytes,
+        is_exclusive: false,
+        payload,
+    }
+}

@@ -1,0 +1,222 @@
+//! Uses a vector index to find the rows that may be among the k nearest. The caller computes their exact distances.
+//!
+//! Among the visible rows that match the filter, the search returns those whose estimated lower bound does not exceed the
+//! k-th smallest upper bound. That set depends on neither hidden rows (I16) nor the cache, and it has at least k rows. There
+//! are two ways to compute it:
+//!
+//! 1. Check the best estimates against the filter, until the next lower bound is too high. This reads few rows.
+//! 2. If the filter rejects too many of them, list all matching rows first, without decoding their vectors.
+
+mod read_codes;
+
+use std::sync::Arc;
+
+use kalam_model::{IndexDef, SeqId, SeqRange};
+use kalam_search::quantization::{Estimate, Estimator};
+use kalam_segment::yield_now;
+
+use super::{AccessMethod, CandidateRows, ScanRequest, SliceReader};
+use crate::cold_tier::read_segment::seqs_of;
+use crate::error::Error;
+use crate::hot_tier::Direction;
+use read_codes::CodeReader;
+
+/// Fewer rows than this are compared exactly.
+const ROWS_MIN: usize = 1_000;
+
+/// The number of best estimates that the first method may check.
+const CHECKED_ROWS_MAX: usize = 8_192;
+
+/// The maximum number of rows that are checked together. A scan of more listed rows may return others too.
+const CHUNK_ROWS_MAX: usize = super::scan::SINGLE_READS_MAX;
+
+const SCAN_BATCH_ROWS: usize = 8_192;
+
+/// A k-nearest-neighbour search in one slice.
+pub struct NearestSearch<'a> {
+    pub reader: &'a SliceReader,
+    /// A vector index that is ready in the reader's snapshot.
+    pub index: &'a Arc<IndexDef>,
+    /// The query vector, which has the dimensions of the indexed column.
+    pub estimator: Estimator,
+    /// The number of neighbours, from 1 to [`K_MAX`](Self::K_MAX).
+    pub k: usize,
+    /// The request whose filter the rows must match.
+    pub request: &'a ScanRequest,
+    /// The rows that another index has listed for that filter.
+    pub listed: Option<&'a CandidateRows>,
+}
+
+type Estimates = Vec<(SeqId, Estimate)>;
+
+impl NearestSearch<'_> {
+    /// The largest number of neighbours for which the index saves time.
+    pub const K_MAX: usize = 1_000;
+
+    /// Returns the candidates, or `None` if there are too few rows to use the index.
+    pub async fn run(&self) -> Result<Option<CandidateRows>, Error> {
+        let has_few_rows = match self.listed {
+            Some(listed) => listed.seqs.len() < ROWS_MIN,
+            None => self.reader.count_rows_up_to(ROWS_MIN - 1)?.is_some(),
+        };
+        if has_few_rows {
+            return Ok(None);
+        }
+        if self.listed.is_none() {
+            self.reader.record_whole_read();
+        }
+        // Hidden rows must not decide which rows the filter sees (I16). Listed rows are visible.
+        if (self.listed.is_some() || self.reader.policy_filter().is_none())
+            && let Some(found) = self.check_best_estimates().await?
+        {
+            return Ok(Some(found));
+        }
+        self.estimate_matching_rows().await.map(Some)
+    }
+
+    async fn check_best_estimates(&self) -> Result<Option<CandidateRows>, Error> {
+        let (mut best, mut cutoff) = (Estimates::new(), f64::INFINITY);
+        self.estimate(self.listed.map(|listed| &*listed.seqs), |seq, estimate| {
+            if estimate.lower <= cutoff {
+                best.push((seq, estimate));
+                if best.len() == 2 * CHECKED_ROWS_MAX {
+                    cutoff = keep_best(&mut best);
+                }
+            }
+        })
+        .await?;
+        keep_best(&mut best);
+        best.sort_unstable_by(by_lower_bound);
+        let (mut shortlist, mut checked) = (Shortlist::new(self.k), 0);
+        while checked < best.len() {
+            let end = best
+                .len()
+                .min(checked + self.k.max(checked).min(CHUNK_ROWS_MAX));
+            let count = best[checked..end]
+                .partition_point(|(_, estimate)| estimate.lower <= shortlist.threshold());
+            if count == 0 {
+                return Ok(Some(self.candidates(&shortlist.finish())));
+            }
+            let chunk = &best[checked..][..count];
+            let matching = self.matching_rows(Some(&self.candidates(chunk))).await?;
+            for (seq, estimate) in chunk
+                .iter()
+                .filter(|(seq, _)| matching.binary_search(seq).is_ok())
+            {
+                shortlist.add(*seq, *estimate);
+            }
+            checked += count;
+        }
+        Ok(None)
+    }
+
+    async fn estimate_matching_rows(&self) -> Result<CandidateRows, Error> {
+        let (matching, mut shortlist) = (
+            self.matching_rows(self.listed).await?,
+            Shortlist::new(self.k),
+        );
+        self.estimate(Some(&matching), |seq, estimate| {
+            shortlist.add(seq, estimate)
+        })
+        .await?;
+        if shortlist.threshold().is_finite() {
+            return Ok(self.candidates(&shortlist.finish()));
+        }
+        // There are fewer than k codes, so the rows without a vector are needed too.
+        Ok(CandidateRows {
+            seqs: matching.into(),
+            ..self.candidates(&[])
+        })
+    }
+
+    async fn estimate(
+        &self,
+        among: Option<&[SeqId]>,
+        mut visit: impl FnMut(SeqId, Estimate) + Send,
+    ) -> Result<(), Error> {
+        let codes = CodeReader::new(self.reader, self.index, among)?;
+        codes
+            .visit(&mut |seq, code| visit(seq, self.estimator.estimate(code)))
+            .await
+    }
+
+    /// Returns the live, visible rows that match the filter, in ascending order.
+    async fn matching_rows(&self, among: Option<&CandidateRows>) -> Result<Vec<SeqId>, Error> {
+        let request = ScanRequest {
+            columns: vec![self.reader.layouts.current().columns.len()],
+            filter: self.request.filter.clone(),
+        };
+        let mut batches =
+            self.reader
+                .batches(Arc::new(request), among, SeqRange::ALL, Direction::Forward)?;
+        let mut seqs = Vec::new();
+        while let Some(batch) = batches.next(SCAN_BATCH_ROWS, usize::MAX).await? {
+            seqs.extend(batch.arrays.iter().flat_map(seqs_of));
+            yield_now().await;
+        }
+        Ok(seqs)
+    }
+
+    fn candidates(&self, estimates: &[(SeqId, Estimate)]) -> CandidateRows {
+        let mut seqs = Vec::from_iter(estimates.iter().map(|(seq, _)| *seq));
+        seqs.sort_unstable();
+        CandidateRows {
+            via: AccessMethod::Index(Arc::clone(self.index)),
+            seqs: seqs.into(),
+        }
+    }
+}
+
+/// Keeps the [`CHECKED_ROWS_MAX`] best estimates, and returns the lowest bound among the others.
+fn keep_best(estimates: &mut Estimates) -> f64 {
+    if estimates.len() <= CHECKED_ROWS_MAX {
+        return f64::INFINITY;
+    }
+    let (_, first_dropped) = *estimates
+        .select_nth_unstable_by(CHECKED_ROWS_MAX, by_lower_bound)
+        .1;
+    estimates.truncate(CHECKED_ROWS_MAX);
+    first_dropped.lower
+}
+
+fn by_lower_bound(a: &(SeqId, Estimate), b: &(SeqId, Estimate)) -> std::cmp::Ordering {
+    a.1.lower.total_cmp(&b.1.lower).then(a.0.cmp(&b.0))
+}
+
+/// The matching rows so far that may be among the k nearest.
+struct Shortlist {
+    /// The k smallest upper bounds in ascending order, padded with infinity.
+    upper_bounds: Vec<f64>,
+    rows: Estimates,
+}
+
+impl Shortlist {
+    fn new(k: usize) -> Self {
+        Self {
+            upper_bounds: vec![f64::INFINITY; k],
+            rows: Vec::new(),
+        }
+    }
+
+    fn threshold(&self) -> f64 {
+        *self.upper_bounds.last().expect("k is at least 1")
+    }
+
+    fn add(&mut self, seq: SeqId, estimate: Estimate) {
+        if estimate.lower <= self.threshold() {
+            self.rows.push((seq, estimate));
+            let position = self
+                .upper_bounds
+                .partition_point(|upper| *upper <= estimate.upper);
+            self.upper_bounds.insert(position, estimate.upper);
+            self.upper_bounds.pop();
+        }
+    }
+
+    fn finish(mut self) -> Estimates {
+        let threshold = self.threshold();
+        self.rows
+            .retain(|(_, estimate)| estimate.lower <= threshold);
+        self.rows
+    }
+}
