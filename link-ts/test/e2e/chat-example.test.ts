@@ -283,6 +283,13 @@ test("two users chat, see each other typing, and resume after a server restart",
       ...unsent,
     ]);
   }
+  await ben.fill(".search input", "mountain OR summ");
+  await ben.waitForSelector(".search mark");
+  expect(await ben.locator(".search mark").allTextContents()).toEqual([
+    "mountains",
+    "summer",
+  ]);
+  await screenshot(ben, "chat-search");
   await anna.click("nav button:has-text('music')");
   await anna.waitForSelector(".hint");
   expect(await lines(anna)).toEqual([]);

@@ -3,9 +3,10 @@ import { Avatar } from "./avatar";
 import { invite, leave } from "./membership";
 import { NameForm } from "./name-form";
 import type { Invitations, Members, Rooms } from "./schema";
+import { Search } from "./search";
 import { useAction } from "./use-action";
 
-/** Lists the room's members and invited users, with controls to invite and to leave. */
+/** Lists the room's members and invited users, with controls to search, to invite and to leave. */
 export function People({ room }: { room: Rooms }) {
   const client = useKalam();
   const { rows: members } = useLiveQuery<Members>(
@@ -24,6 +25,7 @@ export function People({ room }: { room: Rooms }) {
   };
   return (
     <aside className="people">
+      <Search room={room.id} />
       <h3>Members</h3>
       <ul>
         {members.map(({ name }) => (
