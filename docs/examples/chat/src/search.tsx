@@ -3,7 +3,8 @@ import { type ReactNode, useState } from "react";
 import type { Messages } from "./schema";
 
 type Hit = Pick<Messages, "id" | "author" | "body"> & {
-  highlights: [start: number, end: number][];
+  /** A JSON array of [start, end] pairs. */
+  highlights: string;
 };
 
 const HITS = `SELECT id, author, body, text_highlights(body, $2, 'english') AS highlights
@@ -41,7 +42,7 @@ function Hits({ room, query }: { room: string; query: string }): ReactNode {
 function highlighted({ body, highlights }: Hit): ReactNode[] {
   // The offsets count code points, whereas the indexes of a string count UTF-16 units.
   const characters = Array.from(body);
-  const offsets = [0, ...highlights.flat()];
+  const offsets: number[] = [0, ...JSON.parse(highlights).flat()];
   return offsets.map((start, index) => {
     const part = characters.slice(start, offsets[index + 1]).join("");
     return index % 2 === 1 ? <mark key={start}>{part}</mark> : part;
