@@ -3,7 +3,7 @@
 //!
 //! Every live row has an entry with its sequence number (I15). An entry whose sequence number differs from that of its
 //! primary key is stale and is ignored. Stale entries exist because `apply` cannot read a cold row to find its old
-//! entry.
+//! entry, and because one command removes only a limited number of full-text entries.
 
 mod entry_values;
 
@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 use kalam_model::{IndexEntry, IndexNumber, IndexValues, RowKey, TableNumber};
 
 pub use entry_values::{
-    COMMAND_POSTINGS_MAX, TEXT_BYTES_MAX, VALUES_BYTES_MAX, entries_of, values_of,
+    COMMAND_POSTINGS_MAX, TEXT_BYTES_MAX, VALUES_BYTES_MAX, entries_of, posting_weight, values_of,
 };
 pub(crate) use entry_values::{PostingCounts, term_prefix};
 

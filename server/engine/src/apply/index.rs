@@ -207,7 +207,7 @@ pub(super) struct IndexWriter<'a> {
     pub postings: PostingTotals,
 }
 
-/// The number of postings that a command has added and removed so far.
+/// The weighted number of postings that a command has added and removed so far.
 #[derive(Clone, Copy, Default)]
 pub(super) struct PostingTotals {
     added: usize,
@@ -248,7 +248,7 @@ impl<'a> IndexWriter<'a> {
     ) -> Result<(), ApplyError> {
         for (position, (index, entries)) in self.indexes.iter().enumerate() {
             for values in index::entries_of(index, self.table, row) {
-                self.postings.added += usize::from(index.method.analyzer().is_some());
+                self.postings.added += posting_weight(index, key);
                 if self.postings.added > COMMAND_POSTINGS_MAX {
                     return Err(Rejection::TooManyPostings.into());
                 }
@@ -271,17 +271,19 @@ impl<'a> IndexWriter<'a> {
     /// include it, in which case a sweep removes the entries later. A sweep also removes the postings of a large command.
     pub fn remove(&mut self, batch: &mut Batch, key: &RowKey, old: Option<&Row>) {
         for (index, entries) in &self.indexes {
-            let has_postings = index.method.analyzer().is_some();
-            let Some(old) =
-                old.filter(|_| !has_postings || self.postings.removed < COMMAND_POSTINGS_MAX)
-            else {
+            let weight = posting_weight(index, key);
+            let room = COMMAND_POSTINGS_MAX - self.postings.removed;
+            let entries_max = room.checked_div(weight).unwrap_or(usize::MAX);
+            let Some(old) = old.filter(|_| entries_max > 0) else {
                 self.needs_sweep = true;
                 continue;
             };
-            for values in index::entries_of(index, self.table, old) {
-                self.postings.removed += usize::from(has_postings);
+            let mut old_entries = index::entries_of(index, self.table, old);
+            for values in old_entries.by_ref().take(entries_max) {
+                self.postings.removed += weight;
                 entries.remove(batch, &values, key);
             }
+            self.needs_sweep |= old_entries.next().is_some();
         }
     }
 
@@ -301,6 +303,14 @@ impl<'a> IndexWriter<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns how much one entry counts towards [`COMMAND_POSTINGS_MAX`]. Only full-text entries count.
+fn posting_weight(index: &IndexDef, key: &RowKey) -> usize {
+    index
+        .method
+        .analyzer()
+        .map_or(0, |_| index::posting_weight(&key.0))
 }
 
 fn check_length(index: &IndexDef, entry: &IndexEntry, mutation: u64) -> Result<(), Rejection> {

@@ -13,6 +13,9 @@ pub const TEXT_BYTES_MAX: usize = 1 << 20;
 /// rest to a sweep.
 pub const COMMAND_POSTINGS_MAX: usize = 250_000;
 
+/// The length of a primary key that takes about as much memory as the rest of a posting.
+const KEY_BYTES_PER_POSTING: usize = 64;
+
 /// The byte after a term. No term contains it.
 const TERM_END: u8 = 0;
 
@@ -57,6 +60,12 @@ pub fn entries_of(
         _ => (None, Vec::new()),
     };
     single.into_iter().chain(several)
+}
+
+/// Returns how often a posting counts towards a limit. Every posting repeats its row's primary key, which can be long.
+#[must_use]
+pub const fn posting_weight(key: &[u8]) -> usize {
+    1 + key.len() / KEY_BYTES_PER_POSTING
 }
 
 /// Returns the common prefix of the postings that a query's term matches.

@@ -82,6 +82,7 @@ fn i11_the_limits_of_apply_are_unchanged() {
         (index::VALUES_BYTES_MAX, 4 << 10),
         (index::TEXT_BYTES_MAX, 1 << 20),
         (index::COMMAND_POSTINGS_MAX, 250_000),
+        (index::posting_weight(&[0; 4 << 10]), 65),
         (TopicDef::SOURCES_MAX, 256),
         (TopicDef::SOURCES_OF_TABLE_MAX, 64),
         (TopicDef::GROUPS_MAX, 256),

@@ -77,3 +77,20 @@ async fn a_text_of_more_than_a_mebibyte_cannot_be_indexed() {
         "[[1]]"
     );
 }
+
+#[tokio::test]
+async fn a_long_primary_key_counts_towards_the_limit() {
+    let db = Db::open();
+    db.run(
+        &root(),
+        &format!("CREATE TABLE t (id TEXT PRIMARY KEY, body TEXT); {INDEX}"),
+    )
+    .await;
+    let words = String::from_iter((0..5_000).map(|number| format!("w{number} ")));
+    let insert = |bytes| format!("INSERT INTO t VALUES (repeat('k', {bytes}), '{words}')");
+    assert_eq!(
+        code(&db, &root(), &insert(4_000)).await,
+        ErrorCode::StatementTooLarge
+    );
+    db.run(&root(), &insert(40)).await;
+}

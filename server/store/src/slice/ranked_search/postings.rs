@@ -9,12 +9,9 @@ use kalam_search::Term;
 
 use crate::error::Error;
 use crate::hot_tier::KeyRange;
-use crate::index::{PostingCounts, term_prefix};
+use crate::index::{PostingCounts, posting_weight, term_prefix};
 use crate::slice::SliceReader;
 use crate::slice::entry_scan::EntryScan;
-
-/// A posting counts once more for each time that its primary key has this length, which bounds the memory of a search.
-const KEY_BYTES_PER_POSTING: usize = 64;
 
 /// The maximum number of postings whose rows are checked together.
 const CHUNK_POSTINGS_MAX: usize = 1_024;
@@ -174,7 +171,7 @@ impl KeyArena {
     }
 
     fn add(&mut self, key: &[u8]) -> Result<KeyRef, Error> {
-        self.postings += 1 + key.len() / KEY_BYTES_PER_POSTING;
+        self.postings += posting_weight(key);
         if self.postings > self.postings_max {
             return Err(Error::SearchTooBroad {
                 max: self.postings_max,
