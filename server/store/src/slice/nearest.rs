@@ -5,7 +5,8 @@
 //! are two ways to compute it:
 //!
 //! 1. Check the best estimates against the filter, until the next lower bound is too high. This reads few rows.
-//! 2. If the filter rejects too many of them, list all matching rows first, without decoding their vectors.
+//! 2. If the filter rejects too many of them, list all matching rows first, without decoding their vectors. If
+//!    only a few rows match, return them all.
 
 mod read_codes;
 
@@ -115,14 +116,16 @@ impl NearestSearch<'_> {
             self.matching_rows(self.listed).await?,
             Shortlist::new(self.k),
         );
-        self.estimate(Some(&matching), |seq, estimate| {
-            shortlist.add(seq, estimate)
-        })
-        .await?;
+        if matching.len() >= ROWS_MIN {
+            self.estimate(Some(&matching), |seq, estimate| {
+                shortlist.add(seq, estimate)
+            })
+            .await?;
+        }
         if shortlist.threshold().is_finite() {
             return Ok(self.candidates(&shortlist.finish()));
         }
-        // There are fewer than k codes, so the rows without a vector are needed too.
+        // Few rows match, or fewer than k of them have a vector. All of them are compared exactly.
         Ok(CandidateRows {
             seqs: matching.into(),
             ..self.candidates(&[])

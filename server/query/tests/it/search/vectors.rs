@@ -178,3 +178,16 @@ async fn each_way_to_write_a_distance_reads_few_rows() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_few_visible_rows_are_compared_without_reading_the_index() {
+    let mut random = Random::new(5);
+    let db = setup(&mut random, 2).await;
+    db.run(
+        &root(),
+        "CREATE POLICY p ON t USING (room_copy = 1); DELETE FROM plain WHERE room <> 1",
+    )
+    .await;
+    compare(&db, &alice(), &mut random, "true").await;
+    assert_eq!(db.stat("vector_cache_bytes").await, 0);
+}
