@@ -108,6 +108,7 @@ async fn start() -> TestNode {
     node.create_user("worker", "service").await;
     let tables =
         "CREATE USER TABLE notes (id TEXT PRIMARY KEY, body TEXT); CREATE INDEX ON notes (body);
+        CREATE INDEX ON notes USING fulltext (body);
         CREATE STREAM TABLE typing (body TEXT) WITH (TTL_SECONDS = 3600);
         CREATE SHARED TABLE log (id TEXT PRIMARY KEY)";
     node.sql_ok("root", tables).await;

@@ -370,3 +370,23 @@ async fn a_restore_from_a_storage_brings_back_the_rows_of_a_lost_file() {
     );
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_can_add_more_postings_than_one_statement() {
+    let node = TestNode::start().await;
+    set_up(&node).await;
+    let words = String::from_iter((0..3_000).map(|number| format!("w{number} ")));
+    node.sql_ok(
+        "ann",
+        &format!("INSERT INTO notes SELECT value, '{words}' FROM generate_series(1, 90)"),
+    )
+    .await;
+    let dir = back_up(&node).await;
+    node.sql_ok("ann", "DELETE FROM notes").await;
+    node.sql_ok("root", "CREATE INDEX ON notes USING fulltext (body)")
+        .await;
+    assert_eq!(restore(&node, &dir).await, json!([90, 0, 0, ""]));
+    let found = "SELECT count(*)::INT FROM text_search('notes', 'body', 'w2999')";
+    assert_eq!(rows(&node, "ann", found).await, json!([[90]]));
+    node.stop().await;
+}
