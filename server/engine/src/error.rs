@@ -106,7 +106,7 @@ pub enum Error {
     #[error("index '{index}' cannot be unique: several rows have the same values")]
     NotUnique { index: String },
     #[error(
-        "a row has more than {} bytes in the columns of index '{index}', or more than {} for a full-text index",
+        "a row's values are too long for index '{index}': the limit is {} bytes, or {} bytes for a full-text index",
         kalam_store::index::VALUES_BYTES_MAX,
         kalam_store::index::TEXT_BYTES_MAX
     )]

@@ -3,7 +3,7 @@
 
 use kalam_store::{Store, Sync, system_records};
 
-/// Raises the storage format to 8 if a default or a policy of a recovered table uses an extended function.
+/// Raises the storage format to the version that the functions in the recovered tables' definitions need.
 pub fn raise_recovered_format(store: &Store) -> Result<(), kalam_store::Error> {
     let versions = system_records::TABLE_HISTORY.all(&store.snapshot())?;
     let mut batch = store.batch();

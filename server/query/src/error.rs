@@ -151,7 +151,7 @@ pub enum Error {
     )]
     Unique { index: String, row: u64 },
     #[error(
-        "the columns of index '{index}' have more than {} bytes, or more than {} for a full-text index (row {row})",
+        "the values are too long for index '{index}': the limit is {} bytes, or {} bytes for a full-text index (row {row})",
         kalam_store::index::VALUES_BYTES_MAX,
         kalam_store::index::TEXT_BYTES_MAX
     )]

@@ -22,7 +22,7 @@ pub enum Metric {
 
 impl Metric {
     /// Computes the metric for two vectors of the same length. Returns `None` for the cosine distance of a zero vector,
-    /// which has no direction.
+    /// where it is undefined.
     #[must_use]
     pub fn between<T: Copy + Into<f64>>(self, row: &[f32], query: &[T]) -> Option<f64> {
         let query_norm = if self == Self::Cosine {

@@ -6,8 +6,7 @@ use std::time::Instant;
 
 use datafusion::catalog::TableProvider;
 use kalam_model::{Namespace, Timestamp, UserId};
-use kalam_sql::RoundedParams;
-use kalam_sql::{EvalContext, ScanBudget};
+use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
 
 use super::id_generator::IdGenerator;
 use super::read_view::ReadView;

@@ -78,8 +78,8 @@ impl Dependencies {
     }
 }
 
-/// Groups and merges the ranges of a slice, and adds their triggers. Returns `None` if an index no longer exists, or
-/// has several entries per row.
+/// Groups and merges the ranges of a slice, and adds their triggers. Returns `None` if an index is missing or is
+/// not a B-tree index.
 fn by_index(
     slice: &Slice,
     logged: &ReadRanges,

@@ -200,7 +200,7 @@ fn unindexable(statement: &CreateIndex, column: &ColumnDef) -> Option<String> {
     let advice = match (statement.method, column.data_type) {
         (method, _) if !method.is_btree() && !is_single => {
             return Some(format!(
-                "a {} index has one column, and neither UNIQUE nor DESC",
+                "a {} index must have exactly one column, and cannot be UNIQUE or DESC",
                 method.name()
             ));
         }

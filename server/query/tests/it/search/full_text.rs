@@ -231,7 +231,7 @@ async fn terms_with_more_postings_than_the_sample_are_complete() {
             (&json!(count), json!([[count / 3, all[0][1]]]))
         );
     }
-    // The slice is no longer large, so the score is ln(1 + 1.5 / 1.5).
+    // With two rows, the score is ln(1 + 1.5 / 1.5).
     dbs[0].run(&root(), "DELETE FROM t WHERE id > 1").await;
     let score = "SELECT round(_score, 3) FROM text_search('t', 'body', 'w1')";
     assert_eq!(
