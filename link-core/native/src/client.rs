@@ -19,6 +19,7 @@ use crate::auth::Tokens;
 use crate::builder::ClientBuilder;
 use crate::driver::{Command, Driver, Parts, Signal, Signals, SocketResponse};
 use crate::error::Error;
+use crate::files::Files;
 use crate::http::{Http, accept, millis};
 use crate::live::{Live, RowCache, RowCacheWriter};
 use crate::query_stream::{QueryStream, StreamFormat};
@@ -155,6 +156,17 @@ impl Client {
     ) -> Result<QueryStream, Error> {
         let Shared { http, tokens, .. } = &*self.shared;
         http.sql_stream(request, format, tokens).await
+    }
+
+    /// Returns a handle for uploading and downloading a table's files. The names are case-sensitive and have no quotes.
+    pub fn files(&self, namespace: impl Into<String>, table: impl Into<String>) -> Files {
+        Files {
+            http: Arc::clone(&self.shared.http),
+            tokens: Arc::clone(&self.shared.tokens),
+            namespace: namespace.into(),
+            table: table.into(),
+            user: None,
+        }
     }
 
     /// Runs one or more statements over HTTP. `params` are the values of `$1`, `$2`, …

@@ -46,7 +46,7 @@ pub enum Error {
     /// The response did not arrive in time. The request may have been executed.
     #[error("no response within {timeout_ms} ms")]
     Timeout { timeout_ms: u64 },
-    /// A streamed result was truncated, so the rows received so far are incomplete.
+    /// A streamed result or a download was truncated, so the data received so far is incomplete.
     ///
     /// The server aborts the response if the statement fails midway, and writes the reason to its log.
     #[error("the response from {address} was truncated")]
@@ -114,6 +114,9 @@ pub enum Error {
     /// The topic passed to [`Client::consume`](crate::Client::consume) is not a SQL name.
     #[error("invalid topic name: `{0}`")]
     TopicName(String),
+    /// The reader passed to [`Files::upload`](crate::Files::upload) failed, which aborted the upload.
+    #[error("cannot read the content to upload")]
+    UploadContent(#[source] Arc<std::io::Error>),
     /// The client has been closed.
     #[error("the client is closed")]
     Closed,
@@ -167,6 +170,7 @@ impl Error {
             | Self::CommitUnknown
             | Self::TransactionsUnsupported
             | Self::TopicName(_)
+            | Self::UploadContent(_)
             | Self::Closed => None,
         }
     }

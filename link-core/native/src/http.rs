@@ -10,12 +10,13 @@ use kalam_link_core::http::{
     health_reply, login_reply, sql_reply,
 };
 use kalam_link_core::message::Credentials;
+use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::auth::{Token, Tokens};
 use crate::error::Error;
 use crate::query_stream::{QueryStream, StreamFormat};
-use crate::transport::{HttpTransport, Reply};
+use crate::transport::{HttpTransport, Reply, Streaming};
 
 const UNAUTHORIZED: u16 = 401;
 
@@ -40,6 +41,21 @@ enum Mode {
 }
 
 impl Reply {
+    /// Parses the response of a route that reports errors in the same way as the SQL route.
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        serde_json::from_slice(&self.body).map_err(|_| self.failure("a field is missing"))
+    }
+
+    /// Returns the error in the response, or reports `problem` if there is none.
+    pub fn failure(&self, problem: &str) -> Error {
+        self.result().err().unwrap_or_else(|| {
+            self.error(ReplyError::Unexpected {
+                status: self.status,
+                shown: problem.to_owned(),
+            })
+        })
+    }
+
     fn session(&self) -> Result<LoginResponse, Error> {
         login_reply(self.status, &self.body).map_err(|error| self.error(error))
     }
@@ -157,15 +173,9 @@ impl Http {
             let idle_timeout = self.transport.timeouts.request;
             return Ok(QueryStream::new(reply.address, response, idle_timeout));
         }
-        reply.result()?;
-        Err(reply.error(ReplyError::Unexpected {
-            status: reply.status,
-            shown: "the rows are not in the requested format".to_owned(),
-        }))
+        Err(reply.failure("the rows are not in the requested format"))
     }
 
-    /// Sends SQL. If the server rejects the token, renews it and retries once, which is safe because nothing was
-    /// executed.
     async fn send_sql(
         &self,
         mut request: SqlRequest,
@@ -174,13 +184,13 @@ impl Http {
     ) -> Result<Reply, Error> {
         let repeat = self.prepare_for_failover(&mut request);
         let request = &request;
-        let format = match mode {
-            Mode::Stream(format) => Some(format),
+        let streaming = match mode {
+            Mode::Stream(format) => Some(Streaming::Rows(format)),
             Mode::Current | Mode::Stale(_) => None,
         };
         let send_with = move |token: Option<Token>| {
             let credentials = token.map(Credentials::from);
-            self.transport.send(repeat, format, move |base: &str| {
+            self.transport.send(repeat, streaming, move |base: &str| {
                 let mut built = HttpRequest::sql(base, request, credentials.as_ref());
                 if let Mode::Stale(max_staleness) = mode {
                     let mut body = json!(request);
@@ -190,15 +200,24 @@ impl Http {
                 built
             })
         };
-        let token = tokens.current_or_fetch().await?;
-        let reply = send_with(token.clone()).await?;
-        match token {
-            Some(token) if reply.status == UNAUTHORIZED && tokens.are_renewable() => {
-                let newer = tokens.newer_than(&token).await?;
-                send_with(Some(newer)).await
-            }
-            _ => Ok(reply),
+        send_with_token(tokens, send_with).await
+    }
+}
+
+/// Sends a request. If the server rejects the token, renews it and retries once, which is safe because nothing was
+/// executed.
+pub(crate) async fn send_with_token<F: Future<Output = Result<Reply, Error>>>(
+    tokens: &Arc<Tokens>,
+    send_with: impl Fn(Option<Token>) -> F,
+) -> Result<Reply, Error> {
+    let token = tokens.current_or_fetch().await?;
+    let reply = send_with(token.clone()).await?;
+    match token {
+        Some(token) if reply.status == UNAUTHORIZED && tokens.are_renewable() => {
+            let newer = tokens.newer_than(&token).await?;
+            send_with(Some(newer)).await
         }
+        _ => Ok(reply),
     }
 }
 

@@ -11,6 +11,7 @@
 //! | keep a query's result up to date | [`Client::live`] |
 //! | receive individual changes | [`Client::subscribe`] |
 //! | consume a topic | [`Client::consume`] |
+//! | upload and download files | [`Client::files`] |
 //!
 //! ```no_run
 //! use futures::StreamExt as _;
@@ -42,6 +43,7 @@ mod client;
 mod consumer;
 mod driver;
 mod error;
+mod files;
 mod http;
 mod live;
 mod query_stream;
@@ -56,12 +58,14 @@ pub use builder::ClientBuilder;
 pub use client::{Client, Link, Transport};
 pub use consumer::{Consumer, Event, Start};
 pub use error::{AddressProblem, Error};
+pub use files::{FileDownload, Files};
 pub use live::{Live, LiveSnapshot};
 pub use query_stream::{QueryStream, StreamFormat};
 pub use subscription::Subscription;
 pub use transaction::{Isolation, Transaction, TransactionOptions};
 
 pub use kalam_link_core as core;
+pub use kalam_link_core::file::{FileInfo, FileLink};
 pub use kalam_link_core::http::{HealthResponse, QueryResult, SqlRequest, SqlResponse};
 pub use kalam_link_core::live_rows::{LiveRows, LiveStatus};
 pub use kalam_link_core::message::{

@@ -11,7 +11,7 @@ use kalam_link_core::http::{HttpRequest, Method};
 use kalam_link_core::time::Millis;
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use reqwest::redirect::Policy;
-use reqwest::{RequestBuilder, Response};
+use reqwest::{Body, RequestBuilder, Response, StatusCode};
 use rustls::ClientConfig;
 use tokio::time::{Instant, sleep};
 
@@ -21,6 +21,8 @@ use crate::query_stream::StreamFormat;
 
 // Effectively no limit. A stream has its own idle timeout instead.
 const STREAM_TIMEOUT: Duration = Duration::from_hours(24 * 365);
+// The server's limit for receiving a file.
+const UPLOAD_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The connect and request timeouts.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +50,13 @@ pub(crate) struct Reply {
     pub body: Vec<u8>,
     /// The unread response, if it has the requested streaming format.
     pub stream: Option<Response>,
+}
+
+/// The kind of response body that the caller reads as a stream.
+#[derive(Clone, Copy)]
+pub(crate) enum Streaming {
+    Rows(StreamFormat),
+    File,
 }
 
 /// The result of one attempt, and the failure if another server may do better.
@@ -86,7 +95,7 @@ impl HttpTransport {
     pub async fn send(
         &self,
         repeat: Repeat,
-        format: Option<StreamFormat>,
+        streaming: Option<Streaming>,
         request: impl Fn(&str) -> HttpRequest,
     ) -> Result<Reply, Error> {
         let (servers, started) = (self.addresses.len(), Instant::now());
@@ -104,7 +113,7 @@ impl HttpTransport {
             let (result, failure) = match health {
                 Ok(()) => tokio::select! {
                     biased;
-                    attempt = self.attempt(address, request(address), format) => attempt,
+                    attempt = self.attempt(address, request(address), streaming) => attempt,
                     error = self.until_unresponsive(address), if is_watched => {
                         (Err(unreachable(address, error)), Some(Failure::Interrupted))
                     }
@@ -126,14 +135,35 @@ impl HttpTransport {
         }
     }
 
+    /// Sends a streamed body to one server. There is no failover, because the body cannot be read again.
+    pub async fn upload(
+        &self,
+        address: &str,
+        request: HttpRequest,
+        body: Body,
+    ) -> Result<Reply, Error> {
+        let timeout = UPLOAD_TIMEOUT.saturating_add(self.timeouts.request);
+        let prepared = self.prepare(request).body(body).timeout(timeout);
+        let prepared = prepared.header(CONTENT_TYPE, "application/octet-stream");
+        match Self::exchange(address, prepared, None).await {
+            Err(error) if error.is_timeout() && !error.is_connect() => Err(Error::Timeout {
+                timeout_ms: millis(timeout),
+            }),
+            result => result.map_err(|error| unreachable(address, error)),
+        }
+    }
+
     async fn attempt(
         &self,
         address: &str,
         request: HttpRequest,
-        format: Option<StreamFormat>,
+        streaming: Option<Streaming>,
     ) -> Attempt {
         let timeout = self.timeouts.request;
-        let exchange = tokio::time::timeout(timeout, self.exchange(address, request, format));
+        let exchange = tokio::time::timeout(
+            timeout,
+            Self::exchange(address, self.prepare(request), streaming),
+        );
         match exchange.await {
             Ok(Ok(reply)) => {
                 let failure = Failure::of_response(reply.status, &reply.body);
@@ -154,22 +184,23 @@ impl HttpTransport {
     }
 
     async fn exchange(
-        &self,
         address: &str,
-        request: HttpRequest,
-        format: Option<StreamFormat>,
+        mut prepared: RequestBuilder,
+        streaming: Option<Streaming>,
     ) -> Result<Reply, reqwest::Error> {
-        let mut prepared = self.prepare(request);
-        if let Some(format) = format {
-            prepared = prepared
-                .header(ACCEPT, HeaderValue::from_static(format.content_type()))
-                .timeout(STREAM_TIMEOUT);
+        if streaming.is_some() {
+            prepared = prepared.timeout(STREAM_TIMEOUT);
+        }
+        if let Some(Streaming::Rows(format)) = streaming {
+            prepared = prepared.header(ACCEPT, HeaderValue::from_static(format.content_type()));
         }
         let response = prepared.send().await?;
         let status = response.status();
-        let is_stream = format
-            .zip(response.headers().get(CONTENT_TYPE))
-            .is_some_and(|(format, kind)| kind == format.content_type());
+        let is_stream = match (streaming, response.headers().get(CONTENT_TYPE)) {
+            (Some(Streaming::Rows(format)), Some(kind)) => kind == format.content_type(),
+            (Some(Streaming::File), _) => status == StatusCode::OK,
+            _ => false,
+        };
         let (body, stream) = if is_stream && status.is_success() {
             (Vec::new(), Some(response))
         } else {

@@ -28,6 +28,13 @@ async fn start() -> String {
 fn respond(request: Exchange) {
     if request.path == "/v1/api/auth/login" {
         request.sign_in("token", "refresh");
+    } else if request.path.starts_with("/v1/files/") {
+        // One object serves as the response of every file route.
+        let mut response = crate::files::file_info();
+        response["bytes_max"] = json!(1 << 20);
+        response["url"] = json!("/signed");
+        response["expires_at"] = json!("2026-01-31T10:00:00Z");
+        request.reply(200, &response);
     } else if request.body["sql"]
         .as_str()
         .is_some_and(|sql| sql.contains("mesages"))
@@ -228,6 +235,30 @@ async fn consuming() -> Result<(), Error> {
     };
     let outcome: Result<(), Error> = consume.await;
     assert!(matches!(outcome, Err(Error::Query(_))), "{outcome:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn files() -> Result<(), Box<dyn std::error::Error>> {
+    let client = Client::builder(start().await).build()?;
+    let path = "Cargo.toml";
+    let files = client.files("chat", "photos");
+    let content = tokio::fs::File::open(path).await?;
+    let size = content.metadata().await?.len();
+    let file = files.upload("cat.png", content, Some(size)).await?;
+
+    let value = json!(serde_json::to_string(&file)?);
+    client
+        .query("INSERT INTO chat.photos (image) VALUES ($1)", &[value])
+        .await?;
+
+    let mut download = files.download(&file.id).await?;
+    while let Some(chunk) = download.next().await {
+        println!("{} bytes", chunk?.len());
+    }
+
+    let link = files.link(&file.id, Some(Duration::from_secs(600))).await?;
+    println!("{} expires at {}", link.url, link.expires_at);
     Ok(())
 }
 

@@ -5,6 +5,7 @@
 mod credentials;
 mod doc_examples;
 mod failover;
+mod files;
 mod http;
 mod live;
 mod mock_server;
