@@ -7,7 +7,7 @@ use clap::{ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Pars
 
 use crate::connection::ConnectionArgs;
 use crate::run_sql::{Source, SqlArgs};
-use crate::{codegen, doctor, dump, import_export, login, man_and_completions, migrate};
+use crate::{codegen, doctor, dump, file, import_export, login, man_and_completions, migrate};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -35,6 +35,7 @@ pub struct Args {
 pub enum Command {
     Import(Box<import_export::import::Args>),
     Export(import_export::export::Args),
+    File(file::Args),
     Migrate(migrate::Args),
     Dump(dump::Args),
     #[cfg(target_os = "linux")]
@@ -102,6 +103,7 @@ impl Command {
         match self {
             Self::Import(_)
             | Self::Export(_)
+            | Self::File(_)
             | Self::Migrate(_)
             | Self::Dump(_)
             | Self::Doctor(_)

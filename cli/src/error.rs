@@ -41,6 +41,14 @@ pub enum Error {
         encoding: &'static str,
         line: usize,
     },
+    #[error("{} already exists", path.display())]
+    FileExists { path: PathBuf },
+    #[error("the download is corrupt: its SHA-256 hash is {actual} instead of {expected}")]
+    FileHash { expected: String, actual: String },
+    #[error("the download cannot be verified, because the response has no ETag header")]
+    NoFileHash,
+    #[error("the statement changed no rows, so the uploaded file is not attached to a row")]
+    FileNotAttached,
     #[error("saved login not found: `{name}`")]
     UnknownInstance { name: String },
     #[error("several servers are running on this machine: {}", urls.join(", "))]
@@ -110,6 +118,11 @@ impl Error {
         Some(match self {
             Self::Transfer(error) => error.hint()?,
             Self::Migrate(error) => error.hint()?.to_owned(),
+            Self::FileExists { .. } => {
+                "choose another name with `-o FILE`, or replace the file with `-o FILE --force`"
+                    .to_owned()
+            }
+            Self::NoFileHash => "pass the column's whole value instead of the id".to_owned(),
             Self::NotText { .. } => "save the file as UTF-8".to_owned(),
             #[cfg(target_os = "linux")]
             Self::BenchNotFound => "it is part of every Linux release: copy it next to `kalam`, \

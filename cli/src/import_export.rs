@@ -32,6 +32,10 @@ mod value_encoding;
 
 pub use copy_command::copy;
 pub use error::Error;
+pub use file_format::Location;
+pub use file_writer::{ExportTarget, IfExists, is_written_atomically};
+pub use progress_tracker::bar;
+pub use target_table::table_name;
 
 use std::fmt;
 use std::time::Duration;

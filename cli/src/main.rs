@@ -10,6 +10,7 @@ mod connection;
 mod doctor;
 mod dump;
 mod error;
+mod file;
 mod format_error;
 mod import_export;
 mod login;
@@ -71,6 +72,7 @@ async fn dispatch(args: Args, sources: Vec<run_sql::Source>) -> Result<ExitCode,
         Some(Command::Export(export)) => {
             import_export::export::run(export, &connect(connection).await?).await?
         }
+        Some(Command::File(file)) => file::run(file, &connect(connection).await?).await?,
         Some(Command::Migrate(migrate)) => {
             migrate::run(migrate, connection, args.script.color).await?
         }

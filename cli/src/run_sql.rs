@@ -138,7 +138,7 @@ async fn start(script: SqlArgs, connection: &ConnectionArgs, prompt: bool) -> Re
 /// Valid JSON such as `7`, `true`, `null` or `"7"` is parsed, and anything else is sent as a string. Values that
 /// parsing would alter are sent as strings too: objects, whose key order would change, and numbers with more digits
 /// than a DOUBLE holds.
-fn parameter(value: &str) -> Json {
+pub fn parameter(value: &str) -> Json {
     let is_kept = |json: &Json| match json {
         Json::Object(_) => false,
         // Most columns accept an array as a string. BYTES does not, because it reads strings as base64, so byte arrays

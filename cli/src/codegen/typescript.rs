@@ -4,6 +4,16 @@ use std::collections::BTreeMap;
 
 use super::{Column, Error, Tables, Timestamps};
 
+/// The type of a FILE value. It is inline, so that it needs no import and cannot collide with a table's interface.
+const FILE_TYPE: &str = "{
+    id: string;
+    sub: string;
+    name: string;
+    size: number;
+    mime: string;
+    sha256: string;
+  }";
+
 /// Returns the source of the generated file.
 pub fn code(namespace: &str, tables: &Tables, timestamps: Timestamps) -> Result<String, Error> {
     let mut names: BTreeMap<String, &str> = BTreeMap::new();
@@ -54,6 +64,7 @@ fn typescript_type(column: &Column, timestamps: Timestamps) -> Result<&'static s
             Timestamps::Date => "Date",
             Timestamps::Number => "number",
         },
+        "FILE" => FILE_TYPE,
         "BYTES" => "Uint8Array",
         "EMBEDDING" => "number[]",
         "BOOLEAN" => "boolean",

@@ -147,7 +147,9 @@ impl Converter {
             (Cell::SpreadsheetNumber(_), data_type) if is_number(data_type) => {
                 self.number(&cell.text())
             }
-            (_, DataType::Text | DataType::Json) => self.checked(Json::from(cell.text())),
+            (_, DataType::Text | DataType::Json | DataType::File) => {
+                self.checked(Json::from(cell.text()))
+            }
             (Cell::Nested(json), _) => serde_json::from_str(json)
                 .ok()
                 .and_then(|json| self.checked(json)),

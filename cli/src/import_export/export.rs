@@ -9,14 +9,15 @@ use arrow::buffer::Buffer;
 use arrow::datatypes::SchemaRef;
 use arrow::ipc::reader::StreamDecoder;
 use futures::TryStreamExt as _;
-use kalam_link::{Client, Error as LinkError, SqlRequest, StreamFormat};
+use kalam_link::{Client, DataType, Error as LinkError, SqlRequest, StreamFormat};
 
 use super::error::Error;
 use super::file_format::{CsvOptions, Format, Location};
 use super::file_writer::{ExportTarget, FileWriter, is_written_atomically};
+use super::print_warnings::Notices;
 use super::progress_tracker::bar;
 use super::target_table::table_name;
-use super::{Completion, Direction, Report};
+use super::{Completion, Direction, Report, value_encoding};
 
 const EXIT_INTERRUPTED: u8 = 130;
 
@@ -143,6 +144,7 @@ async fn export_once(args: &Args, client: &Client, started: Instant) -> Result<R
     }
     decoder.finish().map_err(Error::Decode)?;
     if let Some(schema) = decoder.schema() {
+        warn_about_files(&schema, &mut Notices::new(bar.clone()));
         writer_for(&mut writer, &mut target, schema, format, &args.csv)?;
     }
     if let Some(writer) = writer {
@@ -160,6 +162,17 @@ fn format_of(args: &Args, location: &Location) -> Result<Format, Error> {
     match format {
         Format::Xlsx => Err(Error::WorkbookExport),
         _ => args.csv.check(format).map(|()| format),
+    }
+}
+
+fn warn_about_files(schema: &SchemaRef, notices: &mut Notices) {
+    for field in schema.fields() {
+        if value_encoding::column(field).is_some_and(|column| column.data_type == DataType::File) {
+            notices.warn(format_args!(
+                "the export of FILE column `{}` has the descriptions of the files, not their content; use `kalam file download` for the content",
+                field.name()
+            ));
+        }
     }
 }
 

@@ -21,10 +21,17 @@ use super::file_format::{CsvOptions, Format, Location};
 /// written to them.
 const DESCRIPTORS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc/self/fd"];
 
-/// The destination of an export.
+/// The destination of an export or a download.
 pub struct ExportTarget {
     name: String,
     out: Out,
+}
+
+/// The behaviour when the destination of a temporary file already exists.
+#[derive(Clone, Copy)]
+pub enum IfExists {
+    Replace,
+    Fail,
 }
 
 /// The kind of destination, which determines how it is opened and closed.
@@ -49,7 +56,7 @@ impl ExportTarget {
         }
     }
 
-    fn failed(&self, source: io::Error) -> Error {
+    pub fn failed(&self, source: io::Error) -> Error {
         Error::Write {
             name: self.name.clone(),
             source,
@@ -57,11 +64,15 @@ impl ExportTarget {
     }
 
     fn close(self) -> Result<(), Error> {
+        self.close_with(IfExists::Replace)
+    }
+
+    pub fn close_with(self, if_exists: IfExists) -> Result<(), Error> {
         let Self { name, out } = self;
         let closed = match out {
             Out::Standard(mut out) => out.flush(),
             Out::Special(mut file) => file.flush(),
-            Out::File(file, path) => persist(file, &path),
+            Out::File(file, path) => persist(file, &path, if_exists),
         };
         closed.map_err(|source| Error::Write { name, source })
     }
@@ -108,9 +119,12 @@ impl Out {
     }
 }
 
-fn persist(file: NamedTempFile, path: &Path) -> io::Result<()> {
+fn persist(file: NamedTempFile, path: &Path, if_exists: IfExists) -> io::Result<()> {
     file.as_file().sync_data()?;
-    file.persist(path)?;
+    match if_exists {
+        IfExists::Replace => file.persist(path)?,
+        IfExists::Fail => file.persist_noclobber(path)?,
+    };
     Ok(())
 }
 

@@ -154,8 +154,17 @@ impl TargetColumns {
         Ok(())
     }
 
-    /// Warns about skipped input columns, unless the user selected the columns.
+    /// Warns about skipped input columns, unless the user selected the columns, and about FILE columns.
     pub fn report(&self, names: &[String], notices: &mut Notices) -> Result<(), Error> {
+        for field in self
+            .filled()
+            .filter(|field| field.data_type == DataType::File)
+        {
+            notices.note(format_args!(
+                "FILE column `{}` accepts only new values from `kalam file upload`, not exported ones; use --columns to skip it",
+                field.name
+            ));
+        }
         match self.input.columns.is_empty() {
             true => self.mapping.report(names, notices),
             false => Ok(()),

@@ -77,7 +77,7 @@ fn arrow_type(data_type: DataType) -> ArrowType {
         DataType::Decimal { precision, scale } => {
             ArrowType::Decimal128(precision, i8::try_from(scale).unwrap_or(i8::MAX))
         }
-        DataType::Text | DataType::Json | DataType::Uuid => ArrowType::Utf8,
+        DataType::Text | DataType::Json | DataType::File | DataType::Uuid => ArrowType::Utf8,
         DataType::Timestamp => ArrowType::Timestamp(TimeUnit::Microsecond, None),
         DataType::DateTime => ArrowType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
         DataType::Date => ArrowType::Date32,
@@ -234,7 +234,9 @@ pub fn value_at(array: &dyn Array, data_type: DataType, row: usize) -> Value {
             Decimal::new(unscaled, scale).map_or_else(too_long, Value::Decimal)
         }
         DataType::Text => Value::Text(array.as_string::<i32>().value(row).to_owned()),
-        DataType::Json => Value::Json(array.as_string::<i32>().value(row).to_owned()),
+        DataType::Json | DataType::File => {
+            Value::Json(array.as_string::<i32>().value(row).to_owned())
+        }
         DataType::Uuid => {
             if let Some(binary) = array.as_fixed_size_binary_opt() {
                 return Value::Uuid(binary.value(row).try_into().expect("a UUID has 16 bytes"));

@@ -127,6 +127,7 @@ pub const TYPES: &[&str] = &[
     "DECIMAL",
     "DOUBLE",
     "EMBEDDING",
+    "FILE",
     "FLOAT",
     "INT",
     "JSON",

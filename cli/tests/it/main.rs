@@ -6,6 +6,7 @@ mod doc_examples;
 mod doctor;
 mod dump;
 mod failover;
+mod file;
 mod import_export;
 mod import_export_harness;
 mod import_inputs;

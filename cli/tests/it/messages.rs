@@ -34,10 +34,14 @@ fn transcript(server: &Server, runs: &[&[&str]]) -> String {
     all
 }
 
-const SUBCOMMANDS: [&[&str]; 19] = [
+const SUBCOMMANDS: [&[&str]; 23] = [
     &[],
     &["import"],
     &["export"],
+    &["file"],
+    &["file", "upload"],
+    &["file", "download"],
+    &["file", "link"],
     &["migrate"],
     &["migrate", "new"],
     &["migrate", "up"],

@@ -83,7 +83,7 @@ impl Manifest {
     pub fn declared_type(&self, column: &str) -> Option<DataType> {
         let mut columns = self.columns.iter().filter_map(|text| text.rsplit_once(' '));
         match columns.find(|(name, _)| *name == column)?.1 {
-            "JSON" => Some(DataType::Json),
+            "JSON" | "FILE" => Some(DataType::Json),
             "UUID" => Some(DataType::Uuid),
             other => {
                 let length = other.strip_prefix("EMBEDDING(")?.strip_suffix(')')?;

@@ -36,7 +36,8 @@ pub fn choose(
     let annotations = file.parquet_type(index).get_basic_info();
     let is_json = annotations.converted_type() == ConvertedType::JSON;
     let is_uuid = matches!(annotations.logical_type_ref(), Some(LogicalType::Uuid));
-    let nearest = value_encoding::column(field).map(|column| column.data_type);
+    // FILE is read as JSON, because a table that `--create` adds cannot own the files of another table.
+    let nearest = value_encoding::column(field).map(|column| column.data_type.value_type());
     Ok(match (field.data_type(), destination) {
         (ArrowType::FixedSizeBinary(16), Existing(DataType::Bytes)) => nearest,
         (ArrowType::FixedSizeBinary(16), _) if is_uuid => Some(DataType::Uuid),
