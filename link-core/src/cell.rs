@@ -170,7 +170,7 @@ pub fn value_from_cell(cell: &Json, data_type: DataType) -> Result<Value, CellEr
         DataType::Time => integer(cell)
             .filter(|n| (0..86_400_000_000).contains(n))
             .map(Value::Time),
-        DataType::Json => match cell {
+        DataType::Json | DataType::File => match cell {
             Json::String(text) => serde_json::from_str::<serde::de::IgnoredAny>(text)
                 .ok()
                 .map(|_| Value::Json(text.clone())),

@@ -101,6 +101,16 @@ error_codes! {
     ExportNotFound = "EXPORT_NOT_FOUND",
     /// The write would exceed the storage quota of the user who owns the rows.
     QuotaExceeded = "QUOTA_EXCEEDED",
+    /// An uploaded file exceeds the size limit.
+    FileTooLarge = "FILE_TOO_LARGE",
+    /// A request has too many files, or the user has too many uploads that no row refers to.
+    TooManyFiles = "TOO_MANY_FILES",
+    /// The statement refers to a file that the request does not contain.
+    MissingFile = "MISSING_FILE",
+    /// The request contains a file that the statement does not refer to.
+    ExtraFile = "EXTRA_FILE",
+    /// The file does not exist, or the caller may not read its row.
+    FileNotFound = "FILE_NOT_FOUND",
 }
 
 impl ErrorCode {
@@ -115,6 +125,9 @@ impl ErrorCode {
             | Self::ParamsWithBatch
             | Self::BatchParseError
             | Self::ConstraintViolation
+            | Self::TooManyFiles
+            | Self::MissingFile
+            | Self::ExtraFile
             | Self::SqlExecutionError => 400,
             Self::MissingAuthorization
             | Self::InvalidCredentials
@@ -124,11 +137,15 @@ impl ErrorCode {
             Self::TableNotFound
             | Self::NamespaceNotFound
             | Self::NotFound
+            | Self::FileNotFound
             | Self::ExportNotFound => 404,
             // Browsers retry after 408 and gateways after 504, which would run the request's earlier statements twice.
             Self::StatementTimeout => 422,
             Self::AlreadyExists | Self::Conflict => 409,
-            Self::BodyTooLarge | Self::StatementTooLarge | Self::ResultTooLarge => 413,
+            Self::BodyTooLarge
+            | Self::StatementTooLarge
+            | Self::ResultTooLarge
+            | Self::FileTooLarge => 413,
             Self::RateLimitExceeded => 429,
             Self::InternalError | Self::DataCorrupt | Self::Unknown => 500,
             Self::Unsupported => 501,

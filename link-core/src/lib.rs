@@ -12,6 +12,7 @@ pub mod cell;
 pub mod codec;
 pub mod decimal;
 pub mod error;
+pub mod file;
 pub mod http;
 pub mod ids;
 pub mod json;

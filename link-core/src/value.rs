@@ -39,13 +39,15 @@ pub enum DataType {
     Uuid,
     /// A vector of this many 32-bit floats.
     Embedding(u32),
+    /// An uploaded file. Its value is a [`Value::Json`] that holds a [`FileInfo`](crate::file::FileInfo).
+    File,
 }
 
 impl DataType {
     /// The maximum dimension of an embedding.
     pub const EMBEDDING_MAX: u32 = 16_384;
 
-    /// All types that have no parameters.
+    /// All types of [`Value`]s that have no parameters.
     pub const PLAIN: [Self; 14] = [
         Self::Boolean,
         Self::SmallInt,
@@ -62,6 +64,15 @@ impl DataType {
         Self::Bytes,
         Self::Uuid,
     ];
+
+    /// Returns the type that the values of such a column have in expressions: JSON for FILE, and otherwise the same type.
+    #[must_use]
+    pub const fn value_type(self) -> Self {
+        match self {
+            Self::File => Self::Json,
+            other => other,
+        }
+    }
 
     /// Returns the type's wire name, without its parameters.
     #[must_use]
@@ -83,6 +94,7 @@ impl DataType {
             Self::Bytes => "Bytes",
             Self::Uuid => "Uuid",
             Self::Embedding(_) => "Embedding",
+            Self::File => "File",
         }
     }
 }
@@ -107,6 +119,7 @@ impl fmt::Display for DataType {
             Self::Bytes => f.write_str("BYTES"),
             Self::Uuid => f.write_str("UUID"),
             Self::Embedding(length) => write!(f, "EMBEDDING({length})"),
+            Self::File => f.write_str("FILE"),
         }
     }
 }

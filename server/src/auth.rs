@@ -7,6 +7,7 @@
 mod catch_up;
 mod connection_auth;
 pub(crate) mod credentials;
+pub(crate) mod file_links;
 pub(crate) mod jwt;
 mod login;
 pub(crate) mod oidc;

@@ -255,6 +255,11 @@ settings! {
         /// How long a dropped user's rows are kept. The user can be restored during this period.
         user_days: u32 = kalam_engine::EngineOptions::default().user_retention_days,
     }
+    /// The files of [FILE columns](files.md).
+    files: FilesConfig {
+        /// Maximum size of an uploaded file. It can be at most 5 GiB.
+        bytes_max: u64 = kalam_engine::EngineOptions::default().upload_bytes_max,
+    }
     /// The zip files that `EXPORT USER DATA` writes to `exports` in the data directory.
     exports: ExportsConfig {
         /// How long an export can be downloaded before it is deleted.
@@ -440,6 +445,11 @@ impl Config {
             self.exports.keep_seconds == 0,
             "exports.keep_seconds",
             "must be at least 1",
+        )?;
+        reject_if(
+            !(1..=5 << 30).contains(&self.files.bytes_max),
+            "files.bytes_max",
+            "must be between 1 and 5368709120",
         )?;
         self.check_cluster()?;
         self.check_backup()?;

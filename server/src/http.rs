@@ -9,6 +9,7 @@ pub(crate) mod cors;
 mod drain_body;
 mod error;
 mod exports;
+mod files;
 mod health;
 mod metrics;
 pub(crate) mod middleware;
@@ -18,6 +19,7 @@ mod repoll;
 pub(crate) mod serve;
 mod sql;
 mod sql_fast_path;
+mod sql_multipart;
 mod staleness;
 pub(crate) mod starting;
 mod stream_result;
@@ -84,6 +86,7 @@ pub(crate) fn dispatcher(
 ) -> Dispatcher {
     let description = Arc::new(OnceLock::new());
     let sql = sql::SqlState {
+        engine: Arc::clone(&dependencies.engine),
         statements: StatementRunner {
             executor: dependencies.executor.clone(),
             rate: dependencies.rate.clone(),
@@ -189,6 +192,7 @@ fn documented_routes(
         )
         .merge(auth_routes().with_state(auth))
         .merge(topics::routes(&dependencies.engine, sql))
+        .merge(files::routes(sql))
         .merge(exports::routes(dependencies))
         .merge(
             OpenApiRouter::new()

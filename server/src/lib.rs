@@ -1,5 +1,8 @@
 //! The KalamDB server: configuration, authentication, HTTP and WebSocket, and the wiring of the lower-level crates.
 
+// Proving that a handler's future is `Send` descends through every layer, down to the requests to a bucket.
+#![recursion_limit = "256"]
+
 pub mod args;
 mod auth;
 pub mod backup_commands;

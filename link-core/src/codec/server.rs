@@ -387,7 +387,7 @@ fn data_type(reader: &mut Reader<'_>) -> Result<DataType, JsonError> {
     let mut found = None;
     if reader.is_text() {
         let name = reader.text()?;
-        let mut plain = DataType::PLAIN.into_iter();
+        let mut plain = DataType::PLAIN.into_iter().chain([DataType::File]);
         found = plain.find(|data_type| data_type.wire_name() == name);
     } else {
         reader.object(&mut |name, value| {

@@ -96,7 +96,9 @@ fn append_ordered(cell: &str, data_type: DataType, out: &mut Vec<u8>) -> Option<
         | DataType::Float
         | DataType::Double
         | DataType::Decimal { .. } => append_number(unquoted(cell), out)?,
-        DataType::Text | DataType::Json => append_bytes(text(cell)?.as_bytes(), out),
+        DataType::Text | DataType::Json | DataType::File => {
+            append_bytes(text(cell)?.as_bytes(), out)
+        }
         DataType::Uuid => out.extend_from_slice(&parse_uuid(&text(cell)?)?),
         DataType::Bytes if cell.starts_with('"') => {
             append_bytes(&decode_base64(&text(cell)?)?, out);

@@ -1,4 +1,4 @@
-//! Creates a backup: copies a checkpoint, its segments and the keys into a repository, and writes the manifest last.
+//! Creates a backup: copies a checkpoint, its files and the keys into a repository, and writes the manifest last.
 //!
 //! The owner's previous backup supplies the parts that have not changed. An SST file or a segment never changes, and is
 //! recognised by its fingerprint without being read. The write-ahead log and RocksDB's MANIFEST grow at their end, so
@@ -10,6 +10,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use kalam_model::{GroupId, Segment, Timestamp};
+use kalam_segment::uploaded_file::UploadedFile;
 use kalam_segment::{block_on, file_names};
 use kalam_store::system_records::LAST_SEQ;
 use kalam_store::{Checkpoint, Snapshot, Store, Sync, cold_tier, restored_database};
@@ -92,6 +93,7 @@ struct Source {
 enum Origin {
     File(PathBuf),
     Segment(Box<Segment>),
+    Upload(Box<UploadedFile>),
 }
 
 /// Lists the files of a backup, largest first, so that the threads finish at about the same time.
@@ -118,6 +120,15 @@ fn list_sources(checkpoint: &Checkpoint, data: &Path) -> Result<Vec<Source>, Err
             // The tail contains the checksums of the rest of the file.
             fingerprint: Some(format!("{:08x}", live.segment.tail_crc)),
             origin: Origin::Segment(Box::new(live.segment)),
+        });
+    }
+    for file in restored_database::live_uploads(&checkpoint.snapshot)? {
+        sources.push(Source {
+            kind: FileKind::Upload,
+            name: manifest::upload_name(file.place.id),
+            bytes: file.info.size,
+            fingerprint: Some(file.info.sha256.clone()),
+            origin: Origin::Upload(Box::new(file)),
         });
     }
     for name in KEYS {
@@ -152,7 +163,7 @@ fn previous_files(
         let files = previous.files.into_iter().filter(|file| {
             let is_comparable = match file.kind {
                 FileKind::Database => is_same_node,
-                FileKind::Segment => true,
+                FileKind::Segment | FileKind::Upload => true,
                 FileKind::Key => false,
             };
             is_comparable && file.parts.iter().all(|part| present.contains(&part.file))
@@ -182,6 +193,13 @@ impl Upload<'_> {
                 file.parts.clone()
             }
             (_, Origin::Segment(segment)) => self.copy_segment(source, segment)?,
+            (_, Origin::Upload(file)) => {
+                let mut parts = Vec::new();
+                file.read_verified(PART_BYTES as usize, |bytes| {
+                    self.add_part(source, &bytes, &mut parts)
+                })?;
+                parts
+            }
             (Some(file), Origin::File(path)) if file.parts.len() <= REUSED_PARTS_MAX => {
                 self.copy_file(source, path, &file.parts)?
             }

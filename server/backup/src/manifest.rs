@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use chrono::{DateTime, NaiveDateTime};
-use kalam_model::{SeqId, Timestamp};
+use kalam_model::{SeqId, Timestamp, UploadId};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::error::Error;
 
-/// The version of the backup format.
-const VERSION: u32 = 1;
+/// The newest version of the backup format, which adds uploaded files. A backup without them has version 1.
+const VERSION: u32 = 2;
 
 /// The format of the time at the start of an id. Ids therefore sort by time.
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%3fZ";
@@ -67,6 +67,7 @@ pub(crate) enum FileKind {
     Database,
     Segment,
     Key,
+    Upload,
 }
 
 /// A file in the repository. Several backups can share it.
@@ -104,8 +105,9 @@ impl Manifest {
             info.copied_files += u64::from(copied_bytes > 0);
             info.copied_bytes += copied_bytes;
         }
+        let has_uploads = files.iter().any(|file| file.kind == FileKind::Upload);
         Self {
-            version: VERSION,
+            version: if has_uploads { VERSION } else { 1 },
             info,
             files,
         }
@@ -168,6 +170,11 @@ impl BackupFile {
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.bytes).sum()
     }
+}
+
+/// Returns the name under which a manifest lists an uploaded file.
+pub(crate) fn upload_name(id: UploadId) -> String {
+    format!("upload-{}", id.0)
 }
 
 /// Returns a new id for a backup that starts at this time.

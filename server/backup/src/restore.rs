@@ -7,12 +7,12 @@ use std::path::Path;
 
 use kalam_model::{Scope, UserId};
 use kalam_segment::{FileOptions, file_names};
-use kalam_store::restored_database::{self, LiveSegment};
+use kalam_store::restored_database::{self, Detached};
 use kalam_store::{Store, StoreOptions};
 
 use crate::data_directory::{self, DATABASE_DIR, KEYS, STORAGE_DIR, ScratchDirectory};
 use crate::error::{Error, at};
-use crate::manifest::{BackupFile, BackupInfo, FileKind, Manifest};
+use crate::manifest::{self, BackupFile, BackupInfo, FileKind, Manifest};
 use crate::private_files;
 use crate::repository::Repository;
 use crate::transfer::{Transfer, in_parallel};
@@ -24,7 +24,7 @@ const CACHE_BYTES: usize = 16 << 20;
 #[derive(Debug)]
 pub struct Restored {
     pub backup: BackupInfo,
-    /// The ids of the original's storages. Their segments are now in the storage `local`.
+    /// The ids of the original's storages. Their files are now in the storage `local`.
     pub dropped_storages: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ impl OpenBackup {
         &self.id
     }
 
-    /// Returns the backup's database. Only the segments of the requested user have files.
+    /// Returns the backup's database. Only the segments and uploads of the requested user have files.
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
@@ -87,7 +87,7 @@ pub(crate) fn stage(
             transfer,
         };
         let detached = restored_database::detach(&download.database()?)?;
-        download.segments(&detached.segments)?;
+        download.storage(&detached)?;
         download.keys()?;
         transfer.check_running()?;
         Ok(Restored {
@@ -97,7 +97,7 @@ pub(crate) fn stage(
     })
 }
 
-/// Copies a backup's database and the segments of one user into a temporary directory, and opens the copy.
+/// Copies a backup's database and the files of one user into a temporary directory, and opens the copy.
 pub(crate) fn open_for_user(
     repository: &Repository,
     manifest: &Manifest,
@@ -113,12 +113,15 @@ pub(crate) fn open_for_user(
         transfer,
     };
     let store = download.database()?;
-    let (mut segments, scope) = (
-        restored_database::detach(&store)?.segments,
+    let (mut detached, scope) = (
+        restored_database::detach(&store)?,
         Scope::User(user.clone()),
     );
-    segments.retain(|live| live.scope == scope);
-    download.segments(&segments)?;
+    detached.segments.retain(|live| live.scope == scope);
+    detached
+        .uploads
+        .retain(|upload| upload.directory.scope == scope);
+    download.storage(&detached)?;
     let store = store.with_files(FileOptions {
         local: Some(directory.path().join(STORAGE_DIR)),
         cache_bytes: CACHE_BYTES,
@@ -145,7 +148,7 @@ impl Download<'_> {
         let directory = self.target.join(DATABASE_DIR);
         private_files::create_directory(&directory)?;
         let files = Vec::from_iter(self.files_of(FileKind::Database));
-        in_parallel(&files, |file| self.write(file, &directory))?;
+        in_parallel(&files, |file| self.write(file, &directory.join(&file.name)))?;
         let options = StoreOptions {
             block_cache_bytes: CACHE_BYTES,
             ..StoreOptions::default()
@@ -153,21 +156,34 @@ impl Download<'_> {
         Ok(Store::open_checkpoint_copy(&directory, &options)?)
     }
 
-    fn segments(&self, segments: &[LiveSegment]) -> Result<(), Error> {
-        let files = self.files_of(FileKind::Segment);
-        let files = BTreeMap::from_iter(files.map(|file| (file.name.as_str(), file)));
+    /// Writes the segments and the uploaded files to the storage `local`.
+    fn storage(&self, detached: &Detached) -> Result<(), Error> {
+        let segments = detached.segments.iter().map(|live| &live.segment);
+        let segments = segments.map(|segment| {
+            (
+                file_names::file(segment.name),
+                file_names::path(&segment.place, segment.name),
+            )
+        });
+        let uploads = detached.uploads.iter().map(|upload| {
+            (
+                manifest::upload_name(upload.id),
+                file_names::upload(&upload.directory.place, upload.id),
+            )
+        });
+        let files = self
+            .files_of(FileKind::Segment)
+            .chain(self.files_of(FileKind::Upload));
+        let files = BTreeMap::from_iter(files.map(|file| (&file.name, file)));
         let local = self.target.join(STORAGE_DIR);
-        let write = |live: &LiveSegment| -> Result<(), Error> {
-            let name = file_names::file(live.segment.name);
-            let file = files.get(name.as_str()).ok_or_else(|| Error::Damaged {
+        let write = |(name, path): &(String, String)| {
+            let file = files.get(name).ok_or_else(|| Error::Damaged {
                 file: name.clone(),
                 problem: "is not listed in the manifest",
             })?;
-            let directory = local.join(&live.segment.place.folder);
-            private_files::create_directory(&directory)?;
-            self.write(file, &directory)
+            self.write(file, &local.join(path))
         };
-        in_parallel(segments, write).map(drop)
+        in_parallel(&Vec::from_iter(segments.chain(uploads)), write).map(drop)
     }
 
     fn keys(&self) -> Result<(), Error> {
@@ -178,7 +194,7 @@ impl Download<'_> {
                     problem: "lists an unknown key",
                 });
             }
-            self.write(file, self.target)?;
+            self.write(file, &self.target.join(&file.name))?;
         }
         Ok(())
     }
@@ -188,16 +204,17 @@ impl Download<'_> {
         files.filter(move |file| file.kind == kind)
     }
 
-    fn write(&self, file: &BackupFile, directory: &Path) -> Result<(), Error> {
-        let path = directory.join(&file.name);
-        let mut output = private_files::create_file(&path)?;
+    fn write(&self, file: &BackupFile, path: &Path) -> Result<(), Error> {
+        let directory = path.parent().unwrap_or(self.target);
+        private_files::create_directory(directory)?;
+        let mut output = private_files::create_file(path)?;
         for part in &file.parts {
-            self.transfer.check_room(&path, part.bytes)?;
+            self.transfer.check_room(path, part.bytes)?;
             let bytes = self.repository.read_part(part)?;
-            output.write_all(&bytes).map_err(at(&path))?;
+            output.write_all(&bytes).map_err(at(path))?;
             self.transfer.advance(part.bytes)?;
         }
-        output.sync_all().map_err(at(&path))?;
+        output.sync_all().map_err(at(path))?;
         private_files::sync(directory)
     }
 }

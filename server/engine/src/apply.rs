@@ -32,6 +32,7 @@ mod serial_counters;
 mod topic;
 mod topic_sources;
 mod truncate;
+mod uploads;
 mod users_and_refresh_tokens;
 mod write;
 
@@ -280,6 +281,7 @@ impl Applier {
             Command::Presence(command) => self.apply_presence(batch, command),
             Command::Meta(command) => self.apply_meta(batch, command),
             Command::AllUsers { job, command } => self.apply_all_users(batch, &job, command),
+            Command::Upload(command) => self.apply_upload(batch, command),
         };
         match result {
             Ok(applied) => Ok(applied),
@@ -325,6 +327,9 @@ impl Applier {
             Some(known) => known.with(table.clone()),
             None => Layouts::new(vec![table.clone()]),
         };
+        let drops_files = self
+            .schema_of(number)
+            .is_some_and(|old| old.file_columns().any(|(_, id)| table.column(id).is_none()));
         let key = (GroupId::LOCAL, number);
         let floors = store_meta::TABLE_FLOORS.get(batch, &key)?;
         store_meta::SCHEMAS.put(batch, &(key.0, number, table.schema_version), &table);
@@ -343,6 +348,9 @@ impl Applier {
             self.refresh_member_queries(batch);
         }
         self.request_manifest_update(batch, number);
+        if drops_files {
+            self.request_file_work(batch, uploads::orphans_task(number, None));
+        }
         self.durable = true;
         Ok(ApplyResult::Done)
     }
@@ -363,6 +371,9 @@ impl Applier {
         store_meta::MEMBER_CHANGES.delete_under(batch, &table)?;
         store_meta::LOOKUP_CHANGES.delete_under(batch, &table)?;
         store_meta::TRUNCATIONS.delete_under(batch, &table)?;
+        if self.schema_of(table).is_some_and(TableDef::has_file_column) {
+            self.request_file_work(batch, uploads::orphans_task(table, None));
+        }
         self.request_file_work(batch, FileTask::DroppedTable(table));
         self.abandon_segments(batch, |slice| slice.table() == table)?;
         let schema = self.schemas.remove(&table);
@@ -390,6 +401,9 @@ impl Applier {
         }
         presence_records::purge_user(batch, &user)?;
         self.purge_messages_of(batch, &user)?;
+        for task in self.purge_uploads(batch, &user)? {
+            self.request_file_work(batch, task);
+        }
         self.request_file_work(batch, FileTask::PurgedUser(user));
         self.effects.has_erasure_work = true;
         self.abandon_segments(batch, |slice| *slice == Slice::new(slice.table(), &scope))?;

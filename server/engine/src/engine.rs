@@ -6,6 +6,7 @@ mod key_locks;
 mod serial_blocks;
 mod snowflake_watermark;
 mod transaction_reads;
+mod uploads;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,18 +14,20 @@ use std::time::Duration;
 
 use kalam_link_core::SeqId;
 use kalam_model::{
-    ApplyResult, Command, GroupId, RowKey, SnowflakeGenerator, Timestamp, WriteCommand,
+    ApplyResult, Command, GroupId, RowKey, SnowflakeGenerator, Timestamp, UserId, WriteCommand,
 };
 use kalam_store::cluster_records::{self, Identity};
 use kalam_store::{Reclaimer, Slice, Snapshot, Store, system_records};
 
 pub use admission::RejectedWrites;
 pub use key_locks::KeyGuard;
+pub use uploads::{NewUpload, UploadGuard, UploadWriter};
 
 use crate::apply::{self, Applier};
 use crate::catalog::Catalog;
 use crate::cluster::Cluster;
 use crate::cluster_sockets::ClusterSockets;
+use crate::concurrency::KeyedSemaphore;
 use crate::error::Error;
 use crate::injected_bugs::InjectedBugs;
 use crate::job::{ColdTier, Indexer, Retention};
@@ -62,6 +65,8 @@ pub struct Engine {
     rows_written: AtomicU64,
     user_quota_bytes: Option<u64>,
     rejected_writes: RejectedWrites,
+    upload_bytes_max: u64,
+    upload_turns: KeyedSemaphore<UserId>,
 }
 
 impl Engine {
@@ -138,6 +143,8 @@ impl Engine {
             rows_written: AtomicU64::new(0),
             user_quota_bytes: options.user_quota_bytes,
             rejected_writes: RejectedWrites::default(),
+            upload_bytes_max: options.upload_bytes_max,
+            upload_turns: KeyedSemaphore::new(uploads::CONCURRENT_PER_USER),
         }))
     }
 

@@ -1,6 +1,7 @@
 //! The engine's error type, and its mapping to the error codes that clients see.
 
 use kalam_model::topic::TopicRejection;
+use kalam_model::upload::{UNATTACHED_HOURS, UNATTACHED_MAX};
 use kalam_model::{
     ApiKey, ApplyResult, DataType, ErrorCode, MemberId, Namespace, ProviderLink, QueryList, Role,
     TableId, UserId,
@@ -143,6 +144,15 @@ pub enum Error {
     SegmentNotFound(String),
     #[error("the file {0} is not damaged")]
     NotDamaged(String),
+    #[error("the file is larger than {bytes_max} bytes, the limit of `files.bytes_max`")]
+    UploadTooLarge { bytes_max: u64 },
+    #[error(
+        "a user can have at most {UNATTACHED_MAX} uploads to a table that no row refers to: write them to rows, or wait until \
+         they expire after {UNATTACHED_HOURS} hours"
+    )]
+    TooManyUploads,
+    #[error("the file name is longer than {bytes_max} bytes")]
+    FileNameTooLong { bytes_max: usize },
     #[error("job not found: `{0}`")]
     JobNotFound(String),
     #[error("job '{0}' has already finished")]
@@ -236,6 +246,8 @@ impl Error {
             | Self::ReserveReached
             | Self::ReserveReachedOn(_) => ErrorCode::DiskFull,
             Self::QuotaExceeded { .. } => ErrorCode::QuotaExceeded,
+            Self::UploadTooLarge { .. } => ErrorCode::FileTooLarge,
+            Self::TooManyUploads => ErrorCode::TooManyFiles,
             Self::OnLeader { code, .. } => *code,
             Self::NoLeader => ErrorCode::LeaderNotAvailable,
             Self::OutcomeUnknown
@@ -277,6 +289,7 @@ impl Error {
             | Self::ExpiryPassed
             | Self::StorageInUse { .. }
             | Self::NotDamaged(_)
+            | Self::FileNameTooLong { .. }
             | Self::JobFinished(_)
             | Self::WeakPassword { .. } => ErrorCode::InvalidInput,
             Self::SubjectTaken { .. } => ErrorCode::AlreadyExists,

@@ -27,6 +27,7 @@
 //! | `recovered_format` | Completes the format version of a database that was rebuilt from segments. |
 //! | `catalog` | Immutable snapshots of all namespace, table, view and topic definitions. |
 //! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
+//! | `concurrency` | Limits concurrent work per key, and moves blocking work off the async threads. |
 //! | `injected_bugs` | Bugs that tests inject to prove that they would detect them. |
 //! | `options` | The settings that an engine is opened with. |
 //! | `error` | The error type of this crate. |
@@ -35,6 +36,7 @@ mod apply;
 mod catalog;
 pub mod cluster;
 mod cluster_sockets;
+mod concurrency;
 mod consumers;
 mod disk_monitor;
 mod disk_reserve;
@@ -61,7 +63,9 @@ pub use apply::{
 };
 pub use catalog::{Catalog, ForeignKeyLink, ForeignKeys, Table, TopicCatalog};
 pub use disk_monitor::DiskMonitor;
-pub use engine::{COMMAND_BYTES_MAX, Engine, KeyGuard, RejectedWrites};
+pub use engine::{
+    COMMAND_BYTES_MAX, Engine, KeyGuard, NewUpload, RejectedWrites, UploadGuard, UploadWriter,
+};
 pub use error::Error;
 pub use injected_bugs::{InjectedBug, InjectedBugs};
 pub use job::{

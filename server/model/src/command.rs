@@ -28,6 +28,7 @@ use crate::table::{ColumnId, TableDef, TableNumber};
 use crate::timestamp::Timestamp;
 use crate::topic::{Author, TopicCommand, TopicDef, TopicNumber, TopicRejection};
 use crate::transaction_read::Read;
+use crate::upload::UploadCommand;
 use crate::user::UserRecord;
 use crate::versioned_msgpack::{self, RecordError};
 use crate::view::ViewDef;
@@ -111,6 +112,8 @@ pub enum Command {
         job: String,
         command: AllUsersCommand,
     },
+    /// Changes the records of uploads. Needs cluster level 6.
+    Upload(UploadCommand),
 }
 
 impl Command {
@@ -551,7 +554,7 @@ pub enum Rejection {
     NeededByPolicy { policy: String, table: TableId },
     /// The command violates a rule or limit of topics.
     Topic(TopicRejection),
-    /// A list of saved queries, or the list of API keys, is full.
+    /// A list of saved queries, API keys or unattached uploads is full.
     ListFull,
     /// A refresh token was used twice, or its account has changed. The token's family is now revoked.
     RefreshReused,
@@ -568,6 +571,8 @@ pub enum Rejection {
     NeededByConstraint { constraint: String, table: TableId },
     /// The write adds too many entries to full-text indexes.
     TooManyPostings,
+    /// A new value of this FILE column is not that of a finished and unattached upload to the slice.
+    UnusableUpload { column: String },
 }
 
 #[cfg(test)]

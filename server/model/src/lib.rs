@@ -30,6 +30,7 @@ pub mod table;
 pub mod timestamp;
 pub mod topic;
 pub mod transaction_read;
+pub mod upload;
 pub mod user;
 pub mod versioned_msgpack;
 mod view;
@@ -53,6 +54,7 @@ pub use index::{
     IndexColumn, IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin, IndexState,
     IndexValues,
 };
+pub use kalam_link_core::file::FileInfo;
 pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError, UserId, Value};
 pub use kalam_search::Analyzer;
 pub use member::{ClusterDef, ClusterId, Member, MemberCommand, MemberId, MemberState};
@@ -85,6 +87,7 @@ pub use table::{
 };
 pub use timestamp::Timestamp;
 pub use transaction_read::{PROVISIONAL_SEQ_MIN, RangeRead, Read, SliceRead, is_provisional};
+pub use upload::{Upload, UploadCommand, UploadId, UploadPlace, UploadState};
 pub use user::{Authentication, Impersonation, ProviderLink, Quota, UserRecord};
 pub use versioned_msgpack::RecordError;
 pub use view::{TableBinding, ViewDef};

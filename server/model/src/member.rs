@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The highest cluster level that this release supports. A release that adds a command, a record field or a limit of
 /// `apply` raises it, and uses the addition only once the cluster has reached that level.
-pub const CLUSTER_LEVEL: u32 = 5;
+pub const CLUSTER_LEVEL: u32 = 6;
 
 /// The maximum number of voters. Further members are learners, which serve reads but do not slow down commits.
 const VOTERS_MAX: usize = 5;

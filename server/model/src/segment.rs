@@ -7,6 +7,7 @@ use crate::seq_range::SeqRange;
 use crate::slice_scope::Scope;
 use crate::table::{ColumnId, TableNumber};
 use crate::timestamp::Timestamp;
+use crate::upload::UploadPlace;
 
 /// A directory in a storage. The path is stored as it was created, so changing a path template affects only new files.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -81,9 +82,20 @@ pub enum FileTask {
     PurgedUser(UserId),
     /// Reconcile a directory of a bucket again after an hour, because a deposed leader's upload may arrive late.
     RecheckFolder(SliceDirectory),
+    /// Copy the file of a finished upload from another member, or schedule the deletion of a released one.
+    Upload(UploadPlace),
+    /// Delete the file of a released upload without the usual delay, because no row has ever referred to it.
+    AbandonedUpload(UploadPlace),
+    /// Release the uploads that have lost their rows, column or table. Without a scope, all slices are searched.
+    OrphanedUploads {
+        table: TableNumber,
+        scope: Option<Scope>,
+        /// The position at which the search continues.
+        cursor: Vec<u8>,
+    },
 }
 
-/// A file that no segment refers to any more, and that awaits deletion.
+/// The file of a replaced segment or of a released upload, which awaits deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplacedFile {
     pub name: SeqId,
@@ -95,6 +107,9 @@ pub struct ReplacedFile {
     /// Snapshots older than this RocksDB sequence number may still refer to the file. Zero in a replicated record,
     /// because each node has its own sequence numbers.
     pub sequence: u64,
+    /// Whether `name` is the id of an upload. Such a file is not moved, because a bucket would have to copy it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_upload: bool,
 }
 
 /// The lease tokens that the database records. The storage holds `next` if the last write succeeded, and `seen`

@@ -2,6 +2,7 @@
 
 pub(crate) mod constraint;
 mod datafusion_messages;
+pub(crate) mod file;
 pub(crate) mod from_datafusion;
 mod missing_functions;
 pub(crate) mod name_suggestions;
@@ -24,6 +25,8 @@ pub enum Error {
     Store(#[from] kalam_store::Error),
     #[error(transparent)]
     Name(#[from] NameError),
+    #[error(transparent)]
+    File(#[from] file::FileError),
     #[error(transparent)]
     UserData(#[from] user_data::UserDataError),
     #[error(transparent)]
@@ -363,6 +366,7 @@ impl Error {
             Self::Store(error) => error.code(),
             Self::Backup(error) => error.code(),
             Self::Forwarded(error) => error.code,
+            Self::File(error) => error.code(),
             Self::UserData(error) => error.code(),
             Self::Transaction(error) => error.code(),
             Self::InvalidValue { source, .. } => source.code(),
@@ -444,6 +448,7 @@ impl Error {
             Self::InvalidValue { source, .. } => source.hint().map(str::to_owned),
             Self::Statement { source, .. } => source.hint(),
             Self::Forwarded(error) => error.hint.clone(),
+Self::File(error) => error.hint().map(str::to_owned),
             Self::Constraint(error) => error.hint(),
             Self::Engine(kalam_engine::Error::NeededByConstraint { constraint, table }) => Some(
                 format!("ALTER TABLE {table} DROP CONSTRAINT \"{constraint}\" first"),

@@ -1,5 +1,6 @@
 //! The entry point of the crate: parses a request, dispatches each statement and collects the results.
 
+pub(crate) mod file_access;
 mod run_forwarded;
 mod run_request;
 mod slow_query_log;
@@ -246,11 +247,7 @@ impl Executor {
         age.map_err(|error| error.to_server_error())
     }
 
-    /// Checks the size of the SQL text, and expands array parameters into lists of scalar parameters.
-    fn expand_arrays<'a>(
-        &self,
-        request: &'a SqlRequest,
-    ) -> Result<(Cow<'a, SqlRequest>, Option<ExpandedSql>), Error> {
+    fn check_sql_size(&self, request: &SqlRequest) -> Result<(), Error> {
         let bytes_max = self.state.limits.sql_bytes_max;
         if request.sql.len() > bytes_max {
             return Err(Error::SqlTooLarge {
@@ -258,6 +255,15 @@ impl Executor {
                 bytes_max,
             });
         }
+        Ok(())
+    }
+
+    /// Checks the size of the SQL text, and expands array parameters into lists of scalar parameters.
+    fn expand_arrays<'a>(
+        &self,
+        request: &'a SqlRequest,
+    ) -> Result<(Cow<'a, SqlRequest>, Option<ExpandedSql>), Error> {
+        self.check_sql_size(request)?;
         let Some(mut expanded) = kalam_sql::expand_array_params(
             &request.sql,
             request.params.as_deref().unwrap_or_default(),
@@ -290,11 +296,30 @@ impl Executor {
             self.cache.script(&namespace, &request.sql, params)
         })?;
         let env = StatementEnv {
+            sql: &request.sql,
+            params,
+            ..self.environment(caller, namespace, meta)
+        };
+        if meta.freshness == Freshness::Stale {
+            read_barrier::check_read_only(&env, &script.statements)?;
+        }
+        Ok((script, env))
+    }
+
+    /// Creates an environment without a statement.
+    #[inline]
+    fn environment<'a>(
+        &'a self,
+        caller: &'a Caller,
+        namespace: Namespace,
+        meta: RequestMeta<'a>,
+    ) -> StatementEnv<'a> {
+        StatementEnv {
             state: &self.state,
             caller,
             namespace,
-            sql: &request.sql,
-            params,
+            sql: "",
+            params: &[],
             now: Timestamp::now(),
             ids: &self.state.ids,
             read_view: None,
@@ -305,11 +330,7 @@ impl Executor {
             meta,
             pending_audit: None,
             is_forwarded: false,
-        };
-        if meta.freshness == Freshness::Stale {
-            read_barrier::check_read_only(&env, &script.statements)?;
         }
-        Ok((script, env))
     }
 
     async fn open_stream(

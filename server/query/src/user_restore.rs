@@ -8,6 +8,7 @@ mod check_references;
 mod check_rows;
 mod plan_command;
 mod related_rows;
+mod restored_files;
 mod table_pair;
 mod write_differences;
 

@@ -1,7 +1,7 @@
 //! Directory and file names in a storage. Any user or table name maps to a distinct directory inside the storage, even
 //! on a case-insensitive file system.
 
-use kalam_model::{PathTemplates, Scope, SeqId, StorageLocation, TableId};
+use kalam_model::{PathTemplates, Scope, SeqId, StorageLocation, TableId, UploadId};
 use ring::digest::{SHA256, digest};
 
 use crate::error::Error;
@@ -18,6 +18,9 @@ pub const BACKUPS: &str = ".backups";
 
 /// The suffix of a file that is still being written.
 pub const UNFINISHED: &str = ".tmp";
+
+/// The subdirectory of a slice's directory that holds uploaded files.
+pub const UPLOADS: &str = "files";
 
 const NAMESPACE: &str = "{namespace}";
 const TABLE: &str = "{tableName}";
@@ -39,6 +42,12 @@ pub fn file(name: SeqId) -> String {
 #[must_use]
 pub fn path(location: &StorageLocation, name: SeqId) -> String {
     format!("{}/{}", location.folder, file(name))
+}
+
+/// Returns the path of an uploaded file within its storage.
+#[must_use]
+pub fn upload(location: &StorageLocation, id: UploadId) -> String {
+    format!("{}/{UPLOADS}/{}", location.folder, id.0)
 }
 
 /// Returns the path to which a file is moved when it is replaced.

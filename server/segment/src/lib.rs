@@ -15,6 +15,7 @@ mod replicas;
 mod storage;
 pub mod storage_lease;
 mod storage_registry;
+pub mod uploaded_file;
 mod validate_storage;
 mod write;
 
@@ -23,6 +24,6 @@ pub use error::Error;
 pub use footer::{ColumnBounds, NullPresence, RowRun};
 pub use read::{Reader, SelectedRows, is_present, read_in_parts, read_stored, restore, verify};
 pub use replicas::Replicas;
-pub use storage::{Probe, Storage, Warning};
+pub use storage::{FileWriter, Probe, Storage, Warning};
 pub use storage_registry::{FileOptions, StorageRegistry};
 pub use write::{EncodedSegment, Writer, file_field};

@@ -262,10 +262,16 @@ pub async fn restore(storage: &Storage, segment: &Segment) -> Result<(), Error> 
         tracing::warn!(%error, "restoring a corrupt file from another node");
     }
     let check = |bytes: Bytes| check_file(segment, bytes);
-    let bytes = replicas::read_any(&*replicas, segment, 0..segment.bytes, check, error).await?;
-    storage
-        .put(&file_names::path(&segment.place, segment.name), bytes)
-        .await
+    let path = file_names::path(&segment.place, segment.name);
+    let bytes = replicas::read_any(
+        &*replicas,
+        (&storage.id, &path),
+        0..segment.bytes,
+        check,
+        error,
+    )
+    .await?;
+    storage.put(&path, bytes).await
 }
 
 /// Passes the whole file to `visit` in consecutive parts of about `part_bytes`, bypassing the cache. Every part is
@@ -337,8 +343,13 @@ async fn fetch<T>(
         return Err(error);
     };
     replicas.request_copy(segment);
+    let path = file_names::path(&segment.place, segment.name);
     Box::pin(replicas::read_any(
-        &*replicas, segment, range, decode, error,
+        &*replicas,
+        (&storage.id, &path),
+        range,
+        decode,
+        error,
     ))
     .await
 }

@@ -1,4 +1,4 @@
-//! Reads a segment from another member of a cluster, if this node's copy is missing or corrupt. Every member has its own
+//! Reads a file from another member of a cluster, if this node's copy is missing or corrupt. Every member has its own
 //! copy of the files in directories.
 
 use std::ops::Range;
@@ -9,10 +9,9 @@ use futures::future::BoxFuture;
 use kalam_model::{MemberId, Segment};
 
 use crate::error::Error;
-use crate::file_names;
 use crate::storage::Storage;
 
-/// The other members of a cluster, as sources of segment files.
+/// The other members of a cluster, as sources of files.
 pub trait Replicas: Send + Sync {
     /// Returns the members that may have a copy, in the order in which they should be asked.
     fn members(&self) -> Vec<MemberId>;
@@ -22,7 +21,8 @@ pub trait Replicas: Send + Sync {
     fn read<'a>(
         &'a self,
         member: MemberId,
-        segment: &'a Segment,
+        storage: &'a str,
+        path: &'a str,
         range: Range<u64>,
     ) -> BoxFuture<'a, Result<Option<Bytes>, String>>;
 
@@ -45,14 +45,14 @@ impl Storage {
 /// that it has no intact copy, because that error lets an administrator discard the rows.
 pub(crate) async fn read_any<T>(
     replicas: &dyn Replicas,
-    segment: &Segment,
+    (storage, path): (&str, &str),
     range: Range<u64>,
     decode: impl Fn(Bytes) -> Result<T, Error>,
     own_error: Error,
 ) -> Result<T, Error> {
     let mut failure = None;
     for member in replicas.members() {
-        match replicas.read(member, segment, range.clone()).await {
+        match replicas.read(member, storage, path, range.clone()).await {
             Ok(Some(bytes)) if bytes.len() as u64 == range.end - range.start => {
                 if let Ok(decoded) = decode(bytes) {
                     return Ok(decoded);
@@ -64,8 +64,8 @@ pub(crate) async fn read_any<T>(
     }
     Err(match failure {
         Some(cause) => Error::Unavailable {
-            storage: segment.place.storage.clone(),
-            path: file_names::path(&segment.place, segment.name),
+            storage: storage.to_owned(),
+            path: path.to_owned(),
             cause: format!("no reachable node has an intact copy: {cause}"),
         },
         None => own_error,

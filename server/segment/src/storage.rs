@@ -2,6 +2,7 @@
 
 mod bucket;
 pub(crate) mod bucket_client;
+mod file_writer;
 mod filesystem;
 mod probe;
 
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use object_store::UpdateVersion;
 
 pub(crate) use bucket::Bucket;
+pub use file_writer::FileWriter;
 pub(crate) use filesystem::FilesystemBackend;
 pub use probe::{Probe, Warning};
 

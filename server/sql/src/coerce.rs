@@ -16,7 +16,7 @@
 //! | DATETIME | TIMESTAMP, DATE, ISO 8601 strings (UTC if they have no time zone) |
 //! | DATE | ISO 8601 strings, a TIMESTAMP at midnight |
 //! | TIME | ISO 8601 strings |
-//! | JSON | strings that contain valid JSON |
+//! | JSON, FILE | strings that contain valid JSON |
 //! | UUID | strings |
 //! | BYTES | no others, but a parameter may be an array or a base64 string |
 //! | EMBEDDING | strings such as `[0.5, -1]` with exactly the column's dimension |
@@ -95,7 +95,7 @@ fn to_type(value: Value, target: DataType) -> Result<Value, Error> {
         DataType::Timestamp | DataType::DateTime | DataType::Date | DataType::Time => {
             to_time(&value, target)
         }
-        DataType::Json => match value {
+        DataType::Json | DataType::File => match value {
             Value::Json(_) => Ok(value),
             Value::Text(text) => check_json(&text).map(|()| Value::Json(text)),
             other => Err(type_mismatch(&other, target)),

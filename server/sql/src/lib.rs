@@ -13,6 +13,7 @@ pub mod error;
 mod eval;
 mod expr;
 mod extended_functions;
+mod file_placeholders;
 pub mod functions;
 mod json_operators;
 mod limit_clause;
@@ -53,6 +54,7 @@ pub use extended_functions::{
     calls_text_search, condition_is_extended, policy_is_extended, table_calls_text_search,
     table_is_extended,
 };
+pub use file_placeholders::replace_file_placeholders;
 pub use json_operators::{JsonKey, is_json_container, json_concat, json_text, json_value};
 pub use limit_clause::Limit;
 pub use params::{bind_param, decimal_param, highest_parameter, number_param, untyped_param};

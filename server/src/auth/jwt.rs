@@ -4,6 +4,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation, decode, encode};
 use kalam_link_core::{ErrorCode, Role, UserId};
 use kalam_model::{RefreshFamily, Timestamp, UserRecord};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Grantor;
@@ -137,18 +138,27 @@ impl TokenSigner {
     }
 
     fn sign(&self, claims: &Claims) -> Result<IssuedToken, RequestError> {
-        let expires_at = claims.expires_at();
-        let token =
-            encode(&Header::new(Algorithm::HS256), claims, &self.signing).map_err(|error| {
-                tracing::error!(%error, "failed to sign a token");
-                RequestError::new(ErrorCode::InternalError, "internal error")
-            })?;
-        Ok(IssuedToken { token, expires_at })
+        Ok(IssuedToken {
+            token: self.encode(claims)?,
+            expires_at: claims.expires_at(),
+        })
+    }
+
+    pub(super) fn encode(&self, claims: &impl Serialize) -> Result<String, RequestError> {
+        encode(&Header::new(Algorithm::HS256), claims, &self.signing).map_err(|error| {
+            tracing::error!(%error, "failed to sign a token");
+            RequestError::new(ErrorCode::InternalError, "internal error")
+        })
     }
 
     /// Verifies the signature and returns the claims. Does not check the expiry.
     pub(crate) fn verify(&self, token: &str) -> Result<Claims, RequestError> {
-        match decode::<Claims>(token, &self.verifying, &self.validation) {
+        self.decode(token)
+    }
+
+    /// Works like [`verify`](Self::verify), for other claims.
+    pub(super) fn decode<C: DeserializeOwned>(&self, token: &str) -> Result<C, RequestError> {
+        match decode::<C>(token, &self.verifying, &self.validation) {
             Ok(data) => Ok(data.claims),
             Err(error) => Err(match error.kind() {
                 ErrorKind::InvalidSignature => RequestError::new(
@@ -182,7 +192,7 @@ fn claims(
 
 /// Returns the time `seconds` after `now`, truncated to whole seconds so that the expiry reported to the client equals
 /// `exp`.
-fn expiry_after(now: Timestamp, seconds: u64) -> Timestamp {
+pub(super) fn expiry_after(now: Timestamp, seconds: u64) -> Timestamp {
     let end_s = (now.unix_ms() / 1_000).saturating_add(seconds);
     Timestamp::from_unix_ms(end_s.min(SECONDS_MAX) * 1_000)
 }

@@ -4,7 +4,10 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, ORIGIN, RETRY_AFTER};
+use axum::http::header::{
+    ACCEPT, ACCEPT_RANGES, AUTHORIZATION, CONTENT_DISPOSITION, CONTENT_RANGE, CONTENT_TYPE, ETAG,
+    IF_NONE_MATCH, IF_RANGE, ORIGIN, RANGE, RETRY_AFTER,
+};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 use kalam_link_core::ErrorCode;
 use tower_http::cors::{AllowOrigin, CorsLayer};
@@ -28,8 +31,23 @@ pub(crate) fn layer(origins: Origins, exposure: Exposure) -> CorsLayer {
         .allow_origin(AllowOrigin::predicate(allowed))
         .allow_credentials(true)
         .allow_methods([Method::GET, Method::POST])
-        .allow_headers([ACCEPT, AUTHORIZATION, CONTENT_TYPE, REQUEST_ID])
-        .expose_headers([REQUEST_ID, RETRY_AFTER])
+        .allow_headers([
+            ACCEPT,
+            AUTHORIZATION,
+            CONTENT_TYPE,
+            REQUEST_ID,
+            RANGE,
+            IF_RANGE,
+            IF_NONE_MATCH,
+        ])
+        .expose_headers([
+            REQUEST_ID,
+            RETRY_AFTER,
+            ACCEPT_RANGES,
+            CONTENT_DISPOSITION,
+            CONTENT_RANGE,
+            ETAG,
+        ])
         .max_age(Duration::from_secs(PREFLIGHT_SECONDS))
 }
 

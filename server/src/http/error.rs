@@ -40,6 +40,12 @@ impl From<ServerError> for RequestError {
     }
 }
 
+impl From<kalam_query::Error> for RequestError {
+    fn from(error: kalam_query::Error) -> Self {
+        error.to_server_error().into()
+    }
+}
+
 impl RequestError {
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self::from(ServerError::new(code, message))

@@ -98,7 +98,7 @@ impl BodyLimits {
         Ok(whole.freeze())
     }
 
-    fn too_large(self) -> RequestError {
+    pub(super) fn too_large(self) -> RequestError {
         let message = format!("the request body is larger than {} bytes", self.bytes_max);
         RequestError::new(ErrorCode::BodyTooLarge, message)
     }
@@ -130,7 +130,7 @@ async fn poll_twice<F: Future>(mut future: Pin<&mut F>) -> Option<F::Output> {
     .await
 }
 
-async fn next_data(
+pub(super) async fn next_data(
     body: &mut (impl HttpBody<Data = Bytes> + Unpin),
 ) -> Result<Option<Bytes>, RequestError> {
     while let Some(frame) = body.frame().await {
@@ -172,7 +172,7 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), RequestError> {
     if essence.starts_with("multipart/") {
         return Err(RequestError::new(
             ErrorCode::Unsupported,
-            format!("`{essence}` is not supported, nor are FILE values: send application/json"),
+            format!("`{essence}` is not supported: send application/json"),
         ));
     }
     Err(RequestError::new(

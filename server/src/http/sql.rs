@@ -12,6 +12,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, StatusCode, Version};
 use axum::response::Response;
 use bytes::Bytes;
+use kalam_engine::Engine;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{BytesEncoding, ErrorCode, ServerError};
 use kalam_model::Caller;
@@ -24,11 +25,11 @@ use super::error::{
     RequestError, cluster_retry_after_s, json_response, json_text, status_of, with_headers,
 };
 use super::middleware::RequestId;
-use super::openapi;
 use super::read_body::{BodyLimits, parse};
 use super::serve::Peer;
 use super::staleness::{self, StaleResponse};
 use super::stream_result::{self, Format};
+use super::{openapi, sql_multipart};
 use crate::auth::Auth;
 use crate::auth::credentials::authorization;
 use crate::config::Scheme;
@@ -45,6 +46,7 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 /// The state of the SQL route.
 #[derive(Clone)]
 pub(crate) struct SqlState {
+    pub engine: Arc<Engine>,
     pub statements: StatementRunner,
     pub auth: Arc<Auth>,
     pub body_limits: BodyLimits,
@@ -70,6 +72,9 @@ struct AdmittedRequest {
 ///
 /// With `bytes=base64` in `Accept`, as in `application/json; bytes=base64`, BYTES values are returned as base64
 /// strings.
+///
+/// A `multipart/form-data` request has the parts `sql`, `params` and `namespace_id`, followed by a part `file:key` for each
+/// `FILE('key')` in its INSERT or UPDATE.
 #[utoipa::path(post, path = "/v1/api/sql", tag = "sql",
     security(("bearer" = []), ("basic" = [])),
     params(("X-Request-ID" = Option<String>, Header, description = "echoed in the response; generated if absent")),
@@ -91,6 +96,16 @@ pub(crate) async fn run(
     request: Request,
 ) -> Response {
     let (parts, mut body) = request.into_parts();
+    if sql_multipart::is_multipart(&parts.headers) {
+        return Box::pin(sql_multipart::handle(
+            &state,
+            &id,
+            peer,
+            &parts.headers,
+            body,
+        ))
+        .await;
+    }
     handle(&state, &id, peer, &parts, &mut body).await
 }
 
@@ -233,7 +248,7 @@ impl AsRef<[u8]> for TrackedResponseBody {
     }
 }
 
-fn encode(mut response: EncodedResponse, staleness: Option<Duration>) -> Response {
+pub(super) fn encode(mut response: EncodedResponse, staleness: Option<Duration>) -> Response {
     let code = response.error.as_ref().map(|error| error.code);
     let bytes = rows_bytes(&response) + 512;
     let text = match staleness {

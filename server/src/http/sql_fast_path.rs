@@ -21,6 +21,7 @@ use super::drain_body;
 use super::middleware::Middleware;
 use super::serve::{Peer, UpgradeSlot};
 use super::sql::{self, SqlState};
+use super::sql_multipart;
 use crate::config::Proxies;
 
 /// The service that sends each request to the SQL fast path or to the router.
@@ -76,4 +77,5 @@ fn can_use_fast_path(request: &Request<Incoming>) -> bool {
         && request.method() == Method::POST
         && !request.headers().contains_key(ORIGIN)
         && !request.headers().contains_key(EXPECT)
+        && !sql_multipart::is_multipart(request.headers())
 }

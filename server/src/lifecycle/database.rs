@@ -25,6 +25,7 @@ pub(super) fn engine_options(config: &Config) -> EngineOptions {
         audit_retention_days: config.retention.audit_days,
         user_retention_days: config.retention.user_days,
         keep_replaced_hours: config.storage.keep_replaced_hours,
+        upload_bytes_max: config.files.bytes_max,
         user_quota_bytes: Some(config.storage.user_quota_bytes).filter(|bytes| *bytes > 0),
     }
 }

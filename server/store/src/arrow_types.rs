@@ -28,7 +28,7 @@ pub fn arrow_type(data_type: DataType) -> ArrowType {
         DataType::Float => ArrowType::Float32,
         DataType::Double => ArrowType::Float64,
         DataType::Decimal { precision, scale } => ArrowType::Decimal128(precision, scale as i8),
-        DataType::Text | DataType::Json | DataType::Uuid => ArrowType::Utf8,
+        DataType::Text | DataType::Json | DataType::File | DataType::Uuid => ArrowType::Utf8,
         DataType::Timestamp => ArrowType::Timestamp(TimeUnit::Microsecond, None),
         DataType::DateTime => ArrowType::Timestamp(TimeUnit::Microsecond, Some(UTC.into())),
         DataType::Date => ArrowType::Date32,
@@ -58,14 +58,16 @@ pub fn seq_field() -> Field {
     typed_field(SEQ_COLUMN, DataType::BigInt, false)
 }
 
-/// Returns the column type of a field. The type in the metadata is used if it matches the Arrow type, and otherwise the
+/// Returns the type of a field's values. The type in the metadata is used if it matches the Arrow type, and otherwise the
 /// closest column type. Returns `None` if no column type can hold the values.
 #[must_use]
 pub fn data_type_of(field: &Field) -> Option<DataType> {
     let kept = field.metadata().get(TYPE_METADATA);
     let kept = kept.and_then(|json| serde_json::from_str::<DataType>(json).ok());
     match kept {
-        Some(data_type) if arrow_type(data_type) == *field.data_type() => Some(data_type),
+        Some(data_type) if arrow_type(data_type) == *field.data_type() => {
+            Some(data_type.value_type())
+        }
         _ => nearest_type(field.data_type()),
     }
 }

@@ -64,7 +64,7 @@ pub fn value_reader(data_type: DataType, column: &ArrayRef) -> ValueReader {
                     .ok_or(InvalidArrowValue::Decimal)
             })
         }
-        DataType::Text | DataType::Json | DataType::Uuid => {
+        DataType::Text | DataType::Json | DataType::File | DataType::Uuid => {
             let array = column.as_string::<i32>().clone();
             Box::new(move |row| text_value(data_type, array.value(row)))
         }
@@ -89,7 +89,7 @@ pub fn value_reader(data_type: DataType, column: &ArrayRef) -> ValueReader {
 
 fn text_value(data_type: DataType, text: &str) -> Result<Value, InvalidArrowValue> {
     Ok(match data_type {
-        DataType::Json => Value::Json(text.to_owned()),
+        DataType::Json | DataType::File => Value::Json(text.to_owned()),
         DataType::Uuid => {
             let bytes = parse_uuid(text).ok_or_else(|| InvalidArrowValue::Uuid(text.to_owned()))?;
             Value::Uuid(bytes)

@@ -42,7 +42,10 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 10;
+pub(crate) const FORMAT_VERSION: u32 = 11;
+
+/// A directory with a search index or a text search function has this version until it gets its first FILE column.
+pub(crate) const FORMAT_WITH_SEARCH: u32 = 10;
 
 /// A directory with a policy on any column, a column privilege or a job for all users has this version until it stores a
 /// record of version 10.

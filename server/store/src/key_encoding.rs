@@ -523,7 +523,7 @@ impl KeyParser<'_> {
             DataType::Double => Value::Double(self.double()?),
             DataType::Decimal { scale, .. } => Value::Decimal(self.decimal(scale)?),
             DataType::Text => Value::Text(self.string()?),
-            DataType::Json => Value::Json(self.string()?),
+            DataType::Json | DataType::File => Value::Json(self.string()?),
             DataType::Bytes => Value::Bytes(self.text()?),
             DataType::Uuid => Value::Uuid(self.array()?),
             DataType::Embedding(_) => Value::Embedding(self.embedding()?),

@@ -36,6 +36,7 @@ pub mod stream_table;
 mod sync_marker;
 pub mod system_records;
 pub mod topic;
+pub mod uploads;
 mod write_batch;
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Detaches a restored database from the original: from its cluster, and from its storages.
 //!
-//! The restored database keeps every segment in the storage `local`, and knows no other storage. It therefore cannot
+//! The restored database keeps every file in the storage `local`, and knows no other storage. It therefore cannot
 //! write to the original's directories and buckets, and needs nothing from them.
 
 use std::collections::BTreeMap;
@@ -8,19 +8,22 @@ use std::ops::ControlFlow;
 
 use kalam_model::{
     FileTask, GroupId, PathTemplates, Scope, Segment, SeqId, SliceDirectory, StorageLocation,
-    TableDef, TableId, TableNumber, TableOptions, Timestamp,
+    TableDef, TableId, TableNumber, TableOptions, Timestamp, UploadPlace,
 };
 use kalam_segment::file_names;
+use kalam_segment::uploaded_file::UploadedFile;
 
 use crate::cluster_records::Identity;
 use crate::cold_tier::{self, directories, file_records};
 use crate::db::{Family, Reader, Store};
 use crate::error::Error;
 use crate::key_encoding::{self, Slice};
+use crate::snapshot::Snapshot;
 use crate::system_records::{
     self, AT_RISK, AtRisk, DIRECTORIES, EmptyKey, FILE_TASKS, LEASES, PENDING_SEGMENTS, REPLACED,
     SCHEMAS, SEGMENTS, STORAGE_OWNERS, STORAGES, TABLE_HISTORY, TABLES, USERS,
 };
+use crate::uploads::{self, Selection};
 use crate::write_batch::{Batch, Sync};
 use crate::{all_users_jobs, presence_records, raft_records};
 
@@ -50,17 +53,31 @@ pub struct Detached {
     pub dropped_storages: Vec<String>,
     /// The segments, with their new directories. The caller must write their files.
     pub segments: Vec<LiveSegment>,
+    /// The uploads that rows refer to. The caller must write their files too.
+    pub uploads: Vec<UploadPlace>,
 }
 
 /// Returns the segments of all tables that exist. The files of a dropped table may already be gone.
 pub fn live_segments(reader: &impl Reader) -> Result<Vec<LiveSegment>, Error> {
-    let (tables, mut cursor, mut live) = (table_names(reader)?, Vec::new(), Vec::new());
+    let (tables, mut cursor, mut live) = (current_tables(reader)?, Vec::new(), Vec::new());
     while let Some(page) = next_segments(reader, &mut cursor)? {
         for (table, scope, segment) in page {
             if tables.contains_key(&table) {
                 live.push(LiveSegment::new(scope, segment));
             }
         }
+    }
+    Ok(live)
+}
+
+/// Returns the uploaded files that rows refer to.
+pub fn live_uploads(snapshot: &Snapshot) -> Result<Vec<UploadedFile>, Error> {
+    let mut live = Vec::new();
+    for table in current_tables(snapshot)?.values() {
+        uploads::visit_attached(snapshot, table, None, |file| {
+            live.push(file);
+            Ok::<_, Error>(())
+        })?;
     }
     Ok(live)
 }
@@ -85,11 +102,13 @@ pub fn detach(store: &Store) -> Result<Detached, Error> {
     batch.commit(Sync::No)?;
     assign_users_to_local(store)?;
     let segments = move_segments_to_local(store)?;
+    let uploads = move_uploads_to_local(store)?;
     store.sync_wal()?;
     store.flush()?;
     Ok(Detached {
         dropped_storages,
         segments,
+        uploads,
     })
 }
 
@@ -110,13 +129,19 @@ fn leave_cluster(store: &Store) -> Result<(), Error> {
     Ok(())
 }
 
-/// Deletes the storages, and every record that names a file or directory other than a segment's.
+/// Deletes the storages, and every record that names a file or directory other than a segment's or an upload's.
 fn delete_file_records(batch: &mut Batch) -> Result<(), Error> {
     for pending in PENDING_SEGMENTS.all(batch)? {
         cold_tier::clear_dead_rows(batch, &Slice::of(&pending.folder), pending.name)?;
     }
     for task in FILE_TASKS.all(batch)? {
-        if matches!(task.0, FileTask::Folder(_) | FileTask::RecheckFolder(_)) {
+        if matches!(
+            task.0,
+            FileTask::Folder(_)
+                | FileTask::RecheckFolder(_)
+                | FileTask::Upload(_)
+                | FileTask::AbandonedUpload(_)
+        ) {
             FILE_TASKS.delete(batch, &task);
         }
     }
@@ -166,23 +191,52 @@ fn assign_users_to_local(store: &Store) -> Result<(), Error> {
 
 fn move_segments_to_local(store: &Store) -> Result<Vec<LiveSegment>, Error> {
     let snapshot = store.snapshot();
-    let (tables, mut cursor, mut moved) = (table_names(&snapshot)?, Vec::new(), Vec::new());
+    let (tables, mut cursor, mut moved) = (current_tables(&snapshot)?, Vec::new(), Vec::new());
     while let Some(page) = next_segments(&snapshot, &mut cursor)? {
         let mut batch = store.batch();
         for (table, scope, mut segment) in page {
             let key = (Slice::new(table, &scope), segment.seqs.last);
-            let Some(name) = tables.get(&table) else {
+            let Some(def) = tables.get(&table) else {
                 cold_tier::clear_dead_rows(&mut batch, &key.0, segment.name)?;
                 SEGMENTS.delete(&mut batch, &key);
                 continue;
             };
-            segment.place = claim_directory(&mut batch, table, name, &scope)?;
+            segment.place = claim_directory(&mut batch, table, &def.id, &scope)?;
             SEGMENTS.put(&mut batch, &key, &segment);
             moved.push(LiveSegment::new(scope, segment));
         }
         batch.commit(Sync::No)?;
     }
     Ok(moved)
+}
+
+/// Moves the uploads that rows refer to, and deletes the records of the others, whose files a backup omits.
+fn move_uploads_to_local(store: &Store) -> Result<Vec<UploadPlace>, Error> {
+    let snapshot = store.snapshot();
+    let (tables, mut cursor, mut moved) = (current_tables(&snapshot)?, Vec::new(), Vec::new());
+    while let Some(page) = uploads::next_page(&snapshot, Selection::All, &mut cursor)? {
+        let mut batch = store.batch();
+        for mut upload in page {
+            let table = tables.get(&upload.place.directory.table);
+            let Some(table) = uploads::row_of(&snapshot, table, &upload)?.and(table) else {
+                uploads::delete(&mut batch, &upload)?;
+                continue;
+            };
+            upload.place.directory.place =
+                local_directory(&table.id, &upload.place.directory.scope);
+            uploads::put(&mut batch, &upload);
+            moved.push(upload.place);
+        }
+        batch.commit(Sync::No)?;
+    }
+    Ok(moved)
+}
+
+fn local_directory(table: &TableId, scope: &Scope) -> StorageLocation {
+    StorageLocation {
+        storage: LOCAL.to_owned(),
+        folder: file_names::directory(&PathTemplates::default(), table, scope),
+    }
 }
 
 /// Returns the slice's directory in `local`. A new directory gets the task that writes its manifest.
@@ -195,10 +249,7 @@ fn claim_directory(
     let mut directory = SliceDirectory {
         table,
         scope: scope.clone(),
-        place: StorageLocation {
-            storage: LOCAL.to_owned(),
-            folder: file_names::directory(&PathTemplates::default(), name, scope),
-        },
+        place: local_directory(name, scope),
     };
     while let Some(owner) = DIRECTORIES.get(batch, &directory.place)? {
         if owner == directory {
@@ -212,13 +263,10 @@ fn claim_directory(
     Ok(directory.place)
 }
 
-/// Returns the name of each table that the data group knows.
-fn table_names(reader: &impl Reader) -> Result<BTreeMap<TableNumber, TableId>, Error> {
+/// Returns the definition of each table that the data group knows.
+fn current_tables(reader: &impl Reader) -> Result<BTreeMap<TableNumber, TableDef>, Error> {
     let versions = SCHEMAS.under(reader, &GroupId::LOCAL)?;
-    Ok(versions
-        .into_iter()
-        .map(|def| (def.number, def.id))
-        .collect())
+    Ok(versions.into_iter().map(|def| (def.number, def)).collect())
 }
 
 /// A segment with the table and the scope of its slice.

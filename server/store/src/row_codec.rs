@@ -166,7 +166,10 @@ pub(crate) fn append_json(
             out.push(b',');
         }
         if let Some(layout) = &stored.layout.sources[column]
-            && matches!(layout.data_type, DataType::Text | DataType::Json)
+            && matches!(
+                layout.data_type,
+                DataType::Text | DataType::Json | DataType::File
+            )
             && let Some(text) = stored.bytes(layout)?
         {
             cell::append_text(read_text(text)?, out);
@@ -306,7 +309,7 @@ fn read_value(data_type: DataType, bytes: &[u8]) -> Result<Value, Error> {
         DataType::DateTime => Value::DateTime(i64::from_le_bytes(array(bytes)?)),
         DataType::Date => Value::Date(i32::from_le_bytes(array(bytes)?)),
         DataType::Time => Value::Time(i64::from_le_bytes(array(bytes)?)),
-        DataType::Json => Value::Json(read_text(bytes)?.to_owned()),
+        DataType::Json | DataType::File => Value::Json(read_text(bytes)?.to_owned()),
         DataType::Bytes => Value::Bytes(bytes.to_vec()),
         DataType::Uuid => Value::Uuid(array(bytes)?),
         DataType::Embedding(length) => Value::Embedding(read_floats(bytes, length)?.collect()),
@@ -399,9 +402,8 @@ fn write_fixed(target: &mut [u8], data_type: DataType, value: &Value) -> Option<
 fn write_var(bytes: &mut Vec<u8>, data_type: DataType, value: &Value) -> Option<()> {
     let content: Cow<'_, [u8]> = match (data_type, value) {
         (_, Value::Null) => return Some(()),
-        (DataType::Text, Value::Text(text)) | (DataType::Json, Value::Json(text)) => {
-            Cow::Borrowed(text.as_bytes())
-        }
+        (DataType::Text, Value::Text(text))
+        | (DataType::Json | DataType::File, Value::Json(text)) => Cow::Borrowed(text.as_bytes()),
         (DataType::Bytes, Value::Bytes(content)) => Cow::Borrowed(content),
         (DataType::Embedding(length), Value::Embedding(floats))
             if floats.len() == length as usize =>

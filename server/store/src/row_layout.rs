@@ -224,7 +224,11 @@ fn fixed_length(data_type: DataType) -> Option<usize> {
         | DataType::Time => 8,
         DataType::Decimal { precision, .. } if precision <= SHORT_DECIMAL_DIGITS => 8,
         DataType::Decimal { .. } | DataType::Uuid => 16,
-        DataType::Text | DataType::Json | DataType::Bytes | DataType::Embedding(_) => return None,
+        DataType::Text
+        | DataType::Json
+        | DataType::File
+        | DataType::Bytes
+        | DataType::Embedding(_) => return None,
     })
 }
 
@@ -257,6 +261,6 @@ pub fn widen(value: Value, to: DataType) -> Option<Value> {
             Value::Decimal(number.rescale(precision, scale).ok()?)
         }
         (Value::Null, _) => Value::Null,
-        (value, to) => return (value.data_type() == Some(to)).then_some(value),
+        (value, to) => return (value.data_type() == Some(to.value_type())).then_some(value),
     })
 }

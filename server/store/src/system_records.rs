@@ -224,7 +224,18 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
         cursor: &mut Vec<u8>,
         limit: usize,
     ) -> Result<Vec<V>, Error> {
-        let all = key_encoding::prefix_range(&self.key(&EmptyKey));
+        self.next_page_under(reader, &EmptyKey, cursor, limit)
+    }
+
+    /// Works like [`next_page`](Self::next_page), for the records whose keys start with `first`.
+    pub fn next_page_under(
+        &self,
+        reader: &impl Reader,
+        first: &impl PrefixOf<K>,
+        cursor: &mut Vec<u8>,
+        limit: usize,
+    ) -> Result<Vec<V>, Error> {
+        let all = key_encoding::prefix_range(&self.key(first));
         let from = match cursor.as_slice() {
             [] => all.start,
             // The smallest key above a key is that key followed by a zero byte.
@@ -481,6 +492,16 @@ impl MetaKey for FileTask {
             Self::AlteredTable(table) => (1_u32, table).push_to(bytes),
             Self::PurgedUser(user) => (3_u32, user).push_to(bytes),
             Self::RecheckFolder(directory) => (4_u32, &directory.place).push_to(bytes),
+            Self::OrphanedUploads {
+                table, scope: None, ..
+            } => (5_u32, table).push_to(bytes),
+            Self::OrphanedUploads {
+                table,
+                scope: Some(scope),
+                ..
+            } => (6_u32, Slice::new(*table, scope)).push_to(bytes),
+            Self::Upload(place) => (7_u32, place.id.0).push_to(bytes),
+            Self::AbandonedUpload(place) => (8_u32, place.id.0).push_to(bytes),
         }
     }
 }

@@ -158,7 +158,7 @@ pub(crate) fn value(data_type: DataType) -> BoxedStrategy<Value> {
         DataType::DateTime => long().prop_map(Value::DateTime).boxed(),
         DataType::Date => int().prop_map(Value::Date).boxed(),
         DataType::Time => long().prop_map(Value::Time).boxed(),
-        DataType::Json => text().prop_map(Value::Json).boxed(),
+        DataType::Json | DataType::File => text().prop_map(Value::Json).boxed(),
         DataType::Bytes => bytes().prop_map(Value::Bytes).boxed(),
         DataType::Uuid => any::<[u8; 16]>().prop_map(Value::Uuid).boxed(),
         DataType::Embedding(length) => vec(float(), length as usize)

@@ -19,8 +19,8 @@ use crate::db::reclaim::garbage::{
 };
 use crate::db::{
     FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_CONSTRAINTS, FORMAT_WITH_INDEXES,
-    FORMAT_WITH_POLICIES, FORMAT_WITH_PRIVILEGES, FORMAT_WITH_QUOTAS, FORMAT_WITHOUT_CLUSTER,
-    FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState, Visit,
+    FORMAT_WITH_POLICIES, FORMAT_WITH_PRIVILEGES, FORMAT_WITH_QUOTAS, FORMAT_WITH_SEARCH,
+    FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState, Visit,
 };
 use crate::error::Error;
 use crate::hot_tier::Direction;
@@ -301,6 +301,11 @@ impl Batch {
     /// Raises the storage format to 10, so that servers that know only formats 1 to 9 reject the directory. Call it
     /// before storing a record that they would misread.
     pub fn use_format_10(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITH_SEARCH)
+    }
+
+    /// Raises the storage format to 11, so that servers without FILE columns reject the directory.
+    pub fn use_format_11(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }
 

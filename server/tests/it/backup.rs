@@ -6,7 +6,7 @@ mod damage;
 mod interruptions;
 mod restore_in_place;
 mod retention;
-mod s3_server;
+pub mod s3_server;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -90,7 +90,7 @@ async fn restore(source: &[&str], data: &Path, variables: &Variables) -> Result<
 }
 
 /// Restores a backup into a new directory, and starts a server on it.
-async fn restored(source: &[&str], variables: &Variables) -> ServerProcess {
+pub async fn restored(source: &[&str], variables: &Variables) -> ServerProcess {
     let dir = tempfile::tempdir().unwrap();
     restore(source, &dir.path().join("data"), variables)
         .await
@@ -106,7 +106,7 @@ async fn metric(server: &ServerProcess, name: &str) -> f64 {
 }
 
 /// Returns the files below a directory.
-fn files(directory: &Path) -> BTreeSet<PathBuf> {
+pub fn files(directory: &Path) -> BTreeSet<PathBuf> {
     let mut found = BTreeSet::new();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.path().is_dir() {

@@ -9,11 +9,12 @@ use kalam_segment::FileOptions;
 use kalam_store::{Store, StoreOptions};
 use serde_json::json;
 
+use crate::files::FileClient;
 use crate::harness::{RESULT_CACHE, TestNode};
 
 /// One canary string for each place where user data is stored. They share no substrings, so compression and key prefix
 /// encoding cannot hide them.
-const CANARIES: [(&str, &str); 15] = [
+const CANARIES: [(&str, &str); 18] = [
     ("{email}", "q7zk1vb9xw"),
     ("{cold key}", "00m4hj2trd"),
     ("{cold value}", "01f8ny5cle"),
@@ -27,6 +28,9 @@ const CANARIES: [(&str, &str); 15] = [
     ("{returned to a service}", "s2mv8fb6jt"),
     ("{saved query}", "n0rk7eh4za"),
     ("{api key}", "g3wp1uc9yd"),
+    ("{file name}", "d7nl2qz8cx"),
+    ("{file}", "r1hb5ow0yk"),
+    ("{deleted file}", "u6gf9tm3ej"),
     ("{shared canary}", "t4jx6ls0vi"),
     ("{other user}", "b8qe5am2ro"),
 ];
@@ -165,6 +169,17 @@ async fn a_purge_removes_every_canary_from_every_file() {
         let response = node.post_sql(user, &body).await;
         assert_eq!(response["status"], "success", "{response}");
     }
+    run(
+        &node,
+        "root",
+        "CREATE USER TABLE docs (id INT PRIMARY KEY, f FILE)",
+    )
+    .await;
+    let ann = FileClient::of(&node, "ann").await;
+    ann.insert(1, planted("{file}").as_bytes()).await;
+    ann.insert(2, planted("{deleted file}").as_bytes()).await;
+    ann.upload(&planted("{file name}"), b"unattached").await;
+    run(&node, "ann", "DELETE FROM docs WHERE id = 2").await;
     run(&node, "root", "DROP USER 'ann'").await;
 
     let node = node.restart_after(|data| {

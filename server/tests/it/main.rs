@@ -14,6 +14,7 @@ mod disk_space;
 mod doc_examples;
 mod erasure;
 mod example_scripts;
+mod files;
 mod harness;
 mod http;
 mod index_build_crash;

@@ -39,7 +39,7 @@ fn is_json(expr: &Expr, schema: &DFSchema) -> bool {
     !matches!(expr, Expr::BinaryExpr(_) | Expr::Literal(..))
         && expr
             .to_field(schema)
-            .is_ok_and(|(_, field)| wire_type(&field) == DataType::Json)
+            .is_ok_and(|(_, field)| wire_type(&field).value_type() == DataType::Json)
 }
 
 fn is_json_column_with_default(expr: &Expr, schema: &DFSchema) -> bool {

@@ -224,7 +224,7 @@ fn column_type(expr: &Expr, schema: &DFSchema) -> Option<DataType> {
         | Expr::ScalarFunction(_)
         | Expr::ScalarSubquery(_) => {
             let (_, field) = expr.to_field(schema).ok()?;
-            Some(wire_type(&field))
+            Some(wire_type(&field).value_type())
         }
         _ => None,
     }

@@ -261,6 +261,9 @@ pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), App
     if kalam_sql::table_calls_text_search(table) {
         batch.use_format_10()?;
     }
+    if table.has_file_column() {
+        batch.use_format_11()?;
+    }
     if table.needs_format_9() {
         batch.use_format_9()?;
     }

@@ -13,6 +13,7 @@ use kalam_store::{
 };
 
 use super::index::IndexWriter;
+use super::uploads::AttachmentWriter;
 use super::{ApplyError, truncate};
 
 /// The slice that a write modifies, and the state collected while its mutations are applied.
@@ -22,6 +23,7 @@ pub(super) struct SliceWriter<'a> {
     pub slice: &'a Slice,
     index_defs: &'a [IndexDef],
     pub indexes: IndexWriter<'a>,
+    pub attachments: Option<AttachmentWriter<'a>>,
     /// Whether the current change is collected for subscribers, policies or topics. The stored bytes never depend on
     /// subscribers (I2).
     pub watched: bool,
@@ -51,6 +53,7 @@ impl<'a> SliceWriter<'a> {
             slice,
             index_defs: indexes,
             indexes: IndexWriter::new(layouts.current(), indexes, slice, first),
+            attachments: None,
             watched: false,
             pending_segment: None,
             omits_old_rows: false,
@@ -88,6 +91,9 @@ impl<'a> SliceWriter<'a> {
             Mutation::Delete { old_seq, old, key } => self.delete(batch, old_seq, old, key, seq),
             Mutation::Truncate => {
                 truncate::truncate(batch, self.slice, self.index_defs, seq)?;
+                if let Some(attachments) = &mut self.attachments {
+                    attachments.truncate(batch)?;
+                }
                 self.is_truncated = true;
                 self.has_incomplete_changes |= self.watched;
                 Ok(None)
@@ -116,6 +122,7 @@ impl<'a> SliceWriter<'a> {
         }
         let bytes = self.encode(row)?;
         if hot_tier::insert_new(batch, self.slice, seq, &key, bytes)? {
+            self.write_attachments(batch, &key, Some(row))?;
             self.indexes.add(batch, &key, seq, row)
         } else {
             Err(Rejection::DuplicateKey { table, mutation }.into())
@@ -142,6 +149,7 @@ impl<'a> SliceWriter<'a> {
             None
         };
         hot_tier::replace(batch, self.slice, old_seq, seq, &key, bytes);
+        self.write_attachments(batch, &key, Some(&row))?;
         self.indexes.add(batch, &key, seq, &row)?;
         Ok(old.map(|old| ChangeKind::Update {
             old_seq,
@@ -173,7 +181,18 @@ impl<'a> SliceWriter<'a> {
         };
         let old = self.retire_version(batch, &key, old_seq, stored, cold_row)?;
         hot_tier::remove(batch, self.slice, old_seq, seq, &key);
+        self.write_attachments(batch, &key, None)?;
         Ok(old.map(|old| ChangeKind::Delete { old_seq, old }))
+    }
+
+    fn write_attachments(
+        &mut self,
+        batch: &mut Batch,
+        key: &RowKey,
+        row: Option<&Row>,
+    ) -> Result<(), ApplyError> {
+        let attachments = self.attachments.as_mut();
+        attachments.map_or(Ok(()), |attachments| attachments.write(batch, key, row))
     }
 
     fn require_live(&self, batch: &Batch, key: &RowKey, seq: SeqId) -> Result<(), ApplyError> {

@@ -183,7 +183,7 @@ impl Applier {
         }
     }
 
-    fn is_in_cluster_bucket(&self, directory: &SliceDirectory) -> bool {
+    pub(super) fn is_in_cluster_bucket(&self, directory: &SliceDirectory) -> bool {
         let buckets = self.cluster_buckets.as_ref();
         buckets.is_some_and(|buckets| buckets.contains(&directory.place.storage))
     }

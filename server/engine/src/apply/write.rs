@@ -17,13 +17,14 @@ use super::index::PostingTotals;
 use super::membership_changes::MembershipChange;
 use super::rows::{SliceWriter, outcome};
 use super::topic_sources::{BoundTopicSource, CapturedChange, MessageWriter};
+use super::uploads::AttachmentWriter;
 use super::{Applier, ApplyError, all_users_jobs, first_stale_read};
 use crate::usage_cache::UsageChange;
 
 /// The side effects of a write, which take effect only if the whole command succeeds.
 #[derive(Default)]
 struct PendingEffects {
-    directories: Vec<SliceDirectory>,
+    file_tasks: Vec<FileTask>,
     incomplete_slices: Vec<Slice>,
     members: Vec<MembershipChange>,
     messages: MessageWriter,
@@ -106,8 +107,8 @@ impl Applier {
             change.store(batch);
             self.effects.membership_changes.push(change);
         }
-        for to_directory in pending.directories {
-            self.request_file_work(batch, FileTask::Folder(to_directory));
+        for task in pending.file_tasks {
+            self.request_file_work(batch, task);
         }
         Ok(ApplyResult::Written(outcome))
     }
@@ -136,6 +137,7 @@ impl Applier {
         let sources = self.topic_sources.of_table(table);
         let mut target = SliceWriter::new(layouts, &slice, indexes, first);
         target.pending_segment = self.pending_segments.get(&slice);
+        target.attachments = AttachmentWriter::new(layouts.current(), &scope, &slice);
         target.omits_old_rows = omits_old_rows;
         target.indexes.postings = pending.postings;
         for (index, mutation) in mutations.into_iter().enumerate() {
@@ -240,8 +242,11 @@ impl PendingEffects {
             scope: scope.clone(),
             place: location,
         };
-        self.directories
-            .extend(target.touched.into_values().map(to_directory));
+        let directories = target.touched.into_values().map(to_directory);
+        self.file_tasks.extend(directories.map(FileTask::Folder));
+        if let Some(attachments) = target.attachments {
+            self.file_tasks.extend(attachments.tasks);
+        }
         self.truncated
             .extend(target.is_truncated.then(|| (table, scope.clone())));
         self.incomplete_slices

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use kalam_model::{Quota, Role, Scope, SeqId, UserId, UserRecord, WriteCommand};
 use kalam_store::{Slice, idempotent_requests, storage_usage};
-use tokio::runtime::Handle;
 
 use super::Engine;
+use crate::concurrency::run_blocking;
 use crate::disk_reserve::DiskPermit;
 use crate::error::Error;
 use crate::usage_cache::{Reservation, UserUsage, added_bytes, new_row, old_version};
@@ -216,18 +216,4 @@ fn adds_data(command: &WriteCommand, response_bytes: usize) -> bool {
     let mutations = || command.writes.iter().flat_map(|write| &write.mutations);
     mutations().find_map(new_row).is_some()
         || response_bytes > RESPONSE_ALLOWANCE_BYTES * (1 + mutations().count())
-}
-
-/// Runs `work` on a blocking thread, or on this thread if it belongs to no async runtime.
-async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-) -> Result<T, Error> {
-    let Ok(runtime) = Handle::try_current() else {
-        return work();
-    };
-    match runtime.spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        Err(_) => Err(Error::ShuttingDown),
-    }
 }

@@ -120,6 +120,9 @@ impl Engine {
         if kalam_sql::table_calls_text_search(table) {
             self.require_level(5, "text search in a table definition")?;
         }
+        if table.has_file_column() {
+            self.require_level(6, "the type FILE")?;
+        }
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! The cold tier of a node: the `kalam-cold` thread, which changes all files in storages, and the handle through which
+//! The cold tier of a node: the `kalam-cold` thread, which maintains the files in storages, and the handle through which
 //! statements request work from it.
 //!
 //! ```text
@@ -19,6 +19,7 @@ mod file_maintenance;
 mod flush_policy;
 mod handles;
 mod job_progress;
+mod lease_check;
 mod leases;
 mod member_calls;
 mod peers;
@@ -28,6 +29,8 @@ mod refill;
 mod requests;
 mod segment_plan;
 mod storage_admin;
+mod upload_copies;
+mod upload_tasks;
 mod worker;
 mod write_segments;
 
@@ -36,23 +39,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use kalam_model::{TableNumber, Timestamp};
-use kalam_segment::{Probe, storage_lease};
+use kalam_model::{FileTask, TableNumber, Timestamp, UploadPlace};
+use kalam_segment::{Probe, Storage, file_names, storage_lease};
 use kalam_store::Store;
 use kalam_store::cold_tier::file_records::Maintainer;
-use kalam_store::cold_tier::storage_owner;
+use kalam_store::cold_tier::{self, storage_owner};
 use parking_lot::Mutex;
 
 pub use job_progress::JobRequest;
 
 use self::handles::ColdTierHandles;
-use self::leases::LeaseStates;
+use self::lease_check::LeaseCheck;
 use self::member_calls::NodePart;
 use self::peers::Peers;
 use self::requests::Requests;
 use self::worker::ColdTierWorker;
 use super::registry::{Job, Jobs};
-use crate::cluster::Target;
 use crate::error::Error;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
@@ -62,10 +64,11 @@ use crate::propose::{JobProposer, Proposer};
 pub struct ColdTier {
     store: Store,
     jobs: Arc<Jobs>,
-    leases: LeaseStates,
+    leases: LeaseCheck,
     requests: Requests,
     /// `None` on a single node.
     peers: Option<Arc<Peers>>,
+    upload_copier: Option<tokio::task::JoinHandle<()>>,
     closing: Arc<AtomicBool>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -87,9 +90,6 @@ impl ColdTier {
         let waker = requests.clone();
         state.cold_tier_inbox.listen(move || waker.wake());
         let peers = Peers::connect(&store, proposer, &state)?;
-        if let Some(peers) = &peers {
-            member_calls::serve(peers, &requests);
-        }
         let proposer = JobProposer::new(Arc::clone(proposer));
         let handles = ColdTierHandles::new(
             store.clone(),
@@ -99,18 +99,32 @@ impl ColdTier {
             options,
             Arc::clone(&closing),
         )?;
-        let leases = handles.leases.states.clone();
+        let leases = LeaseCheck {
+            store: store.clone(),
+            states: handles.leases.states.clone(),
+            requests: requests.clone(),
+        };
+        if let Some(peers) = &peers {
+            member_calls::serve(peers, &requests, &leases);
+        }
         let worker = ColdTierWorker::new(handles, Arc::clone(&jobs));
         let thread = std::thread::Builder::new()
             .name("kalam-cold".to_owned())
             .spawn(move || worker.run(&received))
             .map_err(Error::Thread)?;
+        let upload_copier = peers.as_ref().map(|peers| {
+            peers.runtime.spawn(upload_copies::copy_requested(
+                Arc::clone(peers),
+                leases.clone(),
+            ))
+        });
         Ok(Self {
             store,
             jobs,
             leases,
             requests,
             peers,
+            upload_copier,
             closing,
             thread: Mutex::new(Some(thread)),
         })
@@ -124,7 +138,7 @@ impl ColdTier {
     /// Returns whether this node holds the write lease of each storage for which it has requested one.
     #[must_use]
     pub fn leases(&self) -> BTreeMap<String, bool> {
-        self.leases.held(Timestamp::now())
+        self.leases.states.held(Timestamp::now())
     }
 
     /// Starts a job over all slices of `tables`. `parameters` is shown in `system.jobs`.
@@ -168,9 +182,7 @@ impl ColdTier {
     /// Takes over the write lease of a storage, regardless of its current holder. In a cluster, this node takes the lease
     /// on its own copy of a directory, and the leader takes the lease on a bucket.
     pub async fn take_lease(&self, storage: String) -> Result<(), Error> {
-        let is_bucket =
-            Maintainer::in_cluster(&self.store.snapshot(), &storage)? == Some(Maintainer::Leader);
-        let Some(peers) = self.peers.as_ref().filter(|_| is_bucket) else {
+        let Some(peers) = self.peers_if(&storage, Maintainer::Leader)? else {
             return self
                 .requests
                 .run(move |worker| worker.take_lease(&storage))
@@ -179,17 +191,66 @@ impl ColdTier {
         let part = NodePart::TakeLease {
             storage: storage.clone(),
         };
-        let taken = peers.cluster().call(Target::Leader, &part).await?;
-        let path = storage_lease::FILE.to_owned();
-        Ok(taken.map_err(|cause| kalam_segment::Error::Unavailable {
-            storage,
-            path,
-            cause,
-        })?)
+        peers.ask_leader(&part, &storage, storage_lease::FILE).await
+    }
+
+    /// Returns a storage for an upload, if this server or its cluster holds the lease.
+    pub(crate) async fn writable(&self, id: &str) -> Result<Arc<Storage>, Error> {
+        let storage = cold_tier::storage(&self.store.snapshot(), id)?;
+        storage.check_ready()?;
+        match self.peers_if(id, Maintainer::Leader)? {
+            Some(peers) => {
+                peers
+                    .ask_leader(
+                        &NodePart::RequireLease {
+                            storage: id.to_owned(),
+                        },
+                        id,
+                        storage_lease::FILE,
+                    )
+                    .await?
+            }
+            None => self.leases.require(id).await?,
+        }
+        Ok(storage)
+    }
+
+    /// Waits until a majority of the voters has a file that this node has received, if each member needs a copy.
+    pub(crate) async fn replicate_upload(&self, place: &UploadPlace) -> Result<(), Error> {
+        let location = &place.directory.place;
+        let Some(peers) = self.peers_if(&location.storage, Maintainer::Member)? else {
+            return Ok(());
+        };
+        let part = NodePart::ReplicateUpload {
+            place: place.clone(),
+            holder: peers.cluster().member(),
+        };
+        let replicated = peers
+            .ask_leader(
+                &part,
+                &location.storage,
+                &file_names::upload(location, place.id),
+            )
+            .await;
+        replicated.inspect_err(|error| {
+            tracing::warn!(
+                error = error.for_administrators(),
+                "a majority of the voters could not store an upload"
+            )
+        })
     }
 
     /// Drops a storage that nothing refers to. Returns the reasons why files had to be left in it, if there are any.
     pub async fn drop_storage(&self, storage: String) -> Result<Vec<String>, Error> {
+        let is_search = |task: &FileTask| matches!(task, FileTask::OrphanedUploads { .. });
+        let release_orphans = move |worker: &mut ColdTierWorker| {
+            upload_tasks::step_all(
+                &worker.handles,
+                worker.handles.table_maintainer(),
+                is_search,
+            )
+        };
+        while !self.requests.run(release_orphans).await? {}
         let mut failures = Vec::new();
         if self.peers.is_some() {
             // The other members go first, because they need the storage's definition.
@@ -237,11 +298,20 @@ impl ColdTier {
         if let Ok(files) = self.store.files() {
             files.close();
         }
+        if let Some(copier) = &self.upload_copier {
+            copier.abort();
+        }
         self.requests.wake();
         if thread.join().is_err() {
             tracing::error!("the cold tier thread panicked");
         }
         self.jobs.fail_unfinished(&Error::ShuttingDown);
+    }
+
+    /// Returns the peers if this is a cluster in which the storage has this maintainer.
+    fn peers_if(&self, storage: &str, maintainer: Maintainer) -> Result<Option<&Peers>, Error> {
+        let matches = Maintainer::in_cluster(&self.store.snapshot(), storage)? == Some(maintainer);
+        Ok(self.peers.as_deref().filter(|_| matches))
     }
 
     async fn ask_others(&self, part: NodePart) -> Result<Vec<String>, Error> {

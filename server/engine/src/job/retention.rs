@@ -1,5 +1,5 @@
 //! The retention job, which removes expired data: STREAM rows, topic messages, tombstones, stored responses of
-//! idempotent requests, refresh token families, audit records and the data of dropped users.
+//! idempotent requests, refresh token families, audit records, unattached uploads and the data of dropped users.
 //!
 //! The job reads the clock and proposes commands that contain a cutoff. `apply` only compares data with that cutoff, so
 //! it stays deterministic (I2). In a cluster, only the leader proposes commands, and every member erases purged accounts
@@ -15,11 +15,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use kalam_model::upload::UNATTACHED_HOURS;
 use kalam_model::{
     ApplyResult, Command, MetaCommand, SeqId, TableDef, TableKind, TableNumber, Timestamp,
+    UploadCommand,
 };
 use kalam_store::system_records::{self, EmptyKey};
-use kalam_store::{Store, hot_tier, stream_table};
+use kalam_store::{Store, hot_tier, stream_table, uploads};
 use parking_lot::{Condvar, Mutex};
 
 use crate::cluster::Term;
@@ -284,6 +286,10 @@ impl RetentionSchedule {
                 before: before(now_ms, self.audit_ms),
             }));
             commands.extend(purge_families(store, before(now_ms, 0))?);
+            commands.extend(expire_uploads(
+                store,
+                before(now_ms, UNATTACHED_HOURS * HOUR_MS),
+            )?);
             commands.extend(self.purge_users(store, now_ms)?);
         }
         Ok(commands)
@@ -350,6 +356,18 @@ fn purge_families(store: &Store, expired_before: Timestamp) -> Result<Vec<Comman
         })
     });
     Ok(commands.collect())
+}
+
+/// Returns the commands that release old uploads which were never written to a row.
+fn expire_uploads(store: &Store, begun_before: Timestamp) -> Result<Vec<Command>, Error> {
+    const UPLOADS_PER_COMMAND: usize = 512;
+    let expired = uploads::unattached_before(&store.snapshot(), begun_before)?;
+    let commands = expired
+        .chunks(UPLOADS_PER_COMMAND)
+        .map(|places| UploadCommand::Release {
+            places: places.to_vec(),
+        });
+    Ok(commands.map(Command::Upload).collect())
 }
 
 /// Returns the commands that remove old tombstones. The search for scopes runs here, so that the writer thread does not

@@ -6,6 +6,7 @@ mod records;
 mod rows;
 mod storages;
 mod topics;
+mod uploads;
 
 use kalam_model::{
     ApplyResult, Command, MetaCommand, Namespace, SeqId, TableDef, Timestamp, UserId,
@@ -55,7 +56,7 @@ impl LogGenerator {
     }
 
     pub fn next_command(&mut self) -> Command {
-        let command = match self.random.below(44) {
+        let command = match self.random.below(50) {
             0 => None,
             1 | 2 => self.alter_table(),
             3 if self.one_in(6) => self.drop_table(),
@@ -73,6 +74,7 @@ impl LogGenerator {
             23 => Some(self.storage()),
             24 => self.file_records(),
             25 | 26 => self.all_users_job(),
+            27..=32 => self.upload(),
             _ => self.write(),
         };
         command.unwrap_or_else(|| self.create_table())

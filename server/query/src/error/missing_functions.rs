@@ -14,6 +14,7 @@ pub(super) fn hint(name: &str, suggestion: Option<&str>) -> Option<String> {
             "select jsonb_object_keys(j) AS key in a subquery, and read the values with j -> key"
         }
         "uuid_generate_v4" => "use gen_random_uuid()",
+        "file" => "FILE('key') needs a multipart/form-data request with the part `file:key`",
         "digest" => "use md5, sha256 or sha512",
         _ if name.starts_with("jsonb_path_") => {
             "read values with ->, ->>, #> and #>>, and search with @> and ?"

@@ -1,4 +1,4 @@
-//! Writes one user's rows from one snapshot into a zip file of Parquet files.
+//! Writes one user's rows from one snapshot into a zip file, as Parquet files, together with their uploaded files.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -9,9 +9,10 @@ use arrow::datatypes::{Schema, SchemaRef};
 use chrono::{Datelike as _, Timelike as _};
 use kalam_engine::{Engine, Job, Table};
 use kalam_model::{Scope, SeqRange, Timestamp, UserId};
+use kalam_segment::uploaded_file::UploadedFile;
 use kalam_segment::{EncodedSegment, Writer, block_on};
 use kalam_store::arrow_types::{arrow_field, seq_field};
-use kalam_store::{BatchScan, Direction, ScanRequest, Slice, SliceReader};
+use kalam_store::{BatchScan, Direction, ScanRequest, Slice, SliceReader, uploads};
 use zip::write::SimpleFileOptions;
 use zip::{CompressionMethod, ZipWriter};
 
@@ -70,6 +71,9 @@ pub(super) fn write(
         let slice = Slice::new(table.def.number, &scope);
         let reader = SliceReader::new(&view.snapshot, &table.layouts, slice, now);
         let rows = archive.add_table(table, &reader)?;
+        uploads::visit_attached(&view.snapshot, &table.def, Some(&scope), |file| {
+            archive.add_upload(table, &file)
+        })?;
         totals.rows += rows;
         totals.tables += u64::from(rows > 0);
         job.update(|info| info.progress = (index + 1) as f64 / tables.len() as f64);
@@ -108,6 +112,29 @@ impl Archive<'_> {
             number += 1;
         }
         Ok(rows)
+    }
+
+    fn add_upload(&mut self, table: &Table, file: &UploadedFile) -> Result<(), Error> {
+        let (id, bytes) = (&table.def.id, file.info.size);
+        let name = format!(
+            "{}/{}/files/{}/{}",
+            id.namespace, id.name, file.info.id, file.info.name
+        );
+        // The zip format stores each name twice.
+        (self.reserve)(bytes + ENTRY_OVERHEAD_BYTES + 2 * name.len() as u64)?;
+        let options = self.entry_options.large_file(bytes >= u64::from(u32::MAX));
+        self.zip.start_file(name, options).map_err(file_error)?;
+        file.read_verified(file.storage.part_bytes(), |part| {
+            if self.job.is_finished() {
+                return Err(UserDataError::Cancelled.into());
+            }
+            self.zip.write_all(&part).map_err(file_error)
+        })?;
+        self.job.update(|info| {
+            info.files += 1;
+            info.bytes += bytes;
+        });
+        Ok(())
     }
 
     /// Encodes the next rows as a Parquet file. Returns `None` if there are no more rows.

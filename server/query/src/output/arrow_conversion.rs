@@ -41,7 +41,10 @@ type ColumnReader = Box<dyn Fn(usize) -> Result<Value, Error>>;
 
 fn reader(data_type: DataType, column: &ArrayRef) -> Result<ColumnReader, Error> {
     let expected = arrow_type(data_type);
-    let text_like = matches!(data_type, DataType::Text | DataType::Json | DataType::Uuid);
+    let text_like = matches!(
+        data_type,
+        DataType::Text | DataType::Json | DataType::File | DataType::Uuid
+    );
     let read = if *column.data_type() == expected {
         typed_reader(data_type, column)
     } else if text_like && !is_text(column.data_type()) {

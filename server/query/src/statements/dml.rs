@@ -3,6 +3,7 @@
 mod cascade;
 mod column_reads;
 mod cte_writes;
+mod file_values;
 mod generated_query;
 mod insert;
 mod joined_returning;
@@ -15,7 +16,7 @@ mod update_delete;
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_link_core::Value;
+use kalam_link_core::{DataType, Value};
 use kalam_model::{Row, Scope};
 use kalam_sql::statement::{Statement, TableRef, WriteLimit};
 use kalam_sql::{Expr, RowValues};
@@ -200,7 +201,7 @@ pub(crate) fn apply_assignments(
     let mut new_bytes = 0;
     for (index, source) in assignments {
         let column = &table.def.columns[*index];
-        let value = match source {
+        let mut value = match source {
             ValueSource::Default => match &defaults[*index] {
                 Some(default) => default.assign(&RowValues::NONE, &context, column)?,
                 None if column.is_serial() => return Err(serials::default_in_update(column)),
@@ -212,6 +213,9 @@ pub(crate) fn apply_assignments(
                 None => return Err(Error::internal("a scan returned too few values")),
             },
         };
+        if column.data_type == DataType::File && value != row[*index] {
+            value = file_values::resolve(env, &table.def, column, &value)?;
+        }
         // Generated upserts assign every column, including those of the key.
         if table.def.is_key(column.id) && value != row[*index] {
             return Err(Error::KeyColumn {

@@ -152,6 +152,15 @@ pub(crate) async fn impersonate(
         ImpersonatedUser::Name(name) => name.as_str(),
         ImpersonatedUser::Parameter(index) => user_param(env, *index)?,
     };
+    impersonate_for_tables(env, user, &audited_tables(env, statement)).await
+}
+
+/// Works like [`impersonate`], with the names of the tables for the audit record.
+pub(crate) async fn impersonate_for_tables(
+    env: &StatementEnv<'_>,
+    user: &str,
+    tables: &[String],
+) -> Result<(Caller, PendingAudit), Error> {
     let denied = || Error::PermissionDenied {
         action: format!("execute as user '{user}'"),
     };
@@ -176,7 +185,6 @@ pub(crate) async fn impersonate(
         ..env.clone()
     };
     let mut record = inside.audit_record("EXECUTE_AS", user, "allowed");
-    let tables = audited_tables(env, statement);
     record.details = (!tables.is_empty()).then(|| tables.join(", "));
     Ok((impersonated, PendingAudit::new(env.state, record)))
 }

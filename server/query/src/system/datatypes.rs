@@ -20,7 +20,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
 };
 
 /// Each type with its SQL name and description. DECIMAL and EMBEDDING use example arguments.
-const TYPES: [(DataType, &str, &str); 16] = [
+const TYPES: [(DataType, &str, &str); 17] = [
     (DataType::Boolean, "BOOLEAN", "true or false"),
     (DataType::SmallInt, "SMALLINT", "16-bit integer"),
     (DataType::Int, "INT", "32-bit integer"),
@@ -56,6 +56,7 @@ const TYPES: [(DataType, &str, &str); 16] = [
         "EMBEDDING(n)",
         "vector of n 32-bit floating point numbers",
     ),
+    (DataType::File, "FILE", "uploaded file, described as JSON"),
 ];
 
 fn rows(_: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {

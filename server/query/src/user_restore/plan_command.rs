@@ -2,7 +2,7 @@
 //!
 //! A restored row may need a unique value that another row holds now. That *holder* is restored in the same command,
 //! which may in turn need another holder. If such a chain outgrows the command, its last holder is *displaced*: this
-//! command deletes it, and the next one inserts it. Rows of a table with foreign keys are never displaced.
+//! command deletes it, and the next one inserts it. Rows of a table with foreign keys or files are never displaced.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -228,7 +228,8 @@ impl<'a> CommandPlanner<'a> {
         let is_full = self.mutations.len() >= CHAIN_ROWS_MAX
             || self.bytes + bytes_of(old.as_ref(), new.as_ref()) > CHAIN_BYTES_MAX;
         let is_unrelated = self.foreign_keys.of(pair.number()).is_empty()
-            && self.foreign_keys.referencing(pair.number()).is_empty();
+            && self.foreign_keys.referencing(pair.number()).is_empty()
+            && !pair.table.def.has_file_column();
         if !is_unrelated
             && (self.mutations.len() > RELATED_ROWS_MAX || self.bytes > RELATED_BYTES_MAX)
         {
@@ -261,6 +262,7 @@ impl<'a> CommandPlanner<'a> {
             Wanted::Saved(row) => {
                 let mut row = row.clone();
                 self.pair.fill_added(&mut row, old, self.context)?;
+                self.pair.files.replace(self.pair, &mut row, old)?;
                 Some(row)
             }
         })

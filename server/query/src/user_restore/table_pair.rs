@@ -12,6 +12,7 @@ use kalam_sql::{EvalContext, Expr, RowValues};
 use kalam_store::system_records::{INDEXES, TABLES};
 use kalam_store::{Layouts, Slice, SliceReader, Snapshot, cold_tier, widen, widens};
 
+use super::restored_files::RestoredFiles;
 use crate::error::Error;
 use crate::error::user_data::UserDataError;
 
@@ -20,6 +21,7 @@ pub(super) struct TablePair {
     pub table: Arc<Table>,
     pub user: UserId,
     pub backup: SliceReader,
+    pub files: RestoredFiles,
     /// The indexes whose rules the rows in the backup are not known to satisfy.
     pub new_indexes: Vec<Arc<IndexDef>>,
     /// The source of each current column.
@@ -36,7 +38,7 @@ enum ColumnSource {
 
 /// Returns the tables to restore, and a description of each skipped table in which the user has or had rows.
 pub(super) fn match_tables(
-    engine: &Engine,
+    engine: &Arc<Engine>,
     backup: &Snapshot,
     user: &UserId,
 ) -> Result<(Vec<TablePair>, Vec<String>), Error> {
@@ -61,6 +63,7 @@ pub(super) fn match_tables(
                 table: Arc::clone(table),
                 user: user.clone(),
                 backup: rows,
+                files: RestoredFiles::new(engine, backup),
                 new_indexes: new_indexes(table, backup)?,
                 sources,
             });

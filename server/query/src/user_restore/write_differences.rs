@@ -167,7 +167,9 @@ impl<'a> DifferenceWriter<'a> {
                 other => return Err(unexpected(other)),
             };
             failure = match rejection {
-                Rejection::Stale | Rejection::DuplicateKey { .. } => Error::Conflict,
+                Rejection::Stale
+                | Rejection::DuplicateKey { .. }
+                | Rejection::UnusableUpload { .. } => Error::Conflict,
                 Rejection::DuplicateValues { index, .. } => pair.duplicate_values(&index),
                 Rejection::ForeignKey { constraint, .. } => pair.broken_reference(&constraint),
                 Rejection::TooManyPostings => Error::TooManyPostings,

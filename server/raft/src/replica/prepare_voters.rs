@@ -1,12 +1,14 @@
-//! Keeps every segment file on a majority of the voters while the voters change. The files are not in the log, so Raft's
-//! joint consensus does not cover them.
+//! Keeps every segment and every uploaded file on a majority of the voters while the voters change. The files are not in
+//! the log, so Raft's joint consensus does not cover them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kalam_engine::cluster::{Cluster, PrepareVoters, Target};
 use kalam_model::MemberId;
+use kalam_store::Snapshot;
 use kalam_store::system_records::DIRECTORIES;
+use kalam_store::uploads::{self, Selection};
 
 use super::{Replica, ReplicaState};
 use crate::environment::Environment;
@@ -34,9 +36,7 @@ impl<E: Environment> ReplicaState<E> {
         let Some(voters) = planned else {
             return Ok(());
         };
-        // Every segment and every pending segment has a directory.
-        let directories = DIRECTORIES.page(&self.store.snapshot(), None, 1);
-        if directories.map_err(|error| error.to_string())?.is_empty() {
+        if !has_files(&self.store.snapshot()).map_err(|error| error.to_string())? {
             return Ok(());
         }
         let (replica, request) = (Replica(Arc::clone(self)), PrepareVoters { voters });
@@ -44,4 +44,10 @@ impl<E: Environment> ReplicaState<E> {
         let response = cluster.call(Target::Member(self.member), &request).await;
         response.map_err(|error| error.to_string())?
     }
+}
+
+fn has_files(snapshot: &Snapshot) -> Result<bool, kalam_store::Error> {
+    // Every segment and every pending segment has a directory.
+    Ok(!DIRECTORIES.page(snapshot, None, 1)?.is_empty()
+        || uploads::next_page(snapshot, Selection::All, &mut Vec::new())?.is_some())
 }

@@ -3,6 +3,7 @@
 
 mod circuit_breaker;
 mod conditional_put;
+mod multipart;
 
 use std::io;
 use std::ops::Range;
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 
 use self::circuit_breaker::{CircuitBreaker, is_outage, with_causes};
 use self::conditional_put::EtagForm;
+pub(super) use self::multipart::MultipartFile;
 use super::VersionedFile;
 
 /// A request's timeout is extended by the time that its bytes take at this rate.

@@ -13,30 +13,58 @@ use object_store::UpdateVersion;
 use super::VersionedFile;
 use crate::file_names::UNFINISHED;
 
+/// The number of attempts to create a file, whose directory another thread removes if it finds it empty.
+const CREATE_ATTEMPTS: u32 = 8;
+
 /// A storage in a local directory. Subdirectories are created with their first file and removed with their last.
 pub(crate) struct FilesystemBackend {
     pub root: PathBuf,
     pub before_change: fn() -> io::Result<()>,
 }
 
+/// A file under its temporary name. Dropping it frees its space, unless it was renamed.
+pub(super) struct UnfinishedFile {
+    file: File,
+    path: Option<PathBuf>,
+}
+
+impl Drop for UnfinishedFile {
+    fn drop(&mut self) {
+        if let Some(path) = &self.path {
+            let _ = fs::remove_file(path);
+        }
+    }
+}
+
 impl FilesystemBackend {
     pub fn put(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
-        let (target, unfinished) = (
-            self.root.join(path),
-            self.root.join(format!("{path}{UNFINISHED}")),
-        );
-        let write = || {
-            self.create_directory(parent(&target))?;
-            let mut file = self.change(|| File::create(&unfinished))?;
-            self.change(|| file.write_all(bytes))?;
-            self.change(|| file.sync_all())?;
-            self.change(|| fs::rename(&unfinished, &target))?;
-            self.sync_directory(parent(&target))
-        };
-        write().inspect_err(|_| {
-            // Free the space, in case the disk is full.
-            let _ = fs::remove_file(&unfinished);
-        })
+        self.finish(path, None, bytes)
+    }
+
+    /// Appends to a file that was `started`, or starts one.
+    pub(super) fn append(
+        &self,
+        path: &str,
+        started: Option<UnfinishedFile>,
+        bytes: &[u8],
+    ) -> io::Result<UnfinishedFile> {
+        let mut unfinished = started.map_or_else(|| self.start(path), Ok)?;
+        self.change(|| unfinished.file.write_all(bytes))?;
+        Ok(unfinished)
+    }
+
+    /// Appends the last bytes, and gives the file its name durably.
+    pub(super) fn finish(
+        &self,
+        path: &str,
+        started: Option<UnfinishedFile>,
+        bytes: &[u8],
+    ) -> io::Result<()> {
+        let (mut unfinished, target) = (self.append(path, started, bytes)?, self.root.join(path));
+        self.change(|| unfinished.file.sync_all())?;
+        self.change(|| fs::rename(self.unfinished_path(path), &target))?;
+        unfinished.path = None;
+        self.sync_directory(parent(&target))
     }
 
     pub fn remove(&self, path: &str) -> io::Result<()> {
@@ -111,13 +139,37 @@ impl FilesystemBackend {
         Ok(is_unchanged)
     }
 
+    fn unfinished_path(&self, path: &str) -> PathBuf {
+        self.root.join(format!("{path}{UNFINISHED}"))
+    }
+
+    fn start(&self, path: &str) -> io::Result<UnfinishedFile> {
+        let path = self.unfinished_path(path);
+        let create = || {
+            self.create_directory(parent(&path))?;
+            self.change(|| File::create(&path))
+        };
+        let created = (1..CREATE_ATTEMPTS).find_map(|_| unless_missing(create()).transpose());
+        let file = created.unwrap_or_else(create)?;
+        Ok(UnfinishedFile {
+            file,
+            path: Some(path),
+        })
+    }
+
     /// Creates a directory and its parents, accessible only to the owner, like the data directory.
     fn create_directory(&self, directory: &Path) -> io::Result<()> {
         if directory.is_dir() {
             return Ok(());
         }
         self.create_directory(parent(directory))?;
-        self.change(|| DirBuilder::new().mode(0o700).create(directory))?;
+        // With `recursive`, it is no error if another thread has just created the directory.
+        self.change(|| {
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(directory)
+        })?;
         self.sync_directory(parent(directory))
     }
 

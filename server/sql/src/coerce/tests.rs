@@ -73,7 +73,7 @@ fn each_pair_of_types_is_accepted_or_rejected_as_documented() {
             D::Timestamp | D::DateTime => vec!["Timestamp", "DateTime", "Date"],
             D::Date => vec!["Date", "Timestamp"],
             D::Time => vec!["Time"],
-            D::Json => vec!["Json"],
+            D::Json | D::File => vec!["Json"],
             D::Bytes => vec!["Bytes"],
             D::Uuid => vec!["Uuid"],
             D::Embedding(_) => vec!["Embedding"],

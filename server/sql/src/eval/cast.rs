@@ -104,7 +104,7 @@ fn convert(value: &Value, target: DataType) -> Result<Value, Error> {
         DataType::DateTime => to_micros(value, target).map(Value::DateTime),
         DataType::Date => to_date(value).map(Value::Date),
         DataType::Time => to_time(value).map(Value::Time),
-        DataType::Json => {
+        DataType::Json | DataType::File => {
             to_text(value).and_then(|text| check_json(&text).map(|()| Value::Json(text)))
         }
         DataType::Bytes => to_text(value).map(|text| Value::Bytes(text.into_bytes())),

@@ -114,6 +114,6 @@ fn joined_column(
 fn column_of(table: &TableDef, index: usize, node: Node) -> TypedNode {
     TypedNode {
         node,
-        ty: Ty::Known(table.columns[index].data_type),
+        ty: Ty::Known(table.columns[index].data_type.value_type()),
     }
 }

@@ -207,7 +207,7 @@ impl<'a> Compiler<'a> {
             if qualifies(qualifier, table, alias) {
                 let root = TypedNode {
                     node: Node::Column(position),
-                    ty: Ty::Known(*data_type),
+                    ty: Ty::Known(data_type.value_type()),
                 };
                 self.push(name.clone(), *data_type, CompiledExpr { root, ast: None })?;
             }
@@ -239,11 +239,14 @@ impl<'a> Compiler<'a> {
     }
 
     fn push(&mut self, name: String, data_type: DataType, value: CompiledExpr) -> Option<()> {
-        let flags = match value.root.node {
-            _ if !self.query.aggregates.is_empty() => Vec::new(),
-            Node::Column(position) => self.columns[position].1.flags.clone(),
-            Node::Seq => vec![FieldFlag::NotNull],
-            _ => Vec::new(),
+        let (data_type, flags) = match value.root.node {
+            _ if !self.query.aggregates.is_empty() => (data_type, Vec::new()),
+            Node::Column(position) => {
+                let (_, column) = &self.columns[position];
+                (column.data_type, column.flags.clone())
+            }
+            Node::Seq => (data_type, vec![FieldFlag::NotNull]),
+            _ => (data_type, Vec::new()),
         };
         let index = self.query.fields.len();
         self.query.fields.push(Field {

@@ -253,6 +253,7 @@ pub fn replaced_records(
         user: user.clone(),
         at,
         sequence,
+        is_upload: false,
     };
     Ok(files.iter().map(record).collect())
 }

@@ -7,7 +7,7 @@ use std::io;
 
 use kalam_model::{
     FileRecordChange, FileTask, LeaseTokens, ReplacedFile, SeqId, SeqRange, SliceDirectory,
-    StorageKind, TableOptions, Timestamp,
+    StorageKind, TableOptions, Timestamp, UploadPlace,
 };
 
 use super::storage_owner;
@@ -18,6 +18,7 @@ use crate::key_encoding::Slice;
 use crate::system_records::{
     DIRECTORIES, EmptyKey, FILE_TASKS, LEASES, PENDING_SEGMENTS, REPLACED, STORAGES, Space,
 };
+use crate::uploads::{self, Selection};
 use crate::write_batch::Batch;
 
 /// The replicated counterparts of [`FILE_TASKS`], [`REPLACED`] and [`LEASES`].
@@ -104,12 +105,19 @@ impl Maintainer {
 /// Returns who must do a task in a cluster. `is_bucket` receives the id of a storage.
 pub fn maintainers_of(task: &FileTask, is_bucket: impl Fn(&str) -> bool) -> &'static [Maintainer] {
     match task {
-        FileTask::Folder(directory) if !is_bucket(&directory.place.storage) => {
+        FileTask::Folder(directory)
+        | FileTask::Upload(UploadPlace { directory, .. })
+        | FileTask::AbandonedUpload(UploadPlace { directory, .. })
+            if !is_bucket(&directory.place.storage) =>
+        {
             &[Maintainer::Member]
         }
-        FileTask::Folder(_) | FileTask::RecheckFolder(_) | FileTask::DroppedTable(_) => {
-            &[Maintainer::Leader]
-        }
+        FileTask::Folder(_)
+        | FileTask::RecheckFolder(_)
+        | FileTask::DroppedTable(_)
+        | FileTask::Upload(_)
+        | FileTask::AbandonedUpload(_)
+        | FileTask::OrphanedUploads { .. } => &[Maintainer::Leader],
         FileTask::AlteredTable(_) | FileTask::PurgedUser(_) => {
             &[Maintainer::Member, Maintainer::Leader]
         }
@@ -208,25 +216,45 @@ pub fn leave_cluster(batch: &mut Batch) -> Result<(), Error> {
     LEADER_LEASES.delete_under(batch, &EmptyKey)
 }
 
-/// Queues a member's task for every directory and every purged account that is not erased yet, in batches that `commit`
-/// receives.
+/// Queues a member's task for every directory, every upload and every purged account that is not erased yet, in batches
+/// that `commit` receives.
 ///
 /// A Raft snapshot replaces the commands that would have queued tasks. Call this before the replicated keys are deleted,
 /// for the files that become obsolete, and again after they are written, for the new files.
 pub fn queue_all_tasks(store: &Store, commit: impl Fn(Batch) -> io::Result<()>) -> io::Result<()> {
     // The key must differ from that of every task in progress, and no command has such a sequence number.
     let seq = SeqId(u64::MAX - store.sequence());
-    let mut cursor = Vec::new();
-    loop {
-        let mut batch = store.batch();
-        let has_more = queue_next_tasks(&mut batch, &mut cursor, seq).map_err(io::Error::other)?;
-        if !batch.is_empty() {
-            commit(batch)?;
-        }
-        if !has_more {
-            return Ok(());
+    for queue_next in [queue_next_tasks, queue_next_upload_tasks] {
+        let (mut cursor, mut has_more) = (Vec::new(), true);
+        while has_more {
+            let mut batch = store.batch();
+            has_more = queue_next(&mut batch, &mut cursor, seq).map_err(io::Error::other)?;
+            if !batch.is_empty() {
+                commit(batch)?;
+            }
         }
     }
+    Ok(())
+}
+
+/// Queues the tasks for the next uploads. Returns false after the last one.
+fn queue_next_upload_tasks(
+    batch: &mut Batch,
+    cursor: &mut Vec<u8>,
+    seq: SeqId,
+) -> Result<bool, Error> {
+    let Some(page) = uploads::next_page(batch, Selection::All, cursor)? else {
+        return Ok(false);
+    };
+    for upload in page {
+        if Maintainer::in_cluster(batch, &upload.place.directory.place.storage)?
+            == Some(Maintainer::Member)
+        {
+            let task = (FileTask::Upload(upload.place), seq);
+            FILE_TASKS.put(batch, &task, &task);
+        }
+    }
+    Ok(true)
 }
 
 /// Queues the tasks for the next directories. After the last directory, queues those for accounts and returns false.

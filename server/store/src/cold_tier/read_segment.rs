@@ -51,7 +51,7 @@ pub(super) fn schema_of(def: &TableDef) -> SchemaRef {
 /// Returns the type of a column's bounds. A truncated UUID or JSON value is only a string.
 pub(super) fn bound_type(data_type: DataType) -> DataType {
     match data_type {
-        DataType::Uuid | DataType::Json => DataType::Text,
+        DataType::Uuid | DataType::Json | DataType::File => DataType::Text,
         other => other,
     }
 }

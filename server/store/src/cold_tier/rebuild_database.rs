@@ -4,6 +4,8 @@
 //! If two rows have the same key, the one with the higher sequence number is kept. A row that is marked dead stays
 //! dead, because its newer version may have been deleted before it was flushed.
 
+mod found_uploads;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::ops::ControlFlow;
@@ -18,6 +20,7 @@ use kalam_model::{
 use kalam_segment::manifest::Manifest;
 use kalam_segment::{FileOptions, block_on, file_names};
 
+use self::found_uploads::FoundUploads;
 use crate::db::{Store, StoreOptions, directory_error};
 use crate::error::Error;
 use crate::hot_tier::{self, Direction};
@@ -77,6 +80,7 @@ pub fn rebuild(
         root,
         now,
         tables: BTreeMap::new(),
+        uploads: FoundUploads::default(),
         last_seq: SeqId::ZERO,
     }
     .run()?;
@@ -173,6 +177,7 @@ struct Recovery<'a> {
     root: &'a str,
     now: Timestamp,
     tables: BTreeMap<TableNumber, FoundTable>,
+    uploads: FoundUploads,
     last_seq: SeqId,
 }
 
@@ -181,6 +186,7 @@ impl Recovery<'_> {
         let (mut manifests, mut replaced) = (Vec::<PathBuf>::new(), Vec::new());
         let waiting = self.local.join(file_names::REPLACED);
         let _ = walk(self.local, &mut |path| {
+            self.uploads.add(path, self.local);
             manifests.extend(
                 path.ends_with(file_names::MANIFEST)
                     .then(|| path.to_owned()),
@@ -223,6 +229,7 @@ impl Recovery<'_> {
                 user,
                 at: self.now,
                 sequence: 0,
+                is_upload: false,
             };
             system_records::REPLACED.put(&mut batch, &(file.at, name), &file);
         }
@@ -290,6 +297,9 @@ impl Recovery<'_> {
             };
             if def.policies.is_some() {
                 batch.use_format_4()?;
+            }
+            if def.has_file_column() {
+                batch.use_format_11()?;
             }
             if def.needs_format_9() {
                 batch.use_format_9()?;
@@ -398,12 +408,17 @@ impl Recovery<'_> {
                     Slice::new(table, &found.scope),
                     self.now,
                 );
-                count += block_on(self.put_keys_of(&reader, layouts))?;
+                count += block_on(self.put_keys_of(&reader, layouts, &found.scope))?;
             }
         }
     }
 
-    async fn put_keys_of(&self, reader: &SliceReader, layouts: &Layouts) -> Result<u64, Error> {
+    async fn put_keys_of(
+        &self,
+        reader: &SliceReader,
+        layouts: &Layouts,
+        scope: &Scope,
+    ) -> Result<u64, Error> {
         let (slice, mut batch, mut count) = (reader.slice(), self.store.batch(), 0_u64);
         let mut rows = reader.rows(SeqRange::ALL, Direction::Reverse)?;
         while let Some((seq, row)) = rows.next().await? {
@@ -417,6 +432,8 @@ impl Recovery<'_> {
                 continue;
             }
             hot_tier::put_key(&mut batch, slice, &key, seq);
+            self.uploads
+                .attach(&mut batch, layouts.current(), scope, &key, &row);
             count += 1;
             if count.is_multiple_of(COMMIT_ROWS) {
                 std::mem::replace(&mut batch, self.store.batch()).commit(Sync::No)?;

@@ -176,7 +176,9 @@ impl Builder {
             DataType::Decimal { .. } => Self::Decimal(
                 Decimal128Builder::with_capacity(rows).with_data_type(arrow_type(data_type)),
             ),
-            DataType::Text | DataType::Json => Self::Text(VarLenBuilder::new(rows_max)),
+            DataType::Text | DataType::Json | DataType::File => {
+                Self::Text(VarLenBuilder::new(rows_max))
+            }
             DataType::Uuid => Self::Uuid(VarLenBuilder::new(rows_max)),
             DataType::Timestamp => {
                 Self::Timestamp(TimestampMicrosecondBuilder::with_capacity(rows))

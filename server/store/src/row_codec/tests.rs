@@ -62,7 +62,9 @@ fn arrow_value(array: &ArrayRef, row: usize, data_type: DataType) -> Value {
             Value::Decimal(Decimal::new(unscaled, scale).unwrap())
         }
         DataType::Text => Value::Text(array.as_string::<i32>().value(row).to_owned()),
-        DataType::Json => Value::Json(array.as_string::<i32>().value(row).to_owned()),
+        DataType::Json | DataType::File => {
+            Value::Json(array.as_string::<i32>().value(row).to_owned())
+        }
         DataType::Uuid => Value::Uuid(parse_uuid(array.as_string::<i32>().value(row)).unwrap()),
         DataType::Timestamp => Value::Timestamp(
             array

@@ -98,6 +98,11 @@ impl S3Server {
         self.dir.path().join("bucket/prefix/.backups")
     }
 
+    /// Returns the directory that holds all objects, and the parts of unfinished uploads.
+    pub fn root(&self) -> PathBuf {
+        self.dir.path().to_owned()
+    }
+
     pub fn requests(&self) -> usize {
         self.gate.requests.load(Ordering::SeqCst)
     }

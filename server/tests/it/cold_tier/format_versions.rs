@@ -10,6 +10,7 @@ use kalam_store::{Family, Reader as _, Store, StoreOptions, Sync, all_users_jobs
 use serde_json::json;
 
 use super::{FLUSH, error_message, run};
+use crate::files::FileClient;
 use crate::harness::TestNode;
 use crate::package_dir;
 
@@ -490,5 +491,28 @@ async fn i11_search_indexes_of_format_10_are_readable() {
         "CONSTRAINT_VIOLATION",
     )
     .await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_files_of_format_11_are_readable_and_those_of_cold_rows_are_recovered() {
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| unpack(11, data))
+        .await;
+    assert_eq!(
+        FileClient::of(&node, "root").await.contents().await,
+        [&b"cold"[..], b"hot"]
+    );
+    let recover_and_check = |data: &Path| {
+        recover(data);
+        assert_eq!(format_of(data).0, 11);
+    };
+    let node = node.restart_after(recover_and_check).await;
+    run(&node, &["UPDATE docs SET f = f"]).await;
+    assert_eq!(
+        FileClient::of(&node, "root").await.contents().await,
+        [b"cold"]
+    );
     node.stop().await;
 }

@@ -112,10 +112,10 @@ async fn a_malformed_body_is_rejected() {
         response.status_and_code(),
         (400, "INVALID_INPUT".to_owned())
     );
-    let form = "multipart/form-data; boundary=x";
+    let form = "multipart/mixed; boundary=x";
     let response = TestResponse::of(post("--x--").header("content-type", form)).await;
     assert_eq!(response.status_and_code(), (501, "UNSUPPORTED".to_owned()));
-    assert!(response.text().contains("multipart/form-data"));
+    assert!(response.text().contains("multipart/mixed"));
     for kind in [
         "application/json",
         "application/json; charset=utf-8",

@@ -29,6 +29,10 @@ const ROUTES: &[(&str, &str)] = &[
     ("POST", "/v1/api/topics/consume"),
     ("POST", "/v1/api/topics/ack"),
     ("GET", "/v1/exports/{user_id}/{export_id}"),
+    ("GET", "/v1/files/{namespace}/{table}"),
+    ("POST", "/v1/files/{namespace}/{table}"),
+    ("GET", "/v1/files/{namespace}/{table}/{sub}/{file}"),
+    ("POST", "/v1/files/{namespace}/{table}/{sub}/{file}/link"),
     ("GET", "/v1/ws"),
 ];
 

@@ -15,7 +15,7 @@ use kalam_store::list_slices::{SliceLister, SlicesWith};
 
 use super::handles::{ColdTierHandles, keep_replaced_ms_min};
 use super::reconcile::{CONCURRENCY, reconcile_slices, reconcile_slices_as, remove_files};
-use super::{disk_room, purged_user_files};
+use super::{disk_room, purged_user_files, upload_tasks};
 use crate::apply::SliceName;
 use crate::disk_reserve::room_bytes;
 use crate::error::Error;
@@ -119,6 +119,12 @@ impl MaintenancePass {
                         FileTask::Folder(directory.clone()),
                         requested.1,
                     )));
+                }
+                FileTask::Upload(_)
+                | FileTask::AbandonedUpload(_)
+                | FileTask::OrphanedUploads { .. } => {
+                    changes.extend(upload_tasks::step(handles, maintainer, requested)?);
+                    continue;
                 }
                 FileTask::PurgedUser(user) => {
                     purged.insert(user.clone(), requested.clone());
@@ -246,11 +252,7 @@ impl MaintenancePass {
 /// contains no dropped table and a new table with the same name gets the same directories.
 pub(super) fn clear_dropped_tables(handles: &mut ColdTierHandles) -> Result<bool, Error> {
     // Dropped tables sort before all other work.
-    let maintainer = if handles.peers.is_some() {
-        Maintainer::Leader
-    } else {
-        Maintainer::SingleNode
-    };
+    let maintainer = handles.table_maintainer();
     let first = maintainer
         .tasks()
         .page(&handles.store.snapshot(), None, 1)?;

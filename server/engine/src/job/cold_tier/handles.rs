@@ -106,6 +106,14 @@ impl ColdTierHandles {
         }
     }
 
+    /// Returns who does the tasks that change the records of a whole table.
+    pub const fn table_maintainer(&self) -> Maintainer {
+        match self.peers {
+            Some(_) => Maintainer::Leader,
+            None => Maintainer::SingleNode,
+        }
+    }
+
     /// Returns who changes the files of a storage. Returns `None` if a cluster has no such storage.
     pub fn maintainer_of(&self, storage: &str) -> Result<Option<Maintainer>, Error> {
         if self.peers.is_none() {

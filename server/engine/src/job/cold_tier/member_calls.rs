@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use kalam_model::{MemberId, Segment, SeqId};
+use kalam_model::{MemberId, Segment, SeqId, UploadPlace};
 use kalam_segment::{block_on, storage_lease};
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::system_records::LEASES;
@@ -17,9 +17,10 @@ use kalam_store::{Store, cold_tier};
 use serde::{Deserialize, Serialize};
 
 use super::file_maintenance::{Buckets, MaintenancePass};
+use super::lease_check::LeaseCheck;
 use super::peers::Peers;
 use super::requests::Requests;
-use super::{refill, storage_admin, write_segments};
+use super::{refill, storage_admin, upload_copies, write_segments};
 use crate::cluster::{Call, PrepareVoters};
 use crate::error::Error;
 
@@ -59,7 +60,7 @@ pub(super) enum NodePart {
     VerifyFiles {
         storage: String,
     },
-    /// Succeeds if the member has the files of all segments whose name is at most `until`.
+    /// Succeeds if the member has the files of all uploads, and of all segments whose name is at most `until`.
     FindFiles {
         until: SeqId,
     },
@@ -73,6 +74,18 @@ pub(super) enum NodePart {
     TakeLease {
         storage: String,
     },
+    RequireLease {
+        storage: String,
+    },
+    /// Has a majority of the voters copy an uploaded file. Only the leader serves it.
+    ReplicateUpload {
+        place: UploadPlace,
+        holder: MemberId,
+    },
+    CopyUpload {
+        place: UploadPlace,
+        holder: MemberId,
+    },
 }
 
 impl Call for NodePart {
@@ -82,7 +95,7 @@ impl Call for NodePart {
 }
 
 /// Registers the handlers.
-pub(super) fn serve(peers: &Arc<Peers>, requests: &Requests) {
+pub(super) fn serve(peers: &Arc<Peers>, requests: &Requests, leases: &LeaseCheck) {
     let (cluster, runtime) = (peers.cluster(), &peers.runtime);
     let store = peers.store.clone();
     cluster.serve(runtime.clone(), move |_, request: ReadFile| {
@@ -95,6 +108,7 @@ pub(super) fn serve(peers: &Arc<Peers>, requests: &Requests) {
     let member = Member {
         peers: Arc::clone(peers),
         requests: requests.clone(),
+        leases: leases.clone(),
     };
     let (copier, worker) = (member.clone(), member.clone());
     cluster.serve(runtime.clone(), move |caller, request: CopyFiles| {
@@ -141,6 +155,7 @@ fn read_file(store: &Store, request: &ReadFile) -> Result<Option<Bytes>, Error> 
 struct Member {
     peers: Arc<Peers>,
     requests: Requests,
+    leases: LeaseCheck,
 }
 
 impl Member {
@@ -170,6 +185,14 @@ impl Member {
             NodePart::UpdateFiles => self.update_files().await,
             NodePart::VerifyFiles { storage } => self.verify_files(storage).await,
             NodePart::FindFiles { until } => self.find_files(until).await,
+            NodePart::RequireLease { storage } => self.leases.require(&storage).await,
+            NodePart::ReplicateUpload { place, holder } => {
+                upload_copies::copy_to_majority(&self.peers, holder, place).await
+            }
+            NodePart::CopyUpload { place, holder } => {
+                self.peers.prefer(holder);
+                upload_copies::copy(&self.peers, &self.leases, place).await
+            }
             NodePart::Probe { storage } => {
                 requests
                     .run(move |worker| storage_admin::probe_as_follower(worker, &storage))
@@ -239,7 +262,7 @@ impl Member {
             }
             cursor = next;
         }
-        Ok(())
+        upload_copies::require_all(&self.peers, &self.leases).await
     }
 
     /// Checks that a majority of `voters` has the files of all segments that were started before they were announced.

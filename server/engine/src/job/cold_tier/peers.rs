@@ -20,6 +20,7 @@ use tokio::time::Sleep;
 
 use super::member_calls::{CopyFiles, NodePart, ReadFile};
 use super::refill::RefillQueue;
+use super::upload_copies::UploadCopies;
 use crate::cluster::{BoxFuture, Call, Cluster, RaftRole, Target};
 use crate::error::Error;
 use crate::job::registry::{Job, JobStatus, NodeProgress};
@@ -40,8 +41,9 @@ pub(super) struct Peers {
     pub store: Store,
     pub runtime: Handle,
     pub refill: Mutex<RefillQueue>,
+    pub upload_copies: UploadCopies,
+    pub state: Arc<NodeState>,
     proposer: Arc<dyn Proposer>,
-    state: Arc<NodeState>,
     /// The id of the member that is asked for a file first.
     preferred: AtomicU32,
 }
@@ -63,6 +65,7 @@ impl Peers {
             store: store.clone(),
             runtime: files.runtime().ok_or_else(no_runtime)?.clone(),
             refill: Mutex::new(RefillQueue::new()),
+            upload_copies: UploadCopies::new(),
             proposer: Arc::clone(proposer),
             state: Arc::clone(state),
             preferred: AtomicU32::new(0),
@@ -88,10 +91,7 @@ impl Peers {
         segments: Vec<Segment>,
     ) -> Vec<Result<(), kalam_segment::Error>> {
         let (own, sets) = (self.cluster().member(), self.cluster().voter_sets());
-        let is_majority = |holders: &BTreeSet<MemberId>| {
-            sets.iter()
-                .all(|set| set.intersection(holders).count() > set.len() / 2)
-        };
+        let is_majority = |holders: &BTreeSet<MemberId>| is_majority_of_each(holders, &sets);
         let mut holders = vec![BTreeSet::from([own]); segments.len()];
         let mut causes = vec![Vec::<String>::new(); segments.len()];
         let request = &CopyFiles { segments };
@@ -124,6 +124,21 @@ impl Peers {
             }));
         }
         results
+    }
+
+    /// Has the leader work on the file `path` of a storage.
+    pub async fn ask_leader(
+        &self,
+        part: &NodePart,
+        storage: &str,
+        path: &str,
+    ) -> Result<(), Error> {
+        let done = self.cluster().call(Target::Leader, part).await?;
+        Ok(done.map_err(|cause| kalam_segment::Error::Unavailable {
+            storage: storage.to_owned(),
+            path: path.to_owned(),
+            cause,
+        })?)
     }
 
     /// Has every other member do its part of a statement. Returns a description of each failure.
@@ -239,14 +254,15 @@ impl Peers {
     async fn read_range(
         &self,
         member: MemberId,
-        segment: &Segment,
+        storage: &str,
+        path: &str,
         range: Range<u64>,
     ) -> Result<Option<Bytes>, String> {
         let mut bytes = Vec::with_capacity((range.end - range.start) as usize);
         for start in range.clone().step_by(READ_BYTES_MAX as usize) {
             let request = ReadFile {
-                storage: segment.place.storage.clone(),
-                path: file_names::path(&segment.place, segment.name),
+                storage: storage.to_owned(),
+                path: path.to_owned(),
                 start,
                 end: range.end.min(start + READ_BYTES_MAX),
             };
@@ -269,6 +285,14 @@ impl Peers {
     }
 }
 
+pub(super) fn is_majority_of_each(
+    members: &BTreeSet<MemberId>,
+    sets: &[BTreeSet<MemberId>],
+) -> bool {
+    sets.iter()
+        .all(|set| set.intersection(members).count() > set.len() / 2)
+}
+
 impl Replicas for Peers {
     fn members(&self) -> Vec<MemberId> {
         let (status, own) = (self.cluster().status(), self.cluster().member());
@@ -282,11 +306,12 @@ impl Replicas for Peers {
     fn read<'a>(
         &'a self,
         member: MemberId,
-        segment: &'a Segment,
+        storage: &'a str,
+        path: &'a str,
         range: Range<u64>,
     ) -> BoxFuture<'a, Result<Option<Bytes>, String>> {
         Box::pin(async move {
-            match self.read_range(member, segment, range).await {
+            match self.read_range(member, storage, path, range).await {
                 // A voter that has left stays in the membership until it is replaced, and may never respond again.
                 Err(_) if self.has_left(member) => Ok(None),
                 result => result.map_err(|cause| format!("node {member}: {cause}")),

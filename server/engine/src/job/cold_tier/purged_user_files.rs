@@ -74,6 +74,7 @@ pub(super) fn expire_listed(
             user: Some(user.clone()),
             at: Timestamp::default(),
             sequence: handles.replaced_sequence(maintainer),
+            is_upload: false,
         };
         changes.push(FileRecordChange::PutReplaced(file));
     }

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use kalam_model::{FileRecordChange, FileTask, ReplacedFile, SeqId, SliceDirectory, Timestamp};
-use kalam_segment::{block_on_all, file_names};
+use kalam_model::{
+    FileRecordChange, FileTask, ReplacedFile, SeqId, SliceDirectory, Timestamp, UploadId,
+};
+use kalam_segment::{block_on_all, file_names, uploaded_file};
 use kalam_store::Slice;
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::{self, directories};
@@ -178,9 +180,13 @@ pub(super) fn remove_files(
                 continue;
             }
             let storage = handles.writable(&file.place.storage);
-            let path = file_names::replaced(&file_names::path(&file.place, file.name));
             removing.push(async move {
-                storage?.remove(&path).await?;
+                if file.is_upload {
+                    uploaded_file::remove(&*storage?, &file.place, UploadId(file.name.0)).await?;
+                } else {
+                    let path = file_names::path(&file.place, file.name);
+                    storage?.remove(&file_names::replaced(&path)).await?;
+                }
                 Ok::<_, Error>(delete_record(file))
             });
         }

@@ -6,17 +6,18 @@ use std::ops::ControlFlow;
 
 use kalam_model::topic::Author;
 use kalam_model::{
-    ApplyResult, Command, FileRecordChange, MetaCommand, Mutation, Rejection, SeqRange,
+    ApplyResult, Command, FileRecordChange, FileTask, MetaCommand, Mutation, Rejection, SeqRange,
     SliceDirectory, StorageLocation, TableWrite, Timestamp, WriteCommand,
 };
 use kalam_segment::{Probe, block_on, file_names, storage_lease};
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::system_records::{self, DIRECTORIES, EmptyKey};
+use kalam_store::uploads::{self, Selection};
 use kalam_store::{KeyRange, Slice, cold_tier, hot_tier};
 
 use super::handles::ColdTierHandles;
-use super::reconcile;
 use super::worker::ColdTierWorker;
+use super::{reconcile, upload_tasks};
 use crate::error::Error;
 use crate::propose::{expect_done, unexpected};
 
@@ -124,6 +125,16 @@ fn find_reference(
             )));
         }
     }
+    let mut cursor = Vec::new();
+    while found.is_none()
+        && let Some(page) = uploads::next_page(&snapshot, Selection::All, &mut cursor)?
+    {
+        let directories = page.iter().map(|upload| &upload.place.directory);
+        found = directories
+            .filter(|directory| directory.place.storage == id)
+            .find_map(|directory| catalog.table_by_number(directory.table))
+            .map(|table| format!("table `{}` has uploaded files in it", table.def.id));
+    }
     Ok(found)
 }
 
@@ -139,6 +150,12 @@ pub(super) fn clear_as_follower(handles: &mut ColdTierHandles, id: &str) -> Resu
 /// the reason.
 fn clear(handles: &mut ColdTierHandles, id: &str) -> Result<Option<Error>, Error> {
     let (maintainer, snapshot) = (handles.require_maintainer(id)?, handles.store.snapshot());
+    upload_tasks::step_all(handles, maintainer, |task| match task {
+        FileTask::Upload(place) | FileTask::AbandonedUpload(place) => {
+            place.directory.place.storage == id
+        }
+        _ => false,
+    })?;
     let mut directories = BTreeSet::from_iter(DIRECTORIES.under(&snapshot, &id)?);
     let mut changes = Vec::new();
     maintainer.tasks().visit(&snapshot, &EmptyKey, |task| {

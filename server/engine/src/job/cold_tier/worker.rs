@@ -19,7 +19,7 @@ use super::handles::ColdTierHandles;
 use super::job_progress::{JobRequest, RunningJob, TaskKind};
 use super::requests::Request;
 use super::segment_plan::{SegmentPlanner, SliceGoal};
-use super::{refill, storage_admin, write_segments};
+use super::{refill, storage_admin, upload_tasks, write_segments};
 use crate::apply::SliceName;
 use crate::error::Error;
 use crate::job::registry::{Job, JobKind, Jobs, table_job_parameters};
@@ -66,6 +66,8 @@ pub(super) struct ColdTierWorker {
     /// The maintenance pass in progress, with the time spent on it. `next_pass` is the pass requested after it.
     pass: Option<(MaintenancePass, Duration)>,
     next_pass: Option<Buckets>,
+    /// The position of a member's search for the uploaded files that it lacks.
+    upload_scan: Option<Vec<u8>>,
     not_before: Schedule,
     /// The last sequence number at the time of the latest hourly work.
     seq_at_last_hour: SeqId,
@@ -87,6 +89,7 @@ impl ColdTierWorker {
         // An initial notification makes the loop load the flush policies from the catalog.
         handles.state.cold_tier_inbox.notify(Vec::new(), false);
         Self {
+            upload_scan: handles.peers.is_some().then(Vec::new),
             handles,
             jobs,
             runs: VecDeque::new(),
@@ -184,6 +187,7 @@ impl ColdTierWorker {
             let mut refill = peers.refill.lock();
             refill.retry_now();
             refill.rescan();
+            self.upload_scan = Some(Vec::new());
         }
         self.runs.iter_mut().for_each(RunningJob::retry_now);
         self.next_pass = Some(Buckets::Included);
@@ -205,6 +209,7 @@ impl ColdTierWorker {
             (self.flush_scheduler.is_sweeping() || !self.cleaning.is_empty())
                 .then_some(not_before.sweep),
             self.pass.as_ref().map(|_| now),
+            self.upload_scan.as_ref().map(|_| now),
             self.next_pass.map(|_| not_before.pass),
             self.handles
                 .peers
@@ -296,6 +301,11 @@ impl ColdTierWorker {
             self.read_inbox();
         }
         refill::step(&mut self.handles)?;
+        if let Some(cursor) = &mut self.upload_scan
+            && !upload_tasks::queue_missing(&self.handles, cursor)?
+        {
+            self.upload_scan = None;
+        }
         if self.runs.iter().map(|run| run.queue.len()).sum::<usize>() < QUEUED_MAX {
             self.sweep()?;
             self.start_due()?;

@@ -145,6 +145,7 @@ impl LogGenerator {
             DataType::BigInt => Value::BigInt(id),
             DataType::Int => Value::Int(self.random.below(9) as i32),
             DataType::Text if !self.one_in(5) => Value::Text(self.pick(&USERS).to_owned()),
+            DataType::File => self.file_value(table).unwrap_or(Value::Null),
             _ => Value::Null,
         });
         Row(values.collect())

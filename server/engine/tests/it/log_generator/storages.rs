@@ -55,6 +55,7 @@ impl LogGenerator {
                     tokens,
                 },
                 FileRecordChange::PutReplaced(ReplacedFile {
+                    is_upload: false,
                     name,
                     place,
                     user: None,

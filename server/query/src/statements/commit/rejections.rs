@@ -3,6 +3,7 @@
 use kalam_model::{ApplyResult, Rejection};
 
 use crate::error::Error;
+use crate::error::file::FileError;
 use crate::request::idempotency::RequestKey;
 use crate::request::statement_env::StatementEnv;
 use crate::write_set::constraint_checks::foreign_key_rejection;
@@ -40,6 +41,7 @@ pub(crate) fn check_retryable(
             row: mutation + 1,
         }),
         Rejection::TooManyPostings => Err(Error::TooManyPostings),
+        Rejection::UnusableUpload { column } => Err(FileError::Unusable { column }.into()),
         Rejection::Topic(rejection) => Err(kalam_engine::Error::from(rejection).into()),
         Rejection::RequestMismatch => Err(key.map_or(Error::Conflict, RequestKey::reused)),
         other => Err(

@@ -260,6 +260,7 @@ fn add_column(
     new: &NewColumn,
 ) -> Result<Option<NullCheck>, Error> {
     check_new_identifier(&new.name)?;
+    column_definition::check_table_type(def.kind, new)?;
     if def.columns.len() >= COLUMNS_MAX {
         return Err(Error::definition(
             &def.id,

@@ -1,7 +1,7 @@
 //! Builds column definitions for CREATE TABLE and ALTER TABLE.
 
 use kalam_link_core::Value;
-use kalam_model::{ColumnDef, ColumnId};
+use kalam_model::{ColumnDef, ColumnId, DataType, TableKind};
 use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::NewColumn;
@@ -31,6 +31,19 @@ pub(crate) fn define(
     Ok(column)
 }
 
+/// Fails if a table of this type cannot have the column.
+pub(super) fn check_table_type(kind: TableKind, new: &NewColumn) -> Result<(), Error> {
+    if kind == TableKind::Stream && new.data_type == DataType::File {
+        return Err(Error::Unsupported {
+            what: "a FILE column in a STREAM table".to_owned(),
+            hint: Some(
+                "store the file in a USER or SHARED table, and send the key of its row".to_owned(),
+            ),
+        });
+    }
+    Ok(())
+}
+
 /// Sets a column's default, and validates it by evaluating it once.
 pub(crate) fn set_default(
     env: &StatementEnv<'_>,
@@ -44,6 +57,13 @@ pub(crate) fn set_default(
             let reason = "a serial column must be SMALLINT, INT or BIGINT";
             return Err(Error::definition(&column.name, reason));
         }
+    }
+    let is_null = matches!(default, ast::Expr::Value(literal) if literal.value == ast::Value::Null);
+    if column.data_type == DataType::File && !is_null {
+        return Err(Error::definition(
+            &column.name,
+            "a FILE column cannot have a default, because each file belongs to one row",
+        ));
     }
     default_value(env, column)?;
     if kalam_sql::compile_default(column)?.is_some_and(|default| default.is_extended()) {

@@ -204,7 +204,7 @@ fn unindexable(statement: &CreateIndex, column: &ColumnDef) -> Option<String> {
                 method.name()
             ));
         }
-        (IndexMethod::BTree, DataType::Json) => "",
+        (IndexMethod::BTree, DataType::Json | DataType::File) => "",
         (IndexMethod::BTree, DataType::Embedding(_)) => " without USING vector",
         (IndexMethod::BTree, _)
         | (IndexMethod::FullText(_), DataType::Text)

@@ -85,6 +85,7 @@ fn definition(
     let mut names = BTreeSet::new();
     for (number, new) in (1..).zip(&statement.columns) {
         check_new_identifier(&new.name)?;
+        column_definition::check_table_type(statement.kind, new)?;
         if !names.insert(new.name.as_str()) {
             return Err(Error::DuplicateColumn {
                 column: new.name.clone(),
@@ -146,7 +147,10 @@ fn primary_key(
                     format!("column '{name}' of the primary key does not exist"),
                 )
             })?;
-        if matches!(column.data_type, DataType::Json | DataType::Embedding(_)) {
+        if matches!(
+            column.data_type,
+            DataType::Json | DataType::File | DataType::Embedding(_)
+        ) {
             let reason = format!(
                 "column '{name}' of type {} cannot be part of a primary key",
                 column.data_type

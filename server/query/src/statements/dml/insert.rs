@@ -11,7 +11,7 @@ use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
 
 use super::generated_query::{numbered, select_from};
-use super::{ComputedValues, PendingResult, apply_assignments, serials};
+use super::{ComputedValues, PendingResult, apply_assignments, file_values, serials};
 use crate::error::Error;
 use crate::output::arrow_conversion::coerce_computed;
 use crate::prepared::dml_plan::{Conflict, Insert, ValueSource};
@@ -45,6 +45,9 @@ pub(crate) async fn evaluate(
     }
     if let Some(Conflict::Update { assignments, .. }) = &plan.conflict {
         check_updatable(env, &table.def, assignments)?;
+        if file_values::is_assigned(&table.def, assignments) {
+            Box::pin(file_values::catch_up(env)).await?;
+        }
     }
     let mut rows = match &statement.source {
         InsertSource::Values(cells) => {
@@ -64,6 +67,9 @@ pub(crate) async fn evaluate(
     };
     if table.def.has_serial_column() {
         Box::pin(serials::fill(env, &table.def, plan, &mut rows)).await?;
+    }
+    if table.def.has_file_column() {
+        Box::pin(file_values::resolve_rows(env, &table.def, &mut rows)).await?;
     }
     check_nulls(table, &rows)?;
     // Check policies before any key lookup, so that a constraint error cannot reveal a row that the caller may not

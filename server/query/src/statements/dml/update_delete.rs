@@ -11,7 +11,7 @@ use kalam_sql::{RowValues, ScanBudget};
 use super::column_reads::reads_columns;
 use super::joined_returning::JoinedReturning;
 use super::target_query::{NeededColumns, RowLimit, TargetQuery};
-use super::{ComputedValues, PendingResult, apply_assignments};
+use super::{ComputedValues, PendingResult, apply_assignments, file_values};
 use crate::error::Error;
 use crate::prepared::dml_plan::{Delete, Update, ValueSource};
 use crate::prepared::primary_key_filter::KeyFilter;
@@ -30,6 +30,9 @@ pub(crate) async fn update(
     id: SliceId,
 ) -> Result<PendingResult, Error> {
     check_updatable(env, &table.def, &plan.assignments)?;
+    if file_values::is_assigned(&table.def, &plan.assignments) {
+        Box::pin(file_values::catch_up(env)).await?;
+    }
     let mut policies = UpdatePolicies::of(env, &table.def).await?;
     policies.keep_rows_visible(&table.def, || reads_columns(statement, &table.def));
     let UpdatePolicies { before, after } = policies;

@@ -95,3 +95,20 @@ async fn i11_stored_uses_of_search_need_level_5_and_format_10() {
         assert_eq!(format_version(&db), 10, "{sql}");
     }
 }
+
+#[tokio::test]
+async fn i11_file_columns_need_level_6_and_format_11() {
+    for sql in [
+        "CREATE TABLE u (id INT PRIMARY KEY, f FILE)",
+        "ALTER TABLE t ADD COLUMN f FILE",
+    ] {
+        assert_eq!(
+            outcome_of(&at_level(5).await, &root(), sql).await,
+            Err(ErrorCode::Unsupported),
+            "{sql}"
+        );
+        let db = with_basic_expressions().await;
+        db.run(&root(), sql).await;
+        assert_eq!(format_version(&db), 11, "{sql}");
+    }
+}

@@ -77,8 +77,14 @@ pub(super) fn data_type(input: &mut TokenReader<'_>) -> Result<(DataType, Option
     if !matches!(input.token(), Token::Word(_)) {
         return Err(input.expected("the type of a column"));
     }
-    let written = input.parser.parse_data_type();
-    let column = column_type(&input.map_parser_error(written)?)?;
+    // Only a column can be a FILE, because no cast can create a file.
+    let column = if input.is("FILE") {
+        input.parser.advance_token();
+        DataType::File.into()
+    } else {
+        let written = input.parser.parse_data_type();
+        column_type(&input.map_parser_error(written)?)?
+    };
     if *input.token() == Token::LBracket || input.is("ARRAY") {
         return Err(Error::UnsupportedClause {
             clause: "an array column".to_owned(),

@@ -1,0 +1,210 @@
+//! Applies the commands for uploads, and keeps each upload attached to at most one value (I20). It accesses no files.
+
+use kalam_model::{
+    ApplyResult, ColumnId, FileTask, Rejection, Row, RowKey, Scope, TableDef, TableNumber, Upload,
+    UploadCommand, UploadId, UploadPlace, UploadState, UserId, Value, upload,
+};
+use kalam_store::uploads::{self, Selection};
+use kalam_store::{Batch, Slice};
+
+use super::{Applier, ApplyError};
+
+impl Applier {
+    pub(super) fn apply_upload(
+        &mut self,
+        batch: &mut Batch,
+        command: UploadCommand,
+    ) -> Result<ApplyResult, ApplyError> {
+        let mut tasks = Vec::new();
+        match command {
+            UploadCommand::Begin {
+                place,
+                uploader,
+                at,
+                unattached_max,
+            } => {
+                self.check_new_upload(batch, &place)?;
+                if let Some(max) = unattached_max
+                    && uploads::unattached_of(batch, &Slice::of(&place.directory), &uploader)?.len()
+                        >= max
+                {
+                    return Err(Rejection::ListFull.into());
+                }
+                uploads::begin(batch, place, uploader, at);
+            }
+            UploadCommand::Finish { place, info } => {
+                let begun = uploads::get_at(batch, &place)?.filter(|upload| upload.info.is_none());
+                uploads::put(
+                    batch,
+                    &Upload {
+                        info: Some(info),
+                        ..begun.ok_or(Rejection::Stale)?
+                    },
+                );
+                if self.cluster_buckets.is_some() && !self.is_in_cluster_bucket(&place.directory) {
+                    tasks.push(FileTask::Upload(place));
+                }
+            }
+            UploadCommand::Release { places } => {
+                for place in places {
+                    tasks.extend(self.release_unless_attached(batch, place)?);
+                }
+            }
+        }
+        for task in tasks {
+            self.request_file_work(batch, task);
+        }
+        self.durable = true;
+        Ok(ApplyResult::Done)
+    }
+
+    /// Releases the uploads in a user's slices, and the user's unattached uploads in shared tables. Their records contain
+    /// names and keys, so this is not left to the background.
+    pub(super) fn purge_uploads(
+        &self,
+        batch: &mut Batch,
+        user: &UserId,
+    ) -> Result<Vec<FileTask>, ApplyError> {
+        let (scope, mut tasks) = (Scope::User(user.clone()), Vec::new());
+        for &table in self.schemas.keys() {
+            let (selection, mut cursor) = (Selection::Slice(table, &scope), Vec::new());
+            while let Some(page) = uploads::next_page(batch, selection, &mut cursor)? {
+                for upload in page {
+                    tasks.push(release(batch, upload)?);
+                }
+            }
+            uploads::clear_attachments(batch, selection)?;
+            for place in uploads::unattached_of(batch, &Slice::new(table, &Scope::Shared), user)? {
+                tasks.extend(self.release_unless_attached(batch, place)?);
+            }
+        }
+        Ok(tasks)
+    }
+
+    fn check_new_upload(&self, batch: &Batch, place: &UploadPlace) -> Result<(), ApplyError> {
+        let table = self.schema_of(place.directory.table);
+        if !table.is_some_and(TableDef::has_file_column) || uploads::get_at(batch, place)?.is_some()
+        {
+            return Err(Rejection::Stale.into());
+        }
+        Ok(())
+    }
+
+    fn release_unless_attached(
+        &self,
+        batch: &mut Batch,
+        place: UploadPlace,
+    ) -> Result<Option<FileTask>, ApplyError> {
+        let table = self.schema_of(place.directory.table);
+        Ok(match uploads::get_at(batch, &place)? {
+            Some(upload) if uploads::row_of(batch, table, &upload)?.is_some() => None,
+            Some(upload) => Some(release(batch, upload)?),
+            // The file may have been stored after a purge or a DROP TABLE had released it.
+            None => Some(FileTask::Upload(place)),
+        })
+    }
+
+    pub(super) fn schema_of(&self, table: TableNumber) -> Option<&TableDef> {
+        self.schemas.get(&table).map(|layouts| &**layouts.current())
+    }
+}
+
+/// Returns the task that releases the orphans of one slice, or of all slices.
+pub(super) const fn orphans_task(table: TableNumber, scope: Option<Scope>) -> FileTask {
+    FileTask::OrphanedUploads {
+        table,
+        scope,
+        cursor: Vec::new(),
+    }
+}
+
+/// The attachments of one slice, while a command writes its rows. The overlay of a transaction has none, because its
+/// snapshot lacks the uploads that were made after BEGIN.
+pub(super) struct AttachmentWriter<'a> {
+    table: &'a TableDef,
+    scope: &'a Scope,
+    slice: &'a Slice,
+    /// The work on the released files, which is requested if the command succeeds.
+    pub tasks: Vec<FileTask>,
+}
+
+impl<'a> AttachmentWriter<'a> {
+    /// Returns `None` if the table has no FILE column.
+    pub fn new(table: &'a TableDef, scope: &'a Scope, slice: &'a Slice) -> Option<Self> {
+        table.has_file_column().then_some(Self {
+            table,
+            scope,
+            slice,
+            tasks: Vec::new(),
+        })
+    }
+
+    /// Attaches the files that a row has gained, and releases those that it has lost. `row` is `None` for a delete.
+    pub fn write(
+        &mut self,
+        batch: &mut Batch,
+        key: &RowKey,
+        row: Option<&Row>,
+    ) -> Result<(), ApplyError> {
+        for (position, column) in self.table.file_columns() {
+            let value = row
+                .map(|row| &row.0[position])
+                .filter(|value| !value.is_null());
+            if let Some(old) = uploads::attachment(batch, self.slice, key, column)? {
+                if value.and_then(UploadId::of_value) == Some(old) {
+                    continue;
+                }
+                uploads::set_attachment(batch, self.slice, key, column, None);
+                if let Some(upload) = uploads::get(batch, self.slice, old)? {
+                    self.tasks.push(release(batch, upload)?);
+                }
+            }
+            if let Some(value) = value
+                && !self.attach(batch, key, column, value)?
+            {
+                let column = self.table.columns[position].name.clone();
+                return Err(Rejection::UnusableUpload { column }.into());
+            }
+        }
+        Ok(())
+    }
+
+    pub fn truncate(&mut self, batch: &mut Batch) -> Result<(), ApplyError> {
+        uploads::clear_attachments(batch, Selection::Slice(self.table.number, self.scope))?;
+        self.tasks
+            .push(orphans_task(self.table.number, Some(self.scope.clone())));
+        Ok(())
+    }
+
+    /// Returns false unless the value describes a finished and unattached upload.
+    fn attach(
+        &self,
+        batch: &mut Batch,
+        key: &RowKey,
+        column: ColumnId,
+        value: &Value,
+    ) -> Result<bool, ApplyError> {
+        let Some((id, info)) = UploadId::of_value(value).zip(upload::info_of(value)) else {
+            return Ok(false);
+        };
+        let is_usable = |upload: &Upload| {
+            matches!(upload.state, UploadState::Unattached { .. })
+                && upload.info.as_ref() == Some(&info)
+        };
+        let Some(upload) = uploads::get(batch, self.slice, id)?.filter(is_usable) else {
+            return Ok(false);
+        };
+        uploads::delete(batch, &upload)?;
+        uploads::attach(batch, upload.place, info, key.clone(), column);
+        Ok(true)
+    }
+}
+
+/// Deletes an upload's records, and returns the task that deletes its file.
+fn release(batch: &mut Batch, upload: Upload) -> Result<FileTask, ApplyError> {
+    uploads::delete(batch, &upload)?;
+    Ok(match upload.state {
+        UploadState::Unattached { .. } => FileTask::AbandonedUpload(upload.place),
+        UploadState::Attached { .. } => FileTask::Upload(upload.place),
+    })
+}

@@ -1,0 +1,159 @@
+//! Does the queued work on uploaded files. Each task concerns one file, because listing a directory with a million
+//! attachments after every delete would take too long.
+
+use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
+
+use kalam_model::{
+    Command, FileRecordChange, FileTask, ReplacedFile, Scope, SeqId, TableNumber, Timestamp,
+    UploadCommand, UploadPlace, UploadState,
+};
+use kalam_store::cold_tier::file_records::Maintainer;
+use kalam_store::cold_tier::{self, directories};
+use kalam_store::system_records::EmptyKey;
+use kalam_store::uploads::{self, Selection};
+
+use super::handles::ColdTierHandles;
+use super::upload_copies;
+use crate::error::Error;
+use crate::propose::expect_done;
+
+/// The time for which one step searches for orphans.
+const SEARCH_TIME: Duration = Duration::from_secs(1);
+
+/// Works on a task for uploads, and returns the changes to commit. They delete the task if it is done.
+pub(super) fn step(
+    handles: &ColdTierHandles,
+    maintainer: Maintainer,
+    mut task: (FileTask, SeqId),
+) -> Result<Vec<FileRecordChange>, Error> {
+    let mut changes = Vec::new();
+    match &mut task.0 {
+        FileTask::AbandonedUpload(place) => {
+            changes = schedule_deletion(handles, place, Timestamp::default(), 0)?
+        }
+        FileTask::Upload(place) if uploads::get_at(&handles.store.snapshot(), place)?.is_none() => {
+            changes = schedule_deletion(
+                handles,
+                place,
+                Timestamp::now(),
+                handles.replaced_sequence(maintainer),
+            )?;
+        }
+        FileTask::Upload(place) => {
+            if let Some(peers) = &handles.peers
+                && upload_copies::missing_file(&handles.store, place)?.is_some()
+            {
+                // The task stays until a later pass finds the copy.
+                peers.upload_copies.request(place);
+                return Ok(changes);
+            }
+        }
+        FileTask::OrphanedUploads {
+            table,
+            scope,
+            cursor,
+        } => {
+            if !release_orphans(handles, *table, scope.as_ref(), cursor)? {
+                return Ok(vec![FileRecordChange::PutTask(task)]);
+            }
+        }
+        _ => return Ok(changes),
+    }
+    changes.push(FileRecordChange::DeleteTask(task));
+    Ok(changes)
+}
+
+/// Does one step of each task that `is_selected`. Returns true if there was none.
+pub(super) fn step_all(
+    handles: &ColdTierHandles,
+    maintainer: Maintainer,
+    is_selected: impl Fn(&FileTask) -> bool,
+) -> Result<bool, Error> {
+    let (mut tasks, mut changes) = (Vec::new(), Vec::new());
+    maintainer
+        .tasks()
+        .visit(&handles.store.snapshot(), &EmptyKey, |task| {
+            tasks.extend(is_selected(&task.0).then_some(task));
+            ControlFlow::Continue(())
+        })?;
+    let is_done = tasks.is_empty();
+    for task in tasks {
+        changes.extend(step(handles, maintainer, task)?);
+    }
+    handles.commit(maintainer, &changes).map(|()| is_done)
+}
+
+/// Queues tasks for the next uploads whose files this member lacks. Returns false after the last upload.
+pub(super) fn queue_missing(
+    handles: &ColdTierHandles,
+    cursor: &mut Vec<u8>,
+) -> Result<bool, Error> {
+    let Some(missing) = upload_copies::next_missing(&handles.store, cursor)? else {
+        return Ok(false);
+    };
+    if !missing.is_empty() {
+        let put_task = |place| FileRecordChange::PutTask((FileTask::Upload(place), SeqId::ZERO));
+        handles.commit(
+            Maintainer::Member,
+            &Vec::from_iter(missing.into_iter().map(put_task)),
+        )?;
+        handles.state.cold_tier_inbox.notify(Vec::new(), true);
+    }
+    Ok(true)
+}
+
+fn schedule_deletion(
+    handles: &ColdTierHandles,
+    place: &UploadPlace,
+    released_at: Timestamp,
+    sequence: u64,
+) -> Result<Vec<FileRecordChange>, Error> {
+    let (snapshot, names) = (handles.store.snapshot(), [SeqId(place.id.0)]);
+    let records =
+        directories::replaced_records(&snapshot, &place.directory, &names, released_at, sequence)?;
+    let records = records.into_iter().map(|file| ReplacedFile {
+        is_upload: true,
+        ..file
+    });
+    Ok(records.map(FileRecordChange::PutReplaced).collect())
+}
+
+/// Continues a search for orphans, and returns whether it is complete.
+fn release_orphans(
+    handles: &ColdTierHandles,
+    table: TableNumber,
+    scope: Option<&Scope>,
+    cursor: &mut Vec<u8>,
+) -> Result<bool, Error> {
+    let selection = scope.map_or(Selection::Table(table), |scope| {
+        Selection::Slice(table, scope)
+    });
+    let (snapshot, started) = (handles.store.snapshot(), Instant::now());
+    let layouts = cold_tier::layouts(&snapshot, table)?;
+    let def = layouts
+        .as_ref()
+        .map(|layouts| &**layouts.current())
+        .filter(|def| def.has_file_column());
+    while let Some(page) = uploads::next_page(&snapshot, selection, cursor)? {
+        let mut places = Vec::new();
+        for upload in page {
+            let awaits_row =
+                def.is_some() && matches!(upload.state, UploadState::Unattached { .. });
+            if !awaits_row && uploads::row_of(&snapshot, def, &upload)?.is_none() {
+                places.push(upload.place);
+            }
+        }
+        if !places.is_empty() {
+            expect_done(
+                handles
+                    .proposer
+                    .propose_blocking(Command::Upload(UploadCommand::Release { places }))?,
+            )?;
+        }
+        if started.elapsed() > SEARCH_TIME {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,69 @@
+//! Uploads the files of restored rows again. They get new ids, because their old files may still await deletion.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+
+use kalam_engine::{Engine, NewUpload, UploadGuard};
+use kalam_model::{FileInfo, Row, Scope, UploadId, Value, upload};
+use kalam_store::{Snapshot, uploads};
+use parking_lot::Mutex;
+
+use super::table_pair::TablePair;
+use crate::error::Error;
+
+/// The files that the restore of one table has uploaded. Dropping it releases those that no row refers to.
+pub(super) struct RestoredFiles {
+    engine: Arc<Engine>,
+    backup: Snapshot,
+    /// The new uploads by their ids in the backup, so that the retry of a command copies nothing.
+    copies: Mutex<BTreeMap<UploadId, (FileInfo, UploadGuard)>>,
+}
+
+impl RestoredFiles {
+    pub fn new(engine: &Arc<Engine>, backup: &Snapshot) -> Self {
+        Self {
+            engine: Arc::clone(engine),
+            backup: backup.clone(),
+            copies: Mutex::default(),
+        }
+    }
+
+    /// Replaces each file of a row from the backup with an equal file of the `current` row, or else with a copy. Blocks.
+    pub fn replace(
+        &self,
+        pair: &TablePair,
+        row: &mut Row,
+        current: Option<&Row>,
+    ) -> Result<(), Error> {
+        let contents = |value: &Value| upload::info_of(value).map(|info| (info.name, info.sha256));
+        for (position, _) in pair.table.def.file_columns() {
+            let saved = &mut row.0[position];
+            let current = current.map(|row| &row.0[position]);
+            if let Some(equal) = current.filter(|current| contents(current) == contents(saved)) {
+                saved.clone_from(equal);
+            } else if let Some(id) = UploadId::of_value(saved) {
+                *saved = match self.copies.lock().entry(id) {
+                    Entry::Occupied(copied) => upload::value_of(&copied.get().0),
+                    Entry::Vacant(vacant) => {
+                        upload::value_of(&vacant.insert(self.copy(pair, id)?).0)
+                    }
+                };
+            }
+        }
+        Ok(())
+    }
+
+    fn copy(&self, pair: &TablePair, id: UploadId) -> Result<(FileInfo, UploadGuard), Error> {
+        let missing = || pair.violation(format!("the backup lacks the file {}", id.0));
+        let record = uploads::get(&self.backup, pair.backup.slice(), id)?.ok_or_else(missing)?;
+        let source = uploads::open(&self.backup, record)?.ok_or_else(missing)?;
+        let new = NewUpload {
+            table: &pair.table.def,
+            scope: &Scope::User(pair.user.clone()),
+            uploader: &pair.user,
+            name: &source.info.name,
+        };
+        Ok(self.engine.upload_copy(new, &source)?)
+    }
+}

@@ -1,0 +1,295 @@
+//! `POST /v1/api/sql` as `multipart/form-data`, which uploads files and writes their row in one request.
+//!
+//! The text parts come first, so that the permissions are checked before a byte is stored. Files that the statement does
+//! not write to a row are released.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use axum::body::Body;
+use axum::http::HeaderMap;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::Response;
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use kalam_engine::UploadGuard;
+use kalam_link_core::http::SqlRequest;
+use kalam_link_core::{ErrorCode, ServerError};
+use kalam_query::{MultipartStatement, RequestMeta, RoundedParams, rounded_params};
+use multer::{Field, Multipart};
+use serde_json::json;
+
+use super::accept_header::bytes_encoding;
+use super::error::RequestError;
+use super::files::upload::{chunks_of, store};
+use super::middleware::RequestId;
+use super::read_body::{BodyLimits, parse};
+use super::serve::Peer;
+use super::sql::{self, SqlState};
+use crate::auth::credentials::authorization;
+use crate::metrics::RunningSql;
+use crate::statement_runner::EncodedResponse;
+
+const FILES_MAX: usize = 20;
+
+/// The bytes that the parser may take without returning any. It has no limit of its own on the headers of a part.
+const UNPARSED_BYTES_MAX: usize = 256 << 10;
+
+const FILE_PREFIX: &str = "file:";
+
+pub(super) fn is_multipart(headers: &HeaderMap) -> bool {
+    const MEDIA_TYPE: &[u8] = b"multipart/form-data";
+    let start = headers
+        .get(CONTENT_TYPE)
+        .and_then(|value| value.as_bytes().get(..MEDIA_TYPE.len()));
+    start.is_some_and(|start| start.eq_ignore_ascii_case(MEDIA_TYPE))
+}
+
+pub(super) async fn handle(
+    state: &SqlState,
+    id: &RequestId,
+    peer: Peer,
+    headers: &HeaderMap,
+    body: Body,
+) -> Response {
+    match run(state, id, peer, headers, body).await {
+        Ok(response) => sql::encode(response, None),
+        Err(failure) => {
+            state
+                .statements
+                .metrics
+                .statement_failed(failure.error.code);
+            failure.into_sql_response(0.0)
+        }
+    }
+}
+
+async fn run(
+    state: &SqlState,
+    id: &RequestId,
+    Peer(peer): Peer,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<EncodedResponse, RequestError> {
+    let (statements, authenticated) = (
+        &state.statements,
+        state
+            .auth
+            .authenticate(authorization(headers), peer.ip())
+            .await?,
+    );
+    let (caller, mut form) = (
+        authenticated.caller(),
+        Form::new(headers, body, state.body_limits)?,
+    );
+    let (request, rounded) = form.read_request(state.body_limits).await?;
+    statements.check_rate(&caller, &request)?;
+    let meta = RequestMeta {
+        x_request_id: Some(id.as_str()),
+        client_ip: Some(peer.ip()),
+        rounded: rounded.as_deref(),
+        bytes: bytes_encoding(headers)?,
+        ..RequestMeta::default()
+    };
+    let mut statement = statements
+        .executor
+        .prepare_multipart(&caller, request, meta)
+        .await?;
+    let _guards = form.store_files(state, &mut statement).await?;
+    // The credentials may have been revoked during a long upload.
+    let caller = state
+        .auth
+        .confirm(authenticated, authorization(headers).as_ref(), peer.ip())
+        .await?
+        .caller();
+    let running = RunningSql::begin(&statements.metrics);
+    Ok(statements
+        .run(&caller, &statement.request, meta, running)
+        .await)
+}
+
+/// The parts of a request, in order.
+struct Form {
+    parts: Multipart<'static>,
+    /// The part that ended the text parts.
+    first_file: Option<Field<'static>>,
+    unparsed_bytes: Arc<AtomicUsize>,
+}
+
+impl Form {
+    fn new(headers: &HeaderMap, body: Body, limits: BodyLimits) -> Result<Self, RequestError> {
+        let content_type = headers
+            .get(CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok());
+        let boundary =
+            multer::parse_boundary(content_type.unwrap_or_default()).map_err(malformed)?;
+        let unparsed_bytes = Arc::<AtomicUsize>::default();
+        let counter = Arc::clone(&unparsed_bytes);
+        let chunks = chunks_of(body, limits).map(move |chunk| {
+            let chunk = chunk.map_err(|failure| failure.error)?;
+            if counter.fetch_add(chunk.len(), Ordering::Relaxed) > UNPARSED_BYTES_MAX {
+                return Err(invalid(
+                    "the boundary is missing, or the headers of a part are too long",
+                )
+                .error);
+            }
+            Ok(chunk)
+        });
+        Ok(Self {
+            parts: Multipart::new(chunks, boundary),
+            first_file: None,
+            unparsed_bytes,
+        })
+    }
+
+    /// Reads the parts before the first file.
+    async fn read_request(
+        &mut self,
+        limits: BodyLimits,
+    ) -> Result<(SqlRequest, Option<Box<RoundedParams>>), RequestError> {
+        let (mut texts, mut bytes) = (BTreeMap::new(), 0);
+        while let Some(part) = self.next_part().await? {
+            let name = part.name().unwrap_or_default().to_owned();
+            if name.starts_with(FILE_PREFIX) {
+                self.first_file = Some(part);
+                break;
+            }
+            if !["sql", "params", "namespace_id"].contains(&&*name) || texts.contains_key(&name) {
+                return Err(unexpected_part(&name));
+            }
+            let (mut chunks, mut text) = (self.chunks(part), Vec::new());
+            while let Some(chunk) = chunks.try_next().await? {
+                bytes += chunk.len();
+                if bytes > limits.bytes_max {
+                    return Err(limits.too_large());
+                }
+                text.extend_from_slice(&chunk);
+            }
+            texts.insert(
+                name,
+                String::from_utf8(text).map_err(|_| invalid("a text part is not UTF-8"))?,
+            );
+        }
+        request_of(texts)
+    }
+
+    /// Stores the files, and sets their parameters. The guards must be kept until the statement has run.
+    async fn store_files(
+        &mut self,
+        state: &SqlState,
+        statement: &mut MultipartStatement,
+    ) -> Result<Vec<UploadGuard>, RequestError> {
+        let MultipartStatement {
+            request,
+            keys,
+            target,
+        } = statement;
+        let (mut expected, mut guards) = (
+            BTreeSet::from_iter(keys.iter().map(String::as_str)),
+            Vec::new(),
+        );
+        if expected.len() > FILES_MAX {
+            return Err(RequestError::new(
+                ErrorCode::TooManyFiles,
+                format!("a request can have at most {FILES_MAX} files"),
+            ));
+        }
+        while let Some(part) = self.next_part().await? {
+            let part_name = part.name().unwrap_or_default();
+            let key = part_name
+                .strip_prefix(FILE_PREFIX)
+                .ok_or_else(|| unexpected_part(part_name))?;
+            let Some(key) = expected.take(key) else {
+                let message = format!(
+                    "the part `{part_name}` is repeated, or the statement has no FILE('{key}')"
+                );
+                return Err(RequestError::new(ErrorCode::ExtraFile, message));
+            };
+            // Browsers and curl escape a quote in this way.
+            let name = part.file_name().unwrap_or(key).replace("%22", "\"");
+            let (info, guard) =
+                store(&state.engine, target.upload(&name), 0, self.chunks(part)).await?;
+            guards.push(guard);
+            let params = request
+                .params
+                .iter_mut()
+                .flatten()
+                .rev()
+                .zip(keys.iter().rev());
+            params
+                .filter(|(_, other)| *other == key)
+                .for_each(|(param, _)| *param = json!(info));
+        }
+        match expected.first() {
+            Some(key) => Err(RequestError::new(
+                ErrorCode::MissingFile,
+                format!("the request has no part `{FILE_PREFIX}{key}`"),
+            )),
+            None => Ok(guards),
+        }
+    }
+
+    async fn next_part(&mut self) -> Result<Option<Field<'static>>, RequestError> {
+        self.unparsed_bytes.store(0, Ordering::Relaxed);
+        match self.first_file.take() {
+            None => self.parts.next_field().await.map_err(malformed),
+            first => Ok(first),
+        }
+    }
+
+    fn chunks(
+        &self,
+        part: Field<'static>,
+    ) -> impl Stream<Item = Result<Bytes, RequestError>> + use<> {
+        let counter = Arc::clone(&self.unparsed_bytes);
+        part.map(move |chunk| {
+            counter.store(0, Ordering::Relaxed);
+            chunk.map_err(malformed)
+        })
+    }
+}
+
+fn request_of(
+    mut texts: BTreeMap<String, String>,
+) -> Result<(SqlRequest, Option<Box<RoundedParams>>), RequestError> {
+    // A form also sends the fields that were left empty.
+    texts.retain(|_, text| !text.is_empty());
+    let params = texts.remove("params").unwrap_or_else(|| "[]".to_owned());
+    let request: SqlRequest = SqlRequest {
+        sql: texts
+            .remove("sql")
+            .ok_or_else(|| invalid("the part `sql` must come before the files"))?,
+        params: parse(params.as_bytes())?,
+        namespace_id: texts.remove("namespace_id"),
+        request_id: None,
+    };
+    let as_json = format!("{{\"params\":{params}}}");
+    let rounded = rounded_params(
+        request.params.as_deref().unwrap_or_default(),
+        as_json.as_bytes(),
+    );
+    Ok((request, rounded))
+}
+
+fn unexpected_part(name: &str) -> RequestError {
+    invalid(&format!(
+        "unexpected part `{name}`: send `sql`, `params` and `namespace_id` at most once, and then `{FILE_PREFIX}key` for each file"
+    ))
+}
+
+fn malformed(error: multer::Error) -> RequestError {
+    if let multer::Error::StreamReadFailed(cause) = &error
+        && let Some(own) = cause.downcast_ref::<ServerError>()
+    {
+        return own.clone().into();
+    }
+    invalid(&error.to_string())
+}
+
+fn invalid(reason: &str) -> RequestError {
+    RequestError::new(
+        ErrorCode::InvalidInput,
+        format!("invalid multipart request: {reason}"),
+    )
+}

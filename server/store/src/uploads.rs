@@ -1,0 +1,257 @@
+//! The records of uploads, which are the files of FILE columns (I20).
+//!
+//! `apply` cannot read cold rows, so *attachments* record which upload each value refers to. An upload is an *orphan* if
+//! its attachment, column or table was removed in bulk. Orphans are invisible, and are released in the background.
+
+use std::ops::ControlFlow;
+
+use kalam_model::{
+    ColumnId, FileInfo, RowKey, Scope, TableDef, TableNumber, Timestamp, Upload, UploadId,
+    UploadPlace, UploadState, UserId,
+};
+use kalam_segment::uploaded_file::UploadedFile;
+
+use crate::cold_tier;
+use crate::db::{Family, Reader};
+use crate::error::Error;
+use crate::key_encoding::{self, Slice};
+use crate::snapshot::Snapshot;
+use crate::system_records::{EmptyKey, MetaKey, PrefixOf, Space};
+use crate::write_batch::Batch;
+
+const UPLOADS: Space<(SliceKey, u64), Upload> = Space::new(126, "upload");
+/// The upload of each value, by column id and primary key.
+const ATTACHMENTS: Space<(SliceKey, u32, RowKey), UploadId> = Space::new(127, "attachment");
+/// The unattached uploads by uploader, each with the time at which it began.
+const UNATTACHED: Space<(SliceKey, UserId, u64), (UploadPlace, Timestamp)> =
+    Space::new(128, "unattached upload");
+
+/// The number of records in a page.
+const PAGE_RECORDS: usize = 512;
+
+/// The start of every key. The table comes first, so that all uploads of a table are adjacent.
+type SliceKey = (TableNumber, Slice);
+
+impl PrefixOf<(SliceKey, u64)> for Selection<'_> {}
+impl PrefixOf<(SliceKey, UserId, u64)> for (SliceKey, &UserId) {}
+
+impl MetaKey for RowKey {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        bytes.extend_from_slice(&self.0);
+    }
+}
+
+/// The uploads that a scan covers.
+#[derive(Clone, Copy)]
+pub enum Selection<'a> {
+    All,
+    Table(TableNumber),
+    Slice(TableNumber, &'a Scope),
+}
+
+impl MetaKey for Selection<'_> {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        match *self {
+            Self::All => {}
+            Self::Table(table) => table.push_to(bytes),
+            Self::Slice(table, scope) => (table, Slice::new(table, scope)).push_to(bytes),
+        }
+    }
+}
+
+/// Returns the next page of uploads, or `None` after the last one. Start with an empty cursor.
+pub fn next_page(
+    reader: &impl Reader,
+    selection: Selection<'_>,
+    cursor: &mut Vec<u8>,
+) -> Result<Option<Vec<Upload>>, Error> {
+    let page = UPLOADS.next_page_under(reader, &selection, cursor, PAGE_RECORDS)?;
+    Ok((!page.is_empty()).then_some(page))
+}
+
+pub fn get(reader: &impl Reader, slice: &Slice, id: UploadId) -> Result<Option<Upload>, Error> {
+    UPLOADS.get(reader, &(slice_key(slice), id.0))
+}
+
+pub fn get_at(reader: &impl Reader, place: &UploadPlace) -> Result<Option<Upload>, Error> {
+    get(reader, &Slice::of(&place.directory), place.id)
+}
+
+/// Stores a record whose state has not changed.
+pub fn put(batch: &mut Batch, upload: &Upload) {
+    let slice = Slice::of(&upload.place.directory);
+    UPLOADS.put(batch, &(slice_key(&slice), upload.place.id.0), upload);
+}
+
+/// Stores the record of a new upload.
+pub fn begin(batch: &mut Batch, place: UploadPlace, uploader: UserId, at: Timestamp) {
+    let key = (
+        slice_key(&Slice::of(&place.directory)),
+        uploader.clone(),
+        place.id.0,
+    );
+    UNATTACHED.put(batch, &key, &(place.clone(), at));
+    put(
+        batch,
+        &Upload {
+            place,
+            info: None,
+            state: UploadState::Unattached { uploader },
+        },
+    );
+}
+
+/// Stores the record of an upload that belongs to a value. [`delete`] any earlier record first.
+pub fn attach(
+    batch: &mut Batch,
+    place: UploadPlace,
+    info: FileInfo,
+    key: RowKey,
+    column: ColumnId,
+) {
+    set_attachment(
+        batch,
+        &Slice::of(&place.directory),
+        &key,
+        column,
+        Some(place.id),
+    );
+    put(
+        batch,
+        &Upload {
+            place,
+            info: Some(info),
+            state: UploadState::Attached { key, column },
+        },
+    );
+}
+
+/// Deletes the record of an upload, and the records that refer to it.
+pub fn delete(batch: &mut Batch, upload: &Upload) -> Result<(), Error> {
+    let (slice, id) = (Slice::of(&upload.place.directory), upload.place.id);
+    UPLOADS.delete(batch, &(slice_key(&slice), id.0));
+    match &upload.state {
+        UploadState::Unattached { uploader } => {
+            UNATTACHED.delete(batch, &(slice_key(&slice), uploader.clone(), id.0))
+        }
+        UploadState::Attached { key, column } => {
+            if attachment(batch, &slice, key, *column)? == Some(id) {
+                set_attachment(batch, &slice, key, *column, None);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the upload that a value refers to. It has no record if `--recover` did not find its file.
+pub fn attachment(
+    reader: &impl Reader,
+    slice: &Slice,
+    key: &RowKey,
+    column: ColumnId,
+) -> Result<Option<UploadId>, Error> {
+    ATTACHMENTS.get(reader, &(slice_key(slice), column.0, key.clone()))
+}
+
+pub fn set_attachment(
+    batch: &mut Batch,
+    slice: &Slice,
+    key: &RowKey,
+    column: ColumnId,
+    id: Option<UploadId>,
+) {
+    let key = (slice_key(slice), column.0, key.clone());
+    match id {
+        Some(id) => ATTACHMENTS.put(batch, &key, &id),
+        None => ATTACHMENTS.delete(batch, &key),
+    }
+}
+
+/// Removes attachments in bulk, which makes their uploads orphans.
+pub fn clear_attachments(batch: &mut Batch, selection: Selection<'_>) -> Result<(), Error> {
+    batch.clear(
+        Family::Meta,
+        key_encoding::prefix_range(&ATTACHMENTS.key(&selection)),
+    )
+}
+
+/// Returns the key of the row that refers to an upload, if there is one. `table` is `None` if it was dropped.
+pub fn row_of<'a>(
+    reader: &impl Reader,
+    table: Option<&TableDef>,
+    upload: &'a Upload,
+) -> Result<Option<&'a RowKey>, Error> {
+    let UploadState::Attached { key, column } = &upload.state else {
+        return Ok(None);
+    };
+    let is_attached = table.is_some_and(|table| table.column(*column).is_some())
+        && attachment(reader, &Slice::of(&upload.place.directory), key, *column)?
+            == Some(upload.place.id);
+    Ok(is_attached.then_some(key))
+}
+
+/// Visits the files that the rows of a table refer to, in one slice or in all.
+pub fn visit_attached<E: From<Error>>(
+    snapshot: &Snapshot,
+    table: &TableDef,
+    scope: Option<&Scope>,
+    mut visit: impl FnMut(UploadedFile) -> Result<(), E>,
+) -> Result<(), E> {
+    let selection = scope.map_or(Selection::Table(table.number), |scope| {
+        Selection::Slice(table.number, scope)
+    });
+    let mut cursor = Vec::new();
+    while let Some(page) = next_page(snapshot, selection, &mut cursor)? {
+        for upload in page {
+            if row_of(snapshot, Some(table), &upload)?.is_some() {
+                open(snapshot, upload)?.map_or(Ok(()), &mut visit)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the file of an upload, or `None` if the upload is not finished.
+pub fn open(snapshot: &Snapshot, upload: Upload) -> Result<Option<UploadedFile>, Error> {
+    let Upload {
+        place,
+        info: Some(info),
+        ..
+    } = upload
+    else {
+        return Ok(None);
+    };
+    let storage = cold_tier::storage(snapshot, &place.directory.place.storage)?;
+    Ok(Some(UploadedFile {
+        storage,
+        place,
+        info,
+    }))
+}
+
+/// Returns a user's unattached uploads in a slice.
+pub fn unattached_of(
+    reader: &impl Reader,
+    slice: &Slice,
+    uploader: &UserId,
+) -> Result<Vec<UploadPlace>, Error> {
+    let found = UNATTACHED.under(reader, &(slice_key(slice), uploader))?;
+    Ok(found.into_iter().map(|(place, _)| place).collect())
+}
+
+/// Returns the unattached uploads that began before a time.
+pub fn unattached_before(
+    reader: &impl Reader,
+    before: Timestamp,
+) -> Result<Vec<UploadPlace>, Error> {
+    let mut found = Vec::new();
+    UNATTACHED.visit(reader, &EmptyKey, |(place, at)| {
+        found.extend((at < before).then_some(place));
+        ControlFlow::Continue(())
+    })?;
+    Ok(found)
+}
+
+fn slice_key(slice: &Slice) -> SliceKey {
+    (slice.table(), slice.clone())
+}
