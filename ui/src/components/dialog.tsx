@@ -28,6 +28,13 @@ export function Dialog({ title, look, onClose, children }: Props): ReactNode {
       ref={element}
       className={look}
       aria-label={title}
+      onCancel={(event) => {
+        // The `cancel` event of a file input bubbles.
+        if (event.target !== event.currentTarget) return;
+        // The `close` event is asynchronous, so it can arrive after a shortcut that should open the dialog again.
+        event.preventDefault();
+        onClose?.();
+      }}
       onClose={onClose ?? (() => element.current?.showModal())}
     >
       <header>
