@@ -106,6 +106,14 @@ export function checkTableName(table: string): string {
   return table;
 }
 
+/** Returns the namespace and the name of a table as the server stores them: only a quoted part keeps its case. */
+export function parseTableName(table: string, namespace = "default"): string[] {
+  const [, first = "", , second] = TABLE.exec(checkTableName(table)) ?? [];
+  const stored = (part: string) =>
+    part.startsWith('"') ? part.slice(1, -1) : part.toLowerCase();
+  return second ? [stored(first), stored(second)] : [namespace, stored(first)];
+}
+
 export function invalid(message: string): KalamError {
   return new KalamError({ code: "INVALID_INPUT", message });
 }

@@ -7,6 +7,7 @@ import { ConsumerGroup } from "./consumer-group.js";
 import { loadCore, refreshAt, statementBounds } from "./core.js";
 import type { SocketConstructor } from "./core-host.js";
 import { type KalamError, uncaught } from "./errors.js";
+import { FileTransfers } from "./file-transfers.js";
 import { asChanges } from "./follow-changes.js";
 import { Http, httpAddress } from "./http.js";
 import { InteractiveTransactions } from "./interactive-transactions.js";
@@ -103,6 +104,7 @@ export class KalamClient extends Queries {
       platform,
       values,
       namespace,
+      files: new FileTransfers(http, tokens, platform, options.fetch),
       send: async (...request) => {
         const envelope = await runQuery(http, tokens, ...request);
         // A successful request proves that the credentials are valid.
@@ -179,7 +181,10 @@ export class KalamClient extends Queries {
    */
   as(user: string): Queries {
     const name = user.replaceAll("'", "''");
-    return new Queries(this.#context, `EXECUTE AS USER '${name}'`);
+    return new Queries(this.#context, {
+      user,
+      prefix: `EXECUTE AS USER '${name}'`,
+    });
   }
 
   /** Runs one statement on behalf of `user`. Unlike `as(user).query`, it always sends a request id. */

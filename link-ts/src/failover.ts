@@ -2,7 +2,9 @@
 // repeated here because a sign-in starts before the core is loaded.
 import { KalamError, unlessAborted } from "./errors.js";
 
-export interface PostRequest {
+export interface HttpRequest {
+  /** Defaults to POST. */
+  method?: "GET";
   path: string;
   body?: string;
   token?: string | undefined;
@@ -11,9 +13,17 @@ export interface PostRequest {
   timeoutMs?: number;
   /** Whether the request must not be sent again once a server may have executed it. */
   isSentOnce?: boolean;
+  /** Sends each attempt in place of the client's `fetch`, to add a body that is not JSON. */
+  fetch?: (url: string, init: RequestInit) => Promise<Response>;
+  /** Whether the caller reads the body of a successful response. */
+  isDownload?: boolean;
 }
 
 export interface RawResponse {
+  /** The URL of the server that responded. */
+  base: string;
+  /** The response to a successful download. `text` is then empty. */
+  unread?: Response;
   status: number;
   text: string;
   json?:
@@ -49,7 +59,7 @@ export class Servers {
   }
 
   /** Sends a request. It rejects only if it is aborted, or if it ends without a response. */
-  async post(request: PostRequest): Promise<RawResponse> {
+  async request(request: HttpRequest): Promise<RawResponse> {
     const { signal, isSentOnce } = request;
     const count = this.#bases.length;
     const deadline = Date.now() + RETRY_MS_MAX;
@@ -103,13 +113,14 @@ export class Servers {
   /** Sends the request to one server. If `isWatched`, it is abandoned when the server stops responding. */
   async #attempt(
     base: string,
-    { path, body, token, signal, timeoutMs }: PostRequest,
+    request: HttpRequest,
     isWatched: boolean,
   ): Promise<RawResponse> {
+    const { method = "POST", body, token, signal, timeoutMs } = request;
     const headers: Record<string, string> = {
       accept: "application/json; bytes=base64",
     };
-    const init: RequestInit = { method: "POST", headers };
+    const init: RequestInit = { method, headers };
     if (token !== undefined) headers.authorization = `Bearer ${token}`;
     if (body !== undefined) {
       headers["content-type"] = "application/json";
@@ -117,9 +128,13 @@ export class Servers {
     }
     const limit = timeoutMs ? AbortSignal.timeout(timeoutMs) : signal;
     if (limit) init.signal = limit;
-    if (!isWatched) return this.#send(base + path, init);
+    if (!isWatched) return this.#send(base, request, init);
     const attempt = new AbortController();
-    init.signal = attempt.signal;
+    // The body of a download outlives this call, and must remain abortable.
+    init.signal =
+      request.isDownload && limit
+        ? AbortSignal.any([attempt.signal, limit])
+        : attempt.signal;
     const watchdog = setInterval(() => {
       const timeout = AbortSignal.timeout(HEALTH_CHECK_TIMEOUT_MS);
       // Only a timeout counts: a server that is shutting down refuses connections, but finishes the requests in flight.
@@ -128,7 +143,7 @@ export class Servers {
       );
     }, HEALTH_CHECK_INTERVAL_MS);
     try {
-      return await unlessAborted(this.#send(base + path, init), limit);
+      return await unlessAborted(this.#send(base, request, init), limit);
     } catch (error) {
       attempt.abort();
       throw error;
@@ -142,14 +157,21 @@ export class Servers {
     base: string,
     signal = AbortSignal.timeout(HEALTH_CHECK_TIMEOUT_MS),
   ): Promise<unknown> {
-    return this.#send(`${base}/v1/api/healthcheck`, { signal });
+    return this.#send(base, { path: "/v1/api/healthcheck" }, { signal });
   }
 
-  async #send(url: string, init: RequestInit): Promise<RawResponse> {
-    const send = this.#fetch;
-    const response = await send(url, init);
+  async #send(
+    base: string,
+    request: HttpRequest,
+    init: RequestInit,
+  ): Promise<RawResponse> {
+    const send = request.fetch ?? this.#fetch;
+    const response = await send(base + request.path, init);
+    const { status } = response;
+    if (request.isDownload && status === 200)
+      return { base, status, text: "", unread: response };
     const text = await response.text();
-    return { status: response.status, text, json: parse(text) };
+    return { base, status, text, json: parse(text) };
   }
 }
 

@@ -1,7 +1,7 @@
-// SQL and authentication requests over HTTP. `failover.ts` chooses the server.
+// SQL, file and authentication requests over HTTP. `failover.ts` chooses the server.
 import { fromBase64 } from "./base64.js";
 import { KalamError } from "./errors.js";
-import { type PostRequest, type RawResponse, Servers } from "./failover.js";
+import { type HttpRequest, type RawResponse, Servers } from "./failover.js";
 import { newRequestId } from "./request-id.js";
 import type { StatementResult } from "./types.js";
 
@@ -74,7 +74,7 @@ export class Http {
     signal?: AbortSignal,
     isIdempotent = false,
   ): Promise<Envelope> {
-    const response = await this.#servers.post({
+    const response = await this.#servers.request({
       path: "/v1/api/sql",
       body,
       token,
@@ -93,6 +93,16 @@ export class Http {
     throw responseError(response);
   }
 
+  /** Sends an idempotent request to a route whose errors have the SQL envelope. Throws unless the status is 200. */
+  async request(request: HttpRequest): Promise<RawResponse> {
+    const response = await this.#servers.request(request);
+    if (response.status === 200) return response;
+    const { error } = (response.json ?? {}) as Partial<Envelope>;
+    throw error?.code
+      ? toError(error, response.status)
+      : responseError(response);
+  }
+
   async login(user: string, password: string): Promise<LoginResponse> {
     return this.#signIn({
       path: "/v1/api/auth/login",
@@ -108,7 +118,7 @@ export class Http {
   }
 
   async logout(token?: string): Promise<void> {
-    const response = await this.#servers.post({
+    const response = await this.#servers.request({
       path: "/v1/api/auth/logout",
       token,
     });
@@ -125,8 +135,8 @@ export class Http {
     });
   }
 
-  async #signIn(request: PostRequest): Promise<LoginResponse> {
-    const response = await this.#servers.post({
+  async #signIn(request: HttpRequest): Promise<LoginResponse> {
+    const response = await this.#servers.request({
       ...request,
       timeoutMs: SIGN_IN_MAX_MS,
     });
@@ -170,7 +180,7 @@ export function toError(
 }
 
 /** Builds the error for a response that has no SQL envelope: a rejected request, or a response from a proxy. */
-function responseError({ status, text, json }: RawResponse): KalamError {
+export function responseError({ status, text, json }: RawResponse): KalamError {
   const { error, message } = (json ?? {}) as ErrorBody;
   if (typeof error === "string" && typeof message === "string")
     return new KalamError({

@@ -5,6 +5,13 @@ export type { ClientOptions, KalamClient } from "./client.js";
 export type { SocketConstructor } from "./core-host.js";
 export { KalamError, type KalamErrorInit } from "./errors.js";
 export type {
+  FileInfo,
+  FileLink,
+  FileLinkOptions,
+  FileOptions,
+  UploadOptions,
+} from "./file-types.js";
+export type {
   EditsListener,
   LiveEdit,
   LiveQuery,

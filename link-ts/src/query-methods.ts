@@ -6,6 +6,14 @@ import {
   updateSet,
 } from "./build-statements.js";
 import { enclosable, loadCore } from "./core.js";
+import type { FileScope, FileTransfers } from "./file-transfers.js";
+import type {
+  FileInfo,
+  FileLink,
+  FileLinkOptions,
+  FileOptions,
+  UploadOptions,
+} from "./file-types.js";
 import type { Envelope } from "./http.js";
 import type { Platform } from "./platform.js";
 import { newRequestId } from "./request-id.js";
@@ -38,6 +46,7 @@ export interface QueryContext {
   values: ValueOptions;
   namespace: string | undefined;
   send: Send;
+  files: FileTransfers;
   /** Runs `body` in a new interactive transaction. It is absent inside a transaction. */
   transact?: <T>(
     body: (send: Send) => Promise<T>,
@@ -45,9 +54,16 @@ export interface QueryContext {
   ) => Promise<T>;
 }
 
+/** @internal The user on whose behalf requests run. */
+export interface Impersonation {
+  user: string;
+  /** The `EXECUTE AS USER 'name'` prefix of each statement. */
+  prefix: string;
+}
+
 /**
- * The methods that run SQL. The client has them, and `client.as(user)` returns a set that impersonates another user.
- * The function of an interactive transaction receives a set that runs in the transaction.
+ * The methods that run SQL and transfer files. The client has them, and `client.as(user)` returns a set that
+ * impersonates another user. The function of an interactive transaction receives a set that runs in the transaction.
  *
  * @example
  * ```ts
@@ -58,14 +74,13 @@ export interface QueryContext {
  */
 export class Queries {
   readonly #context: QueryContext;
-  /** The `EXECUTE AS USER 'name'` prefix, when impersonating a user. */
-  readonly #executeAsPrefix: string | undefined;
+  readonly #impersonation: Impersonation | undefined;
   #isInSavepoint = false;
 
   /** @internal */
-  constructor(context: QueryContext, executeAsPrefix?: string) {
+  constructor(context: QueryContext, impersonation?: Impersonation) {
     this.#context = context;
-    this.#executeAsPrefix = executeAsPrefix;
+    this.#impersonation = impersonation;
   }
 
   /**
@@ -135,7 +150,7 @@ export class Queries {
     if (!transact) return this.#inSavepoint(work, options);
     const namespace = options?.namespace ?? context.namespace;
     const body = async (send: Send) =>
-      work(new Queries({ ...context, namespace, send }, this.#executeAsPrefix));
+      work(new Queries({ ...context, namespace, send }, this.#impersonation));
     return transact(body, options ?? {});
   }
 
@@ -152,7 +167,7 @@ export class Queries {
     try {
       await run("SAVEPOINT");
       try {
-        const tx = new Queries(this.#context, this.#executeAsPrefix);
+        const tx = new Queries(this.#context, this.#impersonation);
         const result = await body(tx);
         await run("RELEASE");
         return result;
@@ -268,13 +283,63 @@ export class Queries {
     return writePieces(pieces, write, options);
   }
 
+  /**
+   * Uploads a `File` or `Blob`, and returns the value to write to a FILE column of `table`. Only the uploader can write
+   * the value, and only to one row.
+   *
+   * @example
+   * ```ts
+   * const attachment = await client.uploadFile("chat.messages", new File(["Sunscreen"], "list.txt"));
+   * await client.insert("chat.messages", { body: "What to pack", attachment });
+   * ```
+   */
+  uploadFile(
+    table: string,
+    contents: Blob,
+    options: UploadOptions = {},
+  ): Promise<FileInfo> {
+    const scope = this.#fileScope(table, options);
+    return this.#context.files.upload(scope, contents, options);
+  }
+
+  /**
+   * Downloads a file of `table`. Read the contents with the response's `blob()`, `text()` or `body`. Rejects with
+   * `FILE_NOT_FOUND` unless the caller can read the file's row.
+   */
+  async downloadFile(
+    table: string,
+    file: Pick<FileInfo, "id">,
+    options: FileOptions = {},
+  ): Promise<Response> {
+    const scope = this.#fileScope(table, options);
+    return this.#context.files.download(scope, file.id, options);
+  }
+
+  /**
+   * Creates a signed URL for a file of `table`, for example for `<img>`. Anyone can use the URL until it expires, as
+   * long as the caller can read the file's row.
+   */
+  async createFileLink(
+    table: string,
+    file: Pick<FileInfo, "id">,
+    options: FileLinkOptions = {},
+  ): Promise<FileLink> {
+    const scope = this.#fileScope(table, options);
+    return this.#context.files.createLink(scope, file.id, options);
+  }
+
+  #fileScope(table: string, options: FileOptions): FileScope {
+    const namespace = options.namespace ?? this.#context.namespace;
+    return { table, namespace, user: this.#impersonation?.user };
+  }
+
   #wrapForUser(sql: string): string {
-    if (!this.#executeAsPrefix) return sql;
+    if (!this.#impersonation) return sql;
     const statement = enclosable(sql);
     // SQL that escaped the parentheses would run with the caller's own permissions.
     if (statement === undefined)
       throw invalid("impersonation requires one complete statement");
-    return `${this.#executeAsPrefix} (${statement})`;
+    return `${this.#impersonation.prefix} (${statement})`;
   }
 
   /**
@@ -282,7 +347,7 @@ export class Queries {
    * the server stores the response for a day, and fsyncs even for a STREAM table.
    */
   #withRequestId(options: QueryOptions = {}): QueryOptions {
-    return this.#executeAsPrefix && !this.#context.platform.resendsPosts
+    return this.#impersonation && !this.#context.platform.resendsPosts
       ? options
       : { ...options, requestId: options.requestId ?? newRequestId() };
   }

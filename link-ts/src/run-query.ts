@@ -17,7 +17,7 @@ const TOKEN_CODES = new Set([
 const IDEMPOTENT =
   /^(execute[^'(]*('[^']*')*\s*\(\s*)?(select|with|show|describe|explain|use|insert|update|delete|begin|commit|rollback)\b/i;
 
-/** Runs statements over HTTP. The core must be loaded. If the token is rejected, it gets a new token and retries once. */
+/** Runs statements over HTTP. The core must be loaded. */
 export async function runQuery(
   http: Http,
   tokens: TokenSource,
@@ -38,9 +38,20 @@ export async function runQuery(
     request_id: requestId ?? (isIdempotent ? newRequestId() : undefined),
     max_staleness_ms: maxStalenessMs,
   });
+  return withToken(tokens, signal, (token) =>
+    http.sql(body, token, signal, isIdempotent),
+  );
+}
+
+/** Sends a request with the current token. If the token is rejected, it gets a new token and retries once. */
+export async function withToken<T>(
+  tokens: TokenSource,
+  signal: AbortSignal | undefined,
+  send: (token: string | undefined) => Promise<T>,
+): Promise<T> {
   const token = await unlessAborted(tokens.get("use"), signal);
   try {
-    return await http.sql(body, token, signal, isIdempotent);
+    return await send(token);
   } catch (error) {
     if (
       token === undefined ||
@@ -52,6 +63,6 @@ export async function runQuery(
     const renewing = tokens.get("refused", token).catch(() => undefined);
     const fresh = await unlessAborted(renewing, signal);
     if (fresh === undefined) throw error;
-    return http.sql(body, fresh, signal, isIdempotent);
+    return send(fresh);
   }
 }

@@ -24,6 +24,7 @@ export type DataType =
   | "Json"
   | "Bytes"
   | "Uuid"
+  | "File"
   | { Decimal: { precision: number; scale: number } }
   | { Embedding: number };
 

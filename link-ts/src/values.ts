@@ -41,6 +41,8 @@ const toBytes: Convert = (cell) => {
   if (typeof cell === "string") return fromBase64(cell);
   return Array.isArray(cell) ? Uint8Array.from(cell) : cell;
 };
+const toFileInfo: Convert = (cell) =>
+  typeof cell === "string" ? JSON.parse(cell) : cell;
 const toNumbers: Convert = (cell) =>
   Array.isArray(cell) ? cell.map(toNumber) : cell;
 
@@ -60,6 +62,8 @@ function conversion(field: Column, options: ValueOptions): Convert | undefined {
       return toNumber;
     case "Bytes":
       return toBytes;
+    case "File":
+      return toFileInfo;
     default:
       return undefined;
   }
@@ -146,7 +150,7 @@ export function toCell(value: unknown): unknown {
   if (ArrayBuffer.isView(value))
     return Array.from(bytesOf(value) ?? (value as Float32Array));
   if (Array.isArray(value)) return value.map(toItem);
-  // JSON columns accept a string.
+  // JSON and FILE columns accept a string.
   if (typeof value === "object" && value !== null)
     return JSON.stringify(value, jsonReplacer);
   return value;

@@ -10,6 +10,7 @@ export * from "../index.js";
 const platform: Platform = {
   loadModule: () => unpack(packed),
   closesIdleSocket: true,
+  streamsUploads: true,
   loadSocket: () => globalSocket() ?? packageSocket(),
 };
 
