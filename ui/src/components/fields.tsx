@@ -93,6 +93,26 @@ export function MultilineField({
   );
 }
 
+export function FileField({
+  onChange,
+  ...frame
+}: Labelled & { onChange: (file: File | undefined) => void }): ReactNode {
+  return (
+    <Frame {...frame}>
+      {(control) => (
+        <input
+          type="file"
+          onChange={(event) => onChange(event.target.files?.[0])}
+          // The screen behind the form would import a dropped file.
+          onDragOver={(event) => event.stopPropagation()}
+          onDrop={(event) => event.stopPropagation()}
+          {...control}
+        />
+      )}
+    </Frame>
+  );
+}
+
 export function SearchField(props: Control<string>): ReactNode {
   return (
     <TextField compact type="search" placeholder={props.label} {...props} />

@@ -1,5 +1,6 @@
 // Converts values from the wire format to text. Each value has one text form for display, editing, export and import.
-import type { DataType, Field, QueryAnswer } from "kalam-link";
+import type { DataType, Field, FileInfo, QueryAnswer } from "kalam-link";
+import { bytes } from "./format";
 
 /** The values of one row, in column order and in the wire format. */
 export type Cells = readonly unknown[];
@@ -82,8 +83,20 @@ export function cellText(cell: unknown, type: DataType): string | null {
   }
 }
 
-/** Returns the start of {@link cellText} for display in a grid, with an ellipsis if it was truncated. */
+/** Returns the file of a FILE value. A live query has already parsed the value. */
+export function fileOf(cell: unknown, type: DataType): FileInfo | undefined {
+  if (type !== "File" || !cell) return undefined;
+  return typeof cell === "string" ? JSON.parse(cell) : (cell as FileInfo);
+}
+
+export function fileLabel({ name, size }: FileInfo): string {
+  return `${name} (${bytes(size)})`;
+}
+
+/** Returns the text for a grid: a file's label, or the start of {@link cellText} with an ellipsis if it was truncated. */
 export function cellPreview(cell: unknown, type: DataType): string | null {
+  const file = fileOf(cell, type);
+  if (file) return fileLabel(file);
   const text = cellText(
     Array.isArray(cell) ? cell.slice(0, PREVIEW_CHARS_MAX) : cell,
     type,

@@ -3,6 +3,7 @@ import {
   BrowserSession,
   type ClientOptions,
   type KalamClient,
+  type Queries,
 } from "kalam-link";
 import { createContext, useContext } from "react";
 
@@ -44,4 +45,10 @@ export function useConnection(): Connection {
   const connection = useContext(ConnectionContext);
   if (!connection) throw new Error("no user is signed in");
   return connection;
+}
+
+/** Returns the query methods that impersonate `user`. An empty name means the signed-in user. */
+export function useQueriesAs(user: string): Queries {
+  const { client } = useConnection();
+  return user ? client.as(user) : client;
 }

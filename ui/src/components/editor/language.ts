@@ -16,7 +16,7 @@ const dialect = SQLDialect.define({
     recursive rename replace restore returning right role rollback select set shared show storage stream table then to topic union unique update use user
     using values view when where window with`),
   types:
-    "bigint boolean bytes date datetime decimal double embedding float int json smallint text time timestamp uuid varchar",
+    "bigint boolean bytes date datetime decimal double embedding file float int json smallint text time timestamp uuid varchar",
   builtin:
     words(`abs array_agg avg coalesce concat count current_user date_trunc generate_series length lower max min now round row_number
     snowflake_id string_agg sum to_char ulid upper uuid_v7`),

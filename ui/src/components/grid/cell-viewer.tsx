@@ -57,10 +57,12 @@ export function CellViewer({
   field,
   cell,
   onClose,
+  children,
 }: {
   field: Field;
   cell: unknown;
   onClose: () => void;
+  children?: ReactNode;
 }): ReactNode {
   const views = useMemo(() => viewsOf(cell, field), [cell, field]);
   const [view, setView] = useState(Object.keys(views)[0] as string);
@@ -71,6 +73,7 @@ export function CellViewer({
       onClose={onClose}
     >
       <div className="stack">
+        {children}
         <div className="spread">
           <Switcher
             label="View"

@@ -1,5 +1,5 @@
 // biome-ignore-all lint/a11y/noNoninteractiveElementToInteractiveRole: a table with a cursor is ARIA's grid.
-import type { DataType } from "kalam-link";
+import type { DataType, FileInfo } from "kalam-link";
 import { ArrowUpRight } from "lucide-react";
 import {
   type CSSProperties,
@@ -14,6 +14,7 @@ import {
   type Cells,
   cellPreview,
   cellText,
+  fileOf,
   type RowSet,
   typeName,
 } from "~/lib/format-cells";
@@ -53,6 +54,8 @@ interface Props {
   /** Loads the whole value of a truncated cell. Returns `undefined` if the cell is not truncated. */
   complete?: (cells: Cells, column: number) => Promise<Cells> | undefined;
   linkOf?: (cells: Cells, column: number) => CellLink | undefined;
+  /** Renders a file in the cell viewer. Only a grid that knows the file's table can load the file. */
+  renderFile?: (file: FileInfo) => ReactNode;
   /** Returns the change to highlight a row for. The row flashes once for each `id`. */
   flashOf?: (cells: Cells) => { id: number; kind: string } | undefined;
 }
@@ -66,6 +69,7 @@ export function Grid({
   editing,
   complete,
   linkOf,
+  renderFile,
   flashOf,
 }: Props): ReactNode {
   const { fields, rows } = set;
@@ -91,13 +95,12 @@ export function Grid({
   const open = ({ shiftKey }: { shiftKey: boolean }) => {
     if (!cells || !field) return;
     withWholeCell(cells, (whole) => {
+      const file = fileOf(whole[cursor.column], field.data_type);
       if (shiftKey || !editing?.onEdit(whole, cursor.column))
         show(
-          <CellViewer
-            field={field}
-            cell={whole[cursor.column]}
-            onClose={close}
-          />,
+          <CellViewer field={field} cell={whole[cursor.column]} onClose={close}>
+            {file && renderFile?.(file)}
+          </CellViewer>,
         );
     });
   };

@@ -1,8 +1,9 @@
-import type { ReactNode } from "react";
+import { type ReactNode, useState } from "react";
 import { MultilineField, SelectField } from "~/components/fields";
 import { type Closable, StatementDialog } from "~/components/statement-dialog";
 import { useForm } from "~/lib/input-drafts";
 import { canBeEmpty } from "~/lib/sql-text";
+import { type Upload, UploadField, uploadText } from "./file-uploads";
 import { type Column, insert, type Target, valueFor } from "./row-statements";
 
 const DEFAULT = "Default";
@@ -31,6 +32,7 @@ export function InsertDialog({
     `insert-blank/${table.id}`,
     {},
   );
+  const [uploads, setUploads] = useState(new Map<string, Upload | undefined>());
   const fields = columns.map((column) => {
     const name = column.column_name;
     const meanings = blankMeanings(column);
@@ -42,6 +44,10 @@ export function InsertDialog({
   });
   const row = () =>
     fields.map(({ column, name, text, blank }) => {
+      if (column.data_type === "FILE")
+        return uploads.get(name) || blank === REQUIRED
+          ? valueFor(column, uploadText(name, uploads.get(name)))
+          : "NULL";
       if (text || blank === EMPTY) return valueFor(column, text);
       if (blank === REQUIRED) throw new Error(`Enter a value for ${name}.`);
       return blank === NULL ? "NULL" : "DEFAULT";
@@ -60,19 +66,30 @@ export function InsertDialog({
       <div className="side-by-side">
         {fields.map(({ column, name, meanings, blank, text }) => (
           <div key={name} className="insert-field">
-            <MultilineField
-              label={name}
-              hint={column.data_type}
-              placeholder={
-                {
-                  [DEFAULT]: column.default_value ?? "",
-                  [NULL]: "NULL",
-                  [EMPTY]: "''",
-                }[blank]
-              }
-              value={text}
-              onChange={(text) => texts.set({ [name]: text })}
-            />
+            {column.data_type === "FILE" ? (
+              <UploadField
+                target={target}
+                label={name}
+                value={uploads.get(name)}
+                onChange={(upload) =>
+                  setUploads((all) => new Map(all).set(name, upload))
+                }
+              />
+            ) : (
+              <MultilineField
+                label={name}
+                hint={column.data_type}
+                placeholder={
+                  {
+                    [DEFAULT]: column.default_value ?? "",
+                    [NULL]: "NULL",
+                    [EMPTY]: "''",
+                  }[blank]
+                }
+                value={text}
+                onChange={(text) => texts.set({ [name]: text })}
+              />
+            )}
             {meanings.length > 1 && (
               <SelectField
                 label={`If ${name} is blank`}

@@ -6,7 +6,7 @@ import type { Editing } from "~/components/grid/grid";
 import { StatementDialog } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
 import { plural } from "~/lib/format";
-import { type Cells, cellText, type RowSet } from "~/lib/format-cells";
+import { type Cells, cellText, fileOf, type RowSet } from "~/lib/format-cells";
 import { useDraft } from "~/lib/input-drafts";
 import { canBeEmpty } from "~/lib/sql-text";
 import { CascadeWarning } from "./constraint-lists";
@@ -18,6 +18,7 @@ import {
   type Target,
   update,
 } from "./row-statements";
+import { UpdateFileDialog } from "./update-file-dialog";
 
 /** An unsaved cell edit. `row` is the SQL condition that identifies the row. */
 interface Edit {
@@ -89,7 +90,17 @@ export function useRowEditing(
         target.table.kind === "STREAM"
       )
         return false;
-      if (!isEdited(cells, index))
+      if (field.data_type === "File")
+        show(
+          <UpdateFileDialog
+            target={target}
+            row={rowOf(cells)}
+            column={column}
+            current={fileOf(cells[index], field.data_type)}
+            onClose={close}
+          />,
+        );
+      else if (!isEdited(cells, index))
         setEdit({
           row: rowOf(cells),
           column,

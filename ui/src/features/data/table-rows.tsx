@@ -23,6 +23,7 @@ import { useForm } from "~/lib/input-drafts";
 import { useQueryTabs, useWatchLive } from "~/lib/open-queries";
 import { useConnection } from "~/lib/session-context";
 import { rowsDraft, useForeignKeyLinks } from "./constraints";
+import { FilePreview } from "./file-preview";
 import { Filters } from "./filters";
 import { completeCell, PAGE_ROWS, readPage } from "./read-page";
 import { useRowEditing } from "./row-editing";
@@ -146,6 +147,9 @@ export function Rows({
                 completeCell(client, page, cells, column)
               }
               linkOf={linkOf}
+              renderFile={(file) =>
+                isWritable && <FilePreview target={target} file={file} />
+              }
               editing={isWritable ? editing : undefined}
               sorting={{
                 order,
