@@ -7,7 +7,7 @@ import { join } from "node:path";
 import axe from "axe-core";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { Auth, createClient } from "../../dist/node.js";
+import { Auth, createClient, type FileInfo } from "../../dist/node.js";
 import { TestCluster } from "../support/cluster.js";
 import { launch, Pages } from "../support/pages.js";
 import { FaultyProxy } from "../support/proxy.js";
@@ -586,6 +586,105 @@ test("only the author receives a draft or a deleted message", async () => {
   await anna.click("article:has-text('limerick') button:text-is('Discard')");
   await anna.waitForSelector(".drafts article", { state: "detached" });
   expect(await toBen.all()).not.toContain("limerick");
+});
+
+async function sendFile(
+  page: Page,
+  name: string,
+  mimeType: string,
+  buffer: Buffer,
+): Promise<void> {
+  const [chooser] = await Promise.all([
+    page.waitForEvent("filechooser"),
+    page.click("button:text-is('Attach')"),
+  ]);
+  await chooser.setFiles({ name, mimeType, buffer });
+  await page.click(".composer button[type=submit]");
+  await page.waitForSelector(`.attachment button:has-text('${name}')`);
+}
+
+async function findAttachment(name: string): Promise<FileInfo> {
+  const row = await clientOf("anna").queryOne(
+    "SELECT attachment FROM messages WHERE attachment->>'name' = $1",
+    [name],
+  );
+  return row?.attachment as FileInfo;
+}
+
+test("a member sees an uploaded image live, and a stranger and a removed member get 404", async () => {
+  const { anna, ben } = await sharedRoom("photos");
+  const png = await anna.screenshot({
+    clip: { x: 0, y: 0, width: 320, height: 200 },
+  });
+  await anna.fill(".composer input", "Our rooms");
+  await sendFile(anna, "rooms.png", "image/png", png);
+  const image = await ben
+    .getByAltText("rooms.png")
+    .evaluate(async (image: HTMLImageElement) => {
+      await image.decode();
+      return { url: image.src, width: image.naturalWidth };
+    });
+  expect(image.width).toBe(320);
+  expect(await lines(ben)).toEqual(["Our rooms"]);
+  await screenshot(ben, "chat-attachment");
+  await checkAccessibility(anna);
+  const [download] = await Promise.all([
+    ben.waitForEvent("download"),
+    ben.click(".attachment button"),
+  ]);
+  expect(readFileSync(await download.path()).equals(png)).toBe(true);
+
+  const { id } = await findAttachment("rooms.png");
+  // Pass the code as a string, because vitest rewrites `import`.
+  const request = (page: Page, user: keyof typeof people) =>
+    page.evaluate(`import("/link.js").then(({ Auth, createClient }) => {
+      const client = createClient({ url: "${server.url}", auth: Auth.basic("${user}", "${people[user]}") });
+      return Promise.all(["downloadFile", "createFileLink"].map((method) =>
+        client[method]("chat_app.messages", { id: "${id}" }).then(() => 200, (error) => error.status)));
+    })`);
+  expect(await request(ben, "ben")).toEqual([200, 200]);
+  expect(await request(await signIn("cleo"), "cleo")).toEqual([404, 404]);
+  server.shell(
+    "-c",
+    "DELETE FROM chat_app.members WHERE name = 'ben' AND room IN (SELECT id FROM chat_app.rooms WHERE name = 'photos')",
+  );
+  await ben.waitForSelector(".attachment", { state: "detached" });
+  expect(await request(ben, "ben")).toEqual([404, 404]);
+  expect((await ben.goto(image.url))?.status()).toBe(404);
+});
+
+test("uploaded HTML and SVG never run in the server's origin", async () => {
+  const anna = await signIn("anna");
+  await createRoom(anna, "scripts");
+  const script = "<script>localStorage.setItem('ran', 'yes')</script>";
+  const html = `<!doctype html>${script}`;
+  const svg = `<svg xmlns="http://www.w3.org/2000/svg">${script}</svg>`;
+  const tab = await anna.context().newPage();
+  for (const [name, type, text, isDisplayed] of [
+    ["page.html", "text/html", html, false],
+    ["drawing.svg", "image/svg+xml", svg, false],
+    ["page.txt", "text/html", html, true],
+    ["drawing.png", "image/svg+xml", svg, true],
+  ] as const) {
+    await sendFile(anna, name, type, Buffer.from(text));
+    const { url } = await clientOf("anna").createFileLink(
+      "messages",
+      await findAttachment(name),
+    );
+    if (isDisplayed) {
+      await tab.goto(url);
+      expect(
+        await tab.evaluate("[origin, document.scripts.length]"),
+        name,
+      ).toEqual(["null", 0]);
+    } else
+      await expect(tab.goto(url), name).rejects.toThrow(
+        /Download is starting|ERR_ABORTED/,
+      );
+  }
+  await tab.goto(`${server.url}/v1/api/healthcheck`);
+  for (const page of [tab, anna])
+    expect(await page.evaluate("localStorage.getItem('ran')")).toBeNull();
 });
 
 test("users cannot add themselves to a room or write as another user", async () => {

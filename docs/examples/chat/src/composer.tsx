@@ -1,7 +1,9 @@
 import { useKalam } from "kalam-link/react";
 import { type FormEvent, useRef, useState } from "react";
+import type { Outbox } from "./outbox";
 import type { Rooms } from "./schema";
 import { useAction } from "./use-action";
+import { useUpload } from "./use-upload";
 
 // Half the TTL of the `typing` table.
 const TELL_EVERY_MS = 2_000;
@@ -9,13 +11,16 @@ const TELL_EVERY_MS = 2_000;
 export function Composer(props: {
   room: Rooms;
   user: string;
-  send: (room: string, body: string) => void;
+  send: Outbox["send"];
 }) {
   const client = useKalam();
   const typing = { room: props.room.id, author: props.user };
   const [body, setBody] = useState("");
   const toldAt = useRef(Number.NEGATIVE_INFINITY);
   const { run, isBusy, failure } = useAction();
+  const { upload, attach, detach } = useUpload();
+  const picker = useRef<HTMLInputElement>(null);
+  const canSend = !isBusy && (upload ? !!upload.stored : body.trim() !== "");
 
   const change = (text: string) => {
     setBody(text);
@@ -34,9 +39,9 @@ export function Composer(props: {
 
   const submit = (event: FormEvent) => {
     event.preventDefault();
-    const text = body.trim();
-    if (text === "" || isBusy) return;
-    props.send(props.room.id, text);
+    if (!canSend) return;
+    props.send(props.room.id, body.trim(), upload?.stored);
+    detach();
     clear();
   };
 
@@ -48,6 +53,18 @@ export function Composer(props: {
 
   return (
     <form className="composer" onSubmit={submit}>
+      {upload && (
+        <p className="upload">
+          {upload.name}
+          {upload.fraction !== undefined && (
+            <progress aria-label="Upload" value={upload.fraction} />
+          )}
+          {upload.failure && <span role="alert">{upload.failure}</span>}
+          <button type="button" onClick={detach}>
+            Remove
+          </button>
+        </p>
+      )}
       <input
         aria-label="Message"
         placeholder={`Message #${props.room.name}, or ask @assistant`}
@@ -55,14 +72,27 @@ export function Composer(props: {
         readOnly={isBusy}
         onChange={(event) => change(event.target.value)}
       />
+      <input
+        ref={picker}
+        type="file"
+        hidden
+        onChange={({ target }) => {
+          if (target.files?.[0]) void attach(target.files[0]);
+          target.value = "";
+        }}
+      />
+      <button type="button" onClick={() => picker.current?.click()}>
+        Attach
+      </button>
       <button
         type="button"
-        disabled={isBusy || body.trim() === ""}
+        // Sending a draft copies it to a new row, and a file cannot move to another row.
+        disabled={isBusy || !!upload || body.trim() === ""}
         onClick={() => run(saveDraft)}
       >
         Save draft
       </button>
-      <button type="submit" disabled={isBusy || body.trim() === ""}>
+      <button type="submit" disabled={!canSend}>
         Send
       </button>
       {failure && <p role="alert">{failure}</p>}

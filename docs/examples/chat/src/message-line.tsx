@@ -1,5 +1,6 @@
 import { useKalam } from "kalam-link/react";
 import { type FormEvent, memo, useState } from "react";
+import { Attachment } from "./attachment";
 import { Avatar } from "./avatar";
 import type { Messages as Message } from "./schema";
 import { useAction } from "./use-action";
@@ -13,7 +14,7 @@ export const Line = memo(function Line(props: {
   isOwn: boolean;
   isFirst: boolean;
 }) {
-  const { author, body, sent_at, is_writing } = props.message;
+  const { author, body, attachment, sent_at, is_writing } = props.message;
   const [isEditing, setIsEditing] = useState(false);
   if (isEditing)
     return <Editor message={props.message} onEnd={() => setIsEditing(false)} />;
@@ -47,6 +48,7 @@ export const Line = memo(function Line(props: {
         {props.isFirst && !props.isOwn && (
           <strong title={author}>{props.authorName}</strong>
         )}
+        {attachment && <Attachment key={attachment.id} file={attachment} />}
         {body}
         {!is_writing && <small>{TIME.format(sent_at)}</small>}
       </div>

@@ -58,9 +58,12 @@ export function Messages(props: {
             isFirst={all[index - 1]?.author !== message.author}
           />
         ))}
-        {unsent.map(({ id, body, failure }) => (
+        {unsent.map(({ id, body, attachment, failure }) => (
           <li key={id} className="message own unsent">
             <div className="bubble">
+              {attachment && (
+                <div className="attachment">{attachment.name}</div>
+              )}
               {body}
               <small>{failure ?? "sending"}</small>
             </div>

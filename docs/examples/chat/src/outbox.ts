@@ -1,4 +1,4 @@
-import { KalamError } from "kalam-link";
+import { type FileInfo, KalamError } from "kalam-link";
 import { useKalam } from "kalam-link/react";
 import { useCallback, useEffect, useState } from "react";
 
@@ -8,12 +8,13 @@ export interface Unsent {
   id: string;
   room: string;
   body: string;
+  attachment: FileInfo | undefined;
   failure: string | undefined;
 }
 
 export interface Outbox {
   unsent: readonly Unsent[];
-  send: (room: string, body: string) => void;
+  send: (room: string, body: string, attachment?: FileInfo) => void;
 }
 
 // Retry on a timer too, because a busy server can reject a write without a reconnect to trigger the retry.
@@ -29,7 +30,7 @@ export function useOutbox(): Outbox {
   // biome-ignore lint/correctness/useExhaustiveDependencies: each retry must run the effect again.
   useEffect(() => {
     if (!next) return;
-    const { id, room, body } = next;
+    const { id, room, body, attachment } = next;
     const leaving = new AbortController();
     const { signal } = leaving;
     const retry = () => {
@@ -39,7 +40,11 @@ export function useOutbox(): Outbox {
       signal.addEventListener("abort", client.onConnect(again));
     };
     client
-      .insert("chat_app.messages", { room, body }, { requestId: id, signal })
+      .insert(
+        "chat_app.messages",
+        { room, body, attachment },
+        { requestId: id, signal },
+      )
       .then(
         () => setUnsent((all) => all.filter((other) => other.id !== id)),
         (error: unknown) => {
@@ -52,9 +57,15 @@ export function useOutbox(): Outbox {
     return () => leaving.abort();
   }, [client, next, tries]);
 
-  const send = useCallback((room: string, body: string) => {
-    const id = crypto.randomUUID();
-    setUnsent((all) => [...all, { id, room, body, failure: undefined }]);
-  }, []);
+  const send = useCallback(
+    (room: string, body: string, attachment?: FileInfo) => {
+      const id = crypto.randomUUID();
+      setUnsent((all) => [
+        ...all,
+        { id, room, body, attachment, failure: undefined },
+      ]);
+    },
+    [],
+  );
   return { unsent, send };
 }

@@ -30,6 +30,14 @@ export interface Messages {
   is_writing: boolean;
   is_draft: boolean;
   deleted_at: Date | null;
+  attachment: {
+    id: string;
+    sub: string;
+    name: string;
+    size: number;
+    mime: string;
+    sha256: string;
+  } | null;
 }
 
 /** A row of `chat_app.online`. */
