@@ -5,8 +5,13 @@
 
 use std::array::from_fn;
 
+use crate::simd::with_wide_vectors;
+
 /// The number of rows whose distances are computed together.
 const LANES: usize = 8;
+
+/// The number of dimensions that are transposed at a time, so that the values of all lanes are adjacent.
+const TILE: usize = 4;
 
 /// The measure that a vector function or one of pgvector's operators computes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -85,18 +90,37 @@ fn sums<const N: usize, const K: usize, T: Copy + Into<f64>>(
     query: &[T],
     terms: impl Fn(f64, f64) -> [f64; K],
 ) -> [[f64; N]; K] {
-    let (rows, mut sums) = (rows.map(|row| &row[..query.len()]), [[0.0; N]; K]);
-    for (dimension, value) in query.iter().enumerate() {
-        for (lane, row) in rows.iter().enumerate() {
-            for (sums, term) in sums
-                .iter_mut()
-                .zip(terms(row[dimension].into(), (*value).into()))
-            {
-                sums[lane] += term;
+    with_wide_vectors(
+        #[inline(always)]
+        || {
+            let mut sums = [[0.0; N]; K];
+            let mut add = |values: [f32; N], value: T| {
+                for (lane, own) in values.into_iter().enumerate() {
+                    let terms = terms(own.into(), value.into());
+                    for sum in 0..K {
+                        sums[sum][lane] += terms[sum];
+                    }
+                }
+            };
+            let (tiles, rest) = query.as_chunks::<TILE>();
+            for (index, values) in tiles.iter().enumerate() {
+                let mut tile = [[0.0; N]; TILE];
+                for (lane, row) in rows.iter().enumerate() {
+                    let part = &row.as_chunks::<TILE>().0[index];
+                    for dimension in 0..TILE {
+                        tile[dimension][lane] = part[dimension];
+                    }
+                }
+                for dimension in 0..TILE {
+                    add(tile[dimension], values[dimension]);
+                }
             }
-        }
-    }
-    sums
+            for (dimension, value) in (tiles.len() * TILE..).zip(rest) {
+                add(rows.map(|row| row[dimension]), *value);
+            }
+            sums
+        },
+    )
 }
 
 #[cfg(test)]

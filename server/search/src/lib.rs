@@ -8,6 +8,7 @@ mod bm25;
 mod distance;
 mod error;
 pub mod quantization;
+mod simd;
 mod text_query;
 mod tokenizer;
 

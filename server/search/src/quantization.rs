@@ -7,6 +7,7 @@
 //! `4j..4j + 4` of word `i` hold the level of dimension `j × words + i`, which lets the compiler vectorise the dot product.
 
 use crate::distance::{Metric, norm};
+use crate::simd::with_wide_vectors;
 
 const HEADER_BYTES: usize = 12;
 const LEVELS_PER_WORD: usize = 4;
@@ -121,7 +122,11 @@ impl Estimator {
                 upper: f64::INFINITY,
             };
         }
-        let cosine = (f64::from(self.dot_product(words)) - self.offset) * self.step * scale;
+        let product = with_wide_vectors(
+            #[inline(always)]
+            || self.dot_product(words),
+        );
+        let cosine = (f64::from(product) - self.offset) * self.step * scale;
         let (base, factor) = match self.metric {
             Metric::Cosine => (0.0, -1.0),
             Metric::Euclidean => (norm * norm, -2.0 * norm * self.norm),
@@ -138,6 +143,7 @@ impl Estimator {
         }
     }
 
+    #[inline(always)]
     fn dot_product(&self, words: &[u8]) -> i32 {
         let count = self.levels.len() / LEVELS_PER_WORD;
         let words = &words.as_chunks().0[..count];

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::SortOptions;
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{DataType as ArrowType, SchemaRef};
 use datafusion::catalog::Session;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{DataFusionError, Result};
@@ -393,7 +393,10 @@ impl ExecutionPlan for TableScan {
             direction: self.direction,
             ranges,
             batches: None,
-            batch_rows: task.session_config().batch_size(),
+            batch_rows: task
+                .session_config()
+                .batch_size()
+                .min(vector_batch_rows(&self.schema())),
             rows_left: self.limit.unwrap_or(usize::MAX),
         };
         let mut batches = stream::try_unfold(reading, PartitionScan::next)
@@ -468,4 +471,18 @@ impl PartitionScan {
         }
         Ok(None)
     }
+}
+
+/// Returns the number of rows whose vectors fit into the CPU's cache. The allocator also reuses buffers of this size, whereas
+/// it returns larger ones to the operating system.
+fn vector_batch_rows(schema: &SchemaRef) -> usize {
+    const BATCH_FLOATS: usize = 128 << 10;
+    const ROWS_MIN: usize = 32;
+    let floats = schema.fields().iter().map(|field| match field.data_type() {
+        ArrowType::FixedSizeList(_, length) => *length as usize,
+        _ => 0,
+    });
+    BATCH_FLOATS
+        .checked_div(floats.sum())
+        .map_or(usize::MAX, |rows| rows.max(ROWS_MIN))
 }

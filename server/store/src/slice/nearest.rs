@@ -87,12 +87,15 @@ impl NearestSearch<'_> {
         })
         .await?;
         keep_best(&mut best);
-        best.sort_unstable_by(by_lower_bound);
         let (mut shortlist, mut checked) = (Shortlist::new(self.k), 0);
         while checked < best.len() {
             let end = best
                 .len()
                 .min(checked + self.k.max(checked).min(CHUNK_ROWS_MAX));
+            // Most searches check few rows, so only the next chunk is sorted.
+            let (before_last, ..) =
+                best[checked..].select_nth_unstable_by(end - checked - 1, by_lower_bound);
+            before_last.sort_unstable_by(by_lower_bound);
             let count = best[checked..end]
                 .partition_point(|(_, estimate)| estimate.lower <= shortlist.threshold());
             if count == 0 {

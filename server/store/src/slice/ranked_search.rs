@@ -64,12 +64,13 @@ impl RankedRows {
         let mut lists = Vec::from_iter(lists.into_iter().zip(scorers));
         // The rare terms come first, because they may leave few rows to look up for the common ones.
         lists.sort_by_key(|((list, _), _)| !list.is_complete());
+        let is_restricted = wanted != visible;
         let (mut hits, mut unread) = (Vec::<Hit>::new(), TermSet::MAX);
         for ((mut list, terms), scorer) in lists {
             if !list.is_complete() {
                 if !query.may_match(unread) && hits.len() <= SAMPLE_ROWS / 2 {
                     list.restrict(keys.ranges_of(hits.iter().map(|hit| hit.key)));
-                } else if wanted != visible {
+                } else if is_restricted {
                     list.restrict(wanted.clone());
                 }
                 list.read(usize::MAX, &mut keys).await?;
@@ -77,7 +78,8 @@ impl RankedRows {
             add_term(&mut hits, list.by_row(), scorer, terms);
             unread &= !terms;
             hits.retain(|hit| {
-                query.may_match(hit.terms | unread) && postings::covers(&wanted, keys.get(hit.key))
+                query.may_match(hit.terms | unread)
+                    && (!is_restricted || postings::covers(&wanted, keys.get(hit.key)))
             });
         }
         Ok(Self {
