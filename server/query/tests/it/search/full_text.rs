@@ -1,5 +1,6 @@
 //! Random texts and search queries.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use serde_json::json;
@@ -91,6 +92,35 @@ async fn i15_an_index_finds_the_same_rows_as_a_scan() {
         }
     }
     assert!(found > 500, "{found}");
+}
+
+#[tokio::test]
+async fn i15_an_index_includes_the_writes_during_its_build() {
+    let (dbs, mut random) = (open(), Random::new(7));
+    create(&dbs[0], "t").await;
+    let fill = "INSERT INTO t SELECT value % 4, value / 4, 0, 'cats w' || value FROM generate_series(0, 9999); STORAGE FLUSH TABLE t";
+    dbs[0].run(&root(), fill).await;
+    let compare = async |source: &str| {
+        let sql =
+            |source: &str| format!("SELECT room, id FROM {source} AND id < 50 ORDER BY room, id");
+        let expected = rows(&dbs, &root(), &sql("t WHERE body LIKE '%cat%'"), &[]).await;
+        assert_eq!(rows(&dbs, &root(), &sql(source), &[]).await, expected);
+    };
+    let is_built = Cell::new(false);
+    let building = async {
+        index(&dbs[0], "t").await;
+        is_built.set(true);
+    };
+    let writing = async {
+        while !is_built.get() {
+            dbs[0]
+                .run(&root(), &writes(&mut random).replace('@', "t"))
+                .await;
+            compare("t WHERE text_match(body, 'cat', 'english')").await;
+        }
+    };
+    tokio::join!(building, writing);
+    compare("text_search('t', 'body', 'cat') WHERE true").await;
 }
 
 #[tokio::test]

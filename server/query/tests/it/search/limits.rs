@@ -1,4 +1,4 @@
-//! The limits of writes to a full-text index.
+//! The limits of a full-text index.
 
 use kalam_link_core::ErrorCode;
 use kalam_store::system_records::SWEEPS;
@@ -93,4 +93,29 @@ async fn a_long_primary_key_counts_towards_the_limit() {
         ErrorCode::StatementTooLarge
     );
     db.run(&root(), &insert(40)).await;
+}
+
+#[tokio::test]
+async fn a_search_with_too_many_postings_is_rejected() {
+    let db = Db::open();
+    db.run(
+        &root(),
+        &format!("{}; {INDEX}", TABLE.replace("INT", "TEXT")),
+    )
+    .await;
+    // With such a long key, each posting counts 63 times.
+    let words = String::from_iter((0..1_000).map(|number| format!("w{number} ")));
+    for row in 0..17 {
+        db.run(
+            &root(),
+            &format!("INSERT INTO t VALUES (repeat('k', 4000) || {row}, '{words}')"),
+        )
+        .await;
+    }
+    let count = |query| format!("SELECT count(*)::INT FROM text_search('t', 'body', '{query}')");
+    assert_eq!(db.rows(&root(), &count("w1*")).await, "[[17]]");
+    assert_eq!(
+        code(&db, &root(), &count("w*")).await,
+        ErrorCode::ResultTooLarge
+    );
 }
