@@ -41,8 +41,14 @@ const toBytes: Convert = (cell) => {
   if (typeof cell === "string") return fromBase64(cell);
   return Array.isArray(cell) ? Uint8Array.from(cell) : cell;
 };
-const toFileInfo: Convert = (cell) =>
-  typeof cell === "string" ? JSON.parse(cell) : cell;
+const toFileInfo: Convert = (cell) => {
+  try {
+    return typeof cell === "string" ? JSON.parse(cell) : cell;
+  } catch {
+    // A UNION can put any text into a column of files.
+    return cell;
+  }
+};
 const toNumbers: Convert = (cell) =>
   Array.isArray(cell) ? cell.map(toNumber) : cell;
 

@@ -216,7 +216,7 @@ settings! {
         write_buffer_bytes: usize = kalam_store::StoreOptions::default().write_buffer_bytes,
         /// Size of the cache for segment blocks and footers.
         segment_cache_bytes: usize = kalam_segment::FileOptions::default().cache_bytes,
-        /// How long a segment file is kept after it is replaced or its table is dropped. A copy of `db` that is
+        /// How long a segment file or an uploaded file is kept after it is replaced or deleted. A copy of `db` that is
         /// younger than this can still find all the files that it refers to. Files are deleted earlier if the disk
         /// reaches its reserve.
         keep_replaced_hours: u32 = kalam_engine::EngineOptions::default().keep_replaced_hours,

@@ -43,7 +43,7 @@ pub struct MarkedSnapshot {
 }
 
 /// The call that a leader makes to itself before it changes the voters, after adding them to
-/// [`voter_sets`](Cluster::voter_sets). It succeeds once a majority of the new voters has every segment file.
+/// [`voter_sets`](Cluster::voter_sets). It succeeds once a majority of the new voters has every file.
 #[derive(Serialize, Deserialize)]
 pub struct PrepareVoters {
     pub voters: BTreeSet<MemberId>,

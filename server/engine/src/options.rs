@@ -11,7 +11,7 @@ pub struct EngineOptions {
     pub audit_retention_days: u32,
     /// How long a dropped user can be restored. After that, the user's rows are purged.
     pub user_retention_days: u32,
-    /// How long a segment file is kept after another segment has replaced it.
+    /// How long a segment file or an uploaded file is kept after it is replaced or deleted.
     pub keep_replaced_hours: u32,
     /// The storage quota of each account with the role `user` that has no quota of its own.
     pub user_quota_bytes: Option<u64>,

@@ -448,7 +448,7 @@ impl Error {
             Self::InvalidValue { source, .. } => source.hint().map(str::to_owned),
             Self::Statement { source, .. } => source.hint(),
             Self::Forwarded(error) => error.hint.clone(),
-Self::File(error) => error.hint().map(str::to_owned),
+            Self::File(error) => error.hint().map(str::to_owned),
             Self::Constraint(error) => error.hint(),
             Self::Engine(kalam_engine::Error::NeededByConstraint { constraint, table }) => Some(
                 format!("ALTER TABLE {table} DROP CONSTRAINT \"{constraint}\" first"),

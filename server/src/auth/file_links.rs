@@ -2,15 +2,15 @@
 
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_link_core::ErrorCode;
-use kalam_model::{Caller, Timestamp, UploadId, UserId, UserRecord};
+use kalam_model::{Caller, Timestamp, UploadId, UserId};
 use serde::{Deserialize, Serialize};
 
 use super::jwt::{IssuedToken, expiry_after};
-use super::{Auth, auth_failure};
+use super::{Auth, AuthMethod, Authenticated, Grantor, auth_failure};
 use crate::http::RequestError;
 
-/// The claims of a link. Links and sessions each have a required claim that the other lacks, so neither passes for the
-/// other.
+/// The claims of a link. Links and sessions each have a required claim that the other lacks, so neither is accepted as
+/// the other.
 #[derive(Serialize, Deserialize)]
 struct LinkClaims {
     #[serde(rename = "sub")]
@@ -22,12 +22,15 @@ struct LinkClaims {
     file: UploadId,
     #[serde(rename = "as", default, skip_serializing_if = "Option::is_none")]
     as_user: Option<String>,
+    /// The service that requested the user's token, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    grantor: Option<Grantor>,
 }
 
 impl Auth {
     pub(crate) fn sign_link(
         &self,
-        user: &UserRecord,
+        Authenticated { user, method, .. }: &Authenticated,
         as_user: Option<String>,
         file: UploadId,
         seconds: u64,
@@ -39,6 +42,10 @@ impl Auth {
             exp: expires_at.unix_ms() / 1_000,
             file,
             as_user,
+            grantor: match method {
+                AuthMethod::Token { verified, .. } => verified.claims.sponsor.clone(),
+                _ => None,
+            },
         };
         Ok(IssuedToken {
             token: self.tokens.encode(&claims)?,
@@ -66,6 +73,9 @@ impl Auth {
             ));
         }
         self.catch_up(PERMISSIONS_AGE_MAX).await?;
+        if let Some(grantor) = &claims.grantor {
+            self.check_grantor(grantor, Timestamp::now())?;
+        }
         match self
             .engine
             .users()

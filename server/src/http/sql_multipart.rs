@@ -200,6 +200,10 @@ impl Form {
             let key = part_name
                 .strip_prefix(FILE_PREFIX)
                 .ok_or_else(|| unexpected_part(part_name))?;
+            // A browser sends this part for an input in which no file was chosen.
+            if part.file_name() == Some("") {
+                continue;
+            }
             let Some(key) = expected.take(key) else {
                 let message = format!(
                     "the part `{part_name}` is repeated, or the statement has no FILE('{key}')"
@@ -224,7 +228,7 @@ impl Form {
         match expected.first() {
             Some(key) => Err(RequestError::new(
                 ErrorCode::MissingFile,
-                format!("the request has no part `{FILE_PREFIX}{key}`"),
+                format!("the request has no file in a part named `{FILE_PREFIX}{key}`"),
             )),
             None => Ok(guards),
         }

@@ -8,7 +8,7 @@ pub mod mock_oidc_provider;
 mod oidc;
 mod revoke_slow_reader;
 mod sessions;
-mod user_tokens;
+pub mod user_tokens;
 
 use std::time::Duration;
 

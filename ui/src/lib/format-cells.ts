@@ -86,7 +86,13 @@ export function cellText(cell: unknown, type: DataType): string | null {
 /** Returns the file of a FILE value. A live query has already parsed the value. */
 export function fileOf(cell: unknown, type: DataType): FileInfo | undefined {
   if (type !== "File" || !cell) return undefined;
-  return typeof cell === "string" ? JSON.parse(cell) : (cell as FileInfo);
+  // A UNION can put any text into a column of files.
+  try {
+    const file = typeof cell === "string" ? JSON.parse(cell) : cell;
+    return typeof file.sha256 === "string" ? file : undefined;
+  } catch {
+    return undefined;
+  }
 }
 
 export function fileLabel({ name, size }: FileInfo): string {

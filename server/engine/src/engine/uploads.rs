@@ -15,8 +15,8 @@ use kalam_model::{
     ApplyResult, Command, FileInfo, GroupId, Rejection, Scope, TableDef, Timestamp, UploadCommand,
     UploadId, UploadPlace, UploadState, UserId,
 };
-use kalam_segment::uploaded_file::{ContentHash, UploadedFile};
-use kalam_segment::{FileWriter, Storage, file_names};
+use kalam_segment::uploaded_file::{self, ContentHash, UploadedFile};
+use kalam_segment::{FileWriter, Storage, block_on, file_names};
 use kalam_store::cold_tier::directories;
 use kalam_store::uploads;
 use tokio::runtime::Handle;
@@ -179,6 +179,7 @@ impl UploadWriter {
     /// Makes the file durable, in a cluster on a majority of the voters, and returns its description.
     pub async fn finish(mut self) -> Result<(FileInfo, UploadGuard), Error> {
         let (output, part) = (self.take_output().await?, self.part);
+        let storage = Arc::clone(&output.storage);
         let guard = run_blocking(|| output.finish(part.into())).await?;
         let info = FileInfo {
             id: guard.place.id.0.to_string(),
@@ -192,7 +193,20 @@ impl UploadWriter {
             place: guard.place.clone(),
             info: info.clone(),
         };
-        guard.engine.propose_upload(finish).await?;
+        let finished = guard.engine.propose_upload(finish).await;
+        if matches!(finished, Err(Error::Conflict)) {
+            // The upload was released. If its storage was dropped too, no task can remove the file.
+            let UploadPlace { directory, id } = guard.place.clone();
+            run_blocking(move || {
+                Ok(block_on(uploaded_file::remove(
+                    &storage,
+                    &directory.place,
+                    id,
+                ))?)
+            })
+            .await?;
+        }
+        finished?;
         guard.engine.cold.replicate_upload(&guard.place).await?;
         Ok((info, guard))
     }

@@ -11,9 +11,7 @@ pub enum FileError {
     NotFound,
     #[error("`{table}` has no FILE column")]
     NoFileColumn { table: TableId },
-    #[error(
-        "the value of column '{column}' is not an unused file that this user has uploaded to this table"
-    )]
+    #[error("column '{column}' requires a new upload by this user to this table")]
     Unusable { column: String },
     #[error("a multipart request must contain exactly one INSERT or UPDATE")]
     NotOneWrite,

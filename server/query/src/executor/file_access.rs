@@ -143,7 +143,7 @@ fn target(env: &StatementEnv<'_>, reference: &TableRef) -> Result<UploadTarget, 
         table_lookup::write_scope(&catalog, caller, &table)?,
         &table.def,
     );
-    // The policies are checked against the row later. A user whom none of them could allow a row stores no bytes.
+    // The policies are checked against the row later. If no policy applies to the user, no bytes are stored.
     let allows_rows = |policy: &Policy| {
         !policy.is_restrictive
             && matches!(

@@ -38,7 +38,7 @@ impl<E: Environment> ReplicaState<E> {
                 if obstacle != last_obstacle {
                     tracing::info!(
                         reason,
-                        "the voters change once a majority of them has every segment file"
+                        "the voters change once a majority of them has every file"
                     );
                 }
                 last_obstacle = obstacle;

@@ -108,7 +108,7 @@ pub(super) async fn link(head: RequestHead) -> Result<Response, Failure> {
     let signed = head
         .state
         .auth
-        .sign_link(&authenticated.user, head.query.user_id, id, seconds)?;
+        .sign_link(&authenticated, head.query.user_id, id, seconds)?;
     let (namespace, table) = (escaped(&head.path.namespace), escaped(&head.path.table));
     let link = FileLink {
         url: format!(

@@ -34,6 +34,14 @@ async fn wait_for_copies(node: &ClusterProcess, files: &[Value]) {
     .await;
 }
 
+async fn wait_for_three_voters(node: &ClusterProcess) {
+    let voters = "SELECT count(*) FILTER (WHERE is_voter AND NOT is_leaving)::INT, count(*)::INT FROM system.cluster";
+    eventually("three voters", async || {
+        (node.sql(voters).await["results"][0]["rows"] == json!([[3, 3]])).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i20_any_volume_can_be_wiped_after_an_acknowledged_upload() {
     let (mut cluster, mut files) = (TestCluster::start(3, &[]).await, Vec::new());
@@ -49,11 +57,7 @@ async fn i20_any_volume_can_be_wiped_after_an_acknowledged_upload() {
                 .any(|other| has_copy(other, &files[node]))
         );
         cluster[node].start().await;
-        let voters = "SELECT count(*) FILTER (WHERE is_voter AND NOT is_leaving)::INT, count(*)::INT FROM system.cluster";
-        eventually("three voters", async || {
-            (cluster[node].sql(voters).await["results"][0]["rows"] == json!([[3, 3]])).then_some(())
-        })
-        .await;
+        wait_for_three_voters(&cluster[node]).await;
         client(&cluster[node])
             .run(INSERT, json!([node, files[node]]))
             .await;
@@ -146,4 +150,38 @@ async fn every_node_uploads_to_a_bucket_and_serves_the_links_of_the_others() {
     }
     cluster[1].sql_ok("DROP TABLE docs; DROP STORAGE far").await;
     assert!(stored(&bucket.root()).is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upload_that_was_lost_with_its_node_does_not_block_the_replacement() {
+    let mut cluster = TestCluster::start(3, &[]).await;
+    cluster[0].sql_ok(USER_TABLE).await;
+    let (file, lost) = (
+        upload(&cluster[0], "", b"one").await,
+        cluster.follower().await,
+    );
+    for node in &cluster.nodes {
+        wait_for_copies(node, std::slice::from_ref(&file)).await;
+    }
+    // This is the state if the receiving node is lost before another node has copied the file.
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
+    for path in cluster.nodes.iter().flat_map(|node| stored(&node.data())) {
+        fs::remove_file(path).unwrap();
+    }
+    cluster[lost].wipe();
+    for node in &mut cluster.nodes {
+        node.spawn(&[]);
+    }
+    for node in &mut cluster.nodes {
+        node.wait_until_ready().await;
+    }
+    wait_for_three_voters(&cluster[lost]).await;
+    let response = cluster[lost]
+        .session()
+        .try_sql(INSERT, json!([1, file]))
+        .await
+        .unwrap();
+    assert_eq!(response["error"]["code"], "CONSTRAINT_VIOLATION");
 }

@@ -181,3 +181,15 @@ async fn i20_a_crash_after_any_step_leaves_no_row_without_a_file_and_no_file_wit
         assert_eq!(root.contents().await, [b"one", b"two"]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upload_whose_storage_is_dropped_leaves_nothing() {
+    let bucket = S3Server::start().await;
+    let (node, ann, _) = start(&schema_in("far", &bucket), &[]).await;
+    let stream = start_upload(&ann, &bucket.root()).await;
+    node.sql_ok("root", "DROP TABLE docs; DROP STORAGE far")
+        .await;
+    assert!(finish(stream).await.contains("CONFLICT"));
+    wait_for_stored(&bucket.root(), 0).await;
+    node.stop().await;
+}

@@ -11,7 +11,9 @@ const FILE: (&str, &str) = ("file:a", "one");
 async fn post(client: &FileClient, parts: &[(&str, &str)]) -> TestResponse {
     let mut body = String::new();
     for (name, contents) in parts {
-        let file_name = if name.starts_with("file:") {
+        let file_name = if *name == "file:unchosen" {
+            "; filename=\"\""
+        } else if name.starts_with("file:") {
             "; filename=\"%22café%22.txt\""
         } else {
             ""
@@ -75,6 +77,13 @@ async fn a_request_that_writes_no_row_leaves_no_file() {
         (&[("sql", &rows(21))], "TOO_MANY_FILES"),
         (&[("sql", &rows(2)), ("file:0", "")], "MISSING_FILE"),
         (&[SQL, FILE, ("file:b", "")], "EXTRA_FILE"),
+        (
+            &[
+                ("sql", "INSERT INTO docs VALUES (1, FILE('unchosen'))"),
+                ("file:unchosen", ""),
+            ],
+            "MISSING_FILE",
+        ),
         (&[SQL, FILE, FILE], "EXTRA_FILE"),
         (&[FILE, SQL], "INVALID_INPUT"),
         (&[SQL, FILE, ("params", "[]")], "INVALID_INPUT"),

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::{FileClient, INSERT, ROUTE, USER_TABLE, path_of, start, stored};
+use crate::auth::user_tokens::token_for;
 use crate::harness::{TestResponse, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -153,5 +154,20 @@ async fn an_unauthorised_upload_stores_nothing() {
         401
     );
     assert!(stored(&node.data()).is_empty());
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_is_revoked_with_the_service_that_requested_the_token() {
+    let (node, mut ann, _) = start(USER_TABLE, &[]).await;
+    node.create_user("backend", "service").await;
+    let granted = token_for(&node, &node.token("backend").await, "ann")
+        .await
+        .json();
+    ann.0.token = granted["access_token"].as_str().unwrap().to_owned();
+    let link = ann.link(&ann.insert(1, b"one").await, "").await;
+    assert_eq!(TestResponse::of(node.get(&link)).await.status, 200);
+    node.sql_ok("root", "DROP USER 'backend'").await;
+    assert_eq!(TestResponse::of(node.get(&link)).await.status, 401);
     node.stop().await;
 }

@@ -3,7 +3,7 @@
 //! A handler that changes files passes its work to the cold tier thread in small steps, so that the copies which a flush
 //! waits for are made in between. Reads need no such turn, so two threads that read from each other cannot deadlock.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -277,19 +277,21 @@ impl Member {
         let part = NodePart::FindFiles {
             until: described(finishing.await)?,
         };
-        let (mut lacking, mut complete) = (BTreeSet::new(), 0);
+        let (mut lacking, mut complete) = (BTreeMap::new(), 0);
         let mut responses = self.peers.ask_each(voters.clone(), &part);
         while let Some((voter, result)) = responses.next().await {
             match result {
                 Ok(()) => complete += 1,
-                Err(_) => drop(lacking.insert(voter.0)),
+                Err(cause) => drop(lacking.insert(voter.0, cause)),
             }
             if complete > voters.len() / 2 {
                 return Ok(());
             }
         }
+        let (nodes, causes): (BTreeSet<_>, Vec<_>) = lacking.into_iter().unzip();
         Err(format!(
-            "the nodes {lacking:?} lack segment files or do not respond"
+            "the nodes {nodes:?} lack segment files or uploaded files, or do not respond: {}",
+            causes.join("; ")
         ))
     }
 }

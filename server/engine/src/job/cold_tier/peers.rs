@@ -43,7 +43,7 @@ pub(super) struct Peers {
     pub refill: Mutex<RefillQueue>,
     pub upload_copies: UploadCopies,
     pub state: Arc<NodeState>,
-    proposer: Arc<dyn Proposer>,
+    pub proposer: Arc<dyn Proposer>,
     /// The id of the member that is asked for a file first.
     preferred: AtomicU32,
 }

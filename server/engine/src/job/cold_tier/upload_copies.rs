@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use kalam_model::{MemberId, UploadId, UploadPlace};
+use kalam_model::{Command, GroupId, MemberId, UploadCommand, UploadId, UploadPlace, UploadState};
 use kalam_segment::block_on;
 use kalam_segment::uploaded_file::{self, UploadedFile};
 use kalam_store::Store;
@@ -25,6 +25,7 @@ use super::member_calls::NodePart;
 use super::peers::{Peers, is_majority_of_each};
 use crate::concurrency::{KeyedSemaphore, run_blocking};
 use crate::error::Error;
+use crate::propose::expect_done;
 
 /// The capacity of the queue. A file that does not fit is requested again, because its task stays in the database.
 const QUEUED_MAX: usize = 4_096;
@@ -164,6 +165,9 @@ pub(super) async fn require_all(peers: &Peers, leases: &LeaseCheck) -> Result<()
         Ok(missing)
     });
     let missing = finding.await?;
+    for place in missing.iter().take(FETCHED_BY_CHECK_MAX) {
+        copy_or_release(peers, leases, place.clone()).await?;
+    }
     if missing.len() > FETCHED_BY_CHECK_MAX {
         missing
             .iter()
@@ -172,10 +176,35 @@ pub(super) async fn require_all(peers: &Peers, leases: &LeaseCheck) -> Result<()
             reason: "it lacks uploaded files".to_owned(),
         });
     }
-    for place in missing {
-        copy(peers, leases, place).await?;
-    }
     Ok(())
+}
+
+/// Copies a file, or releases its upload if no member has the file and no row refers to it. That happens if the receiving
+/// node loses its volume before the upload is acknowledged. Such an upload must not block a change of the voters.
+async fn copy_or_release(
+    peers: &Peers,
+    leases: &LeaseCheck,
+    place: UploadPlace,
+) -> Result<(), Error> {
+    match copy(peers, leases, place.clone()).await {
+        Err(error)
+            if matches!(
+                error.file_error(),
+                Some(kalam_segment::Error::Missing { .. })
+            ) && is_unattached(&peers.store, &place)? =>
+        {
+            let release = Command::Upload(UploadCommand::Release {
+                places: vec![place],
+            });
+            expect_done(peers.proposer.propose(GroupId::LOCAL, release).await?)
+        }
+        result => result,
+    }
+}
+
+fn is_unattached(store: &Store, place: &UploadPlace) -> Result<bool, Error> {
+    let upload = uploads::get_at(&store.snapshot(), place)?;
+    Ok(upload.is_some_and(|upload| matches!(upload.state, UploadState::Unattached { .. })))
 }
 
 /// Returns those of the next uploads whose files this member lacks, or `None` after the last upload. Blocks.
