@@ -4,8 +4,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use super::{
-    FileClient, INSERT, KEEP_NOTHING, USER_TABLE, path_of, schema_in, start, stored,
-    wait_for_stored,
+    FileClient, INSERT, KEEP_NOTHING, USER_TABLE, path_of, start, stored, wait_for_stored,
 };
 use crate::backup::s3_server::S3Server;
 
@@ -80,12 +79,18 @@ async fn a_truncation_spares_unattached_files_and_those_of_later_rows() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_survive_a_rename_and_keep_their_storage_from_being_dropped() {
     let bucket = S3Server::start().await;
-    let (node, ann, _) = start(&schema_in("far", &bucket), &[]).await;
+    let schema = format!(
+        "{}; {USER_TABLE} WITH (USE_USER_STORAGE = true)",
+        bucket.create_storage()
+    );
+    let (node, ann, _) = start(&schema, &[]).await;
+    node.sql_ok("root", "ALTER USER 'ann' SET STORAGE far")
+        .await;
     let (root, file) = (
         FileClient::of(&node, "root").await,
         ann.insert(1, b"one").await,
     );
-    root.sql("ALTER TABLE docs SET TBLPROPERTIES (STORAGE_ID = 'local'); ALTER TABLE docs RENAME TO papers")
+    root.sql("ALTER USER 'ann' SET STORAGE local; ALTER TABLE docs RENAME TO papers")
         .await;
     assert_eq!(
         ann.get(&path_of(&file).replace("docs", "papers"))
