@@ -4,10 +4,20 @@ import { createHash, X509Certificate } from "node:crypto";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import axe from "axe-core";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { Auth, createClient, type FileInfo } from "../../dist/node.js";
+import {
+  checkAccessibility,
+  createRoom,
+  fill,
+  hasUnread,
+  lines,
+  say,
+  screenshot,
+  sendFile,
+  shows,
+} from "../support/chat-page.js";
 import { TestCluster } from "../support/cluster.js";
 import { launch, Pages } from "../support/pages.js";
 import { FaultyProxy } from "../support/proxy.js";
@@ -34,27 +44,6 @@ const TOKEN_SECONDS = 6;
 const OFFLINE_SECONDS = process.env.KALAMDB_LONG_TESTS ? 60 : TOKEN_SECONDS + 1;
 /** The length of the scrolled history. The rendering time grows with the square of this number. */
 const HISTORY_MESSAGES = process.env.KALAMDB_LONG_TESTS ? 10_000 : 2_000;
-
-async function screenshot(page: Page, name: string): Promise<void> {
-  const directory = process.env.KALAM_SCREENSHOTS;
-  if (directory)
-    await page.screenshot({ path: join(directory, `${name}.png`) });
-}
-
-/** Checks the page for serious accessibility violations in both themes. */
-async function checkAccessibility(page: Page): Promise<void> {
-  await page.evaluate(`window.axe ? 0 : (() => { ${axe.source} })()`);
-  for (const colorScheme of ["dark", "light"] as const) {
-    await page.emulateMedia({ colorScheme });
-    const violations = await page.evaluate<axe.Result[]>(
-      "axe.run({ resultTypes: ['violations'], preload: false }).then(({ violations }) => violations)",
-    );
-    const serious = violations
-      .filter(({ impact }) => impact === "serious" || impact === "critical")
-      .map(({ id, nodes }) => `${id}: ${nodes[0]?.html}`);
-    expect.soft(serious, colorScheme).toEqual([]);
-  }
-}
 
 function setUp(target: TestServer, ...options: string[]): void {
   const migrations = join(example, "migrations");
@@ -142,40 +131,6 @@ async function signIn(
   await page.click("button[type=submit]");
   await page.waitForSelector(".status[data-status=live]");
   return page;
-}
-
-async function say(page: Page, body: string): Promise<void> {
-  await page.fill(".composer input", body);
-  await page.press(".composer input", "Enter");
-}
-
-/** Returns the text of the message bubbles, without timestamps. */
-const lines = (page: Page) =>
-  page.$$eval(".bubble", (bubbles) =>
-    bubbles.map((bubble) =>
-      [...bubble.childNodes]
-        .filter((node) => node.nodeType === Node.TEXT_NODE)
-        .map((node) => node.textContent)
-        .join(""),
-    ),
-  );
-
-const shows = (page: Page, count: number) =>
-  page.waitForFunction(
-    (count) =>
-      document.querySelectorAll(".bubble").length === count &&
-      !document.querySelector(".unsent, .bubble[aria-busy=true]"),
-    count,
-  );
-
-async function fill(page: Page, label: string, text: string): Promise<void> {
-  await page.getByLabel(label).fill(text);
-  await page.getByLabel(label).press("Enter");
-}
-
-async function createRoom(page: Page, name: string): Promise<void> {
-  await fill(page, "New room", name);
-  await page.waitForSelector(`h2:text-is("# ${name}")`);
 }
 
 /** Records every frame and response that a page receives. */
@@ -522,12 +477,6 @@ async function sharedRoom(name: string) {
 }
 
 /** Waits until a room that is not open shows this many unread messages. */
-async function hasUnread(page: Page, room: string, count: number) {
-  const badge = `nav button[aria-current=false]:has-text('${room}') .unread`;
-  if (count === 0) await page.waitForSelector(badge, { state: "detached" });
-  else await page.waitForSelector(`${badge}:text-is("${count}")`);
-}
-
 test("unread counts and author names follow messages, read markers and profiles", async () => {
   const { anna, ben } = await sharedRoom("orchard");
   await ben.click("nav button:has-text('general')");
@@ -587,21 +536,6 @@ test("only the author receives a draft or a deleted message", async () => {
   await anna.waitForSelector(".drafts article", { state: "detached" });
   expect(await toBen.all()).not.toContain("limerick");
 });
-
-async function sendFile(
-  page: Page,
-  name: string,
-  mimeType: string,
-  buffer: Buffer,
-): Promise<void> {
-  const [chooser] = await Promise.all([
-    page.waitForEvent("filechooser"),
-    page.click("button:text-is('Attach')"),
-  ]);
-  await chooser.setFiles({ name, mimeType, buffer });
-  await page.click(".composer button[type=submit]");
-  await page.waitForSelector(`.attachment button:has-text('${name}')`);
-}
 
 async function findAttachment(name: string): Promise<FileInfo> {
   const row = await clientOf("anna").queryOne(
