@@ -1,4 +1,4 @@
-//! Checks the permissions of uploads and downloads. A file is readable by whoever may read its row (I20).
+//! Checks the permissions of uploads and downloads. A file has the read permissions of its row (I20).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -143,7 +143,7 @@ fn target(env: &StatementEnv<'_>, reference: &TableRef) -> Result<UploadTarget, 
         table_lookup::write_scope(&catalog, caller, &table)?,
         &table.def,
     );
-    // The policies are checked against the row later. If no policy applies to the user, no bytes are stored.
+    // The policies are checked against the row later. Without a permissive write policy, every row would be rejected.
     let allows_rows = |policy: &Policy| {
         !policy.is_restrictive
             && matches!(

@@ -1,4 +1,4 @@
-//! Who may upload and download, and the limits of signed links.
+//! Upload and download permissions, and the limits of signed links.
 
 use serde_json::json;
 
