@@ -11,6 +11,7 @@ use kalam_link_core::file::{FileInfo, FileLink, UploadLimits};
 use kalam_link_core::http::failover::Repeat;
 use kalam_link_core::http::{HttpRequest, Method};
 use kalam_link_core::{ErrorCode, ServerError};
+use percent_encoding::percent_decode_str;
 use reqwest::header::{CONTENT_DISPOSITION, ETAG, HeaderName};
 use reqwest::{Body, Url};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -196,12 +197,6 @@ fn request(method: Method, url: Url, token: Option<&Token>) -> HttpRequest {
 /// Decodes the `filename*` parameter of a `Content-Disposition` header (RFC 8187).
 fn parse_file_name(disposition: &str) -> Option<String> {
     let (_, encoded) = disposition.rsplit_once("filename*=UTF-8''")?;
-    let mut parts = encoded.split(';').next()?.split('%');
-    let mut name = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, plain) = part.split_at_checked(2)?;
-        name.push(u8::from_str_radix(digits, 16).ok()?);
-        name.extend_from_slice(plain.as_bytes());
-    }
-    String::from_utf8(name).ok()
+    let name = percent_decode_str(encoded.split(';').next()?);
+    name.decode_utf8().ok().map(String::from)
 }
