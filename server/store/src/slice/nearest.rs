@@ -28,6 +28,9 @@ const ROWS_MIN: usize = 1_000;
 /// The number of best estimates that the first method may check.
 const CHECKED_ROWS_MAX: usize = 8_192;
 
+/// Checking one row by its seq takes about as long as scanning this many rows.
+const SCANNED_ROWS_PER_CHECK: usize = 4;
+
 /// The maximum number of rows that are checked together. A scan of more listed rows may return others too.
 const CHUNK_ROWS_MAX: usize = super::scan::SINGLE_READS_MAX;
 
@@ -76,8 +79,9 @@ impl NearestSearch<'_> {
     }
 
     async fn check_best_estimates(&self) -> Result<Option<CandidateRows>, Error> {
-        let (mut best, mut cutoff) = (Estimates::new(), f64::INFINITY);
+        let (mut best, mut cutoff, mut rows) = (Estimates::new(), f64::INFINITY, 0);
         self.estimate(self.listed.map(|listed| &*listed.seqs), |seq, estimate| {
+            rows += 1;
             if estimate.lower <= cutoff {
                 best.push((seq, estimate));
                 if best.len() == 2 * CHECKED_ROWS_MAX {
@@ -100,6 +104,9 @@ impl NearestSearch<'_> {
                 .partition_point(|(_, estimate)| estimate.lower <= shortlist.threshold());
             if count == 0 {
                 return Ok(Some(self.candidates(&shortlist.finish())));
+            }
+            if checked * SCANNED_ROWS_PER_CHECK > rows {
+                break;
             }
             let chunk = &best[checked..][..count];
             let matching = self.matching_rows(Some(&self.candidates(chunk))).await?;
