@@ -18,6 +18,7 @@ const dist = join(here, "dist");
 const target =
   process.env.CARGO_TARGET_DIR ?? join(homedir(), ".cache/kalamdb/target");
 const CRATE = "kalam_link_wasm";
+const TRIPLE = "wasm32-unknown-unknown";
 // The WebAssembly features that Rust's target enables by default. All recent runtimes support them.
 const FEATURES = [
   "--enable-bulk-memory",
@@ -51,26 +52,34 @@ const run = (command, args, env = {}) =>
 function compile() {
   rmSync(wasm, { recursive: true, force: true });
   run(
-    "wasm-pack",
+    "cargo",
     [
-      ...["build", "--target", "web", "--profile", "wasm", "--out-dir", wasm],
-      // Stop wasm-pack from downloading wasm-bindgen and wasm-opt.
-      ...["--mode", "no-install", "--no-opt", "--no-pack"],
-      ...["link-wasm", "--locked", "--target-dir", target],
+      ...["rustc", "--package", "kalam-link-wasm", "--lib", "--locked"],
+      ...["--target", TRIPLE, "--profile", "wasm", "--target-dir", target],
       ...["--features", "small-allocator"],
+      // Cargo skips link-time optimisation if it also builds the crate's rlib. wasm-pack cannot pass this option.
+      ...["--crate-type", "cdylib"],
     ],
     SMALL_STD,
   );
+  const compiled = join(target, TRIPLE, "wasm", `${CRATE}.wasm`);
+  run("wasm-bindgen", ["--target", "web", "--out-dir", wasm, compiled]);
   const optimizer = fileURLToPath(import.meta.resolve("binaryen/bin/wasm-opt"));
   run(process.execPath, [
     optimizer,
     ...["-Oz", "--strip-debug", "--strip-producers", ...FEATURES],
     // Rebuilding the control flow makes the compressed module almost 1% smaller.
     ...["--flatten", "--rereloop", "-Oz", "--gufa", "-Oz"],
+    ...["--flatten", "--rereloop", "-Oz", "-Oz"],
+    ...["--strip-target-features", "--reorder-functions-by-name"],
     // Similar functions compress better than one merged function with extra parameters.
     "--skip-pass=merge-similar-functions",
+    // A repeated expression compresses better than a local variable that holds its value.
+    "--skip-pass=local-cse",
+    // Folds constant offsets into loads and stores. The first kilobyte is the far end of the 1 MiB stack.
+    "--low-memory-unused",
     // Limit inlining. Browsers compile a function on its first call, so one huge function delays the first row.
-    ...["--one-caller-inline-max-function-size", "100"],
+    ...["--one-caller-inline-max-function-size", "30"],
     ...[WASM_FILE, "-o", WASM_FILE],
   ]);
 }
