@@ -222,7 +222,6 @@ need_toolchain() {
 if [ "$part" = wasm ]; then
     need_toolchain
     has_bindgen || install_bindgen
-    has wasm-pack || install_wasm_pack
     exit
 fi
 
