@@ -202,6 +202,9 @@ settings! {
         /// Maximum size of the applied Raft log that is kept for nodes that have fallen behind. A node that needs older
         /// entries gets a snapshot of the whole hot tier.
         log_bytes_max: u64 = kalam_raft::ClusterOptions::default().log_bytes_max,
+        /// Number of user groups with which a new cluster is formed: 0, or a power of two up to 128. Use the same value on
+        /// all nodes. It does not affect an existing cluster, which `CLUSTER SPLIT` splits.
+        initial_groups: u16 = 0,
     }
     /// The hot tier (RocksDB) and the cold tier.
     storage: StorageConfig {

@@ -9,11 +9,10 @@ use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use kalam_model::{GroupId, Segment, Timestamp};
+use kalam_model::{Segment, Timestamp};
 use kalam_segment::uploaded_file::UploadedFile;
 use kalam_segment::{block_on, file_names};
-use kalam_store::system_records::LAST_SEQ;
-use kalam_store::{Checkpoint, Snapshot, Store, Sync, cold_tier, restored_database};
+use kalam_store::{Checkpoint, LastSeqs, Snapshot, Store, Sync, cold_tier, restored_database};
 
 use crate::data_directory::KEYS;
 use crate::error::{Error, at};
@@ -47,8 +46,7 @@ pub(crate) fn copy_files(
     let previous = previous_files(repository, &info)?;
     let checkpoint = store.checkpoint()?;
     info.created_at = Timestamp::now();
-    let last_seq = LAST_SEQ.get(&checkpoint.snapshot, &GroupId::LOCAL)?;
-    info.last_seq = last_seq.unwrap_or_default();
+    info.last_seq = LastSeqs::read(&checkpoint.snapshot)?.highest();
 
     let sources = list_sources(&checkpoint, data)?;
     transfer.report_progress(sources.iter().map(|source| source.bytes).sum());

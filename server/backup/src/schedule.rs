@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use kalam_engine::JobStatus;
+use kalam_engine::cluster::UserRows;
 use kalam_model::{BackupLocation, Timestamp};
 use kalam_segment::block_on;
 
@@ -83,7 +84,7 @@ fn is_leader(backups: &Backups) -> bool {
             let leader = cluster.leader();
             leader.is_some_and(|leader| leader.member == cluster.member())
         };
-        leads() && block_on(cluster.catch_up(Duration::ZERO)).is_ok() && leads()
+        leads() && block_on(cluster.catch_up_with(UserRows::All, Duration::ZERO)).is_ok() && leads()
     })
 }
 

@@ -18,17 +18,20 @@ mod foreign_keys;
 mod index;
 mod members;
 pub(crate) mod membership_changes;
+mod merge_groups;
 mod meta_group;
 mod overlay;
 mod policy_dependencies;
 mod presence;
 mod read_validation;
 mod reconcile_schemas;
+mod relay;
 mod rename_table;
 mod rows;
 mod saved_queries_and_history;
 mod segments_and_storages;
 mod serial_counters;
+mod split;
 mod topic;
 mod topic_sources;
 mod truncate;
@@ -40,13 +43,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kalam_model::{
-    ApplyResult, Command, FileTask, GroupId, IndexDef, PendingSegment, Rejection, Scope, SeqId,
-    TableDef, TableKind, TableNumber, UserId,
+    ApplyResult, Command, FileTask, GroupLayout, IndexDef, OutboxRecord, PendingSegment, RaftGroup,
+    Rejection, Scope, SeqId, TableDef, TableKind, TableNumber, UserId,
 };
+use kalam_store::all_users_jobs::user_group;
 use kalam_store::system_records::{self as store_meta, TableFloors};
 use kalam_store::{
-    Batch, Layouts, Slice, Snapshot, Store, hot_tier, idempotent_requests, presence_records,
-    stream_table,
+    Batch, Layouts, Outbox, Slice, Snapshot, Store, hot_tier, idempotent_requests,
+    presence_records, raft_groups, stream_table,
 };
 
 pub use commit_effects::Effects;
@@ -54,6 +58,7 @@ pub(crate) use commit_effects::SliceName;
 pub use draft::Draft;
 pub use follow_up::ApplyFailure;
 use membership_changes::{MemberQueries, member_queries};
+pub(crate) use merge_groups::merge_groups;
 pub use overlay::{ConstraintChecks, Overlay};
 pub use read_validation::first_stale_read;
 pub(crate) use reconcile_schemas::reconcile;
@@ -82,10 +87,15 @@ impl From<kalam_store::Error> for ApplyError {
     }
 }
 
-/// The state machine of this node's groups. Its fields cache stored state, and can all be reloaded from the database.
+/// The state machine of one Raft group. Its fields cache stored state, and can all be reloaded from the database.
 #[derive(Clone)]
 pub struct Applier {
-    /// The catalog that the next commit publishes.
+    group: RaftGroup,
+    layout: GroupLayout,
+    outbox: Arc<Outbox>,
+    /// The records that the current command adds to the outbox if it succeeds.
+    outgoing: Vec<OutboxRecord>,
+    /// The catalog that the next commit publishes. It is empty in a user group.
     catalog: Arc<Catalog>,
     catalog_changed: bool,
     /// The data group's copies of the schemas.
@@ -122,30 +132,39 @@ pub struct Applier {
 }
 
 impl Applier {
-    /// Loads the state from the database.
+    /// Loads the state of a single node, or of a cluster's main group.
     pub fn load(store: &Store) -> Result<Self, Error> {
-        Self::load_from(&store.snapshot())
+        Self::load_group(&store.snapshot(), RaftGroup::MAIN)
     }
 
-    fn load_from(snapshot: &Snapshot) -> Result<Self, Error> {
+    pub fn load_group(snapshot: &Snapshot, group: RaftGroup) -> Result<Self, Error> {
+        let layout = raft_groups::layout(snapshot)?;
+        let catalog = group
+            .is_main()
+            .then(|| Catalog::load(snapshot))
+            .transpose()?;
         let mut versions = BTreeMap::<TableNumber, Vec<TableDef>>::new();
-        for def in store_meta::SCHEMAS.under(snapshot, &GroupId::LOCAL)? {
+        for def in store_meta::SCHEMAS.under(snapshot, &group.data())? {
             versions.entry(def.number).or_default().push(def);
         }
         let mut indexes = BTreeMap::<TableNumber, Vec<IndexDef>>::new();
-        for index in store_meta::INDEX_COPIES.under(snapshot, &GroupId::LOCAL)? {
+        for index in store_meta::INDEX_COPIES.under(snapshot, &group.data())? {
             indexes.entry(index.table).or_default().push(index);
         }
         let last_seq = store_meta::LAST_SEQ
-            .get(snapshot, &GroupId::LOCAL)?
+            .get(snapshot, &group.data())?
             .unwrap_or_default();
         let schemas = versions
             .into_iter()
             .map(|(number, defs)| (number, Arc::new(Layouts::new(defs))))
             .collect();
-        let topics = kalam_store::topic::COPIES.under(snapshot, &GroupId::LOCAL)?;
+        let topics = kalam_store::topic::COPIES.under(snapshot, &group.data())?;
         let mut applier = Self {
-            catalog: Arc::new(Catalog::load(snapshot)?),
+            group,
+            layout,
+            outbox: Arc::new(Outbox::read(snapshot, group)?),
+            outgoing: Vec::new(),
+            catalog: Arc::new(catalog.unwrap_or_default()),
             catalog_changed: false,
             topic_sources: TopicSources::new(topics, &schemas),
             member_queries: member_queries(&schemas),
@@ -155,9 +174,10 @@ impl Applier {
             pending_segments: store_meta::PENDING_SEGMENTS
                 .all(snapshot)?
                 .into_iter()
+                .filter(|pending| layout.group_of(&pending.folder.scope) == group)
                 .map(|pending| (Slice::of(&pending.folder), pending))
                 .collect(),
-            cluster_buckets: segments_and_storages::cluster_buckets(snapshot)?,
+            cluster_buckets: segments_and_storages::cluster_buckets(snapshot, group)?,
             purged_until: BTreeMap::new(),
             last_seq,
             last_seq_stored: last_seq,
@@ -175,18 +195,17 @@ impl Applier {
     /// Reloads the state after a Raft snapshot has replaced the database's contents. Returns effects that report
     /// everything as changed.
     pub fn reload(&mut self, snapshot: &Snapshot) -> Result<Effects, Error> {
-        let previous = std::mem::replace(self, Self::load_from(snapshot)?);
+        let loaded = Self::load_group(snapshot, self.group)?;
+        let previous = std::mem::replace(self, loaded);
         Arc::make_mut(&mut self.catalog).succeed(&previous.catalog);
         self.usage = previous.usage;
         let streams = self
-            .catalog
-            .tables()
-            .filter(|table| table.def.kind == TableKind::Stream);
+            .schemas
+            .iter()
+            .filter(|(_, layouts)| layouts.current().kind == TableKind::Stream);
         Ok(Effects {
-            catalog: Some(self.catalog()),
-            streams: streams
-                .map(|table| (table.def.number, self.last_seq))
-                .collect(),
+            catalog: self.group.is_main().then(|| self.catalog()),
+            streams: streams.map(|(table, _)| (*table, self.last_seq)).collect(),
             ..Effects::default()
         })
     }
@@ -207,6 +226,19 @@ impl Applier {
         self.usage = usage;
     }
 
+    /// Returns the function that loads the user groups' state machines, which report to the same node as this one.
+    pub fn user_group_loader(
+        &self,
+    ) -> impl Fn(&Snapshot, RaftGroup) -> Result<Self, Error> + use<> {
+        let usage = Arc::clone(&self.usage);
+        move |snapshot, group| {
+            Ok(Self {
+                usage: Arc::clone(&usage),
+                ..Self::load_group(snapshot, group)?
+            })
+        }
+    }
+
     /// Returns the catalog with all changes so far, including those of the uncommitted batch.
     #[must_use]
     pub fn catalog(&self) -> Arc<Catalog> {
@@ -222,14 +254,31 @@ impl Applier {
     /// Applies one command on top of those that are already in the batch. An error means that a read failed, and leaves
     /// nothing of the command in the batch.
     pub fn apply(&mut self, batch: &mut Batch, command: Command) -> Result<ApplyResult, Error> {
+        if self.layout.is_split() && !command.belongs_to(self.group, self.layout) {
+            // The split has overtaken the command.
+            return Ok(ApplyResult::Rejected(Rejection::Stale));
+        }
         batch.savepoint();
         self.seq_before_command = self.last_seq;
         let changes_before = self.effects.changes.len();
+        let outgoing_before = self.outgoing.len();
         self.effects.may_lower_usage |= matches!(
             command,
             Command::DropTable { .. } | Command::ExpireStream { .. } | Command::AddSegment { .. }
         );
-        let result = match command {
+        self.dispatch(batch, command).or_else(|refusal| {
+            batch.rollback_to_savepoint();
+            self.effects.changes.truncate(changes_before);
+            self.outgoing.truncate(outgoing_before);
+            match refusal {
+                ApplyError::Rejected(rejection) => Ok(ApplyResult::Rejected(rejection)),
+                ApplyError::Failed(error) => Err(error),
+            }
+        })
+    }
+
+    fn dispatch(&mut self, batch: &mut Batch, command: Command) -> Result<ApplyResult, ApplyError> {
+        match command {
             Command::Write(write) => self.write(batch, write),
             Command::PutSchema { table } => self.put_schema(batch, table),
             Command::DropTable { table } => self.drop_table_data(batch, table),
@@ -240,10 +289,15 @@ impl Applier {
                 scopes,
             } => self.purge_tombstones(batch, table, below, &scopes),
             Command::ExpireStream { table, below } => self.expire_stream(batch, table, below),
-            Command::PurgeRequests { before } => all_users_jobs::purge(batch, before)
-                .and_then(|()| idempotent_requests::purge(batch, before))
-                .map(purge_result)
-                .map_err(ApplyError::from),
+            Command::PurgeRequests { before } => {
+                if self.group.is_main() {
+                    all_users_jobs::purge(batch, before)?;
+                }
+                let slots = self.layout.slots_of(self.group);
+                Ok(purge_result(idempotent_requests::purge(
+                    batch, before, slots,
+                )?))
+            }
             Command::PurgeRequestsOfUsers { slot, users } => {
                 self.effects.has_erasure_work = true;
                 idempotent_requests::purge_users(batch, slot, &users)
@@ -282,17 +336,7 @@ impl Applier {
             Command::Meta(command) => self.apply_meta(batch, command),
             Command::AllUsers { job, command } => self.apply_all_users(batch, &job, command),
             Command::Upload(command) => self.apply_upload(batch, command),
-        };
-        match result {
-            Ok(applied) => Ok(applied),
-            Err(refusal) => {
-                batch.rollback_to_savepoint();
-                self.effects.changes.truncate(changes_before);
-                match refusal {
-                    ApplyError::Rejected(rejection) => Ok(ApplyResult::Rejected(rejection)),
-                    ApplyError::Failed(error) => Err(error),
-                }
-            }
+            Command::Relay(relay) => self.receive(batch, relay),
         }
     }
 
@@ -300,12 +344,13 @@ impl Applier {
     /// reload the applier from the database.
     pub fn finish(&mut self, batch: &mut Batch) -> Effects {
         if self.last_seq != self.last_seq_stored {
-            store_meta::LAST_SEQ.put(batch, &GroupId::LOCAL, &self.last_seq);
+            store_meta::LAST_SEQ.put(batch, &self.group.data(), &self.last_seq);
             self.last_seq_stored = self.last_seq;
         }
         let mut effects = std::mem::take(&mut self.effects);
         effects.durable = std::mem::take(&mut self.durable);
         effects.last_seq = self.last_seq;
+        effects.group = self.group;
         if std::mem::take(&mut self.catalog_changed) {
             Arc::make_mut(&mut self.catalog).next_version();
             effects.catalog = Some(Arc::clone(&self.catalog));
@@ -330,7 +375,7 @@ impl Applier {
         let drops_files = self
             .schema_of(number)
             .is_some_and(|old| old.file_columns().any(|(_, id)| table.column(id).is_none()));
-        let key = (GroupId::LOCAL, number);
+        let key = (self.group.data(), number);
         let floors = store_meta::TABLE_FLOORS.get(batch, &key)?;
         store_meta::SCHEMAS.put(batch, &(key.0, number, table.schema_version), &table);
         self.schemas.insert(number, Arc::new(layouts));
@@ -363,14 +408,14 @@ impl Applier {
         if !self.schemas.contains_key(&table) {
             return Ok(ApplyResult::Done);
         }
-        hot_tier::drop_table(batch, table)?;
+        hot_tier::drop_table(batch, table, &self.slots_of(table))?;
         self.delete_presence_records(batch, table, SeqId(u64::MAX))?;
         self.store_indexes(batch, table, &[])?;
-        store_meta::SCHEMAS.delete_under(batch, &(GroupId::LOCAL, table))?;
-        store_meta::TABLE_FLOORS.delete(batch, &(GroupId::LOCAL, table));
+        store_meta::SCHEMAS.delete_under(batch, &(self.group.data(), table))?;
+        store_meta::TABLE_FLOORS.delete(batch, &(self.group.data(), table));
         store_meta::MEMBER_CHANGES.delete_under(batch, &table)?;
         store_meta::LOOKUP_CHANGES.delete_under(batch, &table)?;
-        store_meta::TRUNCATIONS.delete_under(batch, &table)?;
+        raft_groups::delete_truncations(batch, table, self.slots_of(table))?;
         if self.schema_of(table).is_some_and(TableDef::has_file_column) {
             self.request_file_work(batch, uploads::orphans_task(table, None));
         }
@@ -393,19 +438,27 @@ impl Applier {
         user: UserId,
     ) -> Result<ApplyResult, ApplyError> {
         let scope = Scope::User(user.clone());
-        for table in Vec::from_iter(self.schemas.keys().copied()) {
+        self.effects.has_erasure_work = true;
+        let is_owner = self.layout.group_of(&scope) == self.group;
+        if self.group.is_main() {
+            self.purge_messages_of(batch, &user)?;
+        } else if is_owner {
+            self.outbox.purge_messages_of(batch, &user)?;
+            user_group::exclude(batch, self.group, &user)?;
+        } else {
+            return Ok(ApplyResult::Done);
+        }
+        for table in Vec::from_iter(self.schemas.keys().copied().filter(|_| is_owner)) {
             let slice = Slice::new(table, &scope);
             truncate::clear_slice(batch, &slice, self.indexes_of(table))?;
             truncate::delete_resume_floor(batch, slice)?;
             self.delete_slice_segments(batch, table, &scope)?;
         }
-        presence_records::purge_user(batch, &user)?;
-        self.purge_messages_of(batch, &user)?;
+        presence_records::purge_user(batch, self.group, &user)?;
         for task in self.purge_uploads(batch, &user)? {
             self.request_file_work(batch, task);
         }
         self.request_file_work(batch, FileTask::PurgedUser(user));
-        self.effects.has_erasure_work = true;
         self.abandon_segments(batch, |slice| *slice == Slice::new(slice.table(), &scope))?;
         self.durable = true;
         Ok(ApplyResult::Done)
@@ -437,7 +490,7 @@ impl Applier {
             }
         }
         if removed > 0 && schema.current().kind != TableKind::Stream {
-            let key = (GroupId::LOCAL, table);
+            let key = (self.group.data(), table);
             let floors = store_meta::TABLE_FLOORS
                 .get(batch, &key)?
                 .unwrap_or_default();
@@ -467,7 +520,7 @@ impl Applier {
         if !self.schemas.contains_key(&table) {
             return Ok(ApplyResult::Done);
         }
-        stream_table::expire(batch, table, below)?;
+        stream_table::expire(batch, table, below, &self.slots_of(table))?;
         self.delete_presence_records(batch, table, below)?;
         Ok(ApplyResult::Done)
     }

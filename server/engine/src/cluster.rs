@@ -4,11 +4,11 @@
 mod call;
 mod status;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::time::Duration;
 
-use kalam_model::MemberId;
+use kalam_model::{Caller, GroupLayout, MemberId, RaftGroup, Role, Slot, UserId};
 use kalam_store::Snapshot;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +36,31 @@ pub struct Leader {
     pub term: Term,
 }
 
+/// The users whose rows an operation may read. A split cluster must catch up with their Raft groups too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UserRows {
+    None,
+    InSlot(Slot),
+    All,
+}
+
+impl UserRows {
+    #[must_use]
+    pub fn of(user: &UserId) -> Self {
+        Self::InSlot(Slot::of_user(user))
+    }
+
+    /// Returns the rows that a caller can read, directly or by impersonation.
+    #[must_use]
+    pub fn reachable_by(caller: &Caller) -> Self {
+        if caller.may_act_as(Role::User) {
+            Self::All
+        } else {
+            Self::of(&caller.user)
+        }
+    }
+}
+
 /// The state of this node as of a log entry that contains `MemberCommand::Mark`.
 pub struct MarkedSnapshot {
     pub log_index: u64,
@@ -55,7 +80,8 @@ impl Call for PrepareVoters {
     type Response = Result<(), String>;
 }
 
-/// This node's view of its cluster. The futures need no particular runtime, so threads may block on them.
+/// This node's view of its cluster. The futures need no particular runtime, so threads may block on them. A method concerns
+/// the main Raft group unless it says otherwise.
 pub trait Cluster: Send + Sync {
     /// Returns this node's id.
     fn member(&self) -> MemberId;
@@ -72,13 +98,29 @@ pub trait Cluster: Send + Sync {
     /// Waits until this node has applied and published every command that was acknowledged more than `age_max` ago.
     /// With an age of zero, a read that follows is linearizable. Returns the actual age, which is zero if the leader had
     /// to be asked.
-    fn catch_up(&self, age_max: Duration) -> BoxFuture<'_, Result<Duration, Error>>;
+    fn catch_up(&self, age_max: Duration) -> BoxFuture<'_, Result<Duration, Error>> {
+        self.catch_up_with(UserRows::None, age_max)
+    }
+
+    /// Works like [`catch_up`](Self::catch_up), and includes the user groups that own `rows`. With an age of zero,
+    /// those groups also have every definition that the catalog had.
+    fn catch_up_with(
+        &self,
+        rows: UserRows,
+        age_max: Duration,
+    ) -> BoxFuture<'_, Result<Duration, Error>>;
 
     /// Returns whether [`catch_up`](Self::catch_up) would return without waiting.
     fn is_caught_up(&self, age_max: Duration) -> bool;
 
     /// Returns the Raft state of this node.
     fn status(&self) -> ReplicaStatus;
+
+    /// Returns the layout that this node has applied.
+    fn layout(&self) -> GroupLayout;
+
+    /// Returns the Raft state of this node in each user group.
+    fn user_group_statuses(&self) -> BTreeMap<RaftGroup, ReplicaStatus>;
 
     /// Returns every set of voters whose majority must store a new segment file: the voters, both sets during a change,
     /// and on the leader the set that it is about to change to.
@@ -103,8 +145,8 @@ pub trait Cluster: Send + Sync {
     fn start_election(&self) -> BoxFuture<'_, Result<(), Error>>;
 
     /// Returns the snapshot that was pinned for a recently applied `MemberCommand::Mark`, and releases the pin.
-    fn take_marked_snapshot(&self, token: u64) -> Option<MarkedSnapshot>;
+    fn take_marked_snapshot(&self, group: RaftGroup, token: u64) -> Option<MarkedSnapshot>;
 
-    /// Deletes as much of this node's applied log as possible. A member that needs those entries gets a snapshot.
+    /// Deletes as much of this node's applied logs as possible. A member that needs those entries gets a snapshot.
     fn purge_log(&self) -> BoxFuture<'_, Result<(), Error>>;
 }

@@ -14,10 +14,11 @@ use std::time::Duration;
 
 use kalam_link_core::SeqId;
 use kalam_model::{
-    ApplyResult, Command, GroupId, RowKey, SnowflakeGenerator, Timestamp, UserId, WriteCommand,
+    ApplyResult, Command, GroupId, GroupLayout, RowKey, SnowflakeGenerator, Timestamp, UserId,
+    WriteCommand,
 };
 use kalam_store::cluster_records::{self, Identity};
-use kalam_store::{Reclaimer, Slice, Snapshot, Store, system_records};
+use kalam_store::{LastSeqs, Reclaimer, Slice, Snapshot, Store, system_records};
 
 pub use admission::RejectedWrites;
 pub use key_locks::KeyGuard;
@@ -25,7 +26,7 @@ pub use uploads::{NewUpload, UploadGuard, UploadWriter};
 
 use crate::apply::{self, Applier};
 use crate::catalog::Catalog;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, UserRows};
 use crate::cluster_sockets::ClusterSockets;
 use crate::concurrency::KeyedSemaphore;
 use crate::error::Error;
@@ -63,6 +64,7 @@ pub struct Engine {
     locks: KeyLocks,
     turns: KeyLocks,
     rows_written: AtomicU64,
+    cross_group_writes: AtomicU64,
     user_quota_bytes: Option<u64>,
     rejected_writes: RejectedWrites,
     upload_bytes_max: u64,
@@ -76,6 +78,7 @@ impl Engine {
         if let Some(identity) = Identity::read(&store.snapshot())? {
             return Err(Error::MemberDirectory(identity.member));
         }
+        apply::merge_groups(&store)?;
         unclean_shutdown::check_at_startup(&store, options.durability, Timestamp::now())?;
         seq_gaps::record_gap(&store, Timestamp::now())?;
         let mut applier = Applier::load(&store)?;
@@ -105,11 +108,14 @@ impl Engine {
         options: &EngineOptions,
         start_proposer: impl FnOnce(Applier, Arc<Live>) -> Result<Arc<dyn Proposer>, E>,
     ) -> Result<Arc<Self>, E> {
+        let last_seq = LastSeqs::read(&store.snapshot())
+            .map_err(Error::from)?
+            .highest();
         // An id is written soon after it is generated, so the last commit usually bounds the ids that are in use.
-        let last_change = Timestamp::from_unix_ms(applier.last_seq().unix_ms());
+        let last_change = Timestamp::from_unix_ms(last_seq.unix_ms());
         let snowflake_watermark = SnowflakeWatermark::load(&store)?;
         let used_until = snowflake_watermark.get().max(last_change);
-        let state = Arc::new(NodeState::new(applier.catalog(), applier.last_seq()));
+        let state = Arc::new(NodeState::new(applier.catalog(), last_seq));
         applier.report_usage_to(Arc::clone(&state.usage));
         let live = Live::start(store.clone(), Arc::clone(&state))?;
         let reclaimer = Reclaimer::start(store.clone()).map_err(Error::Thread)?;
@@ -141,6 +147,7 @@ impl Engine {
             locks: KeyLocks::new(),
             turns: KeyLocks::new(),
             rows_written: AtomicU64::new(0),
+            cross_group_writes: AtomicU64::new(0),
             user_quota_bytes: options.user_quota_bytes,
             rejected_writes: RejectedWrites::default(),
             upload_bytes_max: options.upload_bytes_max,
@@ -171,6 +178,12 @@ impl Engine {
         self.proposer.cluster()
     }
 
+    /// Returns the assignment of slices to Raft groups.
+    #[must_use]
+    pub fn layout(&self) -> GroupLayout {
+        self.cluster().map(Cluster::layout).unwrap_or_default()
+    }
+
     /// Returns whether this node runs the background jobs, as a single node and the leader of a cluster do.
     #[must_use]
     pub fn runs_jobs(&self) -> bool {
@@ -191,11 +204,20 @@ impl Engine {
         Ok(())
     }
 
-    /// Waits until this node has every write that was acknowledged more than `age_max` ago, on any node. Returns the
-    /// actual age. A single node never waits.
+    /// Works like [`catch_up_with`](Self::catch_up_with), for an operation that reads no per-user table.
     pub async fn catch_up(&self, age_max: Duration) -> Result<Duration, Error> {
+        self.catch_up_with(UserRows::None, age_max).await
+    }
+
+    /// Waits until this node has every write that was acknowledged more than `age_max` ago, on any node, except for the
+    /// users' rows outside `rows`. Returns the actual age. A single node never waits.
+    pub async fn catch_up_with(
+        &self,
+        rows: UserRows,
+        age_max: Duration,
+    ) -> Result<Duration, Error> {
         match self.cluster() {
-            Some(cluster) => cluster.catch_up(age_max).await,
+            Some(cluster) => cluster.catch_up_with(rows, age_max).await,
             None => Ok(Duration::ZERO),
         }
     }
@@ -223,10 +245,9 @@ impl Engine {
         &self.cold
     }
 
-    /// Returns the sequence number of the newest change.
+    /// Returns the highest sequence number of any change.
     pub fn last_seq(&self) -> Result<SeqId, Error> {
-        let last = system_records::LAST_SEQ.get(&self.snapshot(), &GroupId::LOCAL)?;
-        Ok(last.unwrap_or_default())
+        Ok(LastSeqs::read(&self.snapshot())?.highest())
     }
 
     #[must_use]
@@ -303,6 +324,17 @@ impl Engine {
     #[must_use]
     pub fn rows_written(&self) -> u64 {
         self.rows_written.load(Ordering::Relaxed)
+    }
+
+    /// Counts a transaction whose writes a split cluster cannot apply atomically.
+    pub fn count_cross_group_write(&self) {
+        self.cross_group_writes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the number of such transactions since startup.
+    #[must_use]
+    pub fn cross_group_writes(&self) -> u64 {
+        self.cross_group_writes.load(Ordering::Relaxed)
     }
 
     /// Locks these keys against other conditional writes (I10), so that concurrent writers of a contended key queue up

@@ -86,6 +86,13 @@ pub enum Error {
     #[error("{feature} is not available until every node of the cluster has been upgraded")]
     UpgradeIncomplete { feature: &'static str },
 
+    #[error(
+        "the templates of storage '{storage}' could give two users, or a user and a shared table, the same directory, which \
+         a split cluster does not support: start the templates with different fixed names, and make {{userId}} the only \
+         placeholder in a directory name"
+    )]
+    AmbiguousTemplates { storage: String },
+
     #[error("{kind} '{name}' already exists")]
     Exists { kind: &'static str, name: String },
     #[error("{kind} not found: `{name}`")]
@@ -256,7 +263,9 @@ impl Error {
             | Self::MemberUnreachable { .. }
             | Self::CallFailed { .. }
             | Self::TransferFailed { .. } => ErrorCode::ClusterUnavailable,
-            Self::UpgradeIncomplete { .. } => ErrorCode::Unsupported,
+            Self::UpgradeIncomplete { .. } | Self::AmbiguousTemplates { .. } => {
+                ErrorCode::Unsupported
+            }
             Self::ShuttingDown => ErrorCode::ShuttingDown,
             Self::StatementTooLarge { .. } => ErrorCode::StatementTooLarge,
             Self::Topic(TopicRejection::MessagesTooLarge) => ErrorCode::StatementTooLarge,

@@ -155,6 +155,9 @@ impl Live {
 
     /// Like [`committed`](Self::committed), with a choice of the thread that routes the changes.
     pub(crate) fn publish(&self, mut effects: Effects, routing: Routing) {
+        if !effects.group.is_main() {
+            effects.mark_outdated_changes(&self.catalog());
+        }
         let committed = CommitChanges::take(&mut effects);
         let users = effects.users.clone();
         self.state.publish(effects);

@@ -143,8 +143,11 @@ impl NodeState {
         for user in &effects.users {
             self.users.invalidate(user);
         }
-        if !effects.streams.is_empty() {
-            self.streams.lock().extend(effects.streams);
+        for (table, seq) in effects.streams {
+            // Another Raft group may have higher seqs in the same table.
+            let mut streams = self.streams.lock();
+            let newest = streams.entry(table).or_insert(self.started_at);
+            *newest = seq.max(*newest);
         }
     }
 }

@@ -41,10 +41,12 @@ pub enum PinSnapshots {
 pub trait Proposer: Send + Sync {
     /// Submits a command to a group. Returns once the command is durable, and applied and published on this node. The
     /// command is applied at most once. Dropping the future does not cancel it.
+    ///
+    /// A split cluster sends a data command to the groups that own its slices, whichever data group is named.
     fn propose(&self, group: GroupId, command: Command) -> Proposing<'_>;
 
     /// Returns the term in which this node leads, once the node has applied all commands of earlier terms. A single
-    /// node always leads.
+    /// node always leads. In a split cluster, the node must lead every Raft group, and the result is the sum of their terms.
     fn leading_term(&self) -> Option<Term>;
 
     /// Submits the commands of a background job, in order. They have no effect unless this node still leads in `term`.

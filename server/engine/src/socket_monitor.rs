@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Call, Cluster, Leader};
+use crate::cluster::{Call, Cluster};
 use crate::cluster_sockets::SocketReport;
 use crate::engine::Engine;
 use crate::error::Error;
@@ -186,8 +186,8 @@ async fn delete_rows(engine: &Engine, sockets: &[RangeInclusive<SocketId>]) {
 async fn watch_members(engine: &Engine) {
     loop {
         sleep(INTERVAL).await;
-        if let Some(leader) = engine.adopt_socket_term()
-            && let Err(error) = clean_up_after_members(engine, leader).await
+        if engine.adopt_socket_term().is_some()
+            && let Err(error) = clean_up_after_members(engine).await
         {
             tracing::warn!(%error, "deleting the presence rows of an unreachable node failed and will be retried");
         }
@@ -195,20 +195,21 @@ async fn watch_members(engine: &Engine) {
 }
 
 /// Releases the leases and deletes the presence rows of the members that have left or are silent.
-async fn clean_up_after_members(engine: &Engine, leader: Leader) -> Result<(), Error> {
-    let reported = &engine.sockets.reported;
+async fn clean_up_after_members(engine: &Engine) -> Result<(), Error> {
+    let (reported, term) = (&engine.sockets.reported, engine.proposer.leading_term());
     let members = MEMBERS.all(&engine.snapshot())?;
     for member in members {
         let sockets = [SocketId::up_to_run(member.id, u64::MAX)];
         while member.state == MemberState::Left || reported.silence(member.id) >= SILENCE_MAX {
             reported.remove_workers(|id| id.member == member.id, &engine.state.consumers);
-            if presence_records::of_sockets(&engine.snapshot(), &sockets[0], 1)?.is_empty() {
+            let has_rows = !presence_records::groups_with(&engine.snapshot(), &sockets)?.is_empty();
+            let Some(term) = term.filter(|_| has_rows) else {
                 break;
-            }
+            };
             let commands = vec![end_command(&sockets)];
             engine
                 .proposer
-                .propose_as_leader(leader.term, commands, PinSnapshots::No)
+                .propose_as_leader(term, commands, PinSnapshots::No)
                 .await?;
         }
     }

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use kalam_model::{GroupId, Mutation, Row, Scope, SeqId, TableWrite, Timestamp, UserId};
+use kalam_model::{Mutation, Row, Scope, SeqId, TableWrite, Timestamp, UserId};
 use kalam_store::storage_usage::{self, StorageUsage};
-use kalam_store::system_records::{LAST_SEQ, TABLES};
-use kalam_store::{Layouts, Reader, Slice, Store};
+use kalam_store::system_records::TABLES;
+use kalam_store::{LastSeqs, Layouts, Reader, Slice, Store};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
@@ -131,9 +131,7 @@ impl UsageCache {
         // The snapshot is taken under the lock, so each commit is either in it or is added to it.
         let snapshot = store.snapshot();
         *counts = Counts {
-            measured_seq: LAST_SEQ
-                .get(&snapshot, &GroupId::LOCAL)?
-                .unwrap_or_default(),
+            measured_seq: LastSeqs::read(&snapshot)?.of(&Scope::User(user.clone())),
             in_flight_bytes: counts.in_flight_bytes,
             is_exact: true,
             removals,

@@ -2,6 +2,8 @@
 //!
 //! Timestamps, ids and defaults are evaluated before a command is created, so that applying it is deterministic (I2).
 
+mod assign_to_groups;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -15,6 +17,7 @@ use crate::constraint::ForeignKeyViolation;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::member::MemberCommand;
 use crate::object_name::{Namespace, TableId};
+use crate::outbox::Relay;
 use crate::presence::PresenceCommand;
 use crate::refresh_token::RefreshFamily;
 use crate::replication_group::Slot;
@@ -114,6 +117,8 @@ pub enum Command {
     },
     /// Changes the records of uploads. Needs cluster level 6.
     Upload(UploadCommand),
+    /// Applies records from another Raft group. Needs cluster level 7.
+    Relay(Relay),
 }
 
 impl Command {

@@ -12,6 +12,7 @@ pub mod constraint;
 pub mod index;
 pub mod member;
 pub mod object_name;
+mod outbox;
 pub mod policy;
 pub mod policy_filter;
 pub mod presence;
@@ -59,6 +60,7 @@ pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError
 pub use kalam_search::Analyzer;
 pub use member::{ClusterDef, ClusterId, Member, MemberCommand, MemberId, MemberState};
 pub use object_name::{NameError, Namespace, TableId, check_identifier};
+pub use outbox::{OutboxRecord, Relay};
 pub use policy::{
     Condition, Conjunction, MemberLookup, MemberOperator, MemberQuery, Membership, Policy,
     PolicyCommand, PolicyPurpose, RowFilter,
@@ -68,7 +70,7 @@ pub use policy_filter::{
 };
 pub use presence::{PresenceCommand, SocketId};
 pub use refresh_token::RefreshFamily;
-pub use replication_group::{GroupId, SLOTS, Slot, slot_of};
+pub use replication_group::{GroupId, GroupLayout, RaftGroup, SLOTS, Slot, slot_of};
 pub use row::{Row, RowKey};
 pub use row_change::{Change, ChangeKind};
 pub use saved_query::{QueryList, SavedQuery};

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The highest cluster level that this release supports. A release that adds a command, a record field or a limit of
 /// `apply` raises it, and uses the addition only once the cluster has reached that level.
-pub const CLUSTER_LEVEL: u32 = 6;
+pub const CLUSTER_LEVEL: u32 = 7;
 
 /// The maximum number of voters. Further members are learners, which serve reads but do not slow down commits.
 const VOTERS_MAX: usize = 5;
@@ -119,6 +119,9 @@ pub enum MemberCommand {
     FinishForming,
     /// Changes nothing, but has every replica pin a snapshot as of this command's log entry, for CLUSTER CHECK.
     Mark { token: u64 },
+    /// Hands the users' slices to new Raft groups. Stale if the cluster is split already, or if the templates of a storage
+    /// do not separate the scopes. Needs cluster level 7.
+    Split { user_groups: u16 },
 }
 
 /// Returns the number of voters that `members` nodes should have. An even number would tolerate no more failures than

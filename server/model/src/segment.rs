@@ -140,3 +140,18 @@ pub enum FileRecordChange {
     /// Makes an empty directory available to other slices.
     ReleaseDirectory(SliceDirectory),
 }
+
+impl FileTask {
+    /// Returns the directory that the task works in, if there is only one.
+    #[must_use]
+    pub const fn directory(&self) -> Option<&SliceDirectory> {
+        match self {
+            Self::Folder(directory) | Self::RecheckFolder(directory) => Some(directory),
+            Self::Upload(place) | Self::AbandonedUpload(place) => Some(&place.directory),
+            Self::DroppedTable(_)
+            | Self::AlteredTable(_)
+            | Self::PurgedUser(_)
+            | Self::OrphanedUploads { .. } => None,
+        }
+    }
+}

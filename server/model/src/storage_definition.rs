@@ -53,6 +53,21 @@ pub struct PathTemplates {
     pub user: String,
 }
 
+impl PathTemplates {
+    /// Returns whether slices of different scopes always get different directories, whatever their names. Each Raft group
+    /// of a split cluster assigns directories on its own, so it cannot resolve a collision with another group.
+    #[must_use]
+    pub fn separate_scopes(&self) -> bool {
+        let (shared, user) = (self.shared.split('/'), self.user.split('/'));
+        let names_only_user =
+            |name: &str| name.contains("{userId}") && name.matches('{').count() == 1;
+        let always_differ = |(a, b): (&str, &str)| a != b && !a.contains('{') && !b.contains('{');
+        user.clone().any(names_only_user)
+            && (shared.clone().count() != user.clone().count()
+                || shared.zip(user).any(always_differ))
+    }
+}
+
 impl Default for PathTemplates {
     fn default() -> Self {
         Self {

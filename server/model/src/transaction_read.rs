@@ -62,6 +62,15 @@ pub struct RangeRead {
 }
 
 impl Read {
+    /// Returns the scope of the rows that were read. Membership tables are always shared.
+    #[must_use]
+    pub const fn scope(&self) -> &Scope {
+        match self {
+            Self::Rows(rows) => &rows.scope,
+            Self::Members { .. } | Self::MemberValues { .. } => &Scope::Shared,
+        }
+    }
+
     #[must_use]
     pub const fn table(&self) -> TableNumber {
         match self {

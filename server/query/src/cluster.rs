@@ -14,9 +14,6 @@ use kalam_model::MemberId;
 /// How long a system table or a status report waits for the other nodes.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The id of the only Raft group.
-pub(crate) const MAIN_GROUP: i64 = 0;
-
 /// Returns all voters and learners, which may include this node.
 pub(crate) fn replicas(cluster: &dyn Cluster) -> BTreeSet<MemberId> {
     let status = cluster.status();

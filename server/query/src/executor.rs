@@ -16,7 +16,7 @@ use arrow::record_batch::RecordBatch;
 use futures::{Stream, StreamExt, stream};
 use kalam_backup::Backups;
 use kalam_engine::Engine;
-use kalam_engine::cluster::BoxFuture;
+use kalam_engine::cluster::{BoxFuture, UserRows};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
 use kalam_model::{Caller, Namespace, Timestamp};
@@ -243,7 +243,13 @@ impl Executor {
                         })
                     })
         };
-        let age = read_barrier::catch_up(&self.state.engine, age_max, is_diagnostic).await;
+        let age = read_barrier::catch_up(
+            &self.state.engine,
+            UserRows::reachable_by(caller),
+            age_max,
+            is_diagnostic,
+        )
+        .await;
         age.map_err(|error| error.to_server_error())
     }
 

@@ -91,15 +91,17 @@ impl<E: Environment> Endpoint<E> {
             self.store.clone(),
         );
         let run = self.next_run().await?;
-        let replica = Replica::start(ReplicaSetup {
-            environment,
-            options,
-            identity,
-            run,
-            store,
+        let replica = Replica::start(
+            ReplicaSetup {
+                environment,
+                options,
+                identity,
+                run,
+                store,
+                live,
+            },
             applier,
-            live,
-        })
+        )
         .await?;
         Ok(self.replica.get_or_init(|| replica).clone())
     }

@@ -43,7 +43,8 @@ pub trait Environment: Send + Sync + Sized + 'static {
     /// Starts a task that must not block. The task is dropped when the environment shuts down.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static);
 
-    /// Starts a task that may block but uses no timers. The task is dropped when the environment shuts down.
+    /// Starts a task that may block but uses no timers. Tasks with the same name take turns on one thread.
+    /// The task is dropped when the environment shuts down.
     fn spawn_worker(
         &self,
         name: &'static str,
@@ -78,6 +79,8 @@ pub enum InjectedBug {
     ProposalNumbersIgnored,
     /// A write gets the time of the node that applies it.
     ApplyReadsClock,
+    /// The records of a relay are applied whatever their numbers.
+    RelayNumbersIgnored,
 }
 
 /// A point in time on the environment's monotonic clock.

@@ -1,6 +1,6 @@
 //! The Raft log and the vote, stored in the same RocksDB database as the rows.
 //!
-//! Every change goes through one queue to the `kalam-log` thread, so votes and entries reach the disk in order. New
+//! The changes of all groups go through one queue to the `kalam-log` thread, so votes and entries reach the disk in order. New
 //! entries are also kept in memory, from where they can be replicated before their fsync has completed.
 
 mod read_entries;
@@ -10,7 +10,9 @@ mod writer;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
+use kalam_model::RaftGroup;
 use kalam_store::Store;
 use kalam_store::raft_records::{self, RaftKey};
 use openraft::LogState;
@@ -25,20 +27,30 @@ use crate::types::{Entry, LogId, Vote, entry_bytes};
 use crate::watched::Watched;
 use writer::{Change, Writer};
 
-/// The total size of the synced entries that are kept in memory.
+/// The total size of the synced entries that the main group keeps in memory, and that each user group keeps.
 const RECENT_BYTES_MAX: usize = 4 << 20;
+const USER_GROUP_RECENT_BYTES_MAX: usize = 256 << 10;
 
 /// The capacity of the queue to the `kalam-log` thread.
 const CHANGES_MAX: usize = 1_024;
 
-/// A handle to the log. Cheap to clone.
+/// A handle to one group's log. Cheap to clone.
 pub(crate) struct Log<E: Environment> {
     environment: Arc<E>,
     store: Store,
     state: Arc<Mutex<State>>,
-    changes: mpsc::Sender<(Ticket, Change<E>)>,
-    progress: Arc<Watched<Progress>>,
+    changes: mpsc::Sender<QueuedChange<E>>,
+    stored: Arc<StoredLog>,
 }
+
+/// The state of one group's log that the `kalam-log` thread updates.
+struct StoredLog {
+    group: RaftGroup,
+    progress: Watched<Progress>,
+    total_bytes: AtomicU64,
+}
+
+type QueuedChange<E> = (Arc<StoredLog>, Ticket, Change<E>);
 
 /// The number of a change in the queue. Tickets count from 1.
 type Ticket = u64;
@@ -61,6 +73,7 @@ struct State {
     /// The end of the log by index, with the change that stores each entry. It includes every entry that is not synced.
     recent: BTreeMap<u64, (Entry, Ticket)>,
     recent_bytes: usize,
+    recent_bytes_max: usize,
     last_ticket: Ticket,
 }
 
@@ -81,44 +94,66 @@ impl<E: Environment> Clone for Log<E> {
             store: self.store.clone(),
             state: Arc::clone(&self.state),
             changes: self.changes.clone(),
-            progress: Arc::clone(&self.progress),
+            stored: Arc::clone(&self.stored),
         }
     }
 }
 
 impl<E: Environment> Log<E> {
-    /// Loads the log's state and starts the `kalam-log` thread.
+    /// Starts the `kalam-log` thread, and opens the main group's log.
     pub fn open(environment: &Arc<E>, store: &Store) -> io::Result<Self> {
+        let (changes, queue) = mpsc::channel(CHANGES_MAX);
+        let writer = Writer {
+            environment: Arc::clone(environment),
+            store: store.clone(),
+        };
+        environment.spawn_worker("kalam-log", writer.run(queue))?;
+        Self::load(environment, store, changes, RaftGroup::MAIN)
+    }
+
+    /// Opens the log of another group, which shares this log's thread and fsyncs.
+    pub fn open_other(&self, group: RaftGroup) -> io::Result<Self> {
+        Self::load(&self.environment, &self.store, self.changes.clone(), group)
+    }
+
+    fn load(
+        environment: &Arc<E>,
+        store: &Store,
+        changes: mpsc::Sender<QueuedChange<E>>,
+        group: RaftGroup,
+    ) -> io::Result<Self> {
         let snapshot = store.latest_snapshot();
-        let purged = records::read::<Position>(&snapshot, RaftKey::Purged)?.map(LogId::from);
-        let last = raft_records::last_entry(store).map_err(io::Error::other)?;
+        let purged =
+            records::read::<Position>(&snapshot, RaftKey::Purged.of(group))?.map(LogId::from);
+        let last = raft_records::last_entry(store, group).map_err(io::Error::other)?;
         let last = last
             .map(|bytes| records::decode::<StoredEntry>(&bytes))
             .transpose()?;
         let state = State {
-            vote: records::read::<VoteRecord>(&snapshot, RaftKey::Vote)?.map(Vote::from),
+            vote: records::read::<VoteRecord>(&snapshot, RaftKey::Vote.of(group))?.map(Vote::from),
             purged,
             last: last
                 .as_ref()
                 .map(|last| last.entry.position.into())
                 .or(purged),
+            recent_bytes_max: if group.is_main() {
+                RECENT_BYTES_MAX
+            } else {
+                USER_GROUP_RECENT_BYTES_MAX
+            },
             ..State::default()
         };
-        let (changes, queue) = mpsc::channel(CHANGES_MAX);
-        let progress = Arc::<Watched<Progress>>::default();
-        let writer = Writer {
-            environment: Arc::clone(environment),
-            store: store.clone(),
-            progress: Arc::clone(&progress),
-            total_bytes: last.map_or(0, |last| last.total_bytes),
-        };
-        environment.spawn_worker("kalam-log", writer.run(queue))?;
+        let stored = Arc::new(StoredLog {
+            group,
+            progress: Watched::default(),
+            total_bytes: last.map_or(0, |last| last.total_bytes).into(),
+        });
         Ok(Self {
             environment: Arc::clone(environment),
             store: store.clone(),
             state: Arc::new(Mutex::new(state)),
             changes,
-            progress,
+            stored,
         })
     }
 
@@ -136,7 +171,7 @@ impl<E: Environment> Log<E> {
     async fn wait_for(&self, ticket: Ticket) -> io::Result<()> {
         let is_settled =
             |progress: &Progress| progress.synced >= ticket || progress.failure.is_some();
-        match self.progress.wait_until(is_settled).await.failure {
+        match self.stored.progress.wait_until(is_settled).await.failure {
             Some(failure) => Err(io::Error::other(failure.to_string())),
             None => Ok(()),
         }
@@ -148,8 +183,11 @@ impl<E: Environment> Log<E> {
         let ticket = self
             .state
             .lock()
-            .record(&change, self.progress.get().synced);
-        let sent = self.changes.send((ticket, change)).await;
+            .record(&change, self.stored.progress.get().synced);
+        let sent = self
+            .changes
+            .send((Arc::clone(&self.stored), ticket, change))
+            .await;
         sent.map_err(|_| io::Error::other("the log thread has stopped"))?;
         Ok(ticket)
     }
@@ -178,7 +216,7 @@ impl State {
                     .or(self.purged);
             }
         }
-        while self.recent_bytes > RECENT_BYTES_MAX
+        while self.recent_bytes > self.recent_bytes_max
             && let Some(oldest) = self.recent.first_entry()
             && oldest.get().1 <= synced
         {

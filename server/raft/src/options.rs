@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kalam_model::GroupLayout;
 use openraft::{Config, SnapshotPolicy};
 
 use crate::error::Error;
@@ -24,6 +25,8 @@ pub struct ClusterOptions {
     pub heartbeat_ms: u64,
     /// The maximum size of the applied log that is kept for members that have fallen behind.
     pub log_bytes_max: u64,
+    /// The layout with which a new cluster is formed.
+    pub initial_layout: GroupLayout,
 }
 
 impl Default for ClusterOptions {
@@ -34,6 +37,7 @@ impl Default for ClusterOptions {
             peers: BTreeSet::new(),
             heartbeat_ms: 100,
             log_bytes_max: 1 << 30,
+            initial_layout: GroupLayout::default(),
         }
     }
 }

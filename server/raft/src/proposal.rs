@@ -37,6 +37,8 @@ pub(crate) enum Sender {
     Member(MemberId, ProposalId),
     /// A background job of the leader that appended the entry. The proposal is never resent.
     Job { number: u64 },
+    /// The leader of a user group, with the main group's outbox records below `end`. Nobody waits for a result.
+    Relay { end: u64 },
 }
 
 /// The position of a proposal among all that its member has sent.

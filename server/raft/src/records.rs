@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use kalam_model::MemberId;
-use kalam_store::raft_records::RaftKey;
-use kalam_store::{Batch, Reader};
+use kalam_model::{GroupLayout, MemberId, RaftGroup};
+use kalam_store::raft_records::{GroupKey, RaftKey};
+use kalam_store::{Batch, Outbox, Reader, raft_groups};
 use openraft::BasicNode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
 /// Reads and decodes a record of the `raft` column family.
 pub(crate) fn read<T: DeserializeOwned>(
     reader: &impl Reader,
-    key: RaftKey,
+    key: GroupKey,
 ) -> io::Result<Option<T>> {
     key.get(reader)
         .map_err(io::Error::other)?
@@ -198,26 +198,75 @@ pub(crate) struct AppliedState {
     pub proposals: BTreeMap<MemberId, ProposalId>,
     /// The last applied membership, and its entry.
     pub membership: Option<(Position, MembershipRecord)>,
+    /// The context that the receiver of a snapshot needs in a split cluster. Only [`read`](Self::read) sets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub split: Option<SplitState>,
+}
+
+/// The place of a group's state in a split cluster.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct SplitState {
+    pub layout: GroupLayout,
+    /// The number of the main group's outbox records that a user group has applied.
+    pub received: u64,
 }
 
 impl AppliedState {
-    pub fn read(reader: &impl Reader) -> io::Result<Self> {
-        let (last, proposals) = read(reader, RaftKey::Applied)?.unwrap_or_default();
+    pub fn read(reader: &impl Reader, group: RaftGroup) -> io::Result<Self> {
+        let layout = raft_groups::layout(reader).map_err(io::Error::other)?;
+        let received = if group.is_main() {
+            0
+        } else {
+            Outbox::read(reader, group)
+                .map_err(io::Error::other)?
+                .received_from(RaftGroup::MAIN)
+        };
+        let (last, proposals) = read(reader, RaftKey::Applied.of(group))?.unwrap_or_default();
         Ok(Self {
             last,
             proposals,
-            membership: read(reader, RaftKey::Membership)?,
+            membership: read(reader, RaftKey::Membership.of(group))?,
+            split: layout.is_split().then_some(SplitState { layout, received }),
         })
     }
 
-    /// Writes everything except the membership, which rarely changes.
-    pub fn write_position(&self, batch: &mut Batch) {
-        RaftKey::Applied.put(batch, encode(&(self.last, &self.proposals)));
+    /// Writes the Raft state of a new group whose data exists already. That data is in no log, so the log starts out as
+    /// purged, and a node without the data gets a snapshot.
+    pub fn write_initial(
+        batch: &mut Batch,
+        group: RaftGroup,
+        founder: NodeId,
+        membership: MembershipRecord,
+    ) {
+        let first = Position {
+            term: 1,
+            leader: founder,
+            index: 1,
+        };
+        let state = Self {
+            last: Some(first),
+            membership: Some((first, membership)),
+            ..Self::default()
+        };
+        state.write_position(batch, group);
+        state.write_membership(batch, group);
+        RaftKey::Purged.of(group).put(batch, encode(&first));
+        RaftKey::Vote.of(group).put(
+            batch,
+            encode(&VoteRecord::from(Vote::new(first.term, founder))),
+        );
     }
 
-    pub fn write_membership(&self, batch: &mut Batch) {
+    /// Writes everything except the membership, which rarely changes.
+    pub fn write_position(&self, batch: &mut Batch, group: RaftGroup) {
+        RaftKey::Applied
+            .of(group)
+            .put(batch, encode(&(self.last, &self.proposals)));
+    }
+
+    pub fn write_membership(&self, batch: &mut Batch, group: RaftGroup) {
         if let Some(membership) = &self.membership {
-            RaftKey::Membership.put(batch, encode(membership));
+            RaftKey::Membership.of(group).put(batch, encode(membership));
         }
     }
 

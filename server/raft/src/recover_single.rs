@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use kalam_engine::Applier;
 use kalam_engine::live::Live;
-use kalam_model::MemberId;
+use kalam_model::{MemberId, RaftGroup};
 use kalam_store::cluster_records::Identity;
 use kalam_store::cold_tier::file_records;
 use kalam_store::system_records::{AT_RISK, AtRisk, EmptyKey};
-use kalam_store::{Store, presence_records, raft_records};
+use kalam_store::{Store, presence_records, raft_groups, raft_records};
 use openraft::RaftLogReader as _;
 
 use crate::endpoint::check_level;
@@ -19,8 +19,7 @@ use crate::environment::Environment;
 use crate::error::Error;
 use crate::log::Log;
 use crate::records::{AppliedState, Position};
-use crate::send_queue::SendQueue;
-use crate::state_machine::{Outputs, StateMachine, finish_interrupted_install};
+use crate::state_machine::{Outputs, SharedState, StateMachine, finish_interrupted_install};
 
 /// An id that no member has, so that no result is kept for the node that proposed an entry.
 const NO_MEMBER: MemberId = MemberId(0);
@@ -47,8 +46,11 @@ pub(crate) async fn recover_single<E: Environment>(
     let member = identity.member;
     finish_interrupted_install(&**environment, store).await?;
     check_level(store)?;
-    let applied = AppliedState::read(&store.snapshot())?.last;
-    let applied = applied.ok_or(Error::NothingToRecover { member })?;
+    for group in raft_groups::layout(&store.snapshot())?.groups() {
+        AppliedState::read(&store.snapshot(), group)?
+            .last
+            .ok_or(Error::NothingToRecover { member })?;
+    }
 
     // The marker keeps the database from starting as a member again, since it is about to apply entries that the cluster
     // may have discarded. It also makes the single node raise its resume floors (I6).
@@ -56,8 +58,15 @@ pub(crate) async fn recover_single<E: Environment>(
     AT_RISK.put(&mut batch, &EmptyKey, &AtRisk::Everything);
     environment.commit_synced(batch).await?;
 
-    let last = apply_log(environment, store, applied).await?;
+    let (log, shared) = (
+        Log::open(environment, store)?,
+        Arc::<SharedState>::default(),
+    );
+    let last = apply_log(environment, store, log.clone(), RaftGroup::MAIN, &shared).await?;
     check_level(store)?;
+    for group in shared.layout.get().user_groups() {
+        apply_log(environment, store, log.open_other(group)?, group, &shared).await?;
+    }
     let mut batch = store.batch();
     identity.delete(&mut batch)?;
     file_records::leave_cluster(&mut batch)?;
@@ -73,26 +82,36 @@ pub(crate) async fn recover_single<E: Environment>(
     }))
 }
 
-/// Applies the entries after `last`, and returns the position of the final one.
+/// Applies a group's remaining entries, and returns the position of the final one. A user group stops at the first entry
+/// that needs more of the main group's log than this node has.
 async fn apply_log<E: Environment>(
     environment: &Arc<E>,
     store: &Store,
-    mut last: Position,
+    mut log: Log<E>,
+    group: RaftGroup,
+    shared: &Arc<SharedState>,
 ) -> Result<Position, Error> {
-    let applier = Applier::load(store)?;
-    let outputs = Outputs {
-        member: NO_MEMBER,
-        live: Live::detached(store.clone(), &applier),
-        send_queue: Arc::new(SendQueue::new(0)),
-        applied: Arc::default(),
-        marked: Arc::default(),
-    };
-    let mut log = Log::open(environment, store)?;
+    let applier = Applier::load_group(&store.snapshot(), group)?;
+    let mut last = AppliedState::read(&store.snapshot(), group)?
+        .last
+        .expect("the caller has checked that every group has data");
+    let outputs = Outputs::new(
+        group,
+        NO_MEMBER,
+        0,
+        Live::detached(store.clone(), &applier),
+        Arc::clone(shared),
+    );
     let state_machine = StateMachine::start(environment, store, log.clone(), applier, outputs)?;
     loop {
         let entries = log
             .limited_get_log_entries(last.index + 1, u64::MAX)
             .await?;
+        let entries = Vec::from_iter(
+            entries
+                .into_iter()
+                .take_while(|entry| shared.is_ready_for(entry)),
+        );
         let next = entries.first().map(|entry| Position::from(entry.log_id));
         // After a crash during an installation, the log can hold entries of an older term, which the snapshot replaced.
         let is_successor = next.is_some_and(|next| next.index == last.index + 1 && next > last);

@@ -4,6 +4,7 @@ mod call;
 mod change_membership;
 mod engine_traits;
 mod fast_failover;
+mod follow_main_group;
 mod large_writes;
 mod leadership;
 mod log_retention;
@@ -12,8 +13,11 @@ mod prepare_voters;
 mod propose;
 mod read_index;
 mod receive_snapshot;
+mod relay;
+mod route;
 mod serve;
 mod status;
+mod user_groups;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,9 +27,9 @@ use std::time::Duration;
 use kalam_engine::Applier;
 use kalam_engine::cluster::{CallHandler, Leader, Term};
 use kalam_engine::live::Live;
-use kalam_model::MemberId;
-use kalam_store::Store;
+use kalam_model::{MemberId, RaftGroup};
 use kalam_store::cluster_records::Identity;
+use kalam_store::{Outbox, Store};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Raft, RaftMetrics};
 use parking_lot::Mutex;
@@ -37,18 +41,23 @@ use crate::log::Log;
 use crate::options::ClusterOptions;
 use crate::records::Position;
 use crate::send_queue::SendQueue;
-use crate::state_machine::{Drafts, MarkedSnapshots, Outputs, StateMachine};
+use crate::state_machine::{Drafts, MarkedSnapshots, Outputs, SharedState, StateMachine};
 use crate::transport::{Peer, Peers, RaftNetwork, SnapshotTransfers};
 use crate::types::{member_id, node_id};
 use crate::watched::Watched;
 use large_writes::Reservations;
 use read_index::Reads;
+use user_groups::UserGroups;
 
 /// A running cluster member. It implements the engine's `Proposer` and `Cluster` traits.
 pub struct Replica<E: Environment>(Arc<ReplicaState<E>>);
 
-/// The state that the tasks of a replica share.
+/// The state that the tasks of one group's replica share. The main group's replica owns those of the user groups.
 pub(crate) struct ReplicaState<E: Environment> {
+    group: RaftGroup,
+    user_groups: UserGroups<E>,
+    shared: Arc<SharedState>,
+    outbox: Arc<Watched<Arc<Outbox>>>,
     environment: Arc<E>,
     options: ClusterOptions,
     member: MemberId,
@@ -95,43 +104,67 @@ pub(crate) struct ReplicaSetup<E> {
     pub identity: Identity,
     pub run: u64,
     pub store: Store,
-    pub applier: Applier,
+
     pub live: Arc<Live>,
 }
 
 impl<E: Environment> Replica<E> {
     /// Starts Raft and the replica's tasks. Call it in a task of the environment.
-    pub(crate) async fn start(setup: ReplicaSetup<E>) -> Result<Self, Error> {
+    pub(crate) async fn start(setup: ReplicaSetup<E>, applier: Applier) -> Result<Self, Error> {
+        let load_applier = applier.user_group_loader();
+        let main = ReplicaState::start(&setup, applier, None).await?;
+        main.spawn(|main| main.start_user_groups(setup, load_applier));
+        Ok(Self(main))
+    }
+
+    pub(crate) fn state(&self) -> &Arc<ReplicaState<E>> {
+        &self.0
+    }
+
+    /// Stops openraft's own tasks, which a simulated environment cannot drop.
+    pub async fn stop_raft(&self) {
+        for replica in self.0.running_replicas() {
+            let _ = replica.raft.shutdown().await;
+        }
+    }
+}
+
+impl<E: Environment> ReplicaState<E> {
+    /// Starts the replica of the applier's group. A user group shares the threads and the memory budget of `main`.
+    async fn start(
+        setup: &ReplicaSetup<E>,
+        applier: Applier,
+        main: Option<&Self>,
+    ) -> Result<Arc<Self>, Error> {
         let ReplicaSetup {
             environment,
             options,
             identity,
-            run,
             store,
-            applier,
-            live,
+            ..
         } = setup;
-        let (member, send_queue, applied) = (
-            identity.member,
-            Arc::new(SendQueue::new(run)),
-            Arc::default(),
-        );
-        let marked = Arc::<MarkedSnapshots>::default();
-        let outputs = Outputs {
-            member,
-            live: Arc::clone(&live),
-            send_queue: Arc::clone(&send_queue),
-            applied: Arc::clone(&applied),
-            marked: Arc::clone(&marked),
+        let (group, member) = (applier.group(), identity.member);
+        let (log, shared, command_budget) = match main {
+            Some(main) => (
+                main.log.open_other(group)?,
+                Arc::clone(&main.shared),
+                Arc::clone(&main.command_budget),
+            ),
+            None => (
+                Log::open(environment, store)?,
+                Arc::default(),
+                Arc::new(Semaphore::new(propose::UNANSWERED_BYTES_MAX)),
+            ),
         };
-        let log = Log::open(&environment, &store)?;
+        let outputs = Outputs::new(group, member, setup.run, Arc::clone(&setup.live), shared);
         let state_machine =
-            StateMachine::start(&environment, &store, log.clone(), applier, outputs)?;
+            StateMachine::start(environment, store, log.clone(), applier, outputs.clone())?;
         let drafts = state_machine.drafts();
         let peers = Arc::new(Peers::new(
-            Arc::clone(&environment),
+            Arc::clone(environment),
             identity.cluster,
             member,
+            group,
         ));
         let transfers = Arc::default();
         let network = RaftNetwork {
@@ -142,25 +175,29 @@ impl<E: Environment> Replica<E> {
         let raft = Raft::new(node_id(member), config, network, log.clone(), state_machine)
             .await
             .map_err(Error::stopped)?;
-        let state = Arc::new(ReplicaState {
-            environment,
-            options,
+        let state = Arc::new(Self {
+            group,
+            user_groups: UserGroups::default(),
+            shared: outputs.shared,
+            outbox: outputs.outbox,
+            environment: Arc::clone(environment),
+            options: options.clone(),
             member,
-            store,
-            live,
+            store: store.clone(),
+            live: outputs.live,
             raft,
             log,
             peers,
             transfers,
             started_at: instant::<E>(),
-            send_queue,
-            command_budget: Arc::new(Semaphore::new(propose::UNANSWERED_BYTES_MAX)),
+            send_queue: outputs.send_queue,
+            command_budget,
             resend: Notify::new(),
             drafts,
             reservations: Watched::default(),
             reads: Reads::default(),
-            applied,
-            marked,
+            applied: outputs.applied,
+            marked: outputs.marked,
             leader: Watched::default(),
             leader_changes: AtomicU64::new(0),
             leading_term: Watched::default(),
@@ -169,27 +206,20 @@ impl<E: Environment> Replica<E> {
             leader_disconnected: Notify::new(),
             handlers: Mutex::default(),
         });
-        state.spawn(ReplicaState::track_leader);
-        state.spawn(ReplicaState::lead_when_elected);
-        state.spawn(ReplicaState::send_proposals);
-        state.spawn(ReplicaState::expire_proposals);
-        state.spawn(ReplicaState::confirm_reads);
-        state.spawn(ReplicaState::elect_when_leader_exits);
-        state.spawn(ReplicaState::retain_log);
-        Ok(Self(state))
+        state.spawn_tasks();
+        Ok(state)
     }
 
-    pub(crate) fn state(&self) -> &Arc<ReplicaState<E>> {
-        &self.0
+    fn spawn_tasks(self: &Arc<Self>) {
+        self.spawn(Self::track_leader);
+        self.spawn(Self::lead_when_elected);
+        self.spawn(Self::send_proposals);
+        self.spawn(Self::expire_proposals);
+        self.spawn(Self::confirm_reads);
+        self.spawn(Self::elect_when_leader_exits);
+        self.spawn(Self::retain_log);
     }
 
-    /// Stops openraft's own tasks, which a simulated environment cannot drop.
-    pub async fn stop_raft(&self) {
-        let _ = self.0.raft.shutdown().await;
-    }
-}
-
-impl<E: Environment> ReplicaState<E> {
     fn spawn<F: Future<Output = ()> + Send + 'static>(
         self: &Arc<Self>,
         task: impl FnOnce(Arc<Self>) -> F,

@@ -240,6 +240,12 @@ impl SendQueue {
             .for_each(|proposal| fail_as_unknown(proposal.waiters));
     }
 
+    /// Returns whether every command of this run has been applied, or never will be.
+    pub fn is_idle(&self) -> bool {
+        let state = self.state.lock();
+        state.queued.is_empty() && state.in_flight.is_empty()
+    }
+
     pub fn is_closed(&self) -> bool {
         self.state.lock().is_closed
     }

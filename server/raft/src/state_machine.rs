@@ -13,8 +13,8 @@ use std::sync::Arc;
 use futures::{Stream, TryStreamExt as _};
 use kalam_engine::live::Live;
 use kalam_engine::{Applier, Drafter};
-use kalam_model::{MemberId, Timestamp};
-use kalam_store::{Snapshot, Store};
+use kalam_model::{GroupLayout, MemberId, RaftGroup, Timestamp};
+use kalam_store::{Outbox, Snapshot, Store};
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
@@ -26,9 +26,12 @@ pub(crate) use marked_snapshots::MarkedSnapshots;
 
 use crate::environment::Environment;
 use crate::log::Log;
+use crate::proposal::{Proposal, Sender};
 use crate::records::{AppliedState, Position};
 use crate::send_queue::SendQueue;
-use crate::types::{Entry, LeaderId, LogId, NodeId, SnapshotMeta, StoredMembership, entry_bytes};
+use crate::types::{
+    Entry, LeaderId, LogId, NodeId, Payload, SnapshotMeta, StoredMembership, entry_bytes,
+};
 use crate::watched::Watched;
 use apply::Worker;
 
@@ -44,6 +47,7 @@ pub(crate) enum SnapshotData {
 }
 
 /// The parts of a node that the state machine changes.
+#[derive(Clone)]
 pub(crate) struct Outputs {
     pub member: MemberId,
     pub live: Arc<Live>,
@@ -51,6 +55,68 @@ pub(crate) struct Outputs {
     /// The last entry whose effects are published.
     pub applied: Arc<Watched<Option<Position>>>,
     pub marked: Arc<MarkedSnapshots>,
+    /// The counters of the group's outbox as of that entry.
+    pub outbox: Arc<Watched<Arc<Outbox>>>,
+    pub shared: Arc<SharedState>,
+}
+
+impl Outputs {
+    pub fn new(
+        group: RaftGroup,
+        member: MemberId,
+        run: u64,
+        live: Arc<Live>,
+        shared: Arc<SharedState>,
+    ) -> Self {
+        let outbox = if group.is_main() {
+            Arc::clone(&shared.main_outbox)
+        } else {
+            Arc::default()
+        };
+        Self {
+            member,
+            live,
+            send_queue: Arc::new(SendQueue::new(run)),
+            applied: Arc::default(),
+            marked: Arc::default(),
+            outbox,
+            shared,
+        }
+    }
+}
+
+/// The state that the state machines of all groups on a node share.
+#[derive(Default)]
+pub(crate) struct SharedState {
+    pub layout: Watched<GroupLayout>,
+    main_outbox: Arc<Watched<Arc<Outbox>>>,
+    /// Held for each job, so that no group commits while another has frozen the store to install a snapshot.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl SharedState {
+    /// Waits until this node's main group has written its outbox records below `end`. A user group applies those records
+    /// only afterwards, so the catalog knows the schema version of every row (I21).
+    pub async fn wait_for_main_group(&self, end: u64) {
+        self.main_outbox
+            .wait_until(|outbox| outbox.end() >= end)
+            .await;
+    }
+
+    /// Returns whether an entry can be applied without waiting for the main group.
+    pub fn is_ready_for(&self, entry: &Entry) -> bool {
+        relayed_end(entry) <= self.main_outbox.get().end()
+    }
+}
+
+fn relayed_end(entry: &Entry) -> u64 {
+    match entry.payload {
+        Payload::Normal(Proposal {
+            sender: Sender::Relay { end },
+            ..
+        }) => end,
+        _ => 0,
+    }
 }
 
 /// A job for the `kalam-apply` thread.
@@ -89,15 +155,17 @@ impl Drafts {
     }
 }
 
-/// The handle of the `kalam-apply` thread.
+/// The handle of one group's task on the `kalam-apply` thread.
 pub(crate) struct StateMachine<E: Environment> {
+    group: RaftGroup,
+    shared: Arc<SharedState>,
     store: Store,
     log: Log<E>,
     work: mpsc::Sender<QueuedWork>,
 }
 
 impl<E: Environment> StateMachine<E> {
-    /// Starts the `kalam-apply` thread.
+    /// Starts the task of the applier's group.
     pub fn start(
         environment: &Arc<E>,
         store: &Store,
@@ -105,8 +173,8 @@ impl<E: Environment> StateMachine<E> {
         applier: Applier,
         outputs: Outputs,
     ) -> io::Result<Self> {
-        let state = AppliedState::read(&store.snapshot())?;
-        outputs.applied.set(state.last);
+        let (group, shared) = (applier.group(), Arc::clone(&outputs.shared));
+        let state = AppliedState::read(&store.snapshot(), group)?;
         let mut worker = Worker {
             environment: Arc::clone(environment),
             store: store.clone(),
@@ -117,9 +185,12 @@ impl<E: Environment> StateMachine<E> {
             expected: None,
             drafter: Drafter::default(),
         };
+        worker.publish_position();
         let (work, mut queue) = mpsc::channel::<QueuedWork>(1);
         environment.spawn_worker("kalam-apply", async move {
+            let shared = Arc::clone(&worker.outputs.shared);
             while let Some((work, done)) = queue.recv().await {
+                let _turn = shared.turn.lock().await;
                 let _ = done.send(match work {
                     Work::Apply(entries) => worker.apply(entries),
                     Work::Install(snapshot) => worker.install(snapshot).await,
@@ -135,6 +206,8 @@ impl<E: Environment> StateMachine<E> {
             }
         })?;
         Ok(Self {
+            group,
+            shared,
             store: store.clone(),
             log,
             work,
@@ -152,6 +225,9 @@ impl<E: Environment> StateMachine<E> {
             return Ok(());
         };
         self.log.wait_until_synced(last.log_id.index).await?;
+        self.shared
+            .wait_for_main_group(entries.iter().map(relayed_end).fold(0, u64::max))
+            .await;
         self.run(Work::Apply(entries)).await
     }
 
@@ -168,7 +244,7 @@ impl<E: Environment> RaftStateMachine<E::Types> for StateMachine<E> {
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        let meta = AppliedState::read(&self.store.snapshot())?.snapshot_meta()?;
+        let meta = AppliedState::read(&self.store.snapshot(), self.group)?.snapshot_meta()?;
         Ok((meta.last_log_id, meta.last_membership))
     }
 
@@ -195,7 +271,7 @@ impl<E: Environment> RaftStateMachine<E::Types> for StateMachine<E> {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder(self.store.snapshot())
+        SnapshotBuilder(self.store.snapshot(), self.group)
     }
 
     async fn install_snapshot(
@@ -209,19 +285,19 @@ impl<E: Environment> RaftStateMachine<E::Types> for StateMachine<E> {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<Option<SnapshotOf<E::Types, SnapshotData>>> {
-        let snapshot = SnapshotBuilder(self.store.snapshot()).pin()?;
+        let snapshot = SnapshotBuilder(self.store.snapshot(), self.group).pin()?;
         Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
     }
 }
 
 /// A RocksDB snapshot in the role of openraft's snapshot builder.
-pub(crate) struct SnapshotBuilder(Snapshot);
+pub(crate) struct SnapshotBuilder(Snapshot, RaftGroup);
 
 type RaftSnapshot = openraft::Snapshot<LeaderId, NodeId, openraft::BasicNode, SnapshotData>;
 
 impl SnapshotBuilder {
     fn pin(&self) -> io::Result<RaftSnapshot> {
-        let meta = AppliedState::read(&self.0)?.snapshot_meta()?;
+        let meta = AppliedState::read(&self.0, self.1)?.snapshot_meta()?;
         Ok(RaftSnapshot {
             meta,
             snapshot: SnapshotData::Pinned(self.0.clone()),

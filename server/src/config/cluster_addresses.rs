@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kalam_model::GroupLayout;
 use serde::Deserialize;
 
 use super::value_types::{Setting, split_list, toml_list};
@@ -101,6 +102,11 @@ impl Config {
             !(10..=1_000).contains(&cluster.heartbeat_ms),
             "cluster.heartbeat_ms",
             "must be from 10 to 1000",
+        )?;
+        reject_if(
+            cluster.initial_groups > 0 && GroupLayout::split_into(cluster.initial_groups).is_none(),
+            "cluster.initial_groups",
+            "must be 0, or a power of two up to 128",
         )?;
         reject_if(
             self.durability != DurabilitySetting::Sync,

@@ -102,6 +102,10 @@ fn summary(overview: &ClusterOverview) -> ClusterHealth {
         replication_lag: node.lag,
     };
     let is_leader = overview.leader == Some(overview.own_id);
+    let own = overview
+        .nodes
+        .iter()
+        .find(|node| node.id == overview.own_id);
     ClusterHealth {
         status: overview.health().to_owned(),
         is_cluster_mode: overview.is_cluster_mode,
@@ -109,8 +113,8 @@ fn summary(overview: &ClusterOverview) -> ClusterHealth {
         node_id: overview.own_id.0,
         is_leader,
         leader_id: overview.leader.map(|leader| leader.0),
-        total_groups: 1,
-        groups_leading: is_leader.into(),
+        total_groups: overview.layout().groups().len() as u32,
+        groups_leading: own.map_or(0, |node| overview.groups_led_by(node) as u32),
         current_term: overview.term.unwrap_or_default(),
         nodes: overview.nodes.iter().map(describe).collect(),
         warnings: overview.warnings(),

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use kalam_engine::{Engine, EngineOptions};
+use kalam_model::GroupLayout;
 use kalam_raft::{ClusterOptions, Discovery, Host, Secrets};
 use kalam_store::Store;
 
@@ -57,6 +58,7 @@ fn listen(config: &Config, http: SocketAddr) -> Result<(Store, Arc<Host>), Error
         peers: settings.peers.0.clone(),
         heartbeat_ms: settings.heartbeat_ms,
         log_bytes_max: settings.log_bytes_max,
+        initial_layout: GroupLayout::split_into(settings.initial_groups).unwrap_or_default(),
         address,
     };
     let listen = if settings.listen.is_empty() {

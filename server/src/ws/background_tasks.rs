@@ -202,7 +202,7 @@ impl RunningTasks {
 async fn load(job: LoadJob, limiter: Arc<LoadLimiter>) -> TaskOutcome {
     if let Some(engine) = &limiter.member
         && job.starts_subscription()
-        && let Err(error) = engine.catch_up(Duration::ZERO).await
+        && let Err(error) = engine.catch_up_with(job.user_rows(), Duration::ZERO).await
     {
         return TaskOutcome::Unavailable(error.to_string());
     }

@@ -1,6 +1,8 @@
 //! The records of EXECUTE FOR ALL USERS. [`kalam_model::all_users_job`] describes how they keep a job from changing a
 //! user twice.
 
+pub mod user_group;
+
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -75,6 +77,26 @@ pub fn advance(
     job.progress.last_user = Some(until);
     job.progress.error = None;
     JOBS.put(batch, &job.id, &job);
+    Ok(())
+}
+
+/// Records a step that a user group has applied. It can arrive after the job has passed its user, or has finished.
+pub fn add_relayed_step(batch: &mut Batch, step: &JobStep) -> Result<(), Error> {
+    let key = (step.job.clone(), step.user.clone());
+    if is_pending(batch, &step.job, &step.user)? {
+        STEPS.put(batch, &key, step);
+    } else if let Some(mut job) = JOBS.get(batch, &step.job)? {
+        job.progress.changed_users += 1;
+        job.progress.rows = job.progress.rows.saturating_add(step.rows);
+        if job.progress.last_user.as_ref() < Some(&step.user) {
+            job.progress.later_users.push(step.user.clone());
+            job.progress.later_users.sort();
+        } else if FAILURES.get(batch, &key)?.is_some() {
+            FAILURES.delete(batch, &key);
+            job.progress.failed_users -= 1;
+        }
+        JOBS.put(batch, &job.id, &job);
+    }
     Ok(())
 }
 

@@ -38,7 +38,8 @@ pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
         3 => batch.use_format_8(),
         4 => batch.use_format_9(),
         5 => batch.use_format_10(),
-        6.. => batch.use_format_11(),
+        6 => batch.use_format_11(),
+        7.. => batch.use_format_12(),
     }
 }
 

@@ -42,7 +42,10 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 11;
+pub(crate) const FORMAT_VERSION: u32 = 12;
+
+/// A directory with a FILE column has this version until its cluster is split.
+pub(crate) const FORMAT_WITH_FILES: u32 = 11;
 
 /// A directory with a search index or a text search function has this version until it gets its first FILE column.
 pub(crate) const FORMAT_WITH_SEARCH: u32 = 10;
@@ -195,6 +198,11 @@ pub type Entry = (Vec<u8>, Vec<u8>);
 pub trait Reader {
     /// Returns false while the database is in the format that predates segments.
     fn may_have_segments(&self) -> bool;
+
+    /// Returns false if the database has never belonged to a cluster, which saves looking up its Raft groups.
+    fn may_be_split(&self) -> bool {
+        true
+    }
 
     /// Returns the log in which a transaction records its reads of rows.
     fn read_log(&self) -> Option<&ReadLog>;

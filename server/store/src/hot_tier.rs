@@ -2,7 +2,7 @@
 
 mod key_range;
 
-use std::ops::{Bound, ControlFlow, Deref, RangeBounds};
+use std::ops::{Bound, ControlFlow, Deref, Range, RangeBounds};
 
 use kalam_link_core::SeqId;
 use kalam_model::{RowKey, SLOTS, Scope, SeqRange, Slot, TableNumber};
@@ -253,15 +253,15 @@ pub fn purge_tombstones(
     Ok(old.iter().map(|tombstone| tombstone.seq).collect())
 }
 
-/// Removes every row, key, tombstone and stream row of a table. Slots without data are skipped.
-pub fn drop_table(batch: &mut Batch, table: TableNumber) -> Result<(), Error> {
+/// Removes every row, key, tombstone and stream row of a table in these slots. Slots without data are skipped.
+pub fn drop_table(batch: &mut Batch, table: TableNumber, slots: &Range<u16>) -> Result<(), Error> {
     for family in [
         Family::Rows,
         Family::Keys,
         Family::Tombstones,
         Family::Stream,
     ] {
-        drop_number(batch, family, table)?;
+        drop_number(batch, family, table, slots)?;
     }
     Ok(())
 }
@@ -271,8 +271,9 @@ pub(crate) fn drop_number(
     batch: &mut Batch,
     family: Family,
     table: TableNumber,
+    slots: &Range<u16>,
 ) -> Result<(), Error> {
-    let mut slots = Slots::new(family, table);
+    let mut slots = Slots::new(family, table).within(slots);
     while let Some(slot) = slots.next(batch)? {
         batch.delete_range(
             family,
@@ -352,6 +353,7 @@ pub(crate) struct Slots {
     family: Family,
     table: TableNumber,
     next: u16,
+    end: u16,
 }
 
 impl Slots {
@@ -360,19 +362,32 @@ impl Slots {
             family,
             table,
             next: 0,
+            end: SLOTS,
+        }
+    }
+
+    pub(crate) const fn within(self, slots: &Range<u16>) -> Self {
+        Self {
+            next: slots.start,
+            end: slots.end,
+            ..self
         }
     }
 
     pub(crate) fn next(&mut self, reader: &impl Reader) -> Result<Option<Slot>, Error> {
-        while self.next < SLOTS {
+        while self.next < self.end {
             let from = key_encoding::table_prefix(Slot(self.next), self.table);
             let mut found = None;
-            reader.scan(self.family, &from..&SLOTS.to_be_bytes(), &mut |key, _| {
-                found = Some(key_encoding::slot_and_table(key)?);
-                Ok(ControlFlow::Break(()))
-            })?;
+            reader.scan(
+                self.family,
+                &from..&self.end.to_be_bytes(),
+                &mut |key, _| {
+                    found = Some(key_encoding::slot_and_table(key)?);
+                    Ok(ControlFlow::Break(()))
+                },
+            )?;
             let Some((slot, table)) = found else {
-                self.next = SLOTS;
+                self.next = self.end;
                 break;
             };
             if table == self.table {

@@ -2,7 +2,7 @@
 //! applied again.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use kalam_link_core::UserId;
 use kalam_model::{RequestRecord, Slot, Timestamp, WriteOutcome, versioned_msgpack};
@@ -63,10 +63,10 @@ pub fn put(batch: &mut Batch, request: &RequestRecord, time: Timestamp, outcome:
     );
 }
 
-/// Deletes up to [`PURGE_KEYS_MAX`] requests older than `before`, and returns the number deleted.
-pub fn purge(batch: &mut Batch, before: Timestamp) -> Result<usize, Error> {
+/// Deletes up to [`PURGE_KEYS_MAX`] requests in these slots that are older than `before`, and returns the number deleted.
+pub fn purge(batch: &mut Batch, before: Timestamp, slots: Range<u16>) -> Result<usize, Error> {
     let mut old = Vec::new();
-    for slot in all_slots() {
+    for slot in slots.map(Slot) {
         let from = key_encoding::request_time_prefix(slot, Timestamp(i64::MIN));
         let to = key_encoding::request_time_prefix(slot, before);
         batch.scan(Family::Requests, &from..&to, &mut |key, _| {

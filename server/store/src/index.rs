@@ -7,7 +7,7 @@
 
 mod entry_values;
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use kalam_model::{IndexEntry, IndexNumber, IndexValues, RowKey, TableNumber};
 
@@ -23,9 +23,9 @@ use crate::key_encoding::{self, Slice};
 use crate::read_log::LoggedRange;
 use crate::write_batch::Batch;
 
-/// Removes an index's entries from all slices.
-pub fn drop_index(batch: &mut Batch, index: IndexNumber) -> Result<(), Error> {
-    hot_tier::drop_number(batch, Family::Keys, TableNumber(index.0))
+/// Removes an index's entries from all slices in these slots.
+pub fn drop_index(batch: &mut Batch, index: IndexNumber, slots: &Range<u16>) -> Result<(), Error> {
+    hot_tier::drop_number(batch, Family::Keys, TableNumber(index.0), slots)
 }
 
 /// The entries of one index in one slice.

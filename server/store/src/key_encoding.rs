@@ -31,7 +31,7 @@ const ESCAPE: u8 = 0;
 const ESCAPED_ZERO: u8 = 0xff;
 const END: u8 = 1;
 
-const SCOPE_SHARED: u8 = 0;
+pub(crate) const SCOPE_SHARED: u8 = 0;
 const SCOPE_USER: u8 = 1;
 
 const INDEXED_VALUE: u8 = 1;
@@ -82,6 +82,10 @@ impl Slice {
     #[must_use]
     pub const fn table(&self) -> TableNumber {
         self.table
+    }
+
+    pub(crate) fn is_shared(&self) -> bool {
+        self.scope_bytes() == [SCOPE_SHARED]
     }
 
     /// Returns the prefix of the slice's keys in `rows`, `keys` and `tombstones`.
@@ -242,6 +246,11 @@ pub(crate) fn request_key_of_time(key: &[u8]) -> Result<Vec<u8>, Error> {
     record.push(REQUEST_RECORD);
     record.extend_from_slice(rest);
     Ok(record)
+}
+
+/// Returns the range of the keys that consist of `prefix`, one of the slots and any further bytes.
+pub(crate) fn slot_range(prefix: &[u8], slots: &Range<u16>) -> Range<Vec<u8>> {
+    joined(prefix, &slots.start.to_be_bytes())..joined(prefix, &slots.end.to_be_bytes())
 }
 
 /// Returns the range of all keys that start with `prefix`.

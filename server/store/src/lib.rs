@@ -20,7 +20,9 @@ pub mod index;
 mod inspect_wal;
 pub mod key_encoding;
 pub mod list_slices;
+mod outbox;
 pub mod presence_records;
+pub mod raft_groups;
 pub mod raft_records;
 pub mod read_log;
 pub mod replicated_keys;
@@ -51,6 +53,8 @@ pub use db::{
 pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};
 pub use key_encoding::Slice;
+pub use outbox::Outbox;
+pub use raft_groups::LastSeqs;
 pub use read_log::{ReadLog, ReadTracking};
 pub use row_cache::RowCacheStatistics;
 pub use row_codec::ColumnBuilders;

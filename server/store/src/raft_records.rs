@@ -13,14 +13,13 @@
 
 use std::ops::{ControlFlow, Range};
 
+use kalam_model::RaftGroup;
+
 use crate::db::{Family, Reader, Store};
 use crate::error::Error;
 use crate::write_batch::Batch;
 
-/// The number of the Raft group that holds all data.
-pub const MAIN_GROUP: u16 = 0;
-
-/// The key of one record of the main group.
+/// The key of one record within its Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RaftKey {
     Vote,
@@ -33,6 +32,17 @@ pub enum RaftKey {
 }
 
 impl RaftKey {
+    #[must_use]
+    pub const fn of(self, group: RaftGroup) -> GroupKey {
+        GroupKey(group, self)
+    }
+}
+
+/// The whole key of a record.
+#[derive(Clone, Copy)]
+pub struct GroupKey(RaftGroup, RaftKey);
+
+impl GroupKey {
     pub fn get(self, reader: &impl Reader) -> Result<Option<Vec<u8>>, Error> {
         reader.get(Family::Raft, &self.encode())
     }
@@ -48,17 +58,17 @@ impl RaftKey {
     /// Returns the key's bytes.
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
-        let (tag, number) = match self {
-            Self::Vote => (0, None),
-            Self::Applied => (1, None),
-            Self::Installing => (2, None),
-            Self::Entry(index) => (3, Some(index)),
-            Self::Purged => (4, None),
-            Self::Membership => (5, None),
-            Self::SnapshotPart(number) => (6, Some(number)),
+        let (tag, number) = match self.1 {
+            RaftKey::Vote => (0, None),
+            RaftKey::Applied => (1, None),
+            RaftKey::Installing => (2, None),
+            RaftKey::Entry(index) => (3, Some(index)),
+            RaftKey::Purged => (4, None),
+            RaftKey::Membership => (5, None),
+            RaftKey::SnapshotPart(number) => (6, Some(number)),
         };
         let mut key = Vec::with_capacity(11);
-        key.extend(MAIN_GROUP.to_be_bytes());
+        key.extend(self.0.0.to_be_bytes());
         key.push(tag);
         key.extend(number.into_iter().flat_map(u64::to_be_bytes));
         key
@@ -68,18 +78,19 @@ impl RaftKey {
 /// Visits the log entries with these indexes in order, until the visitor breaks.
 pub fn visit_entries(
     reader: &impl Reader,
+    group: RaftGroup,
     indexes: Range<u64>,
     mut visit: impl FnMut(&[u8]) -> Result<ControlFlow<()>, Error>,
 ) -> Result<(), Error> {
-    let keys = entry_keys(indexes);
+    let keys = entry_keys(group, indexes);
     reader.scan(Family::Raft, &keys.start..&keys.end, &mut |_, value| {
         visit(value)
     })
 }
 
 /// Returns the log entry with the highest index.
-pub fn last_entry(store: &Store) -> Result<Option<Vec<u8>>, Error> {
-    let keys = entry_keys(0..u64::MAX);
+pub fn last_entry(store: &Store, group: RaftGroup) -> Result<Option<Vec<u8>>, Error> {
+    let keys = entry_keys(group, 0..u64::MAX);
     let mut cursor = store
         .latest_snapshot()
         .cursor(Family::Raft, &keys.start..&keys.end);
@@ -88,46 +99,50 @@ pub fn last_entry(store: &Store) -> Result<Option<Vec<u8>>, Error> {
 }
 
 /// Deletes the log entries with these indexes.
-pub fn delete_entries(batch: &mut Batch, indexes: Range<u64>) -> Result<(), Error> {
-    batch.clear(Family::Raft, entry_keys(indexes))
+pub fn delete_entries(
+    batch: &mut Batch,
+    group: RaftGroup,
+    indexes: Range<u64>,
+) -> Result<(), Error> {
+    batch.clear(Family::Raft, entry_keys(group, indexes))
 }
 
 /// Deletes all parts of a received snapshot.
-pub fn delete_snapshot_parts(batch: &mut Batch) -> Result<(), Error> {
-    batch.delete_used_range(Family::Raft, snapshot_part_keys())
+pub fn delete_snapshot_parts(batch: &mut Batch, group: RaftGroup) -> Result<(), Error> {
+    batch.delete_used_range(Family::Raft, snapshot_part_keys(group))
 }
 
 /// Removes the deleted log entries below `index` from the database's files. Blocks.
-pub fn compact_entries(store: &Store, index: u64) {
-    let keys = entry_keys(0..index);
+pub fn compact_entries(store: &Store, group: RaftGroup, index: u64) {
+    let keys = entry_keys(group, 0..index);
     store.compact_raft_log(&keys.start..&keys.end);
 }
 
 /// Removes the deleted parts of a snapshot from the database's files. Blocks.
-pub fn compact_snapshot_parts(store: &Store) {
-    let keys = snapshot_part_keys();
+pub fn compact_snapshot_parts(store: &Store, group: RaftGroup) {
+    let keys = snapshot_part_keys(group);
     store.compact_raft_log(&keys.start..&keys.end);
 }
 
-/// Deletes the log and all other records of the group.
+/// Deletes the logs and all other records of all groups.
 pub fn delete_all(batch: &mut Batch) -> Result<(), Error> {
-    batch.clear(Family::Raft, group_keys())
+    batch.clear(Family::Raft, all_keys())
 }
 
-/// Removes all deleted records of the group from the database's files. Blocks.
+/// Removes all deleted records from the database's files. Blocks.
 pub fn compact_all(store: &Store) {
-    let keys = group_keys();
+    let keys = all_keys();
     store.compact_raft_log(&keys.start..&keys.end);
 }
 
-fn group_keys() -> Range<Vec<u8>> {
-    MAIN_GROUP.to_be_bytes().to_vec()..(MAIN_GROUP + 1).to_be_bytes().to_vec()
+fn all_keys() -> Range<Vec<u8>> {
+    RaftGroup::MAIN.0.to_be_bytes().to_vec()..u16::MAX.to_be_bytes().to_vec()
 }
 
-fn entry_keys(indexes: Range<u64>) -> Range<Vec<u8>> {
-    RaftKey::Entry(indexes.start).encode()..RaftKey::Entry(indexes.end).encode()
+fn entry_keys(group: RaftGroup, indexes: Range<u64>) -> Range<Vec<u8>> {
+    RaftKey::Entry(indexes.start).of(group).encode()..RaftKey::Entry(indexes.end).of(group).encode()
 }
 
-fn snapshot_part_keys() -> Range<Vec<u8>> {
-    RaftKey::SnapshotPart(0).encode()..RaftKey::SnapshotPart(u64::MAX).encode()
+fn snapshot_part_keys(group: RaftGroup) -> Range<Vec<u8>> {
+    RaftKey::SnapshotPart(0).of(group).encode()..RaftKey::SnapshotPart(u64::MAX).of(group).encode()
 }

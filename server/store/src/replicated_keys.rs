@@ -1,7 +1,7 @@
 //! Separates the keys that a cluster replicates from those that belong to one node, and copies the replicated keys
 //! between databases. Members that have applied the same log entry have the same replicated keys and values (I2).
 
-use std::ops::Range;
+mod group_ranges;
 
 use crate::cluster_records::{IDENTITY, MEMBER_SNOWFLAKE_WATERMARK, RUN};
 use crate::db::Family;
@@ -15,6 +15,10 @@ use crate::system_records::{
     STORAGE_OWNERS,
 };
 use crate::write_batch::Batch;
+use crate::{Reader, raft_groups};
+
+use group_ranges::Ranges;
+use kalam_model::{GroupLayout, RaftGroup};
 
 /// The size at which a part takes no further key.
 const PART_BYTES: usize = 1 << 20;
@@ -24,7 +28,7 @@ const END: u8 = 0xff;
 
 /// Returns the prefixes of the system records that belong to the node. No result of `apply` may depend on them.
 fn node_prefixes() -> Vec<Vec<u8>> {
-    let mut prefixes = vec![
+    vec![
         FORMAT.key(&EmptyKey),
         COUNTERS.key(ERASURE_COUNTER),
         AT_RISK.key(&EmptyKey),
@@ -37,25 +41,40 @@ fn node_prefixes() -> Vec<Vec<u8>> {
         IDENTITY.key(&EmptyKey),
         RUN.key(&EmptyKey),
         MEMBER_SNOWFLAKE_WATERMARK.key(&EmptyKey),
-    ];
-    prefixes.sort();
-    prefixes
+    ]
 }
 
-/// Returns the ranges of all replicated keys, in order.
-fn replicated_ranges() -> Vec<(Family, Range<Vec<u8>>)> {
-    let mut ranges = Vec::new();
+/// Returns the ranges of a Raft group's keys, in order. The main group owns every key that neither the node nor a user
+/// group owns.
+fn ranges_of(reader: &impl Reader, layout: GroupLayout, group: RaftGroup) -> Result<Ranges, Error> {
+    if !group.is_main() {
+        return group_ranges::of_user_groups(reader, layout, &[group]).map(normalized);
+    }
+    let mut others =
+        group_ranges::of_user_groups(reader, layout, &Vec::from_iter(layout.user_groups()))?;
+    others.extend(
+        node_prefixes()
+            .iter()
+            .map(|prefix| (Family::Meta, key_encoding::prefix_range(prefix))),
+    );
+    let (mut others, mut ranges) = (normalized(others).into_iter().peekable(), Ranges::new());
     for family in Family::ALL {
         let mut start = Vec::new();
-        if family == Family::Meta {
-            for prefix in node_prefixes() {
-                let end = key_encoding::prefix_end(&prefix);
-                ranges.push((family, std::mem::replace(&mut start, end)..prefix));
-            }
+        while let Some((_, other)) = others.next_if(|other| other.0 == family) {
+            ranges.push((
+                family,
+                std::mem::replace(&mut start, other.end)..other.start,
+            ));
         }
         ranges.push((family, start..vec![END]));
     }
+    Ok(normalized(ranges))
+}
+
+/// Sorts ranges, and removes the empty ones.
+fn normalized(mut ranges: Ranges) -> Ranges {
     ranges.retain(|(_, range)| range.start < range.end);
+    ranges.sort_by(|a, b| (a.0, &a.1.start).cmp(&(b.0, &b.1.start)));
     ranges
 }
 
@@ -69,32 +88,39 @@ pub fn contains(family: Family, key: &[u8]) -> bool {
     }
 }
 
-/// Deletes all replicated keys.
-pub fn clear(batch: &mut Batch) -> Result<(), Error> {
-    replicated_ranges()
+/// Deletes the keys that a group owns in `layout`.
+pub fn clear(batch: &mut Batch, layout: GroupLayout, group: RaftGroup) -> Result<(), Error> {
+    ranges_of(batch, layout, group)?
         .into_iter()
         .try_for_each(|(family, range)| batch.clear(family, range))
 }
 
-/// An iterator over the replicated keys of a snapshot, in parts of about 1 MiB. Equal keys and values give equal
+/// Deletes a user group's copies of definitions and its other own records, but keeps its slices.
+pub fn clear_group_records(batch: &mut Batch, group: RaftGroup) -> Result<(), Error> {
+    group_ranges::prefixes_of_group(group)
+        .iter()
+        .try_for_each(|prefix| batch.clear(Family::Meta, key_encoding::prefix_range(prefix)))
+}
+
+/// An iterator over one group's keys in a snapshot, in parts of about 1 MiB. Equal keys and values give equal
 /// parts.
 ///
 /// A part is a list of `family | key length | key | value length | value`, followed by the list's CRC-32C.
 pub struct Parts {
     snapshot: Snapshot,
     /// The ranges that have not been read yet, last range first.
-    remaining: Vec<(Family, Range<Vec<u8>>)>,
+    remaining: Ranges,
 }
 
 impl Parts {
-    #[must_use]
-    pub fn new(snapshot: Snapshot) -> Self {
-        let mut remaining = replicated_ranges();
+    /// Finds the keys of the group. Blocks.
+    pub fn new(snapshot: Snapshot, group: RaftGroup) -> Result<Self, Error> {
+        let mut remaining = ranges_of(&snapshot, raft_groups::layout(&snapshot)?, group)?;
         remaining.reverse();
-        Self {
+        Ok(Self {
             snapshot,
             remaining,
-        }
+        })
     }
 
     fn read_part(&mut self) -> Result<Option<Vec<u8>>, Error> {
@@ -173,7 +199,10 @@ mod tests {
     use crate::{Store, Sync};
 
     fn parts(store: &Store) -> Vec<Vec<u8>> {
-        Parts::new(store.snapshot()).map(Result::unwrap).collect()
+        Parts::new(store.snapshot(), RaftGroup::MAIN)
+            .unwrap()
+            .map(Result::unwrap)
+            .collect()
     }
 
     /// Returns a database with `rows` rows of 100 KB, whose counters have the same value.
@@ -193,7 +222,7 @@ mod tests {
     fn parts_replace_the_replicated_keys_and_keep_those_of_the_node() {
         let (source, target) = (database(25), database(3));
         let mut batch = target.batch();
-        clear(&mut batch).unwrap();
+        clear(&mut batch, GroupLayout::default(), RaftGroup::MAIN).unwrap();
         for part in parts(&source) {
             write_part(&mut batch, &part).unwrap();
         }

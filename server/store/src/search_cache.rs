@@ -7,14 +7,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use futures::lock::{Mutex, MutexGuard};
-use kalam_model::{GroupId, IndexNumber, SeqId};
+use kalam_model::{IndexNumber, SeqId};
 use quick_cache::sync::Cache;
 
 use crate::error::Error;
-use crate::hot_tier;
 use crate::key_encoding::Slice;
 use crate::snapshot::Snapshot;
 use crate::system_records::{LAST_SEQ, TABLE_FLOORS, TRUNCATIONS};
+use crate::{hot_tier, raft_groups};
 
 /// The number of slices that are remembered as large.
 const LARGE_SLICES_MAX: usize = 1_024;
@@ -71,9 +71,10 @@ pub(crate) struct SliceVersion {
 
 impl SliceVersion {
     pub fn of(snapshot: &Snapshot, slice: &Slice) -> Result<Self, Error> {
-        let floors = TABLE_FLOORS.get(snapshot, &(GroupId::LOCAL, slice.table()))?;
+        let group = raft_groups::owner(snapshot, slice)?;
+        let floors = TABLE_FLOORS.get(snapshot, &(group, slice.table()))?;
         Ok(Self {
-            seq: LAST_SEQ.get(snapshot, &GroupId::LOCAL)?.unwrap_or_default(),
+            seq: LAST_SEQ.get(snapshot, &group)?.unwrap_or_default(),
             tombstone_floor: floors.unwrap_or_default().tombstones,
         })
     }

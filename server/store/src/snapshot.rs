@@ -208,6 +208,14 @@ impl Reader for Snapshot {
         self.pinned.inner.may_have_segments.load(Ordering::Acquire)
     }
 
+    fn may_be_split(&self) -> bool {
+        self.pinned
+            .inner
+            .database
+            .cf_handle(Family::Raft.name())
+            .is_some()
+    }
+
     fn read_log(&self) -> Option<&ReadLog> {
         self.read_log.as_ref()
     }

@@ -94,9 +94,14 @@ fn find(
     Ok(None)
 }
 
-/// Removes the buckets that hold only sequence numbers below `below`.
-pub fn expire(batch: &mut Batch, table: TableNumber, below: SeqId) -> Result<(), Error> {
-    let mut slots = Slots::new(Family::Stream, table);
+/// Removes the buckets in these slots that hold only sequence numbers below `below`.
+pub fn expire(
+    batch: &mut Batch,
+    table: TableNumber,
+    below: SeqId,
+    slots: &Range<u16>,
+) -> Result<(), Error> {
+    let mut slots = Slots::new(Family::Stream, table).within(slots);
     while let Some(slot) = slots.next(batch)? {
         for exponent in exponents(batch, slot, table)? {
             let from = key_encoding::bucket_prefix(

@@ -10,9 +10,9 @@ use std::ops::ControlFlow;
 use kalam_link_core::{SeqId, UserId};
 use kalam_model::{
     ApiKey, AuditRecord, FileTask, GroupId, IndexDef, IndexNumber, LeaseTokens, Namespace,
-    NamespaceDef, PendingSegment, QueryList, RecordError, RefreshFamily, ReplacedFile, SavedQuery,
-    Scope, Segment, SerialCounter, SliceDirectory, StorageDef, StorageLocation, TableDef, TableId,
-    TableNumber, Timestamp, UserRecord, ViewDef, versioned_msgpack,
+    NamespaceDef, PendingSegment, QueryList, RaftGroup, RecordError, RefreshFamily, ReplacedFile,
+    SavedQuery, Scope, Segment, SerialCounter, SliceDirectory, StorageDef, StorageLocation,
+    TableDef, TableId, TableNumber, Timestamp, UserRecord, ViewDef, versioned_msgpack,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -160,6 +160,7 @@ pub(crate) struct DeadRow {}
 /// A typed key space in the `meta` column family, holding all records of one kind.
 pub struct Space<K: ?Sized, V> {
     tag: u8,
+    group: RaftGroup,
     /// The name of the record kind, for error messages.
     what: &'static str,
     types: PhantomData<fn(&K) -> V>,
@@ -169,9 +170,15 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
     pub(crate) const fn new(tag: u8, what: &'static str) -> Self {
         Self {
             tag,
+            group: RaftGroup::MAIN,
             what,
             types: PhantomData,
         }
+    }
+
+    /// Returns a Raft group's own instance of the space. The main group's instance is the space itself.
+    pub(crate) const fn in_group(self, group: RaftGroup) -> Self {
+        Self { group, ..self }
     }
 
     pub fn get(&self, reader: &impl Reader, key: &K) -> Result<Option<V>, Error> {
@@ -283,10 +290,19 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
 
     pub(crate) fn key(&self, key: &(impl MetaKey + ?Sized)) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(32);
+        if !self.group.is_main() {
+            bytes.extend(user_group_prefix(self.group));
+        }
         bytes.push(self.tag);
         key.push_to(&mut bytes);
         bytes
     }
+}
+
+/// Returns the bytes that precede the tag in a user group's instance of a space.
+pub(crate) const fn user_group_prefix(group: RaftGroup) -> [u8; 3] {
+    let [high, low] = group.0.to_be_bytes();
+    [130, high, low]
 }
 
 /// Returns the cursor from which the pages of [`USERS`] start with the first name that is at least `name`.

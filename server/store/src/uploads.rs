@@ -255,3 +255,12 @@ pub fn unattached_before(
 fn slice_key(slice: &Slice) -> SliceKey {
     (slice.table(), slice.clone())
 }
+
+/// Returns the prefixes of this module's spaces.
+pub(crate) fn spaces() -> [Vec<u8>; 3] {
+    [
+        UPLOADS.key(&EmptyKey),
+        ATTACHMENTS.key(&EmptyKey),
+        UNATTACHED.key(&EmptyKey),
+    ]
+}

@@ -18,9 +18,10 @@ use crate::db::reclaim::garbage::{
     DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter, stop_counting,
 };
 use crate::db::{
-    FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_CONSTRAINTS, FORMAT_WITH_INDEXES,
-    FORMAT_WITH_POLICIES, FORMAT_WITH_PRIVILEGES, FORMAT_WITH_QUOTAS, FORMAT_WITH_SEARCH,
-    FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState, Visit,
+    FORMAT_VERSION, FORMAT_WITH_CLUSTER, FORMAT_WITH_CONSTRAINTS, FORMAT_WITH_FILES,
+    FORMAT_WITH_INDEXES, FORMAT_WITH_POLICIES, FORMAT_WITH_PRIVILEGES, FORMAT_WITH_QUOTAS,
+    FORMAT_WITH_SEARCH, FORMAT_WITHOUT_CLUSTER, FORMAT_WITHOUT_INDEXES, Family, Reader, StoreState,
+    Visit,
 };
 use crate::error::Error;
 use crate::hot_tier::Direction;
@@ -306,6 +307,11 @@ impl Batch {
 
     /// Raises the storage format to 11, so that servers without FILE columns reject the directory.
     pub fn use_format_11(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITH_FILES)
+    }
+
+    /// Raises the storage format to 12, so that servers with only one Raft group reject the directory.
+    pub fn use_format_12(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }
 

@@ -308,6 +308,7 @@ const WITHOUT_OBJECT: &[(&str, ErrorCode)] = &[
 const CHANGING_CLUSTER: &[&str] = &[
     "CLUSTER JOIN _ RPC _ API _",
     "CLUSTER STEPDOWN",
+    "CLUSTER SPLIT INTO _ GROUPS",
     "CLUSTER TRIGGER ELECTION",
 ];
 

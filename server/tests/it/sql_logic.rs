@@ -96,12 +96,22 @@ async fn sql_behaves_the_same_through_the_planner() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sql_behaves_the_same_on_a_follower() {
+    check_on_follower(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i21_sql_behaves_the_same_in_a_split_cluster() {
+    check_on_follower(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "4")]).await;
+}
+
+async fn check_on_follower(cluster: &[(&'static str, &'static str)]) {
     let mut modes = vec![Mode::Mixed];
     if std::env::var_os("KALAMDB_LONG_TESTS").is_some() {
         modes.extend([Mode::Hot, Mode::Planned, Mode::Flushed, Mode::Compacted]);
     }
     for mode in modes {
         let mut settings = mode.settings();
+        settings.extend(cluster);
         // An election would fail a STORAGE statement, or turn the follower into the leader.
         settings.push(("KALAMDB_CLUSTER_HEARTBEAT_MS", "1000"));
         let [leader, follower, other] = TestNode::start_cluster(&settings).await;
@@ -164,6 +174,7 @@ async fn run_file(
     };
     let mut runner = Runner::new(new_session);
     runner.with_column_validator(sqllogictest::strict_column_validator);
+
     let mut failures = Vec::new();
     let mut inserts = 0;
     for record in records {

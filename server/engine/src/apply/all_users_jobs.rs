@@ -1,10 +1,11 @@
 //! Applies the commands of EXECUTE FOR ALL USERS, and decides whether a write of such a job is still wanted.
 
 use kalam_model::{
-    AllUsersCommand, AllUsersJob, ApplyResult, JobProgress, JobStep, Rejection, Timestamp,
+    AllUsersCommand, AllUsersJob, ApplyResult, JobProgress, JobStep, OutboxRecord, Rejection,
+    Timestamp,
 };
 use kalam_store::Batch;
-use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS};
+use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS, STEPS, user_group};
 use kalam_store::system_records::USERS;
 
 use super::{Applier, ApplyError};
@@ -51,18 +52,45 @@ impl Applier {
                 all_users_jobs::cancel(batch, job, at)?;
             }
         }
+        if self.layout.is_split()
+            && let Some(AllUsersJob {
+                id: job, progress, ..
+            }) = JOBS.get(batch, id)?
+        {
+            self.outgoing.push(match progress.finished_at {
+                Some(_) => OutboxRecord::JobFinished { job },
+                None => OutboxRecord::JobPosition {
+                    job,
+                    last_user: progress.last_user,
+                },
+            });
+        }
         self.effects.has_changed_all_users_jobs = true;
         self.durable = true;
         Ok(ApplyResult::Done)
     }
-}
 
-/// Returns whether the write of a step may be applied. A job also writes for dropped users, so their purge can overtake
-/// the write. The write would then leave rows that nothing erases.
-pub(super) fn is_wanted(batch: &Batch, step: &JobStep) -> Result<bool, ApplyError> {
-    let account = USERS.get(batch, &step.user)?;
-    Ok(account.is_some_and(|account| account.purged_at.is_none())
-        && all_users_jobs::is_pending(batch, &step.job, &step.user)?)
+    /// Records a step, and returns false if its write must not be applied. A job also writes for dropped users, so their
+    /// purge can overtake the write. The write would then leave rows that nothing erases.
+    pub(super) fn begin_step(
+        &mut self,
+        batch: &mut Batch,
+        step: &JobStep,
+    ) -> Result<bool, ApplyError> {
+        if !self.group.is_main() {
+            let is_wanted = user_group::claim(batch, self.group, &step.job, &step.user)?;
+            self.outgoing
+                .extend(is_wanted.then(|| OutboxRecord::JobStep(step.clone())));
+            return Ok(is_wanted);
+        }
+        let account = USERS.get(batch, &step.user)?;
+        let is_wanted = account.is_some_and(|account| account.purged_at.is_none())
+            && all_users_jobs::is_pending(batch, &step.job, &step.user)?;
+        if is_wanted {
+            STEPS.put(batch, &(step.job.clone(), step.user.clone()), step);
+        }
+        Ok(is_wanted)
+    }
 }
 
 /// Deletes the jobs that have expired, given that the request ids from before `requests_before` have.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kalam_model::topic::TopicNumber;
-use kalam_model::{Change, Scope, SeqId, TableNumber, UserId};
+use kalam_model::{Change, RaftGroup, Scope, SeqId, TableNumber, UserId};
 use kalam_store::Slice;
 
 use super::membership_changes::MembershipChange;
@@ -17,6 +17,7 @@ pub(crate) type SliceName = (TableNumber, Scope);
 /// The in-memory updates and notifications that must be published after a commit.
 #[derive(Clone, Debug, Default)]
 pub struct Effects {
+    pub(crate) group: RaftGroup,
     pub(crate) durable: bool,
     pub(crate) catalog: Option<Arc<Catalog>>,
     pub(crate) users: BTreeSet<UserId>,
@@ -54,6 +55,20 @@ impl Effects {
     #[must_use]
     pub fn needs_sync(&self) -> bool {
         self.durable
+    }
+
+    /// Marks the slices of the changes that have an older schema version than `catalog`. A user group can write such rows
+    /// after a subscriber has loaded the new version, and that subscriber must read them from storage (I6).
+    pub(crate) fn mark_outdated_changes(&mut self, catalog: &Catalog) {
+        for Change { table, scope, .. } in &self.changes {
+            if catalog
+                .table_by_number(table.number)
+                .is_some_and(|current| current.def.schema_version > table.schema_version)
+            {
+                self.incomplete_slices
+                    .insert(Slice::new(table.number, scope));
+            }
+        }
     }
 
     pub(crate) fn has_stream_rows(&self) -> bool {

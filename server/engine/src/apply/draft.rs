@@ -86,8 +86,9 @@ impl Applier {
 
     /// Returns whether a draft is still valid. `written` has the keys of all commits since its copy was cloned.
     pub(crate) fn can_adopt(&self, draft: &Draft, reads: &ReadSet, written: &WrittenKeys) -> bool {
-        // Schemas, indexes, policies and topic sources only change together with the catalog.
+        // Schemas, indexes, policies and topic sources only change together with the catalog, or through a relay.
         Arc::ptr_eq(&self.catalog, &draft.copy.catalog)
+            && self.definitions_received() == draft.copy.definitions_received()
             && self.cluster_buckets == draft.copy.cluster_buckets
             && self.last_seq < draft.first_seq
             && !draft
@@ -112,6 +113,8 @@ impl Applier {
         self.last_seq = self.last_seq.max(copy.last_seq);
         self.durable = copy.durable;
         self.effects = copy.effects;
+        self.outgoing = copy.outgoing;
+        self.fill_outbox(&mut batch);
         for slice in slices {
             // A truncation abandons the pending segment.
             if !copy.pending_segments.contains_key(&slice) {

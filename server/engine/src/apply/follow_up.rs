@@ -1,4 +1,5 @@
-//! Brings a change of the meta group to the data group, in the same commit.
+//! Brings a change of the meta group to the data group, in the same commit. The user groups of a split cluster get the change
+//! through the outbox.
 
 use kalam_model::topic::TopicCommand;
 use kalam_model::{ApplyResult, Command, MetaCommand, TableNumber};
@@ -32,6 +33,7 @@ impl Applier {
             error,
             is_half_applied: false,
         })?;
+        self.fill_outbox(batch);
         let follow_up = match (&applied, removal) {
             (ApplyResult::Table(table), _) => Command::PutSchema {
                 table: table.clone(),
@@ -52,6 +54,7 @@ impl Applier {
             _ => None,
         };
         for command in std::iter::once(follow_up).chain(indexes) {
+            self.relay_follow_up(batch, &command);
             self.apply(batch, command).map_err(|error| ApplyFailure {
                 error,
                 is_half_applied: true,

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    ApplyResult, GroupId, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Row, RowKey,
-    Scope, SeqId, TableDef, TableKind, TableNumber,
+    ApplyResult, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Row, RowKey, Scope,
+    SeqId, TableDef, TableKind, TableNumber,
 };
 use kalam_store::index::{self, COMMAND_POSTINGS_MAX, IndexEntries, VALUES_BYTES_MAX};
 use kalam_store::{Batch, Slice, system_records};
@@ -136,12 +136,16 @@ impl Applier {
     ) -> Result<(), ApplyError> {
         for old in self.indexes_of(table) {
             if indexes.iter().all(|index| index.number != old.number) {
-                index::drop_index(batch, old.number)?;
-                system_records::INDEX_COPIES.delete(batch, &(GroupId::LOCAL, table, old.number));
+                index::drop_index(batch, old.number, &self.slots_of(table))?;
+                system_records::INDEX_COPIES.delete(batch, &(self.group.data(), table, old.number));
             }
         }
         for index in indexes {
-            system_records::INDEX_COPIES.put(batch, &(GroupId::LOCAL, table, index.number), index);
+            system_records::INDEX_COPIES.put(
+                batch,
+                &(self.group.data(), table, index.number),
+                index,
+            );
         }
         Ok(())
     }

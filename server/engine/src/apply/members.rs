@@ -82,7 +82,7 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
                 ..member
             }]
         }
-        MemberCommand::Mark { .. } => Vec::new(),
+        MemberCommand::Mark { .. } | MemberCommand::Split { .. } => Vec::new(),
         MemberCommand::RaiseLevel => {
             let joined = members.iter().filter(|member| member.is_joined());
             let level = joined

@@ -1,6 +1,6 @@
 //! Dispatches each command of the meta group to the function that applies it.
 
-use kalam_model::{ApplyResult, MetaCommand};
+use kalam_model::{ApplyResult, MemberCommand, MetaCommand};
 use kalam_store::{Batch, system_records};
 
 use super::users_and_refresh_tokens::put_last_seen;
@@ -82,6 +82,9 @@ impl Applier {
                 system_records::COUNTERS.put(batch, system_records::SNOWFLAKE_COUNTER, &raised);
                 Ok(ApplyResult::Done)
             }
+            M::Member(MemberCommand::Split { user_groups }) => self.split(batch, user_groups),
+            // A user group accepts only `Mark`, and must not read the members.
+            M::Member(_) if !self.group.is_main() => Ok(ApplyResult::Done),
             M::Member(command) => members::apply(batch, command),
             M::PutSetting { name, value } => {
                 system_records::SETTINGS.put(batch, &name, &(name.clone(), value));

@@ -40,7 +40,7 @@ impl Applier {
         below: SeqId,
     ) -> Result<(), ApplyError> {
         if self.is_presence_table(table) {
-            presence_records::delete_below(batch, table, below)?;
+            presence_records::delete_below(batch, self.group, table, below)?;
         }
         Ok(())
     }
@@ -77,7 +77,7 @@ impl Applier {
         if let ApplyResult::Written(outcome) = &applied {
             for mut row in rows {
                 row.seq.0 += outcome.first_seq.0;
-                row.put(batch);
+                row.put(batch, self.group);
             }
         }
         Ok(applied)
@@ -91,8 +91,10 @@ impl Applier {
     ) -> Result<ApplyResult, ApplyError> {
         let (mut rows, mut bytes) = (0, 0);
         for sockets in sockets {
-            for row in presence_records::of_sockets(batch, sockets, END_ROWS_MAX - rows)? {
-                row.delete(batch);
+            for row in
+                presence_records::of_sockets(batch, self.group, sockets, END_ROWS_MAX - rows)?
+            {
+                row.delete(batch, self.group);
                 bytes += self.delete_presence_row(batch, row, time)?;
                 rows += 1;
                 if rows == END_ROWS_MAX || bytes >= END_BYTES_MAX {

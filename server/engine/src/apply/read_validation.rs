@@ -3,7 +3,7 @@
 //! Every check reads through the batch, never from the state in memory. A draft of a large write therefore conflicts
 //! with each commit that makes one of its reads stale.
 
-use kalam_model::{Read, SeqId};
+use kalam_model::{Read, Scope, SeqId};
 use kalam_store::read_log::validation;
 use kalam_store::{Error, Reader};
 
@@ -12,10 +12,11 @@ use super::membership_changes::{changed_at, lookups_changed_at};
 /// Returns the first read whose data has changed since `as_of`. A command with such a read is rejected as stale.
 pub fn first_stale_read<'a>(
     reader: &impl Reader,
-    as_of: SeqId,
+    as_of: impl Fn(&Scope) -> SeqId,
     reads: &'a [Read],
 ) -> Result<Option<&'a Read>, Error> {
     for read in reads {
+        let as_of = as_of(read.scope());
         let is_current = match read {
             Read::Rows(rows) => validation::is_current(reader, rows, as_of)?,
             Read::Members { table, user } => changed_at(reader, *table, user)? <= as_of,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use kalam_model::{
-    ChangeKind, IndexDef, Mutation, PendingSegment, Rejection, Row, RowKey, Segment, SeqId,
-    SeqRange, TableKind, TableNumber, WriteOutcome,
+    ChangeKind, IndexDef, Mutation, PendingSegment, RaftGroup, Rejection, Row, RowKey, Segment,
+    SeqId, SeqRange, TableKind, TableNumber, WriteOutcome,
 };
 use kalam_store::key_encoding::KEY_BYTES_MAX;
 use kalam_store::{
@@ -20,6 +20,8 @@ use super::{ApplyError, truncate};
 pub(super) struct SliceWriter<'a> {
     pub layouts: &'a Layouts,
     pub number: TableNumber,
+    /// The group that has the ownership records of presence rows. Nothing reads them in an overlay.
+    pub group: RaftGroup,
     pub slice: &'a Slice,
     index_defs: &'a [IndexDef],
     pub indexes: IndexWriter<'a>,
@@ -50,6 +52,7 @@ impl<'a> SliceWriter<'a> {
         Self {
             layouts,
             number: slice.table(),
+            group: RaftGroup::MAIN,
             slice,
             index_defs: indexes,
             indexes: IndexWriter::new(layouts.current(), indexes, slice, first),
@@ -278,7 +281,7 @@ impl<'a> SliceWriter<'a> {
         let key = row_codec::key_of(self.layouts, &stored)?.unwrap_or_default();
         hot_tier::put_tombstone(batch, self.slice, old_seq, seq, &key);
         if self.layouts.current().options.deletes_on_disconnect {
-            presence_records::delete_row(batch, self.number, old_seq)?;
+            presence_records::delete_row(batch, self.group, self.number, old_seq)?;
         }
         self.removed(old_seq, &stored)
     }

@@ -8,12 +8,14 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{
-    ApplyResult, FileRecordChange, FileTask, PendingSegment, Rejection, Scope, Segment, SeqId,
-    SeqRange, SliceDirectory, StorageDef, StorageKind, TableKind, TableNumber,
+    ApplyResult, FileRecordChange, FileTask, OutboxRecord, PendingSegment, RaftGroup, Rejection,
+    Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageDef, StorageKind, TableKind,
+    TableNumber,
 };
 use kalam_store::cluster_records::Identity;
 use kalam_store::cold_tier::file_records::{self, Maintainer};
-use kalam_store::{Batch, Reader as _, Slice, Snapshot, cold_tier, system_records};
+use kalam_store::system_records::EmptyKey;
+use kalam_store::{Batch, Reader as _, Slice, Snapshot, cold_tier, raft_groups, system_records};
 
 use super::ddl::missing;
 use super::{Applier, ApplyError};
@@ -42,7 +44,7 @@ impl Applier {
         }
         batch.use_cold_tier()?;
         self.abandon_segments(batch, |other| *other == slice)?;
-        self.last_seq = SeqId(self.last_seq.0 + 1);
+        self.last_seq = self.unique_seq_from(SeqId(self.last_seq.0 + 1));
         let pending = PendingSegment {
             name: self.last_seq,
             seqs,
@@ -195,6 +197,10 @@ impl Applier {
             // The command needs its own sequence number. Otherwise its key could equal that of a record which the cold
             // tier thread is processing and is about to delete.
             self.last_seq = self.last_seq.max(SeqId(self.seq_before_command.0 + 1));
+            if work.directory().is_none() {
+                // Other groups may request the same task.
+                self.last_seq = self.unique_seq_from(self.last_seq);
+            }
             let request = (work, self.last_seq);
             let maintainers = match &self.cluster_buckets {
                 Some(buckets) => {
@@ -203,7 +209,12 @@ impl Applier {
                 None => &[Maintainer::SingleNode],
             };
             for maintainer in maintainers {
-                maintainer.tasks().put(batch, &request, &request);
+                if *maintainer == Maintainer::Leader && !self.group.is_main() {
+                    self.outgoing
+                        .push(OutboxRecord::FileTask(request.0.clone(), request.1));
+                } else {
+                    maintainer.tasks().put(batch, &request, &request);
+                }
             }
             self.effects.has_file_work = true;
         }
@@ -245,6 +256,7 @@ impl Applier {
             Maintainer::Member.write(batch, &FileRecordChange::DeleteLease { storage })?;
             buckets.remove(id);
         }
+        self.relay_buckets();
         Ok(ApplyResult::Done)
     }
 
@@ -256,7 +268,9 @@ impl Applier {
         let stored = system_records::STORAGES
             .get(batch, &storage.id)?
             .map_or(0, |stored| stored.revision);
-        if storage.revision != stored + 1 {
+        if storage.revision != stored + 1
+            || (self.layout.is_split() && !storage.templates.separate_scopes())
+        {
             return Err(Rejection::Stale.into());
         }
         batch.use_cold_tier()?;
@@ -265,6 +279,7 @@ impl Applier {
             buckets.remove(&storage.id);
             buckets.extend((storage.kind != StorageKind::Filesystem).then(|| storage.id.clone()));
         }
+        self.relay_buckets();
         Ok(ApplyResult::Done)
     }
 }
@@ -272,9 +287,13 @@ impl Applier {
 /// Returns the ids of the storages that are buckets, or `None` on a single node.
 pub(super) fn cluster_buckets(
     snapshot: &Snapshot,
+    group: RaftGroup,
 ) -> Result<Option<BTreeSet<String>>, kalam_store::Error> {
     if Identity::read(snapshot)?.is_none() {
         return Ok(None);
+    }
+    if !group.is_main() {
+        return raft_groups::buckets(group).get(snapshot, &EmptyKey);
     }
     let storages = system_records::STORAGES.all(snapshot)?.into_iter();
     let buckets = storages.filter(|def| def.kind != StorageKind::Filesystem);

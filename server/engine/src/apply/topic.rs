@@ -6,9 +6,7 @@ use kalam_model::topic::{
     AckedOffsets, GroupName, Incarnation, Partition, StartPosition, TopicCommand, TopicDef,
     TopicNumber, TopicRejection, TopicSource,
 };
-use kalam_model::{
-    ApplyResult, GroupId, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId,
-};
+use kalam_model::{ApplyResult, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId};
 use kalam_sql::parse::topic::bind_condition;
 use kalam_store::topic::consumer_progress::{self, GroupPosition};
 use kalam_store::{Batch, hot_tier, system_records, topic};
@@ -158,11 +156,13 @@ impl Applier {
         match command {
             TopicCommand::Define(def) => self.define_topic(batch, *def),
             TopicCommand::Forget => {
-                if let Ok(def) = def {
-                    self.fence_groups(batch, &def, |_| true)?;
+                if self.group.is_main() {
+                    if let Ok(def) = def {
+                        self.fence_groups(batch, &def, |_| true)?;
+                    }
+                    topic::delete_topic(batch, number)?;
                 }
-                topic::delete_topic(batch, number)?;
-                topic::COPIES.delete(batch, &(GroupId::LOCAL, number));
+                topic::COPIES.delete(batch, &(self.group.data(), number));
                 self.topic_sources.remove(number, &self.schemas);
             }
             TopicCommand::Clear => topic::clear(batch, &*def?)?,
@@ -246,7 +246,7 @@ impl Applier {
     }
 
     fn define_topic(&mut self, batch: &mut Batch, def: TopicDef) {
-        topic::COPIES.put(batch, &(GroupId::LOCAL, def.number), &def);
+        topic::COPIES.put(batch, &(self.group.data(), def.number), &def);
         self.topic_sources.define(def, &self.schemas);
     }
 

@@ -67,13 +67,15 @@ impl Applier {
     ) -> Result<Vec<FileTask>, ApplyError> {
         let (scope, mut tasks) = (Scope::User(user.clone()), Vec::new());
         for &table in self.schemas.keys() {
-            let (selection, mut cursor) = (Selection::Slice(table, &scope), Vec::new());
-            while let Some(page) = uploads::next_page(batch, selection, &mut cursor)? {
-                for upload in page {
-                    tasks.push(release(batch, upload)?);
+            if self.layout.group_of(&scope) == self.group {
+                let (selection, mut cursor) = (Selection::Slice(table, &scope), Vec::new());
+                while let Some(page) = uploads::next_page(batch, selection, &mut cursor)? {
+                    for upload in page {
+                        tasks.push(release(batch, upload)?);
+                    }
                 }
+                uploads::clear_attachments(batch, selection)?;
             }
-            uploads::clear_attachments(batch, selection)?;
             for place in uploads::unattached_of(batch, &Slice::new(table, &Scope::Shared), user)? {
                 tasks.extend(self.release_unless_attached(batch, place)?);
             }

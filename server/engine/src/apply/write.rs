@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use kalam_model::topic::{Author, Operation};
 use kalam_model::{
-    ApplyResult, Change, ChangeKind, FileTask, Mutation, Rejection, RequestRecord, Scope, Segment,
-    SeqId, SliceDirectory, TableKind, TableNumber, TableWrite, WriteCommand,
+    ApplyResult, Change, ChangeKind, FileTask, Mutation, OutboxRecord, Rejection, RequestRecord,
+    Scope, Segment, SeqId, SliceDirectory, TableKind, TableNumber, TableWrite, WriteCommand,
 };
-use kalam_store::all_users_jobs::STEPS;
 use kalam_store::system_records::{SWEEPS, Sweep};
 use kalam_store::{Batch, Layouts, Slice, idempotent_requests};
 
@@ -16,9 +15,9 @@ use super::foreign_keys::ReferenceChecks;
 use super::index::PostingTotals;
 use super::membership_changes::MembershipChange;
 use super::rows::{SliceWriter, outcome};
-use super::topic_sources::{BoundTopicSource, CapturedChange, MessageWriter};
+use super::topic_sources::{BoundTopicSource, CapturedChange, DeferredMessages, MessageWriter};
 use super::uploads::AttachmentWriter;
-use super::{Applier, ApplyError, all_users_jobs, first_stale_read};
+use super::{Applier, ApplyError, first_stale_read};
 use crate::usage_cache::UsageChange;
 
 /// The side effects of a write, which take effect only if the whole command succeeds.
@@ -45,21 +44,24 @@ impl Applier {
         {
             return replay(request, earlier);
         }
-        if let Some(step) = &command.job_step {
-            if !all_users_jobs::is_wanted(batch, step)? {
-                return Ok(ApplyResult::Done);
-            }
-            STEPS.put(batch, &(step.job.clone(), step.user.clone()), step);
+        if let Some(step) = &command.job_step
+            && !self.begin_step(batch, step)?
+        {
+            return Ok(ApplyResult::Done);
         }
-        if first_stale_read(batch, command.as_of, &command.reads)?.is_some() {
+        if first_stale_read(batch, |_| command.as_of, &command.reads)?.is_some() {
             return Err(Rejection::Stale.into());
         }
         let first = self.last_seq.next(command.time.unix_ms());
         let mut next = first;
         let mut durable = command.request.is_some() || command.job_step.is_some();
         let mut streams = Vec::new();
+        let relayed_messages = (!self.group.is_main()).then(DeferredMessages::new);
         let mut pending = PendingEffects {
-            messages: MessageWriter::new(command.time, self.deferred_messages.take()),
+            messages: MessageWriter::new(
+                command.time,
+                self.deferred_messages.take().or(relayed_messages),
+            ),
             ..PendingEffects::default()
         };
         let (mut writes, mut references) =
@@ -97,8 +99,7 @@ impl Applier {
         // Messages are fsynced even for STREAM tables, so that no consumer sees a message that a crash could undo
         // (I17).
         self.durable |= durable || !pending.messages.topics.is_empty();
-        self.effects.topics.extend(pending.messages.topics);
-        self.deferred_messages = pending.messages.deferred;
+        self.finish_messages(pending.messages);
         self.effects.usage_changes.extend(pending.usage);
         self.effects
             .incomplete_slices
@@ -111,6 +112,19 @@ impl Applier {
             self.request_file_work(batch, task);
         }
         Ok(ApplyResult::Written(outcome))
+    }
+
+    /// Wakes the consumers of a write's messages, or sends the messages to the main group, which has the topics.
+    fn finish_messages(&mut self, writer: MessageWriter) {
+        if self.group.is_main() {
+            self.effects.topics.extend(writer.topics);
+            self.deferred_messages = writer.deferred;
+        } else {
+            let partitions = writer.deferred.into_iter().flatten();
+            self.outgoing.extend(
+                partitions.map(|(partition, messages)| OutboxRecord::Messages(partition, messages)),
+            );
+        }
     }
 
     /// Applies the mutations of one slice. Takes the command's first seq and the next unused seq, and returns the next
@@ -138,6 +152,7 @@ impl Applier {
         let mut target = SliceWriter::new(layouts, &slice, indexes, first);
         target.pending_segment = self.pending_segments.get(&slice);
         target.attachments = AttachmentWriter::new(layouts.current(), &scope, &slice);
+        target.group = self.group;
         target.omits_old_rows = omits_old_rows;
         target.indexes.postings = pending.postings;
         for (index, mutation) in mutations.into_iter().enumerate() {

@@ -10,6 +10,7 @@ use kalam_model::{Quota, Role, Scope, SeqId, UserId, UserRecord, WriteCommand};
 use kalam_store::{Slice, idempotent_requests, storage_usage};
 
 use super::Engine;
+use crate::cluster::UserRows;
 use crate::concurrency::run_blocking;
 use crate::disk_reserve::DiskPermit;
 use crate::error::Error;
@@ -108,7 +109,9 @@ impl Engine {
         let mut users = self.added_by_users_with_quota(command)?;
         if !users.is_empty() && self.cluster().is_some() {
             // Another node may have just acknowledged a write, a delete or a new quota for these users.
-            Box::pin(self.catch_up(Duration::ZERO)).await?;
+            // A split cluster accepts a write only if it is for one user.
+            let rows = users.keys().next().map_or(UserRows::None, UserRows::of);
+            Box::pin(self.catch_up_with(rows, Duration::ZERO)).await?;
             users = self.added_by_users_with_quota(command)?;
         }
         let mut quotas = Vec::new();

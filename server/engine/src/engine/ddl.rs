@@ -249,6 +249,9 @@ impl Engine {
         self.store()
             .files()?
             .prepare_definition(&mut def, credentials, &existing)?;
+        if self.layout().is_split() && !def.templates.separate_scopes() {
+            return Err(Error::AmbiguousTemplates { storage: def.id });
+        }
         let (name, is_new) = (def.id.clone(), def.revision == 1);
         match self
             .meta(MetaCommand::PutStorage {

@@ -28,6 +28,7 @@ use super::read_snapshot_or_changes::{
 };
 use super::routing::FeedRegistration;
 use super::system_table_subscriptions::is_system_table;
+use crate::cluster::UserRows;
 use crate::error::Error;
 use crate::policies::Permissions;
 
@@ -217,6 +218,12 @@ impl LoadJob {
     #[must_use]
     pub const fn starts_subscription(&self) -> bool {
         matches!(self.task, LoadTask::Subscribe { resync: None, .. })
+    }
+
+    /// Returns the per-user rows that the job may read.
+    #[must_use]
+    pub fn user_rows(&self) -> UserRows {
+        UserRows::of(&self.client.caller.user)
     }
 
     /// Runs the job. Blocks.

@@ -15,11 +15,11 @@ use std::sync::Weak;
 use std::task::{Context, Poll, Waker};
 
 use kalam_link_core::{ServerError, Value};
-use kalam_model::{GroupId, Row, SeqId, SeqRange, Timestamp};
+use kalam_model::{Row, SeqId, SeqRange, Timestamp};
 use kalam_sql::SelectedColumn;
 use kalam_store::{
     CandidateRows, Direction, IndexSelector, Lookup, Slice, SliceReader, Snapshot, TopNStrategy,
-    system_records,
+    raft_groups,
 };
 
 use self::batch_builder::BatchBuilder;
@@ -127,12 +127,10 @@ pub(crate) enum TableSnapshot {
 }
 
 impl TableSnapshot {
-    /// Returns the seq of the newest change in the snapshot.
-    pub(crate) fn seq(&self) -> Result<SeqId, kalam_store::Error> {
+    /// Returns the seq of the newest change in the Raft group that owns the feed's slice.
+    pub(crate) fn seq(&self, feed: &Feed) -> Result<SeqId, kalam_store::Error> {
         match self {
-            Self::Stored(snapshot) => Ok(system_records::LAST_SEQ
-                .get(snapshot, &GroupId::LOCAL)?
-                .unwrap_or_default()),
+            Self::Stored(snapshot) => raft_groups::last_seq(snapshot, &feed.key.slice),
             Self::System(reading) => Ok(reading.seq),
         }
     }
@@ -311,8 +309,8 @@ impl RowLoader {
     }
 
     /// Starts a load of all rows.
-    pub(crate) fn all(view: TableSnapshot) -> Result<Self, LoadError> {
-        let snapshot_seq = view.seq()?;
+    pub(crate) fn all(feed: &Feed, view: TableSnapshot) -> Result<Self, LoadError> {
+        let snapshot_seq = view.seq(feed)?;
         let progress = LoadProgress {
             snapshot_seq,
             rows_after: SeqId::ZERO,
@@ -324,7 +322,7 @@ impl RowLoader {
     }
 
     /// Starts a load of the changes after a seq.
-    pub(crate) fn since(view: TableSnapshot, after: SeqId) -> Result<Self, LoadError> {
+    pub(crate) fn since(feed: &Feed, view: TableSnapshot, after: SeqId) -> Result<Self, LoadError> {
         let progress = LoadProgress {
             snapshot_seq: after,
             rows_after: after,
@@ -332,17 +330,18 @@ impl RowLoader {
             ordered: None,
             window: None,
         };
-        Self::resume(view, progress)
+        Self::resume(feed, view, progress)
     }
 
     /// Continues a load in a newer snapshot. An ordered load keeps its original snapshot seq: rows that have changed
     /// since are omitted, and must be read afterwards.
     pub(crate) fn resume(
+        feed: &Feed,
         view: TableSnapshot,
         mut progress: LoadProgress,
     ) -> Result<Self, LoadError> {
         if progress.ordered.is_none() {
-            progress.snapshot_seq = view.seq()?;
+            progress.snapshot_seq = view.seq(feed)?;
         }
         Ok(Self::new(view, progress))
     }

@@ -2,7 +2,7 @@
 
 use kalam_link_core::message::ResyncReason;
 use kalam_model::{GroupId, PolicyPurpose, SeqId};
-use kalam_store::{Slice, system_records};
+use kalam_store::{Slice, raft_groups, system_records};
 
 use super::feed::Feed;
 use super::read_snapshot_or_changes::{LoadError, TableSnapshot};
@@ -22,20 +22,25 @@ pub(crate) fn cannot_resume(
     let TableSnapshot::Stored(snapshot) = view else {
         return Ok(Some(ResyncReason::BelowResumeFloor));
     };
+    let owner = raft_groups::owner(snapshot, &feed.key.slice)?;
+    // A user group raises its floor only when the catalog's version reaches it.
+    let version = (owner, feed.key.slice.table(), feed.key.schema_version);
+    let lacks_schema =
+        owner != GroupId::LOCAL && system_records::SCHEMAS.get(snapshot, &version)?.is_none();
     let group = system_records::RESUME_FLOOR
-        .get(snapshot, &GroupId::LOCAL)?
+        .get(snapshot, &owner)?
         .unwrap_or_default();
     let table = system_records::TABLE_FLOORS
-        .get(snapshot, &(GroupId::LOCAL, feed.key.slice.table()))?
+        .get(snapshot, &(owner, feed.key.slice.table()))?
         .unwrap_or_default();
     let slice = Slice::clone(&feed.key.slice);
     let truncated = system_records::TRUNCATIONS
         .get(snapshot, &(slice.table(), slice))?
         .unwrap_or_default();
     Ok(
-        if from > view.seq()? || seq_gaps::is_in_gap(snapshot, from)? {
+        if from > view.seq(feed)? || seq_gaps::is_in_gap(snapshot, from)? {
             Some(ResyncReason::AheadOfServer)
-        } else if from < table.schema {
+        } else if from < table.schema || lacks_schema {
             Some(ResyncReason::SchemaChanged)
         } else if from < group || from < table.tombstones || from < truncated {
             Some(ResyncReason::BelowResumeFloor)

@@ -1,6 +1,7 @@
 //! [`JobProposer`], through which a background job's thread proposes commands.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kalam_model::{ApplyResult, Command};
 use kalam_segment::block_on;
@@ -8,7 +9,7 @@ use kalam_store::Snapshot;
 use parking_lot::Mutex;
 
 use super::{JobResult, PinSnapshots, Proposer};
-use crate::cluster::{Cluster, Term};
+use crate::cluster::{Cluster, Term, UserRows};
 use crate::error::Error;
 
 /// A blocking proposer for one background job. Jobs run only on the leader. A job plans its commands from what it has
@@ -31,6 +32,18 @@ impl JobProposer {
         let term = self.proposer.leading_term();
         *self.term.lock() = term;
         term
+    }
+
+    /// Fails unless this node still leads in the adopted term. In a cluster, a majority must confirm that, because a node
+    /// that was paused or cut off does not know that it has been deposed. Every Raft group then has the current definitions.
+    pub fn confirm_term(&self) -> Result<(), Error> {
+        let term = self.term.lock().ok_or(Error::NotLeader)?;
+        if let Some(cluster) = self.cluster() {
+            block_on(cluster.catch_up_with(UserRows::All, Duration::ZERO))?;
+        }
+        (self.proposer.leading_term() == Some(term))
+            .then_some(())
+            .ok_or(Error::NotLeader)
     }
 
     /// Returns the cluster, or `None` on a single node.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_model::topic::Author;
 use kalam_model::{
-    ApplyResult, Command, MemberId, Mutation, PresenceCommand, Scope, SeqId, SocketId, TableKind,
+    ApplyResult, Command, MemberId, Mutation, PresenceCommand, RaftGroup, Scope, SeqId, SocketId,
+    TableKind,
 };
 use kalam_store::presence_records::{self, PresenceRow};
 
@@ -55,7 +56,13 @@ impl Online {
 
     fn records(&self) -> Vec<PresenceRow> {
         let all = SocketId::up_to_run(MemberId(1), u64::MAX);
-        presence_records::of_sockets(&self.fixture.store.snapshot(), &all, usize::MAX).unwrap()
+        presence_records::of_sockets(
+            &self.fixture.store.snapshot(),
+            RaftGroup::MAIN,
+            &all,
+            usize::MAX,
+        )
+        .unwrap()
     }
 
     fn recorded_seqs(&self) -> Vec<SeqId> {

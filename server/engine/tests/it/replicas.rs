@@ -2,10 +2,11 @@
 
 mod levels;
 mod malformed_commands;
+mod split;
 
 use std::sync::Arc;
 
-use kalam_model::{Command, TableNumber};
+use kalam_model::{Command, GroupLayout, RaftGroup, TableNumber};
 use kalam_store::replicated_keys::{self, Parts};
 use kalam_store::system_records::FILE_TASKS;
 use kalam_store::{Store, Sync};
@@ -14,7 +15,10 @@ use crate::log_generator::LogGenerator;
 use crate::support::{Fixture, Random};
 
 fn replicated_bytes(store: &Store) -> Vec<Vec<u8>> {
-    Parts::new(store.snapshot()).map(Result::unwrap).collect()
+    Parts::new(store.snapshot(), RaftGroup::MAIN)
+        .unwrap()
+        .map(Result::unwrap)
+        .collect()
 }
 
 /// Applies a log to two replicas, and compares their results and their bytes. The first replica commits each command on
@@ -55,7 +59,7 @@ fn finish_file_work(store: &Store) {
 
 fn install_snapshot(source: &Store, target: &mut Fixture) {
     let mut batch = target.store.batch();
-    replicated_keys::clear(&mut batch).unwrap();
+    replicated_keys::clear(&mut batch, GroupLayout::default(), RaftGroup::MAIN).unwrap();
     for part in replicated_bytes(source) {
         replicated_keys::write_part(&mut batch, &part).unwrap();
     }

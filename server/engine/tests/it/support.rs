@@ -17,7 +17,8 @@ use kalam_store::cluster_records::{CLUSTER, Identity};
 use kalam_store::cold_tier::{self, SegmentBuilder};
 use kalam_store::system_records::EmptyKey;
 use kalam_store::{
-    Direction, Family, Reader as _, Slice, SliceReader, Snapshot, Store, Sync, key_encoding,
+    Direction, Family, Reader as _, Slice, SliceReader, Snapshot, Store, StoreOptions, Sync,
+    key_encoding,
 };
 
 /// 2026-01-01T00:00:00Z.
@@ -272,7 +273,11 @@ impl Fixture {
     }
 
     pub fn at_level(level: u32) -> Self {
-        let store = Store::open_in_memory().unwrap();
+        let store = Store::open_in_memory_with(&StoreOptions {
+            has_raft_log: true,
+            ..StoreOptions::default()
+        })
+        .unwrap();
         let cluster = ClusterDef {
             id: ClusterId(1),
             level,

@@ -1,8 +1,10 @@
 //! The report in which a node describes itself to the other nodes.
 
+use std::collections::BTreeMap;
+
 use kalam_engine::Engine;
 use kalam_engine::cluster::{Call, ReplicaStatus};
-use kalam_model::Timestamp;
+use kalam_model::{RaftGroup, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::context::server_facts::ServerFacts;
@@ -20,8 +22,10 @@ impl Call for DescribeNode {
 /// The state of one node's process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// The Raft state, or `None` on a single node.
+    /// The Raft state in the main group, or `None` on a single node.
     pub replica: Option<ReplicaStatus>,
+    #[serde(default)]
+    pub user_groups: BTreeMap<RaftGroup, ReplicaStatus>,
     /// The time on the node's clock.
     pub now: Timestamp,
     pub hostname: Option<String>,
@@ -41,6 +45,10 @@ impl NodeReport {
         let (process_memory_bytes, cpu_percent) = samples.pop().unwrap_or_default();
         Self {
             replica: engine.cluster().map(|cluster| cluster.status()),
+            user_groups: engine
+                .cluster()
+                .map(|cluster| cluster.user_group_statuses())
+                .unwrap_or_default(),
             now,
             hostname: facts.hostname.clone(),
             version: facts.version.clone(),

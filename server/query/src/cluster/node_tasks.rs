@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_engine::Engine;
-use kalam_engine::cluster::{Call, Cluster, Leader, Target};
-use kalam_model::MemberId;
+use kalam_engine::cluster::{Call, Cluster, Leader, Target, UserRows};
+use kalam_model::{MemberId, RaftGroup};
 use kalam_store::Snapshot;
 use kalam_store::replicated_keys::Parts;
 use serde::{Deserialize, Serialize};
@@ -49,6 +49,8 @@ impl Call for HandOver {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct HashReplica {
     pub token: u64,
+    #[serde(default)]
+    pub group: RaftGroup,
 }
 
 impl Call for HashReplica {
@@ -100,13 +102,14 @@ pub(crate) async fn run_on<T, C: Call<Response = Result<T, String>>>(
     }
 }
 
-/// Hashes the replicated keys of a snapshot on a blocking thread. Dropping the future stops the thread.
-pub(crate) async fn hash(snapshot: Snapshot) -> Result<u64, String> {
+/// Hashes a group's keys in a snapshot on a blocking thread. Dropping the future stops the thread.
+pub(crate) async fn hash(snapshot: Snapshot, group: RaftGroup) -> Result<u64, String> {
     let token = CancellationToken::new();
     let _cancel = token.clone().drop_guard();
     let hashing = tokio::task::spawn_blocking(move || -> Result<u64, String> {
         let mut hasher = XxHash64::with_seed(0);
-        for part in Parts::new(snapshot).take_while(|_| !token.is_cancelled()) {
+        let parts = Parts::new(snapshot, group).map_err(|error| error.to_string())?;
+        for part in parts.take_while(|_| !token.is_cancelled()) {
             hasher.write(&part.map_err(|error| error.to_string())?);
         }
         Ok(hasher.finish())
@@ -135,7 +138,7 @@ fn cluster_of(engine: &Engine) -> &dyn Cluster {
 async fn purge_log(engine: Arc<Engine>, _: PurgeLog) -> Result<(), String> {
     let cluster = cluster_of(&engine);
     // A follower can purge only the entries that it has applied.
-    let caught_up = cluster.catch_up(Duration::ZERO).await;
+    let caught_up = cluster.catch_up_with(UserRows::All, Duration::ZERO).await;
     caught_up.map_err(|error| error.to_string())?;
     cluster.purge_log().await.map_err(|error| error.to_string())
 }
@@ -147,14 +150,16 @@ async fn hand_over(engine: Arc<Engine>, request: HandOver) -> Result<Leader, Str
 
 async fn hash_replica(engine: Arc<Engine>, request: HashReplica) -> Result<Checksum, String> {
     let cluster = cluster_of(&engine);
-    let caught_up = cluster.catch_up(Duration::ZERO).await;
+    let caught_up = cluster.catch_up_with(UserRows::All, Duration::ZERO).await;
     caught_up.map_err(|error| error.to_string())?;
-    let marked = cluster.take_marked_snapshot(request.token).ok_or_else(|| {
-        "the node restarted or installed a snapshot during the check: repeat the statement"
-            .to_owned()
-    })?;
+    let marked = cluster
+        .take_marked_snapshot(request.group, request.token)
+        .ok_or_else(|| {
+            "the node restarted or installed a snapshot during the check: repeat the statement"
+                .to_owned()
+        })?;
     Ok(Checksum {
         log_index: Some(marked.log_index),
-        hash: hash(marked.snapshot).await?,
+        hash: hash(marked.snapshot, request.group).await?,
     })
 }

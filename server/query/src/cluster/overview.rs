@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use kalam_engine::Engine;
 use kalam_engine::cluster::{Cluster, RaftRole, ReplicaStatus};
-use kalam_model::{Member, MemberId, MemberState, Timestamp};
+use kalam_model::{GroupLayout, Member, MemberId, MemberState, Timestamp};
 use kalam_store::cluster_records::{CLUSTER, MEMBERS};
 use kalam_store::system_records::EmptyKey;
 
@@ -125,6 +125,28 @@ impl ClusterOverview {
             Some(_) if self.nodes.iter().all(is_fine) => "healthy",
             Some(_) => "degraded",
         }
+    }
+
+    /// Returns the layout according to the nodes' reports.
+    #[must_use]
+    pub fn layout(&self) -> GroupLayout {
+        let reports = self.nodes.iter().filter_map(|node| node.report.as_ref());
+        let last = reports.flat_map(|report| report.user_groups.keys()).max();
+        last.and_then(|group| GroupLayout::split_into(group.0))
+            .unwrap_or_default()
+    }
+
+    /// Returns the number of Raft groups that a node leads.
+    #[must_use]
+    pub fn groups_led_by(&self, node: &NodeOverview) -> usize {
+        let statuses = node
+            .report
+            .iter()
+            .flat_map(|report| report.user_groups.values());
+        usize::from(self.leader == Some(node.id))
+            + statuses
+                .filter(|status| self.leader.is_some() && status.role == RaftRole::Leader)
+                .count()
     }
 
     /// Returns the problems that the nodes' statuses do not show.
@@ -251,6 +273,13 @@ impl ClusterOverview {
             Some(_) if is_cut_off => NodeStatus::Unknown,
             _ if !is_leader && lag > Some(LAG_ENTRIES_MAX) => NodeStatus::CatchingUp,
             None => NodeStatus::Unknown,
+            Some(_)
+                if report
+                    .as_ref()
+                    .is_some_and(|report| lags_in_user_group(report, newest, reports)) =>
+            {
+                NodeStatus::CatchingUp
+            }
             Some(_) => NodeStatus::Active,
         };
         let role = match replica.map(|replica| replica.role) {
@@ -281,6 +310,17 @@ impl NodeOverview {
     pub fn replica(&self) -> Option<&ReplicaStatus> {
         self.report.as_ref()?.replica.as_ref()
     }
+}
+
+/// Returns whether one of a node's user groups is missing, is far behind, or does not have the main group's voters yet.
+fn lags_in_user_group(report: &NodeReport, main: &ReplicaStatus, reports: &Reports) -> bool {
+    let mut others = reports.values().flat_map(|(other, _)| &other.user_groups);
+    others.any(|(group, other)| {
+        report.user_groups.get(group).is_none_or(|own| {
+            own.voters != main.voters
+                || own.applied.map(|index| index + LAG_ENTRIES_MAX) < other.applied
+        })
+    })
 }
 
 /// Returns whether `status` is that of a leader that has recently heard from the node.

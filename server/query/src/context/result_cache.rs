@@ -9,10 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use kalam_engine::live::QuerySources;
 use kalam_link_core::Field;
-use kalam_model::{Caller, GroupId, PolicyPurpose, Scope, SeqId, SliceRead};
+use kalam_model::{Caller, PolicyPurpose, Scope, SeqId, SliceRead};
 use kalam_store::read_log::validation;
-use kalam_store::system_records::LAST_SEQ;
-use kalam_store::{Slice, Snapshot};
+use kalam_store::{Slice, Snapshot, raft_groups};
 use quick_cache::sync::Cache;
 use serde_json::value::RawValue;
 
@@ -35,9 +34,8 @@ struct Entry {
     rows: Box<RawValue>,
     row_count: u64,
     sources: Arc<QuerySources>,
-    reads: Vec<SliceRead>,
-    /// The newest sequence number in the snapshot that the query read.
-    as_of: SeqId,
+    /// Each read with the newest sequence number of its Raft group in the query's snapshot.
+    reads: Vec<(SliceRead, SeqId)>,
     bytes: usize,
 }
 
@@ -113,19 +111,21 @@ impl ResultCache {
             + key.capacity()
             + rows.get().len()
             + columns.sum::<usize>()
-            + slices.len() * size_of::<SliceRead>();
+            + slices.len() * size_of::<(SliceRead, SeqId)>();
         if bytes > ENTRY_BYTES_MAX {
             return Ok(());
         }
-        let reads = slices
-            .iter()
-            .map(|slice| validation::read_of_slice(snapshot, slice));
+        let reads = slices.iter().map(|slice| {
+            Ok((
+                validation::read_of_slice(snapshot, slice)?,
+                raft_groups::last_seq(snapshot, slice)?,
+            ))
+        });
         let entry = Entry {
             columns: result.schema.clone(),
             rows: rows.to_raw(),
             row_count: result.row_count,
-            reads: reads.collect::<Result<_, _>>()?,
-            as_of: LAST_SEQ.get(snapshot, &GroupId::LOCAL)?.unwrap_or_default(),
+            reads: reads.collect::<Result<_, Error>>()?,
             sources,
             bytes,
         };
@@ -150,8 +150,8 @@ impl Entry {
         if !self.sources.are_current(&view.catalog) {
             return Ok(false);
         }
-        for read in &self.reads {
-            if !validation::is_current(&view.snapshot, read, self.as_of)? {
+        for (read, as_of) in &self.reads {
+            if !validation::is_current(&view.snapshot, read, *as_of)? {
                 return Ok(false);
             }
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_engine::NewUpload;
+use kalam_engine::cluster::UserRows;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, Namespace, Policy, PolicyCommand, Scope, TableDef, UploadId, UserId};
 use kalam_segment::uploaded_file::UploadedFile;
@@ -117,7 +118,12 @@ impl Executor {
         &self,
         request: FileRequest<'_>,
     ) -> Result<(Caller, TableRef), Error> {
-        self.state.engine.catch_up(Duration::ZERO).await?;
+        let as_user = request.as_user.and_then(UserId::new);
+        let rows = UserRows::of(as_user.as_ref().unwrap_or(&request.caller.user));
+        self.state
+            .engine
+            .catch_up_with(rows, Duration::ZERO)
+            .await?;
         let reference = TableRef {
             namespace: Some(request.namespace.to_owned()),
             name: request.table.to_owned(),

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use kalam_engine::cluster::UserRows;
 use tokio::runtime::Handle;
 
 use super::Executor;
@@ -32,7 +33,10 @@ impl Executor {
         let deadline = Instant::now() + Duration::from_millis(call.timeout_ms);
         // The sender has already caught up for this statement, and a leader has every committed entry. The leader may
         // not have applied all of them yet, though.
-        self.state.engine.catch_up(Duration::ZERO).await?;
+        self.state
+            .engine
+            .catch_up_with(UserRows::All, Duration::ZERO)
+            .await?;
         let mut scripts = Vec::with_capacity(call.statements.len());
         for ForwardedStatement { namespace, sql, .. } in &call.statements {
             scripts.push(self.cache.script(namespace, sql, &call.params)?);

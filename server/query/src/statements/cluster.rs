@@ -3,6 +3,7 @@
 mod check;
 mod group_actions;
 mod membership;
+mod split;
 
 use kalam_engine::Engine;
 use kalam_link_core::Value;
@@ -47,6 +48,7 @@ pub(crate) async fn run(
         S::TransferLeader { id } => group_actions::transfer_leader(env, *id).await,
         S::Stepdown => group_actions::step_down(env).await,
         S::TriggerElection => group_actions::trigger_election(env).await,
+        S::Split(layout) => split::run(env, *layout).await,
         S::Rebalance => group_actions::rebalance(env).await,
     }
 }

@@ -16,6 +16,7 @@
 mod locks;
 mod rejections;
 mod request_keys;
+mod single_group;
 mod unit;
 
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use kalam_link_core::SeqId;
 use kalam_model::{
     ApplyResult, ErrorCode, Read, Rejection, RowKey, Scope, Timestamp, WriteCommand,
 };
-use kalam_store::Slice;
+use kalam_store::{LastSeqs, Slice};
 
 use super::forwarding;
 use crate::error::Error;
@@ -117,21 +118,23 @@ pub(crate) async fn run(
         let arbiters = std::mem::take(&mut attempt.write_set.arbiters);
         let sealed = attempt.write_set.seal();
         let results = unit.write_results(attempt.results, &sealed)?;
+        single_group::check(env, unit, &sealed.writes, retries.rejections)?;
         if sealed.writes.is_empty() && key.is_none() {
             return Ok(finish(results, SeqId::ZERO));
         }
         let writes_presence = env.meta.presence.is_some() && sealed.has_presence_rows();
         // The deletion of a socket's presence rows must follow their write in this node's queue of commands.
         retries.may_forward &= !writes_presence;
-        let command = WriteCommand {
+        let mut command = WriteCommand {
             // Use the current time, because the statement may have waited or read for longer than a STREAM table's TTL.
             time: Timestamp::now(),
             writes: sealed.writes,
             request: request.map(|(key, slots)| key.record(slots.current, &results)),
-            as_of: attempt.as_of,
+            as_of: SeqId::ZERO,
             reads: attempt.reads.clone(),
             job_step: unit.job_step(&results),
         };
+        single_group::restrict(&mut command, engine.layout(), &attempt.as_of);
         match propose(env, command, writes_presence).await? {
             ApplyResult::Written(outcome) => return Ok(finish(results, outcome.first_seq)),
             ApplyResult::Replayed { outcome, answer } => {
@@ -144,7 +147,7 @@ pub(crate) async fn run(
             ApplyResult::Rejected(Rejection::Stale) => {
                 retries.old_rows = OldRows::All;
                 retries
-                    .check_reads(env, attempt.as_of, &attempt.reads)
+                    .check_reads(env, &attempt.as_of, &attempt.reads)
                     .await?;
             }
             // The next attempt finds the conflicting row. ON CONFLICT then handles it, or a statement that looked for
@@ -254,7 +257,9 @@ impl Retries {
                 return Ok(None);
             }
         }
-        let is_valid = self.check_reads(env, attempt.as_of, &attempt.reads).await?;
+        let is_valid = self
+            .check_reads(env, &attempt.as_of, &attempt.reads)
+            .await?;
         Ok(is_valid.then_some(!dependencies.is_empty()))
     }
 
@@ -264,13 +269,13 @@ impl Retries {
     async fn check_reads(
         &mut self,
         env: &StatementEnv<'_>,
-        as_of: SeqId,
+        as_of: &LastSeqs,
         reads: &[Read],
     ) -> Result<bool, Error> {
         if reads.is_empty() {
             return Ok(true);
         }
-        let stale = first_stale_read(&env.state.engine.snapshot(), as_of, reads)?;
+        let stale = first_stale_read(&env.state.engine.snapshot(), |scope| as_of.of(scope), reads)?;
         if let Some(Read::Rows(read)) = stale {
             let slice = Slice::new(read.table, &read.scope);
             if read.ranges.is_empty() && read.scope == Scope::Shared {

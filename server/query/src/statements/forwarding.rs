@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use kalam_engine::Error::OutcomeUnknown;
-use kalam_engine::cluster::Target;
+use kalam_engine::cluster::{Target, UserRows};
 use kalam_model::{ErrorCode, IndexDef, TableId};
 
 use super::commit::CommitUnit;
@@ -131,6 +131,8 @@ async fn send(
     let response = tokio::time::timeout_at(deadline.into(), cluster.call(target, call)).await;
     let results = response.map_err(|_| OutcomeUnknown)??.decode()?;
     // The statement has succeeded, so an error here must not fail it.
-    let _ = cluster.catch_up(Duration::ZERO).await;
+    let _ = cluster
+        .catch_up_with(UserRows::reachable_by(env.caller), Duration::ZERO)
+        .await;
     Ok(results)
 }

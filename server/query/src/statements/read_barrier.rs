@@ -7,13 +7,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use kalam_engine::Engine;
-use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
-use kalam_model::{Caller, Namespace};
+use kalam_engine::cluster::{PERMISSIONS_AGE_MAX, UserRows};
+use kalam_model::{Caller, Namespace, UserId};
 use kalam_sql::ast;
 use kalam_sql::parse::cluster::ClusterStatement;
 use kalam_sql::parse::topic::TopicStatement;
 use kalam_sql::statement::{Cell, Insert, InsertSource, Statement, TableRef};
 
+use super::users;
 use crate::error::Error;
 use crate::names::visibility;
 use crate::prepared::statement_cache::Prepared;
@@ -54,7 +55,12 @@ pub(crate) async fn pass(
     let mut is_current = is_current(engine, freshness);
     if !is_current && reads(statement, has_policies) {
         let may_skip = || is_diagnostic(env.caller, &env.namespace, statement);
-        is_current = catch_up(engine, Duration::ZERO, may_skip).await?.is_some();
+        let rows = user_rows(env, statement);
+        // The next statement may read the rows of another user group.
+        is_current = catch_up(engine, rows, Duration::ZERO, may_skip)
+            .await?
+            .is_some()
+            && (rows == UserRows::reachable_by(env.caller) || !engine.layout().is_split());
     }
     Ok(if is_current && ends_applied(statement) {
         Freshness::Current
@@ -67,9 +73,24 @@ pub(crate) async fn pass(
 pub(crate) async fn before_snapshot(env: &StatementEnv<'_>) -> Result<(), Error> {
     let engine = &env.state.engine;
     if engine.cluster().is_some() && !is_current(engine, env.meta.freshness) {
-        Box::pin(engine.catch_up(Duration::ZERO)).await?;
+        Box::pin(engine.catch_up_with(UserRows::reachable_by(env.caller), Duration::ZERO)).await?;
     }
     Ok(())
+}
+
+/// Returns the per-user rows that a statement may read.
+fn user_rows(env: &StatementEnv<'_>, statement: &Statement) -> UserRows {
+    match statement {
+        // An administrator must be able to repair a cluster whose user groups are unavailable.
+        Statement::Cluster(_) => UserRows::None,
+        Statement::ExecuteAs { user, .. } if !env.caller.role.is_admin() => {
+            let user = users::impersonated_name(env, user)
+                .ok()
+                .and_then(UserId::new);
+            user.as_ref().map_or(UserRows::None, UserRows::of)
+        }
+        _ => UserRows::reachable_by(env.caller),
+    }
 }
 
 fn is_current(engine: &Engine, freshness: Freshness) -> bool {
@@ -84,10 +105,11 @@ fn is_current(engine: &Engine, freshness: Freshness) -> bool {
 /// is diagnostic.
 pub(crate) async fn catch_up(
     engine: &Engine,
+    rows: UserRows,
     age_max: Duration,
     is_diagnostic: impl FnOnce() -> bool,
 ) -> Result<Option<Duration>, Error> {
-    let mut catching_up = pin!(engine.catch_up(age_max));
+    let mut catching_up = pin!(engine.catch_up_with(rows, age_max));
     if let Ok(age) = tokio::time::timeout(DIAGNOSTIC_WAIT_MAX, catching_up.as_mut()).await {
         return Ok(Some(age?));
     }

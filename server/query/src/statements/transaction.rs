@@ -15,6 +15,7 @@ use kalam_sql::parse::transaction::{
     AccessMode, IsolationLevel, TransactionControl, TransactionModes,
 };
 use kalam_sql::statement::Statement;
+use kalam_store::LastSeqs;
 
 use super::commit::{self, Attempt};
 use super::ddl;
@@ -173,7 +174,7 @@ impl Transaction {
                 write_set: WriteSet::new(None, budget),
                 results,
                 reads: Vec::new(),
-                as_of: SeqId::ZERO,
+                as_of: LastSeqs::default(),
             });
         };
         let committed = match self.checks {

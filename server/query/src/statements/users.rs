@@ -148,11 +148,22 @@ pub(crate) async fn impersonate(
     user: &ImpersonatedUser,
     statement: &Statement,
 ) -> Result<(Caller, PendingAudit), Error> {
-    let user = match user {
-        ImpersonatedUser::Name(name) => name.as_str(),
-        ImpersonatedUser::Parameter(index) => user_param(env, *index)?,
-    };
-    impersonate_for_tables(env, user, &audited_tables(env, statement)).await
+    impersonate_for_tables(
+        env,
+        impersonated_name(env, user)?,
+        &audited_tables(env, statement),
+    )
+    .await
+}
+
+pub(crate) fn impersonated_name<'a>(
+    env: &StatementEnv<'a>,
+    user: &'a ImpersonatedUser,
+) -> Result<&'a str, kalam_sql::Error> {
+    match user {
+        ImpersonatedUser::Name(name) => Ok(name),
+        ImpersonatedUser::Parameter(index) => user_param(env, *index),
+    }
 }
 
 /// Works like [`impersonate`], with the names of the tables for the audit record.

@@ -2,11 +2,10 @@
 
 use kalam_engine::cluster::ReplicaStatus;
 use kalam_link_core::{DataType, Value};
-use kalam_model::SLOTS;
+use kalam_model::{RaftGroup, SLOTS};
 
 use super::context::SystemContext;
 use super::{Rows, SYSTEM, SystemTable, number, optional_text, text, unsigned};
-use crate::cluster::MAIN_GROUP;
 use crate::cluster::overview::{ClusterOverview, NodeOverview, NodeStatus};
 use crate::error::Error;
 
@@ -43,7 +42,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
     name: "cluster",
     columns: COLUMNS,
-    rows: Rows::All(|context| rows(context, node_row)),
+    rows: Rows::All(node_rows),
 };
 
 pub(super) const GROUPS: SystemTable = SystemTable {
@@ -66,7 +65,7 @@ pub(super) const GROUPS: SystemTable = SystemTable {
         ("current_leader", DataType::BigInt),
         ("millis_since_quorum_ack", DataType::BigInt),
     ],
-    rows: Rows::All(|context| rows(context, replica_row)),
+    rows: Rows::All(replica_rows),
 };
 
 /// Returns a row of `system.cluster`.
@@ -85,8 +84,8 @@ pub(crate) fn node_row(overview: &ClusterOverview, node: &NodeOverview) -> Vec<V
         text(&node.api_address),
         Value::Boolean(node.id == overview.own_id),
         Value::Boolean(is_leader),
-        number(is_leader),
-        Value::BigInt(1),
+        unsigned(overview.groups_led_by(node) as u64),
+        unsigned(overview.layout().groups().len() as u64),
         optional(replica.map(|replica| replica.term.0)),
         optional(replica.and_then(|replica| replica.applied)),
         optional(overview.leader_last_log_index),
@@ -108,33 +107,54 @@ pub(crate) fn node_row(overview: &ClusterOverview, node: &NodeOverview) -> Vec<V
     ]
 }
 
-fn rows(
-    context: &SystemContext<'_>,
-    row: fn(&ClusterOverview, &NodeOverview) -> Vec<Value>,
-) -> Result<Vec<Vec<Value>>, Error> {
-    let overview = kalam_segment::block_on(ClusterOverview::gather(context.engine, context.facts))?;
+fn gather(context: &SystemContext<'_>) -> Result<ClusterOverview, Error> {
+    kalam_segment::block_on(ClusterOverview::gather(context.engine, context.facts))
+}
+
+fn node_rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let overview = gather(context)?;
     Ok(overview
         .nodes
         .iter()
-        .map(|node| row(&overview, node))
+        .map(|node| node_row(&overview, node))
         .collect())
 }
 
+fn replica_rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let overview = &gather(context)?;
+    let of_group = |group| {
+        overview
+            .nodes
+            .iter()
+            .map(move |node| replica_row(overview, node, group))
+    };
+    Ok(overview.layout().groups().flat_map(of_group).collect())
+}
+
 /// Returns a row of `system.cluster_groups`, which shows each replica's own view.
-fn replica_row(overview: &ClusterOverview, node: &NodeOverview) -> Vec<Value> {
-    let field = |read: fn(&ReplicaStatus) -> Option<u64>| optional(node.replica().and_then(read));
-    let (state, leader) = match node.replica() {
+fn replica_row(overview: &ClusterOverview, node: &NodeOverview, group: RaftGroup) -> Vec<Value> {
+    let (group_type, slots, replica) = if group.is_main() {
+        ("main", 0..SLOTS, node.replica())
+    } else {
+        let replica = node
+            .report
+            .as_ref()
+            .and_then(|report| report.user_groups.get(&group));
+        ("user", overview.layout().slots_of(group), replica)
+    };
+    let field = |read: fn(&ReplicaStatus) -> Option<u64>| optional(replica.and_then(read));
+    let (state, leader) = match replica {
         Some(replica) => (replica.role.as_str(), replica.leader),
         None if overview.is_cluster_mode => ("unknown", None),
         None => (node.role.as_str(), overview.leader),
     };
     vec![
-        Value::BigInt(MAIN_GROUP),
+        Value::BigInt(group.0.into()),
         text(&overview.cluster_id),
         number(node.id.0),
-        text("main"),
-        Value::BigInt(0),
-        number(SLOTS - 1),
+        text(group_type),
+        number(slots.start),
+        number(slots.end - 1),
         field(|replica| Some(replica.term.0)),
         field(|replica| replica.last_log_index),
         field(|replica| replica.applied),

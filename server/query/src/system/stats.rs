@@ -35,6 +35,10 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
             "accepting_writes",
             context.engine.is_accepting_writes().to_string(),
         ),
+        (
+            "cross_group_transactions",
+            context.engine.cross_group_writes().to_string(),
+        ),
         ("memtable_bytes", store.memtable_bytes.to_string()),
         ("block_cache_bytes", store.block_cache_bytes.to_string()),
         ("row_cache_bytes", store.row_cache.bytes.to_string()),

@@ -1,16 +1,16 @@
 //! Checks the first frame of an incoming connection, and serves the connection or passes it to the replica.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_model::{ClusterId, MemberId, MemberState};
+use kalam_model::{ClusterId, MemberId, MemberState, RaftGroup};
 use kalam_store::cluster_records::MEMBERS;
-use kalam_store::raft_records::MAIN_GROUP;
 
 use super::Endpoint;
 use crate::environment::{Environment, timeout};
 use crate::records::AppliedState;
-use crate::replica::Replica;
+use crate::replica::ReplicaState;
 use crate::transport::Connection;
 use crate::transport::messages::{FormingRequest, Hello, NodeKind, Refusal, Response};
 use crate::types::node_id;
@@ -61,7 +61,7 @@ impl<E: Environment> Endpoint<E> {
             } => match self.replica_for(cluster, group, to) {
                 Ok(replica) => {
                     connection.send(&Response::Ok(())).await?;
-                    replica.state().serve(from, purpose, connection).await
+                    replica.serve(from, purpose, connection).await
                 }
                 Err(refusal) => connection.send(&Response::<()>::Err(refusal)).await,
             },
@@ -71,9 +71,9 @@ impl<E: Environment> Endpoint<E> {
     fn replica_for(
         &self,
         cluster: ClusterId,
-        group: u16,
+        group: RaftGroup,
         member: MemberId,
-    ) -> Response<&Replica<E>> {
+    ) -> Response<&Arc<ReplicaState<E>>> {
         match self.identity.get() {
             None => Err(Refusal::failed(
                 "the node at this address has an empty data directory",
@@ -85,10 +85,11 @@ impl<E: Environment> Endpoint<E> {
                 "the node at this address is node {}",
                 own.member
             ))),
-            Some(_) if group != MAIN_GROUP => Err(Refusal::failed(format!(
-                "the node has no Raft group {group}"
-            ))),
-            Some(_) => self.replica.get().ok_or(Refusal::Starting),
+            Some(_) => self
+                .replica
+                .get()
+                .and_then(|replica| replica.state().running_replica(group))
+                .ok_or(Refusal::Starting),
         }
     }
 
@@ -116,7 +117,7 @@ impl<E: Environment> Endpoint<E> {
         let record = MEMBERS.get(&snapshot, &member).map_err(io::Error::other)?;
         Ok(
             record.is_some_and(|record| record.state == MemberState::Left)
-                && !AppliedState::read(&snapshot)?.includes(node_id(member)),
+                && !AppliedState::read(&snapshot, RaftGroup::MAIN)?.includes(node_id(member)),
         )
     }
 }

@@ -7,6 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use futures::future::join_all;
+use kalam_model::RaftGroup;
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_store::Store;
 use kalam_store::cluster_records::{CLUSTER, Identity};
@@ -95,7 +96,8 @@ impl<E: Environment> Endpoint<E> {
     pub async fn discover(&self) -> Result<Discovery, Error> {
         if self.identity.get().is_some() {
             finish_interrupted_install(&*self.environment, &self.store).await?;
-            let membership = AppliedState::read(&self.store.snapshot())?.membership;
+            let membership =
+                AppliedState::read(&self.store.snapshot(), RaftGroup::MAIN)?.membership;
             let known = membership
                 .into_iter()
                 .flat_map(|(_, membership)| membership.addresses.into_values());

@@ -1,19 +1,16 @@
 //! Turns a single node's database into the first member of a cluster.
-//!
-//! The existing data is in no log. The log therefore starts out as purged, so every other member gets a snapshot.
 
 use kalam_model::member::{CLUSTER_LEVEL, voter_count};
-use kalam_model::{ClusterDef, ClusterId, Member, MemberId, MemberState};
+use kalam_model::{ClusterDef, ClusterId, Member, MemberId, MemberState, RaftGroup};
 use kalam_store::cluster_records::{CLUSTER, Identity, MEMBERS};
 use kalam_store::cold_tier::file_records;
-use kalam_store::raft_records::RaftKey;
-use kalam_store::system_records::EmptyKey;
+use kalam_store::system_records::{EmptyKey, STORAGES};
 
 use super::Endpoint;
 use crate::environment::Environment;
 use crate::error::Error;
-use crate::records::{self, AppliedState, MembershipRecord, Position, VoteRecord};
-use crate::types::{Vote, node_id};
+use crate::records::{AppliedState, MembershipRecord};
+use crate::types::node_id;
 
 impl<E: Environment> Endpoint<E> {
     /// Records that this node forms the cluster. After a crash, the new database is then not mistaken for a single
@@ -37,6 +34,14 @@ impl<E: Environment> Endpoint<E> {
     /// Makes this node the only voter of a new cluster, and reserves ids for the other listed nodes. No engine may be
     /// open on the database.
     pub async fn found(&self) -> Result<(), Error> {
+        let storages = STORAGES.all(&self.store.snapshot())?;
+        if self.options.initial_layout.is_split()
+            && let Some(def) = storages
+                .into_iter()
+                .find(|def| !def.templates.separate_scopes())
+        {
+            return Err(kalam_engine::Error::AmbiguousTemplates { storage: def.id }.into());
+        }
         let (mut batch, cluster, address) = (
             self.store.batch(),
             self.new_cluster()?,
@@ -66,28 +71,12 @@ impl<E: Environment> Endpoint<E> {
         }
 
         let node = node_id(founder.id);
-        let first = Position {
-            term: 1,
-            leader: node,
-            index: 1,
-        };
+
         let membership = MembershipRecord {
             voters: vec![[node].into()],
             addresses: [(node, address.clone())].into(),
         };
-        let applied = AppliedState {
-            last: Some(first),
-            membership: Some((first, membership)),
-            ..AppliedState::default()
-        };
-        applied.write_position(&mut batch);
-        applied.write_membership(&mut batch);
-        RaftKey::Purged.put(&mut batch, records::encode(&first));
-        RaftKey::Vote.put(
-            &mut batch,
-            records::encode(&VoteRecord::from(Vote::new(first.term, node))),
-        );
-
+        AppliedState::write_initial(&mut batch, RaftGroup::MAIN, node, membership);
         let identity = Identity::new(&self.store, cluster.id, founder.id, address.clone())?;
         identity.write(&mut batch)?;
         file_records::enter_cluster(&self.store, &mut batch)?;

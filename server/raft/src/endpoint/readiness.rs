@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kalam_engine::cluster::UserRows;
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::{ApplyResult, Command, MemberCommand, MetaCommand};
 use kalam_store::cluster_records::{CLUSTER, MEMBERS};
@@ -54,6 +55,9 @@ impl<E: Environment> Endpoint<E> {
             return Ok(Some(format!(
                 "the new cluster does not have its {voters} voters yet"
             )));
+        }
+        if let Err(error) = replica.catch_up_with(UserRows::All, Duration::ZERO).await {
+            return Ok(Some(format!("a user group is not available yet: {error}")));
         }
         let api_address = self.options.api_address.clone();
         let record = MEMBERS.get(&snapshot, &id)?;
@@ -116,7 +120,7 @@ impl<E: Environment> Endpoint<E> {
         };
         tokio::select! {
             biased;
-            error = replica.failure() => error,
+            error = replica.failure_of_any_group() => error,
             error = removed => error,
         }
     }

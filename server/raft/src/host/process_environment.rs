@@ -1,13 +1,17 @@
 //! The [`Environment`] of a real process: Tokio, TCP with TLS, operating system threads and the system clock.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::thread::JoinHandle;
 
-use kalam_model::Timestamp;
+use futures::future::BoxFuture;
+use futures::{StreamExt as _, stream};
+use kalam_model::{GroupLayout, Timestamp};
 use kalam_store::{Batch, Sync};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::tls::{Tls, TlsStream};
@@ -17,6 +21,9 @@ use crate::proposal::Proposal;
 /// The stack size of the threads. Applying an entry parses and evaluates topic conditions recursively. Only the used
 /// part of a stack takes memory.
 const STACK_BYTES: usize = 8 << 20;
+
+/// A worker thread has at most one task per Raft group.
+const TASKS_PER_WORKER_MAX: usize = GroupLayout::USER_GROUPS_MAX as usize + 1;
 
 openraft::declare_raft_types!(
     /// The openraft types of a real process.
@@ -29,6 +36,8 @@ pub struct ProcessEnvironment {
     tls: Tls,
     stop: CancellationToken,
     threads: Mutex<Vec<JoinHandle<()>>>,
+    /// The channel through which each worker thread receives its tasks.
+    workers: Mutex<BTreeMap<&'static str, mpsc::Sender<BoxFuture<'static, ()>>>>,
 }
 
 impl ProcessEnvironment {
@@ -42,6 +51,7 @@ impl ProcessEnvironment {
             tls,
             stop: CancellationToken::new(),
             threads: Mutex::default(),
+            workers: Mutex::default(),
         };
         let stopped = environment.stop.clone().cancelled_owned();
         environment.spawn_thread("kalam-raft", move || runtime.block_on(stopped))?;
@@ -96,11 +106,21 @@ impl Environment for ProcessEnvironment {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
-        let (runtime, task) = (
-            self.runtime.clone(),
-            self.stop.clone().run_until_cancelled_owned(task),
-        );
-        self.spawn_thread(name, move || runtime.block_on(task).unwrap_or_default())
+        let mut workers = self.workers.lock();
+        if !workers.contains_key(name) {
+            let (sender, mut receiver) = mpsc::channel(TASKS_PER_WORKER_MAX);
+            let tasks = stream::poll_fn(move |context| receiver.poll_recv(context))
+                .for_each_concurrent(None, |task| task);
+            let (runtime, tasks) = (
+                self.runtime.clone(),
+                self.stop.clone().run_until_cancelled_owned(tasks),
+            );
+            self.spawn_thread(name, move || runtime.block_on(tasks).unwrap_or_default())?;
+            workers.insert(name, sender);
+        }
+        workers[name]
+            .try_send(Box::pin(task))
+            .map_err(|error| io::Error::other(format!("{name}: {error}")))
     }
 
     async fn run_blocking<T: Send + 'static>(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::Applier;
 use kalam_engine::live::Live;
-use kalam_model::{MemberId, Timestamp};
+use kalam_model::{MemberId, RaftGroup, Timestamp};
 use kalam_store::{Store, StoreOptions};
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -17,7 +17,6 @@ use crate::environment::Environment as _;
 use crate::log::Log;
 use crate::proposal::{Commands, Proposal, Sender};
 use crate::records::Position;
-use crate::send_queue::SendQueue;
 use crate::state_machine::{Outputs, StateMachine};
 use crate::types::{Entry, LogId, Payload, Vote};
 
@@ -66,13 +65,13 @@ impl StoreBuilder<TokioTypes, ProcessLog, ProcessStateMachine, Fixture> for Buil
         let fixture = Fixture::new();
         let (store, log) = (&fixture.store, fixture.open_log());
         let applier = Applier::load(store).unwrap();
-        let outputs = Outputs {
-            member: MemberId(1),
-            live: Live::detached(store.clone(), &applier),
-            send_queue: Arc::new(SendQueue::new(1)),
-            applied: Arc::default(),
-            marked: Arc::default(),
-        };
+        let outputs = Outputs::new(
+            RaftGroup::MAIN,
+            MemberId(1),
+            1,
+            Live::detached(store.clone(), &applier),
+            Arc::default(),
+        );
         let state_machine =
             StateMachine::start(&fixture.environment, store, log.clone(), applier, outputs)
                 .unwrap();

@@ -5,6 +5,7 @@ use std::io;
 use std::ops::{Bound, ControlFlow, Range, RangeBounds};
 
 use futures::{Stream, TryStreamExt as _, stream};
+use kalam_model::RaftGroup;
 use kalam_store::{Store, raft_records};
 use openraft::{LogIdOptionExt as _, RaftLogReader};
 
@@ -41,10 +42,10 @@ impl<E: Environment> Log<E> {
         if on_disk.is_empty() {
             return Ok(recent);
         }
-        let store = self.store.clone();
+        let (store, group) = (self.store.clone(), self.stored.group);
         let stored = self
             .environment
-            .run_blocking(move || read_stored(&store, on_disk))
+            .run_blocking(move || read_stored(&store, group, on_disk))
             .await?;
         Ok(if stored.is_empty() { recent } else { stored })
     }
@@ -61,9 +62,9 @@ impl<E: Environment> Log<E> {
     }
 }
 
-fn read_stored(store: &Store, indexes: Range<u64>) -> io::Result<Vec<Entry>> {
+fn read_stored(store: &Store, group: RaftGroup, indexes: Range<u64>) -> io::Result<Vec<Entry>> {
     let (mut stored, mut bytes) = (Vec::new(), 0);
-    raft_records::visit_entries(&store.latest_snapshot(), indexes, |value| {
+    raft_records::visit_entries(&store.latest_snapshot(), group, indexes, |value| {
         stored.push(records::decode::<StoredEntry>(value));
         bytes += value.len();
         Ok(if bytes < READ_BYTES_MAX {

@@ -6,6 +6,7 @@
 use std::io;
 use std::ops::Range;
 
+use kalam_model::RaftGroup;
 use kalam_store::raft_records::RaftKey;
 use kalam_store::{Snapshot, Store};
 use openraft::LogIdOptionExt as _;
@@ -24,25 +25,28 @@ impl<E: Environment> Log<E> {
     /// index.
     pub async fn purge_target(&self, applied: u64, bytes_max: u64) -> io::Result<Option<u64>> {
         let indexes = self.state.lock().purged.next_index()..applied;
+        let group = self.stored.group;
         let (store, now_ms) = (self.store.clone(), self.environment.now().unix_ms());
         self.environment
-            .run_blocking(move || purge_target(&store, indexes, now_ms, bytes_max))
+            .run_blocking(move || purge_target(&store, group, indexes, now_ms, bytes_max))
             .await
     }
 }
 
 fn purge_target(
     store: &Store,
+    group: RaftGroup,
     mut indexes: Range<u64>,
     now_ms: u64,
     bytes_max: u64,
 ) -> io::Result<Option<u64>> {
     let snapshot = store.latest_snapshot();
-    let Some(applied) = entry(&snapshot, indexes.end)?.filter(|_| !indexes.is_empty()) else {
+    let Some(applied) = entry(&snapshot, group, indexes.end)?.filter(|_| !indexes.is_empty())
+    else {
         return Ok(None);
     };
     let exceeds = |index, age_ms_max, bytes_max| {
-        io::Result::Ok(entry(&snapshot, index)?.is_some_and(|entry| {
+        io::Result::Ok(entry(&snapshot, group, index)?.is_some_and(|entry| {
             now_ms.saturating_sub(entry.stored_ms) > age_ms_max
                 || applied.total_bytes.saturating_sub(entry.total_bytes) > bytes_max
         }))
@@ -62,8 +66,8 @@ fn purge_target(
     Ok(Some(indexes.start))
 }
 
-fn entry(snapshot: &Snapshot, index: u64) -> io::Result<Option<StoredEntry>> {
-    records::read(snapshot, RaftKey::Entry(index))
+fn entry(snapshot: &Snapshot, group: RaftGroup, index: u64) -> io::Result<Option<StoredEntry>> {
+    records::read(snapshot, RaftKey::Entry(index).of(group))
 }
 
 #[cfg(test)]
@@ -98,10 +102,18 @@ mod tests {
                 total_bytes: index * 100,
                 entry: (&entry).into(),
             };
-            RaftKey::Entry(index).put(&mut batch, records::encode(&stored));
+            RaftKey::Entry(index)
+                .of(RaftGroup::MAIN)
+                .put(&mut batch, records::encode(&stored));
         }
         batch.commit(Sync::No).unwrap();
-        let target = purge_target(&store, indexes, now_hours * HOUR_MS, bytes_max);
+        let target = purge_target(
+            &store,
+            RaftGroup::MAIN,
+            indexes,
+            now_hours * HOUR_MS,
+            bytes_max,
+        );
         assert_eq!(target.unwrap(), expected);
     }
 

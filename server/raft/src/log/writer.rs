@@ -1,7 +1,8 @@
-//! The `kalam-log` thread, which writes all queued changes of the log with one fsync (group commit).
+//! The `kalam-log` thread, which writes all queued changes of all logs with one fsync (group commit).
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use kalam_store::raft_records::{self, RaftKey};
 use kalam_store::{Batch, Store};
@@ -9,11 +10,10 @@ use openraft::LogIdOptionExt as _;
 use openraft::storage::IOFlushed;
 use tokio::sync::mpsc;
 
-use super::{CHANGES_MAX, Progress, StoredEntry, Ticket};
+use super::{CHANGES_MAX, Progress, QueuedChange, StoredEntry, StoredLog};
 use crate::environment::Environment;
 use crate::records::{self, Position, VoteRecord};
 use crate::types::{Entry, LogId, Vote, entry_bytes};
-use crate::watched::Watched;
 
 /// A change to the log or the vote.
 pub(super) enum Change<E: Environment> {
@@ -28,27 +28,24 @@ pub(super) enum Change<E: Environment> {
 pub(super) struct Writer<E> {
     pub environment: Arc<E>,
     pub store: Store,
-    pub progress: Arc<Watched<Progress>>,
-    pub total_bytes: u64,
 }
 
 impl<E: Environment> Writer<E> {
     /// Writes changes until the queue closes or a write fails. After a failed fsync the contents of the disk are
     /// unknown, so nothing more may be acknowledged (I12).
-    pub async fn run(mut self, mut queue: mpsc::Receiver<(Ticket, Change<E>)>) {
+    pub async fn run(self, mut queue: mpsc::Receiver<QueuedChange<E>>) {
         let mut changes = Vec::new();
         while queue.recv_many(&mut changes, CHANGES_MAX).await > 0 {
-            let synced = changes.last().map_or(0, |(ticket, _)| *ticket);
             let failure = self
                 .write(&mut changes)
                 .await
                 .err()
                 .map(|error| Arc::<str>::from(error.to_string()));
-            self.progress.set(Progress {
-                synced,
-                failure: failure.clone(),
-            });
-            for (_, change) in changes.drain(..) {
+            for (log, synced, change) in changes.drain(..) {
+                log.progress.set(Progress {
+                    synced,
+                    failure: failure.clone(),
+                });
                 if let Change::Append(_, callback) = change {
                     callback.io_completed(
                         failure
@@ -63,37 +60,48 @@ impl<E: Environment> Writer<E> {
         }
     }
 
-    async fn write(&mut self, changes: &mut [(Ticket, Change<E>)]) -> io::Result<()> {
+    async fn write(&self, changes: &mut [QueuedChange<E>]) -> io::Result<()> {
         let mut batch = self.store.batch();
-        for (_, change) in changes {
-            self.add(&mut batch, change).map_err(io::Error::other)?;
+        for (log, _, change) in changes {
+            self.add(&mut batch, log, change)
+                .map_err(io::Error::other)?;
         }
         self.environment.commit_synced(batch).await
     }
 
-    fn add(&mut self, batch: &mut Batch, change: &Change<E>) -> Result<(), kalam_store::Error> {
+    fn add(
+        &self,
+        batch: &mut Batch,
+        log: &StoredLog,
+        change: &Change<E>,
+    ) -> Result<(), kalam_store::Error> {
+        let group = log.group;
         match change {
-            Change::Vote(vote) => {
-                RaftKey::Vote.put(batch, records::encode(&VoteRecord::from(*vote)))
-            }
+            Change::Vote(vote) => RaftKey::Vote
+                .of(group)
+                .put(batch, records::encode(&VoteRecord::from(*vote))),
             Change::Append(entries, _) => {
                 let stored_ms = self.environment.now().unix_ms();
                 for entry in entries {
-                    self.total_bytes += entry_bytes(entry) as u64;
+                    let bytes = entry_bytes(entry) as u64;
                     let stored = StoredEntry {
                         stored_ms,
-                        total_bytes: self.total_bytes,
+                        total_bytes: log.total_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes,
                         entry: entry.into(),
                     };
-                    RaftKey::Entry(entry.log_id.index).put(batch, records::encode(&stored));
+                    RaftKey::Entry(entry.log_id.index)
+                        .of(group)
+                        .put(batch, records::encode(&stored));
                 }
             }
             Change::TruncateAfter(last) => {
-                raft_records::delete_entries(batch, last.next_index()..u64::MAX)?
+                raft_records::delete_entries(batch, group, last.next_index()..u64::MAX)?
             }
             Change::Purge(purged) => {
-                raft_records::delete_entries(batch, 0..purged.index + 1)?;
-                RaftKey::Purged.put(batch, records::encode(&Position::from(*purged)));
+                raft_records::delete_entries(batch, group, 0..purged.index + 1)?;
+                RaftKey::Purged
+                    .of(group)
+                    .put(batch, records::encode(&Position::from(*purged)));
             }
         }
         Ok(())

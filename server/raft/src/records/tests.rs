@@ -46,6 +46,7 @@ fn vote() -> VoteRecord {
 
 fn applied() -> AppliedState {
     AppliedState {
+        split: None,
         last: Some(AT),
         proposals: [(MemberId(3), ID)].into(),
         membership: Some((AT, membership())),
@@ -94,26 +95,26 @@ fn i11_the_vote_and_the_applied_state_keep_their_format() {
     let mut batch = kalam_store::Store::open_in_memory_with(&options)
         .unwrap()
         .batch();
-    applied().write_position(&mut batch);
-    applied().write_membership(&mut batch);
-    let stored = |key: RaftKey| [key.encode(), key.get(&batch).unwrap().unwrap()].concat();
+    applied().write_position(&mut batch, RaftGroup::MAIN);
+    applied().write_membership(&mut batch, RaftGroup::MAIN);
+    let stored = |key: GroupKey| [key.encode(), key.get(&batch).unwrap().unwrap()].concat();
     assert_eq!(
-        stored(RaftKey::Applied),
+        stored(RaftKey::Applied.of(RaftGroup::MAIN)),
         b"\0\0\x01\x01\x92\x93\x02\x03\x04\x81\x03\x92\x05\x06"
     );
     assert_eq!(
-        stored(RaftKey::Membership),
+        stored(RaftKey::Membership.of(RaftGroup::MAIN)),
         b"\0\0\x05\x01\x92\x93\x02\x03\x04\x92\x91\x91\x03\x81\x03\xa3a:1"
     );
     let keys = [
-        RaftKey::Vote,
-        RaftKey::Installing,
-        RaftKey::Entry(9),
-        RaftKey::Purged,
-        RaftKey::SnapshotPart(9),
+        RaftKey::Vote.of(RaftGroup::MAIN),
+        RaftKey::Installing.of(RaftGroup::MAIN),
+        RaftKey::Entry(9).of(RaftGroup::MAIN),
+        RaftKey::Purged.of(RaftGroup::MAIN),
+        RaftKey::SnapshotPart(9).of(RaftGroup::MAIN),
     ];
     assert_eq!(
-        keys.map(RaftKey::encode).concat(),
+        keys.map(GroupKey::encode).concat(),
         b"\0\0\0\0\0\x02\0\0\x03\0\0\0\0\0\0\0\x09\0\0\x04\0\0\x06\0\0\0\0\0\0\0\x09"
     );
 }
@@ -143,7 +144,7 @@ fn i11_the_messages_that_open_a_connection_keep_their_format() {
     ] {
         let hello = Hello::Member {
             cluster,
-            group: 0,
+            group: RaftGroup::MAIN,
             from,
             to,
             purpose,

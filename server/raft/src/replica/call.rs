@@ -113,6 +113,10 @@ impl<E: Environment> ReplicaState<E> {
         if is_for_leader && self.leading_term.get().is_none() {
             return Err(Refusal::NotLeader);
         }
+        if is_for_leader {
+            // The call may start a job, which needs the user groups too. They follow a new leader within moments.
+            self.wait_until_leading_all().await;
+        }
         let handler = self
             .handlers
             .lock()

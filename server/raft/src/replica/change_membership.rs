@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_engine::cluster::FollowerProgress;
-use kalam_model::{Command, MemberId, MetaCommand};
+use kalam_model::{ApplyResult, Command, MemberCommand, MemberId, MetaCommand};
 use kalam_store::cluster_records::{CLUSTER, MEMBERS};
 use kalam_store::system_records::EmptyKey;
 use openraft::{BasicNode, ChangeMembers};
@@ -17,13 +17,13 @@ use crate::environment::{Environment, sleep, timeout};
 use crate::types::{member_id, node_id};
 
 /// How often the leader compares the membership with the members' records.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often the leader checks whether the planned voters have the segment files.
 const FILES_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time after which an unfinished step is planned again.
-const STEP_WAIT_MAX: Duration = Duration::from_secs(5);
+pub(super) const STEP_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The number of entries that a node may lack and still count as caught up.
 const LAG_ENTRIES_MAX: u64 = 256;
@@ -60,34 +60,64 @@ impl<E: Environment> ReplicaState<E> {
     /// Returns the new voters if the next step starts a change of the voters.
     fn planned_voters(&self) -> Option<BTreeSet<MemberId>> {
         let view = self.cluster_view().ok()?;
-        match view.next_step()? {
+        match self.next_step(&view)? {
             Step::SetVoters(voters) if view.voters.len() == 1 => Some(voters),
             _ => None,
         }
     }
 
+    /// Plans the main group's next step. No node loses its vote or is removed while a user group still has other voters.
+    fn next_step(&self, view: &ClusterView) -> Option<Step> {
+        let have_followed = || {
+            self.running_replicas()
+                .filter(|replica| replica.joint_voters() == view.voters)
+                .count()
+                == self.layout().groups().len()
+        };
+        match view.next_step()? {
+            Step::SetVoters(_) | Step::RemoveLearner(_)
+                if view.voters.len() == 1 && !have_followed() =>
+            {
+                None
+            }
+            Step::Propose(MemberCommand::FinishForming)
+                if self.options.initial_layout.is_split() && !self.layout().is_split() =>
+            {
+                let user_groups = self.options.initial_layout.user_groups().len() as u16;
+                Some(Step::Propose(MemberCommand::Split { user_groups }))
+            }
+            step => Some(step),
+        }
+    }
+
     /// Takes the next step. Returns false if there is none.
     async fn take_membership_step(self: &Arc<Self>) -> io::Result<bool> {
-        let Some(step) = self.cluster_view()?.next_step() else {
-            return Ok(false);
-        };
+        match self.next_step(&self.cluster_view()?) {
+            // The plan has changed since the voters were prepared.
+            Some(Step::SetVoters(voters)) if !self.voter_sets().contains(&voters) => Ok(false),
+            Some(step) => self.take_step(step).await.map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    pub(super) async fn take_step(self: &Arc<Self>, step: Step) -> io::Result<()> {
         let change = match &step {
             Step::AddLearner { id, address } => {
                 ChangeMembers::AddNodes([(node_id(*id), BasicNode::new(address))].into())
             }
-            // The plan has changed since the voters were prepared.
-            Step::SetVoters(voters) if !self.voter_sets().contains(voters) => return Ok(false),
+
             Step::SetVoters(voters) => {
                 ChangeMembers::ReplaceAllVoters(voters.iter().copied().map(node_id).collect())
             }
             Step::RemoveLearner(id) => ChangeMembers::RemoveNodes([node_id(*id)].into()),
             Step::Propose(command) => {
                 let command = Command::Meta(MetaCommand::Member(command.clone()));
-                return self
-                    .propose(command)
-                    .await
-                    .map(|_| true)
-                    .map_err(io::Error::other);
+                return match self.propose(command).await.map_err(io::Error::other)? {
+                    ApplyResult::Rejected(rejection) => {
+                        Err(io::Error::other(format!("{rejection:?}")))
+                    }
+                    _ => Ok(()),
+                };
             }
         };
         self.raft
@@ -95,6 +125,7 @@ impl<E: Environment> ReplicaState<E> {
             .await
             .map_err(io::Error::other)?;
         match step {
+            _ if !self.group.is_main() => {}
             Step::AddLearner { id, address } => {
                 tracing::info!(node = id.0, address, "added a node as a learner");
             }
@@ -105,34 +136,51 @@ impl<E: Environment> ReplicaState<E> {
             Step::RemoveLearner(id) => tracing::info!(node = id.0, "removed a node"),
             Step::Propose(_) => {}
         }
-        Ok(true)
+        Ok(())
     }
 
-    fn cluster_view(&self) -> io::Result<ClusterView> {
+    pub(super) fn cluster_view(&self) -> io::Result<ClusterView> {
         let (snapshot, status) = (self.store.snapshot(), self.status());
         let cluster = CLUSTER
             .get(&snapshot, &EmptyKey)
             .map_err(io::Error::other)?;
-        let needed = status
-            .committed
-            .unwrap_or_default()
-            .saturating_sub(LAG_ENTRIES_MAX);
-        let followers = status.followers.iter();
-        let ready = followers.filter(|(_, progress)| {
-            self.is_responsive(progress) && progress.matched >= Some(needed)
-        });
-        let voters =
-            self.read_metrics(|metrics| metrics.membership_config.get_joint_config().clone());
+        let mut ready = self.ready_nodes();
+        for replica in self
+            .running_replicas()
+            .skip(1)
+            .filter(|replica| replica.is_leader())
+        {
+            ready = &ready & &replica.ready_nodes();
+        }
         Ok(ClusterView {
             cluster: cluster.ok_or_else(|| io::Error::other("the cluster has no record"))?,
             members: MEMBERS.all(&snapshot).map_err(io::Error::other)?,
             leader: self.member,
-            voters: voters
-                .into_iter()
-                .map(|set| BTreeSet::from_iter(set.into_iter().map(member_id)))
-                .collect(),
-            ready: ready.map(|(id, _)| *id).chain([self.member]).collect(),
+            voters: self.joint_voters(),
+            ready,
             learners: status.learners,
+        })
+    }
+
+    /// Returns this leader, and the nodes that respond to it and have caught up.
+    fn ready_nodes(&self) -> BTreeSet<MemberId> {
+        let status = self.status();
+        let needed = status
+            .committed
+            .unwrap_or_default()
+            .saturating_sub(LAG_ENTRIES_MAX);
+        let ready = status.followers.iter().filter(|(_, progress)| {
+            self.is_responsive(progress) && progress.matched >= Some(needed)
+        });
+        ready.map(|(id, _)| *id).chain([self.member]).collect()
+    }
+
+    /// Returns one set of voters, or the old and the new set during a change.
+    pub(super) fn joint_voters(&self) -> Vec<BTreeSet<MemberId>> {
+        self.read_metrics(|metrics| {
+            let sets = metrics.membership_config.get_joint_config().iter();
+            sets.map(|set| set.iter().copied().map(member_id).collect())
+                .collect()
         })
     }
 

@@ -1,28 +1,28 @@
 //! Implements the engine's `Proposer` and `Cluster` traits by delegating to the other modules of `replica`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kalam_engine::cluster::{
-    BoxFuture, CallHandler, Cluster, Leader, MarkedSnapshot, ReplicaStatus, Target, Term,
+    BoxFuture, CallHandler, Cluster, Leader, MarkedSnapshot, ReplicaStatus, Target, Term, UserRows,
 };
 use kalam_engine::{Error, JobResult, PinSnapshots, Proposer, Proposing};
-use kalam_model::{Command, GroupId, MemberId};
+use kalam_model::{Command, GroupId, GroupLayout, MemberId, RaftGroup};
 
 use super::Replica;
+use super::route::{JobEntries, sum_of};
 use crate::environment::Environment;
-use crate::proposal::Commands;
 
 impl<E: Environment> Proposer for Replica<E> {
     fn propose(&self, group: GroupId, command: Command) -> Proposing<'_> {
         if command.is_meta() != (group == GroupId::Meta) {
             return Box::pin(std::future::ready(Err(Error::WrongGroup(group))));
         }
-        Box::pin(self.0.propose(command))
+        Box::pin(self.0.route(command))
     }
 
     fn leading_term(&self) -> Option<Term> {
-        self.0.leading_term.get()
+        self.0.leading_terms().as_deref().map(sum_of)
     }
 
     /// Every result comes with a snapshot, because a job's entry ends its commit anyway.
@@ -32,10 +32,10 @@ impl<E: Environment> Proposer for Replica<E> {
         commands: Vec<Command>,
         _: PinSnapshots,
     ) -> BoxFuture<'_, Result<Vec<JobResult>, Error>> {
-        let commands = Commands::join(&Vec::from_iter(commands.iter().map(Command::encode)));
+        let job = JobEntries::new(self.0.layout(), commands);
         Box::pin(
             self.0
-                .run(move |state| async move { state.propose_as_leader(term, commands).await }),
+                .run(move |state| async move { state.route_job(term, job).await }),
         )
     }
 
@@ -53,9 +53,11 @@ impl<E: Environment> Proposer for Replica<E> {
 
     fn close(&self) {
         self.0.environment.shut_down();
-        self.0.leading_term.set(None);
-        self.0.send_queue.close();
-        self.0.reads.close();
+        for replica in self.0.running_replicas() {
+            replica.leading_term.set(None);
+            replica.send_queue.close();
+            replica.reads.close();
+        }
         // The handlers refer to the engine, which refers to this replica.
         let handlers = std::mem::take(&mut *self.0.handlers.lock());
         drop(handlers);
@@ -79,8 +81,12 @@ impl<E: Environment> Cluster for Replica<E> {
         Box::pin(self.0.leader_changed(known))
     }
 
-    fn catch_up(&self, age_max: Duration) -> BoxFuture<'_, Result<Duration, Error>> {
-        Box::pin(self.0.catch_up(age_max))
+    fn catch_up_with(
+        &self,
+        rows: UserRows,
+        age_max: Duration,
+    ) -> BoxFuture<'_, Result<Duration, Error>> {
+        Box::pin(self.0.catch_up_with(rows, age_max))
     }
 
     fn is_caught_up(&self, age_max: Duration) -> bool {
@@ -89,6 +95,18 @@ impl<E: Environment> Cluster for Replica<E> {
 
     fn status(&self) -> ReplicaStatus {
         self.0.status()
+    }
+
+    fn layout(&self) -> GroupLayout {
+        self.0.layout()
+    }
+
+    fn user_group_statuses(&self) -> BTreeMap<RaftGroup, ReplicaStatus> {
+        self.0
+            .running_replicas()
+            .skip(1)
+            .map(|replica| (replica.group, replica.status()))
+            .collect()
     }
 
     fn voter_sets(&self) -> Vec<BTreeSet<MemberId>> {
@@ -114,10 +132,11 @@ impl<E: Environment> Cluster for Replica<E> {
     }
 
     fn transfer_leadership(&self, to: Option<MemberId>) -> BoxFuture<'_, Result<Leader, Error>> {
-        Box::pin(
-            self.0
-                .run(move |state| async move { state.transfer_leadership(to).await }),
-        )
+        Box::pin(self.0.run(move |state| async move {
+            let leader = state.transfer_leadership(to).await?;
+            state.wait_for_handover(leader.member).await;
+            Ok(leader)
+        }))
     }
 
     fn start_election(&self) -> BoxFuture<'_, Result<(), Error>> {
@@ -131,16 +150,21 @@ impl<E: Environment> Cluster for Replica<E> {
         }))
     }
 
-    fn take_marked_snapshot(&self, token: u64) -> Option<MarkedSnapshot> {
-        self.0.marked.take(token)
+    fn take_marked_snapshot(&self, group: RaftGroup, token: u64) -> Option<MarkedSnapshot> {
+        self.0.running_replica(group)?.marked.take(token)
     }
 
     fn purge_log(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(self.0.run(|state| async move {
-            let purged = state.purge_log(u64::MAX).await;
-            purged.map_err(|error| Error::StorageUnavailable {
-                reason: error.to_string(),
-            })
+            for replica in Vec::from_iter(state.running_replicas()) {
+                replica
+                    .purge_log(u64::MAX)
+                    .await
+                    .map_err(|error| Error::StorageUnavailable {
+                        reason: error.to_string(),
+                    })?;
+            }
+            Ok(())
         }))
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
 use kalam_engine::{DraftTimes, Drafter};
-use kalam_model::{Command, GroupId, MemberId, Timestamp};
+use kalam_model::{Command, MemberId, Timestamp};
 use kalam_store::cluster_records;
 use kalam_store::system_records::LAST_SEQ;
 
@@ -132,7 +132,7 @@ impl<E: Environment> ReplicaState<E> {
     /// Waits until no other reservation is valid, and reserves a time.
     async fn reserve(&self, member: MemberId, rows: u64, bytes: usize) -> Response<DraftSlot> {
         while self.is_leader() {
-            let last_seq = LAST_SEQ.get(&self.store.snapshot(), &GroupId::LOCAL);
+            let last_seq = LAST_SEQ.get(&self.store.snapshot(), &self.group.data());
             let last_seq = last_seq.map_err(Refusal::failed)?.unwrap_or_default();
             let times = DraftTimes::new(rows, self.environment.now(), last_seq);
             let (now, bytes) = (self.uptime(), Some(bytes));

@@ -39,11 +39,13 @@ impl<E: Environment> ReplicaState<E> {
                 && let Some(leader) = leader
             {
                 self.leader_changes.fetch_add(1, Ordering::Relaxed);
-                tracing::info!(
-                    node = leader.member.0,
-                    term = leader.term.0,
-                    "the cluster has a new leader"
-                );
+                if self.group.is_main() {
+                    tracing::info!(
+                        node = leader.member.0,
+                        term = leader.term.0,
+                        "the cluster has a new leader"
+                    );
+                }
             }
             if changes.changed().await.is_err() {
                 self.leader.set(None);
@@ -81,7 +83,10 @@ impl<E: Environment> ReplicaState<E> {
             .await;
         self.leading_term.set(Some(term));
         self.live.leadership_changed();
-        self.reconcile_membership().await;
+        if self.group.is_main() {
+            self.reconcile_membership().await;
+        }
+        std::future::pending().await
     }
 
     /// Hands the leadership to a voter that responds and is up to date. A transfer to any other node would leave the

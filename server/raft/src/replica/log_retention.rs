@@ -23,11 +23,8 @@ impl<E: Environment> ReplicaState<E> {
             self.marked.expire(self.environment.now());
             let purging = async {
                 let applied = self.applied.get().map_or(0, |applied| applied.index);
-                match self
-                    .log
-                    .purge_target(applied, self.options.log_bytes_max)
-                    .await?
-                {
+                let bytes_max = self.options.log_bytes_max / self.layout().groups().len() as u64;
+                match self.log.purge_target(applied, bytes_max).await? {
                     Some(index) => self.purge_log(index).await,
                     None => Ok(()),
                 }
@@ -78,9 +75,9 @@ impl<E: Environment> ReplicaState<E> {
         wait.metrics(|metrics| metrics.purged.index() >= Some(index), "purge")
             .await
             .map_err(io::Error::other)?;
-        let store = self.store.clone();
+        let (store, group) = (self.store.clone(), self.group);
         let compact = move || {
-            raft_records::compact_entries(&store, index + 1);
+            raft_records::compact_entries(&store, group, index + 1);
             Ok(())
         };
         self.environment.run_blocking(compact).await

@@ -69,6 +69,36 @@ impl ClusterView {
         (level > self.cluster.level).then_some(Step::Propose(MemberCommand::RaiseLevel))
     }
 
+    /// Returns the next step that gives a user group the voters and learners of the main group.
+    pub fn next_step_towards(
+        &self,
+        voters: &BTreeSet<MemberId>,
+        learners: &BTreeSet<MemberId>,
+    ) -> Option<Step> {
+        let current = match self.voters.as_slice() {
+            [current] => current,
+            joint => return joint.last().cloned().map(Step::SetVoters),
+        };
+        let (wanted, present) = (voters | learners, current | &self.learners);
+        if let Some(&id) = wanted.difference(&present).next() {
+            let address = self
+                .members
+                .iter()
+                .find(|member| member.id == id)?
+                .address
+                .clone();
+            return Some(Step::AddLearner { id, address });
+        }
+        if current != voters && voters.intersection(&self.ready).count() > voters.len() / 2 {
+            return Some(Step::SetVoters(voters.clone()));
+        }
+        self.learners
+            .difference(&wanted)
+            .next()
+            .copied()
+            .map(Step::RemoveLearner)
+    }
+
     fn joined(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| member.is_joined())
     }

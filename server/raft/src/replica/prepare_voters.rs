@@ -12,18 +12,12 @@ use kalam_store::uploads::{self, Selection};
 
 use super::{Replica, ReplicaState};
 use crate::environment::Environment;
-use crate::types::member_id;
 
 impl<E: Environment> ReplicaState<E> {
     pub(super) fn voter_sets(&self) -> Vec<BTreeSet<MemberId>> {
         // Read first, because it is cleared once the membership contains it.
         let next = self.next_voters.lock().clone();
-        let current =
-            self.read_metrics(|metrics| metrics.membership_config.get_joint_config().clone());
-        let sets = current
-            .into_iter()
-            .map(|set| BTreeSet::from_iter(set.into_iter().map(member_id)));
-        sets.chain(next).collect()
+        self.joint_voters().into_iter().chain(next).collect()
     }
 
     /// Announces the planned voters to flushes, and checks that their majority has the files of earlier flushes. The

@@ -228,7 +228,7 @@ impl<E: Environment> ReplicaState<E> {
 
 /// Returns whether a command can change the catalog, an account, an API key or a session, all of which members use
 /// with a read index that is up to [`PERMISSIONS_AGE_MAX`] old.
-fn may_change_permissions(command: &Command) -> bool {
+pub(super) fn may_change_permissions(command: &Command) -> bool {
     use MetaCommand as M;
     let Command::Meta(command) = command else {
         return false;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use kalam_model::RaftGroup;
 use kalam_store::{Store, raft_records};
 use openraft::Snapshot;
 
@@ -26,9 +27,9 @@ impl<E: Environment> ReplicaState<E> {
             let _ = connection.send(&Response::Ok(*vote)).await;
         }
         // The parts remain if the transfer broke or openraft ignored the snapshot.
-        self.on_disk(|environment, store| {
-            StagedSnapshot::discard(environment, store)?;
-            raft_records::compact_snapshot_parts(store);
+        self.on_disk(|environment, store, group| {
+            StagedSnapshot::discard(environment, store, group)?;
+            raft_records::compact_snapshot_parts(store, group);
             Ok(())
         })
         .await?;
@@ -42,7 +43,9 @@ impl<E: Environment> ReplicaState<E> {
         let header = timeout::<E, _>(SNAPSHOT_PART_WAIT_MAX, connection.receive());
         let SnapshotHeader { vote, state } = header.await.ok_or(io::ErrorKind::TimedOut)??;
         let mut staged = self
-            .on_disk(|environment, store| StagedSnapshot::begin(environment, store, state))
+            .on_disk(|environment, store, group| {
+                StagedSnapshot::begin(environment, store, group, state)
+            })
             .await?;
         while let Some(part) = timeout::<E, _>(
             SNAPSHOT_PART_WAIT_MAX,
@@ -51,13 +54,16 @@ impl<E: Environment> ReplicaState<E> {
         .await
         .ok_or(io::ErrorKind::TimedOut)??
         {
-            let add = move |environment: &E, store: &Store| {
+            let add = move |environment: &E, store: &Store, group| {
                 staged
-                    .add_part(environment, store, part.into())
+                    .add_part(environment, store, group, part.into())
                     .map(|()| staged)
             };
             staged = self.on_disk(add).await?;
         }
+        self.shared
+            .wait_for_main_group(staged.state.split.unwrap_or_default().received)
+            .await;
         // Installing purges the log, which panics if an apply is still pending.
         // Upstream: <https://github.com/databendlabs/openraft/issues/2116>
         let wait = self.raft.wait(None);
@@ -79,18 +85,26 @@ impl<E: Environment> ReplicaState<E> {
             .map_err(io::Error::other)?;
         if before < last && self.applied.get() >= last {
             self.transfers.installed.fetch_add(1, Ordering::Relaxed);
-            tracing::info!(index = last.map(|last| last.index), "installed a snapshot");
+            tracing::info!(
+                group = self.group.0,
+                index = last.map(|last| last.index),
+                "installed a snapshot"
+            );
         }
         Ok(response.vote.into())
     }
 
     async fn on_disk<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&E, &Store) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&E, &Store, RaftGroup) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (environment, store) = (Arc::clone(&self.environment), self.store.clone());
+        let (environment, store, group) = (
+            Arc::clone(&self.environment),
+            self.store.clone(),
+            self.group,
+        );
         self.environment
-            .run_blocking(move || work(&environment, &store))
+            .run_blocking(move || work(&environment, &store, group))
             .await
     }
 }

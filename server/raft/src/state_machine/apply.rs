@@ -16,7 +16,7 @@ use crate::proposal::{Proposal, Sender};
 use crate::records::{AppliedState, MembershipRecord, Position};
 use crate::types::{Entry, Payload, node_id};
 
-/// The state of the `kalam-apply` thread.
+/// The state of one group's task on the `kalam-apply` thread.
 pub(super) struct Worker<E> {
     pub environment: Arc<E>,
     pub store: Store,
@@ -43,7 +43,7 @@ impl<E: Environment> Worker<E> {
         let mut entries = entries.into_iter().peekable();
         while entries.len() > 0 {
             let own = self.commit_some(&mut entries)?;
-            self.outputs.applied.set(self.state.last);
+            self.publish_position();
             for OwnResults {
                 sender,
                 results,
@@ -52,6 +52,7 @@ impl<E: Environment> Worker<E> {
             {
                 match sender {
                     Sender::Member(_, id) => self.outputs.send_queue.complete(id, results, index),
+                    Sender::Relay { .. } => {}
                     Sender::Job { number } => {
                         self.outputs
                             .send_queue
@@ -61,6 +62,15 @@ impl<E: Environment> Worker<E> {
             }
         }
         Ok(())
+    }
+
+    /// Tells the replica how far the group has come. The entry comes last, so its waiters see the rest.
+    pub fn publish_position(&self) {
+        if self.applier.group().is_main() {
+            self.outputs.shared.layout.set(self.applier.layout());
+        }
+        self.outputs.outbox.set(Arc::clone(self.applier.outbox()));
+        self.outputs.applied.set(self.state.last);
     }
 
     /// Applies entries in one commit, and publishes the commit.
@@ -93,7 +103,7 @@ impl<E: Environment> Worker<E> {
             }
         }
         let effects = self.applier.finish(&mut batch);
-        self.state.write_position(&mut batch);
+        self.state.write_position(&mut batch, self.applier.group());
         self.drafter.record_commit(&batch);
         self.environment.commit(batch)?;
         live.committed(effects);
@@ -127,7 +137,7 @@ impl<E: Environment> Worker<E> {
                     .proposals
                     .retain(|member, _| membership.addresses.contains_key(&node_id(*member)));
                 self.state.membership = Some((position, membership));
-                self.state.write_membership(batch);
+                self.state.write_membership(batch, self.applier.group());
                 Ok(None)
             }
         }
@@ -141,7 +151,7 @@ impl<E: Environment> Worker<E> {
         draft: Option<Draft>,
     ) -> io::Result<Option<OwnResults>> {
         let origin = match proposal.sender {
-            Sender::Job { .. } => position.leader,
+            Sender::Job { .. } | Sender::Relay { .. } => position.leader,
             Sender::Member(member, id) => {
                 let last = self
                     .state
@@ -188,14 +198,24 @@ impl<E: Environment> Worker<E> {
         } else {
             proposal.at
         };
-        let mut results = Vec::new();
+        let (mut results, was_split) = (Vec::new(), self.applier.layout().is_split());
         for mut command in proposal.commands.decode()? {
             command.set_write_time(time);
             if let Command::Meta(MetaCommand::Member(MemberCommand::Mark { token })) = &command {
                 self.marks.push((*token, position.index));
             }
+            if let Command::Relay(relay) = &mut command
+                && self.environment.injects(InjectedBug::RelayNumbersIgnored)
+            {
+                relay.first = self.applier.outbox().received_from(relay.from);
+            }
             let result = self.applier.apply_with_follow_up(batch, command);
             results.push(result.map_err(|failure| io::Error::other(failure.error))?);
+        }
+        if !was_split && let Some((_, membership)) = &self.state.membership {
+            for group in self.applier.layout().user_groups() {
+                AppliedState::write_initial(batch, group, position.leader, membership.clone());
+            }
         }
         Ok(results)
     }

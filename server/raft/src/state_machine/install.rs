@@ -1,13 +1,14 @@
-//! Installs a snapshot, which replaces all replicated keys of this node.
+//! Installs a snapshot, which replaces the keys of one Raft group on this node.
 //!
 //! A received snapshot is first staged in the `raft` column family. A synced marker then commits the node to the
 //! installation, so a start that finds the marker repeats it.
 
 use std::io;
 
+use kalam_model::{RaftGroup, Scope};
 use kalam_store::cold_tier::file_records;
 use kalam_store::raft_records::{self, RaftKey};
-use kalam_store::{Store, cluster_records, replicated_keys};
+use kalam_store::{Store, cluster_records, raft_groups, replicated_keys};
 use serde::{Deserialize, Serialize};
 
 use super::SnapshotData;
@@ -28,9 +29,10 @@ impl StagedSnapshot {
     pub fn begin(
         environment: &impl Environment,
         store: &Store,
+        group: RaftGroup,
         state: AppliedState,
     ) -> io::Result<Self> {
-        discard_parts(environment, store)?;
+        discard_parts(environment, store, group)?;
         Ok(Self { state, parts: 0 })
     }
 
@@ -39,54 +41,75 @@ impl StagedSnapshot {
         &mut self,
         environment: &impl Environment,
         store: &Store,
+        group: RaftGroup,
         part: Vec<u8>,
     ) -> io::Result<()> {
         replicated_keys::verify_part(&part).map_err(io::Error::other)?;
         let mut batch = store.batch();
-        RaftKey::SnapshotPart(self.parts).put(&mut batch, part);
+        RaftKey::SnapshotPart(self.parts)
+            .of(group)
+            .put(&mut batch, part);
         self.parts += 1;
         environment.commit(batch)
     }
 
     /// Deletes the staged parts, if the snapshot was not installed. Blocks.
-    pub fn discard(environment: &impl Environment, store: &Store) -> io::Result<()> {
+    pub fn discard(
+        environment: &impl Environment,
+        store: &Store,
+        group: RaftGroup,
+    ) -> io::Result<()> {
         match RaftKey::Installing
+            .of(group)
             .get(&store.latest_snapshot())
             .map_err(io::Error::other)?
         {
             Some(_) => Ok(()),
-            None => discard_parts(environment, store),
+            None => discard_parts(environment, store, group),
         }
     }
 
-    async fn replace_keys(&self, environment: &impl Environment, store: &Store) -> io::Result<()> {
-        file_records::queue_all_tasks(store, |batch| environment.commit(batch))?;
+    async fn replace_keys(
+        &self,
+        environment: &impl Environment,
+        store: &Store,
+        group: RaftGroup,
+    ) -> io::Result<()> {
+        // A node that has missed the split keeps its users' rows and files until their own groups' snapshots replace them.
+        let layout = self.state.split.unwrap_or_default().layout;
+        let owns = |scope: &Scope| layout.group_of(scope) == group;
+        file_records::queue_all_tasks(store, &owns, |batch| environment.commit(batch))?;
         let mut batch = store.batch();
-        replicated_keys::clear(&mut batch).map_err(io::Error::other)?;
+        replicated_keys::clear(&mut batch, layout, group).map_err(io::Error::other)?;
         environment.commit(batch)?;
         for number in 0..self.parts {
             let mut batch = store.batch();
             let part = RaftKey::SnapshotPart(number)
+                .of(group)
                 .get(&batch)
                 .map_err(io::Error::other)?;
             let part = part.ok_or_else(|| invalid_data("a part of a snapshot is missing"))?;
             replicated_keys::write_part(&mut batch, &part).map_err(io::Error::other)?;
             environment.commit(batch)?;
         }
-        file_records::queue_all_tasks(store, |batch| environment.commit(batch))?;
+        file_records::queue_all_tasks(store, &owns, |batch| environment.commit(batch))?;
         let mut batch = store.batch();
         cluster_records::use_format_of_level(&mut batch).map_err(io::Error::other)?;
-        self.state.write_position(&mut batch);
-        self.state.write_membership(&mut batch);
-        RaftKey::Installing.delete(&mut batch);
-        raft_records::delete_snapshot_parts(&mut batch).map_err(io::Error::other)?;
+        self.state.write_position(&mut batch, group);
+        self.state.write_membership(&mut batch, group);
+        RaftKey::Installing.of(group).delete(&mut batch);
+        raft_records::delete_snapshot_parts(&mut batch, group).map_err(io::Error::other)?;
         environment.commit_synced(batch).await
     }
 }
 
-fn discard_parts(environment: &impl Environment, store: &Store) -> io::Result<()> {
+fn discard_parts(
+    environment: &impl Environment,
+    store: &Store,
+    group: RaftGroup,
+) -> io::Result<()> {
     let mut batch = store.batch();
-    raft_records::delete_snapshot_parts(&mut batch).map_err(io::Error::other)?;
+    raft_records::delete_snapshot_parts(&mut batch, group).map_err(io::Error::other)?;
     environment.commit(batch)
 }
 
@@ -95,24 +118,48 @@ pub(crate) async fn finish_interrupted_install(
     environment: &impl Environment,
     store: &Store,
 ) -> io::Result<()> {
-    match records::read::<StagedSnapshot>(&store.snapshot(), RaftKey::Installing)? {
+    finish_in_group(environment, store, RaftGroup::MAIN).await?;
+    for group in raft_groups::layout(&store.snapshot())
+        .map_err(io::Error::other)?
+        .user_groups()
+    {
+        finish_in_group(environment, store, group).await?;
+    }
+    Ok(())
+}
+
+async fn finish_in_group(
+    environment: &impl Environment,
+    store: &Store,
+    group: RaftGroup,
+) -> io::Result<()> {
+    match records::read::<StagedSnapshot>(&store.snapshot(), RaftKey::Installing.of(group))? {
         Some(staged) => {
             tracing::info!("resuming the interrupted installation of a snapshot");
-            staged.replace_keys(environment, store).await
+            staged.replace_keys(environment, store, group).await
         }
-        None => discard_parts(environment, store),
+        None => discard_parts(environment, store, group),
     }
 }
 
 impl<E: Environment> Worker<E> {
     pub async fn install(&mut self, snapshot: SnapshotData) -> io::Result<()> {
-        let staged = self.stage(snapshot)?;
+        let group = self.applier.group();
+        let staged = self.stage(snapshot, group)?;
         let mut batch = self.store.batch();
-        RaftKey::Installing.put(&mut batch, records::encode(&staged));
+        RaftKey::Installing
+            .of(group)
+            .put(&mut batch, records::encode(&staged));
         self.environment.commit_synced(batch).await?;
-        tracing::info!(parts = staged.parts, "installing a snapshot");
+        tracing::info!(
+            group = group.0,
+            parts = staged.parts,
+            "installing a snapshot"
+        );
         self.store.freeze();
-        staged.replace_keys(&*self.environment, &self.store).await?;
+        staged
+            .replace_keys(&*self.environment, &self.store, group)
+            .await?;
         // The catalog is published first, because it must know the schema version of every visible row.
         let effects = self
             .applier
@@ -122,14 +169,14 @@ impl<E: Environment> Worker<E> {
         self.store.unfreeze();
         self.outputs.live.snapshot_installed();
         self.state = staged.state;
-        self.outputs.applied.set(self.state.last);
+        self.publish_position();
         if let Some(last) = self.state.proposals.get(&self.outputs.member) {
             self.outputs.send_queue.skip_up_to(*last);
         }
         Ok(())
     }
 
-    fn stage(&self, snapshot: SnapshotData) -> io::Result<StagedSnapshot> {
+    fn stage(&self, snapshot: SnapshotData, group: RaftGroup) -> io::Result<StagedSnapshot> {
         let pinned = match snapshot {
             SnapshotData::Staged(staged) => return Ok(staged),
             SnapshotData::Pinned(pinned) => pinned,
@@ -137,12 +184,14 @@ impl<E: Environment> Worker<E> {
         let mut staged = StagedSnapshot::begin(
             &*self.environment,
             &self.store,
-            AppliedState::read(&pinned)?,
+            group,
+            AppliedState::read(&pinned, group)?,
         )?;
-        for part in replicated_keys::Parts::new(pinned) {
+        for part in replicated_keys::Parts::new(pinned, group).map_err(io::Error::other)? {
             staged.add_part(
                 &*self.environment,
                 &self.store,
+                group,
                 part.map_err(io::Error::other)?,
             )?;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
-use kalam_model::{ClusterId, MemberId, Timestamp};
+use kalam_model::{ClusterId, MemberId, RaftGroup, Timestamp};
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
 };
@@ -25,7 +25,7 @@ pub(crate) enum Hello {
     /// lost its disk cannot respond under its old id.
     Member {
         cluster: ClusterId,
-        group: u16,
+        group: RaftGroup,
         from: MemberId,
         to: MemberId,
         purpose: Purpose,

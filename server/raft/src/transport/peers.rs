@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_model::{ClusterId, MemberId};
-use kalam_store::raft_records::MAIN_GROUP;
+use kalam_model::{ClusterId, MemberId, RaftGroup};
+
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
@@ -40,9 +40,10 @@ pub(crate) enum RequestError {
     Interrupted(io::Error),
 }
 
-/// This member's connections to the other members.
+/// This member's connections to the other replicas of one group.
 pub(crate) struct Peers<E: Environment> {
     pub environment: Arc<E>,
+    pub group: RaftGroup,
     cluster: ClusterId,
     member: MemberId,
     states: Mutex<BTreeMap<MemberId, PeerState<E>>>,
@@ -64,9 +65,15 @@ impl<E: Environment> Default for PeerState<E> {
 }
 
 impl<E: Environment> Peers<E> {
-    pub fn new(environment: Arc<E>, cluster: ClusterId, member: MemberId) -> Self {
+    pub fn new(
+        environment: Arc<E>,
+        cluster: ClusterId,
+        member: MemberId,
+        group: RaftGroup,
+    ) -> Self {
         Self {
             environment,
+            group,
             cluster,
             member,
             states: Mutex::default(),
@@ -81,7 +88,7 @@ impl<E: Environment> Peers<E> {
     ) -> io::Result<Connection<E::Stream>> {
         let hello = Hello::Member {
             cluster: self.cluster,
-            group: MAIN_GROUP,
+            group: self.group,
             from: self.member,
             to: peer.member,
             purpose,
@@ -94,6 +101,7 @@ impl<E: Environment> Peers<E> {
             &connected,
             std::mem::replace(&mut state.is_unreachable, connected.is_err()),
         ) {
+            _ if !self.group.is_main() => {}
             (Err(error), false) => tracing::warn!(node, address, %error, "cannot reach a node"),
             (Ok(_), true) => tracing::info!(node, address, "a node is reachable again"),
             _ => {}

@@ -58,19 +58,26 @@ impl SnapshotTransfers {
         let SnapshotData::Pinned(snapshot) = snapshot else {
             return Err(io::Error::other("only a pinned snapshot can be sent"));
         };
-        let state = AppliedState::read(&snapshot)?;
+        let group = peers.group;
+        let state = AppliedState::read(&snapshot, group)?;
         let index = state.last.map_or(0, |last| last.index);
         self.sending.lock().push(index);
         let _sending = Sending(self, index);
         let mut connection = peers.connect(peer, Purpose::Snapshot).await?;
-        tracing::info!(node = peer.member.0, index, "sending a snapshot");
+        tracing::info!(
+            node = peer.member.0,
+            group = group.0,
+            index,
+            "sending a snapshot"
+        );
         connection
             .send(&SnapshotHeader {
                 vote: vote.into(),
                 state,
             })
             .await?;
-        let (mut parts, mut count) = (Parts::new(snapshot), 0);
+        let find_keys = move || Parts::new(snapshot, group).map_err(io::Error::other);
+        let (mut parts, mut count) = (peers.environment.run_blocking(find_keys).await?, 0);
         loop {
             let read = move || Ok((parts.next().transpose().map_err(io::Error::other)?, parts));
             let (part, rest) = peers.environment.run_blocking(read).await?;

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `KALAMDB_SIMULATION_SEEDS=0..5000` | Selects the seeds. |
 //! | `KALAMDB_LONG_TESTS=1` | Selects [`SEEDS_LONG`]. |
+//! | `KALAMDB_SIMULATION_SPLIT=1` | Splits the cluster into four user groups in every run, instead of in half of them. |
 //! | `KALAMDB_SIMULATION_LOG=info` | Prints the faults and the nodes' logs. The value is a `tracing` filter. |
 
 mod clients;
@@ -41,7 +42,7 @@ const SEEDS_LONG: Range<u64> = 0..1_000;
 const SEEDS_PER_BUG: u64 = 200;
 
 /// The events that a range of at least as many seeds as [`SEEDS`] must contain, or its checks would prove little.
-const REQUIRED_EVENTS: [&str; 13] = [
+const REQUIRED_EVENTS: [&str; 14] = [
     "acknowledged write",
     "commit lost in a power cut",
     "crash during a snapshot installation",
@@ -53,6 +54,7 @@ const REQUIRED_EVENTS: [&str; 13] = [
     "revocation checked",
     "segment added",
     "snapshot replaced a node's data",
+    "split under faults",
     "unanswered write",
     "wiped disk",
 ];
@@ -218,4 +220,12 @@ fn i19_a_read_that_joins_an_earlier_request_is_detected() {
 #[test]
 fn i6_publishing_before_the_commit_is_detected() {
     assert_detected(Bug::PublishBeforeCommit, &[Check::Subscribers]);
+}
+
+#[test]
+fn i21_a_relayed_record_that_is_applied_twice_is_detected() {
+    assert_detected(
+        Bug::InApply(InjectedBug::RelayNumbersIgnored),
+        &[Check::AtMostOnce, Check::FreshReads],
+    );
 }

@@ -1,7 +1,7 @@
 //! Parses the CLUSTER statements.
 
-use kalam_model::MemberId;
 use kalam_model::member::normalize_address;
+use kalam_model::{GroupLayout, MemberId};
 
 use super::topic::number;
 use crate::error::Error;
@@ -34,6 +34,7 @@ pub enum ClusterStatement {
     Stepdown,
     TriggerElection,
     Rebalance,
+    Split(GroupLayout),
 }
 
 /// Parses a CLUSTER statement. Returns `None` for any other statement.
@@ -67,11 +68,27 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<ClusterSta
         ClusterStatement::TriggerElection
     } else if input.eat("REBALANCE") {
         ClusterStatement::Rebalance
+    } else if input.eat("SPLIT") {
+        ClusterStatement::Split(layout(input)?)
     } else {
         return Err(input.expected(
-            "STATUS, LIST, JOIN, LEAVE, SNAPSHOT, CHECK, TRANSFER LEADER, STEPDOWN, TRIGGER ELECTION or REBALANCE",
+            "STATUS, LIST, JOIN, LEAVE, SNAPSHOT, CHECK, TRANSFER LEADER, STEPDOWN, TRIGGER ELECTION, REBALANCE or SPLIT",
         ));
     }))
+}
+
+fn layout(input: &mut TokenReader<'_>) -> Result<GroupLayout, Error> {
+    input.expect("INTO")?;
+    let count = number(
+        input,
+        "the number of groups",
+        1..=GroupLayout::USER_GROUPS_MAX,
+    )?;
+    if !input.eat("GROUP") {
+        input.expect("GROUPS")?;
+    }
+    GroupLayout::split_into(count)
+        .ok_or_else(|| Error::invalid("the number of groups must be a power of two, such as 32"))
 }
 
 fn node(input: &mut TokenReader<'_>) -> Result<MemberId, Error> {

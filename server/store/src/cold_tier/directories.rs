@@ -6,20 +6,20 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{
-    GroupId, ReplacedFile, Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation,
-    TableDef, TableNumber, Timestamp,
+    ReplacedFile, Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef,
+    TableNumber, Timestamp,
 };
 use kalam_segment::manifest::{Increments, Manifest};
 use kalam_segment::{Storage, file_names};
 
 use super::file_records::Maintainer;
 use super::read_segment::version_of;
-use crate::cluster_records;
 use crate::error::Error;
 use crate::key_encoding::Slice;
 use crate::row_layout::Layouts;
 use crate::snapshot::Snapshot;
 use crate::system_records::{self, DIRECTORIES};
+use crate::{cluster_records, raft_groups};
 
 /// Chooses the directory for a slice's new files. Pass the result to [`avoid_collision`], because the directory may be
 /// taken.
@@ -178,10 +178,10 @@ pub async fn write_manifest(
     let mut unlisted: Vec<SeqId> = present.difference(&listed).copied().collect();
     if maintainer != Maintainer::SingleNode {
         // Another node may still add a segment that is pending in the snapshot, or that was started after it.
-        let last_seq = system_records::LAST_SEQ.get(snapshot, &GroupId::LOCAL)?;
+        let last_seq = raft_groups::last_seq(snapshot, &slice)?;
         let pending = system_records::PENDING_SEGMENTS.get(snapshot, &slice)?;
         let pending = pending.map(|pending| pending.name);
-        unlisted.retain(|name| Some(*name) <= last_seq && Some(*name) != pending);
+        unlisted.retain(|name| *name <= last_seq && Some(*name) != pending);
     }
     Ok(Differences {
         unlisted,

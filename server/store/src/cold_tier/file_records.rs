@@ -6,7 +6,7 @@
 use std::io;
 
 use kalam_model::{
-    FileRecordChange, FileTask, LeaseTokens, ReplacedFile, SeqId, SeqRange, SliceDirectory,
+    FileRecordChange, FileTask, LeaseTokens, ReplacedFile, Scope, SeqId, SeqRange, SliceDirectory,
     StorageKind, TableOptions, Timestamp, UploadPlace,
 };
 
@@ -216,19 +216,24 @@ pub fn leave_cluster(batch: &mut Batch) -> Result<(), Error> {
     LEADER_LEASES.delete_under(batch, &EmptyKey)
 }
 
-/// Queues a member's task for every directory, every upload and every purged account that is not erased yet, in batches
-/// that `commit` receives.
+/// Queues a member's task for every directory and upload of the selected scopes, and for every purged account that is not
+/// erased yet, in batches that `commit` receives.
 ///
 /// A Raft snapshot replaces the commands that would have queued tasks. Call this before the replicated keys are deleted,
 /// for the files that become obsolete, and again after they are written, for the new files.
-pub fn queue_all_tasks(store: &Store, commit: impl Fn(Batch) -> io::Result<()>) -> io::Result<()> {
+pub fn queue_all_tasks(
+    store: &Store,
+    is_selected: &dyn Fn(&Scope) -> bool,
+    commit: impl Fn(Batch) -> io::Result<()>,
+) -> io::Result<()> {
     // The key must differ from that of every task in progress, and no command has such a sequence number.
     let seq = SeqId(u64::MAX - store.sequence());
     for queue_next in [queue_next_tasks, queue_next_upload_tasks] {
         let (mut cursor, mut has_more) = (Vec::new(), true);
         while has_more {
             let mut batch = store.batch();
-            has_more = queue_next(&mut batch, &mut cursor, seq).map_err(io::Error::other)?;
+            has_more =
+                queue_next(&mut batch, &mut cursor, seq, is_selected).map_err(io::Error::other)?;
             if !batch.is_empty() {
                 commit(batch)?;
             }
@@ -242,11 +247,15 @@ fn queue_next_upload_tasks(
     batch: &mut Batch,
     cursor: &mut Vec<u8>,
     seq: SeqId,
+    is_selected: &dyn Fn(&Scope) -> bool,
 ) -> Result<bool, Error> {
     let Some(page) = uploads::next_page(batch, Selection::All, cursor)? else {
         return Ok(false);
     };
-    for upload in page {
+    for upload in page
+        .into_iter()
+        .filter(|upload| is_selected(&upload.place.directory.scope))
+    {
         if Maintainer::in_cluster(batch, &upload.place.directory.place.storage)?
             == Some(Maintainer::Member)
         {
@@ -258,10 +267,18 @@ fn queue_next_upload_tasks(
 }
 
 /// Queues the tasks for the next directories. After the last directory, queues those for accounts and returns false.
-fn queue_next_tasks(batch: &mut Batch, cursor: &mut Vec<u8>, seq: SeqId) -> Result<bool, Error> {
+fn queue_next_tasks(
+    batch: &mut Batch,
+    cursor: &mut Vec<u8>,
+    seq: SeqId,
+    is_selected: &dyn Fn(&Scope) -> bool,
+) -> Result<bool, Error> {
     let page = DIRECTORIES.next_page(batch, cursor, DIRECTORIES_PER_BATCH)?;
     let (has_more, mut tasks) = (page.len() == DIRECTORIES_PER_BATCH, Vec::new());
-    for directory in page {
+    for directory in page
+        .into_iter()
+        .filter(|directory| is_selected(&directory.scope))
+    {
         if Maintainer::in_cluster(batch, &directory.place.storage)? == Some(Maintainer::Member) {
             tasks.push((FileTask::Folder(directory), seq));
         }

@@ -16,6 +16,7 @@ use rocksdb::AsRawPtr as _;
 use super::rocksdb_options::database_options;
 use super::{Family, Store, StoreOptions, directory_error};
 use crate::error::Error;
+use crate::raft_groups;
 use crate::raft_records::RaftKey;
 use crate::snapshot::Snapshot;
 
@@ -126,8 +127,15 @@ impl Checkpoint {
             self.snapshot = self.store.latest_snapshot();
         }
         let has_raft = self.store.families().any(|family| family == Family::Raft);
-        if has_raft && RaftKey::Installing.get(&self.snapshot)?.is_some() {
-            return Err(checkpoint_error("this node is installing a Raft snapshot"));
+        for group in raft_groups::layout(&self.snapshot)?
+            .groups()
+            .filter(|_| has_raft)
+        {
+            let is_missing =
+                !group.is_main() && RaftKey::Applied.of(group).get(&self.snapshot)?.is_none();
+            if is_missing || RaftKey::Installing.of(group).get(&self.snapshot)?.is_some() {
+                return Err(checkpoint_error("this node is installing a Raft snapshot"));
+            }
         }
         self.link_files(source)
             .map_err(|cause| checkpoint_error(format!("{}: {cause}", self.directory.display())))

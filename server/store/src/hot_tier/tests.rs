@@ -326,7 +326,7 @@ fn a_dropped_table_leaves_nothing_and_others_stay() {
     assert_eq!((statistics.rows, statistics.scopes), (80, 40));
     commit(&store, |batch| {
         remove(batch, &slice("user1"), SeqId(1), SeqId(3), &row_key(1));
-        drop_table(batch, TABLE).unwrap();
+        drop_table(batch, TABLE, &(0..SLOTS)).unwrap();
     });
     let snapshot = store.snapshot();
     for family in [Family::Rows, Family::Keys, Family::Tombstones] {

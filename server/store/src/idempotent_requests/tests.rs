@@ -41,12 +41,18 @@ fn a_request_is_remembered_until_it_is_purged() {
     };
     assert_eq!(find(&old), Some(stored));
     commit(&store, |batch| {
-        assert_eq!(purge(batch, Timestamp(200)).unwrap(), 1)
+        assert_eq!(
+            purge(batch, Timestamp(200), 0..Slot::SHARED_REQUESTS.0 + 1).unwrap(),
+            1
+        )
     });
     assert_eq!(find(&old), None);
     assert!(find(&new).is_some());
     commit(&store, |batch| {
-        assert_eq!(purge(batch, Timestamp(200)).unwrap(), 0)
+        assert_eq!(
+            purge(batch, Timestamp(200), 0..Slot::SHARED_REQUESTS.0 + 1).unwrap(),
+            0
+        )
     });
 }
 
@@ -94,7 +100,10 @@ fn the_slot_of_shared_requests_is_purged_and_erased() {
         }
     });
     commit(&store, |batch| {
-        assert_eq!(purge(batch, Timestamp(200)).unwrap(), 1)
+        assert_eq!(
+            purge(batch, Timestamp(200), 0..Slot::SHARED_REQUESTS.0 + 1).unwrap(),
+            1
+        )
     });
     let bob = BTreeSet::from([UserId::new("bob").unwrap()]);
     let slots = slots_of_users(&store.snapshot(), &bob).unwrap();

@@ -119,7 +119,7 @@ fn count_entries(
     for (index, keys) in ranges {
         if let Some(number) = index
             && counted.last().is_none_or(|last| last.index != index)
-            && !is_index_ready(committed, slice.table(), number)?
+            && !is_index_ready(committed, slice, number)?
         {
             return Ok(None);
         }

@@ -5,21 +5,19 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use kalam_model::{
-    GroupId, IndexNumber, IndexState, RangeRead, Scope, SeqId, SeqRange, SliceRead, TableNumber,
-};
+use kalam_model::{IndexNumber, IndexState, RangeRead, Scope, SeqId, SeqRange, SliceRead};
 
-use crate::cold_tier;
 use crate::db::{Family, Reader};
 use crate::error::Error;
 use crate::hot_tier::{self, KeyRange};
 use crate::key_encoding::{self, Slice};
 use crate::system_records::{INDEX_COPIES, SCHEMAS, SWEEPS, TABLE_FLOORS, TRUNCATIONS};
+use crate::{cold_tier, raft_groups};
 
 /// Describes a read of a whole slice, for a later call of [`is_current`].
 pub fn read_of_slice(reader: &impl Reader, slice: &Slice) -> Result<SliceRead, Error> {
     let scope = key_encoding::scope_of(slice.prefix())?;
-    let floors = TABLE_FLOORS.get(reader, &(GroupId::LOCAL, slice.table()))?;
+    let floors = TABLE_FLOORS.get(reader, &(raft_groups::owner(reader, slice)?, slice.table()))?;
     Ok(SliceRead {
         table: slice.table(),
         has_rows: scope != Scope::Shared && has_keys(reader, slice)?,
@@ -32,7 +30,8 @@ pub fn read_of_slice(reader: &impl Reader, slice: &Slice) -> Result<SliceRead, E
 /// Returns whether the rows and the table's definition are the same as at `as_of`. It may return false although they
 /// are, for example after the index that was read has been dropped.
 pub fn is_current(reader: &impl Reader, read: &SliceRead, as_of: SeqId) -> Result<bool, Error> {
-    let table = (GroupId::LOCAL, read.table);
+    let slice = Slice::new(read.table, &read.scope);
+    let table = (raft_groups::owner(reader, &slice)?, read.table);
     let floors = match TABLE_FLOORS.get(reader, &table)? {
         Some(floors) => floors,
         None if SCHEMAS.under(reader, &table)?.is_empty() => return Ok(false),
@@ -41,7 +40,7 @@ pub fn is_current(reader: &impl Reader, read: &SliceRead, as_of: SeqId) -> Resul
     if floors.schema > as_of {
         return Ok(false);
     }
-    let slice = Slice::new(read.table, &read.scope);
+
     // The floor comes from the clock, so in an idle database it can already be above `as_of` in the snapshot.
     let has_all_tombstones = floors.tombstones == read.tombstone_floor
         || floors.tombstones.0.saturating_sub(1) <= as_of.0;
@@ -73,7 +72,7 @@ fn are_ranges_current(
             // Until the sweep, a cold row that was updated or deleted keeps its old entry. `until` is exclusive.
             let sweep = SWEEPS.get(reader, slice)?;
             if sweep.is_some_and(|sweep| sweep.until.0.saturating_sub(1) > as_of.0)
-                || !is_index_ready(reader, slice.table(), index)?
+                || !is_index_ready(reader, slice, index)?
             {
                 return Ok(false);
             }
@@ -120,9 +119,12 @@ fn has_keys(reader: &impl Reader, slice: &Slice) -> Result<bool, Error> {
 /// Returns whether the index exists and has an entry for every row (I15).
 pub(crate) fn is_index_ready(
     reader: &impl Reader,
-    table: TableNumber,
+    slice: &Slice,
     index: IndexNumber,
 ) -> Result<bool, Error> {
-    let copy = INDEX_COPIES.get(reader, &(GroupId::LOCAL, table, index))?;
+    let copy = INDEX_COPIES.get(
+        reader,
+        &(raft_groups::owner(reader, slice)?, slice.table(), index),
+    )?;
     Ok(copy.is_some_and(|copy| copy.state == IndexState::Ready))
 }

@@ -13,13 +13,14 @@ mod visible_rows;
 use std::fmt;
 use std::sync::Arc;
 
-use kalam_model::{GroupId, IndexDef, OrderColumn, Restriction, RuleRestrictions, SeqId};
+use kalam_model::{IndexDef, OrderColumn, Restriction, RuleRestrictions, SeqId};
 
 use super::SliceReader;
 use super::access_path::{AccessPath, PathOrder};
 use super::top_n::{LoggedScan, TopNScan};
 use crate::error::Error;
 use crate::hot_tier::{Direction, KeyRange, KeyScan};
+use crate::raft_groups;
 use crate::read_log::LoggedRange;
 use crate::read_log::validation::is_index_ready;
 use crate::system_records::INDEX_COPIES;
@@ -391,7 +392,13 @@ impl SliceReader {
     /// Returns the table's indexes as of the snapshot.
     pub fn indexes(&self) -> Result<Vec<Arc<IndexDef>>, Error> {
         Ok(INDEX_COPIES
-            .under(&self.snapshot, &(GroupId::LOCAL, self.slice.table()))?
+            .under(
+                &self.snapshot,
+                &(
+                    raft_groups::owner(&self.snapshot, &self.slice)?,
+                    self.slice.table(),
+                ),
+            )?
             .into_iter()
             .map(Arc::new)
             .collect())
@@ -399,6 +406,6 @@ impl SliceReader {
 
     /// Returns whether the index is ready in the snapshot.
     pub fn can_read(&self, index: &IndexDef) -> Result<bool, Error> {
-        is_index_ready(&self.snapshot, index.table, index.number)
+        is_index_ready(&self.snapshot, &self.slice, index.number)
     }
 }

@@ -1,3 +1,4 @@
+use kalam_model::SLOTS;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -72,7 +73,7 @@ proptest! {
         commit(&store, |batch| assert_eq!(take(batch, &slices[owner], TTLS, seq).unwrap(), Some(bytes)));
         assert_eq!(get(&store.snapshot(), &slices[owner], TTLS, seq).unwrap(), None);
         commit(&store, |batch| assert_eq!(take(batch, &slices[owner], TTLS, seq).unwrap(), None));
-        commit(&store, |batch| expire(batch, TABLE, floor).unwrap());
+        commit(&store, |batch| expire(batch, TABLE, floor, &(0..SLOTS)).unwrap());
         for (at, slice) in slices.iter().enumerate() {
             check_scans(&store, slice, floor, of(&rows, at));
         }
@@ -92,7 +93,7 @@ fn expired_buckets_are_gone_and_others_stay() {
         }
     });
     commit(&store, |batch| {
-        expire(batch, TABLE, seq_at(50_000)).unwrap()
+        expire(batch, TABLE, seq_at(50_000), &(0..SLOTS)).unwrap()
     });
     let left = scanned(&store.snapshot(), &ann, SeqId::ZERO, Direction::Forward);
     assert!(
@@ -106,7 +107,7 @@ fn expired_buckets_are_gone_and_others_stay() {
     );
     // Nothing is left to delete, so no range delete is written.
     let mut again = store.batch();
-    expire(&mut again, TABLE, seq_at(50_000)).unwrap();
+    expire(&mut again, TABLE, seq_at(50_000), &(0..SLOTS)).unwrap();
     assert!(again.is_empty());
 }
 

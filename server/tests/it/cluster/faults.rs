@@ -8,7 +8,7 @@ mod isolated_nodes;
 mod subscriber;
 mod workload;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::harness::TestCluster;
 use workload::Workload;
@@ -66,4 +66,26 @@ async fn i6_i12_a_workload_survives_crashes_a_pause_and_a_rolling_restart() {
         workload.wait_for_progress().await;
     }
     workload.finish().await;
+}
+
+#[tokio::test]
+async fn i6_i12_a_cluster_splits_under_load_and_then_survives_crashes_and_a_pause() {
+    let mut cluster = TestCluster::start(3, &[]).await;
+    let mut workload = Workload::with_table_type(&cluster, "USER").await;
+    let node = &cluster[cluster.follower().await];
+    node.sql_ok("STORAGE FLUSH ALL").await;
+    let started = Instant::now();
+    node.sql_ok("CLUSTER SPLIT INTO 4 GROUPS").await;
+    print_outages(
+        "split",
+        vec![started.elapsed() + workload.wait_for_progress().await],
+    );
+    let mut outages = Vec::new();
+    for _ in 0..std::env::var_os("KALAMDB_LONG_TESTS").map_or(2, |_| 50) {
+        outages.push(kill_leader(&mut cluster, &mut workload).await);
+    }
+    print_outages("kill -9", outages);
+    pause_leader(&mut cluster, &mut workload).await;
+    workload.finish().await;
+    cluster[0].assert_replicas_agree(3).await;
 }

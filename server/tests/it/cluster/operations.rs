@@ -4,6 +4,7 @@ mod membership;
 mod mistakes;
 mod recovery;
 mod snapshots;
+mod split;
 mod storage_format;
 mod writers;
 

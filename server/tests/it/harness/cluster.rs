@@ -54,10 +54,12 @@ fn member_settings(
     extra: &[(&str, &str)],
 ) -> BTreeMap<String, String> {
     let peers = peers.join(",");
+    let groups = std::env::var("KALAMDB_TEST_GROUPS").unwrap_or_else(|_| "0".to_owned());
     let settings = [
         ("KALAMDB_CLUSTER_ADDRESS", address),
         ("KALAMDB_CLUSTER_PEERS", peers.as_str()),
         ("KALAMDB_CLUSTER_SECRET", CLUSTER_SECRET),
+        ("KALAMDB_CLUSTER_INITIAL_GROUPS", groups.as_str()),
         ("KALAMDB_CLUSTER_HEARTBEAT_MS", HEARTBEAT_MS),
     ];
     settings
@@ -301,7 +303,7 @@ impl ClusterProcess {
         self.sql_ok(sql).await["results"][0]["rows"].take()
     }
 
-    /// Asserts that `CLUSTER CHECK` finds the same data on `count` nodes.
+    /// Asserts that `CLUSTER CHECK` finds the same data on `count` nodes, in every Raft group.
     pub async fn assert_replicas_agree(&self, count: usize) {
         let statuses = eventually("a response from every replica", async || {
             let response = self.sql("CLUSTER CHECK").await;
@@ -310,7 +312,12 @@ impl ClusterProcess {
             (!statuses.contains(&Value::from("unavailable"))).then_some(statuses)
         })
         .await;
-        assert_eq!(statuses, vec![Value::from("ok"); count]);
+        let groups = self
+            .rows("SELECT CAST(max(total_groups) AS INT) FROM system.cluster")
+            .await[0][0]
+            .as_u64()
+            .unwrap();
+        assert_eq!(statuses, vec![Value::from("ok"); count * groups as usize]);
     }
 }
 

@@ -113,7 +113,11 @@ impl MaintenancePass {
                         requested.1,
                     )?);
                 }
-                FileTask::RecheckFolder(_) if requested.1 > handles.hour_old_seq => continue,
+                FileTask::RecheckFolder(directory)
+                    if requested.1 > handles.hour_old_seqs.of(&directory.scope) =>
+                {
+                    continue;
+                }
                 FileTask::RecheckFolder(directory) => {
                     changes.push(FileRecordChange::PutTask((
                         FileTask::Folder(directory.clone()),

@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use kalam_model::{Command, FileRecordChange, GroupId, SeqId};
-use kalam_segment::{Storage, block_on};
+use kalam_model::{Command, FileRecordChange};
+use kalam_segment::Storage;
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::{self, storage_owner};
-use kalam_store::{Snapshot, Store, Sync, system_records};
+use kalam_store::{LastSeqs, Snapshot, Store, Sync};
 
 use super::leases::Leases;
 use super::peers::Peers;
-use crate::cluster::{Leader, Term};
+use crate::cluster::Term;
 use crate::error::Error;
 use crate::node_state::NodeState;
 use crate::options::EngineOptions;
@@ -32,8 +31,8 @@ pub(super) struct ColdTierHandles {
     /// `None` on a single node.
     pub peers: Option<Arc<Peers>>,
     pub leases: Leases,
-    /// The last sequence number as of at least an hour ago.
-    pub hour_old_seq: SeqId,
+    /// The last sequence numbers as of at least an hour ago.
+    pub hour_old_seqs: LastSeqs,
     /// The term in which this node leads.
     term: Option<Term>,
     keep_replaced_ms: u64,
@@ -53,7 +52,7 @@ impl ColdTierHandles {
         Ok(Self {
             leases: Leases::new(&store)?,
             term: proposer.adopt_term(),
-            hour_old_seq: SeqId::ZERO,
+            hour_old_seqs: LastSeqs::default(),
             keep_replaced_ms: u64::from(options.keep_replaced_hours) * HOUR_MS,
             store,
             proposer,
@@ -79,22 +78,6 @@ impl ColdTierHandles {
 
     pub const fn is_leader(&self) -> bool {
         self.term.is_some()
-    }
-
-    /// Fails unless this node leads. In a cluster, a majority must confirm that, because a node that was paused or cut
-    /// off does not know that it has been deposed.
-    pub fn confirm_leadership(&self) -> Result<(), Error> {
-        let term = self.term.ok_or(Error::NotLeader)?;
-        let Some(cluster) = self.proposer.cluster() else {
-            return Ok(());
-        };
-        block_on(cluster.catch_up(Duration::ZERO))?;
-        let member = cluster.member();
-        if cluster.leader() == Some(Leader { member, term }) {
-            Ok(())
-        } else {
-            Err(Error::NotLeader)
-        }
     }
 
     /// Returns the roles in which this node currently changes files.
@@ -176,10 +159,8 @@ impl ColdTierHandles {
         Ok(cold_tier::storage(&self.store.snapshot(), id)?)
     }
 
-    pub fn last_seq(&self) -> Result<SeqId, Error> {
-        Ok(system_records::LAST_SEQ
-            .get(&self.store.snapshot(), &GroupId::LOCAL)?
-            .unwrap_or_default())
+    pub fn last_seqs(&self) -> Result<LastSeqs, Error> {
+        Ok(LastSeqs::read(&self.store.snapshot())?)
     }
 }
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use kalam_model::{ErrorCode, Scope, SeqId, TableNumber, Timestamp};
 use kalam_segment::file_names;
-use kalam_store::Snapshot;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
+use kalam_store::{LastSeqs, Snapshot};
 
 use super::member_calls::NodePart;
 use super::peers::Peers;
@@ -40,6 +40,17 @@ impl JobRequest {
             Self::Flush => JobKind::Flush,
             Self::Compact => JobKind::Compact,
             Self::Check { .. } => JobKind::Check,
+        }
+    }
+
+    fn task_kind(&self, until: SeqId) -> TaskKind {
+        match self {
+            Self::Flush => TaskKind::WriteSegments(SliceGoal::Export { until }),
+            Self::Compact => TaskKind::WriteSegments(SliceGoal::Compact { until }),
+            Self::Check { storage } => TaskKind::Verify {
+                storage: storage.clone(),
+                after: SeqId::ZERO,
+            },
         }
     }
 }
@@ -82,7 +93,8 @@ impl Task {
 enum TaskSource {
     /// All slices of the tables that a statement named.
     Requested {
-        aim: TaskKind,
+        request: JobRequest,
+        until: LastSeqs,
         listers: VecDeque<SliceLister>,
         lister_count: usize,
     },
@@ -108,29 +120,21 @@ pub(super) struct RunningJob {
 }
 
 impl RunningJob {
-    pub fn requested(job: Job, request: JobRequest, tables: &[TableNumber], until: SeqId) -> Self {
+    pub fn requested(
+        job: Job,
+        request: JobRequest,
+        tables: &[TableNumber],
+        until: LastSeqs,
+    ) -> Self {
         let node_part = match &request {
             JobRequest::Flush | JobRequest::Compact => NodePart::UpdateFiles,
             JobRequest::Check { storage } => NodePart::VerifyFiles {
                 storage: storage.clone(),
             },
         };
-        let (kind, having): (_, &[SlicesWith]) = match request {
-            JobRequest::Flush => (
-                TaskKind::WriteSegments(SliceGoal::Export { until }),
-                &[SlicesWith::HotRows, SlicesWith::Segments],
-            ),
-            JobRequest::Compact => (
-                TaskKind::WriteSegments(SliceGoal::Compact { until }),
-                &[SlicesWith::Segments],
-            ),
-            JobRequest::Check { storage } => (
-                TaskKind::Verify {
-                    storage,
-                    after: SeqId::ZERO,
-                },
-                &[SlicesWith::Segments],
-            ),
+        let having: &[SlicesWith] = match request {
+            JobRequest::Flush => &[SlicesWith::HotRows, SlicesWith::Segments],
+            JobRequest::Compact | JobRequest::Check { .. } => &[SlicesWith::Segments],
         };
         let listers: VecDeque<_> = tables
             .iter()
@@ -143,7 +147,8 @@ impl RunningJob {
         Self::new(
             job,
             TaskSource::Requested {
-                aim: kind,
+                request,
+                until,
                 lister_count: listers.len(),
                 listers,
             },
@@ -234,7 +239,10 @@ impl RunningJob {
             self.take_postponed();
         }
         if let TaskSource::Requested {
-            aim: kind, listers, ..
+            request,
+            until,
+            listers,
+            ..
         } = &mut self.source
         {
             while self.queue.is_empty()
@@ -244,10 +252,10 @@ impl RunningJob {
                 if page.is_empty() {
                     listers.pop_front();
                 }
-                self.queue.extend(
-                    page.into_iter()
-                        .map(|found| Task::new(table, found.scope, kind.clone())),
-                );
+                self.queue.extend(page.into_iter().map(|found| {
+                    let kind = request.task_kind(until.of(&found.scope));
+                    Task::new(table, found.scope, kind)
+                }));
             }
         }
         self.job.update(|info| {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use kalam_model::{MemberId, Segment, SeqId, UploadPlace};
+use kalam_model::{MemberId, Scope, Segment, SeqId, UploadPlace};
 use kalam_segment::{block_on, storage_lease};
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::system_records::LEASES;
@@ -21,7 +21,7 @@ use super::lease_check::LeaseCheck;
 use super::peers::Peers;
 use super::requests::Requests;
 use super::{refill, storage_admin, upload_copies, write_segments};
-use crate::cluster::{Call, PrepareVoters};
+use crate::cluster::{Call, PrepareVoters, UserRows};
 use crate::error::Error;
 
 /// A request for a byte range of the receiver's copy of a file. The response is `None` if it has no copy.
@@ -86,6 +86,21 @@ pub(super) enum NodePart {
         place: UploadPlace,
         holder: MemberId,
     },
+}
+
+impl NodePart {
+    fn user_rows(&self) -> UserRows {
+        match self {
+            Self::ReplicateUpload { place, .. } | Self::CopyUpload { place, .. } => {
+                match &place.directory.scope {
+                    Scope::User(user) => UserRows::of(user),
+                    Scope::Shared => UserRows::None,
+                }
+            }
+            Self::RequireLease { .. } => UserRows::None,
+            _ => UserRows::All,
+        }
+    }
 }
 
 impl Call for NodePart {
@@ -164,7 +179,10 @@ impl Member {
         leader: MemberId,
         segments: Vec<Segment>,
     ) -> Result<Vec<Option<String>>, Error> {
-        self.peers.cluster().catch_up(Duration::ZERO).await?;
+        self.peers
+            .cluster()
+            .catch_up_with(UserRows::All, Duration::ZERO)
+            .await?;
         self.peers.prefer(leader);
         let results = self
             .requests
@@ -179,7 +197,10 @@ impl Member {
     }
 
     async fn do_part(&self, part: NodePart) -> Result<(), Error> {
-        self.peers.cluster().catch_up(Duration::ZERO).await?;
+        self.peers
+            .cluster()
+            .catch_up_with(part.user_rows(), Duration::ZERO)
+            .await?;
         let requests = &self.requests;
         match part {
             NodePart::UpdateFiles => self.update_files().await,
@@ -272,7 +293,7 @@ impl Member {
         // pending. Its `AddSegment` may still be in the log, but then precedes the command that abandons it.
         let finishing = self.requests.run(|worker| {
             write_segments::abandon_all(&worker.handles)?;
-            worker.handles.last_seq()
+            Ok(worker.handles.last_seqs()?.highest())
         });
         let part = NodePart::FindFiles {
             until: described(finishing.await)?,

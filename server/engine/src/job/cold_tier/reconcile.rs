@@ -99,7 +99,7 @@ fn reconcile_concurrently<'a>(
     chunk: &[&'a SliceDirectory],
 ) -> Result<Vec<(&'a SliceDirectory, Error)>, Error> {
     if maintainer == Maintainer::Leader {
-        handles.confirm_leadership()?;
+        handles.proposer.confirm_term()?;
     }
     let snapshot = &handles.durable_snapshot()?;
     let (mut writing, mut failures) = (Vec::new(), Vec::new());

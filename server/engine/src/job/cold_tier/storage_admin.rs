@@ -67,7 +67,7 @@ fn storage_error(error: Error) -> Result<kalam_segment::Error, Error> {
 /// Drops a storage. This also works if the storage is permanently unreachable, in which case the result says why its
 /// files were left behind.
 pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<Error>, Error> {
-    handles.confirm_leadership()?;
+    handles.proposer.confirm_term()?;
     check_unused(handles, id)?;
     let failure = clear(handles, id)?;
     match handles
@@ -213,7 +213,7 @@ pub(super) fn discard(
     storage: String,
     path: &str,
 ) -> Result<u64, Error> {
-    handles.confirm_leadership()?;
+    handles.proposer.confirm_term()?;
     let not_found = || Error::SegmentNotFound(path.to_owned());
     let location = StorageLocation {
         storage,

@@ -23,6 +23,7 @@ use super::disk_room::{self, FilePurpose};
 use super::lease_check::LeaseCheck;
 use super::member_calls::NodePart;
 use super::peers::{Peers, is_majority_of_each};
+use crate::cluster::UserRows;
 use crate::concurrency::{KeyedSemaphore, run_blocking};
 use crate::error::Error;
 use crate::propose::expect_done;
@@ -71,7 +72,11 @@ pub(super) async fn copy_requested(peers: Arc<Peers>, leases: LeaseCheck) {
         peers.upload_copies.has_queued.notified().await;
         let queued = std::mem::take(&mut *peers.upload_copies.queued.lock());
         // Directly after a start, the other members cannot be reached yet.
-        let mut failure = peers.cluster().catch_up(Duration::ZERO).await.err();
+        let mut failure = peers
+            .cluster()
+            .catch_up_with(UserRows::All, Duration::ZERO)
+            .await
+            .err();
         let mut copies = stream::iter(queued.into_values())
             .map(|place| copy(peers, leases, place))
             .buffer_unordered(CONCURRENCY);

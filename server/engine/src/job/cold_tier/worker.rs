@@ -10,7 +10,7 @@ use kalam_model::{ErrorCode, Segment, SeqId, TableNumber, Timestamp};
 use kalam_segment::Probe;
 use kalam_store::cold_tier::directories;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
-use kalam_store::{Reader as _, system_records};
+use kalam_store::{LastSeqs, Reader as _, system_records};
 use serde_json::json;
 
 use super::file_maintenance::{self, Buckets, MaintenancePass};
@@ -69,8 +69,8 @@ pub(super) struct ColdTierWorker {
     /// The position of a member's search for the uploaded files that it lacks.
     upload_scan: Option<Vec<u8>>,
     not_before: Schedule,
-    /// The last sequence number at the time of the latest hourly work.
-    seq_at_last_hour: SeqId,
+    /// The last sequence numbers at the time of the latest hourly work.
+    seqs_at_last_hour: LastSeqs,
 }
 
 /// The earliest time for each kind of periodic work.
@@ -99,7 +99,7 @@ impl ColdTierWorker {
             damaged: BTreeSet::new(),
             pass: None,
             next_pass: None,
-            seq_at_last_hour: SeqId::ZERO,
+            seqs_at_last_hour: LastSeqs::default(),
             not_before: Schedule {
                 upkeep: now,
                 inbox: now + TICK,
@@ -159,7 +159,7 @@ impl ColdTierWorker {
         if !self.handles.is_leader() {
             return job.fail(&Error::NotLeader);
         }
-        match self.handles.last_seq() {
+        match self.handles.last_seqs() {
             Ok(until) => self
                 .runs
                 .push_back(RunningJob::requested(job, request, tables, until)),
@@ -325,8 +325,8 @@ impl ColdTierWorker {
         let now = Instant::now();
         self.not_before.minute = now + MINUTE;
         if self.not_before.hour <= now {
-            self.handles.hour_old_seq =
-                std::mem::replace(&mut self.seq_at_last_hour, self.handles.last_seq()?);
+            self.handles.hour_old_seqs =
+                std::mem::replace(&mut self.seqs_at_last_hour, self.handles.last_seqs()?);
             self.not_before.hour = now + HOUR;
             self.flush_scheduler.clear_estimates();
             self.damaged.clear();
@@ -419,7 +419,7 @@ impl ColdTierWorker {
             return Ok(());
         }
         let goal = SliceGoal::Clean {
-            until: self.handles.last_seq()?,
+            until: self.handles.last_seqs()?.of(&slice.1),
             now: Timestamp::now(),
         };
         let (snapshot, catalog) = (self.handles.store.snapshot(), self.handles.state.catalog());

@@ -230,7 +230,7 @@ fn write_planned(
 
     // Encoding takes long. The next leader may have abandoned the segments and cleared their directories meanwhile.
     if has_bucket {
-        handles.confirm_leadership()?;
+        handles.proposer.confirm_term()?;
     }
     let mut stored = block_on_all(storing);
     copy_to_voters(handles, stored.iter_mut().map(|(.., result)| result))?;
@@ -287,7 +287,7 @@ fn copy_to_voters<'a>(
     {
         if let Err(error) = copied {
             // The storage is not to blame if this node has been deposed.
-            handles.confirm_leadership()?;
+            handles.proposer.confirm_term()?;
             *result = Err(error.into());
         }
     }
@@ -300,8 +300,10 @@ fn encode_segment(
     snapshot: &Snapshot,
     pending: &PendingSegment,
 ) -> Result<Option<BuiltSegment>, Error> {
-    let layouts = cold_tier::layouts(snapshot, pending.folder.table)?
-        .expect("a pending segment belongs to an existing table");
+    // In a split cluster, a table is dropped before its user groups learn of that.
+    let Some(layouts) = cold_tier::layouts(snapshot, pending.folder.table)? else {
+        return Ok(None);
+    };
     let mut builder = SegmentBuilder::new(snapshot, &layouts, pending.clone())?;
     while block_on(builder.step())? {
         handles.check_open()?;

@@ -50,6 +50,14 @@ impl Build {
 
 impl Worker {
     pub(super) fn start_build(&self, table: &Table, def: &IndexDef) -> Result<Build, Error> {
+        if self
+            .proposer
+            .cluster()
+            .is_some_and(|cluster| cluster.layout().is_split())
+        {
+            // The build would miss the rows that a user group writes before it knows the index (I15).
+            self.proposer.confirm_term()?;
+        }
         let job = self.job_of(&table.def.id, def)?;
         mark_running(&job);
         Ok(Build {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use kalam_model::{Command, Scope, TableNumber, Timestamp, UserId, slot_of};
-use kalam_store::{Store, Sync, erased_users, idempotent_requests};
+use kalam_model::{Command, Slot, Timestamp, UserId};
+use kalam_store::{Store, Sync, erased_users, idempotent_requests, raft_groups};
 
 use crate::error::Error;
 
@@ -38,6 +38,10 @@ impl Erasure {
                 }
             }
             self.may_be_incomplete = false;
+        }
+        // A user group deletes the rows only when the purge reaches it.
+        if !self.users.is_empty() && !raft_groups::are_up_to_date(&store.snapshot())? {
+            return Ok(());
         }
         let users = self.users.clone();
         match self.run(store, purged_until, propose) {
@@ -78,9 +82,11 @@ impl Erasure {
         if store.has_snapshot_before(deleted_at)? {
             return Ok(());
         }
-        // A user's rows have the same slot in every table.
-        let slot = |user: &UserId| slot_of(TableNumber(0), &Scope::User(user.clone()));
-        store.erase_deleted(&self.users.iter().map(slot).collect(), purged_until)?;
+
+        store.erase_deleted(
+            &self.users.iter().map(Slot::of_user).collect(),
+            purged_until,
+        )?;
         *self = Self::default();
         Ok(())
     }

@@ -3,6 +3,7 @@
 //! The reads of an execution are known only when it has finished. Until then the feed listens for every change to its
 //! slices, so no change after the snapshot is missed (I6).
 
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use kalam_link_core::message::LiveErrorCode;
-use kalam_model::{Caller, Change, GroupId, LookupKey, PolicyPurpose, SeqId};
-use kalam_store::{ReadLog, ReadTracking, Slice, Store, system_records};
+use kalam_model::{Caller, Change, GroupId, LookupKey, PolicyPurpose, SeqId, TableNumber};
+use kalam_store::{ReadLog, ReadTracking, Slice, Snapshot, Store, raft_groups, system_records};
 
 use super::WatchedTables;
 use super::dependencies::Dependencies;
@@ -47,8 +48,8 @@ pub(super) struct FeedTask {
     listener: Option<Listener>,
     memberships: Option<Arc<MembershipReads>>,
     result: Option<Arc<DerivedResult>>,
-    /// The seq up to which `result` reflects all changes.
-    seq: SeqId,
+    /// The seq up to which `result` reflects all changes, by table. The tables can be in different Raft groups.
+    seqs: BTreeMap<TableNumber, SeqId>,
     /// The end and the duration of the last execution.
     last_run: (Instant, Duration),
     /// Whether an execution has timed out since the last one that succeeded.
@@ -99,7 +100,7 @@ impl FeedTask {
             listener: None,
             memberships: None,
             result: None,
-            seq: SeqId::ZERO,
+            seqs: BTreeMap::new(),
             last_run: (Instant::now(), Duration::ZERO),
             has_timed_out: false,
             memory: None,
@@ -136,17 +137,25 @@ impl FeedTask {
 
     /// Applies changes to the result if the query can do that, and requests an execution otherwise.
     fn update(&mut self, mut changes: Vec<Arc<Change>>) -> Result<(), DerivedFailure> {
-        changes.retain(|change| change.seq > self.seq && self.dependencies.contain(change));
-        changes.sort_by_key(|change| change.seq);
-        changes.dedup_by_key(|change| change.seq);
-        let Some(last) = changes.last() else {
+        changes.retain(|change| {
+            Some(&change.seq) > self.seqs.get(&change.table.number)
+                && self.dependencies.contain(change)
+        });
+        // Changes in different Raft groups can have the same seq.
+        changes.sort_by_key(|change| (change.seq, change.table.number));
+        changes.dedup_by_key(|change| (change.seq, change.table.number));
+        if changes.is_empty() {
             return Ok(());
-        };
+        }
         let Some(rows) = self.query.update(&changes) else {
             self.feed.request_run();
             return Ok(());
         };
-        self.seq = last.seq;
+        self.seqs.extend(
+            changes
+                .iter()
+                .map(|change| (change.table.number, change.seq)),
+        );
         let next = self.next_result(rows)?;
         self.publish(next);
         Ok(())
@@ -203,12 +212,23 @@ impl FeedTask {
         if !self.feed.sources.are_current(&self.state.catalog()) {
             return Err(Delivery::Outdated);
         }
-        let seq = system_records::LAST_SEQ.get(&snapshot, &GroupId::LOCAL);
-        let seq = seq.map_err(|error| Delivery::Failed(DerivedFailure::internal(&error)))?;
-        self.seq = seq.unwrap_or_default();
-        let outcome = rows.and_then(|rows| self.finish_run(rows, &log, member));
+        let shared_seq = self
+            .record_seqs(&snapshot)
+            .map_err(|error| Delivery::Failed(DerivedFailure::internal(&error)))?;
+        let outcome = rows.and_then(|rows| self.finish_run(rows, &log, member, shared_seq));
         self.last_run = (Instant::now(), started.elapsed());
         outcome.map_err(Delivery::Failed)
+    }
+
+    /// Records the seqs of an execution's snapshot, and returns that of the shared tables.
+    fn record_seqs(&mut self, snapshot: &Snapshot) -> Result<SeqId, kalam_store::Error> {
+        for slice in &self.slices {
+            self.seqs
+                .insert(slice.table(), raft_groups::last_seq(snapshot, slice)?);
+        }
+        Ok(system_records::LAST_SEQ
+            .get(snapshot, &GroupId::LOCAL)?
+            .unwrap_or_default())
     }
 
     fn finish_run(
@@ -216,6 +236,7 @@ impl FeedTask {
         rows: QueryRows,
         log: &ReadLog,
         member: &DerivedSubscriber,
+        shared_seq: SeqId,
     ) -> Result<(), DerivedFailure> {
         let (dependencies, triggers) = Dependencies::of(log, &self.state.catalog());
         if !(dependencies.slices()).all(|slice| self.slices.contains(slice)) {
@@ -229,7 +250,7 @@ impl FeedTask {
         self.memory = None;
         self.memory = Some(member.share.charge(bytes).ok_or_else(out_of_memory)?);
         self.dependencies = dependencies;
-        self.memberships = MembershipReads::of(&self.feed.sources, &member.caller, log, self.seq);
+        self.memberships = MembershipReads::of(&self.feed.sources, &member.caller, log, shared_seq);
         if self.listener.as_ref().map(Listener::triggers) != Some(&triggers) {
             self.listener = Some(self.registry.derived.triggers.listen(&self.feed, triggers));
         }
@@ -239,7 +260,16 @@ impl FeedTask {
 
     /// Returns `None` if the rows are the same as in the last result.
     fn next_result(&self, rows: QueryRows) -> Result<Option<Arc<DerivedResult>>, DerivedFailure> {
-        let next = DerivedResult::next(self.result.as_deref(), rows, self.seq)?;
+        // The changed rows may be in a Raft group with lower seqs, but the seqs of a feed's results must increase.
+        let after_last = self.result.as_ref().map_or(0, |result| result.seq.0 + 1);
+        let next = DerivedResult::next(
+            self.result.as_deref(),
+            rows,
+            self.seqs
+                .values()
+                .copied()
+                .fold(SeqId(after_last), SeqId::max),
+        )?;
         Ok(next.map(Arc::new))
     }
 

@@ -97,7 +97,7 @@ impl JobContext<'_> {
         if !self.is_policy_current(feed, &view)? {
             return Ok(PERMISSIONS_CHANGED);
         }
-        let load = RowLoader::resume(view, rest)?;
+        let load = RowLoader::resume(feed, view, rest)?;
         self.batch(subscriber, feed, Box::new(load), batch_num)
     }
 
@@ -116,7 +116,7 @@ impl JobContext<'_> {
         if !self.is_policy_current(feed, &view)? {
             return Ok(PERMISSIONS_CHANGED);
         }
-        let mut load = RowLoader::since(view, after)?;
+        let mut load = RowLoader::since(feed, view, after)?;
         if !load.can_find_removed_rows(feed, &subscriber.sent_rows) {
             return Ok(DELETES_UNKNOWN);
         }
@@ -172,7 +172,7 @@ impl JobContext<'_> {
         if !self.is_policy_current(feed, &view)? {
             return Ok(PERMISSIONS_CHANGED);
         }
-        let load = RowLoader::all(view)?;
+        let load = RowLoader::all(feed, view)?;
         let seq = load.progress.snapshot_seq;
         let window = Window::load(&load, feed, &self.scan_control)?;
         let changes = Window::difference(feed, shown, window.visible());

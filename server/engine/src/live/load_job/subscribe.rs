@@ -208,7 +208,7 @@ impl JobContext<'_> {
             frames.push(self.encode(&resync));
         }
         if sent.is_none() && options.last_rows == Some(0) {
-            let mut load = RowLoader::all(view)?;
+            let mut load = RowLoader::all(feed, view)?;
             let seq = load.progress.snapshot_seq;
             frames.push(self.ack(feed, subscriber, BatchControl::new(0, false, Some(seq))));
             if !feed.is_window() {
@@ -218,8 +218,8 @@ impl JobContext<'_> {
             return Ok((frames, live_after(load)));
         }
         let mut load = match from {
-            Some(seq) => RowLoader::since(view, seq)?,
-            None => RowLoader::all(view)?,
+            Some(seq) => RowLoader::since(feed, view, seq)?,
+            None => RowLoader::all(feed, view)?,
         };
         if from.is_none() {
             // A window always has as many rows as its LIMIT, regardless of `last_rows`.

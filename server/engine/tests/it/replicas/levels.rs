@@ -8,11 +8,11 @@ use std::path::PathBuf;
 
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::topic::TopicDef;
-use kalam_model::{AllUsersJob, ApiKey, Command, QueryList};
+use kalam_model::{AllUsersJob, ApiKey, Command, GroupLayout, QueryList};
 use kalam_store::{hot_tier, index, key_encoding};
 use sha2::{Digest as _, Sha256};
 
-use super::replicated_bytes;
+use super::split::Node;
 use crate::log_generator::LogGenerator;
 use crate::support::Fixture;
 
@@ -26,9 +26,11 @@ fn path(level: u32, name: &str) -> PathBuf {
     package.join(format!("tests/fixtures/level_{level}/{name}"))
 }
 
-/// Applies a log in which each encoded command follows its length. Returns one line per checksum.
+/// Applies a log in which each encoded command follows its length. Returns one line per checksum. From level 7 on, the
+/// cluster is split halfway.
 fn checksums(level: u32, mut log: &[u8]) -> String {
-    let (mut fixture, mut lines, mut count) = (Fixture::at_level(level), String::new(), 0);
+    let (mut node, mut lines, mut count) =
+        (Node::on(Fixture::at_level(level).store), String::new(), 0);
     while let Some((length, rest)) = log.split_first_chunk::<4>() {
         let encoded;
         (encoded, log) = rest.split_at(u32::from_be_bytes(*length) as usize);
@@ -37,10 +39,14 @@ fn checksums(level: u32, mut log: &[u8]) -> String {
             command.encode() == encoded,
             "the encoding has changed: {command:?}"
         );
-        fixture.commit_with_follow_ups([command]);
+        if level >= GroupLayout::LEVEL && count == COMMANDS / 2 {
+            node.split();
+        }
+        node.route(command);
+        node.relay();
         count += 1;
         if count % COMMANDS_PER_CHECKSUM == 0 {
-            let digest = Sha256::digest(replicated_bytes(&fixture.store).concat());
+            let digest = Sha256::digest(node.bytes_by_group().concat());
             let checksum = u64::from_be_bytes(digest[..8].try_into().unwrap());
             lines += &format!("{count} {checksum:016x}\n");
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use kalam_engine::Table;
+use kalam_engine::cluster::UserRows;
 use kalam_model::{
     AllUsersCommand, AllUsersJob, Caller, ErrorCode, JobError, Timestamp, UserId, UserRecord,
 };
@@ -70,7 +71,7 @@ async fn run_queued(state: &ExecutorState) -> Result<(), Error> {
             if !engine.runs_jobs() {
                 return Ok(());
             }
-            engine.catch_up(Duration::ZERO).await?;
+            engine.catch_up_with(UserRows::All, Duration::ZERO).await?;
             let job = JOBS.get(&engine.snapshot(), &queued.id)?;
             let Some(job) = job.filter(|job| job.progress.finished_at.is_none()) else {
                 break;

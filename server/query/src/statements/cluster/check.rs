@@ -2,12 +2,12 @@
 
 use futures::future::join_all;
 use kalam_link_core::{DataType, Value};
-use kalam_model::{MemberCommand, MemberId};
+use kalam_model::{MemberCommand, MemberId, RaftGroup};
 
 use super::membership::propose;
 use crate::cluster::node_ids::own_id;
 use crate::cluster::node_tasks::{Checksum, HashReplica, hash, run_on};
-use crate::cluster::{MAIN_GROUP, replicas};
+use crate::cluster::replicas;
 use crate::error::Error;
 use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
@@ -28,7 +28,7 @@ type Outcome = Result<Checksum, String>;
 /// Compares the replicas. The statement timeout does not apply, because every node reads its whole database.
 pub(super) async fn run(env: &StatementEnv<'_>) -> Result<StatementResult, Error> {
     let (nodes, outcomes) = checksums(env).await?;
-    let statuses = statuses(&outcomes);
+    let statuses = Vec::from_iter(outcomes.chunks(nodes.len()).flat_map(statuses));
     let (result, message) = if statuses.contains(&"mismatch") {
         tracing::error!("CLUSTER CHECK found replicas with different data");
         ("failed", "The replicas differ")
@@ -39,10 +39,13 @@ pub(super) async fn run(env: &StatementEnv<'_>) -> Result<StatementResult, Error
     };
     env.audit("CLUSTER_CHECK", "cluster", result).await?;
     let mut rows = Vec::new();
-    for ((node, outcome), status) in nodes.into_iter().zip(outcomes).zip(statuses) {
+    let replicas = (0..)
+        .map(RaftGroup)
+        .flat_map(|group| nodes.iter().map(move |node| (group, node)));
+    for (((group, node), outcome), status) in replicas.zip(outcomes).zip(statuses) {
         let checksum = outcome.as_ref().ok().copied();
         rows.push(vec![
-            Value::BigInt(MAIN_GROUP),
+            Value::BigInt(group.0.into()),
             Value::BigInt(node.0.into()),
             checksum
                 .and_then(|checksum| checksum.log_index)
@@ -58,20 +61,28 @@ pub(super) async fn run(env: &StatementEnv<'_>) -> Result<StatementResult, Error
     })
 }
 
+/// Returns the nodes, and their checksums of each group in turn.
 async fn checksums(env: &StatementEnv<'_>) -> Result<(Vec<MemberId>, Vec<Outcome>), Error> {
     let engine = &*env.state.engine;
     let Some(cluster) = engine.cluster() else {
-        let hashed = hash(engine.snapshot()).await;
+        let hashed = hash(engine.snapshot(), RaftGroup::MAIN).await;
         let outcome = hashed.map(|hash| Checksum {
             log_index: None,
             hash,
         });
         return Ok((vec![own_id(engine)], vec![outcome]));
     };
+    let layout = engine.layout();
     let token = getrandom::u64().map_err(Error::library)?;
     propose(env, MemberCommand::Mark { token }).await?;
-    let (nodes, request) = (Vec::from_iter(replicas(cluster)), HashReplica { token });
-    let outcomes = join_all(nodes.iter().map(|node| run_on(cluster, *node, &request))).await;
+    let nodes = Vec::from_iter(replicas(cluster));
+    let mut hashing = Vec::new();
+    for group in layout.groups() {
+        for &node in &nodes {
+            hashing.push(async move { run_on(cluster, node, &HashReplica { token, group }).await });
+        }
+    }
+    let outcomes = join_all(hashing).await;
     Ok((nodes, outcomes))
 }
 

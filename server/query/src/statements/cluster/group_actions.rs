@@ -7,12 +7,12 @@ use futures::future::join_all;
 use kalam_engine::Engine;
 use kalam_engine::cluster::Cluster;
 use kalam_link_core::{DataType, Value};
-use kalam_model::MemberId;
+use kalam_model::{MemberId, RaftGroup};
 
 use super::{has_left, members, node_not_found};
 use crate::cluster::node_ids::own_id;
 use crate::cluster::node_tasks::{HandOver, PurgeLog, run_on};
-use crate::cluster::{MAIN_GROUP, replicas};
+use crate::cluster::replicas;
 use crate::error::Error;
 use crate::output::result::{self, StatementResult};
 use crate::request::statement_env::StatementEnv;
@@ -76,7 +76,7 @@ pub(super) async fn trigger_election(env: &StatementEnv<'_>) -> Result<Statement
     report(env, "trigger-election", &format!("node {id}"), failure).await
 }
 
-/// One group is always balanced, unless its leader has left the cluster.
+/// One node leads all groups, so the leadership moves only if that node has left the cluster.
 pub(super) async fn rebalance(env: &StatementEnv<'_>) -> Result<StatementResult, Error> {
     let (engine, mut failure) = (&*env.state.engine, None);
     if let Some(cluster) = engine.cluster()
@@ -129,16 +129,32 @@ async fn report(
         Some(cluster) => cluster.leader().map(|leader| leader.member),
         None => Some(own_id(&env.state.engine)),
     };
-    let row = vec![
-        Value::Text(action.to_owned()),
-        Value::BigInt(MAIN_GROUP),
-        Value::Boolean(failure.is_none()),
-        optional_text(failure),
-        leader.map_or(Value::Null, |leader| Value::BigInt(leader.0.into())),
-    ];
+    let user_groups = env
+        .state
+        .engine
+        .cluster()
+        .map(Cluster::user_group_statuses)
+        .unwrap_or_default();
+    let leaders = user_groups
+        .into_iter()
+        .map(|(group, status)| (group, status.leader));
+    let row = |(group, leader): (RaftGroup, Option<MemberId>)| {
+        vec![
+            Value::Text(action.to_owned()),
+            Value::BigInt(group.0.into()),
+            Value::Boolean(failure.is_none()),
+            optional_text(failure.as_deref()),
+            leader.map_or(Value::Null, |leader| Value::BigInt(leader.0.into())),
+        ]
+    };
     Ok(result::rows(
         &env.caller.user,
         result::fields(COLUMNS),
-        &[row],
+        &Vec::from_iter(
+            [(RaftGroup::MAIN, leader)]
+                .into_iter()
+                .chain(leaders)
+                .map(row),
+        ),
     ))
 }

@@ -1,9 +1,9 @@
 //! The kinds of work that commit as one command, and how each kind is evaluated for an attempt.
 
-use kalam_link_core::SeqId;
 use kalam_model::{JobStep, Read, TableDef};
 use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
 use kalam_sql::statement::Statement;
+use kalam_store::LastSeqs;
 
 use crate::context::read_view::ReadView;
 use crate::error::Error;
@@ -43,9 +43,9 @@ pub(crate) struct Attempt {
     pub write_set: WriteSet,
     /// The result of each step.
     pub results: Vec<PendingResult>,
-    /// The reads that must be unchanged since the commit `as_of`.
+    /// The reads that must be unchanged since `as_of`.
     pub reads: Vec<Read>,
-    pub as_of: SeqId,
+    pub as_of: LastSeqs,
 }
 
 impl<'a> CommitUnit<'a> {
@@ -165,6 +165,6 @@ async fn evaluate_statement(step: &Step<'_>) -> Result<Attempt, Error> {
         write_set,
         results: vec![result],
         reads: Vec::new(),
-        as_of: SeqId::ZERO,
+        as_of: LastSeqs::default(),
     })
 }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use kalam_engine::cluster::UserRows;
 use kalam_model::{ColumnDef, DataType, Row, TableDef, UploadId, UploadState, Value, upload};
 use kalam_store::{Slice, uploads};
 
@@ -44,7 +45,10 @@ pub(super) fn is_assigned(table: &TableDef, assignments: &[(usize, ValueSource)]
 
 /// Waits for the records of the uploads that other nodes have acknowledged.
 pub(super) async fn catch_up(env: &StatementEnv<'_>) -> Result<(), Error> {
-    env.state.engine.catch_up(Duration::ZERO).await?;
+    env.state
+        .engine
+        .catch_up_with(UserRows::of(&env.caller.user), Duration::ZERO)
+        .await?;
     Ok(())
 }
 

@@ -161,6 +161,7 @@ impl<'a> Transaction<'a> {
     /// Proposes the reads with these writes. Returns the first seq, or `None` if the command is stale.
     async fn commit(&self, writes: Vec<TableWrite>) -> Option<SeqId> {
         let (as_of, reads) = self.overlay.reads(&self.db.engine).unwrap();
+        let as_of = as_of.highest();
         let command = WriteCommand {
             time: Timestamp::now(),
             writes,

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_engine::Error;
-use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
+use kalam_engine::cluster::{PERMISSIONS_AGE_MAX, UserRows};
 use kalam_model::{
-    ApplyResult, Command, GroupId, MetaCommand, Mutation, Namespace, RefreshFamily, TableNumber,
+    ApplyResult, Command, GroupId, MemberCommand, MetaCommand, Mutation, Namespace, RefreshFamily,
+    Rejection, TableDef, TableKind, TableNumber,
 };
 use kalam_store::Snapshot;
 use kalam_store::system_records::REFRESH_FAMILIES;
@@ -34,6 +35,7 @@ impl Client {
                 let row = tables::row(random::below(1 << 40) as i64);
                 drop(self.write(tables::ARCHIVE, Mutation::Insert { row }).await);
             }
+            19 if random::one_in(2) => drop(self.create_and_drop_table().await),
             _ => {
                 let change_of_catalog = MetaCommand::SetNamespaceDescription {
                     name: Namespace::default_namespace(),
@@ -54,11 +56,52 @@ impl Client {
         let result = self.write(tables::JOURNAL, Mutation::Insert { row }).await;
         self.world.history.lock().journal[id] = match &result {
             Ok(ApplyResult::Written(outcome)) => Outcome::Acknowledged(outcome.last_seq),
-            Err(Error::NoLeader) => Outcome::NotSent,
+            Err(Error::NoLeader) | Ok(ApplyResult::Rejected(Rejection::Stale)) => Outcome::NotSent,
             Err(Error::OutcomeUnknown) => Outcome::Unknown,
             other => panic!("unexpected result: {other:?}"),
         };
         result.map(drop)
+    }
+
+    pub async fn split(self) {
+        let split = MemberCommand::Split {
+            user_groups: tables::layout().user_groups().len() as u16,
+        };
+        if matches!(
+            self.propose_meta(MetaCommand::Member(split)).await,
+            Ok(ApplyResult::Done)
+        ) {
+            report::count("split under faults");
+        }
+    }
+
+    /// Sends definitions through the main group's outbox. The new table must accept a write immediately.
+    async fn create_and_drop_table(&self) -> Result<ApplyResult, Error> {
+        let table = tables::definition(&format!("t{}", random::next()), TableKind::User);
+        let ApplyResult::Table(TableDef { id, number, .. }) = self
+            .propose_meta(MetaCommand::CreateTable { table })
+            .await?
+        else {
+            panic!("the table was not created")
+        };
+        let result = self
+            .write(
+                number,
+                Mutation::Insert {
+                    row: tables::row(1),
+                },
+            )
+            .await?;
+        check!(
+            FreshReads,
+            matches!(
+                result,
+                ApplyResult::Written(_) | ApplyResult::Rejected(Rejection::Stale)
+            ),
+            "a write to {id} returned {result:?}"
+        );
+        self.propose_meta(MetaCommand::DropTable { id, number })
+            .await
     }
 
     async fn change_note(&self) -> Result<ApplyResult, Error> {
@@ -97,7 +140,10 @@ impl Client {
     /// Returns a snapshot for a linearizable read. It must contain everything that any client has written or read.
     pub async fn read(&self) -> Result<Snapshot, Error> {
         let expected = self.world.history.lock().last_seen;
-        let catch_up = self.node.cluster().catch_up(Duration::ZERO);
+        let catch_up = self
+            .node
+            .cluster()
+            .catch_up_with(UserRows::of(&tables::user()), Duration::ZERO);
         match self.world.bug {
             Some(Bug::ReadAsksNobody) => {}
             Some(Bug::ReadJoinsEarlierRequest) => tokio::select! {

@@ -2,18 +2,40 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::LazyLock;
 
+use kalam_model::RaftGroup;
 use kalam_store::raft_records::RaftKey;
 use kalam_store::{Family, RawWrite, Store, Sync, replicated_keys};
 use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 
-use super::{random, report};
+use super::{random, report, tables};
 
-/// The keys of the `raft` column family that all replicas must agree on.
-static APPLIED_STATE_KEYS: LazyLock<[Vec<u8>; 2]> =
-    LazyLock::new(|| [RaftKey::Applied.encode(), RaftKey::Membership.encode()]);
+/// The owner of a replicated key. All slices belong to one user.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    Group(RaftGroup),
+    GroupOfSlices,
+}
+
+/// The key of the record that a split cluster has.
+const LAYOUT_KEY: [u8; 1] = [129];
+
+/// Returns the owner of a key that all replicas must agree on. It follows `docs/storage.md`, and not the store's code.
+fn owner(family: Family, key: &[u8]) -> Option<Owner> {
+    match (family, key) {
+        (Family::Raft, &[high, low, 1 | 5])
+        | (
+            Family::Meta,
+            &[130, high, low, ..] | &[11 | 12 | 14 | 15 | 26 | 31, 1, high, low, ..],
+        ) => Some(Owner::Group(RaftGroup(u16::from_be_bytes([high, low])))),
+        _ if !replicated_keys::contains(family, key) => None,
+        (Family::Meta, [space, ..]) if ![17, 18, 19, 22, 27].contains(space) => {
+            Some(Owner::Group(RaftGroup::MAIN))
+        }
+        _ => Some(Owner::GroupOfSlices),
+    }
+}
 
 /// The disk of one host.
 pub struct Disk {
@@ -24,8 +46,8 @@ pub struct Disk {
 #[derive(Default)]
 struct State {
     contents: BTreeMap<(Family, Vec<u8>), Vec<u8>>,
-    /// The XOR of the hashes of all replicated keys and values.
-    checksum: u64,
+    /// The XOR of the hashes of each owner's keys and values.
+    checksums: BTreeMap<Owner, u64>,
     commits: u64,
     /// The number of each commit that was not synced, and the writes that undo it.
     unsynced: VecDeque<(u64, Vec<RawWrite>)>,
@@ -89,22 +111,38 @@ impl Disk {
         self.store.unfreeze();
     }
 
+    /// Returns whether any group has the key.
     pub fn has(&self, key: RaftKey) -> bool {
-        self.state
-            .lock()
-            .contents
-            .contains_key(&(Family::Raft, key.encode()))
+        let state = self.state.lock();
+        tables::layout().groups().any(|group| {
+            state
+                .contents
+                .contains_key(&(Family::Raft, key.of(group).encode()))
+        })
     }
 
-    /// Returns the applied index, and the checksum of the replicated keys.
-    pub fn applied(&self) -> Option<(u64, u64)> {
+    /// Returns a group's applied index, and the checksum of its keys.
+    pub fn applied(&self, group: RaftGroup) -> Option<(u64, u64)> {
         let state = self.state.lock();
         let record = state
             .contents
-            .get(&(Family::Raft, RaftKey::Applied.encode()))?;
+            .get(&(Family::Raft, RaftKey::Applied.of(group).encode()))?;
         let ((_term, _leader, index), _): ((u64, u64, u64), IgnoredAny) =
             rmp_serde::from_slice(&record[1..]).unwrap();
-        Some((index, state.checksum))
+        let is_split = state
+            .contents
+            .contains_key(&(Family::Meta, LAYOUT_KEY.to_vec()));
+        let has_slices = !is_split || group == tables::layout().group_of(&tables::scope());
+        let checksum = |owner| state.checksums.get(&owner).copied().unwrap_or_default();
+        Some((
+            index,
+            checksum(Owner::Group(group))
+                ^ if has_slices {
+                    checksum(Owner::GroupOfSlices)
+                } else {
+                    0
+                },
+        ))
     }
 }
 
@@ -118,13 +156,11 @@ impl State {
                 Some(value) => self.contents.insert((family, key.clone()), value.clone()),
                 None => self.contents.remove(&(family, key.clone())),
             };
-            if replicated_keys::contains(family, &key)
-                || (family == Family::Raft && APPLIED_STATE_KEYS.contains(&key))
-            {
+            if let Some(owner) = owner(family, &key) {
                 for value in previous.iter().chain(&write.value) {
                     let mut hasher = DefaultHasher::new();
                     (family, &key, value).hash(&mut hasher);
-                    self.checksum ^= hasher.finish();
+                    *self.checksums.entry(owner).or_default() ^= hasher.finish();
                 }
             }
             batch.add_raw_write(write);

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::ready;
 
-use kalam_model::Timestamp;
+use kalam_model::{RaftGroup, Timestamp};
 use kalam_raft::{Environment, InjectedBug, Proposal};
 use kalam_store::raft_records::RaftKey;
 use kalam_store::{Batch, Family, RawWrite};
@@ -69,7 +69,9 @@ impl SimulatedEnvironment {
 }
 
 fn puts(write: &RawWrite, key: RaftKey) -> bool {
-    write.family == Family::Raft && write.value.is_some() && write.key == key.encode()
+    write.family == Family::Raft
+        && write.value.is_some()
+        && write.key[2..] == key.of(RaftGroup::MAIN).encode()[2..]
 }
 
 impl Environment for SimulatedEnvironment {
@@ -129,7 +131,8 @@ impl Environment for SimulatedEnvironment {
             report::count("snapshot replaced a node's data");
         }
         // A founder that loses this commit before its fsync forms another cluster, so it is compared after the fsync.
-        let forms_cluster = is_applied && has(RaftKey::Vote);
+        let forms_cluster =
+            is_applied && has(RaftKey::Vote) && !self.host().disk.has(RaftKey::Applied);
         self.write(writes);
         if is_applied && !forms_cluster {
             self.world.check_replica(host);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kalam_model::{MemberId, SeqId};
+use kalam_model::{MemberId, RaftGroup, SeqId};
 use kalam_store::Store;
 
 use super::report::{self, check};
@@ -20,7 +20,7 @@ pub struct History {
     /// The name of each segment file, with each member that has stored it.
     pub files: BTreeSet<(SeqId, MemberId)>,
     /// The first host that has reached each applied index, and the checksum of its replicated keys.
-    replicas: BTreeMap<u64, (usize, u64)>,
+    replicas: BTreeMap<(RaftGroup, u64), (usize, u64)>,
 }
 
 /// The response to a write.
@@ -32,18 +32,26 @@ pub enum Outcome {
 }
 
 impl History {
-    pub fn check_replica(&mut self, host: usize, index: u64, checksum: u64) {
+    pub fn check_replica(&mut self, host: usize, index: (RaftGroup, u64), checksum: u64) {
         let (first, expected) = *self.replicas.entry(index).or_insert((host, checksum));
         check!(
             EqualReplicas,
             checksum == expected,
-            "host{host} differs from host{first} at index {index}"
+            "host{host} differs from host{first} at {index:?}"
         );
     }
 
     /// Checks the database of a node that has caught up at the end of the run.
     pub fn check_database(&self, store: &Store, voters: &BTreeSet<MemberId>) {
         let mut rows = tables::journal(store);
+        let mut written = Vec::from_iter(rows.values().flatten().copied());
+        written.sort();
+        let published = tables::journal_messages(&store.snapshot());
+        check!(
+            AtMostOnce,
+            published == written,
+            "the rows {written:?} have the messages {published:?}"
+        );
         for (id, outcome) in (0..).zip(&self.journal) {
             let seqs = rows.remove(&id).unwrap_or_default();
             let allowed = usize::from(*outcome != Outcome::NotSent);

@@ -14,8 +14,8 @@ use super::faults::Fault;
 use super::history::Outcome;
 use super::report::{self, Check, Report, check};
 use super::runtime::{self, now, sleep};
-use super::world::{Duty, HOSTS, Node, World};
-use super::{Bug, random, subscriber};
+use super::world::{Duty, HOSTS, Node, Split, World};
+use super::{Bug, random, subscriber, tables};
 
 /// How long new faults start.
 const FAULTS_DURATION: Duration = Duration::from_secs(5);
@@ -118,8 +118,14 @@ async fn simulate(world: &Arc<World>) {
         let statuses = Vec::from_iter(world.nodes().iter().map(to_status));
         return report::violation(Check::Recovery, format!("{problem}: {statuses:?}"));
     }
-    let read_parts =
-        |node: &Node| Vec::from_iter(Parts::new(node.store.snapshot()).map(Result::unwrap));
+    let read_parts = |node: &Node| {
+        let of_group = |group| {
+            Parts::new(node.store.snapshot(), group)
+                .unwrap()
+                .map(Result::unwrap)
+        };
+        Vec::from_iter(node.cluster().layout().groups().flat_map(of_group))
+    };
     let nodes = world.nodes();
     let parts = Vec::from_iter(nodes.iter().map(read_parts));
     check!(
@@ -143,7 +149,15 @@ async fn send_requests_under_faults(world: &Arc<World>) {
     let revealing = world.bug.and_then(Bug::revealing_faults);
     let preferred = revealing.unwrap_or_else(|| [Fault::random(), Fault::random()]);
     let mut next_fault = now() + random::duration(fault_pause_ms_max);
+    let split_at = now() + random::duration(FAULTS_DURATION.as_millis() as u64 / 2);
     while now() < end {
+        if world.split == Split::UnderFaults
+            && now() >= split_at
+            && let Some(node) = random::pick(&world.nodes())
+            && !node.cluster().layout().is_split()
+        {
+            drop(node.run(|node| client(world, node).split()));
+        }
         if now() >= next_fault {
             let any = Fault::random();
             world.start_fault(random::pick(&[any, any, any, preferred[0], preferred[1]]).unwrap());
@@ -157,7 +171,8 @@ async fn send_requests_under_faults(world: &Arc<World>) {
     }
 }
 
-/// Waits until the cluster serves writes, every member serves reads, and all have the same applied index.
+/// Waits until the cluster serves writes, every member serves reads, all have the same applied indexes, one leads
+/// every group, and the outboxes are empty.
 async fn recover(world: &Arc<World>) -> Result<(), &'static str> {
     let earlier = world.history.lock().journal.len();
     let has_written = || {
@@ -178,13 +193,20 @@ async fn recover(world: &Arc<World>) -> Result<(), &'static str> {
         .ok_or("the members have not settled")?;
     let are_equal = || {
         let applied = |node: &Node| {
-            world.hosts[node.process.host]
-                .disk
-                .applied()
-                .map(|(index, _)| index)
+            let disk = &world.hosts[node.process.host].disk;
+            Vec::from_iter(
+                tables::layout()
+                    .groups()
+                    .map(|group| disk.applied(group).map(|(index, _)| index)),
+            )
         };
         let nodes = world.nodes();
-        world.is_settled() && nodes.iter().all(|node| applied(node) == applied(&nodes[0]))
+        world.is_settled()
+            && nodes.iter().all(|node| applied(node) == applied(&nodes[0]))
+            && nodes
+                .iter()
+                .any(|node| node.proposer.leading_term().is_some())
+            && tables::has_empty_outboxes(&nodes[0].store.snapshot())
     };
     wait_until(SETTLE_WAIT_MAX, are_equal)
         .await

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kalam_engine::cluster::UserRows;
 use kalam_engine::live::{Conn, ConnOptions, Identity, Output, Peer};
 use kalam_link_core::SubscriptionId;
 use kalam_link_core::codec::decode_server;
@@ -43,7 +44,12 @@ pub async fn run(world: Arc<World>) {
 
 /// Drives one connection for a random time, as the server's socket loop does.
 async fn serve(node: Node, subscriber: Arc<Mutex<Subscriber>>) {
-    if node.cluster().catch_up(Duration::ZERO).await.is_err() {
+    if node
+        .cluster()
+        .catch_up_with(UserRows::of(&tables::user()), Duration::ZERO)
+        .await
+        .is_err()
+    {
         return;
     }
     let mut connection = subscribe(&node, subscriber.lock().last);

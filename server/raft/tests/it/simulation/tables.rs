@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use futures::FutureExt as _;
 use kalam_engine::Applier;
+use kalam_model::topic::{Author, Operation, Payload, TopicDef, TopicNumber, TopicSource};
 use kalam_model::{
-    ColumnDef, ColumnId, Command, DataType, GroupId, MetaCommand, Mutation, Namespace, Row, Scope,
-    Segment, SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite,
-    Timestamp, UserId, Value, WriteCommand,
+    ColumnDef, ColumnId, Command, DataType, GroupLayout, MetaCommand, Mutation, Namespace, Row,
+    Scope, Segment, SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber, TableOptions,
+    TableWrite, Timestamp, UserId, Value, WriteCommand,
 };
-use kalam_store::system_records::LAST_SEQ;
 use kalam_store::{
-    Batch, Direction, Slice, SliceReader, Snapshot, Store, cold_tier, hot_tier, key_encoding,
+    Batch, Direction, LastSeqs, Outbox, Slice, SliceReader, Snapshot, Store, cold_tier, hot_tier,
+    key_encoding, topic,
 };
 
 /// 2026-01-01T00:00:00Z.
@@ -53,7 +54,13 @@ pub fn create(store: &Store) -> Batch {
     let tables = tables.map(|(name, kind)| MetaCommand::CreateTable {
         table: definition(name, kind),
     });
-    for command in [namespace].into_iter().chain(tables) {
+    for command in [namespace]
+        .into_iter()
+        .chain(tables)
+        .chain([MetaCommand::PutTopic {
+            topic: Box::new(journal_topic()),
+        }])
+    {
         applier
             .apply_with_follow_up(&mut batch, Command::Meta(command))
             .unwrap();
@@ -62,7 +69,7 @@ pub fn create(store: &Store) -> Batch {
     batch
 }
 
-fn definition(name: &str, kind: TableKind) -> TableDef {
+pub fn definition(name: &str, kind: TableKind) -> TableDef {
     let id = ColumnDef {
         id: ColumnId(1),
         name: "id".to_owned(),
@@ -103,7 +110,7 @@ pub fn write(table: TableNumber, mutation: Mutation) -> Command {
         schema_version: 1,
         scope: scope(),
         omits_old_rows: false,
-        authors: Vec::new(),
+        authors: Author::only(Some(user())),
         mutations: vec![mutation],
     };
     Command::Write(WriteCommand {
@@ -113,10 +120,19 @@ pub fn write(table: TableNumber, mutation: Mutation) -> Command {
 }
 
 pub fn last_seq(snapshot: &Snapshot) -> SeqId {
-    LAST_SEQ
-        .get(snapshot, &GroupId::LOCAL)
-        .unwrap()
-        .unwrap_or_default()
+    LastSeqs::read(snapshot).unwrap().of(&scope())
+}
+
+/// Returns the layout of a cluster that is split.
+pub fn layout() -> GroupLayout {
+    GroupLayout::split_into(4).unwrap()
+}
+
+pub fn has_empty_outboxes(snapshot: &Snapshot) -> bool {
+    layout()
+        .groups()
+        .map(|group| Outbox::read(snapshot, group).unwrap())
+        .all(|outbox| outbox.start() == outbox.end())
 }
 
 pub fn note(snapshot: &Snapshot, id: i64) -> Option<SeqId> {
@@ -153,4 +169,36 @@ pub fn journal(store: &Store) -> BTreeMap<i64, Vec<SeqId>> {
         journal.entry(id).or_default().push(seq);
     }
     journal
+}
+
+/// Returns the topic of the inserts into [`JOURNAL`].
+fn journal_topic() -> TopicDef {
+    TopicDef {
+        number: TopicNumber(1),
+        id: TableId::new(Namespace::default_namespace(), "inserts").unwrap(),
+        partitions: 1,
+        retention_hours: 1,
+        sources: vec![TopicSource {
+            table: JOURNAL,
+            operation: Operation::Insert,
+            condition: None,
+            payload: Payload::Key,
+        }],
+        revision: 1,
+        created_at: START,
+    }
+}
+
+/// Returns the seq of the row in each of that topic's messages.
+pub fn journal_messages(snapshot: &Snapshot) -> Vec<SeqId> {
+    let partition = journal_topic().partition(0);
+    let seq_at = |offset| {
+        let message = topic::message(snapshot, partition, offset)
+            .unwrap()
+            .unwrap();
+        SeqId(message.payload.rsplit('"').nth(1).unwrap().parse().unwrap())
+    };
+    (0..topic::extent(snapshot, partition).unwrap().end)
+        .map(seq_at)
+        .collect()
 }

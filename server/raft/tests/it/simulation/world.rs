@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_engine::cluster::Cluster;
+use kalam_engine::cluster::{Cluster, ReplicaStatus};
 use kalam_engine::live::Live;
 use kalam_engine::{Applier, Proposer};
-use kalam_model::Timestamp;
-use kalam_raft::{ClusterOptions, Discovery, Endpoint, Environment as _, Error, Secrets};
+use kalam_model::{GroupLayout, Timestamp};
+use kalam_raft::{
+    ClusterOptions, Discovery, Endpoint, Environment as _, Error, InjectedBug, Secrets,
+};
 use kalam_store::Store;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -32,6 +34,27 @@ pub struct World {
     /// The time at which the last fault so far ends. `None` once no further fault may start.
     pub faults_end: Mutex<Option<Duration>>,
     log_bytes_max: u64,
+    pub split: Split,
+}
+
+/// The time at which a run splits its cluster into [`tables::layout`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Split {
+    Never,
+    WhenFormed,
+    UnderFaults,
+}
+
+impl Split {
+    fn random(bug: Option<Bug>) -> Self {
+        let is_required = bug == Some(Bug::InApply(InjectedBug::RelayNumbersIgnored))
+            || std::env::var_os("KALAMDB_SIMULATION_SPLIT").is_some();
+        match random::below(if is_required { 2 } else { 4 }) {
+            0 => Self::WhenFormed,
+            1 => Self::UnderFaults,
+            _ => Self::Never,
+        }
+    }
 }
 
 /// A machine that may run a node.
@@ -123,6 +146,7 @@ impl World {
             network: Network::new([1, 1, 3, 10][random::below(4) as usize]),
             hosts: stores.iter().map(to_host).collect(),
             history: Mutex::default(),
+            split: Split::random(bug),
             faults_end: Mutex::new(Some(Duration::ZERO)),
             log_bytes_max: if random::one_in(3) { 2_000 } else { 1 << 30 },
         }
@@ -146,7 +170,22 @@ impl World {
         let ids = BTreeSet::from_iter(nodes.iter().map(|node| node.cluster().member()));
         let agrees = |node: &Node| {
             let status = node.cluster().status();
-            &status.voters | &status.learners == ids && status.learners.len() == 1 - ids.len() % 2
+            &status.voters | &status.learners == ids
+                && status.learners.len() == 1 - ids.len() % 2
+                && {
+                    let has_followed = |other: &&ReplicaStatus| {
+                        other.applied.is_some()
+                            && (&other.voters, &other.learners)
+                                == (&status.voters, &status.learners)
+                    };
+                    node.cluster()
+                        .user_group_statuses()
+                        .values()
+                        .filter(has_followed)
+                        .count()
+                        == node.cluster().layout().user_groups().len()
+                        && node.cluster().layout() == nodes[0].cluster().layout()
+                }
         };
         self.hosts_with(Duty::Leaving).is_empty()
             && self.hosts_with(Duty::Member).len() == nodes.len()
@@ -155,8 +194,12 @@ impl World {
 
     /// Compares the host's replicated keys with those of every replica that has had the same applied index.
     pub fn check_replica(&self, host: usize) {
-        if let Some((index, checksum)) = self.hosts[host].disk.applied() {
-            self.history.lock().check_replica(host, index, checksum);
+        for group in tables::layout().groups() {
+            if let Some((index, checksum)) = self.hosts[host].disk.applied(group) {
+                self.history
+                    .lock()
+                    .check_replica(host, (group, index), checksum);
+            }
         }
     }
 
@@ -230,6 +273,11 @@ async fn run_node(environment: &Arc<SimulatedEnvironment>) -> Result<(), Error> 
             .map(address_of)
             .collect(),
         log_bytes_max: world.log_bytes_max,
+        initial_layout: if world.split == Split::WhenFormed {
+            tables::layout()
+        } else {
+            GroupLayout::default()
+        },
         ..ClusterOptions::default()
     };
     let endpoint = Arc::new(Endpoint::new(

@@ -69,6 +69,10 @@ pub struct Shared {
 
 impl Workload {
     pub async fn start(cluster: &TestCluster) -> Self {
+        Self::with_table_type(cluster, "SHARED").await
+    }
+
+    pub async fn with_table_type(cluster: &TestCluster, table_type: &str) -> Self {
         // Many clients share each connection pool.
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
         let nodes = cluster.nodes.iter().map(|node| Session {
@@ -79,7 +83,9 @@ impl Workload {
             nodes: nodes.collect(),
             ..Shared::default()
         });
-        cluster[0].sql_ok(SCHEMA).await;
+        cluster[0]
+            .sql_ok(&SCHEMA.replace("SHARED", table_type))
+            .await;
         let mut tasks = JoinSet::new();
         for writer in 0..WRITERS {
             tasks.spawn(write(Arc::clone(&shared), writer));

@@ -1,4 +1,4 @@
-//! Opens `tests/fixtures/format-6.tar.gz`, the data directory of a cluster member. `content-6.sql` describes it.
+//! Opens the data directories of cluster members in `tests/fixtures`. `content-6.sql` and `content-12.sql` describe them.
 
 use std::process::Command;
 
@@ -10,11 +10,11 @@ use super::{assert_start_fails, open_database, recover_single, set, single_node}
 use crate::harness::{CLUSTER_SECRET, ClusterProcess, eventually, unused_address};
 use crate::package_dir;
 
-fn unpack(node: &ClusterProcess) {
+fn unpack(node: &ClusterProcess, format: u32) {
     std::fs::create_dir(node.data()).unwrap();
     let status = Command::new("tar")
         .arg("-xzf")
-        .arg(package_dir().join("tests/fixtures/format-6.tar.gz"))
+        .arg(package_dir().join(format!("tests/fixtures/format-{format}.tar.gz")))
         .current_dir(node.data())
         .status();
     assert!(status.unwrap().success());
@@ -42,14 +42,14 @@ async fn start_and_check_content(node: &mut ClusterProcess) {
     assert_eq!(response["status"], "success", "{response}");
 }
 
-#[tokio::test]
-async fn i11_a_member_of_format_6_starts_and_applies_its_log() {
+/// Prepares the member of a fixture, which must have these members and records in these spaces.
+async fn member_of(format: u32, expected_members: &[(u32, bool)], spaces: &[u8]) -> ClusterProcess {
     let address = "127.0.0.1:9181".to_owned();
     let mut node = ClusterProcess::new(&address, std::slice::from_ref(&address), &[]);
     set(&mut node, "KALAMDB_CLUSTER_LISTEN", &unused_address());
     set(&mut node, "KALAMDB_JWT_SECRET", CLUSTER_SECRET);
     set(&mut node, "KALAMDB_STORAGE_KEY", CLUSTER_SECRET);
-    unpack(&node);
+    unpack(&node, format);
     assert_start_fails(&mut node, &[], "is a copy of node 1's").await;
 
     // A new identity makes the unpacked directory the original.
@@ -59,8 +59,8 @@ async fn i11_a_member_of_format_6_starts_and_applies_its_log() {
     let states = members
         .iter()
         .map(|member| (member.id.0, member.is_joined()));
-    assert_eq!(Vec::from_iter(states), [(1, true), (2, false)]);
-    for space in [50, 53, 60, 61, 67] {
+    assert_eq!(Vec::from_iter(states), expected_members);
+    for &space in spaces {
         let record = batch.first(Family::Meta, &[space]..&[space + 1]).unwrap();
         assert!(
             record.is_some(),
@@ -71,15 +71,58 @@ async fn i11_a_member_of_format_6_starts_and_applies_its_log() {
     let new = Identity::new(&store, old.cluster, old.member, old.address).unwrap();
     new.write(&mut batch).unwrap();
     batch.commit(Sync::Yes).unwrap();
-    drop(store);
+    node
+}
 
+#[tokio::test]
+async fn i11_a_member_of_format_6_starts_applies_its_log_and_splits() {
+    let mut node = member_of(6, &[(1, true), (2, false)], &[50, 53, 60, 61, 67]).await;
     start_and_check_content(&mut node).await;
+    // The statement fails until the leader has raised the cluster's level.
+    eventually("the split", async || {
+        (node.sql("CLUSTER SPLIT INTO 4 GROUPS").await["status"] == "success").then_some(())
+    })
+    .await;
+    node.kill();
+    start_and_check_content(&mut node).await;
+}
+
+#[tokio::test]
+async fn i11_a_split_member_of_format_12_starts_and_is_recovered() {
+    let mut recovered = single_node();
+    unpack(&recovered, 12);
+    recover_single(&mut recovered).await;
+    for mut node in [
+        member_of(12, &[(1, true)], &[129, 130, 131, 132]).await,
+        recovered,
+    ] {
+        node.start().await;
+        assert_eq!(
+            node.rows(
+                "SELECT body, stars, count(*)::INT FROM all_users('notes') GROUP BY 1, 2 ORDER BY 1"
+            )
+            .await,
+            json!([
+                ["before the split", null, 2],
+                ["cold", null, 2],
+                ["hot", 5, 2]
+            ])
+        );
+        assert_eq!(node.rows("SELECT id FROM rooms").await, json!([[1]]));
+        assert_eq!(
+            node.sql("INSERT INTO notes VALUES (4, 'cold', 0)").await["error"]["code"],
+            "CONSTRAINT_VIOLATION"
+        );
+        node.sql_ok("INSERT INTO notes VALUES (4, 'new', 0)").await;
+        let consumed = node.sql_ok("CONSUME FROM inserts FROM 6").await;
+        assert_eq!(consumed["results"][0]["row_count"], 1, "{consumed}");
+    }
 }
 
 #[tokio::test]
 async fn i11_a_backup_of_format_6_is_recovered() {
     let mut node = single_node();
-    unpack(&node);
+    unpack(&node, 6);
     recover_single(&mut node).await;
     start_and_check_content(&mut node).await;
 }

@@ -1,0 +1,51 @@
+//! CLUSTER SPLIT, which hands the users' rows to new Raft groups. Repeating it with the same number has no effect.
+
+use std::time::Duration;
+
+use kalam_engine::cluster::UserRows;
+use kalam_model::{ApplyResult, GroupLayout, MemberCommand};
+use kalam_store::system_records::STORAGES;
+
+use super::membership::propose;
+use crate::error::Error;
+use crate::output::result::StatementResult;
+use crate::request::statement_env::StatementEnv;
+
+pub(super) async fn run(
+    env: &StatementEnv<'_>,
+    layout: GroupLayout,
+) -> Result<StatementResult, Error> {
+    let (engine, count) = (&env.state.engine, layout.user_groups().len());
+    engine.cluster().ok_or(Error::SingleNode)?;
+    engine.require_level(GroupLayout::LEVEL, "CLUSTER SPLIT")?;
+    let split = MemberCommand::Split {
+        user_groups: count as u16,
+    };
+    if propose(env, split).await? == ApplyResult::Done {
+        env.audit("CLUSTER_SPLIT", &format!("{count} groups"), "success")
+            .await?;
+    } else if engine.layout() != layout {
+        return Err(explain_rejection(env)?);
+    }
+    let elected = engine.catch_up_with(UserRows::All, Duration::ZERO).await;
+    elected.map_err(|_| kalam_engine::Error::OutcomeUnknown)?;
+    Ok(env.message(format!("The cluster is split into {count} user group(s)")))
+}
+
+fn explain_rejection(env: &StatementEnv<'_>) -> Result<Error, Error> {
+    let engine = &env.state.engine;
+    if engine.layout().is_split() {
+        return Ok(Error::Unsupported {
+            what: "splitting a cluster again".to_owned(),
+            hint: Some(format!(
+                "the cluster has {} user group(s): to change that, restore a backup into a new cluster",
+                engine.layout().user_groups().len()
+            )),
+        });
+    }
+    let mut storages = STORAGES.all(&engine.snapshot())?.into_iter();
+    let ambiguous = storages.find(|def| !def.templates.separate_scopes());
+    Ok(ambiguous.map_or(Error::Conflict, |def| {
+        kalam_engine::Error::AmbiguousTemplates { storage: def.id }.into()
+    }))
+}

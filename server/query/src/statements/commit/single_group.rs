@@ -1,0 +1,61 @@
+//! Keeps a commit within one Raft group, because a split cluster has no atomic commit across groups.
+//!
+//! The rule is about scopes, not groups, so that a transaction does not work for only those users whose names happen to
+//! hash to the same group.
+
+use kalam_model::{GroupLayout, Scope, Slot, TableWrite, WriteCommand};
+use kalam_sql::statement::Statement;
+use kalam_store::LastSeqs;
+
+use super::CommitUnit;
+use crate::error::Error;
+use crate::request::statement_env::StatementEnv;
+use crate::statements::dml::{table_of, target};
+
+/// Counts a unit that writes to several scopes, and rejects it if the cluster is split. A statement counts even if it
+/// changes no row, because its table can determine the slot of the request's record.
+pub(super) fn check(
+    env: &StatementEnv<'_>,
+    unit: CommitUnit<'_>,
+    writes: &[TableWrite],
+    earlier_rejections: u32,
+) -> Result<(), Error> {
+    if matches!(unit.steps(), [step] if !matches!(step.statement, Statement::CteWrites(_))) {
+        return Ok(());
+    }
+    let named = unit
+        .steps()
+        .iter()
+        .filter_map(|step| Some(target(step, table_of(step.statement)?).ok()?.1));
+    let mut scopes = named.chain(writes.iter().map(|write| write.scope.clone()));
+    let first = scopes.next();
+    if scopes.all(|scope| Some(scope) == first) {
+        return Ok(());
+    }
+    if earlier_rejections == 0 {
+        env.state.engine.count_cross_group_write();
+    }
+    if !env.state.engine.layout().is_split() {
+        return Ok(());
+    }
+    Err(Error::Unsupported {
+        what: "in a split cluster, writing atomically for several users, or to both shared and per-user tables,".to_owned(),
+        hint: Some("use one transaction for the shared tables, and one for each user".to_owned()),
+    })
+}
+
+/// Limits a command to the group of its rows. That group cannot validate the reads of other groups, so the caller's check
+/// just before is their last.
+pub(super) fn restrict(command: &mut WriteCommand, layout: GroupLayout, as_of: &LastSeqs) {
+    let scope = command.writes.first().map(|write| &write.scope);
+    if layout.is_split() {
+        command.reads.retain(|read| Some(read.scope()) == scope);
+        // The record of a forwarded interactive transaction has no statement to take its slot from.
+        if let (Some(request), Some(Scope::User(user))) = (&mut command.request, scope) {
+            request.slot = Slot::of_user(user);
+        }
+    }
+    if let Some(read) = command.reads.first() {
+        command.as_of = as_of.of(read.scope());
+    }
+}

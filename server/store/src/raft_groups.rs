@@ -1,0 +1,100 @@
+//! Finds the Raft group that owns a slice, and reads the state that each group keeps for its own slices.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use kalam_model::{GroupId, GroupLayout, RaftGroup, Scope, SeqId, TableNumber};
+
+use crate::system_records::{EmptyKey, LAST_SEQ, Space, TRUNCATIONS};
+use crate::{Batch, Error, Family, Outbox, Reader, Slice, key_encoding};
+
+/// The layout of a cluster that has been split.
+pub const LAYOUT: Space<EmptyKey, GroupLayout> = Space::new(129, "group layout");
+
+/// Returns a user group's copy of the ids of the storages that are buckets.
+#[must_use]
+pub const fn buckets(group: RaftGroup) -> Space<EmptyKey, BTreeSet<String>> {
+    Space::new(134, "bucket ids").in_group(group)
+}
+
+pub fn layout(reader: &impl Reader) -> Result<GroupLayout, Error> {
+    if !reader.may_be_split() {
+        return Ok(GroupLayout::default());
+    }
+    Ok(LAYOUT.get(reader, &EmptyKey)?.unwrap_or_default())
+}
+
+/// Returns the data group that owns a slice.
+pub fn owner(reader: &impl Reader, slice: &Slice) -> Result<GroupId, Error> {
+    if slice.is_shared() {
+        return Ok(GroupId::LOCAL);
+    }
+    Ok(layout(reader)?.group_of_slot(slice.slot()).data())
+}
+
+/// Returns the last sequence number of the group that owns a slice.
+pub fn last_seq(reader: &impl Reader, slice: &Slice) -> Result<SeqId, Error> {
+    Ok(LAST_SEQ
+        .get(reader, &owner(reader, slice)?)?
+        .unwrap_or_default())
+}
+
+/// Returns whether this node's replicas of all user groups have applied every record in the main group's outbox.
+pub fn are_up_to_date(reader: &impl Reader) -> Result<bool, Error> {
+    let end = Outbox::read(reader, RaftGroup::MAIN)?.end();
+    for group in layout(reader)?.user_groups() {
+        let has_data = LAST_SEQ.get(reader, &group.data())?.is_some();
+        if !has_data || Outbox::read(reader, group)?.received_from(RaftGroup::MAIN) < end {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Deletes the resume floors of a dropped table's slices in these slots.
+pub fn delete_truncations(
+    batch: &mut Batch,
+    table: TableNumber,
+    slots: Range<u16>,
+) -> Result<(), Error> {
+    batch.clear(
+        Family::Meta,
+        key_encoding::slot_range(&TRUNCATIONS.key(&table), &slots),
+    )
+}
+
+/// The last sequence number of every group in one snapshot. Sequence numbers of different groups are not comparable (I1).
+#[derive(Clone, Debug, Default)]
+pub struct LastSeqs {
+    layout: GroupLayout,
+    main: SeqId,
+    user_groups: Vec<SeqId>,
+}
+
+impl LastSeqs {
+    pub fn read(reader: &impl Reader) -> Result<Self, Error> {
+        let read = |group: RaftGroup| {
+            LAST_SEQ
+                .get(reader, &group.data())
+                .map(Option::unwrap_or_default)
+        };
+        let layout = layout(reader)?;
+        Ok(Self {
+            layout,
+            main: read(RaftGroup::MAIN)?,
+            user_groups: layout.user_groups().map(read).collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Returns the sequence number that is at least that of every change to the scope's slices.
+    #[must_use]
+    pub fn of(&self, scope: &Scope) -> SeqId {
+        let index = usize::from(self.layout.group_of(scope).0).checked_sub(1);
+        index.map_or(self.main, |index| self.user_groups[index])
+    }
+
+    #[must_use]
+    pub fn highest(&self) -> SeqId {
+        self.user_groups.iter().copied().fold(self.main, SeqId::max)
+    }
+}
