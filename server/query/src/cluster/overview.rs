@@ -1,6 +1,7 @@
 //! Combines the members' records and the nodes' reports into one description of the cluster. It needs no majority, so
 //! it also describes a cluster that is down.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
@@ -295,7 +296,7 @@ impl ClusterOverview {
             status,
             rpc_address: Some(member.address),
             api_address: member.api_address,
-            is_voter,
+            is_voter: is_voter && (has_left || votes_in_all_user_groups(id, reports)),
             is_leaving: has_left,
             lag,
             clock_offset_ms,
@@ -310,6 +311,17 @@ impl NodeOverview {
     pub fn replica(&self) -> Option<&ReplicaStatus> {
         self.report.as_ref()?.replica.as_ref()
     }
+}
+
+/// Returns whether the user groups have followed the main group in making a node a voter. Until then, the node does not
+/// protect against the loss of another.
+fn votes_in_all_user_groups(node: MemberId, reports: &Reports) -> bool {
+    let mut statuses = Vec::from_iter(reports.values().flat_map(|(report, _)| &report.user_groups));
+    statuses.sort_by_key(|(group, status)| (*group, Reverse(status.committed)));
+    statuses.dedup_by_key(|(group, _)| *group);
+    statuses
+        .iter()
+        .all(|(_, newest)| newest.voters.contains(&node))
 }
 
 /// Returns whether one of a node's user groups is missing, is far behind, or does not have the main group's voters yet.

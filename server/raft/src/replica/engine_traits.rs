@@ -105,7 +105,7 @@ impl<E: Environment> Cluster for Replica<E> {
         self.0
             .running_replicas()
             .skip(1)
-            .map(|replica| (replica.group, replica.status()))
+            .map(|replica| (replica.group, replica.user_group_status()))
             .collect()
     }
 

@@ -11,6 +11,26 @@ use crate::environment::{Environment, Instant};
 use crate::types::{member_id, node_id};
 
 impl<E: Environment> ReplicaState<E> {
+    /// Works like [`status`](Self::status), but lists the old voters until a change is committed. The group needs them until then.
+    pub(super) fn user_group_status(&self) -> ReplicaStatus {
+        let voters = self.read_metrics(|metrics| {
+            let oldest = metrics
+                .committed_membership_config
+                .get_joint_config()
+                .first();
+            oldest
+                .into_iter()
+                .flatten()
+                .copied()
+                .map(member_id)
+                .collect()
+        });
+        ReplicaStatus {
+            voters,
+            ..self.status()
+        }
+    }
+
     pub fn status(&self) -> ReplicaStatus {
         let silence_ms = |since: &SerdeInstant<Instant<E>>| {
             u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)

@@ -266,8 +266,18 @@ async fn each_node_needs_its_own_directory_for_a_filesystem_storage() {
 
 #[tokio::test]
 async fn new_nodes_vote_only_when_they_have_the_files_of_a_former_single_node() {
+    check_new_voters(NO_CACHE).await;
+}
+
+#[tokio::test]
+async fn new_nodes_of_a_split_cluster_count_as_voters_only_when_they_vote_in_every_group() {
+    check_new_voters(&[NO_CACHE, &[("KALAMDB_CLUSTER_INITIAL_GROUPS", "4")]].concat()).await;
+}
+
+/// Grows a single node into a cluster of three, and then wipes that node.
+async fn check_new_voters(settings: &[(&str, &str)]) {
     let address = unused_address();
-    let mut first = ClusterProcess::new(&address, std::slice::from_ref(&address), NO_CACHE);
+    let mut first = ClusterProcess::new(&address, std::slice::from_ref(&address), settings);
     let member_settings = std::mem::take(&mut first.settings);
     first.start().await;
     run(&first, &[TABLE, &insert(1, 10), FLUSH]).await;
