@@ -7,6 +7,7 @@ use kalam_model::{
     Command, ErrorCode, IndexDef, IndexEntry, MetaCommand, Scope, SeqId, SeqRange, TableOptions,
     Timestamp,
 };
+use kalam_segment::Error::{Missing, Unavailable};
 use kalam_segment::{block_on, storage_lease};
 use kalam_store::index::{VALUES_BYTES_MAX, entries_of};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
@@ -76,7 +77,17 @@ impl Worker {
     /// leader.
     pub(super) fn build(&self, def: &IndexDef, mut build: Build) -> Result<Option<Build>, Error> {
         let (job, table, index) = (build.job.clone(), def.table, def.number);
-        let filled = self.fill(&mut build, def);
+        let mut filled = self.fill(&mut build, def);
+        if let Err(error) = &filled
+            && matches!(error.file_error(), Some(Missing { .. }))
+        {
+            // The disk may be mounted again by now. Only a file that is missing after this check is lost.
+            if !self.is_storage_unavailable(error) {
+                filled = self.fill(&mut build, def);
+            } else if suspend(&job, error) {
+                return Ok(Some(build));
+            }
+        }
         if let Err(error) = &filled
             && self.is_storage_unavailable(error)
             && suspend(&job, error)
@@ -119,7 +130,6 @@ impl Worker {
     /// Returns whether the error means that a storage is unavailable. An unmounted disk shows as a missing segment
     /// together with a missing lease file.
     fn is_storage_unavailable(&self, error: &Error) -> bool {
-        use kalam_segment::Error::{Missing, Unavailable};
         match error.file_error() {
             Some(Unavailable { .. }) => true,
             Some(Missing { storage, .. }) if storage != TableOptions::LOCAL_STORAGE => {
